@@ -180,6 +180,7 @@ impl ScriptedHost {
                 started_at_boot_ms: self.now_boot_ms,
                 exit: None,
                 unready: None,
+                drift: None,
             },
         );
     }

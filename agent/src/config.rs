@@ -24,7 +24,7 @@ pub struct Config {
     /// Parts of this host that containers may use.
     pub containers: ContainersConfig,
     /// The Kubernetes cluster on which this agent installs charts, in place of running jobs on this machine.
-    pub kubeconfig: Option<PathBuf>,
+    pub kubernetes: Option<KubernetesConfig>,
     /// Times and limits of reconciling.
     pub tuning: Tuning,
     /// The state file.
@@ -45,6 +45,17 @@ pub struct Config {
     pub guards: GuardsConfig,
     /// How long to keep the data of jobs that are gone.
     pub data_gc: DataGcConfig,
+}
+
+/// A Kubernetes cluster on which an agent installs charts.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct KubernetesConfig {
+    /// The file that says how to reach it.
+    pub kubeconfig: PathBuf,
+    /// `host:port` of the control nodes' registries, for which namespaces with charts get a pull secret.
+    pub registries: Vec<String>,
+    /// Namespace and name of a Secret that keeps the small files of the agent's folder, for an agent in a pod.
+    pub keep_in: Option<(String, String)>,
 }
 
 /// Resources that control may use on this host.
@@ -256,7 +267,7 @@ impl Config {
             capacity: Capacity::default(),
             network: NetworkConfig::default(),
             containers: ContainersConfig::default(),
-            kubeconfig: None,
+            kubernetes: None,
             tuning: Tuning::default(),
             agent_state: AgentStateConfig::default(),
             // Data in flight delays the lease: by 4 s over a link of 1 Mbit/s.

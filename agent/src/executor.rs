@@ -332,5 +332,6 @@ pub(crate) fn observed_job(placed: (Assignment, Revision), state: &JobState) -> 
         started_at_boot_ms: state.started_at_boot_ms,
         exit: state.exit.clone(),
         unready: state.unready.clone(),
+        drift: state.drift.clone(),
     }
 }

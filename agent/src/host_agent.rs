@@ -21,9 +21,10 @@ use crate::control_nodes::ControlNodePool;
 use crate::discover::{HostFacts, discover};
 use crate::driver::Driver;
 use crate::driver::guarded::{GuardedConfig, GuardedDriver};
-use crate::driver::helm::HelmDriver;
+use crate::driver::helm::{HelmDriver, Kubernetes, PullSecrets};
 use crate::enrol::{self, JoinOptions};
 use crate::images::{HostImages, StoredImages};
+use crate::kept::Kept;
 use crate::rejoin::install_next_identity;
 use crate::renewal::CertificateRenewal;
 use crate::run::{AgentDependencies, RunError, run_with_notices};
@@ -54,21 +55,35 @@ pub async fn run_host_agent(
     let _lock = disk.lock(&config.data.join("lock")).await?;
     let tcp = Tcp::default();
     tokio::pin!(until);
+    let kubernetes = config.kubernetes.as_ref();
+    let kubernetes = kubernetes.map(|it| Kubernetes::new(&config.data, &it.kubeconfig));
+    let kubernetes = kubernetes.transpose()?;
+    let kept = kubernetes.as_ref().and_then(|cluster| Kept::of(&config, cluster));
+    if let Some(kept) = &kept {
+        kept.restore().await?;
+    }
     let bundle = tokio::select! {
         biased;
         () = &mut until => return Ok(()),
         bundle = enrol::identity(&tcp, &config, join.as_ref(), (&clock, &*entropy)) => bundle?,
     };
-    let driver: Arc<dyn Driver> = match &config.kubeconfig {
-        Some(kubeconfig) => Arc::new(HelmDriver::open(&config.data, kubeconfig).await?),
-        None => {
-            let mut guards = GuardedConfig::new(config.data.clone()).bounded_by(&config.guards);
-            guards.host_paths.clone_from(&config.containers.host_paths);
-            Arc::new(GuardedDriver::open(guards).await?)
+    let certificate = RotatingCertificate::new(bundle);
+    let mut keeping = JoinSet::new();
+    let driver: Arc<dyn Driver> = match kubernetes {
+        Some(cluster) => {
+            let registries = config.kubernetes.iter().flat_map(|it| it.registries.clone());
+            let registries = registries.collect();
+            let secrets = PullSecrets::new(cluster.clone(), registries, certificate.clone());
+            let secrets = Arc::new(secrets);
+            if let Some(kept) = kept {
+                // Dropping the set ends it.
+                keeping.spawn(kept.run(secrets.clone()));
+            }
+            Arc::new(HelmDriver::open(&config.data, cluster, secrets).await?)
         }
+        None => Arc::new(GuardedDriver::open(guards(&config)).await?),
     };
     install_next_identity(&disk, &*driver, &config).await?;
-    let certificate = RotatingCertificate::new(bundle);
     let addresses = known_addresses(&disk, &config).await;
     let wire = (enrol::time_of(&clock), config.wire);
     let known = (addresses, config.session.servers_max);
@@ -85,6 +100,12 @@ pub async fn run_host_agent(
         entropy,
     };
     Box::pin(run_identities(renewal, (driver, Arc::new(images)), until)).await
+}
+
+fn guards(config: &Config) -> GuardedConfig {
+    let mut guards = GuardedConfig::new(config.data.clone()).bounded_by(&config.guards);
+    guards.host_paths.clone_from(&config.containers.host_paths);
+    guards
 }
 
 /// Runs the agent under its current identity, and again under each new one after it rejoined.

@@ -10,7 +10,7 @@
 //! agent on a real machine; `enrol`, `renewal` and `rejoin` manage its certificate. `local` serves
 //! the operator on the host without a link, `discover` reads the host's hardware, and `addresses` how it is
 //! reached. `host_secrets` keeps the secrets that control sent, and `in_root`
-//! finds files of container images.
+//! finds files of container images. `kept` keeps the files of an agent in a pod.
 
 mod addresses;
 pub mod agent_state;
@@ -28,6 +28,7 @@ pub mod host_agent;
 mod host_secrets;
 pub mod images;
 mod in_root;
+mod kept;
 mod lease;
 pub mod local;
 mod logs;
@@ -41,8 +42,8 @@ mod session;
 mod start_validity;
 
 pub use config::{
-    Capacity, Config, ContainersConfig, DataGcConfig, GuardsConfig, LogSendConfig, NetworkConfig,
-    SessionConfig, WorkConfig,
+    Capacity, Config, ContainersConfig, DataGcConfig, GuardsConfig, KubernetesConfig,
+    LogSendConfig, NetworkConfig, SessionConfig, WorkConfig,
 };
 pub use control_nodes::ControlNodePool;
 pub use enrol::JoinOptions;

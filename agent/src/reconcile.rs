@@ -92,6 +92,8 @@ pub struct ObservedJob {
     pub exit: Option<JobExit>,
     /// Why its health probes do not let it count as running.
     pub unready: Option<String>,
+    /// How its objects on a Kubernetes cluster differ from its chart.
+    pub drift: Option<String>,
 }
 
 impl ObservedJob {

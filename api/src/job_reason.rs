@@ -12,6 +12,7 @@ pub const ALL: &[(&str, &str)] = &[
     ),
     ("UNHEALTHY", "a health probe failed, so the program was ended and is started again"),
     ("UNREADY", "it runs, but its health probes do not succeed"),
+    ("DRIFT", "it runs, but somebody changed its objects on the Kubernetes cluster"),
     ("LEASE_EXPIRED", "the host's lease ended, so a `stop` job was ended"),
     ("STOPPED", "it was told to stop"),
     ("DRIVER", "the program could not be started"),

@@ -8,6 +8,10 @@ use std::collections::BTreeMap;
 
 use crate::Digest;
 
+/// The folder in a chart of resource files with its namespaces and definitions of kinds. The agent applies them before
+/// the others, and never removes them.
+pub const CHART_PREREQUISITES: &str = "muster-prerequisites";
+
 /// Largest manifest, index or configuration, in bytes.
 pub const DOCUMENT_BYTES_MAX: u64 = 8 << 20;
 

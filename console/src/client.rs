@@ -237,6 +237,11 @@ impl Client {
         (addr, channel.clone())
     }
 
+    /// Returns the addresses of all known servers.
+    pub(crate) fn addresses(&self) -> Vec<&str> {
+        self.servers.iter().map(|(addr, _)| addr.as_str()).collect()
+    }
+
     /// Returns the number of servers.
     pub(crate) fn servers_count(&self) -> usize {
         self.servers.len()
@@ -310,8 +315,7 @@ impl Client {
             // No node answered, so the console itself gives the reason.
             failure.reason = "UNREACHABLE".into();
         }
-        let all: Vec<_> = self.servers.iter().map(|(addr, _)| addr.as_str()).collect();
-        failure.metadata.insert("servers".into(), all.join(", "));
+        failure.metadata.insert("servers".into(), self.addresses().join(", "));
         failure.metadata.insert("tries".into(), tries.to_string());
     }
 }

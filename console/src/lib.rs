@@ -3,11 +3,12 @@
 //! Reading order: [`Verb`] (the verbs), `global` and `profile` (flags, identity, servers), `client`
 //! and `retry` (calls), `renewal` (renews the certificate), `servers` (stores the addresses of the
 //! control nodes), `resource_kind` and `simple_kind` (kinds of resources), `command` (one module per group of verbs),
-//! `manifest` (YAML files), `render` (output), `failure` (errors and exit codes).
+//! `manifest` (YAML files), `chart` and `registry` (charts on this machine, and their way to the registry), `render` (output), `failure` (errors and exit codes).
 //!
 //! Data goes to standard output, messages to standard error. Exit codes: 0 success, 1 error, 2
 //! usage, 3 not reached in time, 4 failed for good.
 
+mod chart;
 mod client;
 mod command;
 mod digest;
@@ -17,6 +18,7 @@ mod manifest;
 mod pages;
 pub mod parse;
 mod profile;
+mod registry;
 mod render;
 mod renewal;
 mod resource_kind;

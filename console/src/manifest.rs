@@ -19,9 +19,10 @@ mod to_manifest;
 mod value;
 mod yaml;
 
-pub(crate) use documents::read;
+pub(crate) use documents::{read, split, texts};
 pub(crate) use spec::{on_disconnect, role};
 pub(crate) use to_manifest::{limits, to_manifest};
+pub(crate) use yaml::read as read_yaml;
 
 use crate::{
     client::Client,
@@ -29,7 +30,7 @@ use crate::{
     resource_kind::{ResourceKind, of_simple_kind},
 };
 use api::v1;
-use documents::{first_line, split};
+use documents::first_line;
 use serde::Deserialize;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};

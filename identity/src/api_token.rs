@@ -34,17 +34,6 @@ impl ApiToken {
         Ok(Self { id, secret: Secret::new(random_text(SECRET_CHARS, entropy)?) })
     }
 
-    /// The token in the HTTP header `Authorization`: as a bearer token, or as the password of any user.
-    pub fn from_authorization(header: &str) -> Option<Self> {
-        let (scheme, text) = header.split_once(' ')?;
-        let text = text.trim();
-        if scheme.eq_ignore_ascii_case("bearer") {
-            return text.parse().ok();
-        }
-        let both = scheme.eq_ignore_ascii_case("basic").then(|| STANDARD.decode(text).ok())??;
-        std::str::from_utf8(&both).ok()?.split_once(':')?.1.parse().ok()
-    }
-
     /// The public half, under which the state keeps the token's record.
     pub fn id(&self) -> &str {
         &self.id
@@ -83,6 +72,17 @@ impl FromStr for ApiToken {
     }
 }
 
+/// The password in the HTTP header `Authorization`: a bearer token, or that of any user.
+pub fn password_of(header: &str) -> Option<Secret<String>> {
+    let (scheme, text) = header.split_once(' ')?;
+    let text = text.trim();
+    if scheme.eq_ignore_ascii_case("bearer") {
+        return Some(Secret::new(text.to_owned()));
+    }
+    let both = scheme.eq_ignore_ascii_case("basic").then(|| STANDARD.decode(text).ok())??;
+    Some(Secret::new(std::str::from_utf8(&both).ok()?.split_once(':')?.1.to_owned()))
+}
+
 /// The HTTP header `Authorization` with a user name and a password.
 pub fn basic_authorization(user: &str, password: &str) -> String {
     format!("Basic {}", STANDARD.encode(format!("{user}:{password}")))
@@ -109,7 +109,10 @@ mod tests {
     #[test]
     fn programs_show_it_as_a_password_or_as_a_bearer_token() {
         let token = ApiToken::generate(&SystemEntropy::new()).unwrap();
-        let read = |header: String| ApiToken::from_authorization(&header).map(|it| it.id);
+        let read = |header: String| {
+            let password = password_of(&header)?;
+            password.expose().parse::<ApiToken>().ok().map(|it| it.id)
+        };
         let basic = |text: String| format!("Basic {}", STANDARD.encode(text));
         assert_eq!(read(format!("Bearer {token}")), Some(token.id.clone()));
         assert_eq!(read(basic(format!("ci:{token}"))), Some(token.id.clone()));

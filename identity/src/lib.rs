@@ -2,7 +2,9 @@
 //!
 //! Reading order: `principal` (identities), `authority` and `certificate` (their proof), `token` (a
 //! new member's way to its first certificate), `rotating_certificate` (the certificate in use), `tls`
-//! (checks of certificates), `api_token` and `web_certificate` (the web port), `secret` (values that must never be printed), `sealing` (encryption of secrets).
+//! (checks of certificates), `api_token`,
+//! `pass` and `web_certificate` (the web port), `secret` (values that must never be printed), `sealing` (encryption of
+//! secrets).
 //!
 //! Time and randomness are arguments: this crate reads no clock, and gets random bytes only from
 //! `Entropy`. Key generation and signing inside the TLS and X.509 libraries use the operating
@@ -14,6 +16,7 @@ mod certificate;
 mod entropy;
 mod error;
 mod file;
+mod pass;
 mod principal;
 mod rotating_certificate;
 mod sealing;
@@ -26,7 +29,7 @@ mod verifier;
 mod web_certificate;
 mod x509;
 
-pub use crate::api_token::{ApiToken, basic_authorization};
+pub use crate::api_token::{ApiToken, basic_authorization, password_of};
 pub use crate::authority::{Authority, Config, Issue};
 pub use crate::certificate::{CertificateBundle, CertificateRequest};
 pub use crate::entropy::{Entropy, EntropyError, SystemEntropy, random_serial};

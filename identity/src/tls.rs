@@ -124,7 +124,7 @@ impl Trust {
         &self.authority
     }
 
-    fn roots(&self) -> Result<RootCertStore, TlsError> {
+    pub(crate) fn roots(&self) -> Result<RootCertStore, TlsError> {
         let mut roots = RootCertStore::empty();
         roots.add(self.authority.clone())?;
         Ok(roots)
@@ -145,7 +145,7 @@ pub struct Peer {
 }
 
 impl Peer {
-    fn from_certificate(certificate: &CertificateDer<'_>) -> Result<Self, Error> {
+    pub(crate) fn from_certificate(certificate: &CertificateDer<'_>) -> Result<Self, Error> {
         let identity = Identity::from_certificate(certificate).map_err(Error::Principal)?;
         let CertificateFields { serial, not_after_ms, key_sha256, .. } =
             CertificateFields::read(certificate)?;

@@ -144,6 +144,11 @@ pub(crate) fn key_from_pem(
     }
 }
 
+/// The public key of a certificate: its bare point.
+pub(crate) fn public_key(der: &[u8]) -> Option<Vec<u8>> {
+    Some(parse(der)?.public_key().subject_public_key.data.to_vec())
+}
+
 /// Parses a certificate; `None` if the bytes are not exactly one.
 fn parse(der: &[u8]) -> Option<X509Certificate<'_>> {
     match X509Certificate::from_der(der) {

@@ -41,4 +41,4 @@ pub(crate) const LEVEL_REPOSITORIES: u32 = 7;
 pub const LEVEL_EXEC: u32 = 8;
 
 /// The highest feature level that this build supports.
-pub const FEATURE_LEVEL_MAX: u32 = 8;
+pub const FEATURE_LEVEL_MAX: u32 = 9;

@@ -41,6 +41,9 @@ pub struct Process {
     /// The Kubernetes namespace of a chart; empty: `default`.
     #[serde(default)]
     pub namespace: Added<806, String>,
+    /// Whether a chart is installed again when somebody changed its objects on the cluster.
+    #[serde(default)]
+    pub correct_drift: Added<901, bool>,
 }
 
 impl Process {
@@ -70,6 +73,10 @@ impl Process {
         if !self.namespace.is_empty() && (!is_chart || Name::new(&self.namespace).is_err()) {
             let message = format!("{:?} is no namespace for driver {driver}", *self.namespace);
             return Err(invalid("namespace", message));
+        }
+        if *self.correct_drift && !is_chart {
+            let message = format!("correct_drift is for charts, not for driver {driver}");
+            return Err(invalid("correct_drift", message));
         }
         self.check_volumes(at)?;
         let signal = self.stop_signal.strip_prefix("SIG").unwrap_or(&self.stop_signal);

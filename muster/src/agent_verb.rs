@@ -4,7 +4,7 @@
 mod settings;
 
 use crate::{environment::variables, errors::report};
-use agent::{JoinOptions, local};
+use agent::{JoinOptions, KubernetesConfig, local};
 use anyhow::{Context, Result};
 use console::{Failure, Output};
 use node::{LogFormat, SystemClock};
@@ -43,7 +43,7 @@ enum Verb {
         last one wins.\n\
         \n\
         Jobs keep running when the agent stops. The next start takes them over.")]
-    Run(RunArguments),
+    Run(Box<RunArguments>),
     /// List the jobs of this host; works offline
     #[command(after_help = "Examples:\n  \
         muster agent list --data /var/lib/muster-agent")]
@@ -106,6 +106,12 @@ struct RunArguments {
     /// Install Helm charts on the Kubernetes cluster of this file, in place of running jobs on this machine
     #[arg(long, value_name = "FILE")]
     kubeconfig: Option<PathBuf>,
+    /// Registry of the control nodes, for which the namespaces of charts get a pull secret; repeat for more
+    #[arg(long = "registry", value_name = "HOST:PORT", requires = "kubeconfig")]
+    registries: Vec<String>,
+    /// Keep the identity of this agent, and the state of its charts, in a Secret of the Kubernetes cluster
+    #[arg(long, value_name = "NAMESPACE/SECRET", requires = "kubeconfig", value_parser = secret)]
+    keep_in: Option<(String, String)>,
     /// Settings file in TOML
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
@@ -123,7 +129,7 @@ struct RunArguments {
 /// Runs a verb of `muster agent`.
 pub(crate) fn run(arguments: Arguments, global: &console::Global) -> ExitCode {
     let done = match arguments.verb {
-        Verb::Run(run) => run_agent(run, global),
+        Verb::Run(run) => run_agent(*run, global),
         Verb::List(folder) => list(&folder.data, global),
         Verb::Inspect(job) => inspect(&job, global),
         Verb::Stop(stop) => stop_jobs(&stop, global),
@@ -143,7 +149,9 @@ fn run_agent(run: RunArguments, global: &console::Global) -> Result<()> {
     let format = if run.log_format == "json" { LogFormat::Json } else { LogFormat::Text };
     node::start_logs(format, env::var(node::LOG_VARIABLE).ok().as_deref())?;
     let mut config = settings.into_config(run.folder.data, global.server.clone());
-    config.kubeconfig = run.kubeconfig;
+    let (registries, keep_in) = (run.registries, run.keep_in);
+    config.kubernetes =
+        run.kubeconfig.map(|it| KubernetesConfig { kubeconfig: it, registries, keep_in });
     let clock = Arc::new(SystemClock);
     let entropy = Arc::new(identity::SystemEntropy::new());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -153,6 +161,14 @@ fn run_agent(run: RunArguments, global: &console::Global) -> Result<()> {
         agent::run_host_agent(config, ticket, (clock, entropy), until).await
     })?;
     Ok(())
+}
+
+/// Reads `NAMESPACE/SECRET`.
+fn secret(text: &str) -> Result<(String, String), String> {
+    let both =
+        text.split_once('/').filter(|(namespace, name)| !namespace.is_empty() && !name.is_empty());
+    let (namespace, name) = both.ok_or("write it as NAMESPACE/SECRET, such as muster/agent")?;
+    Ok((namespace.to_owned(), name.to_owned()))
 }
 
 /// Handles the signals that this process ignores, as under `nohup`: otherwise all jobs would ignore them too.

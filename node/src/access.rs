@@ -150,22 +150,21 @@ impl<L: Ledger> NodeContext<L> {
         Granted { caller, request: request.into_inner(), deadline, key, auth }
     }
 
-    /// Checks an operator that proved itself with a token, not with a certificate: it may do what `path`, a call,
+    /// Checks a caller that proved itself with a password, not with a certificate: it may do what `path`, a call,
     /// needs.
     ///
     /// # Errors
     /// As [`NodeContext::granted_in_tenant`].
-    pub(crate) async fn authorize_operator(
+    pub(crate) async fn authorize_caller(
         &self,
-        operator: &Name,
+        caller: &Principal,
         (path, tenant): (&str, Option<&Name>),
         deadline: Instant,
     ) -> Result<(), Status> {
         let requirement = api::access::requirement(path);
         let requirement =
             requirement.ok_or_else(|| Status::internal("no access rule for this request"))?;
-        let principal = Principal::Operator { name: operator.clone() };
-        self.authorize(Some(&principal), (requirement, tenant), deadline).await
+        self.authorize(Some(caller), (requirement, tenant), deadline).await
     }
 
     /// Checks the local state. Before a rejection it checks again after a linearizable read,
@@ -244,12 +243,12 @@ impl<T> Granted<T> {
 }
 
 /// The tenants in which `state` gives an operator at least `role`.
-pub(crate) fn visible_to(state: &State, operator: &Name, role: Role) -> Visibility {
-    rules::visibility(state, Some(&Principal::Operator { name: operator.clone() }), role)
+pub(crate) fn visible_to(state: &State, caller: &Principal, role: Role) -> Visibility {
+    rules::visibility(state, Some(caller), role)
 }
 
 /// The caller that the log records for a certificate.
-fn caller_of(principal: &Principal) -> Caller {
+pub(crate) fn caller_of(principal: &Principal) -> Caller {
     match principal {
         Principal::Node { id } => Caller::Node(NodeId(*id)),
         Principal::Agent { tenant, host } => {

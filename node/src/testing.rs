@@ -18,7 +18,7 @@ use identity::{Authority, CertificateBundle, Principal, RotatingCertificate, Sys
 use model::{
     Application, Caller, Clock, ClusterSpec, Command, Deployment, DeploymentSpec, Digest, Draft,
     DriverKind, Labels, Name, NodeId, ObjectSpec, OnDisconnect, Outcome, Registry, RegistryType,
-    Reply, Resources, Role, Scope, State, Strategy, Targets,
+    Reply, Resources, Role, Scope, State, Strategy, Targets, TokenKind,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -182,6 +182,19 @@ impl TestNode {
             _ => Caller::Operator(name("root")),
         };
         self.decide_as(caller, command).await
+    }
+
+    /// Registers a machine as the host that its certificate names.
+    pub(crate) async fn join(&self, papers: &CertificateBundle) {
+        let Principal::Agent { tenant, host } = papers.identity().principal.clone() else { return };
+        let (id, secret_hash) = (name(&format!("machine-of-{tenant}")), "0".repeat(64));
+        let (kind, uses) = (TokenKind::Agent { tenant }, 1);
+        let expires_at = self.context.clock.now().plus_ms(60_000);
+        let (token, hash) = (id.clone(), secret_hash.clone());
+        self.decide(Command::CreateToken { id, kind, secret_hash, expires_at, uses }).await;
+        let key = Digest(identity::key_sha256(papers.cert_pem()).unwrap());
+        let join = Command::UseToken { id: token, secret_hash: hash, host: Some(host), key };
+        self.decide_as(Caller::System, join).await;
     }
 
     pub(crate) async fn bind(&self, operator: &str, scope: Scope, role: Role) {

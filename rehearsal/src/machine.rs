@@ -66,6 +66,7 @@ impl SimulatedGuard {
             started_at_boot_ms: self.started_at,
             exit: self.exit.clone(),
             unready: None,
+            drift: None,
         }
     }
 }

@@ -4,16 +4,15 @@
 //! of its releases are, and keeps a job's specification, state and log in the same files as a guard. A job is running
 //! while its release is installed; an update upgrades the release in place.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::sync::Arc;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use tokio::process::Command;
 use tokio::sync::Mutex;
-use tokio::time::Instant;
 
 use super::{
     Capability, Cause, Driver, DriverError, DriverKind, ExitReason, GuardPhase, Isolation, JobExit,
@@ -21,42 +20,38 @@ use super::{
 };
 use crate::guard::files::{self, removed};
 use crate::guard::logs::{self, RotatedLog};
-use changes::Changes;
-use programs::{finish, spawn};
+use look::{Known, LookedAt};
+use programs::{HELM_MAX, finish, spawn};
 use values::{release_of, values_of, write_values};
-use workloads::Workloads;
 
 mod changes;
+mod drift;
+mod look;
+mod prerequisites;
 mod programs;
+mod pull_secrets;
 mod values;
 mod workloads;
+
+pub(crate) use programs::Kubernetes;
+pub(crate) use pull_secrets::PullSecrets;
 
 /// The folder in a job's folder with the files of its values.
 const VALUES: &str = "values";
 /// The file in a job's folder with the process id of Helm, while it works for the job.
 const AT_WORK: &str = "helm.pid";
-/// How long an answer of the cluster about its workloads counts.
-const FRESH: Duration = Duration::from_millis(1_000);
-/// The same while no pod changes.
-const QUIET: Duration = Duration::from_secs(30);
-/// Workloads follow a change of their pods within this time.
-const SETTLED: Duration = Duration::from_secs(5);
+/// The file in a job's folder with the revision of the release that this driver installed.
+pub(crate) const REVISION: &str = "revision";
 
-/// Installs charts on the cluster of one kubeconfig.
+/// Installs charts on one cluster.
 pub struct HelmDriver {
     /// The folder with one folder for each job.
     jobs: PathBuf,
-    kubeconfig: PathBuf,
+    kubernetes: Kubernetes,
+    pull_secrets: Arc<PullSecrets>,
     known: Mutex<Known>,
-}
-
-/// Answers of the cluster.
-#[derive(Default)]
-struct Known {
-    /// Its last answer, and when it was asked.
-    workloads: Option<(Instant, Workloads)>,
-    /// Changes of its pods.
-    changes: Option<Changes>,
+    /// When the objects of each release were last compared with its chart.
+    compared: Mutex<BTreeMap<JobId, LookedAt>>,
 }
 
 fn disk(attempt: &str) -> impl FnOnce(io::Error) -> DriverError + use<'_> {
@@ -67,15 +62,18 @@ impl HelmDriver {
     /// Opens the driver in the agent's folder.
     ///
     /// # Errors
-    /// When `helm` or `kubectl` is missing, or the kubeconfig cannot be read.
-    pub async fn open(data: &Path, kubeconfig: &Path) -> Result<Self, DriverError> {
+    /// When `helm` or `kubectl` is missing.
+    pub(crate) async fn open(
+        data: &Path,
+        kubernetes: Kubernetes,
+        pull_secrets: Arc<PullSecrets>,
+    ) -> Result<Self, DriverError> {
         let jobs = data.join("jobs");
         fs::create_dir_all(&jobs).map_err(disk("create the driver's folder"))?;
-        let kubeconfig = fs::canonicalize(kubeconfig).map_err(disk("read the kubeconfig"))?;
-        let driver = Self { jobs, kubeconfig, known: Mutex::default() };
-        driver.read("helm", &["version", "--short"]).await?;
-        driver.read("kubectl", &["version", "--client"]).await?;
-        Ok(driver)
+        kubernetes.read("helm", &["version", "--short"], "").await?;
+        kubernetes.read("kubectl", &["version", "--client"], "").await?;
+        let (known, compared) = (Mutex::default(), Mutex::default());
+        Ok(Self { jobs, kubernetes, pull_secrets, known, compared })
     }
 
     fn dir(&self, job: &JobId) -> PathBuf {
@@ -98,43 +96,19 @@ impl HelmDriver {
         written.map_err(disk("write the job's state"))
     }
 
-    /// A program of Kubernetes that speaks to this driver's cluster.
-    fn command(&self, program: &str, arguments: &[&str]) -> Command {
-        let mut command = Command::new(program);
-        command.args(arguments).env("KUBECONFIG", &self.kubeconfig).kill_on_drop(true);
-        for (variable, folder) in [
-            ("HELM_CACHE_HOME", "cache"),
-            ("HELM_CONFIG_HOME", "config"),
-            ("HELM_DATA_HOME", "data"),
-        ] {
-            command.env(variable, self.jobs.join("../helm").join(folder));
-        }
-        command
-    }
-
-    /// Runs a program of Kubernetes. Returns its output, which is that of a success.
-    async fn read(&self, program: &str, arguments: &[&str]) -> Result<Vec<u8>, DriverError> {
-        let output = finish(program, spawn(program, self.command(program, arguments))?, "").await?;
-        if output.status.success() {
-            return Ok(output.stdout);
-        }
-        let text = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-        Err(DriverError::transient(Cause::Guard, format!("{program}: {text}")))
-    }
-
-    /// Runs Helm for a job and appends its output to the job's log.
+    /// Runs Helm for a job, appends its output to the job's log, and returns it.
     async fn helm(
         &self,
         (job, spec): (&JobId, &JobSpec),
         arguments: &[&str],
         input: &str,
-    ) -> Result<(), DriverError> {
+    ) -> Result<String, DriverError> {
         self.end_earlier((job, spec)).await?;
         let at_work = self.dir(job).join(AT_WORK);
-        let process = spawn("helm", self.command("helm", arguments))?;
+        let process = spawn("helm", self.kubernetes.command("helm", arguments))?;
         let pid = process.id().unwrap_or_default().to_string();
         fs::write(&at_work, pid).map_err(disk("write the id of Helm"))?;
-        let output = finish("helm", process, input).await?;
+        let output = finish("helm", process, (input, HELM_MAX)).await?;
         removed(fs::remove_file(&at_work)).map_err(disk("remove the id of Helm"))?;
         for (stream, text) in
             [(LogStream::Stdout, &output.stdout), (LogStream::Stderr, &output.stderr)]
@@ -144,12 +118,17 @@ impl HelmDriver {
             }
         }
         *self.known.lock().await = Known::default();
+        self.compared.lock().await.remove(job);
         if output.status.success() {
-            return Ok(());
+            return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
         }
         let text = String::from_utf8_lossy(&output.stderr);
-        let reason = text.lines().rfind(|line| line.starts_with("Error:")).unwrap_or(text.trim());
-        let reason = reason.trim_start_matches("Error:").trim().to_owned();
+        // Warnings come before the error, and its details in the lines after it.
+        let reason = text.split_once("Error:").map_or(&*text, |(_, reason)| reason);
+        let mut reason = reason.split_whitespace().collect::<Vec<_>>().join(" ");
+        if let Some(pod) = self.hook_trouble(&release_of(spec).1, &reason).await {
+            reason = format!("{reason}; {pod}");
+        }
         Err(DriverError::transient(Cause::Program, format!("helm: {reason}")))
     }
 
@@ -164,7 +143,7 @@ impl HelmDriver {
         let pending = "status in (pending-install, pending-upgrade, pending-rollback)";
         let selector = format!("owner=helm,name={release},{pending}");
         let arguments = ["delete", "secrets", "-n", &namespace, "-l", &selector];
-        self.read("kubectl", &arguments).await.map(drop)
+        self.kubernetes.read("kubectl", &arguments, "").await.map(drop)
     }
 
     /// Installs the release, or upgrades it.
@@ -187,6 +166,8 @@ impl HelmDriver {
         arguments.extend(["--namespace", &namespace, "--create-namespace", "--history-max", "10"]);
         // Notes may tell passwords, and without values Helm would take those of the release.
         arguments.extend(["--hide-notes", "--reset-values"]);
+        // An update ends changes by others.
+        arguments.extend(["--server-side=true", "--force-conflicts"]);
         for file in &written {
             arguments.extend(["--values", file]);
         }
@@ -194,7 +175,12 @@ impl HelmDriver {
         for other in &others {
             arguments.extend(["--set", other]);
         }
-        self.helm((job, &spec), &arguments, &texts.to_string()).await?;
+        prerequisites::apply(&self.kubernetes, &module.path).await?;
+        self.pull_secrets.renew(&namespace).await?;
+        let said = self.helm((job, &spec), &arguments, &texts.to_string()).await?;
+        let revision = said.lines().find_map(|line| line.strip_prefix("REVISION: "));
+        fs::write(self.dir(job).join(REVISION), revision.unwrap_or_default().trim())
+            .map_err(disk("write the release's revision"))?;
         let state = JobState {
             phase: GuardPhase::Running,
             started_at_boot_ms: files::boottime_ms(),
@@ -203,51 +189,6 @@ impl HelmDriver {
         };
         self.keep(job, &state)?;
         Ok(state)
-    }
-
-    /// The job's state, with the first workload that is not ready.
-    async fn look(&self, job: &JobId) -> Result<JobState, DriverError> {
-        let (spec, mut state) = (self.spec(job)?, self.state(job));
-        if state.phase == GuardPhase::Running {
-            let (release, namespace) = release_of(&spec);
-            let mut known = self.known.lock().await;
-            if let Err(error) = self.renew_workloads(&mut known).await {
-                // The chart itself may run well.
-                known.workloads = None;
-                state.unready = Some(error.to_string());
-            }
-            if let Some((_, all)) = &known.workloads {
-                if !all.have_release(&namespace, &release) {
-                    let message = format!("release {release} is gone: another program removed it");
-                    state.phase = GuardPhase::Exited;
-                    state.exit = Some(JobExit::because(ExitReason::GuardLost, message));
-                    return Ok(state);
-                }
-                state.unready = all.unready(&namespace, &release);
-            }
-        }
-        Ok(state)
-    }
-
-    /// Asks the cluster for its workloads if the last answer is too old.
-    async fn renew_workloads(&self, known: &mut Known) -> Result<(), DriverError> {
-        if let Some((at, _)) = &known.workloads {
-            let change = known.changes.as_mut().and_then(Changes::last);
-            let is_quiet = change.is_some_and(|change| change + SETTLED < *at);
-            if at.elapsed() < if is_quiet { QUIET } else { FRESH } {
-                return Ok(());
-            }
-        }
-        let asked_at = Instant::now();
-        if known.changes.as_mut().and_then(Changes::last).is_none() {
-            let watch = ["get", "pods", "-A", "--watch-only", "-o", "name"];
-            known.changes = Changes::follow(self.command("kubectl", &watch)).ok();
-        }
-        let kinds = "deployments,statefulsets,daemonsets,jobs,pods";
-        let objects = self.read("kubectl", &["get", kinds, "-A", "-o", "json"]).await?;
-        let releases = self.read("helm", &["list", "-A", "--max", "10000", "-o", "json"]).await?;
-        known.workloads = Some((asked_at, Workloads::read(&objects, &releases)));
-        Ok(())
     }
 
     /// Keeps the specification of a job, whose release has to be its own.

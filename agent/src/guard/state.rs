@@ -156,6 +156,9 @@ pub struct JobState {
     /// Why its health probes do not let it count as running; `None` if they do.
     #[serde(default)]
     pub unready: Option<String>,
+    /// How its objects on a Kubernetes cluster differ from its chart.
+    #[serde(default)]
+    pub drift: Option<String>,
 }
 
 impl JobState {
@@ -171,6 +174,7 @@ impl JobState {
             isolation: Isolation::default(),
             exit: None,
             unready: None,
+            drift: None,
         }
     }
 

@@ -77,6 +77,7 @@ impl<D: Disk> AgentLoop<D> {
                     started_at_boot_ms: self.deps.driver.boottime_ms(),
                     exit: None,
                     unready: None,
+                    drift: None,
                 },
             };
             self.found.insert(key, known);

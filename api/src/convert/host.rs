@@ -206,7 +206,7 @@ pub(crate) fn driver_from_proto(field: &str, driver: i32) -> Read<DriverKind> {
         Ok(v1::DriverKind::Container) => Ok(DriverKind::Container),
         Ok(v1::DriverKind::Helm) => Ok(DriverKind::Helm),
         Ok(v1::DriverKind::Unspecified) | Err(_) => {
-            field::unknown_word(field, "exec, wasm, container")
+            field::unknown_word(field, "exec, wasm, container, helm")
         }
     }
 }

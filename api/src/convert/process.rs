@@ -19,6 +19,7 @@ pub(crate) fn to_proto(process: &Process) -> Option<v1::Process> {
         devices: process.devices.0.clone(),
         after: process.after.iter().map(Name::to_string).collect(),
         namespace: process.namespace.0.clone(),
+        correct_drift: *process.correct_drift,
     })
 }
 
@@ -37,5 +38,6 @@ pub(crate) fn from_proto(process: Option<v1::Process>) -> Read<Process> {
         devices: process.devices.into(),
         after: field::names::<Vec<_>>("after", &process.after)?.into(),
         namespace: process.namespace.into(),
+        correct_drift: process.correct_drift.into(),
     })
 }

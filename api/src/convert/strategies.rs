@@ -157,10 +157,10 @@ fn process() -> impl Strategy<Value = Process> {
         ("[a-z]{0,3}", "[a-z/]{0,3}", "[A-Z]{0,3}", btree_map("[a-z/]{1,3}", "[a-z]{0,3}", 0..3));
     let volume = ("[a-z/]{1,3}", "[a-z/]{0,3}", any::<bool>())
         .prop_map(|(path, host_path, read_only)| Volume { path, host_path, read_only });
-    let more = (vec(volume, 0..3), words(), vec(name(), 0..3));
+    let more = (vec(volume, 0..3), words(), vec(name(), 0..3), any::<bool>());
     (words(), words(), texts, more).prop_map(|(command, args, texts, more)| {
         let (user, working_dir, stop_signal, files) = texts;
-        let (volumes, devices, after) = more;
+        let (volumes, devices, after, correct_drift) = more;
         let namespace = user.clone();
         Process {
             command,
@@ -173,6 +173,7 @@ fn process() -> impl Strategy<Value = Process> {
             devices: devices.into(),
             after: after.into(),
             namespace: namespace.into(),
+            correct_drift: correct_drift.into(),
         }
     })
 }

@@ -1,10 +1,12 @@
 //! `muster apply` and `muster plan`: send all manifests in one request, which succeeds or fails as a whole.
 
 use crate::{
+    chart::Chart,
     client::request_id,
     command::{Session, edit, image},
     failure::Failure,
     manifest,
+    registry::Registry,
     render::say,
     resource_kind::ResourceKind,
 };
@@ -108,6 +110,9 @@ async fn put_digests(
             continue;
         };
         let tenant = package.resource.split('/').nth(1).unwrap_or_default().to_owned();
+        for application in &mut package.applications {
+            push_chart(session, (&tenant, &manifest.location), application).await?;
+        }
         let images = package.applications.iter_mut().flat_map(|it| it.artifacts.values_mut());
         for text in images.filter(|text| image::is_name(text)) {
             let found = image::resolve(session, &tenant, text).await.map_err(|mut failure| {
@@ -119,6 +124,31 @@ async fn put_digests(
             *text = image.digest;
         }
     }
+    Ok(())
+}
+
+/// Pushes the chart or the resource files that an application names by a path, which begins at its manifest.
+async fn push_chart(
+    session: &Session,
+    (tenant, location): (&str, &str),
+    application: &mut v1::Application,
+) -> Result<(), Failure> {
+    let is_chart = application.driver() == v1::DriverKind::Helm;
+    let image = application.artifacts.get_mut("main");
+    let Some(image) = image.filter(|it| is_chart && it.starts_with(['.', '/'])) else {
+        return Ok(());
+    };
+    let path = std::path::Path::new(location).with_file_name(&*image);
+    let unusable = |why: &str, remedy| {
+        Failure::usage(format!("{location}: {image} {why}"), remedy).at("image")
+    };
+    let chart = Chart::read(&path, Some(&application.name))?;
+    let chart = chart
+        .ok_or_else(|| unusable("has no chart and no Kubernetes resources", "correct the path"))?;
+    if session.dry_run {
+        return Err(unusable("has to be pushed first", "leave out --dry-run"));
+    }
+    *image = chart.push(&Registry::open(&session.client, tenant).await?).await?;
     Ok(())
 }
 

@@ -1,5 +1,7 @@
 //! `muster cluster`: clusters of hosts. The verbs for control nodes are in `members`.
 
+mod import;
+
 use crate::{
     command::{
         Session,
@@ -38,6 +40,12 @@ pub enum Verb {
         #[arg(long, value_name = "FIELD")]
         unset: Vec<String>,
     },
+    /// Make a cluster of a Kubernetes cluster: install the agent there, which then installs Helm charts
+    #[command(after_help = "Examples:\n  \
+        muster cluster import north --kubeconfig north.yaml --label shop=yes\n\
+        \n\
+        This program, `helm` and `kubectl` of this machine become the agent's image. Repeat the command to update it.")]
+    Import(import::Import),
     /// Add hosts to a cluster
     #[command(after_help = "Examples:\n  \
         muster cluster add-host north till-17 till-18")]
@@ -165,6 +173,10 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                 unset(manifest, &removed, &known)
             })
             .await
+        }
+        Verb::Import(wanted) => {
+            import::install(session, &wanted).await?;
+            Box::pin(run(session, wanted.cluster())).await
         }
         Verb::AddHost { name, hosts } => {
             change_members(session, &name, |members| {

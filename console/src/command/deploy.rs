@@ -7,9 +7,11 @@ mod change;
 mod process;
 
 use crate::{
+    chart::Chart,
     command::{Session, apply, edit, image, status},
     failure::Failure,
     manifest, parse,
+    registry::Registry,
     render::{number, say},
     resource_kind::ResourceKind,
 };
@@ -25,13 +27,16 @@ use std::{collections::BTreeMap, path::Path, process::ExitCode, time::Duration};
     muster deploy ./ticker/image --name ticker --cluster north\n  \
     muster deploy sha256:0123... --name ticker --selector color=blue --partitions 8 --wait\n  \
     muster deploy web:1.0 --port 8080 --volume /data --cluster north -- --verbose\n  \
+    muster deploy ./chart --selector shop=yes --values shop.yaml     a Helm chart on this machine\n  \
+    muster deploy ./resources --name shop --cluster north           Kubernetes resources\n  \
     muster deploy shop@1.2 --name shop --cluster north --cluster south --wait=5m\n  \
     muster deploy shop@1.3 --name shop --env LEVEL=debug --unset env.REGION\n\
     \n\
     For a deployment that exists, flags that are left out change nothing. --port, --volume and --device name all of their\n\
     kind: those that were named earlier and are not now are removed.")]
 pub struct Arguments {
-    /// Image to deploy (NAME[:TAG] in the registry, a digest, or a folder or zip to push), or PACKAGE@VERSION
+    /// Image or Helm chart (NAME[:TAG] in the registry, a digest, or a path to push), Kubernetes resources (a file or folder),
+    /// or PACKAGE@VERSION
     what: String,
     /// Name of the deployment [default: the name of the application or package]
     #[arg(long)]
@@ -94,13 +99,6 @@ impl Arguments {
 
     /// Rejects invalid flags before anything is pushed or applied.
     fn check(&self) -> Result<(), Failure> {
-        let path = Path::new(&self.what);
-        if path.join("Chart.yaml").exists() || (self.what.ends_with(".tgz") && path.exists()) {
-            let message = format!("{} is a Helm chart on this machine", self.what);
-            let remedy =
-                "run `helm package` and `helm push`, then deploy NAME:VERSION: docs/charts.md";
-            return Err(Failure::usage(message, remedy).at("what"));
-        }
         if self.stored().is_some() && self.process != ProcessFlags::default() {
             let message = format!("the program of {} is described by its applications", self.what);
             let remedy = "apply another version of the package: docs/manifests.md";
@@ -217,15 +215,27 @@ async fn lone_image(
         ResourceKind::Image.get(&session.client, &resource).await?
     } else if let Some(reference) = arguments.reference() {
         resolved(session, tenant, reference).await?
+    } else if let Some(chart) = Chart::read(Path::new(&arguments.what), arguments.name.as_deref())?
+    {
+        if session.dry_run {
+            return Err(not_pushed(arguments, "`helm push`, and name it"));
+        }
+        let reference = chart.push(&Registry::open(&session.client, tenant).await?).await?;
+        resolved(session, tenant, &reference).await?
     } else if session.dry_run {
         let pushed = image::pushed(session, Path::new(&arguments.what)).await?;
-        pushed.ok_or_else(|| not_pushed(arguments))?
+        pushed.ok_or_else(|| not_pushed(arguments, "`muster image push`"))?
     } else {
         image::push(session, Path::new(&arguments.what)).await?
     };
     let digest = image["digest"].as_str().unwrap_or_default().to_owned();
     let application = &image["application"];
     let mut applied: v1::Application = session.client.read(application)?;
+    if applied.driver() == v1::DriverKind::Helm && arguments.partitions.is_some_and(|it| it > 1) {
+        let message = "a chart has one copy on each cluster".to_owned();
+        let remedy = "leave --partitions out; the chart's own values tell how many pods it has";
+        return Err(Failure::usage(message, remedy).at("partitions"));
+    }
     let name = applied.name.clone();
     let mut suffix = format!("-{}", digest.get(7..15).unwrap_or_default());
     let present = present_package(session, tenant, arguments.name.as_ref().unwrap_or(&name));
@@ -302,10 +312,10 @@ fn policy_of(version: &str) -> Option<String> {
     given.next().map(str::to_owned)
 }
 
-fn not_pushed(arguments: &Arguments) -> Failure {
+fn not_pushed(arguments: &Arguments, how: &str) -> Failure {
     let message = format!("{} is not pushed yet, so its effect is unknown", arguments.what);
-    let remedy = "push it with `muster image push`, and repeat the command";
-    Failure::usage(message, remedy).at("dry_run")
+    let remedy = format!("push it with {how}, and repeat the command");
+    Failure::usage(message, &remedy).at("dry_run")
 }
 
 /// Appends a suffix to an application's version, and cuts the version if both are too long.
@@ -343,14 +353,6 @@ mod tests {
         }
         assert_eq!(read(&["./image", "--on-disconnect=stop"]).check(), Ok(()));
         assert_eq!(read(&["shop@1.0"]).check(), Ok(()));
-    }
-
-    #[test]
-    fn chart_that_was_not_pushed_is_rejected() {
-        let folder = tempfile::tempdir().unwrap();
-        std::fs::write(folder.path().join("Chart.yaml"), "name: web").unwrap();
-        let rejected = read(&[folder.path().to_str().unwrap()]).check().unwrap_err();
-        assert!(rejected.remedy.contains("helm push"));
     }
 
     #[test]

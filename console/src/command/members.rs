@@ -265,17 +265,7 @@ async fn status(client: &Client) -> Result<v1::ControlPlaneStatus, Failure> {
 
 async fn token(client: &Client, ttl: Duration) -> Result<v1::CreateTokenResponse, Failure> {
     let kind = v1::token_kind::Kind::Node(v1::NodeToken {});
-    let request = v1::CreateTokenRequest {
-        kind: Some(v1::TokenKind { kind: Some(kind) }),
-        ttl_ms: parse::ms(ttl),
-        uses: 1,
-    };
-    // Each try would create another token.
-    let call = client.call_as(Effect::NotIdempotent, |channel| {
-        let request = request.clone();
-        async move { v1::tokens_client::TokensClient::new(channel).create(request).await }
-    });
-    call.await
+    super::token::created(client, kind, (Some(ttl), 1)).await
 }
 
 async fn add(session: &Session, host: &str, learner: bool, ttl: Duration) -> Result<(), Failure> {

@@ -1,6 +1,7 @@
 //! `muster token`: manages the tokens with which nodes, agents and operators join, and those of programs.
 
 use crate::{
+    client::Client,
     command::{Session, delete, get},
     failure::Failure,
     parse,
@@ -85,21 +86,25 @@ async fn make(session: &Session, create: Create) -> Result<(), Failure> {
         }
         Kind::Api => Shape::Api(v1::ApiToken { name: create.name.unwrap_or_default() }),
     };
-    let request = v1::CreateTokenRequest {
-        kind: Some(v1::TokenKind { kind: Some(kind) }),
-        ttl_ms: create.ttl.map_or(0, parse::ms),
-        uses: create.uses,
-    };
-    let made = session
-        .client
-        // Each try would create another token.
-        .call_as(Effect::NotIdempotent, |channel| {
-            let request = request.clone();
-            async move { v1::tokens_client::TokensClient::new(channel).create(request).await }
-        })
-        .await?;
+    let made = created(&session.client, kind, (create.ttl, create.uses)).await?;
     if session.printer.is_structured() {
         return session.printer.document(&session.client.json(&made)?);
     }
     session.printer.text(&format!("{}\n", made.token))
+}
+
+/// Creates a token with this lifetime, or the usual one, and number of uses.
+pub(super) async fn created(
+    client: &Client,
+    kind: v1::token_kind::Kind,
+    (ttl, uses): (Option<Duration>, u32),
+) -> Result<v1::CreateTokenResponse, Failure> {
+    let kind = Some(v1::TokenKind { kind: Some(kind) });
+    let request = v1::CreateTokenRequest { kind, ttl_ms: ttl.map_or(0, parse::ms), uses };
+    // Each try would create another token.
+    let call = client.call_as(Effect::NotIdempotent, |channel| {
+        let request = request.clone();
+        async move { v1::tokens_client::TokensClient::new(channel).create(request).await }
+    });
+    call.await
 }

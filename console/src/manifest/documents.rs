@@ -20,10 +20,7 @@ pub(crate) async fn read(
     path: &Path,
     tenant: impl AsyncFnOnce() -> Result<String, Failure>,
 ) -> Result<Vec<Manifest>, Failure> {
-    let mut texts = Vec::new();
-    for file in files(path)? {
-        texts.push((file.display().to_string(), read_text(&file)?));
-    }
+    let texts = texts(path)?;
     let tenant = match texts.iter().any(|(_, text)| split(text).iter().any(|it| needs_tenant(it))) {
         true => tenant().await?,
         false => String::new(),
@@ -45,6 +42,12 @@ pub(crate) async fn read(
         return Err(Failure::usage(message, &remedy).at("file"));
     }
     Ok(all)
+}
+
+/// The texts of these files, with their names.
+pub(crate) fn texts(path: &Path) -> Result<Vec<(String, String)>, Failure> {
+    let read = |file: PathBuf| Ok((file.display().to_string(), read_text(&file)?));
+    files(path)?.into_iter().map(read).collect()
 }
 
 fn files(path: &Path) -> Result<Vec<PathBuf>, Failure> {
@@ -152,7 +155,7 @@ const MARK: char = '\u{feff}';
 
 /// Splits a text into its documents. Blank lines replace the text before each document, so that errors name
 /// the line in the file.
-pub(super) fn split(text: &str) -> Vec<String> {
+pub(crate) fn split(text: &str) -> Vec<String> {
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let is_marker = |line: &str, marker| {
         line.strip_prefix(marker)

@@ -124,6 +124,8 @@ struct ApplicationSpec {
     after: Vec<String>,
     #[serde(default)]
     namespace: String,
+    #[serde(default)]
+    correct_drift: bool,
 }
 
 #[derive(Debug, Deserialize)]
@@ -261,6 +263,7 @@ fn application(spec: ApplicationSpec, text: &str) -> v1::Application {
         devices: spec.devices,
         after: spec.after,
         namespace: spec.namespace,
+        correct_drift: spec.correct_drift,
     };
     v1::Application {
         process: Some(process).filter(|process| *process != v1::Process::default()),
@@ -299,8 +302,9 @@ pub(super) fn driver(word: &str) -> Result<v1::DriverKind, Failure> {
         "exec" => Ok(v1::DriverKind::Exec),
         "wasm" => Ok(v1::DriverKind::Wasm),
         "container" => Ok(v1::DriverKind::Container),
-        "helm" => Ok(v1::DriverKind::Helm),
-        _ => Err(bad("driver", "write exec, wasm, container or helm")),
+        // Resource files become a chart.
+        "helm" | "manifests" => Ok(v1::DriverKind::Helm),
+        _ => Err(bad("driver", "write exec, wasm, container, helm or manifests")),
     }
 }
 

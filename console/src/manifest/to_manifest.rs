@@ -70,6 +70,7 @@ fn application(it: &Value) -> Value {
         "volumes": volumes(&it["process"]["volumes"]),
         "devices": it["process"]["devices"], "after": it["process"]["after"],
         "namespace": it["process"]["namespace"],
+        "correctDrift": Some(true).filter(|set| it["process"]["correct_drift"] == *set),
         "everyHost": Some(true).filter(|set| it["every_host"] == *set),
     })
 }

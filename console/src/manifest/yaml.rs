@@ -5,7 +5,7 @@ use serde::de::DeserializeOwned;
 use serde_saphyr::{Error, MessageFormatter, NonFiniteFloatPolicy, Spanned, UserMessageFormatter};
 
 /// Reads a document. Errors name line, column and field.
-pub(super) fn read<T: DeserializeOwned>(text: &str) -> Result<T, Failure> {
+pub(crate) fn read<T: DeserializeOwned>(text: &str) -> Result<T, Failure> {
     let options = serde_saphyr::options! {
         with_snippet: false,
         // Where a text is meant, `1e999` is one.

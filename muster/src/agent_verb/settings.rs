@@ -59,7 +59,7 @@ impl Settings {
             capacity: self.capacity,
             network: self.network,
             containers: self.containers,
-            kubeconfig: None,
+            kubernetes: None,
             tuning: self.tuning,
             agent_state: self.agent_state,
             wire: self.wire,

@@ -19,7 +19,7 @@ use api::{
 use consensus::Ledger;
 use futures::{StreamExt, stream};
 use identity::{CertificateRequest, JoinToken, Principal};
-use model::{Caller, Command, Digest, NodeId, Role, Scope, TokenKind};
+use model::{Caller, Command, NodeId, Role, Scope, TokenKind};
 use requests::{call, list};
 use std::fmt;
 use tokio::sync::mpsc;
@@ -185,14 +185,7 @@ async fn join(node: &TestNode, papers: &identity::CertificateBundle) {
     if node.context.ledger.read(|state| state.host(&tenant, &host).is_none()) {
         return;
     }
-    let (id, secret_hash) = (name(&format!("machine-of-{tenant}")), "0".repeat(64));
-    let (kind, uses) = (TokenKind::Agent { tenant }, 1);
-    let expires_at = node.context.clock.now().plus_ms(60_000);
-    let (token, hash) = (id.clone(), secret_hash.clone());
-    node.decide(Command::CreateToken { id, kind, secret_hash, expires_at, uses }).await;
-    let key = Digest(identity::key_sha256(papers.cert_pem()).unwrap());
-    let join = Command::UseToken { id: token, secret_hash: hash, host: Some(host), key };
-    node.decide_as(Caller::System, join).await;
+    node.join(papers).await;
 }
 
 #[tokio::test]

@@ -41,6 +41,7 @@ impl<L: Ledger> Service for Nodes<L> {
                 ))
             });
         let Page { rows: nodes, next: next_page_token, revision } = page.await?;
-        Ok(Response::new(v1::ListNodesResponse { nodes, next_page_token, revision }))
+        let web = self.0.context.web_addr();
+        Ok(Response::new(v1::ListNodesResponse { nodes, next_page_token, revision, web }))
     }
 }

@@ -1,7 +1,7 @@
 //! The caller of a request at the web port.
 //!
-//! An API token is the password of an operator: with HTTP Basic under any user name, or as a bearer token. Then the
-//! same access check applies as for the operator's own calls.
+//! An API token is the password of an operator, a pass that of the holder of a certificate: with HTTP Basic under any
+//! user name, or as a bearer token. Then the same access check applies as for the caller's own calls.
 
 use crate::NodeContext;
 use consensus::Ledger;
@@ -9,8 +9,8 @@ use hyper::{
     HeaderMap,
     header::{AUTHORIZATION, HOST, ORIGIN},
 };
-use identity::ApiToken;
-use model::{Name, TokenKind};
+use identity::{ApiToken, Principal, password_of};
+use model::{Digest, Name, TokenKind};
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -23,24 +23,52 @@ pub(super) enum Unproven {
     Failed(Status),
 }
 
-/// The operator that proved itself with a request's headers.
+/// The caller that proved itself with a request's headers. `pulls` is the repository that the request only reads;
+/// empty for the registry's root.
 pub(super) async fn caller<L: Ledger>(
     context: &NodeContext<L>,
     headers: &HeaderMap,
+    pulls: Option<&str>,
     deadline: Instant,
-) -> Result<Name, Unproven> {
+) -> Result<Principal, Unproven> {
+    let of = |name| Principal::Operator { name };
     if !headers.contains_key(AUTHORIZATION) {
         let anonymous = Name::new(&context.config.web.anonymous).ok();
-        return anonymous.filter(|_| is_local(headers)).ok_or(Unproven::Unauthenticated);
+        return anonymous.filter(|_| is_local(headers)).map(of).ok_or(Unproven::Unauthenticated);
     }
     let shown = headers.get(AUTHORIZATION).and_then(|it| it.to_str().ok());
-    let token = shown.and_then(ApiToken::from_authorization).ok_or(Unproven::Unauthenticated)?;
-    if let Some(operator) = operator(context, &token) {
-        return Ok(operator);
+    let password = shown.and_then(password_of).ok_or(Unproven::Unauthenticated)?;
+    let look = || match password.expose().parse::<ApiToken>() {
+        Ok(token) => operator(context, &token).map(of),
+        Err(_) => holder(context, password.expose(), pulls),
+    };
+    if let Some(caller) = look() {
+        return Ok(caller);
     }
-    // The token may have been created a moment ago, through another node.
+    // The token may have been created, or the agent may have joined, a moment ago through another node.
     context.linearize(deadline).await.map_err(Unproven::Failed)?;
-    operator(context, &token).ok_or(Unproven::Unauthenticated)
+    look().ok_or(Unproven::Unauthenticated)
+}
+
+/// The holder of a pass. An agent counts only while no other machine has joined as its host.
+fn holder<L: Ledger>(
+    context: &NodeContext<L>,
+    pass: &str,
+    pulls: Option<&str>,
+) -> Option<Principal> {
+    let (peer, only) = context.authority.trust().holder_of(pass, context.clock.now().0)?;
+    if only.is_some_and(|only| pulls != Some("") && pulls != Some(&only)) {
+        return None;
+    }
+    let is_current = match &peer.principal {
+        Principal::Operator { .. } => true,
+        Principal::Agent { tenant, host } => {
+            let key = Digest(peer.key_sha256);
+            context.ledger.read(|state| state.is_enrolled_as(tenant, host, key))
+        }
+        Principal::Node { .. } => false,
+    };
+    is_current.then_some(peer.principal)
 }
 
 fn operator<L: Ledger>(context: &NodeContext<L>, token: &ApiToken) -> Option<Name> {

@@ -23,8 +23,8 @@ impl<L: Ledger, D: Disk> Web<L, D> {
         let context = &self.context;
         let limit = Duration::from_millis(context.config.server.call_timeout_ms);
         let deadline = Instant::now() + limit;
-        let operator = match caller(context, headers, deadline).await {
-            Ok(operator) => operator,
+        let caller = match caller(context, headers, None, deadline).await {
+            Ok(caller) => caller,
             Err(Unproven::Unauthenticated) => {
                 let message = "show an API token of an operator that may see the cluster\n";
                 let mut response = text(StatusCode::UNAUTHORIZED, message);
@@ -36,7 +36,7 @@ impl<L: Ledger, D: Disk> Web<L, D> {
                 return text(StatusCode::SERVICE_UNAVAILABLE, "no leader confirmed the token\n");
             }
         };
-        if context.authorize_operator(&operator, (LIKE, None), deadline).await.is_err() {
+        if context.authorize_caller(&caller, (LIKE, None), deadline).await.is_err() {
             return text(StatusCode::FORBIDDEN, "the operator has no role in the whole cluster\n");
         }
         let mut response = Response::new(full(self.series()));

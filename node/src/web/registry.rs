@@ -24,7 +24,8 @@ use hyper::{
     HeaderMap, Method, Request, Response, StatusCode,
     header::{CONTENT_LENGTH, HeaderName, HeaderValue},
 };
-use model::{Caller, Command, Content, ContentDigest, ContentName, ContentValue, Name, Repository};
+use identity::Principal;
+use model::{Command, Content, ContentDigest, ContentName, ContentValue, Name, Repository};
 use path::{Query, Target};
 use std::{sync::Mutex, time::Duration};
 use storage::Disk;
@@ -43,9 +44,9 @@ pub(super) struct Registry<L: Ledger, D: Disk> {
     uploads: Mutex<Uploads<D>>,
 }
 
-/// A repository, and an operator that may do what it asks for.
+/// A repository, and a caller that may do what it asks for.
 struct Access {
-    operator: Name,
+    caller: Principal,
     tenant: Name,
     repository: Repository,
 }
@@ -106,8 +107,9 @@ impl<L: Ledger, D: Disk> Registry<L, D> {
 
     async fn route(&self, request: Request<Body>) -> Answer {
         let deadline = self.deadline();
-        let operator = caller(self.context(), request.headers(), deadline).await;
-        let operator = operator.map_err(|unproven| match unproven {
+        let pulls = pulled_repository(&request);
+        let caller = caller(self.context(), request.headers(), pulls.as_deref(), deadline).await;
+        let caller = caller.map_err(|unproven| match unproven {
             Unproven::Unauthenticated => Failure::unauthenticated(),
             Unproven::Failed(status) => status.into(),
         })?;
@@ -123,7 +125,7 @@ impl<L: Ledger, D: Disk> Registry<L, D> {
         };
         let place = match &target {
             Target::Base => return Ok(empty(StatusCode::OK)),
-            Target::Catalog => return self.catalog(&operator, &query),
+            Target::Catalog => return self.catalog(&caller, &query),
             Target::Tags(place)
             | Target::Uploads(place)
             | Target::Upload(place, _)
@@ -131,7 +133,7 @@ impl<L: Ledger, D: Disk> Registry<L, D> {
             | Target::Manifest(place, _)
             | Target::Referrers(place, _) => place.clone(),
         };
-        let access = self.access(operator, place, right).await?;
+        let access = self.access(caller, place, right).await?;
         match (&method, target) {
             (&Method::GET | &Method::HEAD, Target::Tags(_)) => self.tags(&access, &query),
             (&Method::POST, Target::Uploads(_)) => self.begin(&access, &query, request).await,
@@ -171,14 +173,14 @@ impl<L: Ledger, D: Disk> Registry<L, D> {
 
     async fn access(
         &self,
-        operator: Name,
+        caller: Principal,
         (tenant, repository): (Name, Repository),
         right: Right,
     ) -> Result<Access, Failure> {
         let context = self.context();
         let need = (right.like(), Some(&tenant));
-        context.authorize_operator(&operator, need, self.deadline()).await?;
-        Ok(Access { operator, tenant, repository })
+        context.authorize_caller(&caller, need, self.deadline()).await?;
+        Ok(Access { caller, tenant, repository })
     }
 
     /// The content under a name. Another node may have stored it a moment ago.
@@ -215,11 +217,23 @@ impl<L: Ledger, D: Disk> Registry<L, D> {
     /// Decides a command and waits until this node has its effect.
     async fn decide(&self, access: &Access, command: Command) -> Result<(), Failure> {
         let (context, deadline) = (self.context(), self.deadline());
-        let caller = Caller::Operator(access.operator.clone());
+        let caller = crate::access::caller_of(&access.caller);
         let (revision, _) = context.decided(caller, None, command, deadline).await?;
         let applied = context.ledger.wait_for(revision, deadline).await;
         applied.map_err(|error| crate::grpc_status::of_ledger(&error))?;
         Ok(())
+    }
+}
+
+/// The repository from which a request reads a blob or manifest; empty for the registry's root.
+fn pulled_repository(request: &Request<Body>) -> Option<String> {
+    let reads = matches!(*request.method(), Method::GET | Method::HEAD);
+    match Target::of(request.uri().path()).ok().filter(|_| reads)? {
+        Target::Base => Some(String::new()),
+        Target::Blob((tenant, repository), _) | Target::Manifest((tenant, repository), _) => {
+            Some(format!("{tenant}/{repository}"))
+        }
+        _ => None,
     }
 }
 

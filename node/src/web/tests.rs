@@ -35,7 +35,7 @@ impl Answer {
 /// An operator's view of a node's web port.
 struct Client<'a> {
     node: &'a TestNode,
-    token: Option<identity::ApiToken>,
+    password: Option<String>,
 }
 
 impl Client<'_> {
@@ -49,8 +49,8 @@ impl Client<'_> {
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
-        if let Some(token) = &self.token {
-            request = request.header(AUTHORIZATION, format!("Bearer {token}"));
+        if let Some(password) = &self.password {
+            request = request.header(AUTHORIZATION, format!("Bearer {password}"));
         }
         let response = self.node.web.clone().answer(request.body(full(body)).unwrap()).await;
         let (parts, body) = response.into_parts();
@@ -83,7 +83,7 @@ async fn client<'a>(node: &'a TestNode, operator: &str, role: Role) -> Client<'a
         uses: 1,
     };
     node.decide(create).await;
-    Client { node, token: Some(token) }
+    Client { node, password: Some(token.to_string()) }
 }
 
 async fn start() -> TestNode {
@@ -98,7 +98,7 @@ async fn tokens_have_the_rights_of_their_operator() {
     let node = start().await;
     let (writer, reader) =
         (client(&node, "ci", Role::Operator).await, client(&node, "ann", Role::Viewer).await);
-    let anonymous = Client { node: &node, token: None };
+    let anonymous = Client { node: &node, password: None };
     let refused = anonymous.get("/v2/").await;
     assert_eq!((refused.status, refused.code().as_str()), (401, "UNAUTHORIZED"));
     assert_eq!(refused.header(WWW_AUTHENTICATE), "Basic realm=\"muster\"");
@@ -109,13 +109,49 @@ async fn tokens_have_the_rights_of_their_operator() {
     assert_eq!(reader.send(uploads, &[], "").await.status, 403);
     let elsewhere = writer.send(("POST", "/v2/other/web/blobs/uploads/"), &[], "").await;
     assert_eq!((elsewhere.status, elsewhere.code().as_str()), (404, "NAME_UNKNOWN"));
-    let id = name(reader.token.as_ref().unwrap().id());
+    let token: identity::ApiToken = reader.password.as_ref().unwrap().parse().unwrap();
+    let id = name(token.id());
     node.decide(Command::RevokeToken { id }).await;
     assert_eq!(reader.get("/v2/").await.status, 401);
     assert_eq!(writer.get("/metrics").await.status, 403, "a role in one tenant");
     node.bind("ci", Scope::Cluster, Role::Viewer).await;
     let metrics = writer.get("/metrics").await;
     assert!(String::from_utf8_lossy(&metrics.body).contains("\nmuster_content_bytes 5\n"));
+}
+
+#[tokio::test]
+async fn pass_of_an_agent_pulls_from_its_tenant_only() {
+    let node = start().await;
+    let writer = client(&node, "ci", Role::Operator).await;
+    let digest = writer.push_blob("acme/web", b"layer").await;
+    let papers = node.bundle(crate::testing::agent("acme", "h1"));
+    let pass = papers.pass(node.context.clock.now().plus_ms(60_000).0, None).unwrap();
+    let agent = Client { node: &node, password: Some(pass.expose().clone()) };
+    let blob = format!("/v2/acme/web/blobs/{digest}");
+    assert_eq!(agent.get(&blob).await.status, 401, "it has not joined");
+    node.join(&papers).await;
+    assert_eq!(agent.get(&blob).await.body, "layer");
+    assert_eq!(agent.get("/v2/other/web/tags/list").await.status, 404);
+    let push = agent.send(("POST", "/v2/acme/web/blobs/uploads/"), &[], "").await;
+    assert_eq!((push.status, push.code().as_str()), (403, "DENIED"));
+    assert_eq!(agent.get("/v2/_catalog").await.json(), json!({"repositories": []}));
+    assert_eq!(agent.get("/metrics").await.status, 403);
+}
+
+#[tokio::test]
+async fn limited_pass_pulls_from_its_repository_only() {
+    let node = start().await;
+    let writer = client(&node, "ci", Role::Admin).await;
+    let digest = writer.push_blob("acme/web", b"layer").await;
+    writer.push_blob("acme/db", b"layer").await;
+    let papers = node.bundle(crate::testing::operator("ci"));
+    let pass = papers.pass(node.context.clock.now().plus_ms(60_000).0, Some("acme/web")).unwrap();
+    let pod = Client { node: &node, password: Some(pass.expose().clone()) };
+    let blob = format!("/v2/acme/web/blobs/{digest}");
+    assert_eq!(pod.get(&blob).await.body, "layer");
+    assert_eq!(pod.get(&format!("/v2/acme/db/blobs/{digest}")).await.status, 401);
+    assert_eq!(pod.send(("DELETE", &blob), &[], "").await.status, 401);
+    assert_eq!(pod.get("/v2/_catalog").await.status, 401);
 }
 
 #[tokio::test]

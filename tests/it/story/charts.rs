@@ -1,190 +1,274 @@
-//! Helm charts on real Kubernetes clusters, deployed by label, updated in waves, broken, and uninstalled.
+//! A Helm chart and a container in one package, on Kubernetes clusters and plain hosts: deployed by label, updated in
+//! waves, broken, changed by others, and uninstalled.
 
-use super::{Steps, web::run};
-use crate::BINARY;
-use serde_json::Value;
-use std::{
-    fs,
-    path::{Path, PathBuf},
-    process::Command,
+mod kubernetes;
+
+use super::{
+    Steps,
+    containers::{Registry, layout, output},
+    web::{add_host, fetch, run},
 };
-use tests::{Cluster, Settings, until};
+use crate::BINARY;
+use kubernetes::Kubernetes;
+use serde_json::{Value, json};
+use std::{fs, path::Path, process::Command};
+use tests::{Cluster, Settings, until, until_some};
 
-/// A Kubernetes cluster of one node, in namespaces of its own.
-struct Kubernetes {
-    folder: PathBuf,
+const TEXT: &str = ".spec.template.spec.containers[0].env[0].value";
+
+/// The control nodes' registry, which has images and charts.
+struct Shop {
+    cluster: Cluster,
+    registry: Registry,
+    /// `host:port`.
+    address: String,
 }
 
-impl Kubernetes {
-    fn tool(verb: &str, folder: &Path) -> Option<String> {
-        let tool = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/kubernetes/k8s-dev");
-        let output = Command::new(tool).arg(verb).arg(folder).output().unwrap();
-        let said = String::from_utf8_lossy(&output.stdout).trim().to_owned();
-        if !output.status.success() {
-            println!("{}", String::from_utf8_lossy(&output.stderr));
+impl Shop {
+    fn start() -> Self {
+        let cluster = Cluster::start(BINARY, Settings::new(1));
+        cluster.cli(&["tenant", "create", "acme"]).ok();
+        let registry = Registry::of(&cluster);
+        let info = cluster.cli(&["control", "info", "1", "-o", "json"]).json();
+        let address = info["web"].as_str().unwrap().to_owned();
+        Self { cluster, registry, address }
+    }
+
+    /// Pushes the image with docker where its daemon runs, else with skopeo. Returns the client's name.
+    fn push_image(&self) -> &'static str {
+        let image = layout(self.cluster.root(), "1.0", true);
+        if !Command::new("docker").arg("info").output().is_ok_and(|it| it.status.success()) {
+            self.registry.push(&self.cluster, &image, "acme/page:1.0");
+            return "skopeo";
         }
-        output.status.success().then_some(said)
+        let root = self.cluster.root().to_str().unwrap();
+        let (name, archive) =
+            (format!("{}/acme/page:1.0", self.address), format!("{root}/page.tar"));
+        let (from, to) =
+            (format!("oci:{}", image.display()), format!("docker-archive:{archive}:{name}"));
+        output("skopeo", &["copy", "--insecure-policy", &from, &to]);
+        let docker = |words: &[&str]| output("docker", &[&["--config", root], words].concat());
+        let (user, password) = self.registry.login.split_once(':').unwrap();
+        docker(&["load", "-i", &archive]);
+        docker(&["login", &self.address, "-u", user, "-p", password]);
+        docker(&["push", &name]);
+        docker(&["rmi", &name]);
+        "docker"
     }
 
-    fn start(folder: PathBuf) -> Option<Self> {
-        let started = Self { folder };
-        Self::tool("up", &started.folder)?;
-        Some(started)
+    /// Packages a version of the chart and pushes it with Helm.
+    fn push_chart(&self, version: &str) {
+        let chart = Path::new(env!("CARGO_MANIFEST_DIR")).join("kubernetes/chart");
+        let root = self.cluster.root().to_str().unwrap();
+        let package = ["package", chart.to_str().unwrap(), "--version", version, "-d", root];
+        output("helm", &package);
+        let (archive, to) =
+            (format!("{root}/web-{version}.tgz"), format!("oci://{}/acme", self.address));
+        let authority = self.registry.certificates.join("ca.crt");
+        let (user, password) = self.registry.login.split_once(':').unwrap();
+        let login = ["--username", user, "--password", password];
+        let trust = ["--ca-file", authority.to_str().unwrap()];
+        output("helm", &[&["push", &archive, &to], &trust[..], &login].concat());
     }
 
-    fn kubeconfig(&self) -> PathBuf {
-        self.folder.join("kubeconfig")
+    /// Joins a Kubernetes cluster through an agent outside of it, and a plain host beside it.
+    fn join(&mut self, kubernetes: &Kubernetes, name: &str) {
+        let kubeconfig = kubernetes.kubeconfig().display().to_string();
+        let flags = ["--kubeconfig", &kubeconfig, "--registry", &self.address];
+        self.cluster.add_agent("acme", name, &flags);
+        let till = format!("{name}-till");
+        add_host(&mut self.cluster, &till);
+        let members = format!("{name},{till}");
+        run(&self.cluster, &["cluster", "create", name, "--members", &members]).ok();
+        run(&self.cluster, &["cluster", "label", name, "shop=yes"]).ok();
     }
 
-    /// The output of a program that speaks to this cluster.
-    fn ask(&self, program: &str, arguments: &[&str]) -> String {
-        let mut command = Command::new(program);
-        let output = command.args(arguments).env("KUBECONFIG", self.kubeconfig()).output().unwrap();
-        String::from_utf8_lossy(&output.stdout).into_owned()
+    /// A package of the chart and a container, on every cluster with the label.
+    fn apply(&self, version: &str, values: &Value, correct_drift: bool) {
+        let mut values = values.clone();
+        values["image"] = format!("{}/acme/page:1.0", self.address).into();
+        let web = json!({
+            "name": "web", "version": version, "driver": "helm", "numPartitions": 1, "image": format!("web:{version}"),
+            "env": values, "correctDrift": correct_drift,
+        });
+        let page = json!({
+            "name": "page", "version": "1.0", "driver": "container", "numPartitions": 1, "image": "page:1.0",
+            "ports": { "http": "auto" },
+        });
+        let package = json!({
+            "apiVersion": "muster/v1", "kind": "Package", "metadata": { "name": "shop" },
+            "spec": { "version": version, "applications": [web, page] },
+        });
+        let deployment = json!({
+            "apiVersion": "muster/v1", "kind": "Deployment", "metadata": { "name": "shop" },
+            "spec": { "package": "shop", "version": version, "targets": { "selector": { "shop": "yes" } } },
+        });
+        let file = self.cluster.root().join("shop.yaml");
+        fs::write(&file, format!("{package}\n---\n{deployment}\n")).unwrap();
+        run(&self.cluster, &["apply", "-f", file.to_str().unwrap()]).ok();
     }
 
-    /// The text that the chart's deployment serves; empty if it is not there.
-    fn text(&self) -> String {
-        let path = "jsonpath={.spec.template.spec.containers[0].env[0].value}";
-        self.ask("kubectl", &["get", "deployment", "web", "-o", path])
+    /// The pages of the containers.
+    fn pages(&self) -> Vec<String> {
+        let listed = run(&self.cluster, &["get", "endpoints", "shop", "-o", "json"]).json();
+        let items = listed["items"].as_array().cloned().unwrap_or_default();
+        let page = |it: &Value| fetch(it["address"].as_str().unwrap_or_default(), "/");
+        items.iter().map(|it| page(it).map_or(String::new(), |it| it.1)).collect()
+    }
+
+    fn status(&self) -> String {
+        run(&self.cluster, &["status", "shop"]).stdout
     }
 }
 
-impl Drop for Kubernetes {
-    fn drop(&mut self) {
-        Self::tool("down", &self.folder);
+/// The texts that the chart's servers have.
+fn texts(clusters: &[&Kubernetes]) -> Vec<String> {
+    clusters.iter().map(|it| it.field("deployment/shop-web", TEXT)).collect()
+}
+
+fn is_ready() -> bool {
+    let has = |program: &&str| Command::new(program).arg("--help").output().is_ok();
+    let missing = ["helm", "kubectl", "skopeo", "busybox"].into_iter().find(|it| !has(it));
+    if let Some(program) = missing {
+        println!("skipped: there is no {program}");
     }
-}
-
-const TEMPLATE: &str = r#"
-apiVersion: apps/v1
-kind: Deployment
-metadata: {name: {{ .Release.Name }}}
-spec:
-  selector: {matchLabels: {app: {{ .Release.Name }}}}
-  template:
-    metadata: {labels: {app: {{ .Release.Name }}}}
-    spec:
-      terminationGracePeriodSeconds: 0
-      containers:
-      - name: web
-        image: {{ .Values.image }}
-        env: [{name: TEXT, value: {{ quote .Values.text }}}]
-        command: [sh, -c, "mkdir /www; echo $TEXT > /www/index.html; exec httpd -f -h /www"]
-        readinessProbe: {tcpSocket: {port: 80}, periodSeconds: 1}
----
-apiVersion: batch/v1
-kind: Job
-metadata:
-  name: {{ .Release.Name }}-prepare
-  annotations: {helm.sh/hook: "pre-install,pre-upgrade", helm.sh/hook-delete-policy: "before-hook-creation,hook-succeeded"}
-spec:
-  template:
-    spec:
-      restartPolicy: Never
-      containers: [{name: prepare, image: localhost/busybox:1, command: ["true"]}]
-"#;
-
-/// Packages a version of the chart and pushes it to the cluster's registry.
-fn push(cluster: &Cluster, login: &str, version: &str, image: &str) {
-    let folder = cluster.root().join(format!("chart-{version}"));
-    fs::create_dir_all(folder.join("templates")).unwrap();
-    fs::write(folder.join("templates/web.yaml"), TEMPLATE).unwrap();
-    let chart = format!("{{apiVersion: v2, name: web, version: {version}}}");
-    fs::write(folder.join("Chart.yaml"), chart).unwrap();
-    fs::write(folder.join("values.yaml"), format!("{{text: hello, image: '{image}'}}")).unwrap();
-    let helm = |arguments: &[&str]| {
-        let output = Command::new("helm").args(arguments).output().unwrap();
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    };
-    let root = cluster.root().to_str().unwrap();
-    helm(&["package", folder.to_str().unwrap(), "--destination", root]);
-    let info = cluster.cli(&["control", "info", "1", "-o", "json"]).json();
-    let address = format!("oci://{}/acme", info["web"].as_str().unwrap());
-    let (user, password) = login.split_once(':').unwrap();
-    let authority = cluster.nodes[0].folder.join("admin/ca.pem");
-    let trust = ["--ca-file", authority.to_str().unwrap()];
-    let login = ["--username", user, "--password", password];
-    let archive = format!("{root}/web-{version}.tgz");
-    helm(&[&["push", &archive, &address], &trust[..], &login[..]].concat());
-}
-
-/// A host that stands for a Kubernetes cluster, in a cluster of its own.
-fn join(cluster: &mut Cluster, kubernetes: &Kubernetes, name: &str) {
-    let kubeconfig = kubernetes.kubeconfig().display().to_string();
-    cluster.add_agent("acme", name, &["--kubeconfig", &kubeconfig]);
-    run(cluster, &["cluster", "create", name, "--members", name]).ok();
-}
-
-fn status(cluster: &Cluster) -> Value {
-    run(cluster, &["get", "deployment", "web", "-o", "json"]).json()
+    missing.is_none()
 }
 
 #[test]
 fn charts_reach_clusters_by_label() {
-    let has = |program: &str| Command::new(program).arg("version").output().is_ok();
-    if let Some(missing) = ["helm", "kubectl"].into_iter().find(|program| !has(program)) {
-        println!("skipped: there is no {missing}");
+    if !is_ready() {
         return;
     }
     let mut steps = Steps::begin("charts");
-    let mut cluster = Cluster::start(BINARY, Settings::new(1));
-    let folder = |name: &str| cluster.root().join(name);
-    let (north, south) = (Kubernetes::start(folder("k1")), Kubernetes::start(folder("k2")));
-    let (Some(north), Some(south)) = (north, south) else {
+    let mut shop = Shop::start();
+    let Some([north, south, west]) = Kubernetes::start(shop.cluster.root()) else {
         println!("skipped: this machine runs no Kubernetes");
         return;
     };
-    cluster.cli(&["tenant", "create", "acme"]).ok();
-    join(&mut cluster, &north, "north");
-    run(&cluster, &["cluster", "label", "north", "shop=yes"]).ok();
-    cluster.cli(&["role", "bind", "ci", "operator", "--tenant", "acme"]).ok();
-    let login = format!("ci:{}", cluster.token(&["--kind", "api", "--name", "ci"]));
-    steps.done("a control node, and two Kubernetes clusters of which one has joined");
+    for kubernetes in [&north, &south, &west] {
+        kubernetes.trust(&shop.address, &shop.registry.certificates.join("ca.crt"));
+    }
+    shop.join(&north, "north");
+    shop.join(&south, "south");
+    steps.done(
+        "a control node, three Kubernetes clusters of which two have joined, and two plain hosts",
+    );
 
-    push(&cluster, &login, "1.0.0", "localhost/busybox:1");
-    let flags = ["--selector", "shop=yes", "--set", "text=first", "--wait=90s"];
-    run(&cluster, &[&["deploy", "web:1.0.0"], &flags[..]].concat()).ok();
-    assert_eq!(north.text(), "first");
-    assert!(north.ask("helm", &["list"]).contains("deployed"));
-    steps.done("helm pushes a chart, and it runs on the cluster with the label");
+    let client = shop.push_image();
+    shop.push_chart("1.0.0");
+    shop.apply("1.0.0", &json!({ "text": "first" }), false);
+    run(&shop.cluster, &["status", "shop", "--wait=120s"]).ok();
+    assert_eq!(texts(&[&north, &south]), ["first", "first"]);
+    assert_eq!(shop.pages(), ["1.0", "1.0"]);
+    let page = north.field("page/shop-web", "['title','account']");
+    assert_eq!(
+        page, "shop-web of web default",
+        "a resource of the chart's own kind, by tpl and lookup"
+    );
+    assert_eq!(north.field("configmap/shop-web-greeting", ".data.greeting"), "welcome");
+    steps.done(&format!("{client} and helm push, and chart and container of one package run"));
 
-    join(&mut cluster, &south, "south");
-    run(&cluster, &["cluster", "label", "south", "shop=yes"]).ok();
-    until("the second cluster has the chart", 60, || south.text() == "first");
-    run(&cluster, &["status", "web", "--wait=60s"]).ok();
-    steps.done("the other cluster gets the label, and the chart without a command");
-
-    push(&cluster, &login, "1.1.0", "localhost/busybox:1");
-    run(&cluster, &["deploy", "web:1.1.0", "--set", "text=second"]).ok();
-    run(&cluster, &["rollout", "status", "web", "--wait=90s"]).ok();
-    assert_eq!([north.text(), south.text()], ["second", "second"]);
-    assert!(north.ask("helm", &["history", "web"]).contains("web-1.1.0"));
+    shop.push_chart("1.1.0");
+    shop.apply("1.1.0", &json!({ "text": "second" }), false);
+    run(&shop.cluster, &["rollout", "status", "shop", "--wait=120s"]).ok();
+    assert_eq!(texts(&[&north, &south]), ["second", "second"]);
+    assert!(north.ask("helm", &["history", "shop-web"]).contains("web-1.1.0"));
     steps.done("an update goes over both, as new revisions of the releases");
 
-    push(&cluster, &login, "2.0.0", "localhost/missing:1");
-    run(&cluster, &["deploy", "web:2.0.0", "--unset", "set"]).ok();
-    let waits =
-        |job: &Value| job.to_string().contains("ErrImage") || job.to_string().contains("ImagePull");
-    until("the reason of the pod is shown", 60, || {
-        waits(&run(&cluster, &["get", "jobs", "-o", "json"]).json())
+    shop.push_chart("2.0.0");
+    shop.apply("2.0.0", &json!({ "text": "third", "prepare": "false" }), false);
+    let held = until_some("the update is held", 150, || {
+        let status = run(&shop.cluster, &["rollout", "status", "shop"]);
+        status.stdout.contains("held").then_some(status.stdout)
     });
-    let mut texts = [north.text(), south.text()];
-    texts.sort();
-    assert_eq!(texts, ["hello", "second"], "one cluster has the update: {}", status(&cluster));
-    run(&cluster, &["rollback", "web"]).ok();
-    run(&cluster, &["status", "web", "--wait=90s"]).ok();
-    steps.done("a version without an image stops at the first cluster, and is rolled back");
+    assert!(held.contains("exit code 1"), "the reason of the hook's pod: {held}");
+    assert!(!south.ask("helm", &["history", "shop-web"]).contains("web-2.0.0"));
+    run(&shop.cluster, &["rollback", "shop"]).ok();
+    run(&shop.cluster, &["status", "shop", "--wait=90s"]).ok();
+    assert_eq!(texts(&[&north, &south]), ["second", "second"]);
+    let why = held.lines().next().unwrap_or_default();
+    steps
+        .done(&format!("a version whose hook fails stops at the first cluster and returns: {why}"));
 
-    north.ask("helm", &["uninstall", "web"]);
-    assert_eq!(north.text(), "");
-    until("the release is back", 60, || north.text() == "second");
-    steps.done("a release that somebody removed comes back");
+    import(&mut shop, &west);
+    until("the third cluster has all", 120, || {
+        texts(&[&west]) == ["second"] && shop.pages() == ["1.0"; 3]
+    });
+    run(&shop.cluster, &["status", "shop", "--wait=60s"]).ok();
+    steps.done("a third cluster gets the label, and all of it without a command");
 
-    run(&cluster, &["delete", "deployment", "web"]).ok();
+    // The uninstall at the end shows that the new pod knows the release.
+    west.ask("kubectl", &["delete", "pods", "-n", "muster", "--all"]);
+    resources(&shop, &west);
+    steps.done("a new pod of its agent applies resource files with a secret, and prunes one");
+
+    drift(&shop, &north);
+    steps.done("changes by others are shown, and corrected where the package says so");
+
+    run(&shop.cluster, &["delete", "deployment", "shop"]).ok();
     until("no release is left", 60, || {
-        let lists = [&north, &south].map(|it| it.ask("helm", &["list"]));
-        lists.iter().all(|list| list.starts_with("NAME") && !list.contains("web"))
+        [&north, &south, &west].iter().all(|it| !it.ask("helm", &["list", "-q"]).contains("shop"))
     });
-    steps.done("the chart is uninstalled");
+    assert!(north.field("crd/pages.example.com", ".metadata.name").starts_with("pages"));
+    steps.done("the package is uninstalled, and definitions of kinds stay");
+}
+
+/// Installs the agent in a cluster, whose pods reach this machine through their node only.
+fn import(shop: &mut Shop, west: &Kubernetes) {
+    west.reach(&shop.cluster.client_addr(0));
+    let kubeconfig = west.kubeconfig().display().to_string();
+    let flags = ["--kubeconfig", &kubeconfig, "--host-network", "--wait=90s"];
+    run(&shop.cluster, &[&["cluster", "import", "west"], &flags[..]].concat()).ok();
+    add_host(&mut shop.cluster, "west-till");
+    run(&shop.cluster, &["cluster", "add-host", "west", "west-till"]).ok();
+    run(&shop.cluster, &["cluster", "label", "west", "shop=yes"]).ok();
+}
+
+/// Resource files, of which the second version has one less, and a new kind with a resource.
+fn resources(shop: &Shop, west: &Kubernetes) {
+    const PASSWORD: &str = "a\"b: ${LEVEL}\n{{ c }}";
+    let folder = shop.cluster.root().join("resources");
+    fs::create_dir(&folder).unwrap();
+    let write = |name: &str, text: &str| fs::write(folder.join(name), text).unwrap();
+    let map = |name: &str| {
+        let data = "{password: '${PASSWORD}', rest: '${LEVEL} ${HOME} {{ raw }}'}";
+        format!("apiVersion: v1\nkind: ConfigMap\nmetadata: {{name: {name}}}\ndata: {data}\n")
+    };
+    write("a.yaml", &map("stays"));
+    write("b.yaml", &map("leaves"));
+    run(&shop.cluster, &["secret", "set", "db", &format!("password={PASSWORD}")]).ok();
+    let deploy = ["deploy", folder.to_str().unwrap(), "--cluster", "west"];
+    let deploy =
+        [&deploy[..], &["--set", "LEVEL=3", "--env-secret", "PASSWORD=db/password"]].concat();
+    run(&shop.cluster, &deploy).ok();
+    until("the files are applied", 90, || {
+        west.field("configmap/leaves", ".data.password") == PASSWORD
+    });
+    let kind = include_str!("../../kubernetes/chart/crds/pages.yaml");
+    write("c.yaml", &kind.replace("page", "note").replace("Page", "Note"));
+    write(
+        "b.yaml",
+        "apiVersion: example.com/v1\nkind: Note\nmetadata: {name: new}\nsize: 20000000\n",
+    );
+    run(&shop.cluster, &deploy).ok();
+    until("one is new, and one is pruned", 90, || {
+        west.field("note/new", ".size") == "20000000"
+            && west.field("configmap/leaves", ".kind").is_empty()
+    });
+    assert_eq!(west.field("configmap/stays", ".data.rest"), "3 ${HOME} {{ raw }}");
+}
+
+fn drift(shop: &Shop, north: &Kubernetes) {
+    let change = || north.ask("kubectl", &["set", "env", "deployment/shop-web", "TEXT=other"]);
+    change();
+    until("the change is shown", 30, || shop.status().contains("DRIFT"));
+    assert_eq!(texts(&[north]), ["other"]);
+    shop.push_chart("2.1.0");
+    shop.apply("2.1.0", &json!({ "text": "fourth" }), true);
+    run(&shop.cluster, &["rollout", "status", "shop", "--wait=150s"]).ok();
+    change();
+    until("the change is corrected", 30, || texts(&[north]) == ["fourth"]);
+    north.ask("helm", &["uninstall", "shop-web"]);
+    until("a release that somebody removed is back", 60, || texts(&[north]) == ["fourth"]);
 }

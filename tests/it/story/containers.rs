@@ -20,7 +20,7 @@ use tokio::time::Instant;
 const PORT: u16 = 23_100;
 
 /// Runs a program and returns its output.
-fn output(program: &str, arguments: &[&str]) -> String {
+pub(super) fn output(program: &str, arguments: &[&str]) -> String {
     let output = Command::new(program).args(arguments).output().unwrap();
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{program} {arguments:?}: {errors}");
@@ -40,7 +40,7 @@ fn is_ready() -> bool {
 }
 
 /// A folder with an image by the OCI layout: busybox as a web server that answers with its version.
-fn layout(folder: &Path, version: &str, is_healthy: bool) -> PathBuf {
+pub(super) fn layout(folder: &Path, version: &str, is_healthy: bool) -> PathBuf {
     let (root, layout) = (folder.join(format!("root-{version}")), folder.join(version));
     fs::create_dir_all(root.join("www")).unwrap();
     fs::create_dir_all(layout.join("blobs/sha256")).unwrap();
@@ -76,13 +76,13 @@ fn layout(folder: &Path, version: &str, is_healthy: bool) -> PathBuf {
 }
 
 /// Facts that clients outside of muster know: the registry's certificate and a password.
-struct Registry {
-    certificates: PathBuf,
-    login: String,
+pub(super) struct Registry {
+    pub(super) certificates: PathBuf,
+    pub(super) login: String,
 }
 
 impl Registry {
-    fn of(cluster: &Cluster) -> Self {
+    pub(super) fn of(cluster: &Cluster) -> Self {
         let certificates = cluster.root().join("certificates");
         fs::create_dir(&certificates).unwrap();
         let authority = cluster.nodes[0].folder.join("admin/ca.pem");
@@ -92,7 +92,7 @@ impl Registry {
         Self { certificates, login }
     }
 
-    fn push(&self, cluster: &Cluster, layout: &Path, name: &str) {
+    pub(super) fn push(&self, cluster: &Cluster, layout: &Path, name: &str) {
         let info = cluster.cli(&["control", "info", "1", "-o", "json"]).json();
         let address = info["web"].as_str().unwrap();
         let certificates = self.certificates.to_str().unwrap();

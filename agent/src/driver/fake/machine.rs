@@ -159,6 +159,7 @@ impl FakeMachine {
             isolation: isolation(),
             exit: None,
             unready: None,
+            drift: None,
         };
         job.ends = None;
         job.output.extend(&script.output);

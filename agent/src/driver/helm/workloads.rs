@@ -25,20 +25,31 @@ impl Workloads {
         Self { objects, releases: serde_json::from_slice(releases).unwrap_or_default() }
     }
 
-    pub(super) fn have_release(&self, namespace: &str, release: &str) -> bool {
-        self.releases.iter().any(|it| {
+    /// The revision of a release; `None` if there is none.
+    pub(super) fn revision(&self, namespace: &str, release: &str) -> Option<u64> {
+        let found = self.releases.iter().find(|it| {
             it["name"] == release && it["namespace"] == namespace && it["status"] != "uninstalled"
+        })?;
+        Some(text(found, "/revision").parse().unwrap_or(0))
+    }
+
+    /// The workloads of a release.
+    fn of<'a>(&'a self, namespace: &'a str, release: &'a str) -> impl Iterator<Item = &'a Value> {
+        self.objects.iter().filter(move |object| {
+            let annotations = &object["metadata"]["annotations"];
+            annotations["meta.helm.sh/release-name"] == release
+                && annotations["meta.helm.sh/release-namespace"] == namespace
         })
+    }
+
+    /// The sum of the generations of a release's workloads, which changes with each of them.
+    pub(super) fn generations(&self, namespace: &str, release: &str) -> i64 {
+        self.of(namespace, release).map(|object| number(object, "/metadata/generation")).sum()
     }
 
     /// Why a release is not ready; `None` if all its workloads are.
     pub(super) fn unready(&self, namespace: &str, release: &str) -> Option<String> {
-        let is_own = |object: &&Value| {
-            let annotations = &object["metadata"]["annotations"];
-            annotations["meta.helm.sh/release-name"] == release
-                && annotations["meta.helm.sh/release-namespace"] == namespace
-        };
-        self.objects.iter().filter(is_own).find_map(|object| {
+        self.of(namespace, release).find_map(|object| {
             let state = state_of(object)?;
             let (kind, name) =
                 (text(object, "/kind").to_lowercase(), text(object, "/metadata/name"));
@@ -51,7 +62,7 @@ impl Workloads {
     }
 
     /// The reason of the first pod of a workload that has one.
-    fn trouble(&self, namespace: &str, workload: &str) -> Option<String> {
+    pub(super) fn trouble(&self, namespace: &str, workload: &str) -> Option<String> {
         let is_own = |object: &&Value| {
             // A deployment's pods belong to its replica set.
             let hash = text(object, "/metadata/labels/pod-template-hash");
@@ -60,20 +71,24 @@ impl Workloads {
                 && object["metadata"]["namespace"] == namespace
                 && (owner == workload || owner == format!("{workload}-{hash}"))
         };
-        self.objects.iter().filter(is_own).find_map(|pod| {
-            let lists = ["/status/initContainerStatuses", "/status/containerStatuses"];
-            let all = lists.iter().filter_map(|path| pod.pointer(path)?.as_array()).flatten();
-            let waiting = all.filter_map(|container| container.pointer("/state/waiting"));
-            let said = waiting.map(|it| (text(it, "/reason"), text(it, "/message")));
-            let mut told = said.filter(|(reason, _)| {
-                !matches!(*reason, "" | "ContainerCreating" | "PodInitializing")
-            });
-            told.next().map(|(reason, message)| match message {
-                "" => reason.to_owned(),
-                message => format!("{reason}: {message}"),
-            })
-        })
+        self.objects.iter().filter(is_own).find_map(reason_of)
     }
+}
+
+/// Why a pod does not run: it has no node, or a container waits or has failed.
+fn reason_of(pod: &Value) -> Option<String> {
+    let list = |path| pod.pointer(path).and_then(Value::as_array).into_iter().flatten();
+    let containers = list("/status/initContainerStatuses").chain(list("/status/containerStatuses"));
+    let states = containers.flat_map(|it| [&it["state"]["waiting"], &it["state"]["terminated"]]);
+    let unplaced = list("/status/conditions").filter(|it| it["reason"] == "Unschedulable");
+    states.chain(unplaced).find_map(|it| {
+        match (text(it, "/reason"), text(it, "/message"), number(it, "/exitCode")) {
+            ("" | "ContainerCreating" | "PodInitializing" | "Completed", ..) => None,
+            (reason, "", 0) => Some(reason.to_owned()),
+            (reason, "", code) => Some(format!("{reason}: exit code {code}")),
+            (reason, message, _) => Some(format!("{reason}: {message}")),
+        }
+    })
 }
 
 /// The state of a workload that is not ready; `None` if it is, and for other objects.
@@ -143,9 +158,10 @@ mod tests {
         ]});
         let all = Workloads::read(
             list.to_string().as_bytes(),
-            br#"[{"name": "web", "namespace": "shop", "status": "deployed"}]"#,
+            br#"[{"name": "web", "namespace": "shop", "status": "deployed", "revision": "3"}]"#,
         );
-        assert!(all.have_release("shop", "web") && !all.have_release("shop", "db"));
+        assert_eq!((all.revision("shop", "web"), all.revision("shop", "db")), (Some(3), None));
+        assert_eq!(all.generations("shop", "web"), 2);
         let why = "deployment web: 1 of 2 ready; ImagePullBackOff: no such image";
         assert_eq!(all.unready("shop", "web").as_deref(), Some(why));
         assert_eq!(all.unready("shop", "db"), None);

@@ -38,6 +38,9 @@ pub(super) struct ProcessFlags {
     /// Kubernetes namespace for a Helm chart [default: default]
     #[arg(long)]
     namespace: Option<String>,
+    /// Install a Helm chart again when somebody changes its objects on the cluster
+    #[arg(long)]
+    correct_drift: bool,
     /// Arguments of the program, after --
     #[arg(last = true, value_name = "ARGUMENT")]
     args: Vec<String>,
@@ -60,12 +63,13 @@ impl ProcessFlags {
             values: list(self.values, earlier.values),
             set: if self.set.is_empty() { earlier.set } else { self.set },
             namespace: self.namespace.or(earlier.namespace),
+            correct_drift: self.correct_drift || earlier.correct_drift,
             args: list(self.args, earlier.args),
         }
     }
 
     /// The names of these flags for `--unset`.
-    pub(super) const NAMES: [&str; 10] = [
+    pub(super) const NAMES: [&str; 11] = [
         "port",
         "volume",
         "device",
@@ -75,6 +79,7 @@ impl ProcessFlags {
         "values",
         "set",
         "namespace",
+        "correct-drift",
         "args",
     ];
 
@@ -92,6 +97,7 @@ impl ProcessFlags {
                 "values" => self.values.clear(),
                 "set" => self.set.clear(),
                 "namespace" => self.namespace = None,
+                "correct-drift" => self.correct_drift = false,
                 _ => {}
             }
         }
@@ -133,6 +139,7 @@ impl ProcessFlags {
             application.env.insert(name.clone(), value);
         }
         process.namespace = self.namespace.clone().unwrap_or_default();
+        process.correct_drift = self.correct_drift;
         process.user = self.user.clone().unwrap_or_default();
         process.working_dir = self.workdir.clone().unwrap_or_default();
         application.process = Some(process);

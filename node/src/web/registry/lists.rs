@@ -11,6 +11,7 @@ use hyper::{
     Response,
     header::{CONTENT_TYPE, HeaderName, LINK},
 };
+use identity::Principal;
 use model::{ContentDigest, ContentName, ContentValue, Name, Repository, Role, State};
 use serde_json::{Value, json};
 use storage::Disk;
@@ -54,10 +55,10 @@ impl Page {
 
 impl<L: Ledger, D: Disk> Registry<L, D> {
     /// The repositories that the caller may read.
-    pub(super) fn catalog(&self, operator: &Name, query: &Query) -> Answer {
+    pub(super) fn catalog(&self, caller: &Principal, query: &Query) -> Answer {
         let last = query.get("last").and_then(|last| super::path::read_place(last).ok());
         let page = self.context().ledger.read(|state| {
-            let visible = crate::access::visible_to(state, operator, Role::Viewer);
+            let visible = crate::access::visible_to(state, caller, Role::Viewer);
             let first = state.repository_after(last.as_ref());
             let all = std::iter::successors(first, |last| state.repository_after(Some(last)));
             Page::of(query, all.filter(|(tenant, _)| visible.contains(tenant)).map(join))

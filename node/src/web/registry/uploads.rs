@@ -144,10 +144,10 @@ impl<L: Ledger, D: Disk> Registry<L, D> {
             let size = self.context().ledger.read(size);
             return Ok(size.map(|size_bytes| Blob { digest, size_bytes }));
         };
-        let operator = access.operator.clone();
+        let caller = access.caller.clone();
         let place = read_place(from)?;
         // A repository that the caller may not read is like one that does not exist.
-        let Ok(from) = self.access(operator, place, super::Right::Pull).await else {
+        let Ok(from) = self.access(caller, place, super::Right::Pull).await else {
             return Ok(None);
         };
         let found = self.find(&from, ContentName::Blob(digest.clone())).await;

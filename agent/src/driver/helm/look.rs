@@ -1,0 +1,151 @@
+//! Looks how the releases of jobs are on the cluster.
+
+use std::fs;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::changes::Changes;
+use super::drift;
+use super::values::release_of;
+use super::workloads::Workloads;
+use super::{HelmDriver, REVISION};
+use crate::driver::{DriverError, ExitReason, GuardPhase, JobExit, JobId, JobState};
+
+/// How long an answer of the cluster about its workloads counts.
+const FRESH: Duration = Duration::from_millis(1_000);
+/// The same while no pod changes.
+const QUIET: Duration = Duration::from_secs(30);
+/// Workloads follow a change of their pods within this time.
+const SETTLED: Duration = Duration::from_secs(5);
+/// Objects without pods, such as a ConfigMap, are compared with the chart this often.
+const COMPARE: Duration = Duration::from_secs(300);
+/// The same while they differ.
+const COMPARE_AGAIN: Duration = Duration::from_secs(30);
+
+/// Answers of the cluster.
+#[derive(Default)]
+pub(super) struct Known {
+    /// Its last answer, and when it was asked.
+    workloads: Option<(Instant, Workloads)>,
+    /// Changes of its pods.
+    changes: Option<Changes>,
+}
+
+/// The last comparison of a release with its chart.
+pub(super) struct LookedAt {
+    at: Instant,
+    /// The sum of the generations of its workloads, which grows with each change.
+    generations: i64,
+    difference: Option<String>,
+}
+
+impl HelmDriver {
+    /// The job's state, with the first workload that is not ready, and with changes by others.
+    pub(super) async fn look(&self, job: &JobId) -> Result<JobState, DriverError> {
+        let (spec, mut state) = (self.spec(job)?, self.state(job));
+        if state.phase != GuardPhase::Running {
+            return Ok(state);
+        }
+        let (release, namespace) = release_of(&spec);
+        let ended = |state: JobState, why: String| JobState {
+            phase: GuardPhase::Exited,
+            exit: Some(JobExit::because(ExitReason::GuardLost, why)),
+            ..state
+        };
+        let mut known = self.known.lock().await;
+        if let Err(error) = self.renew_workloads(&mut known).await {
+            // The chart itself may run well.
+            known.workloads = None;
+            state.unready = Some(error.to_string());
+        }
+        let Some((_, all)) = &known.workloads else { return Ok(state) };
+        let Some(revision) = all.revision(&namespace, &release) else {
+            let why = format!("release {release} is gone: another program removed it");
+            return Ok(ended(state, why));
+        };
+        state.unready = all.unready(&namespace, &release);
+        let generations = all.generations(&namespace, &release);
+        drop(known);
+        self.pull_secrets.renew(&namespace).await?;
+        let own = fs::read_to_string(self.dir(job).join(REVISION)).ok();
+        if let Some(own) = own.and_then(|own| own.parse::<u64>().ok()).filter(|own| revision > *own)
+        {
+            let difference =
+                format!("somebody changed it with helm: revision {revision}, not {own}");
+            state.drift = Some(difference);
+        } else if state.unready.is_none() {
+            state.drift = self.difference(job, (&release, &namespace), generations).await;
+            if let Some(difference) = state.drift.clone().filter(|_| *spec.process.correct_drift) {
+                return Ok(ended(state, format!("somebody changed it: {difference}")));
+            }
+        }
+        Ok(state)
+    }
+
+    /// The reason of the pod of a hook that an error of Helm names.
+    pub(super) async fn hook_trouble(&self, namespace: &str, error: &str) -> Option<String> {
+        let mut known = self.known.lock().await;
+        self.renew_workloads(&mut known).await.ok()?;
+        let (_, all) = known.workloads.as_ref()?;
+        let words = error.split(|c: char| !c.is_ascii_alphanumeric() && c != '-');
+        words.filter(|word| !word.is_empty()).find_map(|word| all.trouble(namespace, word))
+    }
+
+    /// Asks the cluster for its workloads if the last answer is too old.
+    async fn renew_workloads(&self, known: &mut Known) -> Result<(), DriverError> {
+        if let Some((at, _)) = &known.workloads {
+            let change = known.changes.as_mut().and_then(Changes::last);
+            let is_quiet = change.is_some_and(|change| change + SETTLED < *at);
+            if at.elapsed() < if is_quiet { QUIET } else { FRESH } {
+                return Ok(());
+            }
+        }
+        let asked_at = Instant::now();
+        let cluster = &self.kubernetes;
+        if known.changes.as_mut().and_then(Changes::last).is_none() {
+            let watch = ["get", "pods", "-A", "--watch-only", "-o", "name"];
+            known.changes = Changes::follow(cluster.command("kubectl", &watch)).ok();
+        }
+        let kinds = "deployments,statefulsets,daemonsets,jobs,pods";
+        let objects = cluster.read("kubectl", &["get", kinds, "-A", "-o", "json"], "").await?;
+        let list = ["list", "-A", "--max", "10000", "-o", "json"];
+        let releases = cluster.read("helm", &list, "").await?;
+        known.workloads = Some((asked_at, Workloads::read(&objects, &releases)));
+        Ok(())
+    }
+
+    /// The first difference between a release's objects and its chart. A failed comparison finds none.
+    async fn difference(
+        &self,
+        job: &JobId,
+        (release, namespace): (&str, &str),
+        generations: i64,
+    ) -> Option<String> {
+        let mut compared = self.compared.lock().await;
+        match compared.get(job) {
+            // It was just installed, or the agent has just started.
+            None => {
+                let (at, difference) = (Instant::now(), None);
+                compared.insert(job.clone(), LookedAt { at, generations, difference });
+                return None;
+            }
+            Some(last) => {
+                let every = if last.difference.is_some() { COMPARE_AGAIN } else { COMPARE };
+                if last.generations == generations && last.at.elapsed() < every {
+                    return last.difference.clone();
+                }
+            }
+        }
+        drop(compared);
+        let at = Instant::now();
+        let found = drift::difference(&self.kubernetes, release, namespace).await;
+        let difference = found.inspect_err(|error| {
+            tracing::debug!(release, %error, "could not compare a release with its chart");
+        });
+        let difference = difference.ok().flatten();
+        let looked_at = LookedAt { at, generations, difference: difference.clone() };
+        self.compared.lock().await.insert(job.clone(), looked_at);
+        difference
+    }
+}

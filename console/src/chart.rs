@@ -1,0 +1,267 @@
+//! Helm charts on this machine: a folder, an archive, or Kubernetes resources of which one is made.
+
+use crate::{
+    failure::{Failure, exit},
+    manifest,
+    registry::{Part, Registry},
+};
+use artifact::{Digest, container::CHART_PREREQUISITES};
+use flate2::{Compression, read::GzDecoder, write::GzEncoder};
+use serde_json::{Value, json};
+use std::{
+    collections::BTreeMap,
+    env, fs,
+    io::{self, Read},
+    os::unix::fs::DirBuilderExt,
+    path::{Path, PathBuf},
+    process::{self, Command},
+};
+
+const CONFIG: &str = "application/vnd.cncf.helm.config.v1+json";
+const CONTENT: &str = "application/vnd.cncf.helm.chart.content.v1.tar+gzip";
+
+/// The files of a chart by their paths, of which the first part is its name.
+type Files = BTreeMap<PathBuf, Vec<u8>>;
+
+/// A chart, as Helm packages it.
+#[derive(Debug)]
+pub(crate) struct Chart {
+    /// The contents of `Chart.yaml`.
+    metadata: Value,
+    archive: Vec<u8>,
+}
+
+impl Chart {
+    /// Reads the chart at a path; `None` if there are other things. `name` is for resources, which have none.
+    pub(crate) fn read(path: &Path, name: Option<&str>) -> Result<Option<Self>, Failure> {
+        let is_file = |end: &[&str]| {
+            path.is_file() && path.extension().is_some_and(|it| end.iter().any(|end| it == *end))
+        };
+        if path.join("Chart.yaml").exists() {
+            return packaged(path).map(Some);
+        }
+        if is_file(&["tgz"]) {
+            let archive = fs::read(path).map_err(|error| unreadable(path, &error))?;
+            return Self::of(path, archive).map(Some);
+        }
+        let has_resources = is_file(&["yaml", "yml", "json"])
+            || (path.is_dir() && !path.join("application.json").exists());
+        let documents = if has_resources { resources(path)? } else { Vec::new() };
+        if documents.is_empty() {
+            return Ok(None);
+        }
+        let name = name.map_or_else(|| name_of(path), str::to_owned);
+        Self::of(path, packed(&chart_of(&name, &documents)).map_err(|it| unreadable(path, &it))?)
+            .map(Some)
+    }
+
+    fn of(path: &Path, archive: Vec<u8>) -> Result<Self, Failure> {
+        let files = unpacked(&archive).map_err(|error| unreadable(path, &error))?;
+        let about = files
+            .iter()
+            .find(|(path, _)| path.ends_with("Chart.yaml") && path.components().count() == 2);
+        let text = about.map(|(_, text)| String::from_utf8_lossy(text)).unwrap_or_default();
+        let metadata: Value = manifest::read_yaml(&text)?;
+        if [&metadata["name"], &metadata["version"]].iter().all(|it| it.is_string()) {
+            return Ok(Self { metadata, archive });
+        }
+        let message = format!("{} is no Helm chart", path.display());
+        Err(Failure::usage(message, "make the archive with `helm package`").at("what"))
+    }
+
+    /// Pushes the chart, and returns its name in the registry.
+    pub(crate) async fn push(self, registry: &Registry) -> Result<String, Failure> {
+        let text = |field: &str| self.metadata[field].as_str().unwrap_or_default().to_owned();
+        // A tag has no plus sign. Helm writes it this way too.
+        let (name, tag) = (text("name"), text("version").replace('+', "_"));
+        let config = Part { media_type: CONFIG, bytes: self.metadata.to_string().into_bytes() };
+        let layer = Part { media_type: CONTENT, bytes: self.archive };
+        registry.push((&name, &tag), (config, layer)).await?;
+        Ok(format!("{name}:{tag}"))
+    }
+}
+
+fn unreadable(path: &Path, error: &io::Error) -> Failure {
+    let message = format!("{} cannot be read: {error}", path.display());
+    Failure::usage(message, "check the path and its permissions").at("what")
+}
+
+/// Runs a program of Kubernetes and returns its output.
+pub(crate) fn output_of(command: &mut Command) -> Result<Vec<u8>, Failure> {
+    let program = command.get_program().to_string_lossy().into_owned();
+    let output = command.output().map_err(|error| {
+        let message = format!("{program} cannot be started: {error}");
+        Failure::usage(message, &format!("install {program} on this machine"))
+    })?;
+    if output.status.success() {
+        return Ok(output.stdout);
+    }
+    let said = String::from_utf8_lossy(&output.stderr);
+    let message = format!("{program}: {}", said.trim().trim_start_matches("Error: "));
+    Err(Failure::of(exit::ERROR, "PROGRAM", message, "correct that, and repeat the command"))
+}
+
+/// Packages a folder with Helm, which knows the rules. Equal files make an equal archive.
+fn packaged(folder: &Path) -> Result<Chart, Failure> {
+    let place = env::temp_dir().join(format!("muster-chart-{}", process::id()));
+    let made = fs::DirBuilder::new().mode(0o700).create(&place);
+    made.map_err(|error| unreadable(&place, &error))?;
+    let package = || {
+        output_of(
+            Command::new("helm").arg("package").arg(folder).arg("--destination").arg(&place),
+        )?;
+        let archive = fs::read_dir(&place).and_then(|mut files| match files.next() {
+            Some(file) => packed(&unpacked(&fs::read(file?.path())?)?),
+            None => Err(io::ErrorKind::NotFound.into()),
+        });
+        Chart::of(folder, archive.map_err(|error| unreadable(folder, &error))?)
+    };
+    let chart = package();
+    drop(fs::remove_dir_all(&place));
+    chart
+}
+
+fn unpacked(archive: &[u8]) -> io::Result<Files> {
+    let mut files = Files::new();
+    for entry in tar::Archive::new(GzDecoder::new(archive)).entries()? {
+        let mut entry = entry?;
+        if entry.header().entry_type().is_file() {
+            let mut bytes = Vec::new();
+            entry.read_to_end(&mut bytes)?;
+            files.insert(entry.path()?.into_owned(), bytes);
+        }
+    }
+    Ok(files)
+}
+
+fn packed(files: &Files) -> io::Result<Vec<u8>> {
+    let mut archive = tar::Builder::new(GzEncoder::new(Vec::new(), Compression::default()));
+    for (path, bytes) in files {
+        let mut header = tar::Header::new_gnu();
+        header.set_size(bytes.len() as u64);
+        header.set_mode(0o644);
+        archive.append_data(&mut header, path, bytes.as_slice())?;
+    }
+    archive.into_inner()?.finish()
+}
+
+/// The Kubernetes resources of a file, a folder or a kustomization, each after its kind.
+fn resources(path: &Path) -> Result<Vec<(String, String)>, Failure> {
+    let names = ["kustomization.yaml", "kustomization.yml", "Kustomization"];
+    let documents = if names.iter().any(|name| path.join(name).exists()) {
+        let text = output_of(Command::new("kubectl").arg("kustomize").arg(path))?;
+        manifest::split(&String::from_utf8_lossy(&text))
+    } else {
+        let texts = manifest::texts(path)?;
+        texts.iter().flat_map(|(_, text)| manifest::split(text)).collect()
+    };
+    let (mut resources, mut other) = (Vec::new(), None);
+    for document in documents {
+        let head: Value = manifest::read_yaml(&document)?;
+        match (head["apiVersion"].as_str(), head["kind"].as_str()) {
+            (Some(api), Some(_)) if api.starts_with("muster/") => {
+                let message = format!("{} has manifests of muster", path.display());
+                return Err(Failure::usage(message, "apply them with `muster apply -f`").at("what"));
+            }
+            (Some(_), Some(kind)) => {
+                resources.push((kind.to_owned(), document.trim_start_matches('\n').to_owned()))
+            }
+            _ => other = other.or(Some(document)),
+        }
+    }
+    match other {
+        Some(other) if !resources.is_empty() => {
+            let line = other.trim().lines().next().unwrap_or_default();
+            let message = format!(
+                "{}: the document that begins with {line:?} has no apiVersion or no kind",
+                path.display()
+            );
+            Err(Failure::usage(message, "add both, or move the file elsewhere").at("what"))
+        }
+        _ => Ok(resources),
+    }
+}
+
+/// Renders each resource file, with values in place of `${NAME}`. It replaces within JSON texts, so a value stays
+/// a text whatever it contains.
+const TEMPLATE: &str = r#"{{- range $path, $_ := .Files.Glob "resources/*" }}
+{{- $text := $.Files.Get $path | fromYaml | toJson }}
+{{- range $name, $value := $.Values }}
+{{- $plain := kindIs "string" $value | ternary $value (toJson $value) }}
+{{- $json := toJson $plain | trimPrefix "\"" | trimSuffix "\"" | replace "$" "\\u0024" }}
+{{- $text = replace (printf "${%s}" $name) $json $text }}
+{{- end }}
+---
+{{ fromJson $text | toYaml }}
+{{- end }}
+"#;
+
+/// A chart that installs these resources, each given with its kind.
+fn chart_of(name: &str, documents: &[(String, String)]) -> Files {
+    let root = Path::new(name);
+    let mut files = Files::from([(root.join("templates/resources.yaml"), TEMPLATE.into())]);
+    for (at, (kind, document)) in documents.iter().enumerate() {
+        let folder = match kind.as_str() {
+            "CustomResourceDefinition" | "Namespace" => CHART_PREREQUISITES,
+            _ => "resources",
+        };
+        files.insert(root.join(folder).join(format!("{at:04}.yaml")), document.clone().into());
+    }
+    let all: Vec<u8> = files.values().flatten().copied().collect();
+    let version = format!("0.0.0-r{}", &Digest::of(&all).to_hex()[..12]);
+    let about = json!({ "apiVersion": "v2", "name": name, "version": version });
+    files.insert(Path::new(name).join("Chart.yaml"), about.to_string().into_bytes());
+    files
+}
+
+/// A name for the resources at a path: that of the folder or file.
+fn name_of(path: &Path) -> String {
+    let whole = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
+    let stem = whole.file_stem().map(|it| it.to_string_lossy().to_lowercase()).unwrap_or_default();
+    let name = stem.replace(|it: char| !it.is_ascii_alphanumeric(), "-");
+    name.trim_matches('-').to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MAP: &str =
+        "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a}\ndata: {text: '{{ raw }}'}\n";
+    const DEFINITION: &str =
+        "apiVersion: apiextensions.k8s.io/v1\nkind: CustomResourceDefinition\n";
+
+    #[test]
+    fn resources_become_a_chart_that_leaves_their_text_alone() {
+        let root = tempfile::tempdir().unwrap();
+        let folder = root.path().join("My Shop");
+        fs::create_dir(&folder).unwrap();
+        fs::write(folder.join("all.yaml"), format!("# both\n---\n{MAP}---\n{DEFINITION}")).unwrap();
+        let chart = Chart::read(&folder, None).unwrap().unwrap();
+        assert_eq!(chart.metadata["name"], "my-shop");
+        let files = unpacked(&chart.archive).unwrap();
+        let text = |path: &str| String::from_utf8(files[Path::new(path)].clone()).unwrap();
+        assert!(text("my-shop/resources/0000.yaml").contains("'{{ raw }}'"));
+        assert!(
+            text("my-shop/muster-prerequisites/0001.yaml").contains("CustomResourceDefinition")
+        );
+        let again = Chart::read(&folder, None).unwrap().unwrap();
+        assert_eq!(again.archive, chart.archive);
+        let file = Chart::read(&folder.join("all.yaml"), Some("shop")).unwrap().unwrap();
+        assert_eq!(file.metadata["name"], "shop");
+    }
+
+    #[test]
+    fn other_files_are_no_chart() {
+        let root = tempfile::tempdir().unwrap();
+        assert!(Chart::read(&root.path().join("missing"), None).unwrap().is_none());
+        let path = root.path().join("settings.yaml");
+        fs::write(&path, "port: 80\n").unwrap();
+        assert!(Chart::read(&path, None).unwrap().is_none());
+        fs::write(&path, "apiVersion: muster/v1\nkind: Tenant\nmetadata: {name: a}\n").unwrap();
+        assert!(Chart::read(&path, None).unwrap_err().remedy().contains("muster apply"));
+        let broken = root.path().join("a.tgz");
+        fs::write(&broken, "text").unwrap();
+        assert_eq!(Chart::read(&broken, None).unwrap_err().field, "what");
+    }
+}

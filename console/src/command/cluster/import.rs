@@ -1,0 +1,267 @@
+//! `muster cluster import`: installs an agent in a Kubernetes cluster, which becomes a cluster with one host.
+
+mod image;
+
+use super::Verb;
+use crate::{
+    chart::output_of,
+    command::{Session, token},
+    failure::{Failure, exit},
+    parse,
+    registry::Registry,
+    render::say,
+    resource_kind::ResourceKind,
+};
+use api::v1;
+use serde_json::{Value, json};
+use std::{
+    io::Write,
+    path::PathBuf,
+    process::{Command, Stdio},
+    time::Duration,
+};
+use tokio::time::{Instant, sleep};
+
+/// The namespace of the agent.
+const NAMESPACE: &str = "muster";
+/// The name of its objects.
+const AGENT: &str = "muster-agent";
+/// The group and user of the agent's process.
+const USER: u32 = 65_532;
+/// The pull secret, which the agent renews.
+const PULL_SECRET: &str = "muster-registry";
+/// Where Kubernetes puts the identity of a pod.
+const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+
+/// Flags of `muster cluster import`.
+#[derive(Debug, clap::Args)]
+pub struct Import {
+    /// Name of the new cluster and of its host
+    name: String,
+    /// File that says how to reach the Kubernetes cluster
+    #[arg(long, value_name = "FILE", env = "KUBECONFIG")]
+    kubeconfig: PathBuf,
+    /// Environment, such as production
+    #[arg(long)]
+    environment: Option<String>,
+    /// Label for selectors; repeat for more
+    #[arg(long = "label", value_name = "K=V", value_parser = parse::pair)]
+    labels: Vec<(String, String)>,
+    /// Image of the agent in another registry [default: one that this command makes and pushes]
+    #[arg(long)]
+    image: Option<String>,
+    /// Use the network of the Kubernetes node, if its pods do not reach the control nodes
+    #[arg(long)]
+    host_network: bool,
+    /// Wait at most this long for the agent
+    #[arg(long, value_name = "SPAN", value_parser = parse::span, default_value = "3m")]
+    wait: Duration,
+}
+
+impl Import {
+    /// The cluster to create.
+    pub(super) fn cluster(self) -> Verb {
+        Verb::Create {
+            members: vec![self.name.clone()],
+            name: self.name,
+            environment: self.environment,
+            labels: self.labels,
+            unset: Vec::new(),
+        }
+    }
+
+    fn kubectl(&self, arguments: &[&str]) -> Command {
+        let mut command = Command::new("kubectl");
+        command.arg("--kubeconfig").arg(&self.kubeconfig).args(arguments);
+        command.arg("--request-timeout=20s");
+        command
+    }
+
+    fn ask(&self, arguments: &[&str]) -> Result<String, Failure> {
+        let said = output_of(&mut self.kubectl(arguments));
+        let said = said.map_err(|failure| failure.at("kubeconfig"))?;
+        Ok(String::from_utf8_lossy(&said).trim().to_owned())
+    }
+
+    fn apply(&self, objects: &Value) -> Result<(), Failure> {
+        let arguments = ["apply", "--server-side", "--force-conflicts", "--field-manager=muster"];
+        let mut command = self.kubectl(&[&arguments[..], &["-f", "-"]].concat());
+        let failed = |why: String| {
+            let message = format!("kubectl cannot install the agent: {why}");
+            let remedy = "use a kubeconfig that may create cluster roles";
+            Failure::of(exit::ERROR, "PROGRAM", message, remedy)
+        };
+        command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
+        let done = command.spawn().and_then(|mut kubectl| {
+            if let Some(mut input) = kubectl.stdin.take() {
+                input.write_all(objects.to_string().as_bytes())?;
+            }
+            kubectl.wait_with_output()
+        });
+        let done = done.map_err(|error| failed(error.to_string()))?;
+        let said = String::from_utf8_lossy(&done.stderr);
+        if done.status.success() { Ok(()) } else { Err(failed(said.trim().to_owned())) }
+    }
+}
+
+/// Installs the agent and waits for it.
+pub(super) async fn install(session: &Session, import: &Import) -> Result<(), Failure> {
+    if session.dry_run {
+        let remedy = "leave --dry-run out";
+        return Err(Failure::usage("this verb has no --dry-run".into(), remedy).at("dry_run"));
+    }
+    let path = "jsonpath={.items[*].status.nodeInfo.architecture}";
+    let architectures = import.ask(&["get", "nodes", "-o", path])?;
+    let path = "jsonpath={.spec.clusterIP}:{.spec.ports[0].port}";
+    let api = import.ask(&["get", "service", "kubernetes", "-n", "default", "-o", path])?;
+    let tenant = session.client.tenant().await?;
+    let host = ResourceKind::Host.resource(&tenant, &import.name)?;
+    check_name(session, import, &host).await?;
+    let registry = Registry::open(&session.client, &tenant).await?;
+    let image = match &import.image {
+        Some(image) => image.clone(),
+        None => image::pushed(&registry, &architectures).await?,
+    };
+    let kind = v1::token_kind::Kind::Agent(v1::AgentToken { tenant: tenant.clone() });
+    let join = token::created(&session.client, kind, (None, 1)).await?.token;
+    import.apply(&account(&registry, &join, &api))?;
+    import.apply(&deployment(import, &image, (&session.client.addresses(), registry.address())))?;
+    say(&format!("installed {image} in namespace {NAMESPACE}; waiting for the agent"));
+    let end = Instant::now() + import.wait;
+    loop {
+        match ResourceKind::Host.get(&session.client, &host).await {
+            Ok(host) if host["contact"]["state"] == "CONNECTED" => return Ok(()),
+            Err(failure) if failure.code != "NOT_FOUND" => return Err(failure),
+            Ok(_) | Err(_) if Instant::now() < end => sleep(Duration::from_millis(500)).await,
+            Ok(_) | Err(_) => return Err(silent(import)),
+        }
+    }
+}
+
+/// Rejects an invalid name, the name of another machine, and a second name for a Kubernetes cluster.
+async fn check_name(session: &Session, import: &Import, host: &str) -> Result<(), Failure> {
+    let has_joined = match ResourceKind::Host.get(&session.client, host).await {
+        Ok(host) => host["contact"]["state"] != "NEVER",
+        Err(failure) if failure.code == "NOT_FOUND" => false,
+        Err(failure) => return Err(failure),
+    };
+    let path = "jsonpath={.spec.template.spec.containers[0].args[*]}";
+    let flags = import.ask(&[
+        "get",
+        "deployment",
+        AGENT,
+        "-n",
+        NAMESPACE,
+        "--ignore-not-found",
+        "-o",
+        path,
+    ])?;
+    let (message, remedy) = match flags.split(' ').skip_while(|it| *it != "--host").nth(1) {
+        Some(name) if name != import.name => (
+            format!("this Kubernetes cluster was imported as {name}"),
+            "use that name, or remove its agent: docs/charts.md",
+        ),
+        None if has_joined => (
+            format!("another machine has joined as host {}", import.name),
+            "choose another name, or delete that host",
+        ),
+        _ => return Ok(()),
+    };
+    Err(Failure::usage(message, remedy).at("name"))
+}
+
+/// Says why the agent did not join, as its pod tells.
+fn silent(import: &Import) -> Failure {
+    let pods = ["get", "pods", "-n", NAMESPACE, "-l", "app=muster-agent", "-o"];
+    let path = "jsonpath={.items[*].status.containerStatuses[*].state.waiting.message}";
+    let waits = import.ask(&[&pods[..], &[path]].concat()).unwrap_or_default();
+    let logs = ["logs", "-n", NAMESPACE, "deployment/muster-agent", "--tail=1"];
+    let said = if waits.is_empty() { import.ask(&logs).unwrap_or_default() } else { waits };
+    let message = format!("the agent has not joined: {said}");
+    let remedy = "pods have to reach the control nodes, or give --host-network; Kubernetes nodes have to trust the \
+                  registry: docs/charts.md";
+    Failure::of(exit::NOT_REACHED, "AGENT_SILENT", message, remedy)
+}
+
+fn object(api: &str, kind: &str, name: &str, rest: Value) -> Value {
+    let mut object = json!({
+        "apiVersion": api, "kind": kind,
+        "metadata": { "name": name, "namespace": NAMESPACE },
+    });
+    if let (Value::Object(object), Value::Object(rest)) = (&mut object, rest) {
+        object.extend(rest);
+    }
+    object
+}
+
+/// The agent's rights, and its way to both sides. It installs any chart, so it may do all.
+fn account(registry: &Registry, join: &str, api: &str) -> Value {
+    let kubeconfig = json!({
+        "apiVersion": "v1", "kind": "Config", "current-context": "here",
+        "clusters": [{ "name": "here", "cluster": {
+            "server": format!("https://{api}"), "certificate-authority": format!("{ACCOUNT}/ca.crt"),
+        }}],
+        "users": [{ "name": "here", "user": { "tokenFile": format!("{ACCOUNT}/token") } }],
+        "contexts": [{ "name": "here", "context": { "cluster": "here", "user": "here" } }],
+    });
+    let login = json!({ "username": "operator", "password": registry.agent_pass.expose() });
+    let logins = json!({ "auths": { registry.address(): login } });
+    let role = json!({ "apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "cluster-admin" });
+    let subject = json!({ "kind": "ServiceAccount", "name": AGENT, "namespace": NAMESPACE });
+    let binding = json!({
+        "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRoleBinding",
+        "metadata": { "name": AGENT }, "roleRef": role, "subjects": [subject],
+    });
+    let namespace =
+        json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": NAMESPACE } });
+    json!({ "apiVersion": "v1", "kind": "List", "items": [
+        namespace,
+        object("v1", "ServiceAccount", AGENT, json!({})),
+        binding,
+        object("v1", "Secret", "muster-join", json!({ "stringData": { "token": join } })),
+        object("v1", "Secret", PULL_SECRET, json!({
+            "type": "kubernetes.io/dockerconfigjson",
+            "stringData": { ".dockerconfigjson": logins.to_string() },
+        })),
+        object("v1", "ConfigMap", AGENT, json!({ "data": { "kubeconfig": kubeconfig.to_string() } })),
+    ]})
+}
+
+fn deployment(import: &Import, image: &str, (servers, registry): (&[&str], &str)) -> Value {
+    let kept = format!("{NAMESPACE}/{AGENT}");
+    let mut arguments = vec!["agent", "run", "--data", "/data/agent", "--host", &import.name];
+    arguments.extend(["--kubeconfig", "/etc/muster/kubeconfig"]);
+    arguments.extend(["--registry", registry, "--keep-in", &kept]);
+    for server in servers {
+        arguments.extend(["--server", server]);
+    }
+    let token = json!({ "secretKeyRef": { "name": "muster-join", "key": "token" } });
+    let container = json!({
+        "name": "agent", "image": image, "args": arguments,
+        "env": [{ "name": "MUSTER_TOKEN", "valueFrom": token }],
+        "volumeMounts": [
+            { "name": "data", "mountPath": "/data" },
+            { "name": "settings", "mountPath": "/etc/muster" },
+        ],
+    });
+    let labels = json!({ "app": AGENT });
+    let pod = json!({
+        "serviceAccountName": AGENT, "imagePullSecrets": [{ "name": PULL_SECRET }],
+        "hostNetwork": import.host_network,
+        "securityContext": { "runAsUser": USER, "runAsGroup": USER, "fsGroup": USER },
+        "containers": [container],
+        "volumes": [
+            { "name": "data", "emptyDir": {} },
+            { "name": "settings", "configMap": { "name": AGENT } },
+        ],
+    });
+    object(
+        "apps/v1",
+        "Deployment",
+        AGENT,
+        json!({ "spec": {
+            "replicas": 1, "strategy": { "type": "Recreate" }, "selector": { "matchLabels": labels },
+            "template": { "metadata": { "labels": labels }, "spec": pod },
+        }}),
+    )
+}

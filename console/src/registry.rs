@@ -1,0 +1,167 @@
+//! Pushes charts and images to the registry of the control nodes.
+
+use crate::{
+    client::{Client, now_ms},
+    failure::{Failure, exit},
+};
+use api::v1::{self, nodes_client::NodesClient};
+use artifact::Digest;
+use identity::Secret;
+use reqwest::{Certificate, Method, RequestBuilder, Response, StatusCode, header::CONTENT_TYPE};
+use serde_json::{Value, json};
+use std::time::Duration;
+
+/// Time for a connection, and without progress.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// How long the operator's pass for the registry is valid, in ms.
+const PASS_MS: u64 = 24 * 60 * 60 * 1_000;
+/// The repository of the agents' images.
+pub(crate) const AGENT_REPOSITORY: &str = "muster-agent";
+const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
+
+/// The registry of one control node, as the operator sees it.
+pub(crate) struct Registry {
+    http: reqwest::Client,
+    /// `https://host:port`.
+    base: String,
+    tenant: String,
+    /// A password for it, valid for a day.
+    pass: Secret<String>,
+    /// A password that only pulls the image of agents. It goes to edge clusters.
+    pub(crate) agent_pass: Secret<String>,
+}
+
+/// A part of an image or a chart.
+pub(crate) struct Part {
+    pub(crate) media_type: &'static str,
+    pub(crate) bytes: Vec<u8>,
+}
+
+impl Part {
+    fn described(&self) -> Value {
+        let digest = Digest::of(&self.bytes).to_string();
+        json!({ "mediaType": self.media_type, "digest": digest, "size": self.bytes.len() })
+    }
+}
+
+impl Registry {
+    /// Finds the registry of the control node that answers.
+    pub(crate) async fn open(client: &Client, tenant: &str) -> Result<Self, Failure> {
+        let tenant = tenant.to_owned();
+        let listed = client.call(|channel| async move {
+            NodesClient::new(channel).list(v1::ListRequest::default()).await
+        });
+        let address = listed.await?.web;
+        if address.is_empty() {
+            let message = "the control node has no open registry".to_owned();
+            let remedy = "open its web port: docs/registry.md";
+            return Err(Failure::of(exit::ERROR, "NO_REGISTRY", message, remedy));
+        }
+        let operator = client.operator.as_ref().map(|it| it.certificate().current());
+        let unusable = |error: String| {
+            let message = format!("the certificate cannot be used for the registry: {error}");
+            Failure::usage(message, "log in again")
+        };
+        let bundle = operator.ok_or_else(|| unusable("there is none".to_owned()))?;
+        let pass = |only| {
+            bundle.pass(now_ms() + PASS_MS, only).map_err(|error| unusable(error.to_string()))
+        };
+        let agents = format!("{tenant}/{AGENT_REPOSITORY}");
+        let (pass, agent_pass) = (pass(None)?, pass(Some(&agents))?);
+        let authority = Certificate::from_pem(bundle.ca_pem().as_bytes());
+        let http = authority.and_then(|authority| {
+            reqwest::Client::builder()
+                .add_root_certificate(authority)
+                .connect_timeout(PATIENCE)
+                .read_timeout(PATIENCE)
+                .build()
+        });
+        let http = http.map_err(|error| unusable(error.to_string()))?;
+        let mut registry =
+            Self { http, base: format!("https://{address}"), tenant, pass, agent_pass };
+        let is_local = ["127.", "[::1]", "localhost"].iter().any(|it| address.starts_with(it));
+        let root = registry.request(Method::GET, "/v2/").send().await;
+        if is_local && root.is_err() {
+            // On this machine the port may be open without HTTPS.
+            registry.base = format!("http://{address}");
+        }
+        Ok(registry)
+    }
+
+    /// `host:port/TENANT/REPOSITORY:TAG`.
+    pub(crate) fn name(&self, repository: &str, tag: &str) -> String {
+        format!("{}/{}/{repository}:{tag}", self.address(), self.tenant)
+    }
+
+    /// `host:port`.
+    pub(crate) fn address(&self) -> &str {
+        self.base.split_once("://").map_or("", |(_, address)| address)
+    }
+
+    fn request(&self, method: Method, path: &str) -> RequestBuilder {
+        let request = self.http.request(method, format!("{}{path}", self.base));
+        request.bearer_auth(self.pass.expose())
+    }
+
+    /// Whether a repository has this tag.
+    pub(crate) async fn has(&self, repository: &str, tag: &str) -> Result<bool, Failure> {
+        let path = format!("/v2/{}/{repository}/manifests/{tag}", self.tenant);
+        self.found(&path).await
+    }
+
+    async fn found(&self, path: &str) -> Result<bool, Failure> {
+        let answer = self.request(Method::HEAD, path).send().await;
+        match answer.map_err(|error| self.failed(&error))? {
+            answer if answer.status() == StatusCode::NOT_FOUND => Ok(false),
+            answer => self.accepted(answer).await.map(|()| true),
+        }
+    }
+
+    /// Pushes an image or a chart under a tag. Parts that are there already are not sent again.
+    pub(crate) async fn push(
+        &self,
+        (repository, tag): (&str, &str),
+        (config, layer): (Part, Part),
+    ) -> Result<(), Failure> {
+        let manifest = json!({
+            "schemaVersion": 2, "mediaType": MANIFEST,
+            "config": config.described(), "layers": [layer.described()],
+        });
+        let place = format!("/v2/{}/{repository}", self.tenant);
+        for part in [config, layer] {
+            let digest = Digest::of(&part.bytes);
+            if !self.found(&format!("{place}/blobs/{digest}")).await? {
+                let path = format!("{place}/blobs/uploads/?digest={digest}");
+                self.send(self.request(Method::POST, &path).body(part.bytes)).await?;
+            }
+        }
+        let put = self.request(Method::PUT, &format!("{place}/manifests/{tag}"));
+        self.send(put.header(CONTENT_TYPE, MANIFEST).body(manifest.to_string())).await
+    }
+
+    async fn send(&self, request: RequestBuilder) -> Result<(), Failure> {
+        let answer = request.send().await.map_err(|error| self.failed(&error))?;
+        self.accepted(answer).await
+    }
+
+    async fn accepted(&self, answer: Response) -> Result<(), Failure> {
+        let status = answer.status();
+        if status.is_success() {
+            return Ok(());
+        }
+        let answer: Value =
+            serde_json::from_slice(&answer.bytes().await.unwrap_or_default()).unwrap_or_default();
+        let said = answer["errors"][0]["message"].as_str().unwrap_or_default();
+        let message = format!("the registry {} answers {status}: {said}", self.address());
+        let remedy = "pushing needs the role operator in the tenant";
+        Err(Failure::of(exit::ERROR, "REGISTRY", message, remedy))
+    }
+
+    fn failed(&self, error: &reqwest::Error) -> Failure {
+        let cause =
+            std::error::Error::source(error).map_or_else(|| error.to_string(), |it| it.to_string());
+        let message = format!("the registry {} does not answer: {cause}", self.address());
+        let remedy = "check that this machine reaches the web port of the control node";
+        Failure::of(exit::ERROR, "REGISTRY", message, remedy)
+    }
+}

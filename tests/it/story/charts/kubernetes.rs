@@ -1,0 +1,83 @@
+//! Kubernetes clusters of one node, in namespaces of their own.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+    thread,
+};
+
+/// One cluster. It ends with this.
+pub(super) struct Kubernetes {
+    folder: PathBuf,
+}
+
+fn tool(verb: &str, folder: &Path, more: &[&str]) -> bool {
+    let tool = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/kubernetes/k8s-dev");
+    let output = Command::new(tool).arg(verb).arg(folder).args(more).output().unwrap();
+    if !output.status.success() {
+        println!("{}", String::from_utf8_lossy(&output.stderr));
+    }
+    output.status.success()
+}
+
+impl Kubernetes {
+    /// Starts clusters side by side; `None` if this machine runs none.
+    pub(super) fn start<const N: usize>(root: &Path) -> Option<[Self; N]> {
+        // The first one fetches programs that are missing.
+        let first = Self { folder: root.join("k0") };
+        tool("up", &first.folder, &[]).then_some(())?;
+        let others = (1..N).map(|at| {
+            let folder = root.join(format!("k{at}"));
+            thread::spawn(move || {
+                let started = Self { folder };
+                tool("up", &started.folder, &[]).then_some(started)
+            })
+        });
+        let others: Vec<_> = others.collect();
+        let others = others.into_iter().map(|it| it.join().unwrap()).collect::<Option<Vec<_>>>()?;
+        let all: Vec<_> = std::iter::once(first).chain(others).collect();
+        all.try_into().ok()
+    }
+
+    pub(super) fn kubeconfig(&self) -> PathBuf {
+        self.folder.join("kubeconfig")
+    }
+
+    /// Lets the node reach an address of this machine.
+    pub(super) fn reach(&self, address: &str) {
+        let (_, port) = address.rsplit_once(':').unwrap();
+        assert!(tool("reach", &self.folder, &[port]));
+    }
+
+    /// Lets the node fetch images from a registry with this certificate authority.
+    pub(super) fn trust(&self, registry: &str, authority: &Path) {
+        let folder = self.folder.join("node/k8s/certs.d").join(registry);
+        fs::create_dir_all(&folder).unwrap();
+        fs::copy(authority, folder.join("ca.pem")).unwrap();
+        let inside = format!("/k8s/certs.d/{registry}/ca.pem");
+        let hosts = format!(
+            "server = 'https://{registry}'\n[host.'https://{registry}']\nca = '{inside}'\n"
+        );
+        fs::write(folder.join("hosts.toml"), hosts).unwrap();
+        self.reach(registry);
+    }
+
+    /// The output of a program that speaks to this cluster.
+    pub(super) fn ask(&self, program: &str, arguments: &[&str]) -> String {
+        let mut command = Command::new(program);
+        let output = command.args(arguments).env("KUBECONFIG", self.kubeconfig()).output().unwrap();
+        String::from_utf8_lossy(&output.stdout).into_owned()
+    }
+
+    /// A field of an object; empty if it is not there.
+    pub(super) fn field(&self, object: &str, path: &str) -> String {
+        self.ask("kubectl", &["get", object, "-o", &format!("jsonpath={{{path}}}")])
+    }
+}
+
+impl Drop for Kubernetes {
+    fn drop(&mut self) {
+        tool("down", &self.folder, &[]);
+    }
+}

@@ -1,0 +1,4 @@
+apiVersion: v1
+kind: ConfigMap
+metadata: {name: {{ .Release.Name }}-greeting}
+data: {greeting: {{ .Values.greeting | default "welcome" | quote }}}

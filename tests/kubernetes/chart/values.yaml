@@ -1,0 +1,4 @@
+image: localhost/busybox:1
+text: hello
+title: "{{ .Release.Name }} of {{ .Chart.Name }}"
+prepare: "true"
