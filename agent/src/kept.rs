@@ -17,7 +17,7 @@ use tokio::time::sleep;
 
 use crate::config::Config;
 use crate::driver::DriverError;
-use crate::driver::helm::{Kubernetes, PullSecrets, REVISION};
+use crate::driver::helm::{AT_WORK, Kubernetes, PullSecrets, REVISION};
 use crate::guard::files::{SPEC, STATE};
 
 /// Time between two looks at the files.
@@ -54,7 +54,12 @@ impl Kept {
         let place = ["-n", &self.namespace, &self.name, "--ignore-not-found", "-o", template];
         let arguments = [&["get", "secret"], &place[..]].concat();
         let text = self.kubernetes.read("kubectl", &arguments, "").await?;
-        let files: Files = serde_json::from_slice(&text).unwrap_or_default();
+        let mut files: Files = serde_json::from_slice(&text).unwrap_or_default();
+        // Helm may have ended with the earlier pod, and left its operation open.
+        let jobs = files.keys().filter_map(|path| path.strip_suffix(SPEC));
+        let interrupted: Files =
+            jobs.map(|job| (format!("{job}{AT_WORK}"), "0".to_owned())).collect();
+        files.extend(interrupted);
         let written = files.iter().try_for_each(|(path, text)| write(&self.data, path, text));
         written.map_err(|error| DriverError::disk("cannot restore the agent's files", error))
     }
@@ -84,7 +89,7 @@ impl Kept {
             "metadata": { "name": self.name, "namespace": self.namespace },
             "stringData": { "files": json!(files).to_string() },
         });
-        self.kubernetes.apply(&secret, true).await
+        self.kubernetes.apply(&secret, "muster", true).await
     }
 }
 

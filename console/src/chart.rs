@@ -163,6 +163,12 @@ fn resources(path: &Path) -> Result<Vec<(String, String)>, Failure> {
                 let message = format!("{} has manifests of muster", path.display());
                 return Err(Failure::usage(message, "apply them with `muster apply -f`").at("what"));
             }
+            (Some(_), Some("List")) => {
+                let items = head["items"].as_array().into_iter().flatten();
+                resources.extend(items.map(|it| {
+                    (it["kind"].as_str().unwrap_or_default().to_owned(), it.to_string())
+                }));
+            }
             (Some(_), Some(kind)) => {
                 resources.push((kind.to_owned(), document.trim_start_matches('\n').to_owned()))
             }
@@ -184,9 +190,21 @@ fn resources(path: &Path) -> Result<Vec<(String, String)>, Failure> {
 
 /// Renders each resource file, with values in place of `${NAME}`. It replaces within JSON texts, so a value stays
 /// a text whatever it contains.
-const TEMPLATE: &str = r#"{{- range $path, $_ := .Files.Glob "resources/*" }}
+const TEMPLATE: &str = r#"{{- define "flatten" }}
+{{- range $name, $value := .from }}
+{{- $_ := set $.to (print $.prefix $name) $value }}
+{{- if kindIs "map" $value }}
+{{- range list "." "__" }}
+{{- include "flatten" (dict "from" $value "to" $.to "prefix" (print $.prefix $name .)) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- $values := dict }}
+{{- include "flatten" (dict "from" .Values "to" $values "prefix" "") }}
+{{- range $path, $_ := .Files.Glob "resources/*" }}
 {{- $text := $.Files.Get $path | fromYaml | toJson }}
-{{- range $name, $value := $.Values }}
+{{- range $name, $value := $values }}
 {{- $plain := kindIs "string" $value | ternary $value (toJson $value) }}
 {{- $json := toJson $plain | trimPrefix "\"" | trimSuffix "\"" | replace "$" "\\u0024" }}
 {{- $text = replace (printf "${%s}" $name) $json $text }}
@@ -249,6 +267,19 @@ mod tests {
         assert_eq!(again.archive, chart.archive);
         let file = Chart::read(&folder.join("all.yaml"), Some("shop")).unwrap().unwrap();
         assert_eq!(file.metadata["name"], "shop");
+    }
+
+    #[test]
+    fn namespace_in_a_list_stays_out_of_the_release() {
+        let root = tempfile::tempdir().unwrap();
+        let path = root.path().join("all.yaml");
+        fs::write(
+            &path,
+            "apiVersion: v1\nkind: List\nitems: [{apiVersion: v1, kind: Namespace}]\n",
+        )
+        .unwrap();
+        let files = unpacked(&Chart::read(&path, None).unwrap().unwrap().archive).unwrap();
+        assert!(files.contains_key(Path::new("all/muster-prerequisites/0000.yaml")));
     }
 
     #[test]

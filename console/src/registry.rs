@@ -11,8 +11,10 @@ use reqwest::{Certificate, Method, RequestBuilder, Response, StatusCode, header:
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// Time for a connection, and without progress.
+/// Time for a connection, and for an answer.
 const PATIENCE: Duration = Duration::from_secs(30);
+/// Slowest useful upload, in bytes per second.
+const UPLOAD_RATE_MIN: u64 = 50_000;
 /// How long the operator's pass for the registry is valid, in ms.
 const PASS_MS: u64 = 24 * 60 * 60 * 1_000;
 /// The repository of the agents' images.
@@ -73,7 +75,7 @@ impl Registry {
             reqwest::Client::builder()
                 .add_root_certificate(authority)
                 .connect_timeout(PATIENCE)
-                .read_timeout(PATIENCE)
+                .timeout(PATIENCE)
                 .build()
         });
         let http = http.map_err(|error| unusable(error.to_string()))?;
@@ -132,7 +134,10 @@ impl Registry {
             let digest = Digest::of(&part.bytes);
             if !self.found(&format!("{place}/blobs/{digest}")).await? {
                 let path = format!("{place}/blobs/uploads/?digest={digest}");
-                self.send(self.request(Method::POST, &path).body(part.bytes)).await?;
+                let limit =
+                    PATIENCE + Duration::from_secs(part.bytes.len() as u64 / UPLOAD_RATE_MIN);
+                self.send(self.request(Method::POST, &path).timeout(limit).body(part.bytes))
+                    .await?;
             }
         }
         let put = self.request(Method::PUT, &format!("{place}/manifests/{tag}"));

@@ -39,7 +39,7 @@ pub(crate) use pull_secrets::PullSecrets;
 /// The folder in a job's folder with the files of its values.
 const VALUES: &str = "values";
 /// The file in a job's folder with the process id of Helm, while it works for the job.
-const AT_WORK: &str = "helm.pid";
+pub(crate) const AT_WORK: &str = "helm.pid";
 /// The file in a job's folder with the revision of the release that this driver installed.
 pub(crate) const REVISION: &str = "revision";
 
@@ -175,7 +175,10 @@ impl HelmDriver {
         for other in &others {
             arguments.extend(["--set", other]);
         }
-        prerequisites::apply(&self.kubernetes, &module.path).await?;
+        prerequisites::apply(&self.kubernetes, &release, &module.path).await?;
+        if self.dir(job).join(REVISION).exists() {
+            self.pull_secrets.expire(&namespace).await;
+        }
         self.pull_secrets.renew(&namespace).await?;
         let said = self.helm((job, &spec), &arguments, &texts.to_string()).await?;
         let revision = said.lines().find_map(|line| line.strip_prefix("REVISION: "));

@@ -148,7 +148,9 @@ async fn push_chart(
     if session.dry_run {
         return Err(unusable("has to be pushed first", "leave out --dry-run"));
     }
-    *image = chart.push(&Registry::open(&session.client, tenant).await?).await?;
+    let name = chart.push(&Registry::open(&session.client, tenant).await?).await?;
+    // The next chart may take the same name.
+    *image = image::resolve(session, tenant, &name).await?.0.digest;
     Ok(())
 }
 

@@ -176,7 +176,7 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         }
         Verb::Import(wanted) => {
             import::install(session, &wanted).await?;
-            Box::pin(run(session, wanted.cluster())).await
+            Box::pin(run(session, wanted.cluster(session).await?)).await
         }
         Verb::AddHost { name, hosts } => {
             change_members(session, &name, |members| {

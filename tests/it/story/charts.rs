@@ -58,7 +58,7 @@ impl Shop {
 
     /// Packages a version of the chart and pushes it with Helm.
     fn push_chart(&self, version: &str) {
-        let chart = Path::new(env!("CARGO_MANIFEST_DIR")).join("kubernetes/chart");
+        let chart = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/kubernetes/chart");
         let root = self.cluster.root().to_str().unwrap();
         let package = ["package", chart.to_str().unwrap(), "--version", version, "-d", root];
         output("helm", &package);
@@ -169,29 +169,14 @@ fn charts_reach_clusters_by_label() {
     assert_eq!(north.field("configmap/shop-web-greeting", ".data.greeting"), "welcome");
     steps.done(&format!("{client} and helm push, and chart and container of one package run"));
 
-    shop.push_chart("1.1.0");
-    shop.apply("1.1.0", &json!({ "text": "second" }), false);
-    run(&shop.cluster, &["rollout", "status", "shop", "--wait=120s"]).ok();
-    assert_eq!(texts(&[&north, &south]), ["second", "second"]);
-    assert!(north.ask("helm", &["history", "shop-web"]).contains("web-1.1.0"));
-    steps.done("an update goes over both, as new revisions of the releases");
+    updates(&shop, &north, &south, &mut steps);
 
-    shop.push_chart("2.0.0");
-    shop.apply("2.0.0", &json!({ "text": "third", "prepare": "false" }), false);
-    let held = until_some("the update is held", 150, || {
-        let status = run(&shop.cluster, &["rollout", "status", "shop"]);
-        status.stdout.contains("held").then_some(status.stdout)
-    });
-    assert!(held.contains("exit code 1"), "the reason of the hook's pod: {held}");
-    assert!(!south.ask("helm", &["history", "shop-web"]).contains("web-2.0.0"));
-    run(&shop.cluster, &["rollback", "shop"]).ok();
-    run(&shop.cluster, &["status", "shop", "--wait=90s"]).ok();
-    assert_eq!(texts(&[&north, &south]), ["second", "second"]);
-    let why = held.lines().next().unwrap_or_default();
-    steps
-        .done(&format!("a version whose hook fails stops at the first cluster and returns: {why}"));
+    west.reach(&shop.cluster.client_addr(0));
+    import(&shop, &west);
+    add_host(&mut shop.cluster, "west-till");
+    run(&shop.cluster, &["cluster", "add-host", "west", "west-till"]).ok();
+    run(&shop.cluster, &["cluster", "label", "west", "shop=yes"]).ok();
 
-    import(&mut shop, &west);
     until("the third cluster has all", 120, || {
         texts(&[&west]) == ["second"] && shop.pages() == ["1.0"; 3]
     });
@@ -199,7 +184,8 @@ fn charts_reach_clusters_by_label() {
     steps.done("a third cluster gets the label, and all of it without a command");
 
     // The uninstall at the end shows that the new pod knows the release.
-    west.ask("kubectl", &["delete", "pods", "-n", "muster", "--all"]);
+    import(&shop, &west);
+    assert_eq!(shop.pages(), ["1.0"; 3], "the plain host stays in the cluster");
     resources(&shop, &west);
     steps.done("a new pod of its agent applies resource files with a secret, and prunes one");
 
@@ -215,14 +201,10 @@ fn charts_reach_clusters_by_label() {
 }
 
 /// Installs the agent in a cluster, whose pods reach this machine through their node only.
-fn import(shop: &mut Shop, west: &Kubernetes) {
-    west.reach(&shop.cluster.client_addr(0));
+fn import(shop: &Shop, west: &Kubernetes) {
     let kubeconfig = west.kubeconfig().display().to_string();
     let flags = ["--kubeconfig", &kubeconfig, "--host-network", "--wait=90s"];
     run(&shop.cluster, &[&["cluster", "import", "west"], &flags[..]].concat()).ok();
-    add_host(&mut shop.cluster, "west-till");
-    run(&shop.cluster, &["cluster", "add-host", "west", "west-till"]).ok();
-    run(&shop.cluster, &["cluster", "label", "west", "shop=yes"]).ok();
 }
 
 /// Resource files, of which the second version has one less, and a new kind with a resource.
@@ -232,7 +214,7 @@ fn resources(shop: &Shop, west: &Kubernetes) {
     fs::create_dir(&folder).unwrap();
     let write = |name: &str, text: &str| fs::write(folder.join(name), text).unwrap();
     let map = |name: &str| {
-        let data = "{password: '${PASSWORD}', rest: '${LEVEL} ${HOME} {{ raw }}'}";
+        let data = "{password: '${db__password}', rest: '${LEVEL} ${HOME} {{ raw }}'}";
         format!("apiVersion: v1\nkind: ConfigMap\nmetadata: {{name: {name}}}\ndata: {data}\n")
     };
     write("a.yaml", &map("stays"));
@@ -240,7 +222,7 @@ fn resources(shop: &Shop, west: &Kubernetes) {
     run(&shop.cluster, &["secret", "set", "db", &format!("password={PASSWORD}")]).ok();
     let deploy = ["deploy", folder.to_str().unwrap(), "--cluster", "west"];
     let deploy =
-        [&deploy[..], &["--set", "LEVEL=3", "--env-secret", "PASSWORD=db/password"]].concat();
+        [&deploy[..], &["--set", "LEVEL=3", "--env-secret", "db__password=db/password"]].concat();
     run(&shop.cluster, &deploy).ok();
     until("the files are applied", 90, || {
         west.field("configmap/leaves", ".data.password") == PASSWORD
@@ -271,4 +253,28 @@ fn drift(shop: &Shop, north: &Kubernetes) {
     until("the change is corrected", 30, || texts(&[north]) == ["fourth"]);
     north.ask("helm", &["uninstall", "shop-web"]);
     until("a release that somebody removed is back", 60, || texts(&[north]) == ["fourth"]);
+}
+
+fn updates(shop: &Shop, north: &Kubernetes, south: &Kubernetes, steps: &mut Steps) {
+    shop.push_chart("1.1.0");
+    shop.apply("1.1.0", &json!({ "text": "second" }), false);
+    run(&shop.cluster, &["rollout", "status", "shop", "--wait=120s"]).ok();
+    assert_eq!(texts(&[north, south]), ["second", "second"]);
+    assert!(north.ask("helm", &["history", "shop-web"]).contains("web-1.1.0"));
+    steps.done("an update goes over both, as new revisions of the releases");
+
+    shop.push_chart("2.0.0");
+    shop.apply("2.0.0", &json!({ "text": "third", "prepare": "false" }), false);
+    let held = until_some("the update is held", 150, || {
+        let status = run(&shop.cluster, &["rollout", "status", "shop"]);
+        status.stdout.contains("held").then_some(status.stdout)
+    });
+    assert!(held.contains("exit code 1"), "the reason of the hook's pod: {held}");
+    assert!(!south.ask("helm", &["history", "shop-web"]).contains("web-2.0.0"));
+    run(&shop.cluster, &["rollback", "shop"]).ok();
+    run(&shop.cluster, &["status", "shop", "--wait=90s"]).ok();
+    assert_eq!(texts(&[north, south]), ["second", "second"]);
+    let why = held.lines().next().unwrap_or_default();
+    steps
+        .done(&format!("a version whose hook fails stops at the first cluster and returns: {why}"));
 }

@@ -74,11 +74,14 @@ impl HelmDriver {
             let difference =
                 format!("somebody changed it with helm: revision {revision}, not {own}");
             state.drift = Some(difference);
-        } else if state.unready.is_none() {
+        } else {
             state.drift = self.difference(job, (&release, &namespace), generations).await;
             if let Some(difference) = state.drift.clone().filter(|_| *spec.process.correct_drift) {
                 return Ok(ended(state, format!("somebody changed it: {difference}")));
             }
+        }
+        if let (Some(unready), Some(drift)) = (&mut state.unready, &state.drift) {
+            *unready = format!("{unready}; DRIFT: {drift}");
         }
         Ok(state)
     }

@@ -12,9 +12,17 @@ use super::{Kubernetes, disk};
 use crate::driver::DriverError;
 
 /// Applies those of a chart's archive. Ordinary charts have none.
-pub(super) async fn apply(kubernetes: &Kubernetes, chart: &Path) -> Result<(), DriverError> {
+pub(super) async fn apply(
+    kubernetes: &Kubernetes,
+    release: &str,
+    chart: &Path,
+) -> Result<(), DriverError> {
     let documents = read(chart).map_err(disk("read the chart"))?;
-    if documents.is_empty() { Ok(()) } else { kubernetes.apply(&documents, true).await }
+    if documents.is_empty() {
+        Ok(())
+    } else {
+        kubernetes.apply(&documents, &format!("muster-{release}"), true).await
+    }
 }
 
 fn read(chart: &Path) -> io::Result<String> {

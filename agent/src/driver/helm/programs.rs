@@ -89,17 +89,18 @@ impl Kubernetes {
         Err(DriverError::transient(Cause::Guard, format!("{program}: {text}")))
     }
 
-    /// Creates or changes objects, for which the agent is named as their manager.
+    /// Creates or changes objects. Fields that the same manager set earlier, and does not name now, are removed.
     ///
     /// # Errors
     /// With the message of `kubectl`; also if others manage the same fields and `force` is false.
     pub(crate) async fn apply(
         &self,
         objects: &(impl ToString + Sync),
+        manager: &str,
         force: bool,
     ) -> Result<(), DriverError> {
         let force = format!("--force-conflicts={force}");
-        let arguments = ["apply", "--server-side", &force, "--field-manager=muster", "-f", "-"];
+        let arguments = ["apply", "--server-side", &force, "--field-manager", manager, "-f", "-"];
         self.read("kubectl", &arguments, &objects.to_string()).await.map(drop)
     }
 }

@@ -34,6 +34,11 @@ impl PullSecrets {
         Self { kubernetes, registries, certificate, due: Mutex::default() }
     }
 
+    /// Makes the secret of a namespace due: the namespace may have been deleted.
+    pub(super) async fn expire(&self, namespace: &str) {
+        self.due.lock().await.remove(namespace);
+    }
+
     /// Gives a namespace its secret if that is due, and names it in the namespace's default service account.
     ///
     /// # Errors
@@ -60,8 +65,8 @@ impl PullSecrets {
                 "stringData": { ".dockerconfigjson": json!({ "auths": logins }).to_string() },
             },
         ]});
-        self.kubernetes.apply(&objects, true).await?;
-        if let Err(error) = self.kubernetes.apply(&account(namespace), false).await {
+        self.kubernetes.apply(&objects, "muster", true).await?;
+        if let Err(error) = self.kubernetes.apply(&account(namespace), "muster", false).await {
             // Others named pull secrets there, which stay.
             tracing::info!(namespace, %error, "pods have to name the pull secret {NAME} themselves");
         }

@@ -5,11 +5,12 @@ mod image;
 use super::Verb;
 use crate::{
     chart::output_of,
-    command::{Session, token},
+    client::now_ms,
+    command::{Session, get, token},
     failure::{Failure, exit},
     parse,
     registry::Registry,
-    render::say,
+    render::{number, say},
     resource_kind::ResourceKind,
 };
 use api::v1;
@@ -59,15 +60,18 @@ pub struct Import {
 }
 
 impl Import {
-    /// The cluster to create.
-    pub(super) fn cluster(self) -> Verb {
-        Verb::Create {
-            members: vec![self.name.clone()],
-            name: self.name,
-            environment: self.environment,
-            labels: self.labels,
-            unset: Vec::new(),
-        }
+    /// The verb that creates the cluster, or adds the host to it.
+    pub(super) async fn cluster(self, session: &Session) -> Result<Verb, Failure> {
+        let present = match get::read(session, ResourceKind::Cluster, &self.name).await {
+            Err(failure) if failure.code == "NOT_FOUND" => Value::Null,
+            found => found?,
+        };
+        let others =
+            present["spec"]["members"].as_array().into_iter().flatten().filter_map(Value::as_str);
+        let members =
+            others.filter(|it| *it != self.name).chain([&*self.name]).map(str::to_owned).collect();
+        let Self { name, environment, labels, .. } = self;
+        Ok(Verb::Create { name, members, environment, labels, unset: Vec::new() })
     }
 
     fn kubectl(&self, arguments: &[&str]) -> Command {
@@ -116,7 +120,7 @@ pub(super) async fn install(session: &Session, import: &Import) -> Result<(), Fa
     let api = import.ask(&["get", "service", "kubernetes", "-n", "default", "-o", path])?;
     let tenant = session.client.tenant().await?;
     let host = ResourceKind::Host.resource(&tenant, &import.name)?;
-    check_name(session, import, &host).await?;
+    let earlier = check_name(session, import, &host).await?;
     let registry = Registry::open(&session.client, &tenant).await?;
     let image = match &import.image {
         Some(image) => image.clone(),
@@ -130,7 +134,7 @@ pub(super) async fn install(session: &Session, import: &Import) -> Result<(), Fa
     let end = Instant::now() + import.wait;
     loop {
         match ResourceKind::Host.get(&session.client, &host).await {
-            Ok(host) if host["contact"]["state"] == "CONNECTED" => return Ok(()),
+            Ok(host) if number(&host["contact"]["session"]) > earlier => return Ok(()),
             Err(failure) if failure.code != "NOT_FOUND" => return Err(failure),
             Ok(_) | Err(_) if Instant::now() < end => sleep(Duration::from_millis(500)).await,
             Ok(_) | Err(_) => return Err(silent(import)),
@@ -138,11 +142,12 @@ pub(super) async fn install(session: &Session, import: &Import) -> Result<(), Fa
     }
 }
 
-/// Rejects an invalid name, the name of another machine, and a second name for a Kubernetes cluster.
-async fn check_name(session: &Session, import: &Import, host: &str) -> Result<(), Failure> {
-    let has_joined = match ResourceKind::Host.get(&session.client, host).await {
-        Ok(host) => host["contact"]["state"] != "NEVER",
-        Err(failure) if failure.code == "NOT_FOUND" => false,
+/// Rejects an invalid name, the name of another machine, and a second name for a Kubernetes cluster. Returns the
+/// number of the host's last session.
+async fn check_name(session: &Session, import: &Import, host: &str) -> Result<u64, Failure> {
+    let last = match ResourceKind::Host.get(&session.client, host).await {
+        Ok(host) => number(&host["contact"]["session"]),
+        Err(failure) if failure.code == "NOT_FOUND" => 0,
         Err(failure) => return Err(failure),
     };
     let path = "jsonpath={.spec.template.spec.containers[0].args[*]}";
@@ -161,11 +166,11 @@ async fn check_name(session: &Session, import: &Import, host: &str) -> Result<()
             format!("this Kubernetes cluster was imported as {name}"),
             "use that name, or remove its agent: docs/charts.md",
         ),
-        None if has_joined => (
+        None if last > 0 => (
             format!("another machine has joined as host {}", import.name),
             "choose another name, or delete that host",
         ),
-        _ => return Ok(()),
+        _ => return Ok(last),
     };
     Err(Failure::usage(message, remedy).at("name"))
 }
@@ -245,6 +250,9 @@ fn deployment(import: &Import, image: &str, (servers, registry): (&[&str], &str)
         ],
     });
     let labels = json!({ "app": AGENT });
+    // Each import makes a new pod, which replaces the short-lived pull secret by its own.
+    let metadata =
+        json!({ "labels": labels, "annotations": { "muster/imported": now_ms().to_string() } });
     let pod = json!({
         "serviceAccountName": AGENT, "imagePullSecrets": [{ "name": PULL_SECRET }],
         "hostNetwork": import.host_network,
@@ -261,7 +269,7 @@ fn deployment(import: &Import, image: &str, (servers, registry): (&[&str], &str)
         AGENT,
         json!({ "spec": {
             "replicas": 1, "strategy": { "type": "Recreate" }, "selector": { "matchLabels": labels },
-            "template": { "metadata": { "labels": labels }, "spec": pod },
+            "template": { "metadata": metadata, "spec": pod },
         }}),
     )
 }
