@@ -24,20 +24,16 @@ fn tool(verb: &str, folder: &Path, more: &[&str]) -> bool {
 impl Kubernetes {
     /// Starts clusters side by side; `None` if this machine runs none.
     pub(super) fn start<const N: usize>(root: &Path) -> Option<[Self; N]> {
+        let all: [Self; N] = std::array::from_fn(|at| Self { folder: root.join(format!("k{at}")) });
+        let up = |it: &Self| tool("up", &it.folder, &[]);
         // The first one fetches programs that are missing.
-        let first = Self { folder: root.join("k0") };
-        tool("up", &first.folder, &[]).then_some(())?;
-        let others = (1..N).map(|at| {
-            let folder = root.join(format!("k{at}"));
-            thread::spawn(move || {
-                let started = Self { folder };
-                tool("up", &started.folder, &[]).then_some(started)
-            })
-        });
-        let others: Vec<_> = others.collect();
-        let others = others.into_iter().map(|it| it.join().unwrap()).collect::<Option<Vec<_>>>()?;
-        let all: Vec<_> = std::iter::once(first).chain(others).collect();
-        all.try_into().ok()
+        let are_up = up(&all[0])
+            && thread::scope(|scope| {
+                let others: Vec<_> =
+                    all[1..].iter().map(|it| scope.spawn(move || up(it))).collect();
+                others.into_iter().all(|it| it.join().unwrap())
+            });
+        are_up.then_some(all)
     }
 
     pub(super) fn kubeconfig(&self) -> PathBuf {
