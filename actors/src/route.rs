@@ -51,7 +51,9 @@ pub(crate) fn route(state: &State, changes: &[RowChange], route: &mut Route) {
             | Key::RemovedNode(_)
             | Key::Frozen(..)
             | Key::Object(..)
-            | Key::Content(..) => {}
+            | Key::Content(..)
+            | Key::Release(_)
+            | Key::Run(_) => {}
         }
     }
 }

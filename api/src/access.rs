@@ -89,8 +89,7 @@ pub fn document(
         Some(Draft::Package(draft)) => ("/muster.v1.Packages/Apply", &draft.resource),
         Some(Draft::Deployment(draft)) => ("/muster.v1.Deployments/Apply", &draft.resource),
         Some(Draft::RoleBinding(draft)) => ("/muster.v1.RoleBindings/Apply", &draft.resource),
-        // Simple kinds have no `Apply` of their own; changing one needs what deleting it needs.
-        Some(Draft::Object(draft)) => ("/muster.v1.Objects/Delete", &draft.resource),
+        Some(Draft::Object(draft)) => (like_object(&draft.resource), &draft.resource),
         None => return Err(no_tenant("draft", "the document holds no draft")),
     };
     let Some(requirement) = requirement(path) else {
@@ -101,6 +100,16 @@ pub fn document(
         RequiredScope::Cluster | RequiredScope::OwnHost | RequiredScope::Any => None,
     };
     Ok((requirement, tenant))
+}
+
+/// The call whose right changes a resource of a simple kind. An operator must not change the rules of the gate.
+pub fn like_object(resource: &str) -> &'static str {
+    match resource::parse("resource", resource) {
+        Ok(model::Key::Object(_, kind, _)) if kind.is_of_releases() => {
+            "/muster.v1.Releases/Certify"
+        }
+        _ => "/muster.v1.Deployments/Delete",
+    }
 }
 
 /// The requirement for a new join token, and its tenant: a host's token needs the role that registers the host.

@@ -20,7 +20,9 @@ pub mod object;
 pub mod outcome;
 pub mod package;
 mod process;
+mod product;
 pub mod rejection;
+pub mod release;
 mod rollout;
 mod serving;
 pub mod session;
@@ -61,6 +63,10 @@ pub fn row(key: &Key, row: &Row) -> Option<v1::Resource> {
         (Key::Object(tenant, ..), Row::Object(found)) => {
             Resource::Object(object::to_proto(tenant, found))
         }
+        (Key::Release(key), Row::Release(found)) => {
+            Resource::Release(release::to_proto(key, found))
+        }
+        (Key::Run(key), Row::Run(found)) => Resource::Run(release::run_to_proto(key, found)),
         _ => return None,
     };
     Some(v1::Resource { resource: Some(resource) })
@@ -117,6 +123,10 @@ pub fn from_resource(resource: v1::Resource) -> Result<(Key, Row), Rejection> {
         Resource::ControlNode(message) => {
             let row = access::node_from_proto(message)?;
             (Key::Node(row.id), Row::Node(Arc::new(row)))
+        }
+        Resource::Release(_) | Resource::Run(_) => {
+            let message = "the message of a release or run has only a part of its row";
+            return Err(crate::reason::bad_field("resource", message, "use a backup"));
         }
         Resource::Object(message) => {
             let (key, row) = object::from_proto(message)?;

@@ -15,7 +15,7 @@ use prost_reflect::{DescriptorPool, DynamicMessage, ExtensionDescriptor, Message
 use serde_json::Value;
 
 /// Deepest nesting of messages that is read.
-const DEPTH_MAX: usize = 64;
+pub(crate) const DEPTH_MAX: usize = 64;
 
 /// The compiled protos, as a `FileDescriptorSet` with all options.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
@@ -42,7 +42,7 @@ pub enum SchemaError {
 /// The descriptors of all messages. Create it once (that takes milliseconds) and share it.
 #[derive(Clone, Debug)]
 pub struct Schema {
-    pool: DescriptorPool,
+    pub(crate) pool: DescriptorPool,
     lower_case: ExtensionDescriptor,
     inline: ExtensionDescriptor,
 }

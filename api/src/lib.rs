@@ -5,7 +5,7 @@
 //! [`convert`] (strict conversions between messages and the model), [`access`] (the callers of each
 //! rpc, from the protos), [`status`] and [`reason`] (errors on the wire and at the client),
 //! [`page`], [`selector`] and [`request_id`] (small text formats inside messages), [`json`]
-//! (messages for people), [`job_reason`] (reasons why jobs do not run), [`limits`], [`network`]
+//! (messages for people), [`rest`] (calls as HTTP with JSON), [`job_reason`] (reasons why jobs do not run), [`limits`], [`network`]
 //! (connections between machines: TCP here, simulated in the simulation).
 
 pub mod access;
@@ -20,6 +20,7 @@ pub mod reason;
 mod released;
 pub mod request_id;
 pub mod resource;
+pub mod rest;
 mod secret;
 pub mod selector;
 pub mod status;

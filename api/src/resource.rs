@@ -2,7 +2,7 @@
 //! exactly one [`Key`]; rows that are not resources (tombstones, remembered answers) have none.
 
 use crate::{reason::bad_field, v1};
-use model::{JobKey, Key, Name, NodeId, ObjectKind, Rejection, Scope, Slot};
+use model::{JobKey, Key, Name, NodeId, ObjectKind, Rejection, ReleaseKey, RunKey, Scope, Slot};
 
 /// Longest accepted resource name, in bytes: enough for five names of 63 and the words between
 /// them.
@@ -29,6 +29,8 @@ pub fn format(key: &Key) -> Option<String> {
         Key::Binding(operator, Scope::Tenant(tenant)) => {
             format!("tenants/{tenant}/bindings/{operator}")
         }
+        Key::Release(key) => key.resource(),
+        Key::Run(key) => key.resource(),
         Key::Token(id) => format!("tokens/{id}"),
         Key::Node(id) => format!("nodes/{id}"),
         Key::Object(tenant, kind, name) => format!("tenants/{tenant}/{}/{name}", kind.plural()),
@@ -65,7 +67,9 @@ fn explain(text: &str) -> Option<(String, String)> {
         ["tenants", tenant] => ("tenant name", tenant, NAME_FORM),
         ["tenants", tenant, ..] if Name::new(tenant).is_err() => ("tenant name", tenant, NAME_FORM),
         ["tenants", _, _] => ("tenant name", after(text, 1), NAME_FORM),
-        ["tenants", _, "packages", package, "versions", ..] if Name::new(package).is_ok() => {
+        ["tenants", _, "packages" | "products", package, "versions", ..]
+            if Name::new(package).is_ok() =>
+        {
             ("package version", after(text, 5), VERSION_FORM)
         }
         ["tenants", _, "packages", package, ..] => ("package name", package, NAME_FORM),
@@ -124,6 +128,8 @@ pub fn other_kind(field: &str, expected: v1::Kind) -> Rejection {
         }
         v1::Kind::Job => "tenants/{tenant}/jobs/{deployment}/{cluster}/{application}/{slot}",
         v1::Kind::RoleBinding => "bindings/{operator} or tenants/{tenant}/bindings/{operator}",
+        v1::Kind::Release => "tenants/{tenant}/products/{product}/versions/{version}",
+        v1::Kind::Run => "tenants/{tenant}/products/{product}/versions/{version}/runs/{number}",
         v1::Kind::Token => "tokens/{id}",
         v1::Kind::ControlNode => "nodes/{id}",
         v1::Kind::Object => "tenants/{tenant}/{kind}/{name}, with the kind of its fields",
@@ -150,6 +156,8 @@ pub fn kind(key: &Key) -> v1::Kind {
         Key::DeploymentCluster(..) => v1::Kind::DeploymentCluster,
         Key::Job(_) => v1::Kind::Job,
         Key::Binding(..) => v1::Kind::RoleBinding,
+        Key::Release(_) => v1::Kind::Release,
+        Key::Run(_) => v1::Kind::Run,
         Key::Token(_) => v1::Kind::Token,
         Key::Node(_) => v1::Kind::ControlNode,
         Key::Object(..) => v1::Kind::Object,
@@ -196,6 +204,18 @@ fn read(text: &str) -> Option<Key> {
             application: name(application)?,
             slot: read_slot(slot)?,
         }),
+        ["tenants", tenant, "products", product, "versions", version, ref rest @ ..]
+            if is_version(version) =>
+        {
+            let release = ReleaseKey::new(&name(tenant)?, &name(product)?, version);
+            match rest {
+                [] => Key::Release(release),
+                ["runs", run] => {
+                    Key::Run(RunKey { release, number: number(run)?.try_into().ok()? })
+                }
+                _ => return None,
+            }
+        }
         ["bindings", operator] => Key::Binding(name(operator)?, Scope::Cluster),
         ["tenants", tenant, "bindings", operator] => {
             Key::Binding(name(operator)?, Scope::Tenant(name(tenant)?))

@@ -2,11 +2,12 @@
 //!
 //! [`app_image`] defines the application image: its format, its rules, and how to pack and unpack
 //! it, and [`container`] reads container images. [`Digest`] identifies content, [`Store`] keeps it on a disk, and [`Inspector`] validates the
-//! images in a store. This crate handles only bytes and files. Other crates handle tenants and
+//! images in a store. [`junit`] reads test results. This crate handles only bytes and files. Other crates handle tenants and
 //! deployments.
 
 pub mod app_image;
 pub mod container;
+pub mod junit;
 
 mod digest;
 mod inspect;

@@ -18,6 +18,8 @@ mod inspect;
 mod login;
 mod logs;
 mod members;
+mod product;
+mod release;
 mod retry;
 mod role;
 mod rollout;
@@ -26,6 +28,7 @@ mod secret;
 mod status;
 mod tenant;
 mod token;
+mod validator;
 mod watch;
 
 use crate::{
@@ -105,6 +108,15 @@ pub enum Verb {
     /// Set secrets, which only the hosts of their jobs read
     #[command(subcommand)]
     Secret(secret::Verb),
+    /// Manage products, subscriptions and the policy for production
+    #[command(subcommand)]
+    Product(product::Verb),
+    /// Submit, follow and certify versions of products
+    #[command(subcommand)]
+    Release(release::Verb),
+    /// Manage and run validators, the CIs that test versions
+    #[command(subcommand)]
+    Validator(validator::Verb),
     /// Grant and revoke roles of operators
     #[command(subcommand)]
     Role(role::Verb),
@@ -146,6 +158,9 @@ pub(crate) async fn run(verb: Verb, global: &Global) -> Result<ExitCode, Failure
         let remedy = "leave --dry-run out";
         return Err(Failure::usage("this verb has no --dry-run".into(), remedy).at("dry_run"));
     }
+    if let Verb::Validator(validator::Verb::Run(arguments)) = verb {
+        return crate::runner::run(&arguments, global).await;
+    }
     let dry_run = global.dry_run || matches!(verb, Verb::Plan(_));
     let yes = global.yes;
     let session = Session { client: Client::open(global)?, printer, dry_run, yes };
@@ -165,6 +180,7 @@ fn can_be_tried(verb: &Verb) -> bool {
         | Verb::Token(token::Verb::Create(_))
         | Verb::Secret(secret::Verb::RotateKeys)
         | Verb::Exec(_)
+        | Verb::Validator(validator::Verb::Run(_) | validator::Verb::Token { .. })
         | Verb::Image(image::Verb::Push(_)) => false,
         Verb::Control(verb) | Verb::Cluster(cluster::Verb::Nodes(verb)) => !matches!(
             verb,
@@ -208,6 +224,9 @@ async fn carry_out(session: &Session, verb: Verb) -> Result<ExitCode, Failure> {
         Verb::Scale(arguments) => run_state::scale(session, &arguments).await?,
         Verb::Retry(verb) => retry::run(session, verb).await?,
         Verb::Secret(verb) => secret::run(session, verb).await?,
+        Verb::Product(verb) => product::run(session, verb).await?,
+        Verb::Release(verb) => release::run(session, verb).await?,
+        Verb::Validator(verb) => validator::run(session, verb).await?,
         Verb::Role(verb) => role::run(session, verb).await?,
         Verb::Inspect(arguments) => inspect::run(session, &arguments).await?,
     }

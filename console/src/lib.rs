@@ -3,7 +3,8 @@
 //! Reading order: [`Verb`] (the verbs), `global` and `profile` (flags, identity, servers), `client`
 //! and `retry` (calls), `renewal` (renews the certificate), `servers` (stores the addresses of the
 //! control nodes), `resource_kind` and `simple_kind` (kinds of resources), `command` (one module per group of verbs),
-//! `manifest` (YAML files), `chart` and `registry` (charts on this machine, and their way to the registry), `render` (output), `failure` (errors and exit codes).
+//! `manifest` (YAML files), `chart` and `registry` (charts on this machine, and their way to the registry),
+//! `runner` (a command as a validator), `render` (output), `failure` (errors and exit codes).
 //!
 //! Data goes to standard output, messages to standard error. Exit codes: 0 success, 1 error, 2
 //! usage, 3 not reached in time, 4 failed for good.
@@ -23,6 +24,7 @@ mod render;
 mod renewal;
 mod resource_kind;
 mod retry;
+mod runner;
 mod servers;
 mod simple_kind;
 mod suggest;

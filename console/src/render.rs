@@ -183,6 +183,12 @@ pub(crate) fn short(resource: &str) -> String {
         ["tenants", _, "packages", name, "versions", version] => {
             format!("package/{name}@{version}")
         }
+        ["tenants", _, "products", name, "versions", version] => {
+            format!("release/{name}@{version}")
+        }
+        ["tenants", _, "products", name, "versions", version, "runs", number] => {
+            format!("run/{name}@{version}/{number}")
+        }
         ["tenants", _, "jobs", rest @ ..] => format!("job/{}", rest.join("/")),
         ["tenants", _, kind, name] | [kind, name] => {
             let simple = ResourceKind::of_object(resource).map(ResourceKind::word);

@@ -1,4 +1,4 @@
-//! The simple kinds: a user sets their fields, and muster derives nothing from them.
+//! The simple kinds: a user sets their fields; they have no status.
 
 use crate::render::{AGE, Column, NAME, column, word, words};
 
@@ -29,6 +29,38 @@ pub(crate) const SIMPLE_KINDS: &[SimpleKind] = &[
             column("KEYS", |it| words(&it["spec"]["keys"])),
             column("VERSION", |it| word(&it["meta"]["generation"])),
             column("USED BY", |it| words(&it["spec"]["used_by"])),
+            AGE,
+        ],
+    },
+    SimpleKind {
+        words: &["product", "products"],
+        columns: &[
+            NAME,
+            column("SUBSCRIBERS", |it| words(&it["spec"]["subscribers"])),
+            column("DESCRIPTION", |it| word(&it["spec"]["description"])),
+            AGE,
+        ],
+    },
+    SimpleKind {
+        words: &["subscription", "subscriptions"],
+        columns: &[NAME, column("OWNER", |it| word(&it["spec"]["owner"])), AGE],
+    },
+    SimpleKind {
+        words: &["validator", "validators"],
+        columns: &[
+            NAME,
+            column("PRODUCTS", |it| words(&it["spec"]["products"])),
+            column("STATE", |it| word(&it["spec"]["state"])),
+            AGE,
+        ],
+    },
+    SimpleKind {
+        words: &["policy", "policies"],
+        columns: &[
+            NAME,
+            column("MODE", |it| word(&it["spec"]["mode"])),
+            column("CERTIFIED BY", |it| word(&it["spec"]["certified_by"])),
+            column("ALL PACKAGES", |it| word(&it["spec"]["all_packages"])),
             AGE,
         ],
     },

@@ -169,6 +169,15 @@ impl Authority {
         SealingKeys::of(self.issuer.key().serialized_der())
     }
 
+    /// Signs the payload of a DSSE envelope: ECDSA P-256 with SHA-256, in ASN.1. The signed text begins with `DSSEv1`,
+    /// so it is never a certificate.
+    pub fn sign_statement(&self, payload_type: &str, payload: &str) -> Result<Vec<u8>, Error> {
+        let text =
+            format!("DSSEv1 {} {payload_type} {} {payload}", payload_type.len(), payload.len());
+        rcgen::SigningKey::sign(self.issuer.key(), text.as_bytes())
+            .map_err(|source| Error::X509 { attempt: "sign statement", source })
+    }
+
     /// The cluster's id.
     pub fn cluster(&self) -> &Name {
         &self.cluster

@@ -9,6 +9,7 @@
 mod content;
 mod loops;
 mod parse;
+mod release;
 mod show;
 mod verbs;
 

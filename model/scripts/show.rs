@@ -140,6 +140,11 @@ fn line(key: &Key, row: &Row) -> String {
         Row::Request(row) => format!("{key}: {}", row.revision),
         Row::RemovedNode(row) => format!("{key}: at {}", row.at.0),
         Row::Object(row) => format!("{key}: {:?}", row.spec),
+        Row::Release(row) => format!("release of {}: {:?}", row.owner, row.by_tenant),
+        Row::Run(row) => {
+            let bytes: u64 = row.files.values().map(model::RunFile::size_bytes).sum();
+            format!("run by {}: {}, {bytes} bytes", row.validator, row.phase().as_str())
+        }
         Row::Content(row) => match &row.value {
             ContentValue::Blob(blob) => format!("{key}: {} bytes", blob.size_bytes),
             ContentValue::Manifest(it) => format!("{key}: uses {}", it.uses.len()),

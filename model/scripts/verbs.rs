@@ -21,6 +21,7 @@ pub(crate) fn run(world: &mut ScriptRunner, words: &mut ScriptWords) -> Parsed<S
     let (usual, command) = match words.verb() {
         "run" => return loops::agent(world, words),
         "place" => return loops::place(world, words),
+        "release" => crate::release::command(world, words)?,
         "sync" | "assign" | "explain" | "evict" | "move" => {
             (control(), loops::planner(world, words)?)
         }

@@ -19,12 +19,25 @@ pub enum Role {
     /// Reads, and runs commands in jobs.
     #[serde(serialize_with = "crate::added_variant::<8, _>")]
     Exec,
+    /// Reads, certifies versions, and sets the rules for that.
+    #[serde(serialize_with = "crate::added_variant::<9, _>")]
+    ReleaseManager,
+    /// Takes versions and reports on them. Reads nothing else.
+    #[serde(serialize_with = "crate::added_variant::<9, _>")]
+    Validator,
 }
 
 impl Role {
     /// All roles.
-    pub const ALL: [Self; 5] =
-        [Self::Viewer, Self::Secrets, Self::Exec, Self::Operator, Self::Admin];
+    pub const ALL: [Self; 7] = [
+        Self::Viewer,
+        Self::Secrets,
+        Self::Exec,
+        Self::ReleaseManager,
+        Self::Validator,
+        Self::Operator,
+        Self::Admin,
+    ];
 
     /// Whether this role has all rights of `other`.
     pub fn includes(self, other: Self) -> bool {
@@ -32,7 +45,11 @@ impl Role {
             Self::Viewer => matches!(other, Self::Viewer),
             Self::Secrets => matches!(other, Self::Viewer | Self::Secrets),
             Self::Exec => matches!(other, Self::Viewer | Self::Exec),
-            Self::Operator => !matches!(other, Self::Admin),
+            Self::ReleaseManager => matches!(other, Self::Viewer | Self::ReleaseManager),
+            Self::Validator => matches!(other, Self::Validator),
+            Self::Operator => {
+                !matches!(other, Self::Admin | Self::ReleaseManager | Self::Validator)
+            }
             Self::Admin => true,
         }
     }
@@ -43,6 +60,8 @@ impl Role {
             Self::Viewer => "viewer",
             Self::Secrets => "secrets",
             Self::Exec => "exec",
+            Self::ReleaseManager => "release-manager",
+            Self::Validator => "validator",
             Self::Operator => "operator",
             Self::Admin => "admin",
         }

@@ -215,6 +215,8 @@ impl State {
         take(&mut self.objects, &mut changes, |(a, kind, b)| Key::Object(a, kind, b), Row::Object);
         let content = |(a, b, c)| Key::Content(a, b, c);
         take(&mut self.contents, &mut changes, content, Row::Content);
+        take(&mut self.releases, &mut changes, Key::Release, Row::Release);
+        take(&mut self.runs, &mut changes, Key::Run, Row::Run);
         changes
     }
 }

@@ -68,8 +68,7 @@ pub enum Command {
         tenant: Name,
         /// Host.
         host: Name,
-        /// Do not wait for an unreachable agent; it gets the order to stop all jobs when it
-        /// returns.
+        /// Do not wait for an unreachable agent; it gets the order to stop all jobs when it returns.
         force: bool,
     },
     /// An agent opened a session with a control node. That node proposes this.
@@ -304,8 +303,7 @@ pub enum Command {
         /// Reason, for people.
         reason: String,
     },
-    /// Retry failed or waiting jobs now and reset their attempt counts (INF-23). At most 4,096 jobs
-    /// a time.
+    /// Retry failed or waiting jobs now and reset their attempt counts (INF-23). At most 4,096 jobs a time.
     RetryDeployment {
         /// Tenant.
         tenant: Name,
@@ -397,4 +395,6 @@ pub enum Command {
         /// The command, as in a shell.
         command: String,
     },
+    /// A step of the release workflow.
+    Release(Box<crate::ReleaseCommand>),
 }

@@ -362,7 +362,12 @@ impl State {
         }
     }
 
-    fn move_blobs(&mut self, tenant: &Name, blobs: impl Iterator<Item = Blob>, needed: bool) {
+    pub(crate) fn move_blobs(
+        &mut self,
+        tenant: &Name,
+        blobs: impl Iterator<Item = Blob>,
+        needed: bool,
+    ) {
         for Blob { digest, size_bytes } in blobs {
             let at = (digest, tenant.clone());
             let mut blob = self.index.blobs.get(&at).copied().unwrap_or_default();

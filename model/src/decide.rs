@@ -13,15 +13,19 @@ mod content;
 mod deletion;
 mod deployment;
 mod derive;
+mod gate;
 mod host;
 mod job;
 mod node;
 mod object;
 mod owner;
 mod package;
+mod product;
+mod release;
 mod report;
 mod retry;
 mod rollout;
+mod run;
 mod secret;
 mod serving;
 mod sync;
@@ -32,7 +36,8 @@ mod unchanged;
 use crate::{
     Command, Context, Event, Rejection, Reply, State, TokenKind, Uid, evolve,
     feature_level::{
-        LEVEL_EXEC, LEVEL_REPOSITORIES, LEVEL_RETRY, LEVEL_USER_REVISION, LEVEL_WAVES,
+        LEVEL_EXEC, LEVEL_RELEASES, LEVEL_REPOSITORIES, LEVEL_RETRY, LEVEL_USER_REVISION,
+        LEVEL_WAVES,
     },
     limits::{BATCH_MAX, ITEMS_MAX},
     rejection::Code,
@@ -174,6 +179,7 @@ impl<'a> Decision<'a> {
             Command::DistrustHost { tenant, host, reason } => self.distrust_host(tenant, host, reason),
             Command::RetryDeployment { tenant, deployment, cluster } => self.retry_deployment(tenant, deployment, cluster.as_ref()),
             Command::RetryJob { key } => self.retry_job(key),
+            Command::Release(command) => self.release_command(command),
             Command::ExecJob { key, host, command } => self.exec_job(key, host, command),
             Command::ApplyObject { tenant, draft, spec } => self.apply_object(tenant, draft, spec),
             Command::DeleteObject { tenant, kind, name } => self.delete_object(tenant, *kind, name),
@@ -220,6 +226,7 @@ impl Command {
             Self::DeleteObject { kind, .. } => kind.level(),
             Self::PutContent { .. } | Self::RemoveContent { .. } => LEVEL_REPOSITORIES,
             Self::CreateToken { kind: TokenKind::Api { .. }, .. } => LEVEL_REPOSITORIES,
+            Self::Release(_) => LEVEL_RELEASES,
             Self::ExecJob { .. } => LEVEL_EXEC,
             Self::BatchSince { .. } => LEVEL_USER_REVISION,
             Self::AdvanceRollout { .. } | Self::PauseRollout { .. } | Self::MoveJobs { .. } => {

@@ -9,8 +9,8 @@ mod line;
 use crate::{
     Added, Application, Assignment, ClusterSpec, ContentName, ContentValue, Counts, Current,
     DeploymentSpec, DeploymentState, Digest, HostProfile, ImageParts, Indicator, JobKey, Key,
-    Labels, MoreRoles, Name, NodeId, ObjectKind, ObjectSpec, Repository, Role, RolloutStep, Scope,
-    TokenKind, Uid, Version,
+    Labels, MoreRoles, Name, NodeId, ObjectKind, ObjectSpec, Release, ReleaseKey, Repository, Role,
+    RolloutStep, Run, RunKey, Scope, TokenKind, Uid, Version,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -228,4 +228,10 @@ pub enum Event {
     ContentRemoved { tenant: Name, repository: Repository, name: ContentName },
     /// The caller runs a command in a copy of a job.
     JobExecuted { key: JobKey, host: Name, command: String },
+    /// A release got a new entry in its history.
+    ReleaseStored { key: ReleaseKey, release: Box<Release> },
+    /// A run began or changed.
+    RunStored { key: RunKey, run: Box<Run> },
+    /// The text about a deployment's uncertified versions changed.
+    DeploymentFlagged { tenant: Name, deployment: Name, text: Option<String> },
 }

@@ -179,6 +179,13 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
         Event::ObjectRemoved { tenant, kind, name } => {
             write.state.objects.remove(&(tenant.clone(), *kind, name.clone()));
         }
+        Event::ReleaseStored { key, release } => {
+            write.state.releases.put(key.clone(), release.as_ref().clone())
+        }
+        Event::RunStored { key, run } => write.state.put_run(key.clone(), Some(run.clone().into())),
+        Event::DeploymentFlagged { tenant, deployment, text } => {
+            write.deployment_flagged(tenant, deployment, text.as_deref())
+        }
         Event::ContentPut { tenant, repository, name, value } => {
             let at = (tenant.clone(), repository.clone(), name.clone());
             let row = Content { since: write.context.time, value: value.clone() };

@@ -40,5 +40,8 @@ pub(crate) const LEVEL_REPOSITORIES: u32 = 7;
 /// From this level on operators run commands in jobs, containers have volumes, and hosts may be Kubernetes clusters.
 pub const LEVEL_EXEC: u32 = 8;
 
+/// From this level on there are products and their releases.
+pub(crate) const LEVEL_RELEASES: u32 = 9;
+
 /// The highest feature level that this build supports.
 pub const FEATURE_LEVEL_MAX: u32 = 9;

@@ -152,7 +152,12 @@ impl Violations {
                 let at = (of.clone(), name.clone(), cluster.clone());
                 let part = state.deployment_clusters.get(&at).is_some_and(|part| part.targeted);
                 let right = going || part == stays;
-                self.expect(right, "targets", format!("deployment {of}/{name} on {cluster}"));
+                let held = state.cluster(of, cluster).is_some_and(|it| state.is_held(of, row, it));
+                self.expect(
+                    right || held,
+                    "targets",
+                    format!("deployment {of}/{name} on {cluster}"),
+                );
             }
         }
     }

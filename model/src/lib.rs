@@ -43,6 +43,7 @@ mod ports;
 mod process;
 mod read;
 pub mod rejection;
+mod release;
 mod remaining;
 mod resolve;
 pub mod retry;
@@ -93,6 +94,7 @@ pub use planted::PlantedBug;
 pub use process::Process;
 pub use read::Order;
 pub use rejection::{Class, Outcome, Rejection, Reply};
+pub use release::*;
 pub use resolve::filled;
 pub use rollout::{
     EarlierSpec, OnFailure, Rollout, RolloutPhase, RolloutStep, Wave, WaveClusters, rollout_step,

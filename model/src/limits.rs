@@ -139,3 +139,24 @@ pub const TOKEN_LIFE_MAX_MS: u64 = 366 * 24 * 3_600_000;
 pub const TOKENS_MAX: usize = 10_000;
 /// Longest address of a control node, in bytes.
 pub const ADDRESS_MAX_BYTES: usize = 255;
+
+/// Longest reason or comment of a release or run, in bytes.
+pub const COMMENT_MAX_BYTES: usize = 1_000;
+/// Most versions that a release names as those which it updates.
+pub const FROM_VERSIONS_MAX: usize = 100;
+/// With this many entries in the history of a release, a new one replaces the oldest that no operator made.
+pub const RELEASE_NOTES_MAX: usize = 500;
+/// After this many lab faults and expired leases a version is not offered to that validator again.
+pub const RUN_ATTEMPTS_MAX: usize = 10;
+/// Time after a lab's fault until the version is offered again, in ms.
+pub const RUN_ERROR_PAUSE_MS: u64 = 60_000;
+/// Shortest lease of a run, in ms.
+pub const RUN_LEASE_MIN_MS: u64 = 1_000;
+/// Longest lease of a run, in ms.
+pub const RUN_LEASE_MAX_MS: u64 = 7 * 24 * 3_600_000;
+/// Most bytes in all files of a run.
+pub const RUN_MAX_BYTES: u64 = 256 << 20;
+/// Most parts in all files of a run.
+pub const RUN_PARTS_MAX: usize = 2_000;
+/// With this many steps in a run, a comment replaces the one before.
+pub const RUN_STEPS_MAX: usize = 100;

@@ -1,11 +1,15 @@
-//! Resources of simple kinds: a user sets their fields, and muster derives nothing from them.
+//! Resources of simple kinds: a user sets their fields; they have no status.
 //!
 //! All simple kinds share one table, two commands and two events. ARCHITECTURE.md lists the files that a new
 //! kind needs.
 
+mod policy;
+mod product;
 mod registry;
 mod secret;
 
+pub use policy::{Certifiers, PRODUCTION, Policy, PolicyMode};
+pub use product::{Gate, Product, Stage, Subscription, Validator, ValidatorState};
 pub use registry::{Registry, RegistryType};
 pub use secret::{SealedValue, Secret, SecretUsers, named_secrets};
 
@@ -67,6 +71,21 @@ kinds! {
     Registry = 5: "registry", "registries";
     /// Values that only the hosts of their jobs read.
     Secret = 6: "secret", "secrets";
+    /// A product, whose versions are validated and certified.
+    Product = 9: "product", "products";
+    /// A subscription to another tenant's product.
+    Subscription = 9: "subscription", "subscriptions";
+    /// A CI that tests versions of products.
+    Validator = 9: "validator", "validators";
+    /// The rules for production clusters.
+    Policy = 9: "policy", "policies";
+}
+
+impl ObjectKind {
+    /// Whether resources of this kind decide which versions reach production.
+    pub fn is_of_releases(self) -> bool {
+        matches!(self, Self::Product | Self::Subscription | Self::Validator | Self::Policy)
+    }
 }
 
 impl ObjectSpec {

@@ -57,6 +57,8 @@ bugs! {
     KeepUsage = "keep-usage",
     /// The next wave of an update begins before the clusters of the last one run.
     NextWaveTooEarly = "next-wave-too-early",
+    /// A production cluster that begins to match gets an uncertified version.
+    AdmitUncertified = "admit-uncertified",
     /// The time of an entry may be earlier than that of the entry before.
     TimeGoesBack = "time-goes-back",
     /// A host is declared lost at half of its lease.

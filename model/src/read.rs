@@ -34,6 +34,12 @@ fn first_name() -> Name {
 }
 
 impl State {
+    /// The deployments of a tenant.
+    pub fn deployments_of(&self, tenant: &Name) -> impl Iterator<Item = &Deployment> {
+        let all = self.deployments.range((tenant.clone(), Name::first())..);
+        all.take_while(move |((of, _), _)| of == tenant).map(|(_, row)| row)
+    }
+
     /// A host.
     pub fn host(&self, tenant: &Name, host: &Name) -> Option<&Host> {
         self.hosts.get(&(tenant.clone(), host.clone()))

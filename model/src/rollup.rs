@@ -104,7 +104,13 @@ pub(crate) fn deployment_cluster(state: &State, at: &Triple) -> Option<Summary> 
 pub(crate) fn deployment(state: &State, at: &Pair, row: &Deployment, counts: Counts) -> Summary {
     let going = evolve::deleting_text(&row.meta);
     let rollout = row.rollout.as_deref();
-    summary((row, rollout), going, counts, WorstJob::of(state, (&at.0, row), None))
+    let worst = WorstJob::of(state, (&at.0, row), None);
+    let all = summary((row, rollout), going, counts, worst);
+    match row.flag().filter(|_| row.meta.deletion.is_none()) {
+        Some(flag) if row.targetless_since.is_some() => Summary { text: flag.to_owned(), ..all },
+        Some(flag) => Summary { text: format!("{flag}; {}", all.text), ..all },
+        None => all,
+    }
 }
 
 /// The text about an update that has not reached all clusters.

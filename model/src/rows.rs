@@ -46,18 +46,17 @@ impl State {
             true => row_hash(&(), &tables),
             false => row_hash(&(), &(tables, self.removed_nodes.hash())),
         };
-        let hash = match self.frozen.is_empty() {
-            true => hash,
-            false => row_hash(&(), &(hash, self.frozen.hash())),
-        };
-        let hash = match self.objects.is_empty() {
-            true => hash,
-            false => row_hash(&(), &(hash, self.objects.hash())),
-        };
-        match self.contents.is_empty() {
-            true => hash,
-            false => row_hash(&(), &(hash, self.contents.hash())),
-        }
+        let later = [
+            (self.frozen.is_empty(), self.frozen.hash()),
+            (self.objects.is_empty(), self.objects.hash()),
+            (self.contents.is_empty(), self.contents.hash()),
+            (self.releases.is_empty(), self.releases.hash()),
+            (self.runs.is_empty(), self.runs.hash()),
+        ];
+        later
+            .into_iter()
+            .filter(|(is_empty, _)| !is_empty)
+            .fold(hash, |hash, (_, table)| row_hash(&(), &(hash, table)))
     }
 
     /// The length of [`State::rows`], without a scan.
@@ -80,6 +79,8 @@ impl State {
             self.frozen.len(),
             self.objects.len(),
             self.contents.len(),
+            self.releases.len(),
+            self.runs.len(),
         ];
         counts.iter().sum()
     }
@@ -127,6 +128,8 @@ impl State {
                 |(a, b, c)| Key::Content(a.clone(), b.clone(), c.clone()),
                 Row::Content,
             ))
+            .chain(each(&self.releases, |key| Key::Release(key.clone()), Row::Release))
+            .chain(each(&self.runs, |key| Key::Run(key.clone()), Row::Run))
     }
 
     /// One row.
@@ -163,6 +166,8 @@ impl State {
             Key::Object(a, kind, b) => {
                 self.objects.get_arc(&(a.clone(), *kind, b.clone())).cloned().map(Row::Object)
             }
+            Key::Release(key) => self.releases.get_arc(key).cloned().map(Row::Release),
+            Key::Run(key) => self.runs.get_arc(key).cloned().map(Row::Run),
             Key::Content(a, b, c) => {
                 let at = (a.clone(), b.clone(), c.clone());
                 self.contents.get_arc(&at).cloned().map(Row::Content)

@@ -6,8 +6,8 @@
 use crate::{
     Added, Assignment, Cluster, Content, ContentKey, ContentName, ControlNode, Deployment,
     DeploymentCluster, Digest, FrozenPartitions, Host, Image, Job, JobKey, Name, NodeId, Object,
-    ObjectKind, Outcome, Package, RemovedNode, Repository, RequestId, Revision, RoleBinding, Scope,
-    Table, Tenant, Timestamp, Token, Version,
+    ObjectKind, Outcome, Package, Release, ReleaseKey, RemovedNode, Repository, RequestId,
+    Revision, RoleBinding, Run, RunKey, Scope, Table, Tenant, Timestamp, Token, Version,
     index::{Dirty, Index},
 };
 use serde::{Deserialize, Serialize};
@@ -96,6 +96,10 @@ pub struct State {
     pub objects: Table<(Name, ObjectKind, Name), Object>,
     /// Content of repositories by (tenant, repository, name).
     pub contents: Table<ContentKey, Content>,
+    /// Submitted versions of products.
+    pub releases: Table<ReleaseKey, Release>,
+    /// Runs of validators.
+    pub runs: Table<RunKey, Run>,
     /// Indexes derived from the rows.
     pub(crate) index: Index,
     /// Written rows that the current command must still check; empty between commands.
@@ -150,6 +154,10 @@ pub enum Key {
     Object(Name, ObjectKind, Name),
     /// Content of a repository.
     Content(Name, Repository, ContentName),
+    /// A submitted version.
+    Release(ReleaseKey),
+    /// A run of a validator.
+    Run(RunKey),
 }
 
 /// Any row. Variants are appended only.
@@ -189,6 +197,10 @@ pub enum Row {
     Object(Arc<Object>),
     /// Content of a repository.
     Content(Arc<Content>),
+    /// A submitted version.
+    Release(Arc<Release>),
+    /// A run of a validator.
+    Run(Arc<Run>),
 }
 
 /// The change of one row by a command.

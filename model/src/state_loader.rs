@@ -250,6 +250,8 @@ impl State {
         self.frozen.forget_touched();
         self.objects.forget_touched();
         self.contents.forget_touched();
+        self.releases.forget_touched();
+        self.runs.forget_touched();
     }
 
     fn put_row(&mut self, key: Key, row: Row) {
@@ -278,6 +280,8 @@ impl State {
             (Key::Frozen(a, b), Row::Frozen(row)) => self.frozen.put_arc((a, b), row),
             (Key::Object(a, kind, b), Row::Object(row)) => self.objects.put_arc((a, kind, b), row),
             (Key::Content(a, b, c), Row::Content(row)) => self.put_content((a, b, c), Some(row)),
+            (Key::Release(at), Row::Release(row)) => self.releases.put_arc(at, row),
+            (Key::Run(at), Row::Run(row)) => self.put_run(at, Some(row)),
             // Key and row are of different kinds. This is never written; if it was read, the row is
             // missing from the state and the state hash differs.
             (_key, _row) => {}

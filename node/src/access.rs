@@ -45,12 +45,12 @@ use tokio::{
 use tonic::{Request, Status, Streaming};
 
 /// The caller of a connection. tonic adds it to each request. The connection's slot on the port is
-/// free again when the last clone is dropped.
+/// free again when the last clone is dropped. A REST call has none: the web port counts its own connections.
 #[derive(Clone, Debug)]
 pub(crate) struct Connection {
     pub(crate) peer: Option<Arc<identity::Peer>>,
     #[expect(dead_code, reason = "held for as long as the connection lives")]
-    pub(crate) slot: Arc<OwnedSemaphorePermit>,
+    pub(crate) slot: Option<Arc<OwnedSemaphorePermit>>,
 }
 
 /// The result of [`AccessLayer`] for one call. It travels in the request's extensions.

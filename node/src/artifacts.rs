@@ -19,6 +19,7 @@ mod peers;
 mod pull;
 mod repair;
 mod resolve;
+mod run_files;
 mod upload;
 mod upstream;
 

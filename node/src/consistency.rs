@@ -42,7 +42,14 @@ macro_rules! reads {
     )+};
 }
 
-reads!(GetRequest, ListRequest, ListObjectsRequest, ListJobsRequest, ListDeploymentClustersRequest);
+reads!(
+    GetRequest,
+    ListRequest,
+    ListObjectsRequest,
+    ListReleasesRequest,
+    ListJobsRequest,
+    ListDeploymentClustersRequest
+);
 
 fn consistency(stale: bool, at_least: u64) -> Result<Consistency, Status> {
     match (stale, at_least) {

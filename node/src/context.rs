@@ -63,6 +63,11 @@ impl<L: Ledger> NodeContext<L> {
         self.web.get().cloned().unwrap_or_default()
     }
 
+    /// A fork of the local state, and the time that a command would have now.
+    pub(crate) fn fork(&self) -> (State, Timestamp) {
+        self.ledger.read(|state| (state.clone(), state.time_at(self.clock.now())))
+    }
+
     /// Proposes a command for `caller` and waits for its outcome until `deadline`. A rejection is
     /// an `Ok(Outcome)`; [`NodeContext::decided`] turns it into an error.
     ///

@@ -33,6 +33,7 @@ mod serve;
 mod service;
 mod sessions;
 mod shutdown;
+mod statement;
 mod telemetry;
 #[cfg(test)]
 mod testing;

@@ -66,7 +66,7 @@ impl LocalPort {
         let slot = self.slots.clone().try_acquire_owned();
         let slot =
             slot.map_err(|_full| crate::grpc_status::of_ledger(&consensus::Error::Overloaded))?;
-        let connection = Connection { peer: peer.map(Arc::new), slot: Arc::new(slot) };
+        let connection = Connection { peer: peer.map(Arc::new), slot: Some(Arc::new(slot)) };
         let named = move |mut request: Request<Body>| {
             request.extensions_mut().insert(connection.clone());
             request
@@ -91,7 +91,7 @@ impl LocalPort {
         let connections = incoming.filter_map(move |arrived| {
             let slot = slots.clone().try_acquire_owned().ok();
             let connection = arrived.ok().zip(slot).map(|((io, peer), slot)| {
-                let (peer, slot) = (peer.map(Arc::new), Arc::new(slot));
+                let (peer, slot) = (peer.map(Arc::new), Some(Arc::new(slot)));
                 Ok::<_, std::io::Error>(CallerConnection::new(io, Connection { peer, slot }))
             });
             std::future::ready(connection)

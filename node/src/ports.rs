@@ -126,14 +126,22 @@ pub(crate) fn peer_routes<L: Ledger>(
         .add_service(v1::peer_relay_server::PeerRelayServer::new(PeerRelay(sessions.clone())))
 }
 
-/// Adds images to the services of the client port.
+/// Adds the services with images and other files to those of the client port.
 pub(crate) fn with_images<L: Ledger, D: Disk>(routes: Routes, images: &Images<L, D>) -> Routes {
     let service = service::artifacts::Artifacts(images.clone());
-    routes.add_service(
-        v1::artifacts_server::ArtifactsServer::new(service)
-            .max_decoding_message_size(CHUNK_MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(CHUNK_MESSAGE_BYTES_MAX),
-    )
+    let releases =
+        service::releases::Releases(ResourceApi::new(images.context().clone()), images.clone());
+    let validations = v1::validations_server::ValidationsServer::new(
+        service::validations::Validations(images.clone()),
+    );
+    routes
+        .add_service(v1::releases_server::ReleasesServer::new(releases))
+        .add_service(validations.max_decoding_message_size(REQUEST_BYTES_MAX))
+        .add_service(
+            v1::artifacts_server::ArtifactsServer::new(service)
+                .max_decoding_message_size(CHUNK_MESSAGE_BYTES_MAX)
+                .max_encoding_message_size(CHUNK_MESSAGE_BYTES_MAX),
+        )
 }
 
 /// Adds copies of images to the services of the peer port.
@@ -178,7 +186,7 @@ pub(crate) fn serve_port<L: Ledger, F: Network>(
             match identity::accept(io, tls).await {
                 Ok((stream, peer)) => {
                     let peer = peer.map(Arc::new);
-                    Ok((stream, Connection { peer, slot: Arc::new(slot) }))
+                    Ok((stream, Connection { peer, slot: Some(Arc::new(slot)) }))
                 }
                 Err(error) => {
                     tracing::debug!(port = name, %error, "rejected a connection");

@@ -226,7 +226,8 @@ impl Node {
         let images =
             Artifacts::open(context.clone(), raft_group.clone(), env.bulk_disk.clone()).await?;
         let ports = open_ports::<F, D>(&images, &raft_group, &node_identity, (client, peer))?;
-        let web = Arc::new(Web::new(images.clone(), raft_group.clone(), ports.sessions));
+        let web =
+            Arc::new(Web::new(images.clone(), raft_group.clone(), ports.sessions, ports.routes));
         let certificate = node_identity.certificate.clone();
         let images = images.start();
         let tls = client_tls(&node_identity, &env.clock)?;

@@ -25,9 +25,11 @@ pub(crate) mod packages;
 pub(crate) mod peer_artifacts;
 pub(crate) mod raft;
 pub(crate) mod relay;
+pub(crate) mod releases;
 pub(crate) mod secrets;
 pub(crate) mod tenants;
 pub(crate) mod tokens;
+pub(crate) mod validations;
 pub(crate) mod watch;
 
 use crate::{
@@ -159,6 +161,17 @@ impl<L: Ledger> ResourceApi<L> {
             .map_err(|rejection| grpc_status::of_rejection(&rejection))?;
         Ok(self.pages.page(&start, rows))
     }
+}
+
+/// The status for a request that is rejected before it is proposed.
+pub(crate) fn rejected(rejection: Rejection) -> Status {
+    grpc_status::of_rejection(&rejection)
+}
+
+/// The name in a field of a request.
+pub(crate) fn name_in(field: &str, text: &str) -> Result<Name, Status> {
+    Name::new(text)
+        .map_err(|bad| rejected(bad_field(field, bad, format!("give the name of a {field}"))))
 }
 
 /// The page request for a list of one kind.

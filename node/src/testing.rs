@@ -105,11 +105,12 @@ impl TestNode {
         let routes =
             with_images(client_routes(&context, &raft_group, inspect.clone(), &sessions), &images);
         let tls = identity::client_port_config(&bundle, time(&clock)).unwrap();
+        let web =
+            Arc::new(Web::new(images.clone(), raft_group.clone(), Arc::new(|| 0), routes.clone()));
         let client_addr = open(&context, "client", tls, routes).await;
         let tls = identity::peer_port_config(&bundle, time(&clock)).unwrap();
         let routes = with_copies(peer_routes(&context, &raft_group, inspect, &sessions), &images);
         let peer_addr = open(&context, "peer", tls, routes).await;
-        let web = Arc::new(Web::new(images, raft_group, Arc::new(|| 0)));
         Self { context, client_addr, peer_addr, web, _folder: folder }
     }
 

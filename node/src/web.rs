@@ -1,13 +1,14 @@
 //! The web port: HTTP for programs that know nothing of muster, such as docker, helm and Prometheus.
 //!
-//! Agents and the console do not use it. If it cannot be opened, the node runs on without it.
+//! If it cannot be opened, the node runs on without it.
 //!
-//! Reading order: `port` (connections), [`Web::answer`] (paths), `credentials` (callers), `registry`, `metrics`.
+//! Reading order: `port` (connections), [`Web::answer`] (paths), `credentials` (callers), `registry`, `rest`, `metrics`.
 
 mod credentials;
 mod metrics;
 mod port;
 mod registry;
+mod rest;
 
 pub(crate) use port::{PortParts, WebService, open};
 
@@ -36,6 +37,7 @@ pub(crate) struct Web<L: Ledger, D: Disk> {
     raft_group: Arc<dyn RaftGroup>,
     sessions: Sessions,
     registry: Registry<L, D>,
+    rest: rest::Rest<L>,
 }
 
 impl<L: Ledger, D: Disk> Web<L, D> {
@@ -43,9 +45,11 @@ impl<L: Ledger, D: Disk> Web<L, D> {
         artifacts: Artifacts<L, D>,
         raft_group: Arc<dyn RaftGroup>,
         sessions: Sessions,
+        routes: tonic::service::Routes,
     ) -> Self {
         let context = artifacts.context().clone();
-        Self { context, raft_group, sessions, registry: Registry::new(artifacts) }
+        let rest = rest::Rest::new(context.clone(), routes);
+        Self { context, rest, raft_group, sessions, registry: Registry::new(artifacts) }
     }
 
     async fn respond(&self, request: Request<Body>) -> Response<Body> {
@@ -53,12 +57,15 @@ impl<L: Ledger, D: Disk> Web<L, D> {
         if path == "/v2" || path.starts_with("/v2/") {
             return self.registry.answer(request).await;
         }
+        if path == "/v1" || path.starts_with("/v1/") {
+            return self.rest.answer(request).await;
+        }
         match (request.method(), path.as_str()) {
             (&Method::GET | &Method::HEAD, "/healthz") => text(StatusCode::OK, "ok\n"),
             (&Method::GET | &Method::HEAD, "/readyz") => self.ready(),
             (&Method::GET, "/metrics") => self.metrics(request.headers()).await,
             _ => {
-                let known = "this is a control node of muster: a registry (/v2/), /healthz, /readyz and /metrics\n";
+                let known = "this is a control node of muster: its API (/v1/), a registry (/v2/), /healthz, /readyz and /metrics\n";
                 text(StatusCode::NOT_FOUND, known)
             }
         }

@@ -317,7 +317,9 @@ impl Engine {
                 | Key::RemovedNode(_)
                 | Key::Frozen(..)
                 | Key::Object(..)
-                | Key::Content(..) => {}
+                | Key::Content(..)
+                | Key::Release(_)
+                | Key::Run(_) => {}
             }
         }
         for tenant in tenants {

@@ -22,11 +22,13 @@
 //! | `placement` | a new placement breaks no hard constraint | each entry |
 //! | `rollout` | an update takes down no more partitions than its strategy allows | each entry |
 //! | `waves` | an update goes to more clusters only while those that have it run | each entry |
+//! | `certified` | nothing uncertified reaches production, and a revoked version is flagged | each entry |
 //! | `convergence` | without faults every job runs as ordered, or has a reason | the end |
 //! | `invariants` | `model::invariants` | every 24 entries, the end |
 
 mod acknowledged;
 mod capacity;
+mod certified;
 mod changes;
 mod clock;
 mod convergence;
@@ -93,6 +95,8 @@ pub(crate) fn at_the_end(state: &State) -> [(&'static str, Found); 2] {
 /// Data that the oracles keep.
 #[derive(Debug, Default)]
 pub(crate) struct Oracles {
+    /// The images that production clusters have.
+    admitted: certified::Admitted,
     /// Hash and answer of each entry, from the first node that applied it.
     seen: Vec<(u128, Outcome)>,
     /// The first answer to each request id.
@@ -137,6 +141,7 @@ impl ModelSimulation {
             ("settled", settled::after_a_while(state, applied)),
             ("tombstones", tombstones::left(state, applied)),
             ("waves", waves::begin_over_healthy_ones(state, applied)),
+            ("certified", certified::in_production(&mut oracles.admitted, state, applied)),
             ("clock", clock::goes_on(oracles, state)),
             ("fence", fence::reports_in_force(&command, applied)),
         ];

@@ -45,6 +45,7 @@ pub const DECODERS: &[(&str, Decoder)] = &[
     ("scripts", scripts::scripts),
     ("peers", peers::peers),
     ("backups", disks::backups),
+    ("junit", |bytes| artifact::junit::read(bytes).is_ok()),
 ];
 
 /// Feeds the decoder of this name.

@@ -3,6 +3,7 @@
 mod changes;
 mod charts;
 mod containers;
+mod release;
 mod secrets;
 mod upgrade;
 mod web;
@@ -26,4 +27,14 @@ impl Steps {
         println!("{}: {:6.1} s  {step}", self.story, (now - self.last).as_secs_f64());
         self.last = now;
     }
+}
+
+/// Whether the programs that a story needs are here. Prints the first that is missing.
+fn has_programs(programs: &[&str]) -> bool {
+    let missing =
+        programs.iter().find(|it| std::process::Command::new(it).arg("--help").output().is_err());
+    if let Some(program) = missing {
+        println!("skipped: there is no {program}");
+    }
+    missing.is_none()
 }

@@ -152,6 +152,8 @@ pub(crate) fn role_to_proto(role: Role) -> v1::Role {
         Role::Admin => v1::Role::Admin,
         Role::Secrets => v1::Role::Secrets,
         Role::Exec => v1::Role::Exec,
+        Role::ReleaseManager => v1::Role::ReleaseManager,
+        Role::Validator => v1::Role::Validator,
     }
 }
 
@@ -162,6 +164,8 @@ pub(crate) fn role_from_proto(field: &str, role: i32) -> Read<Role> {
         Ok(v1::Role::Admin) => Ok(Role::Admin),
         Ok(v1::Role::Secrets) => Ok(Role::Secrets),
         Ok(v1::Role::Exec) => Ok(Role::Exec),
+        Ok(v1::Role::ReleaseManager) => Ok(Role::ReleaseManager),
+        Ok(v1::Role::Validator) => Ok(Role::Validator),
         Ok(v1::Role::Unspecified) | Err(_) => {
             field::unknown_word(field, "viewer, secrets, exec, operator, admin")
         }

@@ -38,7 +38,9 @@ pub fn delete(kind: v1::Kind, request: &v1::DeleteRequest) -> Read<Command> {
         | Key::Request(_)
         | Key::RemovedNode(_)
         | Key::Frozen(..)
-        | Key::Content(..) => {
+        | Key::Content(..)
+        | Key::Release(_)
+        | Key::Run(_) => {
             let message =
                 "resource names a thing that follows from others and is not deleted alone";
             return Err(bad_field("resource", message, "delete the deployment it follows from"));

@@ -91,7 +91,9 @@ fn own_name(key: &Key) -> Option<String> {
         | Key::Request(_)
         | Key::RemovedNode(_)
         | Key::Frozen(..)
-        | Key::Content(..) => return None,
+        | Key::Content(..)
+        | Key::Release(_)
+        | Key::Run(_) => return None,
     })
 }
 

@@ -11,7 +11,7 @@ type Read<T> = Result<T, Rejection>;
 
 impl Schema {
     /// Reads a message; errors have field paths relative to it.
-    pub(super) fn read_message(
+    pub(crate) fn read_message(
         &self,
         descriptor: &MessageDescriptor,
         json: &Json,

@@ -6,7 +6,7 @@ use serde_json::{Map, Value as Json};
 use std::borrow::Cow;
 
 impl Schema {
-    pub(super) fn write_message(&self, message: &DynamicMessage) -> Json {
+    pub(crate) fn write_message(&self, message: &DynamicMessage) -> Json {
         let descriptor = message.descriptor();
         if descriptor.full_name() == TIMESTAMP {
             return write_time(message);

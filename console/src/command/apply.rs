@@ -97,7 +97,7 @@ pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), 
         return session.printer.document(&session.client.json(&response)?);
     }
     print(session, &response, &changes)?;
-    edit::warn_of_unmatched(session, &manifests).await
+    edit::warn_of_deployments(session, &manifests).await
 }
 
 /// Replaces names of images by the digests that they have now: a stored package never changes.

@@ -90,13 +90,6 @@ impl Arguments {
         stored.filter(|_| !Path::new(&self.what).exists())
     }
 
-    /// The name of an image in the registry; `None` for a file or folder.
-    fn reference(&self) -> Option<&str> {
-        let is_path = Path::new(&self.what).exists() || self.what.ends_with(".zip");
-        let is_name = !is_path && image::is_name(&self.what);
-        is_name.then_some(self.what.as_str())
-    }
-
     /// Rejects invalid flags before anything is pushed or applied.
     fn check(&self) -> Result<(), Failure> {
         if self.stored().is_some() && self.process != ProcessFlags::default() {
@@ -154,7 +147,7 @@ pub(super) async fn run(session: &Session, arguments: Arguments) -> Result<ExitC
         sent => sent?,
     };
     if let Some(v1::document::Draft::Deployment(draft)) = &deployment.document.draft {
-        edit::warn_if_unmatched(session, draft).await?;
+        edit::warn_of_deployment(session, draft).await?;
     }
     if let Some(span) = arguments.wait.filter(|_| !session.dry_run) {
         status::say_waiting(session, &name, span);
@@ -210,24 +203,7 @@ async fn lone_image(
     tenant: &str,
     arguments: &Arguments,
 ) -> Result<Package, Failure> {
-    let image = if arguments.what.starts_with("sha256:") {
-        let resource = ResourceKind::Image.resource(tenant, &arguments.what)?;
-        ResourceKind::Image.get(&session.client, &resource).await?
-    } else if let Some(reference) = arguments.reference() {
-        resolved(session, tenant, reference).await?
-    } else if let Some(chart) = Chart::read(Path::new(&arguments.what), arguments.name.as_deref())?
-    {
-        if session.dry_run {
-            return Err(not_pushed(arguments, "`helm push`, and name it"));
-        }
-        let reference = chart.push(&Registry::open(&session.client, tenant).await?).await?;
-        resolved(session, tenant, &reference).await?
-    } else if session.dry_run {
-        let pushed = image::pushed(session, Path::new(&arguments.what)).await?;
-        pushed.ok_or_else(|| not_pushed(arguments, "`muster image push`"))?
-    } else {
-        image::push(session, Path::new(&arguments.what)).await?
-    };
+    let image = image_of(session, tenant, &arguments.what, arguments.name.as_deref()).await?;
     let digest = image["digest"].as_str().unwrap_or_default().to_owned();
     let application = &image["application"];
     let mut applied: v1::Application = session.client.read(application)?;
@@ -271,6 +247,33 @@ async fn lone_image(
     })
 }
 
+/// The image for a digest, a name or a path, which is pushed. `name` is for Kubernetes resources, which have none.
+pub(super) async fn image_of(
+    session: &Session,
+    tenant: &str,
+    what: &str,
+    name: Option<&str>,
+) -> Result<Value, Failure> {
+    let is_path = Path::new(what).exists() || what.ends_with(".zip");
+    Ok(if what.starts_with("sha256:") {
+        let resource = ResourceKind::Image.resource(tenant, what)?;
+        ResourceKind::Image.get(&session.client, &resource).await?
+    } else if !is_path && image::is_name(what) {
+        resolved(session, tenant, what).await?
+    } else if let Some(chart) = Chart::read(Path::new(what), name)? {
+        if session.dry_run {
+            return Err(not_pushed(what, "`helm push`, and name it"));
+        }
+        let reference = chart.push(&Registry::open(&session.client, tenant).await?).await?;
+        resolved(session, tenant, &reference).await?
+    } else if session.dry_run {
+        let pushed = image::pushed(session, Path::new(what)).await?;
+        pushed.ok_or_else(|| not_pushed(what, "`muster image push`"))?
+    } else {
+        image::push(session, Path::new(what)).await?
+    })
+}
+
 /// The image that a name stands for now.
 async fn resolved(session: &Session, tenant: &str, reference: &str) -> Result<Value, Failure> {
     let found = image::resolve(session, tenant, reference).await;
@@ -281,7 +284,7 @@ async fn resolved(session: &Session, tenant: &str, reference: &str) -> Result<Va
         },
         _ => failure,
     })?;
-    say(&format!("deploying {name}"));
+    say(&format!("{reference} is {name}"));
     session.client.json(&image)
 }
 
@@ -312,8 +315,8 @@ fn policy_of(version: &str) -> Option<String> {
     given.next().map(str::to_owned)
 }
 
-fn not_pushed(arguments: &Arguments, how: &str) -> Failure {
-    let message = format!("{} is not pushed yet, so its effect is unknown", arguments.what);
+fn not_pushed(what: &str, how: &str) -> Failure {
+    let message = format!("{what} is not pushed yet, so its effect is unknown");
     let remedy = format!("push it with {how}, and repeat the command");
     Failure::usage(message, &remedy).at("dry_run")
 }

@@ -184,29 +184,37 @@ pub(super) fn unset(
     Ok(())
 }
 
-/// Warns of deployments whose selector matches no cluster.
-pub(super) async fn warn_of_unmatched(
+/// [`warn_of_deployment`] for all deployments among manifests.
+pub(super) async fn warn_of_deployments(
     session: &Session,
     manifests: &[Manifest],
 ) -> Result<(), Failure> {
     for manifest in manifests {
         if let Some(v1::document::Draft::Deployment(draft)) = &manifest.document.draft {
-            warn_if_unmatched(session, draft).await?;
+            warn_of_deployment(session, draft).await?;
         }
     }
     Ok(())
 }
 
-/// Warns if the deployment's selector matches no cluster.
-pub(super) async fn warn_if_unmatched(
+/// Warns if the deployment is flagged as uncertified, or if its selector matches no cluster.
+pub(super) async fn warn_of_deployment(
     session: &Session,
     draft: &v1::DeploymentDraft,
 ) -> Result<(), Failure> {
-    let targets = draft.spec.as_ref().and_then(|spec| spec.targets.as_ref()?.targets.as_ref());
-    let Some(v1::targets::Targets::Selector(selector)) = targets else { return Ok(()) };
     if session.printer.is_structured() {
         return Ok(());
     }
+    if !session.dry_run
+        && let Ok(found) = ResourceKind::Deployment.get(&session.client, &draft.resource).await
+    {
+        let conditions = found["conditions"].as_array().into_iter().flatten();
+        for flag in conditions.filter(|it| it["kind"] == "Certified") {
+            session.printer.say(&format!("warning: {}", crate::render::word(&flag["message"])));
+        }
+    }
+    let targets = draft.spec.as_ref().and_then(|spec| spec.targets.as_ref()?.targets.as_ref());
+    let Some(v1::targets::Targets::Selector(selector)) = targets else { return Ok(()) };
     let tenant = draft.resource.split('/').nth(1).unwrap_or_default().to_owned();
     let pairs: Vec<_> = selector.labels.clone().into_iter().collect();
     let wanted = pairs.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>();

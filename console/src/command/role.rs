@@ -18,7 +18,7 @@ pub enum Verb {
     Bind {
         /// Name of the operator
         operator: String,
-        /// viewer, secrets, exec, operator or admin; one or more
+        /// viewer, secrets, exec, release-manager, operator or admin; one or more
         #[arg(required = true, value_name = "ROLE")]
         roles: Vec<String>,
         /// Grant the role in all tenants and for the control nodes

@@ -87,8 +87,13 @@ async fn make(session: &Session, create: Create) -> Result<(), Failure> {
         Kind::Api => Shape::Api(v1::ApiToken { name: create.name.unwrap_or_default() }),
     };
     let made = created(&session.client, kind, (create.ttl, create.uses)).await?;
+    print(session, &made)
+}
+
+/// Prints a new token.
+pub(super) fn print(session: &Session, made: &v1::CreateTokenResponse) -> Result<(), Failure> {
     if session.printer.is_structured() {
-        return session.printer.document(&session.client.json(&made)?);
+        return session.printer.document(&session.client.json(made)?);
     }
     session.printer.text(&format!("{}\n", made.token))
 }

@@ -1,6 +1,6 @@
 //! Documents of simple kinds. The fields are those of the API, in camel case.
 
-use super::{Metadata, spec::WithSpec, yaml};
+use super::{Metadata, spec::WithOptionalSpec, yaml};
 use crate::{failure::Failure, resource_kind::ResourceKind};
 use api::v1;
 use serde_json::{Map, Value, json};
@@ -13,7 +13,8 @@ pub(super) fn document(
     text: &str,
     tenant: impl Fn(&Metadata) -> String,
 ) -> Result<v1::Document, Failure> {
-    let WithSpec::<BTreeMap<String, Spanned<Value>>> { metadata, spec, .. } = yaml::read(text)?;
+    let WithOptionalSpec::<BTreeMap<String, Spanned<Value>>> { metadata, spec, .. } =
+        yaml::read(text)?;
     let resource = kind.resource(&tenant(&metadata), &metadata.name)?;
     let lines: BTreeMap<_, _> =
         spec.iter().map(|(name, it)| (snake_case(name), it.referenced.line())).collect();

@@ -29,14 +29,14 @@ pub(super) struct WithSpec<S> {
 /// A manifest whose spec is optional.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
-struct WithOptionalSpec<S: Default> {
+pub(super) struct WithOptionalSpec<S: Default> {
     #[serde(rename = "apiVersion")]
     _api_version: String,
     #[serde(rename = "kind")]
     _kind: String,
-    metadata: Metadata,
+    pub(super) metadata: Metadata,
     #[serde(default)]
-    spec: S,
+    pub(super) spec: S,
     #[serde(default, rename = "status")]
     _status: IgnoredAny,
 }
@@ -326,7 +326,9 @@ pub(crate) fn role(word: &str) -> Result<v1::Role, Failure> {
         "admin" => Ok(v1::Role::Admin),
         "secrets" => Ok(v1::Role::Secrets),
         "exec" => Ok(v1::Role::Exec),
-        _ => Err(bad("role", "write viewer, secrets, exec, operator or admin")),
+        "release-manager" | "release_manager" => Ok(v1::Role::ReleaseManager),
+        "validator" => Ok(v1::Role::Validator),
+        _ => Err(bad("role", "write viewer, secrets, exec, release-manager, operator or admin")),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::{Decided, Decision, check, done};
 use crate::{
-    ClusterSpec, Draft, Event, HostState, Key, Name, Rejection, limits::MEMBERS_MAX,
+    Cluster, ClusterSpec, Draft, Event, HostState, Key, Name, Rejection, limits::MEMBERS_MAX,
     rejection::Code,
 };
 
@@ -30,7 +30,16 @@ impl Decision<'_> {
             return done(resource, false);
         };
         self.emit(Event::ClusterApplied { tenant: tenant.clone(), written, spec: spec.clone() });
+        let was_production = before.as_ref().is_some_and(Cluster::is_production);
+        let is_production =
+            self.state.cluster(tenant, &draft.name).is_some_and(Cluster::is_production);
+        if is_production && !was_production {
+            self.check_runs_certified(tenant, &draft.name)?;
+        }
         self.retarget_cluster(tenant, &draft.name);
+        if is_production || was_production {
+            self.flag_all(tenant);
+        }
         done(resource, true)
     }
 
@@ -63,6 +72,7 @@ impl Decision<'_> {
         }
         let changed = self.request_deletion(Key::Cluster(tenant.clone(), cluster.clone()), force);
         self.retarget_cluster(tenant, cluster);
+        self.flag_all(tenant);
         done(resource(tenant, cluster), changed)
     }
 }

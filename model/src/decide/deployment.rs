@@ -40,9 +40,12 @@ impl Decision<'_> {
         let Some(written) = self.written(meta, draft, respecified) else {
             return done(resource, false);
         };
+        self.check_certified(tenant, before.as_ref(), spec)?;
+        self.check_update_path(tenant, before.as_ref(), spec)?;
         let spec = Box::new(spec.clone());
         self.emit(Event::DeploymentApplied { tenant: tenant.clone(), written, spec });
         self.retarget_deployment(tenant, name);
+        self.flag(tenant, name);
         self.step_rollout(tenant, name);
         self.check_size(tenant, name, &numbers)?;
         done(resource, true)

@@ -140,6 +140,11 @@ impl Decision<'_> {
         for id in tokens {
             self.emit(Event::TokenRevoked { id });
         }
+        // Stages no longer wait for its validators.
+        let subscribed =
+            self.state.releases_of(&tenant, None).map(|(key, it)| key.within(&it.owner));
+        let subscribed: Vec<_> = subscribed.collect();
         self.emit(Event::TenantRemoved { tenant });
+        subscribed.iter().for_each(|key| self.deliver(key));
     }
 }

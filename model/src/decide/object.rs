@@ -21,6 +21,7 @@ impl Decision<'_> {
         let Some(mut written) = self.written(meta, draft, rewritten) else {
             return done(resource, false);
         };
+        self.check_references(tenant, &draft.name, spec)?;
         written.respecified = before.as_ref().is_some_and(|row| !row.spec.is_like(spec));
         let nothing = Secret::default();
         let new_values = match spec {
@@ -28,12 +29,16 @@ impl Decision<'_> {
                 let was = self.state.secret(tenant, &draft.name).unwrap_or(&nothing);
                 Some(self.new_values((tenant, &draft.name), (was, now))?)
             }
-            ObjectSpec::Registry(_) => None,
+            _ => None,
         };
         let spec = Box::new(spec.clone());
         self.emit(Event::ObjectApplied { tenant: tenant.clone(), written, spec });
         if let Some(new_values) = new_values {
             self.restart_users(tenant, &new_values);
+        }
+        let after = self.state.objects.get(&(tenant.clone(), kind, draft.name.clone())).cloned();
+        for row in before.iter().chain(&after) {
+            self.object_changed(tenant, row)?;
         }
         done(resource, true)
     }
@@ -45,9 +50,10 @@ impl Decision<'_> {
         name: &Name,
     ) -> Decided {
         self.need_tenant(tenant)?;
-        if !self.state.objects.contains(&(tenant.clone(), kind, name.clone())) {
+        let Some(row) = self.state.objects.get(&(tenant.clone(), kind, name.clone())).cloned()
+        else {
             return Err(check::unknown(Code::UnknownObject, kind.word(), name, "resource"));
-        }
+        };
         if kind == ObjectKind::Secret
             && let Some(users) = self.state.users_of_secrets(tenant).get(name)
             && let Some(user) = users.first()
@@ -55,6 +61,7 @@ impl Decision<'_> {
             return Err(in_use(&format!("the secret {name}"), user).at("resource"));
         }
         self.emit(Event::ObjectRemoved { tenant: tenant.clone(), kind, name: name.clone() });
+        self.object_changed(tenant, &row)?;
         done(resource(tenant, kind, name), true)
     }
 }

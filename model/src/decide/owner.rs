@@ -76,6 +76,7 @@ fn owner(command: &Command) -> (Owner<'_>, &'static str) {
         | Command::RetryDeployment { .. }
         | Command::RetryJob { .. }
         | Command::ExecJob { .. }
+        | Command::Release(_)
         | Command::PauseRollout { .. }
         | Command::ApplyObject { .. }
         | Command::DeleteObject { .. }

@@ -2,7 +2,8 @@
 
 use super::{Decided, Decision, check, done};
 use crate::{
-    Added, Application, Deployment, Digest, Draft, Event, ImageParts, Name, Rejection, Version,
+    Added, Application, Deployment, Digest, Draft, Event, ImageParts, Name, Rejection, ReleaseKey,
+    Version,
     limits::{APPLICATIONS_MAX, IMAGE_MAX_BYTES},
     rejection::Code,
 };
@@ -164,7 +165,9 @@ impl Decision<'_> {
         }
         let (tenant, package, version) = at;
         let resource = resource(&tenant, &package, &version);
+        let release = ReleaseKey::new(&tenant, &package, &version);
         self.emit(Event::PackageRemoved { tenant, package, version });
+        self.package_deleted(&release)?;
         done(resource, true)
     }
 }

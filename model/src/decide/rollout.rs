@@ -9,8 +9,16 @@ impl Decision<'_> {
         let step = rollout_step(&self.state, tenant, deployment, self.context.time);
         let changed = step.is_some();
         if let Some(step) = step.map(Box::new) {
-            let (tenant, deployment) = (tenant.clone(), deployment.clone());
-            self.emit(Event::RolloutStepped { tenant, deployment, step });
+            self.emit(Event::RolloutStepped {
+                tenant: tenant.clone(),
+                deployment: deployment.clone(),
+                step,
+            });
+            // Clusters may have waited for the end of the update to a certified version.
+            if self.state.deployment(tenant, deployment).is_some_and(|row| row.flag().is_some()) {
+                self.retarget_deployment(tenant, deployment);
+            }
+            self.flag(tenant, deployment);
         }
         changed
     }

@@ -46,7 +46,7 @@ impl Decision<'_> {
     /// A resource that uses one of these values, and the key of that value.
     fn user_of_values(&self, tenant: &Name, values: &Values) -> Option<(String, String)> {
         let (secret, _) = values.first()?;
-        let in_deployment = self.deployments_of(tenant).find_map(|row| {
+        let in_deployment = self.state.deployments_of(tenant).find_map(|row| {
             let used = self.state.secrets_of(tenant, row);
             let (_, key) = values.intersection(&used).next()?;
             Some((key.clone(), format!("deployments/{}", row.meta.name)))
@@ -60,15 +60,10 @@ impl Decision<'_> {
         })
     }
 
-    fn deployments_of(&self, tenant: &Name) -> impl Iterator<Item = &Deployment> {
-        let all = self.state.deployments.range((tenant.clone(), Name::first())..);
-        all.take_while(move |((of, _), _)| of == tenant).map(|(_, row)| row)
-    }
-
     /// Restarts the jobs that have one of these values, like an operator's restart: by the rollout's rules. An
     /// update that an operator paused stays so.
     pub(super) fn restart_users(&mut self, tenant: &Name, new: &NewValues) {
-        let live = self.deployments_of(tenant).filter(|row| row.meta.deletion.is_none());
+        let live = self.state.deployments_of(tenant).filter(|row| row.meta.deletion.is_none());
         let due =
             live.filter_map(|row| Some((row.clone(), self.spec_to_restart(tenant, row, new)?)));
         for (row, mut spec) in due.collect::<Vec<_>>() {
@@ -93,6 +88,7 @@ impl Decision<'_> {
                 self.emit(Event::RolloutStepped { tenant, deployment, step });
             }
             self.step_rollout(&tenant, &name);
+            self.flag(&tenant, &name);
         }
     }
 

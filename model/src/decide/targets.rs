@@ -2,7 +2,7 @@
 //! changes its labels or is deleted takes effect at once (APP-18, APP-19, APP-24).
 
 use super::Decision;
-use crate::{Cluster, Copies, Deployment, Event, Name};
+use crate::{Cluster, Copies, Deployment, Event, Name, State};
 use std::collections::BTreeMap;
 
 impl Decision<'_> {
@@ -17,7 +17,7 @@ impl Decision<'_> {
         let start = (tenant.clone(), Name::first());
         let all = self.state.clusters.range(start..).take_while(|((of, _), _)| of == tenant);
         for ((_, name), cluster) in all {
-            if is_target(row, name, cluster) {
+            if is_target(&self.state, tenant, row, cluster) {
                 clusters.insert(name.clone(), true);
             }
         }
@@ -34,7 +34,8 @@ impl Decision<'_> {
         let all = self.state.deployments.range(start..).take_while(|((of, _), _)| of == tenant);
         let wanted: Vec<(Name, bool)> = all
             .map(|((_, name), deployment)| {
-                let targeted = row.is_some_and(|row| is_target(deployment, cluster, row));
+                let targeted =
+                    row.is_some_and(|row| is_target(&self.state, tenant, deployment, row));
                 (name.clone(), targeted)
             })
             .collect();
@@ -103,9 +104,10 @@ impl Decision<'_> {
 }
 
 /// Whether a cluster is a target of a deployment.
-fn is_target(deployment: &Deployment, name: &Name, cluster: &Cluster) -> bool {
+fn is_target(state: &State, tenant: &Name, deployment: &Deployment, cluster: &Cluster) -> bool {
     if cluster.meta.deletion.is_some() || deployment.meta.deletion.is_some() {
         return false;
     }
-    deployment.spec.targets.includes(name, cluster)
+    deployment.spec.targets.includes(&cluster.meta.name, cluster)
+        && !state.is_held(tenant, deployment, cluster)
 }

@@ -46,6 +46,8 @@ impl fmt::Display for Key {
                 write!(f, "frozen partitions of {tenant}/{deployment}")
             }
             Self::Object(tenant, kind, name) => write!(f, "{} {tenant}/{name}", kind.word()),
+            Self::Release(key) => f.write_str(&key.resource()),
+            Self::Run(key) => f.write_str(&key.resource()),
             Self::Content(tenant, repository, name) => write!(f, "{name} of {tenant}/{repository}"),
         }
     }
@@ -98,6 +100,7 @@ impl fmt::Display for RolloutStep {
 
 impl fmt::Display for Event {
     #[rustfmt::skip]
+    #[expect(clippy::too_many_lines, reason = "one match over all events, one line per variant")]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::TenantApplied { written, .. } => write!(f, "tenant {written}"),
@@ -151,6 +154,9 @@ impl fmt::Display for Event {
             Self::ContentPut { tenant, repository, name, .. } => write!(f, "{name} pushed to {tenant}/{repository}"),
             Self::ContentRemoved { tenant, repository, name } => write!(f, "{name} removed from {tenant}/{repository}"),
             Self::JobPortsChanged { key, .. } => write!(f, "job {key} got other ports"),
+            Self::ReleaseStored { key, release } => write!(f, "release {}/{key}: {}", key.tenant, release.timeline.last().map_or("", |it| &it.text)),
+            Self::RunStored { key, run } => write!(f, "run {} of {}/{} by {}: {}", key.number, key.release.tenant, key.release, run.validator, run.phase().as_str()),
+            Self::DeploymentFlagged { tenant, deployment, text } => write!(f, "flag of {tenant}/{deployment}: {}", text.as_deref().unwrap_or("none")),
             Self::JobExecuted { key, host, command } => write!(f, "command run in job {key} on {host}: {command}"),
             Self::JobRetried { key } => write!(f, "job {key} is to be tried again at once"),
             Self::JobStalled { key } => write!(f, "job {key} missed its progress deadline"),

@@ -2,12 +2,13 @@
 
 use super::StateWriter;
 use crate::{
-    Added, Application, Copies, Counts, Deployment, DeploymentCluster, DeploymentRevision,
-    DeploymentSpec, DeploymentState, Indicator, Meta, Name, Package, State, Status, Summary,
-    Version,
+    Added, Application, Condition, Copies, Counts, Deployment, DeploymentCluster,
+    DeploymentRevision, DeploymentSpec, DeploymentState, Indicator, Meta, Name, Package, State,
+    Status, Summary, Version,
     event::WrittenMeta,
     feature_level::{LEVEL_FROZEN_PARTITIONS, LEVEL_WAVES},
     limits::REVISIONS_MAX,
+    release::CERTIFIED,
 };
 use std::collections::BTreeMap;
 
@@ -108,6 +109,25 @@ impl StateWriter<'_> {
         };
         self.state.put_deployment(at, Some(row));
         self.mark_deployment_clusters(tenant, &written.name);
+    }
+
+    pub(super) fn deployment_flagged(
+        &mut self,
+        tenant: &Name,
+        deployment: &Name,
+        text: Option<&str>,
+    ) {
+        let since = self.context.time;
+        self.change_deployment(tenant, deployment, |row| {
+            row.conditions.retain(|it| it.kind != CERTIFIED);
+            row.conditions.extend(text.map(|text| Condition {
+                kind: CERTIFIED.into(),
+                holds: false,
+                reason: "NotCertified".into(),
+                message: text.into(),
+                since,
+            }));
+        });
     }
 
     pub(super) fn deployment_summarised(

@@ -97,6 +97,13 @@ impl StateWriter<'_> {
         for at in owned {
             self.state.objects.remove(&at);
         }
+        let releases: Vec<_> =
+            self.state.releases_of(tenant, None).map(|(at, _)| at.clone()).collect();
+        for release in releases {
+            let runs: Vec<_> = self.state.runs_of(&release).map(|(at, _)| at.clone()).collect();
+            runs.into_iter().for_each(|run| self.state.put_run(run, None));
+            self.state.releases.remove(&release);
+        }
         self.state.tenants.remove(tenant);
     }
 

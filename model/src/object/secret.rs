@@ -81,7 +81,7 @@ impl State {
         let at = (tenant.clone(), ObjectKind::Secret, name.clone());
         match &self.objects.get(&at)?.spec {
             ObjectSpec::Secret(secret) => Some(secret),
-            ObjectSpec::Registry(_) => None,
+            _ => None,
         }
     }
 

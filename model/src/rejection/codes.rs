@@ -120,6 +120,21 @@ codes! {
         "use 1 to 128 characters of A-Z, a-z, 0-9, '_', '.', '-', starting with a letter, a digit or '_'";
     ObjectField, "OBJECT_FIELD", InvalidArgument, "correct the field; docs/manifests.md has its rule";
     NotRunning, "NOT_RUNNING", FailedPrecondition, "see `muster get jobs` for the jobs that run";
+    NotCertified, "NOT_CERTIFIED", FailedPrecondition, "see `muster release show`, and have the version certified";
+    NotValidated, "NOT_VALIDATED", FailedPrecondition, "wait for these validators, or certify with --override";
+    UpdatePath, "UPDATE_PATH", FailedPrecondition, "deploy one of those versions first";
+    UnknownRelease, "UNKNOWN_RELEASE", NotFound, "see `muster release list`";
+    UnknownRun, "UNKNOWN_RUN", NotFound, "see `muster release show` for the runs";
+    Submitted, "SUBMITTED", AlreadyExists, "submit another version";
+    NoPackage, "NO_PACKAGE", FailedPrecondition, "apply a package with the product's name and this version, or submit with --image";
+    Retired, "RETIRED", FailedPrecondition, "use another version";
+    NotOffered, "NOT_OFFERED", NotFound, "ask the owner to name this tenant among the product's subscribers";
+    NotValidator, "NOT_VALIDATOR", PermissionDenied, "use the token of `muster validator token`, and see `muster get validators`";
+    RunEnded, "RUN_ENDED", FailedPrecondition, "take the next version";
+    RunPhase, "RUN_PHASE", FailedPrecondition, "report pre_run, running, post_run and the result in this order";
+    RunFile, "RUN_FILE", InvalidArgument, "correct the upload; docs/releases.md has its limits";
+    NoLogs, "NO_LOGS", FailedPrecondition, "upload a log first, or state no_logs_reason";
+    Comment, "COMMENT", InvalidArgument, "write one line of 1 to 1,000 bytes";
 }
 
 impl Code {

@@ -37,10 +37,12 @@ struct TestCaller {
     tenant: Option<&'static str>,
 }
 
-const ROLES: [(Role, &str); 5] = [
+const ROLES: [(Role, &str); 7] = [
     (Role::Viewer, "viewer"),
     (Role::Secrets, "secrets"),
     (Role::Exec, "exec"),
+    (Role::ReleaseManager, "release-manager"),
+    (Role::Validator, "validator"),
     (Role::Operator, "operator"),
     (Role::Admin, "admin"),
 ];
@@ -102,6 +104,8 @@ fn expected(path: &str, requirement: &Requirement, who: &TestCaller) -> Expected
         "/muster.v1.Apply/Apply" => Some(Role::Operator),
         // The token is for a host of acme.
         "/muster.v1.Tokens/Create" => Some(Role::Operator),
+        // The resource is a registry.
+        "/muster.v1.Objects/Delete" => Some(Role::Operator),
         // The watch is of acme.
         "/muster.v1.Watch/Watch" => Some(Role::Viewer),
         _ => None,
@@ -131,7 +135,7 @@ const ACCESS_REASONS: [&str; 4] = [
 ];
 
 /// Methods whose valid request fails in this test, because the agent, the other nodes, the
-/// caller's key or an image are missing.
+/// caller's key, a release or an image are missing.
 fn has_no_other_end(path: &str) -> bool {
     [
         "Raft/",
@@ -143,6 +147,8 @@ fn has_no_other_end(path: &str) -> bool {
         "PeerRelay/",
         "Enrol/Renew",
         "Artifacts/Resolve",
+        "Releases/",
+        "Validations/",
     ]
     .iter()
     .any(|service| path.contains(&format!("muster.v1.{service}")))

@@ -124,7 +124,7 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
                 let at = (tenant.clone(), ObjectKind::Secret, secret.clone());
                 match &state.objects.get(&at)?.spec {
                     ObjectSpec::Secret(found) => found.values.get(key).cloned(),
-                    ObjectSpec::Registry(_) => None,
+                    _ => None,
                 }
             });
             let opened = context.open((tenant, secret, key), &sealed?)?;
@@ -242,7 +242,7 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         self.keep_content(&copy.tenant, staging).await
     }
 
-    async fn keep_bytes(&self, tenant: &Name, bytes: &[u8]) -> Result<Blob, Status> {
+    pub(crate) async fn keep_bytes(&self, tenant: &Name, bytes: &[u8]) -> Result<Blob, Status> {
         let mut staging = self.stage(self.push_id()?).await?;
         staging.append(bytes).await.map_err(errors::of_store)?;
         self.keep_content(tenant, staging).await

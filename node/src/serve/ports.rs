@@ -25,6 +25,8 @@ pub(super) struct Ports {
     pub(super) peer_stop: CancellationToken,
     /// Number of agents with a session on this node.
     pub(super) sessions: web::Sessions,
+    /// The services of the client port, which the web port calls too.
+    pub(super) routes: tonic::service::Routes,
 }
 
 pub(super) fn open_ports<F: Network, D: Disk>(
@@ -61,8 +63,8 @@ pub(super) fn open_ports<F: Network, D: Disk>(
     };
     let routes =
         with_images(client_routes(context, raft_group, inspect.clone(), &sessions), images);
-    let client = serve_port::<_, F>(context, client.incoming, routes, client_port);
-    let routes = with_copies(peer_routes(context, raft_group, inspect, &sessions), images);
-    let peer = serve_port::<_, F>(context, peer.incoming, routes, peer_port);
-    Ok(Ports { client, peer, peer_stop, sessions: count })
+    let client = serve_port::<_, F>(context, client.incoming, routes.clone(), client_port);
+    let of_peers = with_copies(peer_routes(context, raft_group, inspect, &sessions), images);
+    let peer = serve_port::<_, F>(context, peer.incoming, of_peers, peer_port);
+    Ok(Ports { client, peer, peer_stop, sessions: count, routes })
 }

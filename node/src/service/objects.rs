@@ -74,6 +74,12 @@ impl<L: Ledger> Service for Objects<L> {
         request: Request<v1::DeleteRequest>,
     ) -> Result<Response<v1::Outcome>, Status> {
         let call = self.0.context.granted_in_tenant(request).await?;
+        let resource = &call.request.resource;
+        let requirement = api::access::requirement(api::access::like_object(resource));
+        let requirement =
+            requirement.ok_or_else(|| Status::internal("no access rule for this kind"))?;
+        call.require(&self.0.context, requirement, api::resource::tenant(resource).as_ref())
+            .await?;
         self.0.deleted(&call, v1::Kind::Object).await
     }
 }

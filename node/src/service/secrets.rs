@@ -56,7 +56,7 @@ fn secrets_of<'a>(
         rows.take_while(move |((of, kind, _), _)| (of, *kind) == (tenant, ObjectKind::Secret));
     rows.filter_map(|((_, _, name), row)| match &row.spec {
         ObjectSpec::Secret(secret) => Some((name, row, secret)),
-        ObjectSpec::Registry(_) => None,
+        _ => None,
     })
 }
 

@@ -71,7 +71,8 @@ fn holder<L: Ledger>(
     is_current.then_some(peer.principal)
 }
 
-fn operator<L: Ledger>(context: &NodeContext<L>, token: &ApiToken) -> Option<Name> {
+/// The operator of a valid token.
+pub(super) fn operator<L: Ledger>(context: &NodeContext<L>, token: &ApiToken) -> Option<Name> {
     let id = Name::new(token.id()).ok()?;
     context.ledger.read(|state| {
         let known = state.tokens.get(&id)?;

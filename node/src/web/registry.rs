@@ -10,6 +10,7 @@ mod failure;
 mod lists;
 mod manifests;
 mod path;
+mod statements;
 mod uploads;
 
 use super::{

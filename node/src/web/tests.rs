@@ -1,5 +1,7 @@
 //! The web port's answers, as its clients see them, over a real content store.
 
+mod rest;
+
 use super::*;
 use crate::testing::{TestNode, name, tenant};
 use artifact::Digest;

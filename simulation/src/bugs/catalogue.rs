@@ -92,6 +92,7 @@ pub const CATALOGUE: &[BugEntry] = {
         row(RollupCountsLost, MODEL, "sums are made again from all jobs"),
         row(KeepUsage, MODEL, "the index is made again from the rows"),
         row(NextWaveTooEarly, MODEL, "an update goes on while its first cluster is not healthy"),
+        row(AdmitUncertified, MODEL, "a cluster begins to match after a revocation"),
         row(TimeGoesBack, MODEL, "clocks of leaders differ"),
         row(LoseHostTooEarly, MODEL, "a second copy starts while the lease of the first runs"),
         row(EvictInContact, MODEL, "a copy may be evicted only from a lost host"),

@@ -2,6 +2,7 @@
 //! without an answer is repeated with the same request id through another node.
 
 mod acts;
+mod releases;
 
 pub(crate) use acts::{cluster_of, package_of};
 

@@ -126,18 +126,9 @@ fn texts(clusters: &[&Kubernetes]) -> Vec<String> {
     clusters.iter().map(|it| it.field("deployment/shop-web", TEXT)).collect()
 }
 
-fn is_ready() -> bool {
-    let has = |program: &&str| Command::new(program).arg("--help").output().is_ok();
-    let missing = ["helm", "kubectl", "skopeo", "busybox"].into_iter().find(|it| !has(it));
-    if let Some(program) = missing {
-        println!("skipped: there is no {program}");
-    }
-    missing.is_none()
-}
-
 #[test]
 fn charts_reach_clusters_by_label() {
-    if !is_ready() {
+    if !super::has_programs(&["helm", "kubectl", "skopeo", "busybox"]) {
         return;
     }
     let mut steps = Steps::begin("charts");

@@ -27,18 +27,6 @@ pub(super) fn output(program: &str, arguments: &[&str]) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// Whether the programs that the story needs are here.
-fn is_ready() -> bool {
-    let missing = ["skopeo", "busybox", "tar"].into_iter().find(|program| {
-        let mut look = Command::new("sh");
-        !look.args(["-c", &format!("command -v {program}")]).output().unwrap().status.success()
-    });
-    if let Some(program) = missing {
-        println!("skipped: there is no {program}");
-    }
-    missing.is_none()
-}
-
 /// A folder with an image by the OCI layout: busybox as a web server that answers with its version.
 pub(super) fn layout(folder: &Path, version: &str, is_healthy: bool) -> PathBuf {
     let (root, layout) = (folder.join(format!("root-{version}")), folder.join(version));
@@ -168,7 +156,7 @@ fn run_commands(cluster: &Cluster, steps: &mut Steps) {
 
 #[test]
 fn containers_are_pushed_deployed_updated_and_removed() {
-    if !is_ready() {
+    if !super::has_programs(&["skopeo", "busybox", "tar"]) {
         return;
     }
     let mut steps = Steps::begin("containers");

@@ -29,6 +29,7 @@ pub(super) async fn call(
         "RoleBindings" | "Tokens" | "Nodes" | "Enrol" | "Inspect" => {
             cluster_wide(node, path, channel, new).await
         }
+        "Releases" | "Validations" => releases(path, channel).await,
         "ControlPlane" => control_plane(node, path, channel).await,
         "Artifacts" => artifacts(node, path, channel, new).await,
         "Apply" | "Watch" | "Agents" | "Logs" | "Exec" => streams(path, channel, new).await,
@@ -349,5 +350,34 @@ async fn peers(path: &str, channel: Channel) -> Result<(), Status> {
             ask!(channel, peer_relay_client::PeerRelayClient.exec(asked))
         }
         _ => panic!("{path} has no request in this test"),
+    }
+}
+
+async fn releases(path: &str, channel: Channel) -> Result<(), Status> {
+    let (tenant, resource) = ("acme".to_owned(), "tenants/acme/products/p1/versions/1".to_owned());
+    let mut releases = v1::releases_client::ReleasesClient::new(channel.clone());
+    let mut validations = v1::validations_client::ValidationsClient::new(channel);
+    macro_rules! send {
+        ($client:ident . $method:ident, $request:ident, $field:ident) => {
+            $client.$method(v1::$request { $field, ..Default::default() }).await.map(drop)
+        };
+    }
+    match path.rsplit('/').next().unwrap() {
+        "Get" => send!(releases.get, GetRequest, resource),
+        "List" => send!(releases.list, ListReleasesRequest, tenant),
+        "Submit" => send!(releases.submit, SubmitReleaseRequest, resource),
+        "Retry" => send!(releases.retry, RetryValidationRequest, resource),
+        "Certify" => send!(releases.certify, DecideReleaseRequest, resource),
+        "Revoke" => send!(releases.revoke, DecideReleaseRequest, resource),
+        "Retire" => send!(releases.retire, DecideReleaseRequest, resource),
+        "IssueToken" => send!(releases.issue_token, IssueTokenRequest, resource),
+        "GetRun" => send!(releases.get_run, GetRunRequest, tenant),
+        "ReadFile" => send!(releases.read_file, ReadRunFileRequest, tenant),
+        "Next" => send!(validations.next, NextValidationRequest, tenant),
+        "Wait" => send!(validations.wait, NextValidationRequest, tenant),
+        "Download" => send!(validations.download, DownloadArtifactRequest, resource),
+        "Upload" => send!(validations.upload, UploadRunFileRequest, resource),
+        "Report" => send!(validations.report, ReportRunRequest, resource),
+        _ => panic!("no request for {path}"),
     }
 }

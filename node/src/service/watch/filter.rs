@@ -189,6 +189,8 @@ fn tenant_of(key: &Key) -> Option<&Name> {
         | Key::Object(tenant, ..)
         | Key::Content(tenant, ..) => Some(tenant),
         Key::Job(key) => Some(&key.tenant),
+        Key::Release(key) => Some(&key.tenant),
+        Key::Run(key) => Some(&key.release.tenant),
         Key::Binding(..)
         | Key::Token(_)
         | Key::Node(_)

@@ -24,7 +24,13 @@ impl<L: Ledger, D: Disk> Registry<L, D> {
         (method, headers): (&Method, &HeaderMap),
     ) -> Answer {
         let name = ContentName::Blob(digest.clone());
-        let content = self.find(access, name.clone()).await?;
+        let content = match self.find(access, name.clone()).await {
+            // Not for HEAD: a client would leave out the upload of an equal blob, such as the empty configuration.
+            Err(failure) if *method == Method::GET => {
+                return self.statement_part(access, &name).ok_or(failure);
+            }
+            found => found?,
+        };
         let blob = content.blob().ok_or_else(|| Failure::unknown(&name, &access.name()))?;
         if *method == Method::HEAD && !self.artifacts.is_available(&access.tenant, blob).await {
             return Err(Failure::unknown(&name, &access.name()));

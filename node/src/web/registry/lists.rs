@@ -102,7 +102,8 @@ impl<L: Ledger, D: Disk> Registry<L, D> {
             rows.filter_map(about).collect()
         });
         let wanted = query.get("artifactType");
-        let mut manifests = Vec::new();
+        let mut manifests = self.statements_about(access, &digest);
+        manifests.retain(|it| wanted.is_none_or(|wanted| it["artifactType"] == wanted));
         for (digest, row) in found {
             let bytes = self.artifacts.whole_content(&access.tenant, row.blob).await?;
             let Ok(manifest) = serde_json::from_slice::<Manifest>(&bytes) else { continue };

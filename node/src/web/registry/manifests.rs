@@ -124,7 +124,10 @@ fn named(
 
 impl<L: Ledger, D: Disk> Registry<L, D> {
     pub(super) async fn manifest(&self, access: &Access, mut name: ContentName) -> Answer {
-        let mut content = self.find(access, name.clone()).await?;
+        let mut content = match self.find(access, name.clone()).await {
+            Ok(content) => content,
+            Err(failure) => return self.statement_part(access, &name).ok_or(failure),
+        };
         if let ContentValue::Tag(digest) = content.value {
             name = ContentName::Manifest(digest);
             content = self.find(access, name.clone()).await?;

@@ -16,7 +16,7 @@ use model::{
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Packages of the first tenant; each has versions 1 to 3.
-const PACKAGES: u64 = 4;
+pub(super) const PACKAGES: u64 = 4;
 /// Deployments of the first tenant.
 const DEPLOYMENTS: u64 = 4;
 
@@ -95,7 +95,7 @@ impl ModelSimulation {
     }
 
     /// The hosts that belong to a cluster by default.
-    fn home_members(&self, cluster: &str) -> BTreeSet<Name> {
+    pub(super) fn home_members(&self, cluster: &str) -> BTreeSet<Name> {
         let of = |number: usize| match self.hosts[number].at.0.as_str() {
             "beta" => "east",
             _ if number.is_multiple_of(2) => "north",
@@ -117,6 +117,7 @@ impl ModelSimulation {
             world.at(at, SimEvent::User);
             if world.settings.only_acts.as_ref().is_none_or(|only| only.has(number)) {
                 world.user_act(number);
+                world.release_act(number);
             }
         });
     }

@@ -1,0 +1,214 @@
+//! Converts releases and runs, and adds the progress and installations that a tenant may see.
+
+use super::field::{self, Read};
+use crate::{resource, v1};
+use model::{
+    Certification, Cluster, DeploymentState, Key, Name, Release, ReleaseKey, RolloutPhase, Run,
+    RunKey, RunPhase, State, TestCounts, Timestamp,
+};
+use std::collections::BTreeMap;
+
+const PHASES: [(RunPhase, v1::RunPhase); 10] = [
+    (RunPhase::New, v1::RunPhase::New),
+    (RunPhase::PreRun, v1::RunPhase::PreRun),
+    (RunPhase::Running, v1::RunPhase::Running),
+    (RunPhase::PostRun, v1::RunPhase::PostRun),
+    (RunPhase::Success, v1::RunPhase::Success),
+    (RunPhase::Failure, v1::RunPhase::Failure),
+    (RunPhase::Skipped, v1::RunPhase::Skipped),
+    (RunPhase::Error, v1::RunPhase::Error),
+    (RunPhase::Killed, v1::RunPhase::Killed),
+    (RunPhase::Expired, v1::RunPhase::Expired),
+];
+
+/// The release that a resource name stands for.
+///
+/// # Errors
+/// `FIELD` for any other name.
+pub fn key(text: &str) -> Read<ReleaseKey> {
+    match resource::parse("resource", text)? {
+        Key::Release(key) => Ok(key),
+        _ => Err(resource::other_kind("resource", v1::Kind::Release)),
+    }
+}
+
+/// The run that a resource name stands for.
+///
+/// # Errors
+/// `FIELD` for any other name.
+pub fn run_key(text: &str) -> Read<RunKey> {
+    match resource::parse("resource", text)? {
+        Key::Run(key) => Ok(key),
+        _ => Err(resource::other_kind("resource", v1::Kind::Run)),
+    }
+}
+
+/// The phase of a report; `None` if it states none.
+///
+/// # Errors
+/// `FIELD` for an unknown phase.
+pub fn phase_from_proto(number: i32) -> Read<Option<RunPhase>> {
+    match PHASES.iter().find(|(_, it)| i32::from(*it) == number) {
+        None if number != 0 => field::unknown_word("phase", "the phases of a run"),
+        found => Ok(found.map(|(phase, _)| *phase)),
+    }
+}
+
+/// A phase as a message field.
+pub fn phase_to_proto(phase: RunPhase) -> i32 {
+    PHASES.iter().find(|(it, _)| *it == phase).map_or(0, |(_, it)| (*it).into())
+}
+
+/// The message of a run.
+pub fn run_to_proto(key: &RunKey, run: &Run) -> v1::Run {
+    let steps = run.steps.iter().map(|it| v1::RunStep {
+        phase: phase_to_proto(it.phase),
+        at: Some(field::time(it.at)),
+        comment: it.comment.clone(),
+    });
+    let files = run.files.iter().map(|(name, file)| v1::RunFile {
+        name: name.clone(),
+        size_bytes: file.size_bytes(),
+        digest: match file.parts[..] {
+            [whole] => whole.digest.to_string(),
+            _ => String::new(),
+        },
+    });
+    v1::Run {
+        resource: key.resource(),
+        validator: run.validator.to_string(),
+        phase: phase_to_proto(run.phase()),
+        steps: steps.collect(),
+        lease_until: Some(field::time(run.lease_until)),
+        superseded: run.superseded,
+        files: files.collect(),
+        tests: counts(run),
+        cases: Vec::new(),
+    }
+}
+
+fn counts(run: &Run) -> Option<v1::TestCounts> {
+    let TestCounts { passed, failed, errors, skipped, regressed, recovered, added, removed } =
+        run.tests.as_ref()?.counts;
+    Some(v1::TestCounts { passed, failed, errors, skipped, regressed, recovered, added, removed })
+}
+
+/// The message of a release's own row.
+pub(super) fn to_proto(key: &ReleaseKey, release: &Release) -> v1::Release {
+    let decision = |it| match it {
+        Certification::Open => v1::Certification::Open,
+        Certification::Certified => v1::Certification::Certified,
+        Certification::Revoked => v1::Certification::Revoked,
+    };
+    let timeline = release.timeline.iter().map(|it| v1::ReleaseNote {
+        at: Some(field::time(it.at)),
+        by: it.by.to_string(),
+        text: it.text.clone(),
+    });
+    v1::Release {
+        resource: key.resource(),
+        product: key.product.to_string(),
+        version: key.version.clone(),
+        owner: release.owner.to_string(),
+        images: release.images.iter().map(ToString::to_string).collect(),
+        from_versions: release.from_versions.clone(),
+        retired: release.retired,
+        by_owner: decision(release.by_owner).into(),
+        by_tenant: decision(release.by_tenant).into(),
+        timeline: timeline.collect(),
+        ..v1::Release::default()
+    }
+}
+
+/// The message of a release with its progress and installations.
+pub fn with_progress(
+    state: &State,
+    key: &ReleaseKey,
+    release: &Release,
+    now: Timestamp,
+) -> v1::Release {
+    let tenants =
+        std::iter::once(key.tenant.clone()).chain(state.subscribers(&key.tenant, &key.product));
+    let visible =
+        tenants.map(|tenant| key.within(&tenant)).filter(|it| state.may_follow(&key.tenant, it));
+    v1::Release {
+        uncertified: state.uncertified(key).unwrap_or_default(),
+        unvalidated: state.unvalidated(key).unwrap_or_default(),
+        validations: validations(state, key, release, now),
+        installations: visible
+            .map(|it| installation(state, &it))
+            .filter(|it| it.clusters + it.returned > 0)
+            .collect(),
+        ..to_proto(key, release)
+    }
+}
+
+fn validations(
+    state: &State,
+    key: &ReleaseKey,
+    release: &Release,
+    now: Timestamp,
+) -> Vec<v1::Validation> {
+    let stages = state.stages(key);
+    let members = stages.iter().rev().flat_map(|stage| {
+        stage.validations.iter().map(move |it| ((&it.tenant, &it.validator), stage))
+    });
+    let first_stages: BTreeMap<_, _> = members.collect();
+    let message = |it: &model::Validation<'_>| {
+        let stage = first_stages.get(&(&it.tenant, &it.validator));
+        let own = state.same_release(key, &it.tenant);
+        let subscribes = state.owner_of(&it.tenant, &key.product).as_ref() == Some(&release.owner);
+        let received = own.and_then(|own| own.timeline.first()).map(|note| note.at);
+        let (word, since) = match it.run {
+            Some((_, run)) => (run.phase_at(now).as_str(), Some(run.since())),
+            None if release.retired || !subscribes => ("closed", None),
+            None if stage.is_some_and(|stage| !stage.open) => ("later", None),
+            None if own.is_some() => ("waiting", received),
+            None if release.by_owner == Certification::Revoked => ("closed", None),
+            None => ("conflict", None),
+        };
+        v1::Validation {
+            validator: format!("{}/{}", it.tenant, it.validator),
+            stage: stage.map(|it| it.stage.name.to_string()).unwrap_or_default(),
+            state: word.to_owned(),
+            since: since.map(field::time),
+            run: it.run.map(|(key, _)| key.resource()).unwrap_or_default(),
+            tests: it.run.and_then(|(_, run)| counts(run)),
+            comment: it
+                .run
+                .and_then(|(_, run)| run.steps.last())
+                .map(|it| it.comment.clone())
+                .unwrap_or_default(),
+        }
+    };
+    state.validations(key).iter().map(message).collect()
+}
+
+/// Only numbers: the owner learns no names of a subscriber's clusters or deployments.
+fn installation(state: &State, key: &ReleaseKey) -> v1::Installation {
+    let tenant = &key.tenant;
+    let mut found = v1::Installation { tenant: tenant.to_string(), ..Default::default() };
+    let mut clusters: BTreeMap<&Name, Vec<DeploymentState>> = BTreeMap::new();
+    for row in state
+        .deployments_of(tenant)
+        .filter(|row| row.specs().any(|(.., it)| it.release(tenant) == *key))
+    {
+        let is_held = row.rollout.as_ref().is_some_and(|it| it.phase == RolloutPhase::Held);
+        found.returned += u32::from(is_held && row.spec.release(tenant) == *key);
+        for ((.., cluster), part) in state.deployment_clusters_of(tenant, &row.meta.name) {
+            if part.targeted && row.spec_on(part).release(tenant) == *key {
+                clusters.entry(cluster).or_default().push(part.state);
+            }
+        }
+    }
+    for (cluster, states) in clusters {
+        found.clusters += 1;
+        found.running += u32::from(states.iter().all(|it| *it == DeploymentState::Running));
+        found.failed += u32::from(
+            states.iter().any(|it| matches!(it, DeploymentState::Error | DeploymentState::Down)),
+        );
+        found.production +=
+            u32::from(state.cluster(tenant, cluster).is_some_and(Cluster::is_production));
+    }
+    found
+}

@@ -1,0 +1,104 @@
+//! `muster product`: products, subscriptions, and the policy for production.
+
+use crate::{
+    command::{Session, edit::edit, get},
+    failure::Failure,
+    manifest::merge::set,
+    resource_kind::{ListFilter, ResourceKind},
+};
+use serde_json::Value;
+
+const PRODUCT: ResourceKind = ResourceKind::Simple("product");
+
+/// Verbs of `muster product`.
+#[derive(Debug, clap::Subcommand)]
+pub enum Verb {
+    /// Create or change a product; a manifest can also set its stages
+    #[command(after_help = "Examples:\n  \
+        muster product create shop --subscribers east,west")]
+    Create {
+        /// Name of the product, and of its package
+        name: String,
+        /// Text for people
+        #[arg(long)]
+        description: Option<String>,
+        /// All tenants that may subscribe
+        #[arg(long, value_name = "TENANT,..", value_delimiter = ',', num_args = 0..=1)]
+        subscribers: Option<Vec<String>>,
+    },
+    /// List the tenant's own products
+    #[command(after_help = "Examples:\n  \
+        muster product list")]
+    List,
+    /// Subscribe to a product that another tenant offers
+    #[command(after_help = "Examples:\n  \
+        muster product subscribe acme/shop")]
+    Subscribe {
+        /// The product
+        #[arg(value_name = "OWNER/PRODUCT")]
+        product: String,
+    },
+    /// Set the rules for the tenant's production clusters
+    #[command(after_help = "Examples:\n  \
+        muster product policy warn\n  \
+        muster product policy enforce --certified-by owner --all-packages")]
+    Policy {
+        /// Effect of a missing certificate
+        #[arg(value_parser = ["enforce", "warn", "off"])]
+        mode: String,
+        /// Tenants that have to certify a subscribed product
+        #[arg(long, value_parser = ["both", "owner", "subscriber"])]
+        certified_by: Option<String>,
+        /// Count packages that belong to no product as uncertified
+        #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+        all_packages: Option<bool>,
+    },
+}
+
+pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
+    match verb {
+        Verb::Create { name, description, subscribers } => {
+            let fields = [("description", description.into()), ("subscribers", subscribers.into())];
+            set_fields(session, PRODUCT, &name, &fields).await
+        }
+        Verb::List => get::list(session, PRODUCT, ListFilter::default()).await,
+        Verb::Subscribe { product } => {
+            let missing = || {
+                Failure::usage("the owner of the product is missing".into(), "write OWNER/PRODUCT")
+                    .at("product")
+            };
+            let (owner, name) = product.split_once('/').ok_or_else(missing)?;
+            set_fields(
+                session,
+                ResourceKind::Simple("subscription"),
+                name,
+                &[("owner", owner.into())],
+            )
+            .await
+        }
+        Verb::Policy { mode, certified_by, all_packages } => {
+            let fields = [
+                ("mode", mode.into()),
+                ("certifiedBy", certified_by.into()),
+                ("allPackages", all_packages.into()),
+            ];
+            set_fields(session, ResourceKind::Simple("policy"), "production", &fields).await
+        }
+    }
+}
+
+/// Creates a resource of a simple kind, or changes its fields. Null leaves a field as it is.
+pub(super) async fn set_fields(
+    session: &Session,
+    kind: ResourceKind,
+    name: &str,
+    fields: &[(&str, Value)],
+) -> Result<(), Failure> {
+    edit(session, kind, name, |manifest| {
+        for (field, value) in fields.iter().filter(|(_, value)| !value.is_null()) {
+            set(manifest, &format!("/spec/{field}"), Some(value.clone()));
+        }
+        Ok(())
+    })
+    .await
+}

@@ -1,0 +1,143 @@
+//! Prints the results and files of a validator's run.
+
+use super::{
+    Named,
+    show::{items, page, tests},
+};
+use crate::{
+    command::Session,
+    failure::{Failure, exit},
+    global::Output,
+    render::{Column, bytes, column, number, word},
+};
+use api::v1;
+use serde_json::Value;
+use std::time::Duration;
+
+/// Time between two reads of a followed log.
+const FOLLOW_EVERY: Duration = Duration::from_secs(1);
+
+const STEPS: &[Column] = &[
+    column("TIME", |it| word(&it["at"])),
+    column("PHASE", |it| word(&it["phase"])),
+    column("COMMENT", |it| word(&it["comment"])),
+];
+
+const FILES: &[Column] = &[
+    column("FILE", |it| word(&it["name"])),
+    column("SIZE", |it| bytes(number(&it["size_bytes"]))),
+    column("DIGEST", |it| word(&it["digest"])),
+];
+
+const CASES: &[Column] = &[
+    column("RESULT", |it| word(&it["status"])),
+    column("CHANGE", |it| word(&it["change"])),
+    column("TEST", |it| word(&it["name"])),
+    column("MESSAGE", |it| word(&it["message"])),
+];
+
+/// One run of a version.
+#[derive(Debug, clap::Args)]
+pub struct Chosen {
+    #[command(flatten)]
+    named: Named,
+    /// The validator [default: the only one with a run]
+    #[arg(long, value_name = "[TENANT/]NAME")]
+    validator: Option<String>,
+    /// Number of a run in the validator's tenant [default: its newest]
+    #[arg(long)]
+    run: Option<u32>,
+}
+
+impl Chosen {
+    async fn resource(&self, session: &Session, tenant: &str) -> Result<String, Failure> {
+        let wanted = self.validator.as_deref().map(|it| it.split_once('/').unwrap_or((tenant, it)));
+        if let Some(number) = self.run {
+            return Ok(format!(
+                "{}/runs/{number}",
+                self.named.resource(wanted.map_or(tenant, |it| it.0))
+            ));
+        }
+        let mut all = self.named.read(session, tenant).await?.validations;
+        all.retain(|it| {
+            !it.run.is_empty() && (wanted.is_none() || it.validator.split_once('/') == wanted)
+        });
+        match &all[..] {
+            [only] => Ok(only.run.clone()),
+            [] => Err(Failure::of(
+                exit::ERROR,
+                "UNKNOWN_RUN",
+                "there is no such run yet".into(),
+                "see `muster release show`",
+            )),
+            several => {
+                let names: Vec<_> = several.iter().map(|it| it.validator.as_str()).collect();
+                let message = format!("several validators have a run: {}", names.join(", "));
+                Err(Failure::usage(message, "name one with --validator").at("validator"))
+            }
+        }
+    }
+}
+
+pub(super) async fn results(
+    session: &Session,
+    tenant: &str,
+    chosen: &Chosen,
+) -> Result<(), Failure> {
+    let request = v1::GetRunRequest {
+        tenant: tenant.to_owned(),
+        resource: chosen.resource(session, tenant).await?,
+        cases: true,
+    };
+    let run = session.client.json(&releases!(session, call, get_run(request))?)?;
+    if session.printer.is_structured() {
+        return session.printer.document(&run);
+    }
+    let is_shown = |it: &&Value| {
+        session.printer.output == Output::Wide
+            || matches!(it["status"].as_str(), Some("failed" | "error"))
+            || matches!(it["change"].as_str(), Some("recovered" | "removed"))
+    };
+    let cases: Vec<_> = items(&run["cases"]).iter().filter(is_shown).cloned().collect();
+    let facts = [
+        ("Run", request.resource),
+        ("Validator", word(&run["validator"])),
+        ("Phase", word(&run["phase"])),
+        ("Tests", tests(&run["tests"])),
+    ];
+    page(
+        session,
+        &facts,
+        &[(STEPS, items(&run["steps"])), (FILES, items(&run["files"])), (CASES, &cases)],
+    )
+}
+
+pub(super) async fn logs(
+    session: &Session,
+    tenant: &str,
+    chosen: &Chosen,
+    name: &str,
+    follow: bool,
+) -> Result<(), Failure> {
+    let (resource, tenant) = (chosen.resource(session, tenant).await?, tenant.to_owned());
+    let about =
+        v1::GetRunRequest { tenant: tenant.clone(), resource: resource.clone(), cases: false };
+    let mut request = v1::ReadRunFileRequest { tenant, resource, name: name.to_owned(), offset: 0 };
+    loop {
+        let run = releases!(session, call, get_run(about))?;
+        let is_last = !follow || run.phase() > v1::RunPhase::PostRun;
+        if is_last || run.files.iter().any(|it| it.name == name && it.size_bytes > request.offset) {
+            let mut chunks = releases!(session, call, read_file(request))?;
+            while let Some(chunk) =
+                chunks.message().await.map_err(|it| Failure::from_status(&it))?
+            {
+                session.printer.bytes(&chunk.data)?;
+                request.offset += chunk.data.len() as u64;
+            }
+        }
+        if is_last {
+            return Ok(());
+        }
+        tokio::time::sleep(FOLLOW_EVERY).await;
+    }
+}

@@ -1,0 +1,221 @@
+//! One run: fetches the version, runs the command, sends its output and files, and reports.
+
+use super::{Arguments, LOG, Rest, TOKEN, local};
+use crate::{
+    failure::Failure,
+    render::{say, word},
+};
+use rustix::process::{Pid, Signal, kill_process_group};
+use serde_json::Value;
+use std::{
+    collections::BTreeMap,
+    fs::{self, File},
+    io::{self, Read, Seek},
+    os::unix::process::ExitStatusExt,
+    path::{Path, PathBuf},
+    process::{ExitStatus, Stdio},
+    time::{Duration, SystemTime},
+};
+use tokio::{
+    process::{Child, Command},
+    time::{Instant, sleep, timeout},
+};
+
+/// Bytes of one upload.
+const PART_BYTES: u64 = 1 << 20;
+/// Bytes that are sent of one file: half of a run's limit, so that a long log leaves room for the results.
+const FILE_BYTES_MAX: u64 = 128 << 20;
+/// Time between two looks at the command's output.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// The log is sent after this fraction of the time so far, because a run has a limited number of uploads.
+const SEND_FRACTION: u32 = 30;
+
+/// The final phase of a run, and its comment.
+type Verdict = (&'static str, String);
+
+/// A run of this validator.
+pub(super) struct Attempt<'a> {
+    pub(super) rest: &'a Rest,
+    pub(super) arguments: &'a Arguments,
+    /// Its resource name.
+    pub(super) run: &'a str,
+    pub(super) task: &'a Value,
+}
+
+/// Kills the command with all that it started, when dropped.
+struct ProcessGroup(Option<Pid>);
+
+impl Drop for ProcessGroup {
+    fn drop(&mut self) {
+        // It fails if all have ended.
+        let _ended = self.0.map(|pid| kill_process_group(pid, Signal::KILL));
+    }
+}
+
+impl Attempt<'_> {
+    /// Tests the version while the lease is renewed, and reports the result.
+    pub(super) async fn carry_out(&self) -> Result<Verdict, Failure> {
+        let renew = async {
+            loop {
+                sleep(self.arguments.lease / 4).await;
+                if let Err(failure) = self.rest.report(self.run, None, "").await {
+                    return failure;
+                }
+            }
+        };
+        let (phase, comment) = tokio::select! {
+            tested = self.test() => tested.unwrap_or_else(|failure| ("error", failure.message)),
+            failure = renew => return Err(failure),
+        };
+        Ok((phase, self.rest.report(self.run, Some(phase), &comment).await?))
+    }
+
+    async fn test(&self) -> Result<Verdict, Failure> {
+        let root = tempfile::Builder::new()
+            .prefix("muster-run-")
+            .tempdir()
+            .map_err(local("create a folder"))?;
+        let [artifacts, results, log] =
+            ["artifacts", "results", LOG].map(|it| root.path().join(it));
+        [&artifacts, &results]
+            .into_iter()
+            .try_for_each(fs::create_dir)
+            .map_err(local("create a folder"))?;
+        self.rest.report(self.run, Some("pre_run"), "").await?;
+        self.fetch(&artifacts).await?;
+        self.rest.report(self.run, Some("running"), "").await?;
+        let earlier = self.junit_files();
+        let child = self
+            .spawn(&artifacts, &results, &log)
+            .map_err(local(&format!("start {}", self.arguments.command[0])))?;
+        let (phase, mut comment) = self.follow(child, &log).await?;
+        self.rest.report(self.run, Some("post_run"), "").await?;
+        let written =
+            self.junit_files().into_iter().filter(|(path, at)| earlier.get(path) != Some(at));
+        for (path, _) in written.chain(files_below(&results)) {
+            let name = path.strip_prefix(root.path()).unwrap_or(&path).display().to_string();
+            let sent =
+                async { self.send(&name, &mut File::open(&path).map_err(local("read it"))?).await };
+            // The verdict counts without this file.
+            if let Err(failure) = sent.await {
+                say(&format!("{name} was not uploaded: {}", failure.message));
+                comment = format!("{comment}; {name} was not uploaded");
+            }
+        }
+        Ok((phase, comment))
+    }
+
+    /// The files that `--junit` names, each with the time of its last change.
+    fn junit_files(&self) -> BTreeMap<PathBuf, SystemTime> {
+        let all = self.arguments.junit.iter().flat_map(|it| files_below(it));
+        all.filter(|(path, _)| path.extension().is_some_and(|it| it.eq_ignore_ascii_case("xml")))
+            .collect()
+    }
+
+    fn spawn(&self, artifacts: &Path, results: &Path, log: &Path) -> io::Result<Child> {
+        let output = File::options().create(true).append(true).open(log)?;
+        Command::new(&self.arguments.command[0])
+            .args(&self.arguments.command[1..])
+            // The tested code must not report on itself.
+            .env_remove(TOKEN)
+            .env("MUSTER_PRODUCT", &self.arguments.product)
+            .env("MUSTER_VERSION", word(&self.task["version"]))
+            .env("MUSTER_ARTIFACTS", artifacts)
+            .env("MUSTER_RESULTS", results)
+            .stdin(Stdio::null())
+            .stdout(output.try_clone()?)
+            .stderr(output)
+            .process_group(0)
+            .spawn()
+    }
+
+    /// Prints and sends the command's output until it ends.
+    async fn follow(&self, mut child: Child, log: &Path) -> Result<Verdict, Failure> {
+        let mut group =
+            Some(ProcessGroup(child.id().and_then(|id| Pid::from_raw(id.cast_signed()))));
+        let open = || File::open(log).map_err(local("read the log"));
+        let (mut shown, mut sent) = (open()?, open()?);
+        let (began, mut sent_at, limit) = (Instant::now(), Instant::now(), self.arguments.max_time);
+        loop {
+            let ended = match timeout(LOOK_EVERY, child.wait()).await {
+                Ok(status) => Some(verdict(status.map_err(local("wait for the command"))?)),
+                Err(_) => (began.elapsed() > limit)
+                    .then(|| ("failure", format!("no end within {} s", limit.as_secs()))),
+            };
+            drop(group.take_if(|_| ended.is_some()));
+            // Standard output may be closed.
+            let _shown = io::copy(&mut shown, &mut io::stdout());
+            if ended.is_some() || sent_at.elapsed() >= began.elapsed() / SEND_FRACTION {
+                self.send(LOG, &mut sent).await?;
+                sent_at = Instant::now();
+            }
+            if let Some(verdict) = ended {
+                return Ok(verdict);
+            }
+        }
+    }
+
+    /// Uploads a file from its present position to its present end.
+    async fn send(&self, name: &str, file: &mut File) -> Result<(), Failure> {
+        loop {
+            let (offset, mut bytes) =
+                (file.stream_position().map_err(local("read a file"))?, Vec::new());
+            let wanted = PART_BYTES.min(FILE_BYTES_MAX.saturating_sub(offset));
+            file.by_ref().take(wanted).read_to_end(&mut bytes).map_err(local("read a file"))?;
+            if !bytes.is_empty() {
+                self.rest.upload(self.run, name, offset, &bytes).await?;
+            }
+            if (bytes.len() as u64) < PART_BYTES {
+                return Ok(());
+            }
+        }
+    }
+}
+
+/// A file, or all files below a folder, each with the time of its last change. Links in folders are left out.
+fn files_below(path: &Path) -> BTreeMap<PathBuf, SystemTime> {
+    let Ok(entries) = fs::read_dir(path) else {
+        let changed =
+            fs::metadata(path).ok().filter(|it| it.is_file()).and_then(|it| it.modified().ok());
+        return changed.map(|at| (path.to_owned(), at)).into_iter().collect();
+    };
+    entries
+        .flatten()
+        .map(|it| it.path())
+        .filter(|it| !it.is_symlink())
+        .flat_map(|it| files_below(&it))
+        .collect()
+}
+
+/// 77 is the code of skipped tests in Automake and Meson, 75 is `EX_TEMPFAIL`, and a shell ends with 126 or 127 if it
+/// cannot start a program. Signals from outside are no fault of the version either.
+fn verdict(status: ExitStatus) -> Verdict {
+    let outside =
+        [Signal::HUP, Signal::INT, Signal::KILL, Signal::TERM].map(|it| Some(it.as_raw()));
+    let phase = match status.code() {
+        Some(0) => "success",
+        Some(77) => "skipped",
+        Some(75 | 126 | 127) => "error",
+        None if outside.contains(&status.signal()) => "error",
+        _ => "failure",
+    };
+    (phase, status.code().map_or(status.to_string(), |code| format!("exit code {code}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn faults_of_the_lab_are_told_from_those_of_the_version() {
+        let of = |script: &str| {
+            verdict(std::process::Command::new("sh").args(["-c", script]).status().unwrap()).0
+        };
+        let scripts =
+            ["true", "false", "exit 77", "exit 75", "/no/such/tool", "kill -9 $$", "kill -USR1 $$"];
+        assert_eq!(
+            scripts.map(of),
+            ["success", "failure", "skipped", "error", "error", "error", "failure"]
+        );
+    }
+}

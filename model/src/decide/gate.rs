@@ -1,0 +1,196 @@
+//! Decisions at the gate before production: rejected changes, and flags on deployments.
+
+use super::Decision;
+use crate::{
+    Cluster, Deployment, DeploymentSpec, Event, Name, PolicyMode, Rejection, rejection::Code,
+};
+
+type Checked = Result<(), Rejection>;
+
+/// Most clusters that a flag names.
+const NAMED_MAX: usize = 3;
+
+impl Decision<'_> {
+    /// The production clusters that a spec's targets include.
+    fn production<'a>(
+        &'a self,
+        tenant: &'a Name,
+        spec: &'a DeploymentSpec,
+    ) -> impl Iterator<Item = &'a Cluster> {
+        let all = self.state.clusters.range((tenant.clone(), Name::first())..);
+        let own = all.take_while(move |((of, _), _)| of == tenant).map(|(_, cluster)| cluster);
+        own.filter(|it| {
+            it.is_production()
+                && it.meta.deletion.is_none()
+                && spec.targets.includes(&it.meta.name, it)
+        })
+    }
+
+    /// Rejects a spec that asks for an uncertified version on one more production cluster. A deployment that has such
+    /// a version already can still be scaled, stopped and configured.
+    pub(super) fn check_certified(
+        &self,
+        tenant: &Name,
+        before: Option<&Deployment>,
+        spec: &DeploymentSpec,
+    ) -> Checked {
+        if !self.state.is_barred(tenant, spec) {
+            return Ok(());
+        }
+        // A start counts as a new installation.
+        let before = before.filter(|row| !*row.spec.stopped || *spec.stopped);
+        let is_new = |cluster: &&Cluster| {
+            let (name, Some(row)) = (&cluster.meta.name, before) else { return true };
+            let runs = self
+                .state
+                .target(tenant, row, name)
+                .is_some_and(|part| row.spec_on(part).has_version_of(spec));
+            // A return to the stable spec has no waves, which would wait for the certificate.
+            let has_waves = !row.stable_spec().has_version_of(spec)
+                || self.state.target(tenant, row, name).is_none();
+            let waits = has_waves
+                && row.spec.has_version_of(spec)
+                && row.spec.targets.includes(name, cluster);
+            !runs && !waits
+        };
+        match self.production(tenant, spec).find(is_new) {
+            Some(cluster) => {
+                let fact = format!("cluster {} is production", cluster.meta.name);
+                Err(self.not_certified(tenant, spec, &fact).at("spec.version"))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Rejects the change of a cluster to production while it has an uncertified version.
+    pub(super) fn check_runs_certified(&self, tenant: &Name, cluster: &Name) -> Checked {
+        for deployment in self.state.deployments_on(tenant, cluster) {
+            let at = (tenant.clone(), deployment.clone(), cluster.clone());
+            let (Some(row), Some(part)) = (
+                self.state.deployment(tenant, deployment),
+                self.state.deployment_clusters.get(&at),
+            ) else {
+                continue;
+            };
+            let jobs = self.state.jobs_of_deployment_cluster(tenant, deployment, cluster);
+            let of_jobs = jobs.map(|(_, job)| row.spec_at(job.workload.spec_revision).1);
+            if let Some(spec) =
+                of_jobs.chain([row.spec_on(part)]).find(|it| self.state.is_barred(tenant, it))
+            {
+                let fact = format!("deployment {deployment} runs on cluster {cluster}");
+                return Err(self.not_certified(tenant, spec, &fact).at("spec.environment"));
+            }
+        }
+        Ok(())
+    }
+
+    fn not_certified(&self, tenant: &Name, spec: &DeploymentSpec, fact: &str) -> Rejection {
+        let key = spec.release(tenant);
+        let why = self.state.uncertified(&key).unwrap_or_default();
+        let more = self.state.unvalidated(&key).map(|it| format!("; {it}")).unwrap_or_default();
+        Code::NotCertified.reject(format!("{fact}, and {key} {why}{more}"))
+    }
+
+    /// Rejects an update from a version that the release does not name.
+    pub(super) fn check_update_path(
+        &self,
+        tenant: &Name,
+        before: Option<&Deployment>,
+        spec: &DeploymentSpec,
+    ) -> Checked {
+        let key = spec.release(tenant);
+        let (Some(row), Some(release)) = (before, self.state.releases.get(&key)) else {
+            return Ok(());
+        };
+        let allowed = &release.from_versions;
+        if allowed.is_empty() || row.stable_spec().has_version_of(spec) {
+            return Ok(());
+        }
+        let parts = self.state.deployment_clusters_of(tenant, &row.meta.name);
+        let mut running =
+            parts.filter(|(_, part)| part.targeted).map(|(_, part)| row.spec_on(part));
+        match running.find(|it| {
+            it.package == spec.package
+                && it.version != spec.version
+                && !allowed.contains(&it.version)
+        }) {
+            Some(other) => Err(Code::UpdatePath
+                .reject(format!(
+                    "{key} updates only {}, and {} runs",
+                    allowed.join(", "),
+                    other.version
+                ))
+                .at("spec.version")),
+            None => Ok(()),
+        }
+    }
+
+    /// Lets held clusters and waves go on, and renews flags, after a change of certificates or rules. With a
+    /// product only its deployments are looked at.
+    pub(super) fn review_deployments(&mut self, tenant: &Name, product: Option<&Name>) {
+        let uses = |row: &&Deployment| {
+            product.is_none_or(|it| row.specs().any(|(.., spec)| spec.package == *it))
+        };
+        let live = self.state.deployments_of(tenant).filter(|row| row.meta.deletion.is_none());
+        for deployment in live.filter(uses).map(|row| row.meta.name.clone()).collect::<Vec<_>>() {
+            self.retarget_deployment(tenant, &deployment);
+            self.flag(tenant, &deployment);
+        }
+    }
+
+    /// Renews all flags of a tenant after a change of a production cluster.
+    pub(super) fn flag_all(&mut self, tenant: &Name) {
+        for deployment in
+            self.state.deployments_of(tenant).map(|row| row.meta.name.clone()).collect::<Vec<_>>()
+        {
+            self.flag(tenant, &deployment);
+        }
+    }
+
+    /// Renews the flag of a deployment.
+    pub(super) fn flag(&mut self, tenant: &Name, deployment: &Name) {
+        let Some(row) = self.state.deployment(tenant, deployment) else { return };
+        let text = self.flag_text(tenant, row);
+        if row.flag() != text.as_deref() {
+            self.emit(Event::DeploymentFlagged {
+                tenant: tenant.clone(),
+                deployment: deployment.clone(),
+                text,
+            });
+        }
+    }
+
+    fn flag_text(&self, tenant: &Name, row: &Deployment) -> Option<String> {
+        let mut texts = Vec::new();
+        for (.., spec) in row.specs() {
+            let key = spec.release(tenant);
+            let Some(why) = self.state.uncertified(&key) else { continue };
+            let on = |cluster: &Cluster| {
+                self.state.target(tenant, row, &cluster.meta.name).map(|it| row.spec_on(it))
+            };
+            let runs = |cluster: &&Cluster| on(cluster).is_some_and(|it| it.has_version_of(spec));
+            let waits = |cluster: &&Cluster| {
+                let next = if on(cluster).is_some() { &row.spec } else { row.stable_spec() };
+                next.has_version_of(spec) && !runs(cluster) && self.state.is_barred(tenant, spec)
+            };
+            let clusters = || self.production(tenant, &row.spec);
+            texts.extend(
+                named(clusters().filter(runs))
+                    .map(|it| format!("UNCERTIFIED on {it}: {key} {why}")),
+            );
+            texts.extend(
+                named(clusters().filter(waits)).map(|it| format!("HELD for {it}: {key} {why}")),
+            );
+        }
+        texts.sort();
+        texts.dedup();
+        (!texts.is_empty() && self.state.policy(tenant).mode != PolicyMode::Off)
+            .then(|| texts.join("; "))
+    }
+}
+
+fn named<'a>(mut clusters: impl Iterator<Item = &'a Cluster>) -> Option<String> {
+    let names: Vec<_> = clusters.by_ref().take(NAMED_MAX).map(|it| it.meta.name.as_str()).collect();
+    let more = if clusters.next().is_some() { " and more" } else { "" };
+    (!names.is_empty()).then(|| format!("{}{more}", names.join(", ")))
+}

@@ -1,0 +1,142 @@
+//! Rules and effects of products, subscriptions, validators and policies.
+
+use super::{Decided, Decision, check, package::in_use};
+use crate::{
+    Event, Name, Object, ObjectKind, ObjectSpec, PRODUCTION, Rejection, Role, Scope, Timestamp,
+    TokenKind, ValidatorState, rejection::Code, release::operator_of,
+};
+
+impl Decision<'_> {
+    /// Rejects fields that do not fit other resources.
+    pub(super) fn check_references(
+        &self,
+        tenant: &Name,
+        name: &Name,
+        spec: &ObjectSpec,
+    ) -> Result<(), Rejection> {
+        let has =
+            |kind, name: &Name| self.state.objects.contains(&(tenant.clone(), kind, name.clone()));
+        let taken = |kind: &str| {
+            Err(Code::Exists.reject(format!("the tenant has a {kind} {name}")).at("name"))
+        };
+        match spec {
+            ObjectSpec::Product(_) if has(ObjectKind::Subscription, name) => taken("subscription"),
+            ObjectSpec::Subscription(_) if has(ObjectKind::Product, name) => taken("product"),
+            ObjectSpec::Subscription(it)
+                if !self
+                    .state
+                    .product(&it.owner, name)
+                    .is_some_and(|it| it.subscribers.contains(tenant)) =>
+            {
+                Err(Code::NotOffered
+                    .reject(format!("{} offers no product {name} to {tenant}", it.owner))
+                    .at("spec.owner"))
+            }
+            ObjectSpec::Validator(it) if it.state == ValidatorState::Active => {
+                match it
+                    .products
+                    .iter()
+                    .find(|it| !has(ObjectKind::Product, it) && !has(ObjectKind::Subscription, it))
+                {
+                    Some(other) => Err(check::unknown(
+                        Code::UnknownObject,
+                        "product or subscription",
+                        other,
+                        "spec.products",
+                    )),
+                    None => Ok(()),
+                }
+            }
+            ObjectSpec::Policy(_) if name.as_str() != PRODUCTION => Err(Code::ObjectField
+                .reject(format!("a tenant has one policy, named {PRODUCTION}"))
+                .at("name")),
+            _ => Ok(()),
+        }
+    }
+
+    /// Follows a change or deletion. `row` is the resource before or after it.
+    pub(super) fn object_changed(&mut self, tenant: &Name, row: &Object) -> Result<(), Rejection> {
+        let name = &row.meta.name;
+        let now = self
+            .state
+            .objects
+            .get(&(tenant.clone(), row.spec.kind(), name.clone()))
+            .map(|it| &it.spec);
+        match &row.spec {
+            ObjectSpec::Product(_) => {
+                let current =
+                    self.state.releases_of(tenant, Some(name)).find(|(_, it)| !it.retired);
+                if let (None, Some((key, _))) = (now, current) {
+                    return Err(in_use(
+                        "the product",
+                        &format!("release {key}, which is not retired"),
+                    )
+                    .at("resource"));
+                }
+                self.deliver_all(tenant, name);
+                self.review_deployments(tenant, Some(name));
+            }
+            ObjectSpec::Subscription(it) => {
+                self.deliver_all(&it.owner, name);
+                self.review_deployments(tenant, Some(name));
+            }
+            ObjectSpec::Validator(it) => {
+                let keeps_token = matches!(now, Some(ObjectSpec::Validator(it)) if it.state != ValidatorState::Archived);
+                if let Some(operator) = operator_of(&row.meta).filter(|_| !keeps_token) {
+                    self.lock_out(tenant, operator);
+                }
+                for product in &it.products {
+                    if let Some(owner) = self.state.owner_of(tenant, product) {
+                        self.deliver_all(&owner, product);
+                    }
+                }
+            }
+            ObjectSpec::Policy(_) => self.review_deployments(tenant, None),
+            ObjectSpec::Registry(_) | ObjectSpec::Secret(_) => {}
+        }
+        Ok(())
+    }
+
+    pub(super) fn issue_token(
+        &mut self,
+        tenant: &Name,
+        validator: &Name,
+        (id, secret_hash): (&Name, &str),
+        expires_at: Timestamp,
+    ) -> Decided {
+        let found = self
+            .state
+            .validators(tenant)
+            .find(|(meta, it)| meta.name == *validator && it.state != ValidatorState::Archived);
+        let Some(name) = found.and_then(|(meta, _)| operator_of(meta)) else {
+            return Err(check::unknown(
+                Code::UnknownObject,
+                "active or inactive validator",
+                validator,
+                "resource",
+            ));
+        };
+        self.lock_out(tenant, name.clone());
+        // A release manager must not get a token with the roles of another operator.
+        if self.state.bindings_of(&name).next().is_some() {
+            return Err(Code::Exists
+                .reject(format!("operator {name} has other roles"))
+                .at("resource"));
+        }
+        self.bind_role(&name, &Scope::Tenant(tenant.clone()), (Role::Validator, &[]))?;
+        self.create_token(id, &TokenKind::Api { name }, secret_hash, (expires_at, 1))
+    }
+
+    /// Takes tokens and role from a validator's operator.
+    fn lock_out(&mut self, tenant: &Name, operator: Name) {
+        let kind = TokenKind::Api { name: operator.clone() };
+        let tokens = self.state.tokens.iter().filter(|(_, token)| token.kind == kind);
+        for id in tokens.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
+            self.emit(Event::TokenRevoked { id });
+        }
+        let scope = Scope::Tenant(tenant.clone());
+        if self.state.bindings.contains(&(operator.clone(), scope.clone())) {
+            self.emit(Event::RoleUnbound { operator, scope });
+        }
+    }
+}

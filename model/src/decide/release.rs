@@ -1,0 +1,307 @@
+//! Releases: submit, certify, revoke, retire, and their way to subscribers.
+
+use super::{Decided, Decision, check, done, package::in_use};
+use crate::{
+    Caller, Certification, Draft, Event, Name, Rejection, Release, ReleaseCommand, ReleaseKey,
+    ReleaseNote, Revision, Version,
+    limits::{COMMENT_MAX_BYTES, FROM_VERSIONS_MAX, RELEASE_NOTES_MAX},
+    rejection::Code,
+};
+
+impl Decision<'_> {
+    #[rustfmt::skip]
+    pub(super) fn release_command(&mut self, command: &ReleaseCommand) -> Decided {
+        match command {
+            ReleaseCommand::Submit { key, from_versions } => self.submit(key, from_versions),
+            ReleaseCommand::Retire { key, reason } => self.retire(key, reason),
+            ReleaseCommand::Certify { key, reason, overrides, seen, statement } => self.certify(key, reason, *overrides, (*seen, statement)),
+            ReleaseCommand::Revoke { key, reason, statement } => self.revoke(key, reason, statement),
+            ReleaseCommand::Retry { key, validator } => self.retry_validation(key, validator),
+            ReleaseCommand::IssueToken { tenant, validator, id, secret_hash, expires_at } => self.issue_token(tenant, validator, (id, secret_hash), *expires_at),
+            ReleaseCommand::Begin { tenant, product, version, lease_ms } => self.begin_run(tenant, product, version.as_deref(), *lease_ms),
+            ReleaseCommand::Append { key, name, offset, part } => self.append_to_run(key, name, *offset, *part),
+            ReleaseCommand::Report { key, report } => self.report_run(key, report),
+        }
+    }
+
+    pub(super) fn need_release(&self, key: &ReleaseKey) -> Result<Release, Rejection> {
+        self.need_tenant(&key.tenant)?;
+        let found = self.state.releases.get(key).cloned();
+        found.ok_or_else(|| check::unknown(Code::UnknownRelease, "release", key, "resource"))
+    }
+
+    /// Stores a release with one more entry in its history. Entries of operators stay for good.
+    pub(super) fn note(
+        &mut self,
+        key: &ReleaseKey,
+        mut release: Release,
+        by: Caller,
+        text: String,
+    ) {
+        if release.timeline.len() >= RELEASE_NOTES_MAX
+            && let Some(oldest) = release.timeline.iter().position(|it| it.by == Caller::System)
+        {
+            release.timeline.remove(oldest);
+        }
+        release.timeline.push(ReleaseNote { at: self.context.time, by, text });
+        release.revision = self.context.revision;
+        self.emit(Event::ReleaseStored { key: key.clone(), release: Box::new(release) });
+    }
+
+    fn submit(&mut self, key: &ReleaseKey, from_versions: &[Version]) -> Decided {
+        self.need_live_tenant(&key.tenant)?;
+        if self.state.product(&key.tenant, &key.product).is_none() {
+            return Err(check::unknown(Code::UnknownObject, "product", &key.product, "resource"));
+        }
+        if self.state.releases.contains(key) {
+            return Err(Code::Submitted
+                .reject(format!("{key} was submitted before"))
+                .at("resource"));
+        }
+        let Some(package) = self.state.packages.get(&key.package()) else {
+            return Err(Code::NoPackage
+                .reject(format!("there is no package {key}"))
+                .at("resource"));
+        };
+        if from_versions.len() > FROM_VERSIONS_MAX {
+            return Err(check::too_many("from_versions", from_versions.len(), FROM_VERSIONS_MAX));
+        }
+        from_versions.iter().try_for_each(|it| check::version(it, "from_versions"))?;
+        let release = Release {
+            owner: key.tenant.clone(),
+            submitted: self.context.revision,
+            revision: self.context.revision,
+            images: package
+                .applications
+                .iter()
+                .flat_map(|it| it.artifacts.values().copied())
+                .collect(),
+            from_versions: from_versions.to_vec(),
+            retired: false,
+            by_owner: Certification::Open,
+            by_tenant: Certification::Open,
+            statement: String::new(),
+            timeline: Vec::new(),
+        };
+        self.publish(key, release, "submitted", "")
+    }
+
+    fn retire(&mut self, key: &ReleaseKey, reason: &str) -> Decided {
+        let release = self.need_release(key)?;
+        check_reason(reason)?;
+        if release.owner != key.tenant {
+            return Err(Code::FieldOwner
+                .reject(format!("only {} retires {key}", release.owner))
+                .at("resource"));
+        }
+        match release.retired {
+            true => done(key.resource(), false),
+            false => self.publish(key, Release { retired: true, ..release }, "retired", reason),
+        }
+    }
+
+    fn certify(
+        &mut self,
+        key: &ReleaseKey,
+        reason: &str,
+        overrides: bool,
+        (seen, statement): (Revision, &str),
+    ) -> Decided {
+        let release = self.need_release(key)?;
+        check_reason(reason)?;
+        if release.retired {
+            return Err(Code::Retired.reject(format!("{key} is retired")).at("resource"));
+        }
+        if release.by_tenant == Certification::Certified {
+            return done(key.resource(), false);
+        }
+        let verb = match self.state.unvalidated(key) {
+            Some(why) if !overrides => {
+                return Err(Code::NotValidated.reject(format!("{key}: {why}")).at("resource"));
+            }
+            Some(_) => "certified by override",
+            None => "certified",
+        };
+        if release.revision != seen {
+            return Err(Code::Conflict
+                .reject(format!("{key} changed while its statement was made"))
+                .at("resource"));
+        }
+        let release = Release {
+            by_tenant: Certification::Certified,
+            statement: statement.to_owned(),
+            ..release
+        };
+        self.publish(key, release, verb, reason)
+    }
+
+    fn revoke(&mut self, key: &ReleaseKey, reason: &str, statement: &str) -> Decided {
+        let release = self.need_release(key)?;
+        check_reason(reason)?;
+        if release.by_tenant == Certification::Revoked {
+            return done(key.resource(), false);
+        }
+        let release = Release {
+            by_tenant: Certification::Revoked,
+            statement: statement.to_owned(),
+            ..release
+        };
+        self.publish(key, release, "revoked", reason)
+    }
+
+    /// Stores the caller's change. That of an owner reaches every copy, those of former subscribers too.
+    fn publish(
+        &mut self,
+        key: &ReleaseKey,
+        mut release: Release,
+        verb: &str,
+        reason: &str,
+    ) -> Decided {
+        let text = if reason.is_empty() { verb.to_owned() } else { format!("{verb}: {reason}") };
+        let is_owner = release.owner == key.tenant;
+        if is_owner {
+            release.by_owner = release.by_tenant;
+        }
+        let Release { by_owner, retired, .. } = release;
+        self.note(key, release, self.context.caller.clone(), text.clone());
+        self.review_deployments(&key.tenant, Some(&key.product));
+        if !is_owner {
+            self.tell_owner(key, format!("{} {text}", key.tenant));
+            return done(key.resource(), true);
+        }
+        let others =
+            self.state.tenants.iter().map(|(name, _)| name).filter(|it| **it != key.tenant);
+        let copies = others
+            .filter_map(|it| Some((key.within(it), self.state.same_release(key, it)?.clone())));
+        for (at, copy) in copies.collect::<Vec<_>>() {
+            self.note(
+                &at,
+                Release { by_owner, retired, ..copy },
+                Caller::System,
+                format!("{} {text}", key.tenant),
+            );
+            self.review_deployments(&at.tenant, Some(&at.product));
+        }
+        self.deliver(key);
+        done(key.resource(), true)
+    }
+
+    /// Adds a subscriber's news to the owner's history.
+    pub(super) fn tell_owner(&mut self, key: &ReleaseKey, text: String) {
+        let owner = self.state.owner_of(&key.tenant, &key.product).filter(|it| *it != key.tenant);
+        if let Some(owner) = owner
+            && let Some(release) = self.state.same_release(key, &owner).cloned()
+        {
+            self.note(&key.within(&owner), release, Caller::System, text);
+        }
+    }
+
+    /// [`Decision::deliver`] for all versions of a product.
+    pub(super) fn deliver_all(&mut self, owner: &Name, product: &Name) {
+        let keys: Vec<_> =
+            self.state.releases_of(owner, Some(product)).map(|(key, _)| key.clone()).collect();
+        keys.iter().for_each(|key| self.deliver(key));
+    }
+
+    /// Gives the owner's release to each subscriber whose stage is open, and to all after the last stage.
+    pub(super) fn deliver(&mut self, key: &ReleaseKey) {
+        let is_offered = |it: &&Release| {
+            it.owner == key.tenant && !it.retired && it.by_owner != Certification::Revoked
+        };
+        let Some(release) = self.state.releases.get(key).filter(is_offered) else { return };
+        let mut due = self.state.subscribers(&key.tenant, &key.product);
+        due.retain(|tenant| !self.state.releases.contains(&key.within(tenant)));
+        if due.is_empty() {
+            return;
+        }
+        let stages = self.state.stages(key);
+        if release.by_owner != Certification::Certified && !stages.iter().all(|it| it.passed) {
+            let open = || stages.iter().filter(|it| it.open).flat_map(|it| &it.stage.validators);
+            due.retain(|tenant| {
+                open().any(|it| it.split_once('/').is_none_or(|(of, _)| of == tenant.as_str()))
+            });
+        }
+        let copy = Release {
+            by_tenant: Certification::Open,
+            statement: String::new(),
+            timeline: Vec::new(),
+            ..release.clone()
+        };
+        for tenant in due {
+            if self.copy_package(key, &tenant).is_some() {
+                self.note(
+                    &key.within(&tenant),
+                    copy.clone(),
+                    Caller::System,
+                    format!("received from {}", key.tenant),
+                );
+                self.review_deployments(&tenant, Some(&key.product));
+            }
+        }
+    }
+
+    /// Copies a package with its images. `None` if the tenant has other content under that version, or is being deleted.
+    fn copy_package(&mut self, key: &ReleaseKey, tenant: &Name) -> Option<()> {
+        let applications = self.state.packages.get(&key.package())?.applications.clone();
+        if let Some(own) = self.state.packages.get(&key.within(tenant).package()) {
+            return (own.applications == applications).then_some(());
+        }
+        for digest in applications.iter().flat_map(|it| it.artifacts.values()) {
+            let image = self.state.images.get(&(key.tenant.clone(), *digest))?.clone();
+            self.register_image(
+                tenant,
+                (*digest, image.size_bytes),
+                &image.application,
+                &image.parts,
+            )
+            .ok()?;
+        }
+        let draft = Draft {
+            name: key.product.clone(),
+            labels: Default::default(),
+            annotations: Default::default(),
+            if_revision: None,
+        };
+        self.apply_package(tenant, &draft, &key.version, &applications).ok().map(drop)
+    }
+
+    /// Follows the deletion of a package. Only that of a retired release may go; the files of its runs go with it.
+    pub(super) fn package_deleted(&mut self, key: &ReleaseKey) -> Result<(), Rejection> {
+        if self.state.releases.get(key).is_some_and(|it| !it.retired) {
+            return Err(in_use("the package", &format!("release {key}, which is not retired"))
+                .at("package"));
+        }
+        let runs: Vec<_> = self
+            .state
+            .runs_of(key)
+            .map(|(key, run)| (key.clone(), Box::new(run.clone())))
+            .collect();
+        for (key, mut run) in runs {
+            run.files.clear();
+            run.tests.iter_mut().for_each(|tests| tests.list = None);
+            self.emit(Event::RunStored { key, run });
+        }
+        // The package may have had the place of the owner's.
+        if let Some(owner) = self.state.owner_of(&key.tenant, &key.product) {
+            self.deliver(&key.within(&owner));
+        }
+        Ok(())
+    }
+}
+
+fn check_reason(reason: &str) -> Result<(), Rejection> {
+    match reason.trim().is_empty() {
+        true => Err(Code::Comment.reject("the reason is missing").at("reason")),
+        false => check_comment(reason, "reason"),
+    }
+}
+
+/// Other tenants read comments on their terminals.
+pub(super) fn check_comment(text: &str, field: &str) -> Result<(), Rejection> {
+    match text.len() > COMMENT_MAX_BYTES || text.contains(char::is_control) {
+        true => Err(Code::Comment
+            .reject(format!("{field} is too long, or has control characters"))
+            .at(field)),
+        false => Ok(()),
+    }
+}

@@ -1,0 +1,126 @@
+//! The gate before production: functions of the state.
+//!
+//! A cluster gets a version in three ways, and each asks here: a deployment is applied, the cluster becomes a
+//! target, or a wave reaches it. The return after a failed update does not ask.
+
+use super::{Certification, ReleaseKey};
+use crate::{
+    Certifiers, Cluster, Deployment, DeploymentCluster, DeploymentSpec, Name, ObjectKind,
+    ObjectSpec, PRODUCTION, PlantedBug, Policy, PolicyMode, State, index::Triple,
+};
+
+/// The kind of the condition with which a deployment is flagged.
+pub(crate) const CERTIFIED: &str = "Certified";
+
+impl Cluster {
+    /// Whether its field or its label `environment` says production.
+    pub fn is_production(&self) -> bool {
+        self.spec.environment.as_ref().is_some_and(|it| it.as_str() == PRODUCTION)
+            || self
+                .meta
+                .labels
+                .get("environment")
+                .is_some_and(|it| it.eq_ignore_ascii_case(PRODUCTION))
+    }
+}
+
+impl DeploymentSpec {
+    /// The release of its package version, which need not exist.
+    pub fn release(&self, tenant: &Name) -> ReleaseKey {
+        ReleaseKey::new(tenant, &self.package, &self.version)
+    }
+
+    pub(crate) fn has_version_of(&self, other: &Self) -> bool {
+        (&self.package, &self.version) == (&other.package, &other.version)
+    }
+}
+
+impl Deployment {
+    /// The spec that a cluster is to run.
+    pub fn spec_on(&self, part: &DeploymentCluster) -> &DeploymentSpec {
+        self.spec_at(self.revision_on(part)).1
+    }
+
+    /// The last spec that reached all clusters. New clusters begin with it.
+    pub(crate) fn stable_spec(&self) -> &DeploymentSpec {
+        self.rollout.as_ref().map_or(&self.spec, |it| self.spec_at(it.stable).1)
+    }
+
+    /// The text about uncertified versions that run in production, or wait for it.
+    pub(crate) fn flag(&self) -> Option<&str> {
+        self.conditions.iter().find(|it| it.kind == CERTIFIED).map(|it| it.message.as_str())
+    }
+}
+
+impl State {
+    pub(crate) fn policy(&self, tenant: &Name) -> Policy {
+        let name = Name::new(PRODUCTION).ok();
+        match name.and_then(|name| self.object(tenant, ObjectKind::Policy, &name)) {
+            Some(ObjectSpec::Policy(policy)) => policy.clone(),
+            _ => Policy::default(),
+        }
+    }
+
+    /// Why a package version counts as uncertified in its tenant, as the end of a sentence about it.
+    pub fn uncertified(&self, key: &ReleaseKey) -> Option<String> {
+        use Certification::{Open, Revoked};
+        let (tenant, policy) = (&key.tenant, self.policy(&key.tenant));
+        let Some(release) = self.releases.get(key) else {
+            let is_of = |kind| self.object(tenant, kind, &key.product).is_some();
+            let is_gated = policy.all_packages
+                || is_of(ObjectKind::Product)
+                || is_of(ObjectKind::Subscription);
+            return is_gated.then(|| "was not submitted".to_owned());
+        };
+        let owner = &release.owner;
+        let needs = |other: Certifiers| policy.certified_by != other;
+        let lacks_owner =
+            owner != tenant && release.by_owner == Open && needs(Certifiers::Subscriber);
+        let lacks_tenant =
+            release.by_tenant == Open && (owner == tenant || needs(Certifiers::Owner));
+        Some(match (lacks_owner, lacks_tenant) {
+            _ if release.retired => "is retired".to_owned(),
+            _ if release.by_owner == Revoked => format!("was revoked by {owner}"),
+            _ if release.by_tenant == Revoked => format!("was revoked by {tenant}"),
+            (true, true) => format!("is not certified by {owner} and by {tenant}"),
+            (true, false) => format!("is not certified by {owner}"),
+            (false, true) => format!("is not certified by {tenant}"),
+            (false, false) => return None,
+        })
+    }
+
+    /// Whether the tenant's policy keeps a spec's version from production.
+    pub(crate) fn is_barred(&self, tenant: &Name, spec: &DeploymentSpec) -> bool {
+        self.policy(tenant).mode == PolicyMode::Enforce
+            && self.uncertified(&spec.release(tenant)).is_some()
+    }
+
+    /// A deployment on a cluster that is its target.
+    pub(crate) fn target(
+        &self,
+        tenant: &Name,
+        row: &Deployment,
+        cluster: &Name,
+    ) -> Option<&DeploymentCluster> {
+        let at = (tenant.clone(), row.meta.name.clone(), cluster.clone());
+        self.deployment_clusters.get(&at).filter(|part| part.targeted)
+    }
+
+    /// Whether a cluster may not become a target of a deployment yet.
+    pub(crate) fn is_held(&self, tenant: &Name, row: &Deployment, cluster: &Cluster) -> bool {
+        cluster.is_production()
+            && self.is_barred(tenant, row.stable_spec())
+            && self.target(tenant, row, &cluster.meta.name).is_none()
+            && !PlantedBug::AdmitUncertified.is_planted()
+    }
+
+    /// Whether the newest spec would bring another version to a production cluster.
+    pub(crate) fn updates_production(
+        &self,
+        row: &Deployment,
+        (at, part): (&Triple, &DeploymentCluster),
+    ) -> bool {
+        self.cluster(&at.0, &at.2).is_some_and(Cluster::is_production)
+            && !row.spec_on(part).has_version_of(&row.spec)
+    }
+}

@@ -1,0 +1,230 @@
+//! The progress of a version through the stages of its product: functions of the state.
+
+use super::{Certification, ReleaseKey, Run, RunKey, RunPhase, operator_of};
+use crate::{
+    Caller, Gate, Name, Rejection, Stage, State, Timestamp, Validator, ValidatorState,
+    limits::{RUN_ATTEMPTS_MAX, RUN_ERROR_PAUSE_MS},
+    rejection::Code,
+};
+use std::collections::BTreeSet;
+
+/// Most validators that one message names.
+const NAMED_MAX: usize = 10;
+
+/// One validator's work on a version.
+#[derive(Clone, Debug)]
+pub struct Validation<'a> {
+    /// The validator's tenant.
+    pub tenant: Name,
+    /// The validator.
+    pub validator: Name,
+    /// Its newest run that counts.
+    pub run: Option<(&'a RunKey, &'a Run)>,
+    /// Whether it counts as passed.
+    pub passed: bool,
+}
+
+/// One stage of a version.
+#[derive(Clone, Debug)]
+pub struct StageProgress<'a> {
+    /// The stage.
+    pub stage: Stage,
+    /// Whether its validators get the version: the stages before are passed, or the owner has certified it.
+    pub open: bool,
+    /// Whether its gate is passed.
+    pub passed: bool,
+    /// Its validators.
+    pub validations: Vec<Validation<'a>>,
+}
+
+impl StageProgress<'_> {
+    /// Whether a validator belongs to the stage.
+    pub fn has(&self, tenant: &Name, validator: &Name) -> bool {
+        self.validations.iter().any(|it| it.tenant == *tenant && it.validator == *validator)
+    }
+}
+
+impl Validator {
+    fn tests(&self, product: &Name) -> bool {
+        self.state == ValidatorState::Active && self.products.contains(product)
+    }
+}
+
+impl State {
+    /// The stages of a release, with the validators of all tenants.
+    pub fn stages(&self, key: &ReleaseKey) -> Vec<StageProgress<'_>> {
+        let Some(release) = self.releases.get(key) else { return Vec::new() };
+        let Some(product) = self.product(&release.owner, &key.product) else { return Vec::new() };
+        let mut reached = true;
+        let progress = |stage: Stage| {
+            let members = self.members(&stage, &release.owner, &key.product);
+            let validations: Vec<_> =
+                members.into_iter().map(|it| self.validation(key, it, stage.skippable)).collect();
+            let needed = match stage.gate {
+                Gate::Quorum(number) => number as usize,
+                // A product need not have subscribers.
+                _ if validations.is_empty() && stage.validators == ["*"] => 0,
+                Gate::All => validations.len().max(1),
+                Gate::Any => 1,
+            };
+            let passed = validations.iter().filter(|it| it.passed).count() >= needed;
+            let open = reached || release.by_owner == Certification::Certified;
+            reached &= passed;
+            StageProgress { stage, open, passed, validations }
+        };
+        product.stages_of(&release.owner).into_iter().map(progress).collect()
+    }
+
+    /// The validators of a stage, each after its tenant.
+    fn members(&self, stage: &Stage, owner: &Name, product: &Name) -> BTreeSet<(Name, Name)> {
+        let mut members = BTreeSet::new();
+        for text in &stage.validators {
+            match text.split_once('/').map(|(tenant, name)| (Name::new(tenant), Name::new(name))) {
+                Some((Ok(tenant), Ok(name))) => members.extend([(tenant, name)]),
+                Some((Ok(tenant), Err(_all)))
+                    if self.owner_of(&tenant, product).as_ref() == Some(owner) =>
+                {
+                    members.extend(self.testers(&tenant, product));
+                }
+                Some(_) => {}
+                None => members.extend(
+                    self.subscribers(owner, product)
+                        .iter()
+                        .flat_map(|it| self.testers(it, product)),
+                ),
+            }
+        }
+        members
+    }
+
+    fn testers(&self, tenant: &Name, product: &Name) -> Vec<(Name, Name)> {
+        let testers = self.validators(tenant).filter(|(_, it)| it.tests(product));
+        testers.map(|(meta, _)| (tenant.clone(), meta.name.clone())).collect()
+    }
+
+    fn validation(
+        &self,
+        key: &ReleaseKey,
+        (tenant, validator): (Name, Name),
+        skippable: bool,
+    ) -> Validation<'_> {
+        let run = self.attempts(&key.within(&tenant), &validator).pop();
+        let run = run.filter(|_| self.same_release(key, &tenant).is_some());
+        let phase = run.map(|(_, run)| run.phase());
+        let passed =
+            phase == Some(RunPhase::Success) || skippable && phase == Some(RunPhase::Skipped);
+        Validation { tenant, validator, run, passed }
+    }
+
+    /// A validator's runs that count, oldest first.
+    pub(crate) fn attempts(&self, key: &ReleaseKey, validator: &Name) -> Vec<(&RunKey, &Run)> {
+        self.runs_of(key)
+            .filter(|(_, run)| run.validator == *validator && !run.superseded)
+            .collect()
+    }
+
+    /// The validations that a release's tenant sees: its own, and as the owner those of the subscribers too.
+    pub fn validations(&self, key: &ReleaseKey) -> Vec<Validation<'_>> {
+        let is_owner = self.releases.get(key).is_some_and(|it| it.owner == key.tenant);
+        let staged = self.stages(key).into_iter().flat_map(|stage| stage.validations);
+        let own = self
+            .testers(&key.tenant, &key.product)
+            .into_iter()
+            .map(|it| self.validation(key, it, false));
+        let mut seen = BTreeSet::new();
+        let visible = staged.filter(|it| is_owner || it.tenant == key.tenant).chain(own);
+        visible.filter(|it| seen.insert((it.tenant.clone(), it.validator.clone()))).collect()
+    }
+
+    /// Why a release's tenant cannot certify it yet. The owner needs all gates, a subscriber its own validators.
+    pub fn unvalidated(&self, key: &ReleaseKey) -> Option<String> {
+        if self.releases.get(key)?.owner != key.tenant {
+            return not_passed(&self.validations(key));
+        }
+        let stages = self.stages(key);
+        let Some(first) = stages.iter().find(|stage| !stage.passed) else {
+            let is_untested = stages.iter().all(|stage| stage.validations.is_empty());
+            return is_untested.then(|| "the product has no validator".to_owned());
+        };
+        let why = not_passed(&first.validations).unwrap_or_else(|| "too few validators".to_owned());
+        Some(format!("stage {}: {why}", first.stage.name))
+    }
+
+    /// The name of the validator that calls.
+    ///
+    /// # Errors
+    /// `NOT_VALIDATOR` unless it is an active validator of a product that its tenant has.
+    pub fn validator_of(
+        &self,
+        caller: &Caller,
+        tenant: &Name,
+        product: &Name,
+    ) -> Result<Name, Rejection> {
+        let own = self
+            .validators(tenant)
+            .find(|(meta, _)| operator_of(meta).map(Caller::Operator).as_ref() == Some(caller));
+        let message = match own {
+            None => format!("the caller is no validator of tenant {tenant}"),
+            Some((meta, it)) if !it.tests(product) => {
+                format!("validator {} is not active for product {product}", meta.name)
+            }
+            Some(_) if self.owner_of(tenant, product).is_none() => {
+                format!("tenant {tenant} has no product {product}, and gets none by subscription")
+            }
+            Some((meta, _)) => return Ok(meta.name.clone()),
+        };
+        Err(Code::NotValidator.reject(message).at("product"))
+    }
+
+    /// Whether a validator may test a release: its stage is open, or it belongs to none.
+    pub(crate) fn is_open_to(&self, key: &ReleaseKey, validator: &Name) -> bool {
+        self.releases.get(key).is_some_and(|it| !it.retired)
+            && self
+                .stages(key)
+                .iter()
+                .find(|it| it.has(&key.tenant, validator))
+                .is_none_or(|it| it.open)
+    }
+
+    /// The oldest version that waits for a validator.
+    pub fn next_validation(
+        &self,
+        tenant: &Name,
+        product: &Name,
+        validator: &Name,
+        now: Timestamp,
+    ) -> Option<&ReleaseKey> {
+        let is_due = |key: &ReleaseKey| {
+            let attempts = self.attempts(key, validator);
+            let Some((_, last)) = attempts.last() else { return true };
+            let fruitless = attempts.iter().filter(|(_, run)| {
+                matches!(run.phase_at(now), RunPhase::Error | RunPhase::Expired)
+            });
+            fruitless.count() < RUN_ATTEMPTS_MAX
+                && match last.phase_at(now) {
+                    RunPhase::Error => last.since().plus_ms(RUN_ERROR_PAUSE_MS) <= now,
+                    RunPhase::Killed | RunPhase::Expired => true,
+                    _ => false,
+                }
+        };
+        let due = self
+            .releases_of(tenant, Some(product))
+            .filter(|(key, _)| is_due(key) && self.is_open_to(key, validator));
+        due.min_by_key(|(_, release)| release.submitted).map(|(key, _)| key)
+    }
+}
+
+/// Names the validators that have not passed, each with its phase.
+fn not_passed(validations: &[Validation<'_>]) -> Option<String> {
+    let mut open = validations.iter().filter(|it| !it.passed);
+    let named = open.by_ref().take(NAMED_MAX).map(|it| {
+        let phase = it.run.map_or("no run", |(_, run)| run.phase().as_str());
+        format!("{}/{} ({phase})", it.tenant, it.validator)
+    });
+    let named = named.collect::<Vec<_>>().join(", ");
+    let more = match open.count() {
+        0 => String::new(),
+        more => format!(" and {more} more"),
+    };
+    (!named.is_empty()).then(|| format!("not passed by {named}{more}"))
+}

@@ -1,0 +1,73 @@
+//! Signed statements about releases: in-toto statements in DSSE envelopes.
+//!
+//! The key of the certificate authority signs them, so `ca.pem` verifies those of every control node, also after
+//! the node's own certificate has ended.
+
+use api::convert::release::run_to_proto;
+use base64::{Engine, engine::general_purpose::STANDARD};
+use identity::Authority;
+use model::{Caller, PRODUCTION, ReleaseKey, State, Timestamp, Validation};
+use serde_json::{Value, json};
+use tonic::Status;
+
+/// The media type of a statement.
+pub(crate) const PAYLOAD_TYPE: &str = "application/vnd.in-toto+json";
+const PREDICATE_TYPE: &str = "urn:muster:certification:v1";
+
+/// A release manager's decision.
+pub(crate) struct Statement<'a> {
+    pub(crate) key: &'a ReleaseKey,
+    /// `certified` or `revoked`.
+    pub(crate) decision: &'a str,
+    pub(crate) by: &'a Caller,
+    pub(crate) reason: &'a str,
+    pub(crate) at: Timestamp,
+}
+
+impl Statement<'_> {
+    /// The envelope, with the results that `state` has.
+    pub(crate) fn signed(&self, state: &State, authority: &Authority) -> Result<String, Status> {
+        let key = self.key;
+        let release = state.releases.get(key);
+        let subject = release.iter().flat_map(|it| &it.images).map(|digest| {
+            json!({ "name": key.to_string(), "digest": { "sha256": hex::encode(digest.0) } })
+        });
+        let results: Vec<_> = state.validations(key).iter().map(|it| self.result(it)).collect();
+        let payload = json!({
+            "_type": "https://in-toto.io/Statement/v1",
+            "subject": subject.collect::<Vec<_>>(),
+            "predicateType": PREDICATE_TYPE,
+            "predicate": {
+                "product": key.product, "version": key.version, "owner": release.map(|it| &it.owner),
+                "environment": PRODUCTION, "decision": self.decision, "reason": self.reason,
+                "tenant": key.tenant, "by": self.by.to_string(),
+                "at": api::convert::time_to_proto(self.at).map(|it| it.to_string()),
+                "gatesPassed": state.unvalidated(key).is_none(), "results": results,
+            },
+        })
+        .to_string();
+        let signature = authority.sign_statement(PAYLOAD_TYPE, &payload);
+        let signature = signature.map_err(|error| Status::internal(error.to_string()))?;
+        let envelope = json!({
+            "payloadType": PAYLOAD_TYPE, "payload": STANDARD.encode(payload),
+            "signatures": [{ "keyid": "", "sig": STANDARD.encode(signature) }],
+        });
+        Ok(envelope.to_string())
+    }
+
+    /// Every subscriber reads the owner's statement, so it names none of them.
+    fn result(&self, validation: &Validation<'_>) -> Value {
+        let Validation { tenant, validator, run, .. } = validation;
+        let name = if *tenant == self.key.tenant {
+            format!("{tenant}/{validator}")
+        } else {
+            "subscriber".to_owned()
+        };
+        let files = run.iter().flat_map(|(key, run)| run_to_proto(key, run).files);
+        let logs: Vec<_> = files.map(|it| it.digest).filter(|it| !it.is_empty()).collect();
+        json!({
+            "validator": name, "result": run.map_or("none", |(_, run)| run.phase().as_str()),
+            "tests": run.and_then(|(_, run)| run.tests.as_ref()).map(|it| &it.counts), "logs": logs,
+        })
+    }
+}

@@ -1,0 +1,215 @@
+//! REST: turns an HTTP request into a gRPC call, and sends it through the access layer to the client port's services.
+//!
+//! Only a bearer token proves a caller here. A browser sends Basic passwords for other sites' pages too, and passes
+//! lie on edge clusters.
+
+use super::{Body, credentials::operator, full};
+use crate::{
+    NodeContext,
+    access::{AccessLayer, Connection},
+    grpc_status,
+    service::rejected,
+};
+use api::{
+    json::Schema,
+    limits::REQUEST_BYTES_MAX,
+    reason::bad_field,
+    rest::{self, Call},
+};
+use bytes::{Buf, Bytes, BytesMut};
+use consensus::Ledger;
+use futures::stream;
+use http_body_util::{BodyExt, Full, Limited, StreamBody};
+use hyper::{
+    HeaderMap, Request, Response,
+    body::Frame,
+    header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderValue, X_CONTENT_TYPE_OPTIONS},
+};
+use identity::{ApiToken, Peer, Principal};
+use model::{Class, Name};
+use percent_encoding::percent_decode_str;
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+use tokio::time::{timeout, timeout_at};
+use tonic::{Code, Status, service::Routes};
+use tower::{Layer, ServiceExt};
+
+const JSON: &str = "application/json";
+const PLAIN: &str = "application/octet-stream";
+/// A flag and the length come before each gRPC message.
+const PREFIX_BYTES: usize = 5;
+/// An idle stream checks its token this often.
+const CHECK_EVERY: Duration = Duration::from_millis(200);
+
+/// Answers requests below `/v1`.
+pub(super) struct Rest<L: Ledger> {
+    context: NodeContext<L>,
+    access: AccessLayer<L>,
+    routes: Routes,
+    /// Loaded at the first request: most nodes get none.
+    schema: OnceLock<Option<Schema>>,
+}
+
+impl<L: Ledger> Rest<L> {
+    pub(super) fn new(context: NodeContext<L>, routes: Routes) -> Self {
+        Self {
+            access: AccessLayer::new(context.clone()),
+            context,
+            routes: routes.prepare(),
+            schema: OnceLock::new(),
+        }
+    }
+
+    pub(super) async fn answer(&self, request: Request<Body>) -> Response<Body> {
+        self.call(request).await.unwrap_or_else(|status| {
+            let (status, text) = rest::error(status);
+            let mut response = typed(JSON, full(text));
+            *response.status_mut() = status;
+            response
+        })
+    }
+
+    async fn caller(&self, headers: &HeaderMap) -> Result<(ApiToken, Name), Status> {
+        let shown = headers.get(AUTHORIZATION).and_then(|it| it.to_str().ok()?.split_once(' '));
+        let token = shown.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
+        let token: ApiToken =
+            token.and_then(|(_, token)| token.trim().parse().ok()).ok_or_else(no_token)?;
+        if operator(&self.context, &token).is_none() {
+            // Another node may have made it a moment ago.
+            self.context.linearize(self.context.longest()).await?;
+        }
+        let name = operator(&self.context, &token).ok_or_else(no_token)?;
+        Ok((token, name))
+    }
+
+    async fn call(&self, request: Request<Body>) -> Result<Response<Body>, Status> {
+        let (head, body) = request.into_parts();
+        let (token, name) = self.caller(&head.headers).await?;
+        let schema = self
+            .schema
+            .get_or_init(|| Schema::load().ok())
+            .as_ref()
+            .ok_or_else(api::status::fault)?;
+        let path = percent_decode_str(head.uri.path()).decode_utf8_lossy();
+        let path = path.trim_start_matches("/v1").trim_matches('/');
+        if path.is_empty() {
+            return Ok(typed(JSON, full(format!("{:#}\n", rest::index(schema)))));
+        }
+        let unknown =
+            || Status::not_found("there is no such call, or it needs POST; GET /v1 lists all");
+        let mut call = Call::find(schema, &head.method, path).ok_or_else(unknown)?;
+        for (name, text) in form_urlencoded::parse(head.uri.query().unwrap_or_default().as_bytes())
+        {
+            call.set(&name, &text);
+        }
+        let is_plain = |header| head.headers.get(header).is_some_and(|it| it == PLAIN);
+        let body =
+            call.request(self.read(body).await?, is_plain(CONTENT_TYPE)).map_err(rejected)?;
+        // The caller has proved no key, so it cannot ask for a certificate.
+        let peer = Peer {
+            principal: Principal::Operator { name },
+            serial: 0,
+            not_after_ms: u64::MAX,
+            key_sha256: [0; 32],
+        };
+        let request = Request::post(call.path())
+            .header(CONTENT_TYPE, "application/grpc")
+            .extension(Connection { peer: Some(Arc::new(peer)), slot: None })
+            .body(tonic::body::Body::new(Full::new(body)));
+        let request = request.map_err(|error| Status::internal(error.to_string()))?;
+        let Ok(response) = self.access.layer(self.routes.clone()).oneshot(request).await;
+        check_status(response.headers())?;
+        let is_plain = is_plain(ACCEPT) && call.answers_bytes();
+        let (context, body) = (self.context.clone(), response.into_body());
+        let mut messages =
+            Messages { context, token, call, is_plain, body, buffer: BytesMut::new() };
+        match messages.call.streams() {
+            true => Ok(typed(
+                if is_plain { PLAIN } else { "application/x-ndjson" },
+                messages.into_body(),
+            )),
+            false => Ok(typed(JSON, full(messages.next().await?.unwrap_or_default()))),
+        }
+    }
+
+    async fn read(&self, body: Body) -> Result<Bytes, Status> {
+        let limited: Body = Limited::new(body, REQUEST_BYTES_MAX).boxed_unsync();
+        let read = timeout_at(self.context.longest(), limited.collect()).await;
+        let read =
+            read.map_err(|_| Status::deadline_exceeded("the request did not arrive in time"))?;
+        read.map(|it| it.to_bytes()).map_err(|error| {
+            rejected(bad_field(
+                "body",
+                format!("the body cannot be read: {error}"),
+                "send at most 4 MiB at a time",
+            ))
+        })
+    }
+}
+
+/// The messages of a gRPC answer.
+struct Messages<L: Ledger> {
+    context: NodeContext<L>,
+    token: ApiToken,
+    call: Call,
+    is_plain: bool,
+    body: tonic::body::Body,
+    buffer: BytesMut,
+}
+
+impl<L: Ledger> Messages<L> {
+    async fn next(&mut self) -> Result<Option<Bytes>, Status> {
+        loop {
+            if self.call.streams() && operator(&self.context, &self.token).is_none() {
+                return Err(no_token());
+            }
+            let end =
+                self.buffer.get(1..PREFIX_BYTES).map(|mut it| it.get_u32() as usize + PREFIX_BYTES);
+            if let Some(end) = end.filter(|end| *end <= self.buffer.len()) {
+                let message = self.buffer.split_to(end).freeze().slice(PREFIX_BYTES..);
+                return self.call.answer(message, self.is_plain).map(Some);
+            }
+            let Ok(frame) = timeout(CHECK_EVERY, self.body.frame()).await else { continue };
+            let Some(frame) = frame.transpose()? else { return Ok(None) };
+            frame.trailers_ref().map_or(Ok(()), check_status)?;
+            self.buffer.extend(frame.into_data().ok());
+        }
+    }
+
+    /// An error is the last line. Plain bytes have no place for it, so the connection breaks off.
+    fn into_body(self) -> Body {
+        let frames = stream::unfold(Some(self), |messages| async move {
+            let mut messages = messages?;
+            Some(match messages.next().await.transpose()? {
+                Ok(bytes) => (Ok(Frame::data(bytes)), Some(messages)),
+                Err(status) if messages.is_plain => (Err(status), None),
+                Err(status) => (Ok(Frame::data(rest::error(status).1)), None),
+            })
+        });
+        StreamBody::new(frames).map_err(Into::into).boxed_unsync()
+    }
+}
+
+fn check_status(headers: &HeaderMap) -> Result<(), Status> {
+    Status::from_header_map(headers).filter(|it| it.code() != Code::Ok).map_or(Ok(()), Err)
+}
+
+fn no_token() -> Status {
+    let message = "the API token is missing, expired or revoked";
+    let code = model::rejection::Code::TokenInvalid.as_str();
+    rejected(grpc_status::rejection(
+        Class::Unauthenticated,
+        code,
+        message,
+        "send a valid one as Authorization: Bearer TOKEN",
+    ))
+}
+
+fn typed(media_type: &'static str, body: Body) -> Response<Body> {
+    let mut response = Response::new(body);
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(media_type));
+    response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    response
+}

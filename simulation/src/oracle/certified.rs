@@ -1,0 +1,59 @@
+//! Nothing uncertified runs in production, unless it was certified when that cluster got it, or a failed update
+//! returned to it. Then its deployment is flagged.
+
+use super::Found;
+use model::{Applied, Certification, Cluster, Digest, Event, Name, RolloutStep, State};
+use std::collections::BTreeMap;
+
+/// The image that each production cluster has, by tenant, deployment and cluster.
+pub(super) type Admitted = BTreeMap<(Name, Name, Name), Digest>;
+
+pub(super) fn in_production(admitted: &mut Admitted, state: &State, applied: &Applied) -> Found {
+    let before = std::mem::take(admitted);
+    let is_production =
+        |tenant, cluster| state.cluster(tenant, cluster).is_some_and(Cluster::is_production);
+    for (at, part) in state
+        .deployment_clusters
+        .iter()
+        .filter(|(at, it)| it.targeted && is_production(&at.0, &at.2))
+    {
+        let Some(row) = state.deployment(&at.0, &at.1).filter(|it| it.meta.deletion.is_none())
+        else {
+            continue;
+        };
+        let key = row.spec_on(part).release(&at.0);
+        let package = state.packages.get(&key.package());
+        let Some(image) = package.and_then(|it| it.applications.first()?.artifacts.values().next())
+        else {
+            continue;
+        };
+        admitted.insert(at.clone(), *image);
+        if state.releases.get(&key).is_none_or(|it| it.by_tenant == Certification::Certified) {
+            continue;
+        }
+        let returned = applied.events.iter().any(|event| match event {
+            Event::RolloutStepped { deployment, step, .. } => {
+                *deployment == at.1 && matches!(**step, RolloutStep::Fail { .. })
+            }
+            _ => false,
+        });
+        if before.get(at) != Some(image) && !returned {
+            return Err(format!("production cluster {} gets {key}, which is not certified", at.2));
+        }
+        if !row.status.text.contains("UNCERTIFIED") {
+            return Err(format!("deployment {} has {key} on {} without a flag", at.1, at.2));
+        }
+    }
+    for event in applied.events.iter().filter(|_| !state.releases.is_empty()) {
+        let (Event::JobCreated { key, .. } | Event::JobUpdated { key, .. }) = event else {
+            continue;
+        };
+        let at = (key.tenant.clone(), key.deployment.clone(), key.cluster.clone());
+        if is_production(&key.tenant, &key.cluster)
+            && state.jobs.get(key).map(|job| &job.workload.image) != admitted.get(&at)
+        {
+            return Err(format!("job {key} gets an image that was not admitted to its cluster"));
+        }
+    }
+    Ok(())
+}
