@@ -9,7 +9,7 @@ use artifact::{Digest, container::CHART_PREREQUISITES};
 use flate2::{Compression, read::GzDecoder, write::GzEncoder};
 use serde_json::{Value, json};
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     env, fs,
     io::{self, Read},
     os::unix::fs::DirBuilderExt,
@@ -73,7 +73,9 @@ impl Chart {
     pub(crate) async fn push(self, registry: &Registry) -> Result<String, Failure> {
         let text = |field: &str| self.metadata[field].as_str().unwrap_or_default().to_owned();
         // A tag has no plus sign. Helm writes it this way too.
-        let (name, tag) = (text("name"), text("version").replace('+', "_"));
+        let (name, version) = (text("name"), text("version").replace('+', "_"));
+        // The plain version may be the tag of a published chart.
+        let tag = format!("{version}-{}", &Digest::of(&self.archive).to_hex()[..8]);
         let config = Part { media_type: CONFIG, bytes: self.metadata.to_string().into_bytes() };
         let layer = Part { media_type: CONTENT, bytes: self.archive };
         registry.push((&name, &tag), (config, layer)).await?;
@@ -145,19 +147,35 @@ fn packed(files: &Files) -> io::Result<Vec<u8>> {
     archive.into_inner()?.finish()
 }
 
+/// The documents at a path and in the folders below it, each after the name of its file.
+fn documents(path: &Path) -> Result<Vec<(String, String)>, Failure> {
+    let split = |(file, text): (String, String)| {
+        manifest::split(&text).into_iter().map(move |it| (file.clone(), it))
+    };
+    let names = ["kustomization.yaml", "kustomization.yml", "Kustomization"];
+    if names.iter().any(|name| path.join(name).exists()) {
+        let text = output_of(Command::new("kubectl").arg("kustomize").arg(path))?;
+        return Ok(
+            split((path.display().to_string(), String::from_utf8_lossy(&text).into())).collect()
+        );
+    }
+    let mut all: Vec<_> = manifest::texts(path)?.into_iter().flat_map(split).collect();
+    let entries = fs::read_dir(path).into_iter().flatten().flatten();
+    let folders = entries.filter(|it| {
+        it.file_type().is_ok_and(|it| it.is_dir())
+            && !it.file_name().to_string_lossy().starts_with('.')
+    });
+    for folder in folders.map(|it| it.path()).collect::<BTreeSet<_>>() {
+        all.extend(documents(&folder)?);
+    }
+    Ok(all)
+}
+
 /// The Kubernetes resources of a file, a folder or a kustomization, each after its kind.
 fn resources(path: &Path) -> Result<Vec<(String, String)>, Failure> {
-    let names = ["kustomization.yaml", "kustomization.yml", "Kustomization"];
-    let documents = if names.iter().any(|name| path.join(name).exists()) {
-        let text = output_of(Command::new("kubectl").arg("kustomize").arg(path))?;
-        manifest::split(&String::from_utf8_lossy(&text))
-    } else {
-        let texts = manifest::texts(path)?;
-        texts.iter().flat_map(|(_, text)| manifest::split(text)).collect()
-    };
     let (mut resources, mut other) = (Vec::new(), None);
-    for document in documents {
-        let head: Value = manifest::read_yaml(&document)?;
+    for (file, document) in documents(path)? {
+        let head: Value = manifest::read_yaml(&document).map_err(|it| it.with_context(&file))?;
         match (head["apiVersion"].as_str(), head["kind"].as_str()) {
             (Some(api), Some(_)) if api.starts_with("muster/") => {
                 let message = format!("{} has manifests of muster", path.display());
@@ -172,16 +190,12 @@ fn resources(path: &Path) -> Result<Vec<(String, String)>, Failure> {
             (Some(_), Some(kind)) => {
                 resources.push((kind.to_owned(), document.trim_start_matches('\n').to_owned()))
             }
-            _ => other = other.or(Some(document)),
+            _ => other = other.or(Some(file)),
         }
     }
     match other {
-        Some(other) if !resources.is_empty() => {
-            let line = other.trim().lines().next().unwrap_or_default();
-            let message = format!(
-                "{}: the document that begins with {line:?} has no apiVersion or no kind",
-                path.display()
-            );
+        Some(file) if !resources.is_empty() => {
+            let message = format!("{file} has a document without apiVersion or kind");
             Err(Failure::usage(message, "add both, or move the file elsewhere").at("what"))
         }
         _ => Ok(resources),
@@ -225,9 +239,7 @@ fn chart_of(name: &str, documents: &[(String, String)]) -> Files {
         };
         files.insert(root.join(folder).join(format!("{at:04}.yaml")), document.clone().into());
     }
-    let all: Vec<u8> = files.values().flatten().copied().collect();
-    let version = format!("0.0.0-r{}", &Digest::of(&all).to_hex()[..12]);
-    let about = json!({ "apiVersion": "v2", "name": name, "version": version });
+    let about = json!({ "apiVersion": "v2", "name": name, "version": "0.0.0" });
     files.insert(Path::new(name).join("Chart.yaml"), about.to_string().into_bytes());
     files
 }

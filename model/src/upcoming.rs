@@ -5,7 +5,8 @@
 //! time.
 
 use crate::{
-    Deployment, DeploymentState, DueItem, Job, JobKey, Name, State, Timestamp, deadlines,
+    Deployment, DeploymentState, DriverKind, DueItem, Job, JobKey, Name, State, Timestamp,
+    deadlines,
     job::first_key,
     job_counts::{has_rolled_back, worst_error},
     limits::ANTI_FLAP_MS,
@@ -16,7 +17,7 @@ use std::{
     ops::Bound::{Included, Unbounded},
 };
 
-/// Most deadlines that are read; copies beyond them are not counted.
+/// Most deadlines or jobs that are read; copies beyond them are not counted.
 const LOOKED_AT_MAX: usize = 65_536;
 
 /// Most jobs that are searched for one without a host.
@@ -99,7 +100,7 @@ impl<'a> UpcomingByDeployment<'a> {
         let next_retry_at = rollup::next_retry_at(self.state, &self.tenant, deployment, cluster);
         let rolled_back = self.rolled_back(deployment, cluster);
         let trouble = match row.state {
-            DeploymentState::Running => None,
+            DeploymentState::Running => self.drift(row, cluster),
             _ => self.trouble(row, cluster),
         };
         Upcoming { next_retry_at, stabilizing, rolled_back, trouble }
@@ -113,6 +114,24 @@ impl<'a> UpcomingByDeployment<'a> {
         }
         let keys = rollup::troubled_or_retrying(self.state, &self.tenant, deployment);
         keys.filter_map(|key| self.state.jobs.get(key)).filter(rolled_back).count()
+    }
+
+    /// The first change by others to a chart, which runs nevertheless.
+    fn drift(&self, row: &Deployment, cluster: Option<&Name>) -> Option<String> {
+        let (state, name) = (self.state, &row.meta.name);
+        state
+            .workloads_of(&self.tenant, name, row.workload_revision)
+            .find(|(_, it)| it.driver == DriverKind::Helm)?;
+        let found = |(key, job): (&JobKey, &Job)| {
+            let error = worst_error(job).filter(|it| it.reason == "DRIFT")?;
+            Some(format!("DRIFT on {}: {}", key.cluster, error.text))
+        };
+        match cluster {
+            Some(cluster) => {
+                state.jobs_of_deployment_cluster(&self.tenant, name, cluster).find_map(found)
+            }
+            None => state.jobs_of(&self.tenant, name).take(LOOKED_AT_MAX).find_map(found),
+        }
     }
 
     fn trouble(&self, row: &Deployment, cluster: Option<&Name>) -> Option<String> {

@@ -50,8 +50,8 @@ pub struct HelmDriver {
     kubernetes: Kubernetes,
     pull_secrets: Arc<PullSecrets>,
     known: Mutex<Known>,
-    /// When the objects of each release were last compared with its chart.
-    compared: Mutex<BTreeMap<JobId, LookedAt>>,
+    /// When the objects of each release were last compared with its chart; `None` right after its installation.
+    compared: Mutex<BTreeMap<JobId, Option<LookedAt>>>,
 }
 
 fn disk(attempt: &str) -> impl FnOnce(io::Error) -> DriverError + use<'_> {
@@ -118,7 +118,7 @@ impl HelmDriver {
             }
         }
         *self.known.lock().await = Known::default();
-        self.compared.lock().await.remove(job);
+        self.compared.lock().await.insert(job.clone(), None);
         if output.status.success() {
             return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
         }
@@ -166,6 +166,7 @@ impl HelmDriver {
         arguments.extend(["--namespace", &namespace, "--create-namespace", "--history-max", "10"]);
         // Notes may tell passwords, and without values Helm would take those of the release.
         arguments.extend(["--hide-notes", "--reset-values"]);
+        arguments.extend(["--labels", "managed-by=muster"]);
         // An update ends changes by others.
         arguments.extend(["--server-side=true", "--force-conflicts"]);
         for file in &written {
@@ -211,6 +212,14 @@ impl HelmDriver {
                  namespace"
             ));
         }
+        if !self.spec(job).is_ok_and(|earlier| release_of(&earlier) == release)
+            && self.is_foreign(&release).await?
+        {
+            let (name, namespace) = release;
+            return refused(format!(
+                "release {name} in namespace {namespace} was not installed by muster: take another name, or hand it over (docs/charts.md)"
+            ));
+        }
         if self.spec(job).is_ok_and(|earlier| release_of(&earlier) != release) {
             self.uninstall(job).await?;
         }
@@ -220,6 +229,18 @@ impl HelmDriver {
             .and_then(|()| removed(fs::remove_file(dir.join(files::STATE))))
             .and_then(|()| files::write_json(&dir.join(files::SPEC), &spec))
             .map_err(disk("write the job's specification"))
+    }
+
+    /// Whether a release exists of which muster has installed no revision.
+    async fn is_foreign(
+        &self,
+        (release, namespace): &(String, String),
+    ) -> Result<bool, DriverError> {
+        let selector = format!("owner=helm,name={release}");
+        let labels = "jsonpath={range .items[*]}<{.metadata.labels.managed-by}>{end}";
+        let arguments = ["get", "secrets", "-n", namespace, "-l", &selector, "-o", labels];
+        let found = self.kubernetes.read("kubectl", &arguments, "").await?;
+        Ok(!found.is_empty() && !String::from_utf8_lossy(&found).contains("<muster>"))
     }
 
     /// All jobs that were prepared here.
@@ -321,6 +342,7 @@ impl Driver for HelmDriver {
                 Err(error) if error.cause() != Cause::Unknown => return Err(error),
                 Ok(_) | Err(_) => {}
             }
+            self.compared.lock().await.remove(job);
             removed(fs::remove_dir_all(self.dir(job))).map_err(disk("remove the job's files"))
         }
         .boxed()

@@ -146,7 +146,10 @@ async fn push_chart(
     let chart = chart
         .ok_or_else(|| unusable("has no chart and no Kubernetes resources", "correct the path"))?;
     if session.dry_run {
-        return Err(unusable("has to be pushed first", "leave out --dry-run"));
+        return Err(unusable(
+            "has to be pushed, which a trial cannot do",
+            "apply it, or name a digest from `muster get images`",
+        ));
     }
     let name = chart.push(&Registry::open(&session.client, tenant).await?).await?;
     // The next chart may take the same name.

@@ -292,7 +292,11 @@ pub(crate) fn detail(job: &Value) -> String {
 /// The error in the last report of a job.
 fn own_detail(job: &Value, current: &Value) -> String {
     match trouble(job) {
-        Some(it) if current["phase"] == "RUNNING" && it == &current["error"] => {
+        Some(it)
+            if current["phase"] == "RUNNING"
+                && it == &current["error"]
+                && it["reason"] != "DRIFT" =>
+        {
             format!(
                 "last failure: {}: {}",
                 word(&it["reason"]),

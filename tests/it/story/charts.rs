@@ -183,6 +183,9 @@ fn charts_reach_clusters_by_label() {
     drift(&shop, &north);
     steps.done("changes by others are shown, and corrected where the package says so");
 
+    foreign_release(&shop, &south);
+    steps.done("a release that muster did not install is neither replaced nor removed");
+
     run(&shop.cluster, &["delete", "deployment", "shop"]).ok();
     until("no release is left", 60, || {
         [&north, &south, &west].iter().all(|it| !it.ask("helm", &["list", "-q"]).contains("shop"))
@@ -202,13 +205,13 @@ fn import(shop: &Shop, west: &Kubernetes) {
 fn resources(shop: &Shop, west: &Kubernetes) {
     const PASSWORD: &str = "a\"b: ${LEVEL}\n{{ c }}";
     let folder = shop.cluster.root().join("resources");
-    fs::create_dir(&folder).unwrap();
+    fs::create_dir_all(folder.join("below")).unwrap();
     let write = |name: &str, text: &str| fs::write(folder.join(name), text).unwrap();
     let map = |name: &str| {
         let data = "{password: '${db__password}', rest: '${LEVEL} ${HOME} {{ raw }}'}";
         format!("apiVersion: v1\nkind: ConfigMap\nmetadata: {{name: {name}}}\ndata: {data}\n")
     };
-    write("a.yaml", &map("stays"));
+    write("below/a.yaml", &map("stays"));
     write("b.yaml", &map("leaves"));
     run(&shop.cluster, &["secret", "set", "db", &format!("password={PASSWORD}")]).ok();
     let deploy = ["deploy", folder.to_str().unwrap(), "--cluster", "west"];
@@ -235,7 +238,7 @@ fn resources(shop: &Shop, west: &Kubernetes) {
 fn drift(shop: &Shop, north: &Kubernetes) {
     let change = || north.ask("kubectl", &["set", "env", "deployment/shop-web", "TEXT=other"]);
     change();
-    until("the change is shown", 30, || shop.status().contains("DRIFT"));
+    until("the change is shown", 60, || shop.status().contains("DRIFT on north"));
     assert_eq!(texts(&[north]), ["other"]);
     shop.push_chart("2.1.0");
     shop.apply("2.1.0", &json!({ "text": "fourth" }), true);
@@ -268,4 +271,15 @@ fn updates(shop: &Shop, north: &Kubernetes, south: &Kubernetes, steps: &mut Step
     let why = held.lines().next().unwrap_or_default();
     steps
         .done(&format!("a version whose hook fails stops at the first cluster and returns: {why}"));
+}
+
+fn foreign_release(shop: &Shop, south: &Kubernetes) {
+    let chart = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/kubernetes/chart/charts/greeting");
+    south.ask("helm", &["install", "greeting", chart, "--set", "greeting=mine"]);
+    run(&shop.cluster, &["deploy", chart, "--cluster", "south"]).ok();
+    let status = || run(&shop.cluster, &["status", "greeting"]);
+    until("the deployment is refused", 30, || status().stdout.contains("not installed by muster"));
+    run(&shop.cluster, &["delete", "deployment", "greeting"]).ok();
+    until("the deployment is gone", 30, || status().code != 0);
+    assert_eq!(south.field("configmap/greeting-greeting", ".data.greeting"), "mine");
 }

@@ -127,13 +127,13 @@ impl HelmDriver {
     ) -> Option<String> {
         let mut compared = self.compared.lock().await;
         match compared.get(job) {
-            // It was just installed, or the agent has just started.
-            None => {
+            None => {}
+            Some(None) => {
                 let (at, difference) = (Instant::now(), None);
-                compared.insert(job.clone(), LookedAt { at, generations, difference });
+                compared.insert(job.clone(), Some(LookedAt { at, generations, difference }));
                 return None;
             }
-            Some(last) => {
+            Some(Some(last)) => {
                 let every = if last.difference.is_some() { COMPARE_AGAIN } else { COMPARE };
                 if last.generations == generations && last.at.elapsed() < every {
                     return last.difference.clone();
@@ -148,7 +148,7 @@ impl HelmDriver {
         });
         let difference = difference.ok().flatten();
         let looked_at = LookedAt { at, generations, difference: difference.clone() };
-        self.compared.lock().await.insert(job.clone(), looked_at);
+        self.compared.lock().await.insert(job.clone(), Some(looked_at));
         difference
     }
 }

@@ -149,7 +149,15 @@ impl ProcessFlags {
 
 /// The text of a file with values.
 fn values(path: &str) -> Result<String, String> {
-    std::fs::read_to_string(path).map_err(|error| error.to_string())
+    let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
+    for document in crate::manifest::split(&text) {
+        match crate::manifest::read_yaml::<serde::de::IgnoredAny>(&document) {
+            // Helm takes the last of equal keys.
+            Err(failure) if !failure.message.contains("duplicate") => return Err(failure.message),
+            _ => {}
+        }
+    }
+    Ok(text)
 }
 
 /// Reads `image.tag=1.2`. In an environment `__` stands for the dot.
