@@ -105,6 +105,11 @@ impl Call {
         grpc_path(&self.method)
     }
 
+    /// Whether its request is a stream.
+    pub fn takes_stream(&self) -> bool {
+        self.method.is_client_streaming()
+    }
+
     /// Whether its answer is a stream.
     pub fn streams(&self) -> bool {
         self.method.is_server_streaming()
@@ -146,7 +151,7 @@ impl Call {
         let mut framed = Vec::new();
         for (at, object) in std::iter::once(Ok(first)).chain(objects).enumerate() {
             let object = object.map_err(|it| bad(it.to_string()))?.into();
-            if at > 0 && !self.method.is_client_streaming() {
+            if at > 0 && !self.takes_stream() {
                 return Err(bad("it has several objects".to_owned()));
             }
             let mut message = self.schema.read_message(&self.method.input(), &object, DEPTH_MAX)?;

@@ -88,6 +88,11 @@ fn cases(reader: &mut Reader<&[u8]>) -> Result<Vec<TestCase>, String> {
                 match (tag.local_name().into_inner(), &mut open) {
                     ("testsuite", _) => suites.push(attribute(&tag, "name")),
                     ("testcase", _) => all.extend(open.replace(case(&tag, &suites))),
+                    // Node.js adds the expected failure of an unfinished test.
+                    ("skipped", Some(case)) if attribute(&tag, "type") == "todo" => {
+                        case.status = TestStatus::Skipped;
+                        all.extend(open.take());
+                    }
                     (name, Some(case)) if status_of(name) > case.status => {
                         (case.status, case.message) = (status_of(name), attribute(&tag, "message"));
                         text = case.message.is_empty().then(String::new);
@@ -222,6 +227,10 @@ mod tests {
             "s Skipped a b",
         ];
         assert_eq!(lines(text.as_bytes()), expected);
+        assert_eq!(
+            lines(b"<testcase name='t'><skipped type='todo'/><failure/></testcase>"),
+            ["t Skipped "]
+        );
         assert!(lines(b"<coverage/>").is_empty());
         assert_eq!(read(b"<testsuite>\n<testcase/>").unwrap_err().line, 2);
     }

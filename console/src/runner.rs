@@ -99,6 +99,7 @@ pub(crate) async fn run(arguments: &Arguments, global: &Global) -> Result<ExitCo
         _ = interrupt.recv() => {}
     }
     if let Some(run) = open {
+        say(&format!("stopping {run}"));
         let report = rest.report(&run, Some("killed"), "the runner was stopped");
         if !timeout(STOP_MAX, report).await.is_ok_and(|it| it.is_ok()) {
             say("the version is offered again when its lease ends");

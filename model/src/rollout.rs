@@ -256,9 +256,9 @@ pub fn rollout_step(
     }
     let parts = state.deployment_clusters_of(tenant, deployment).filter(|(_, part)| part.targeted);
     let (updated, rest): (Vec<_>, Vec<_>) = parts.partition(|(_, part)| has_update(row, part));
-    let is_barred = state.is_barred(tenant, &row.spec);
-    let (barred, rest): (Vec<_>, Vec<_>) =
-        rest.into_iter().partition(|it| is_barred && state.updates_production(row, *it));
+    // All waves wait, so that none of those for production is skipped.
+    let is_barred = state.is_barred(tenant, &row.spec)
+        && rest.iter().any(|it| state.updates_production(row, *it));
     let awaited: Vec<_> = updated.iter().copied().filter(|(_, part)| *part.awaited).collect();
     let failed = |part: &DeploymentCluster| part.state == DeploymentState::Error;
     if let Some((at, part)) = awaited.iter().find(|(_, part)| failed(part)) {
@@ -281,8 +281,9 @@ pub fn rollout_step(
         }
         (true, _) if rest.is_empty() => {
             let is_over = proven || proofs.iter().all(|it| it.dark == 0);
-            (is_over && barred.is_empty()).then_some(RolloutStep::Finish)
+            is_over.then_some(RolloutStep::Finish)
         }
+        (true, _) if is_barred => None,
         (true, _) => next_wave(state, row, (updated.len(), proven), &rest),
     }
 }

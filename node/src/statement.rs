@@ -32,7 +32,10 @@ impl Statement<'_> {
         let subject = release.iter().flat_map(|it| &it.images).map(|digest| {
             json!({ "name": key.to_string(), "digest": { "sha256": hex::encode(digest.0) } })
         });
-        let results: Vec<_> = state.validations(key).iter().map(|it| self.result(it)).collect();
+        // A revocation has to fit into a command, however many validators there are.
+        let validations =
+            if self.decision == "certified" { state.validations(key) } else { Vec::new() };
+        let results: Vec<_> = validations.iter().map(|it| self.result(it)).collect();
         let payload = json!({
             "_type": "https://in-toto.io/Statement/v1",
             "subject": subject.collect::<Vec<_>>(),
@@ -63,11 +66,16 @@ impl Statement<'_> {
         } else {
             "subscriber".to_owned()
         };
-        let files = run.iter().flat_map(|(key, run)| run_to_proto(key, run).files);
-        let logs: Vec<_> = files.map(|it| it.digest).filter(|it| !it.is_empty()).collect();
+        let files: Vec<_> =
+            run.iter().flat_map(|(key, run)| run_to_proto(key, run).files).collect();
+        let list: String = files.iter().map(|it| format!("{} {}\n", it.digest, it.name)).collect();
+        let tests =
+            run.and_then(|(_, run)| run.tests.as_ref()).filter(|_| *tenant == self.key.tenant);
         json!({
             "validator": name, "result": run.map_or("none", |(_, run)| run.phase().as_str()),
-            "tests": run.and_then(|(_, run)| run.tests.as_ref()).map(|it| &it.counts), "logs": logs,
+            "tests": tests.map(|it| &it.counts),
+            "log": files.iter().find(|it| it.name == "log").map(|it| &it.digest),
+            "files": artifact::Digest::of(list.as_bytes()).to_string(),
         })
     }
 }

@@ -229,6 +229,9 @@ async fn statement(
         let message = format!("{by} has neither certified nor revoked this version");
         Failure::of(exit::ERROR, "NOT_FOUND", message, "see `muster release show`")
     })?;
+    if !release.uncertified.is_empty() {
+        session.printer.say(&format!("warning: this version {}", release.uncertified));
+    }
     session.printer.text(&format!("{statement}\n"))
 }
 

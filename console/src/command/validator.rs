@@ -23,7 +23,7 @@ pub enum Verb {
     Create {
         /// Name of the validator
         name: String,
-        /// Product that it tests; repeat for more
+        /// Product that it tests; repeat to name all
         #[arg(long = "product", value_name = "PRODUCT", value_delimiter = ',')]
         products: Option<Vec<String>>,
         /// Only an active validator gets versions; an archived one loses its token

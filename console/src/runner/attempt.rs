@@ -3,9 +3,9 @@
 use super::{Arguments, LOG, Rest, TOKEN, local};
 use crate::{
     failure::Failure,
-    render::{say, word},
+    render::{count, say, word},
 };
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::Signal;
 use serde_json::Value;
 use std::{
     collections::BTreeMap,
@@ -14,10 +14,12 @@ use std::{
     os::unix::process::ExitStatusExt,
     path::{Path, PathBuf},
     process::{ExitStatus, Stdio},
+    sync::Arc,
     time::{Duration, SystemTime},
 };
 use tokio::{
     process::{Child, Command},
+    task::JoinHandle,
     time::{Instant, sleep, timeout},
 };
 
@@ -27,6 +29,8 @@ const PART_BYTES: u64 = 1 << 20;
 const FILE_BYTES_MAX: u64 = 128 << 20;
 /// Time between two looks at the command's output.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// Time between SIGTERM and SIGKILL for the command.
+const CLEAN_UP: Duration = Duration::from_secs(10);
 /// The log is sent after this fraction of the time so far, because a run has a limited number of uploads.
 const SEND_FRACTION: u32 = 30;
 
@@ -42,14 +46,23 @@ pub(super) struct Attempt<'a> {
     pub(super) task: &'a Value,
 }
 
-/// Kills the command with all that it started, when dropped.
-struct ProcessGroup(Option<Pid>);
+/// Starts the leader of the command's process group. It kills the group when its input closes: when it is dropped,
+/// and when this process dies.
+fn watchdog() -> io::Result<Child> {
+    let script =
+        format!("trap '' TERM; read line; kill 0; sleep {}; kill -9 0", CLEAN_UP.as_secs());
+    let mut shell = Command::new("/bin/sh");
+    shell.args(["-c", &script]).env_remove(TOKEN).process_group(0);
+    shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()
+}
 
-impl Drop for ProcessGroup {
-    fn drop(&mut self) {
-        // It fails if all have ended.
-        let _ended = self.0.map(|pid| kill_process_group(pid, Signal::KILL));
-    }
+/// Prints the log from its present position.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "a slow reader of the output must not stop the renewal of the lease"
+)]
+fn echo(log: Arc<File>) -> JoinHandle<io::Result<u64>> {
+    tokio::task::spawn_blocking(move || io::copy(&mut &*log, &mut io::stdout()))
 }
 
 impl Attempt<'_> {
@@ -63,11 +76,18 @@ impl Attempt<'_> {
                 }
             }
         };
+        tokio::pin!(renew);
         let (phase, comment) = tokio::select! {
             tested = self.test() => tested.unwrap_or_else(|failure| ("error", failure.message)),
-            failure = renew => return Err(failure),
+            failure = &mut renew => return Err(failure),
         };
-        Ok((phase, self.rest.report(self.run, Some(phase), &comment).await?))
+        let mut report = std::pin::pin!(self.rest.report(self.run, Some(phase), &comment));
+        let comment = tokio::select! {
+            comment = &mut report => comment,
+            // A renewal fails as soon as the report has ended the run.
+            _ = renew => report.await,
+        };
+        Ok((phase, comment?))
     }
 
     async fn test(&self) -> Result<Verdict, Failure> {
@@ -92,15 +112,26 @@ impl Attempt<'_> {
         self.rest.report(self.run, Some("post_run"), "").await?;
         let written =
             self.junit_files().into_iter().filter(|(path, at)| earlier.get(path) != Some(at));
-        for (path, _) in written.chain(files_below(&results)) {
+        let mut files: Vec<_> = written.map(|(path, _)| path).collect();
+        if files.is_empty() && !self.arguments.junit.is_empty() {
+            comment.push_str("; --junit has no new .xml file");
+        }
+        files.extend(files_below(&results).into_keys());
+        // Other files must not use up the run's limits before the tests.
+        files.sort_by_key(|path| !is_xml(path));
+        let mut missing = 0;
+        for path in files {
             let name = path.strip_prefix(root.path()).unwrap_or(&path).display().to_string();
             let sent =
                 async { self.send(&name, &mut File::open(&path).map_err(local("read it"))?).await };
             // The verdict counts without this file.
             if let Err(failure) = sent.await {
                 say(&format!("{name} was not uploaded: {}", failure.message));
-                comment = format!("{comment}; {name} was not uploaded");
+                missing += 1;
             }
+        }
+        if missing > 0 {
+            comment = format!("{comment}; {} not uploaded", count(missing, "file"));
         }
         Ok((phase, comment))
     }
@@ -108,11 +139,12 @@ impl Attempt<'_> {
     /// The files that `--junit` names, each with the time of its last change.
     fn junit_files(&self) -> BTreeMap<PathBuf, SystemTime> {
         let all = self.arguments.junit.iter().flat_map(|it| files_below(it));
-        all.filter(|(path, _)| path.extension().is_some_and(|it| it.eq_ignore_ascii_case("xml")))
-            .collect()
+        all.filter(|(path, _)| is_xml(path)).collect()
     }
 
-    fn spawn(&self, artifacts: &Path, results: &Path, log: &Path) -> io::Result<Child> {
+    /// Returns the command and its watchdog.
+    fn spawn(&self, artifacts: &Path, results: &Path, log: &Path) -> io::Result<(Child, Child)> {
+        let watchdog = watchdog()?;
         let output = File::options().create(true).append(true).open(log)?;
         Command::new(&self.arguments.command[0])
             .args(&self.arguments.command[1..])
@@ -125,16 +157,20 @@ impl Attempt<'_> {
             .stdin(Stdio::null())
             .stdout(output.try_clone()?)
             .stderr(output)
-            .process_group(0)
+            .process_group(watchdog.id().unwrap_or_default().cast_signed())
             .spawn()
+            .map(|child| (child, watchdog))
     }
 
     /// Prints and sends the command's output until it ends.
-    async fn follow(&self, mut child: Child, log: &Path) -> Result<Verdict, Failure> {
-        let mut group =
-            Some(ProcessGroup(child.id().and_then(|id| Pid::from_raw(id.cast_signed()))));
+    async fn follow(
+        &self,
+        (mut child, mut watchdog): (Child, Child),
+        log: &Path,
+    ) -> Result<Verdict, Failure> {
         let open = || File::open(log).map_err(local("read the log"));
-        let (mut shown, mut sent) = (open()?, open()?);
+        let (shown, mut sent) = (Arc::new(open()?), open()?);
+        let mut printing = echo(shown.clone());
         let (began, mut sent_at, limit) = (Instant::now(), Instant::now(), self.arguments.max_time);
         loop {
             let ended = match timeout(LOOK_EVERY, child.wait()).await {
@@ -142,14 +178,20 @@ impl Attempt<'_> {
                 Err(_) => (began.elapsed() > limit)
                     .then(|| ("failure", format!("no end within {} s", limit.as_secs()))),
             };
-            drop(group.take_if(|_| ended.is_some()));
-            // Standard output may be closed.
-            let _shown = io::copy(&mut shown, &mut io::stdout());
+            if ended.is_some() {
+                drop(watchdog.stdin.take());
+                let _ended = timeout(CLEAN_UP, child.wait()).await;
+            }
+            if printing.is_finished() {
+                printing = echo(shown.clone());
+            }
             if ended.is_some() || sent_at.elapsed() >= began.elapsed() / SEND_FRACTION {
                 self.send(LOG, &mut sent).await?;
                 sent_at = Instant::now();
             }
             if let Some(verdict) = ended {
+                let _printed =
+                    timeout(LOOK_EVERY, async { (printing.await, echo(shown).await) }).await;
                 return Ok(verdict);
             }
         }
@@ -170,6 +212,10 @@ impl Attempt<'_> {
             }
         }
     }
+}
+
+fn is_xml(path: &Path) -> bool {
+    path.extension().is_some_and(|it| it.eq_ignore_ascii_case("xml"))
 }
 
 /// A file, or all files below a folder, each with the time of its last change. Links in folders are left out.

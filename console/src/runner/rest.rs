@@ -132,7 +132,7 @@ impl Rest {
                 ended => return ended,
             };
             // A stream that lasted was no outage.
-            if began.elapsed() > 2 * SILENCE_MAX {
+            if method == "Wait" && began.elapsed() > 2 * SILENCE_MAX {
                 since = Instant::now();
             }
             tries += 1;

@@ -290,7 +290,7 @@ pub(super) fn application(application: &Application, field: &str) -> Checked {
 }
 
 /// No two of `items` have the same name.
-pub(super) fn distinct<T>(items: &[T], name: impl Fn(&T) -> &Name, field: &str) -> Checked {
+pub(crate) fn distinct<T>(items: &[T], name: impl Fn(&T) -> &Name, field: &str) -> Checked {
     for (position, item) in items.iter().enumerate() {
         if items[..position].iter().any(|other| name(other) == name(item)) {
             return Err(Code::Duplicate

@@ -31,15 +31,12 @@ impl Decision<'_> {
         };
         self.emit(Event::ClusterApplied { tenant: tenant.clone(), written, spec: spec.clone() });
         let was_production = before.as_ref().is_some_and(Cluster::is_production);
-        let is_production =
-            self.state.cluster(tenant, &draft.name).is_some_and(Cluster::is_production);
-        if is_production && !was_production {
+        let after = self.state.cluster(tenant, &draft.name).cloned();
+        if !was_production && after.as_ref().is_some_and(Cluster::is_production) {
             self.check_runs_certified(tenant, &draft.name)?;
         }
         self.retarget_cluster(tenant, &draft.name);
-        if is_production || was_production {
-            self.flag_all(tenant);
-        }
+        self.flag_on(tenant, &[before, after]);
         done(resource, true)
     }
 
@@ -72,7 +69,7 @@ impl Decision<'_> {
         }
         let changed = self.request_deletion(Key::Cluster(tenant.clone(), cluster.clone()), force);
         self.retarget_cluster(tenant, cluster);
-        self.flag_all(tenant);
+        self.flag_on(tenant, &[self.state.cluster(tenant, cluster).cloned()]);
         done(resource(tenant, cluster), changed)
     }
 }

@@ -42,9 +42,13 @@ impl Decision<'_> {
         };
         self.check_certified(tenant, before.as_ref(), spec)?;
         self.check_update_path(tenant, before.as_ref(), spec)?;
+        let starts = before.is_some_and(|row| *row.spec.stopped && !*spec.stopped);
         let spec = Box::new(spec.clone());
         self.emit(Event::DeploymentApplied { tenant: tenant.clone(), written, spec });
         self.retarget_deployment(tenant, name);
+        if starts {
+            self.start_certified(tenant, name)?;
+        }
         self.flag(tenant, name);
         self.step_rollout(tenant, name);
         self.check_size(tenant, name, &numbers)?;

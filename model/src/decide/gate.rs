@@ -2,8 +2,10 @@
 
 use super::Decision;
 use crate::{
-    Cluster, Deployment, DeploymentSpec, Event, Name, PolicyMode, Rejection, rejection::Code,
+    Cluster, Deployment, DeploymentSpec, Digest, Event, Name, PolicyMode, Rejection, RolloutPhase,
+    RolloutStep, rejection::Code,
 };
+use std::collections::BTreeSet;
 
 type Checked = Result<(), Rejection>;
 
@@ -73,14 +75,56 @@ impl Decision<'_> {
                 continue;
             };
             let jobs = self.state.jobs_of_deployment_cluster(tenant, deployment, cluster);
-            let of_jobs = jobs.map(|(_, job)| row.spec_at(job.workload.spec_revision).1);
-            if let Some(spec) =
-                of_jobs.chain([row.spec_on(part)]).find(|it| self.state.is_barred(tenant, it))
+            // A host may still run an earlier spec, and a failed update returns to the stable one.
+            let copies = jobs.flat_map(|(_, job)| &job.placements);
+            let ordered = self.images_of(tenant, row.spec_on(part));
+            let images = copies.flat_map(|it| {
+                it.current.iter().map(|it| it.image).chain([it.scheduled.workload.image])
+            });
+            let others: BTreeSet<_> = images.filter(|it| !ordered.contains(it)).collect();
+            let known = row.revisions.iter().map(|it| &it.spec).chain([&row.spec]);
+            let left = known.filter(|spec| !self.images_of(tenant, spec).is_disjoint(&others));
+            if let Some(spec) = left
+                .chain([row.spec_on(part), row.stable_spec()])
+                .find(|it| self.state.is_barred(tenant, it))
             {
                 let fact = format!("deployment {deployment} runs on cluster {cluster}");
                 return Err(self.not_certified(tenant, spec, &fact).at("spec.environment"));
             }
         }
+        Ok(())
+    }
+
+    fn images_of(&self, tenant: &Name, spec: &DeploymentSpec) -> BTreeSet<Digest> {
+        crate::workload::applications(&self.state, tenant, spec)
+            .into_iter()
+            .map(|(_, it)| it.image)
+            .collect()
+    }
+
+    /// Follows the start of a deployment. Production clusters whose earlier version is barred do not wait for their
+    /// wave, so that they never start that version.
+    pub(super) fn start_certified(&mut self, tenant: &Name, deployment: &Name) -> Checked {
+        let Some(row) = self.state.deployment(tenant, deployment) else { return Ok(()) };
+        let barred = self.production(tenant, &row.spec).filter_map(|cluster| {
+            let spec = row.spec_on(self.state.target(tenant, row, &cluster.meta.name)?);
+            self.state.is_barred(tenant, spec).then(|| (cluster.meta.name.clone(), spec))
+        });
+        let (clusters, specs): (Vec<_>, Vec<_>) = barred.unzip();
+        let (Some(rollout), Some(spec)) = (row.rollout.as_deref(), specs.first()) else {
+            return Ok(());
+        };
+        if matches!(rollout.phase, RolloutPhase::Paused | RolloutPhase::Held) {
+            return Err(self
+                .not_certified(tenant, spec, "the update is paused or held")
+                .at("spec.stopped"));
+        }
+        let step = Box::new(RolloutStep::Begin { wave: rollout.wave.max(1), clusters });
+        self.emit(Event::RolloutStepped {
+            tenant: tenant.clone(),
+            deployment: deployment.clone(),
+            step,
+        });
         Ok(())
     }
 
@@ -138,11 +182,15 @@ impl Decision<'_> {
         }
     }
 
-    /// Renews all flags of a tenant after a change of a production cluster.
-    pub(super) fn flag_all(&mut self, tenant: &Name) {
-        for deployment in
-            self.state.deployments_of(tenant).map(|row| row.meta.name.clone()).collect::<Vec<_>>()
-        {
+    /// Renews the flags of the deployments that a changed cluster concerns, in one of its forms.
+    pub(super) fn flag_on(&mut self, tenant: &Name, forms: &[Option<Cluster>]) {
+        let concerned = self.state.deployments_of(tenant).filter(|row| {
+            forms
+                .iter()
+                .flatten()
+                .any(|it| it.is_production() && row.spec.targets.includes(&it.meta.name, it))
+        });
+        for deployment in concerned.map(|row| row.meta.name.clone()).collect::<Vec<_>>() {
             self.flag(tenant, &deployment);
         }
     }
@@ -161,6 +209,9 @@ impl Decision<'_> {
     }
 
     fn flag_text(&self, tenant: &Name, row: &Deployment) -> Option<String> {
+        if self.state.policy(tenant).mode == PolicyMode::Off {
+            return None;
+        }
         let mut texts = Vec::new();
         for (.., spec) in row.specs() {
             let key = spec.release(tenant);
@@ -184,8 +235,7 @@ impl Decision<'_> {
         }
         texts.sort();
         texts.dedup();
-        (!texts.is_empty() && self.state.policy(tenant).mode != PolicyMode::Off)
-            .then(|| texts.join("; "))
+        (!texts.is_empty()).then(|| texts.join("; "))
     }
 }
 

@@ -21,6 +21,20 @@ impl Decision<'_> {
         };
         match spec {
             ObjectSpec::Product(_) if has(ObjectKind::Subscription, name) => taken("subscription"),
+            ObjectSpec::Product(it) => {
+                let validators = it.stages.iter().flat_map(|stage| &stage.validators);
+                let mut tenants = validators.filter_map(|it| Name::new(it.split_once('/')?.0).ok());
+                tenants.find(|other| other != tenant && !it.subscribers.contains(other)).map_or(
+                    Ok(()),
+                    |other| {
+                        Err(Code::ObjectField
+                            .reject(format!(
+                                "a stage names {other}, which is not among the subscribers"
+                            ))
+                            .at("spec.stages"))
+                    },
+                )
+            }
             ObjectSpec::Subscription(_) if has(ObjectKind::Product, name) => taken("product"),
             ObjectSpec::Subscription(it)
                 if !self

@@ -89,6 +89,7 @@ impl Product {
         if self.stages.len() > STAGES_MAX {
             return Err(check::too_many("spec.stages", self.stages.len(), STAGES_MAX));
         }
+        check::distinct(&self.stages, |stage| &stage.name, "spec.stages")?;
         let mut stages = self.stages.iter().enumerate();
         stages.try_for_each(|(at, stage)| {
             stage.check().map_err(|it| it.within(&format!("spec.stages[{at}]")))
@@ -127,8 +128,15 @@ impl Stage {
             let message = "a stage names validators as TENANT/NAME, TENANT/*, or * for those of all subscribers";
             return Err(Code::ObjectField.reject(message).at("validators"));
         }
+        let are_named = !self.validators.iter().any(|it| it.ends_with('*'));
         match self.gate {
-            Gate::Quorum(0) => Err(Code::ObjectField.reject("a quorum is at least 1").at("quorum")),
+            Gate::Quorum(number)
+                if number == 0 || are_named && number as usize > self.validators.len() =>
+            {
+                Err(Code::ObjectField
+                    .reject("a quorum is from 1 to the number of validators")
+                    .at("quorum"))
+            }
             _ => Ok(()),
         }
     }

@@ -165,9 +165,15 @@ impl Run {
         self.steps.last().map_or(self.lease_until, |step| step.at)
     }
 
-    fn blobs(&self) -> impl Iterator<Item = Blob> {
-        let parts = self.files.values().flat_map(|file| file.parts.iter().copied());
-        parts.chain(self.tests.as_ref().and_then(|tests| tests.list))
+    /// Its blobs, without those of files that `other` has too.
+    fn blobs_beside(&self, other: Option<&Self>) -> impl Iterator<Item = Blob> {
+        let files = self
+            .files
+            .iter()
+            .filter(move |(name, file)| other.and_then(|it| it.files.get(*name)) != Some(file));
+        files
+            .flat_map(|(_, file)| file.parts.iter().copied())
+            .chain(self.tests.as_ref().and_then(|tests| tests.list))
     }
 }
 
@@ -198,8 +204,16 @@ impl State {
     /// Writes or removes a run.
     pub(crate) fn put_run(&mut self, key: RunKey, run: Option<Arc<Run>>) {
         let before = self.runs.get_arc(&key).cloned();
-        self.move_blobs(&key.release.tenant, before.iter().flat_map(|it| it.blobs()), false);
-        self.move_blobs(&key.release.tenant, run.iter().flat_map(|it| it.blobs()), true);
+        self.move_blobs(
+            &key.release.tenant,
+            before.iter().flat_map(|it| it.blobs_beside(run.as_deref())),
+            false,
+        );
+        self.move_blobs(
+            &key.release.tenant,
+            run.iter().flat_map(|it| it.blobs_beside(before.as_deref())),
+            true,
+        );
         match run {
             Some(run) => self.runs.put_arc(key, run),
             None => drop(self.runs.remove(&key)),

@@ -11,7 +11,7 @@ use tonic::Status;
 
 impl<L: Ledger, D: Disk> Artifacts<L, D> {
     /// Sends parts as one file, from `offset` on.
-    pub(crate) fn send_parts(
+    fn send_parts(
         &self,
         tenant: &Name,
         parts: &[Blob],
@@ -33,6 +33,17 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
             offset += chunk.data.len() as u64;
             chunk
         }))
+    }
+
+    /// [`Artifacts::send_parts`], with the error of a missing file before the answer begins.
+    pub(crate) async fn open_parts(
+        &self,
+        tenant: &Name,
+        parts: &[Blob],
+        offset: u64,
+    ) -> Result<BoxStream<'static, Result<v1::DownloadChunk, Status>>, Status> {
+        let mut chunks = self.send_parts(tenant, parts, offset).fuse();
+        Ok(Box::pin(stream::iter(chunks.try_next().await?.map(Ok)).chain(chunks)))
     }
 
     async fn read_parts(&self, tenant: &Name, parts: &[Blob]) -> Result<Vec<u8>, Status> {

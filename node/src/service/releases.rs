@@ -248,11 +248,14 @@ impl<L: Ledger, D: Disk> Service for Releases<L, D> {
                 "see its files with `muster release results`",
             ))
         };
-        let chunks = self.1.send_parts(
-            &key.release.tenant,
-            &run.files.get(name).ok_or_else(missing)?.parts,
-            *offset,
-        );
+        let chunks = self
+            .1
+            .open_parts(
+                &key.release.tenant,
+                &run.files.get(name).ok_or_else(missing)?.parts,
+                *offset,
+            )
+            .await?;
         Ok(Response::new(self.0.context.while_granted(&call, chunks)))
     }
 }

@@ -34,6 +34,9 @@ const HEARTBEAT: Duration = Duration::from_secs(10);
 /// Time between two looks of a waiting stream at the local state.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
+/// A new stream takes no expired version for this long: after an outage, a busy runner needs time to renew its lease.
+const GRACE: Duration = Duration::from_secs(3);
+
 /// The service.
 pub(crate) struct Validations<L: Ledger, D: Disk>(pub(crate) Artifacts<L, D>);
 
@@ -100,9 +103,14 @@ impl<L: Ledger> TaskRequest<L> {
     }
 
     /// Begins a run. While no version waits, nothing enters the log.
-    async fn take(&self, request_id: Option<RequestId>) -> Result<v1::ValidationTask, Status> {
+    async fn take(
+        &self,
+        request_id: Option<RequestId>,
+        takes_expired: bool,
+    ) -> Result<v1::ValidationTask, Status> {
         let (tenant, product) = (self.tenant.clone(), self.product.clone());
         let (state, now) = self.context.fork();
+        let now = if takes_expired { now } else { model::Timestamp::default() };
         let validator = state.validator_of(&self.caller, &tenant, &product).map_err(rejected)?;
         let is_repeated = request_id.as_ref().is_some_and(|id| state.requests.contains(id));
         if !is_repeated
@@ -124,10 +132,10 @@ impl<L: Ledger> TaskRequest<L> {
     }
 
     /// The next message of a stream.
-    async fn wait(&self) -> Result<v1::ValidationTask, Status> {
+    async fn wait(&self, opened: Instant) -> Result<v1::ValidationTask, Status> {
         let until = Instant::now() + HEARTBEAT;
         while Instant::now() < until {
-            let task = self.take(None).await?;
+            let task = self.take(None, opened.elapsed() > GRACE).await?;
             if !task.run.is_empty() {
                 return Ok(task);
             }
@@ -204,7 +212,11 @@ impl<L: Ledger, D: Disk> Service for Validations<L, D> {
     ) -> Answer<v1::ValidationTask> {
         let call = self.0.context().granted_in_tenant(request).await?;
         let request_id = api::request_id::parse(&call.request.request_id).map_err(rejected)?;
-        TaskRequest::of(self.0.context(), &call).await?.take(request_id).await.map(Response::new)
+        TaskRequest::of(self.0.context(), &call)
+            .await?
+            .take(request_id, true)
+            .await
+            .map(Response::new)
     }
 
     type WaitStream = BoxStream<'static, Result<v1::ValidationTask, Status>>;
@@ -217,9 +229,10 @@ impl<L: Ledger, D: Disk> Service for Validations<L, D> {
             .ledger
             .read(|state| state.validator_of(&call.caller, &request.tenant, &request.product))
             .map_err(rejected)?;
-        let tasks = stream::unfold(Some(request), |request| async move {
+        let opened = Instant::now();
+        let tasks = stream::unfold(Some(request), move |request| async move {
             let request = request?;
-            let task = request.wait().await;
+            let task = request.wait(opened).await;
             let goes_on = task.as_ref().is_ok_and(|it| it.run.is_empty());
             Some((task, goes_on.then_some(request)))
         });
@@ -247,7 +260,7 @@ impl<L: Ledger, D: Disk> Service for Validations<L, D> {
                 "use a digest of the task",
             ))
         })?;
-        let chunks = self.0.send_parts(&key.tenant, &[blob], call.request.offset);
+        let chunks = self.0.open_parts(&key.tenant, &[blob], call.request.offset).await?;
         Ok(Response::new(self.0.context().while_granted(&call, chunks)))
     }
 

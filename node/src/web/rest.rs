@@ -18,8 +18,8 @@ use api::{
 };
 use bytes::{Buf, Bytes, BytesMut};
 use consensus::Ledger;
-use futures::stream;
-use http_body_util::{BodyExt, Full, Limited, StreamBody};
+use futures::{StreamExt, stream};
+use http_body_util::{BodyExt, Limited, StreamBody};
 use hyper::{
     HeaderMap, Request, Response,
     body::Frame,
@@ -33,6 +33,7 @@ use std::{
     time::Duration,
 };
 use tokio::time::{timeout, timeout_at};
+use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::{Code, Status, service::Routes};
 use tower::{Layer, ServiceExt};
 
@@ -114,17 +115,24 @@ impl<L: Ledger> Rest<L> {
             not_after_ms: u64::MAX,
             key_sha256: [0; 32],
         };
+        // The end of a stream of requests tells the service that its caller is gone.
+        let gone = CancellationToken::new();
+        let open = stream::pending()
+            .take_until(gone.clone().cancelled_owned())
+            .take(call.takes_stream().into());
+        let body = StreamBody::new(stream::iter([Ok::<_, Status>(Frame::data(body))]).chain(open));
+        let _caller = gone.drop_guard();
         let request = Request::post(call.path())
             .header(CONTENT_TYPE, "application/grpc")
             .extension(Connection { peer: Some(Arc::new(peer)), slot: None })
-            .body(tonic::body::Body::new(Full::new(body)));
+            .body(tonic::body::Body::new(body));
         let request = request.map_err(|error| Status::internal(error.to_string()))?;
         let Ok(response) = self.access.layer(self.routes.clone()).oneshot(request).await;
         check_status(response.headers())?;
         let is_plain = is_plain(ACCEPT) && call.answers_bytes();
         let (context, body) = (self.context.clone(), response.into_body());
         let mut messages =
-            Messages { context, token, call, is_plain, body, buffer: BytesMut::new() };
+            Messages { context, token, call, is_plain, body, buffer: BytesMut::new(), _caller };
         match messages.call.streams() {
             true => Ok(typed(
                 if is_plain { PLAIN } else { "application/x-ndjson" },
@@ -157,6 +165,7 @@ struct Messages<L: Ledger> {
     is_plain: bool,
     body: tonic::body::Body,
     buffer: BytesMut,
+    _caller: DropGuard,
 }
 
 impl<L: Ledger> Messages<L> {

@@ -18,6 +18,7 @@ use tests::{Cluster, CommandOutput, Process, Settings, until};
 /// Tests the image itself: it has to have a health page. It waits while the file `$1` exists.
 const TEST: &str = r#"
 echo "testing $MUSTER_VERSION with token [$MUSTER_API_TOKEN]"
+echo $$ >"$1.pid"
 while [ -e "$1" ]; do sleep 0.1; done
 if find "$MUSTER_ARTIFACTS" -type f -exec tar -tf {} \; 2>/dev/null | grep -q www/health; then result=; else result='<failure message="404"/>'; fi
 echo "<testsuite name='web'><testcase name='index'/><testcase name='health'>$result</testcase></testsuite>" >"$MUSTER_RESULTS/web.xml"
@@ -208,7 +209,11 @@ fn only_a_certified_version_reaches_production() {
         .rejected(DEPLOY, "is not certified by acme and by east; not passed by east/ci (running)");
     steps.done("a deploy to production is refused with the missing certificates and verdict");
 
+    let command = fs::read_to_string(market.pause_file("east").with_extension("pid")).unwrap();
     east.kill();
+    until("its command ends", 10, || {
+        fs::read_link(format!("/proc/{}/exe", command.trim())).is_err()
+    });
     let _east = market.runner("east");
     market.until_shown("east release logs shop@1.1 --run 2", "testing");
     steps.done("east's runner is killed, and another takes the version when the lease ends");
@@ -251,6 +256,20 @@ fn production(market: &Market, log: &str, steps: &mut Steps) {
     assert_eq!(pages(), ["1.1", "1.1"]);
     steps.done("it reaches production by label, and the vendor sees that");
     print!("{}", market.run("acme release list shop").ok());
+
+    market.run("east role bind ci exec").ok();
+    let job = r#"{"tenant":"east","deployment":"shop","cluster":"store-0","application":"web","partition":0}"#;
+    let body =
+        format!(r#"{{"job":{job},"command":["/busybox","cat","/www/index.html"],"end":true}}"#);
+    let (url, token) =
+        (market.url(0) + "/v1/Exec/Run", market.registry.login.trim_start_matches("ci:"));
+    let flags =
+        ["-sSm20", "--oauth2-bearer", token, "-HAccept: application/octet-stream", "-d", &body];
+    assert_eq!(
+        output("curl", &[&flags[..], &["--cacert", &market.authority(), &url]].concat()),
+        "1.1"
+    );
+    steps.done("curl runs a command in one of its jobs");
 
     market.run("acme release revoke shop@1.1 --reason leak").ok();
     market.until_shown("east status shop", "UNCERTIFIED on store-0, store-1");

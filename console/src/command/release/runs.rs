@@ -30,11 +30,16 @@ const FILES: &[Column] = &[
 ];
 
 const CASES: &[Column] = &[
-    column("RESULT", |it| word(&it["status"])),
+    column("RESULT", |it| present(it, "status")),
     column("CHANGE", |it| word(&it["change"])),
     column("TEST", |it| word(&it["name"])),
-    column("MESSAGE", |it| word(&it["message"])),
+    column("MESSAGE", |it| present(it, "message")),
 ];
+
+/// A field of a test, unless it is that of the previous run.
+fn present(test: &Value, field: &str) -> String {
+    if test["change"] == "removed" { "-".to_owned() } else { word(&test[field]) }
+}
 
 /// One run of a version.
 #[derive(Debug, clap::Args)]
@@ -66,7 +71,7 @@ impl Chosen {
             [only] => Ok(only.run.clone()),
             [] => Err(Failure::of(
                 exit::ERROR,
-                "UNKNOWN_RUN",
+                "NOT_FOUND",
                 "there is no such run yet".into(),
                 "see `muster release show`",
             )),
