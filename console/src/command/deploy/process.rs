@@ -153,7 +153,9 @@ fn values(path: &str) -> Result<String, String> {
     for document in crate::manifest::split(&text) {
         match crate::manifest::read_yaml::<serde::de::IgnoredAny>(&document) {
             // Helm takes the last of equal keys.
-            Err(failure) if !failure.message.contains("duplicate") => return Err(failure.message),
+            Err(failure) if !failure.message.contains("is there twice") => {
+                return Err(failure.message);
+            }
             _ => {}
         }
     }
