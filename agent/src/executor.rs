@@ -6,6 +6,8 @@
 //! wait checks its validity again. Each finished step carries the driver's new state, so that the
 //! next plan is current.
 
+pub(crate) mod start_validity;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,12 +17,12 @@ use storage::{Disk, Failpoint, with_causes};
 use tokio::sync::Semaphore;
 
 use crate::config::WorkConfig;
+use crate::credentials::host_secrets::HostSecrets;
 use crate::driver::{Cause, Driver, DriverError, JobId, JobState};
-use crate::host_secrets::HostSecrets;
+use crate::executor::start_validity::{StaleStart, StartValidity};
+use crate::host::naming::{self, DataFolder};
 use crate::images::{HostImages, ImageError};
-use crate::naming::{self, DataFolder};
 use crate::reconcile::{Busy, Failure, FailureStage, ObservedJob, Step};
-use crate::start_validity::{StaleStart, StartValidity};
 
 mod job_spec;
 #[cfg(test)]

@@ -39,12 +39,12 @@ pub(crate) mod supervisor;
 #[cfg(feature = "driver-wasm")]
 pub(crate) mod wasm;
 
-use crate::cgroup::Cgroups;
 use crate::guard::fs_sandbox::FsAccess;
 use crate::guard::init_process::InitProcess;
 use crate::guard::spec::{JobLimits, JobSpec};
 use crate::guard::state::{GuardPhase, Isolation, JobState};
 use crate::guard::supervisor::Supervisor;
+use crate::host::cgroup::Cgroups;
 
 /// First argument of all processes in this module.
 pub const GUARD: &str = "guard";

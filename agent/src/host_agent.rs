@@ -8,6 +8,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use api::Tcp;
+use futures::future::LocalBoxFuture;
 use identity::{Entropy, RotatingCertificate};
 use model::{AgentOffer, Clock, Component, FEATURE_LEVEL_MAX, HostProfile, Resources};
 use sha2::{Digest, Sha256};
@@ -15,18 +16,18 @@ use storage::Disk;
 use storage::disk::real::{RealDisk, RealDiskConfig};
 use tokio::task::JoinSet;
 
-use crate::addresses::addresses;
 use crate::config::{Capacity, Config};
-use crate::control_nodes::ControlNodePool;
-use crate::discover::{HostFacts, discover};
+use crate::control::nodes::ControlNodePool;
+use crate::credentials::enrol::{self, JoinOptions};
+use crate::credentials::kept::Kept;
+use crate::credentials::rejoin::install_next_identity;
+use crate::credentials::renewal::CertificateRenewal;
 use crate::driver::Driver;
 use crate::driver::guarded::{GuardedConfig, GuardedDriver};
 use crate::driver::helm::{HelmDriver, Kubernetes, PullSecrets};
-use crate::enrol::{self, JoinOptions};
+use crate::host::addresses::addresses;
+use crate::host::discover::{HostFacts, discover};
 use crate::images::{HostImages, StoredImages};
-use crate::kept::Kept;
-use crate::rejoin::install_next_identity;
-use crate::renewal::CertificateRenewal;
 use crate::run::{AgentDependencies, RunError, run_with_notices};
 
 /// Maximum size of the saved list of control nodes, in bytes.
@@ -40,13 +41,26 @@ const FOLDER_MODE: u32 = 0o700;
 /// expired or control rejects it. Call this on a current-thread runtime, after
 /// [`guard::dispatch`](crate::guard::dispatch).
 ///
+/// The future is boxed so that the agent is compiled in this crate, and not again in each caller.
+///
 /// # Errors
 /// See [`RunError`].
-pub async fn run_host_agent(
+pub fn run_host_agent(
+    config: Config,
+    join: Option<JoinOptions>,
+    clock: Arc<dyn Clock>,
+    entropy: Arc<dyn Entropy>,
+    until: LocalBoxFuture<'static, ()>,
+) -> LocalBoxFuture<'static, Result<(), RunError>> {
+    Box::pin(run(config, join, clock, entropy, until))
+}
+
+async fn run(
     mut config: Config,
     join: Option<JoinOptions>,
-    (clock, entropy): (Arc<dyn Clock>, Arc<dyn Entropy>),
-    until: impl Future<Output = ()>,
+    clock: Arc<dyn Clock>,
+    entropy: Arc<dyn Entropy>,
+    until: LocalBoxFuture<'static, ()>,
 ) -> Result<(), RunError> {
     let disk = RealDisk::start(&RealDiskConfig::new())?;
     disk.create_dir(&config.data).await?;
@@ -267,7 +281,9 @@ mod tests {
         let clock: Arc<dyn Clock> = Arc::new(FixedClock);
         let entropy: Arc<dyn Entropy> = Arc::new(identity::SystemEntropy::new());
         let until = std::future::ready(());
-        run_host_agent(Config::new(data.to_owned()), None, (clock, entropy), until).await.unwrap();
+        run_host_agent(Config::new(data.to_owned()), None, clock, entropy, Box::pin(until))
+            .await
+            .unwrap();
     }
 
     fn mode(path: &Path) -> u32 {

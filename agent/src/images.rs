@@ -6,6 +6,7 @@
 //! layers are shared (`container`, `layer`). [`FakeImages`] is for simulation.
 
 mod container;
+pub(crate) mod in_root;
 mod layer;
 mod modules;
 mod prune;

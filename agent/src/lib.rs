@@ -12,40 +12,24 @@
 //! reached. `host_secrets` keeps the secrets that control sent, and `in_root`
 //! finds files of container images. `kept` keeps the files of an agent in a pod.
 
-mod addresses;
 pub mod agent_state;
-pub mod cgroup;
-mod commands;
 pub mod config;
-pub mod control_nodes;
-mod data_gc;
-pub mod discover;
+pub mod control;
+pub mod credentials;
 pub mod driver;
-pub mod enrol;
 mod executor;
 pub mod guard;
+pub mod host;
 pub mod host_agent;
-mod host_secrets;
 pub mod images;
-mod in_root;
-mod kept;
-mod lease;
-pub mod local;
-mod logs;
-pub mod naming;
 pub mod reconcile;
-mod rejoin;
-mod renewal;
-mod report;
 mod run;
-mod session;
-mod start_validity;
 
 pub use config::{
     Capacity, Config, ContainersConfig, DataGcConfig, GuardsConfig, KubernetesConfig,
     LogSendConfig, NetworkConfig, SessionConfig, WorkConfig,
 };
-pub use control_nodes::ControlNodePool;
-pub use enrol::JoinOptions;
+pub use control::nodes::ControlNodePool;
+pub use credentials::enrol::JoinOptions;
 pub use host_agent::run_host_agent;
 pub use run::{AgentDependencies, RunError, run};

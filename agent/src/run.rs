@@ -30,21 +30,21 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::agent_state::log::AgentStateLog;
 use crate::config::Config;
-use crate::control_nodes::ControlNodePool;
-use crate::data_gc::DataGc;
+use crate::control::lease::LeaseTracker;
+use crate::control::logs::LogSenders;
+use crate::control::nodes::ControlNodePool;
+use crate::control::report::Reporter;
+use crate::control::session::{HelloInfo, Outbound, SessionClient, SessionEvent};
+use crate::credentials::host_secrets::HostSecrets;
+use crate::credentials::rejoin::AcceptanceNotice;
 use crate::driver::{Driver, DriverError};
 use crate::executor::{Executor, FinishedStep, IMAGE, ProbeResult, observed_job};
-use crate::host_secrets::HostSecrets;
+use crate::host::data_gc::DataGc;
+use crate::host::naming::DataFolder;
 use crate::images::{HostImages, ImageError};
-use crate::lease::LeaseTracker;
-use crate::logs::LogSenders;
-use crate::naming::DataFolder;
 use crate::reconcile::{
     Busy, LeaseState, ObservedJob, ReconcileInput, ReconcilePlan, failed, reconcile,
 };
-use crate::rejoin::AcceptanceNotice;
-use crate::report::Reporter;
-use crate::session::{HelloInfo, Outbound, SessionClient, SessionEvent};
 
 /// After this many failed `Driver::recover` calls the agent probes its known jobs one by one.
 const RECOVERIES_MAX: u32 = 3;
@@ -71,7 +71,7 @@ pub enum RunError {
     },
     /// The agent has no identity.
     #[error(transparent)]
-    Enrol(#[from] crate::enrol::EnrolError),
+    Enrol(#[from] crate::credentials::enrol::EnrolError),
     /// TLS does not accept the agent's certificate.
     #[error("could not configure TLS")]
     Tls(#[from] identity::TlsError),

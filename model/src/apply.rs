@@ -3,8 +3,8 @@
 use crate::{
     Caller, Command, Context, Event, Key, Outcome, PlantedBug, Rejection, Reply, RequestId, Row,
     RowChange, State, Table, Timestamp,
+    common::feature_level::{LEVEL_CLOCK_SET_BACK, LEVEL_IDS_AHEAD},
     decide::Decision,
-    feature_level::{LEVEL_CLOCK_SET_BACK, LEVEL_IDS_AHEAD},
     limits::{
         REMEMBERED_ITEMS_MAX, REQUEST_AHEAD_MS, REQUEST_WINDOW_MS, REQUESTS_AHEAD_MAX,
         REQUESTS_MAX, STANDSTILL_MS,

@@ -3,6 +3,7 @@
 //! `decide` rejects a command or returns events; only events change the state. Variants are
 //! appended, never reordered: the log stores their position.
 
+pub(crate) mod batch_depth;
 mod parts;
 
 pub use parts::{Assign, Context, Draft, HostProfile, Report, RequestId};
@@ -18,7 +19,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Command {
     /// Applies all commands or none, in order, at one revision. Answers have the same order.
-    Batch(#[serde(deserialize_with = "crate::batch_depth::items")] Vec<Command>),
+    Batch(#[serde(deserialize_with = "crate::command::batch_depth::items")] Vec<Command>),
     /// Create or update a tenant.
     ApplyTenant {
         /// Envelope.
@@ -341,7 +342,7 @@ pub enum Command {
         /// The revision that the user saw.
         since: Revision,
         /// The commands.
-        #[serde(deserialize_with = "crate::batch_depth::items")]
+        #[serde(deserialize_with = "crate::command::batch_depth::items")]
         commands: Vec<Command>,
     },
     /// Carry out the next step of a deployment's rollout, if there is one: see `rollout_step`.

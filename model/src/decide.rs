@@ -34,11 +34,12 @@ mod tenant;
 mod unchanged;
 
 use crate::{
-    Command, Context, Event, Rejection, Reply, State, TokenKind, Uid, evolve,
-    feature_level::{
+    Command, Context, Event, Rejection, Reply, State, TokenKind, Uid,
+    common::feature_level::{
         LEVEL_EXEC, LEVEL_RELEASES, LEVEL_REPOSITORIES, LEVEL_RETRY, LEVEL_USER_REVISION,
         LEVEL_WAVES,
     },
+    evolve,
     limits::{BATCH_MAX, ITEMS_MAX},
     rejection::Code,
 };

@@ -1,5 +1,11 @@
 //! Deployments: a package version wanted on a set of clusters.
 
+pub(crate) mod remaining;
+pub(crate) mod rollout;
+pub(crate) mod rollup;
+pub(crate) mod upcoming;
+pub(crate) mod workload;
+
 use crate::evolve::workload_fields;
 use crate::{
     Added, Cluster, Condition, Labels, Meta, Name, OnFailure, Resources, Revision, Rollout, Status,

@@ -11,7 +11,7 @@ mod rollout;
 use crate::{
     Contact, Content, Context, Current, Deletion, Event, Image, Key, Meta, NodeId, Object,
     ObjectSpec, RemovedNode, State, Token,
-    feature_level::{LEVEL_REMOVED_NODES, LEVEL_WAVES},
+    common::feature_level::{LEVEL_REMOVED_NODES, LEVEL_WAVES},
     limits::REMOVED_NODES_MAX,
 };
 use std::sync::Arc;

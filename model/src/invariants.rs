@@ -3,10 +3,13 @@
 
 use crate::{
     ContentName, ContentValue, Copies, Counts, DeploymentState, Job, JobKey, Key, Name,
-    OnDisconnect, Phase, Scope, Slot, State, Targets, TokenKind, deadlines, decide,
-    index::Pair,
-    job_counts::{JobHealth, job_health},
-    limits, rollup, workload,
+    OnDisconnect, Phase, Scope, Slot, State, Targets, TokenKind, decide,
+    deployment::rollup,
+    deployment::workload,
+    job::counts::{JobHealth, job_health},
+    limits,
+    state::deadlines,
+    state::index::Pair,
 };
 use std::{collections::BTreeMap, fmt::Display, sync::Arc};
 

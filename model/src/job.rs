@@ -1,6 +1,11 @@
 //! Jobs: the unit that runs on one host, with its workload, its placements and their reported
 //! state.
 
+pub(crate) mod counts;
+pub(crate) mod feasible;
+pub(crate) mod ports;
+pub(crate) mod resolve;
+
 use crate::{
     Added, Assignment, Digest, DriverKind, Name, OnDisconnect, PortNumbers, Process, Resources,
     Revision, Serving, Timestamp, Uid, Value, Version,

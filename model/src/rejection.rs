@@ -61,7 +61,7 @@ pub enum Reply {
     /// Per-item answers, in the order of the items.
     Items(Vec<Result<(), Rejection>>),
     /// Answers of a batch, in order.
-    Batch(#[serde(deserialize_with = "crate::batch_depth::items")] Vec<Reply>),
+    Batch(#[serde(deserialize_with = "crate::command::batch_depth::items")] Vec<Reply>),
     /// The number of the session that `ConnectHost` opened.
     Session(u64),
 }

@@ -3,12 +3,21 @@
 //! Only `evolve` writes. The [`Index`] is derived from rows and rebuilt on load; it is neither stored
 //! nor hashed.
 
+pub(crate) mod deadlines;
+pub(crate) mod hash;
+pub(crate) mod history;
+pub(crate) mod index;
+pub(crate) mod loader;
+pub(crate) mod read;
+pub(crate) mod rows;
+pub(crate) mod table;
+
 use crate::{
     Added, Assignment, Cluster, Content, ContentKey, ContentName, ControlNode, Deployment,
     DeploymentCluster, Digest, FrozenPartitions, Host, Image, Job, JobKey, Name, NodeId, Object,
     ObjectKind, Outcome, Package, Release, ReleaseKey, RemovedNode, Repository, RequestId,
     Revision, RoleBinding, Run, RunKey, Scope, Table, Tenant, Timestamp, Token, Version,
-    index::{Dirty, Index},
+    state::index::{Dirty, Index},
 };
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;

@@ -4,9 +4,9 @@
 mod settings;
 
 use crate::{environment::variables, errors::report};
-use agent::{JoinOptions, KubernetesConfig, local};
+use agent::{JoinOptions, KubernetesConfig, host::local};
 use anyhow::{Context, Result};
-use console::{Failure, Output};
+use cli::{Failure, Output};
 use node::{LogFormat, SystemClock};
 use serde_json::json;
 use settings::Settings;
@@ -127,7 +127,7 @@ struct RunArguments {
 }
 
 /// Runs a verb of `muster agent`.
-pub(crate) fn run(arguments: Arguments, global: &console::Global) -> ExitCode {
+pub(crate) fn run(arguments: Arguments, global: &cli::Global) -> ExitCode {
     let done = match arguments.verb {
         Verb::Run(run) => run_agent(*run, global),
         Verb::List(folder) => list(&folder.data, global),
@@ -140,7 +140,7 @@ pub(crate) fn run(arguments: Arguments, global: &console::Global) -> ExitCode {
     }
 }
 
-fn run_agent(run: RunArguments, global: &console::Global) -> Result<()> {
+fn run_agent(run: RunArguments, global: &cli::Global) -> Result<()> {
     let settings = Settings::load(run.config.as_deref(), variables(), flags(&run)?)?;
     if run.print_config {
         return print(node::config::to_toml(&settings).trim_end());
@@ -158,7 +158,7 @@ fn run_agent(run: RunArguments, global: &console::Global) -> Result<()> {
     runtime.block_on(async {
         handle_ignored_signals();
         let until = node::asked_by_signal();
-        agent::run_host_agent(config, ticket, (clock, entropy), until).await
+        agent::run_host_agent(config, ticket, clock, entropy, Box::pin(until)).await
     })?;
     Ok(())
 }
@@ -218,10 +218,10 @@ fn flags(run: &RunArguments) -> Result<Vec<(String, String)>> {
     Ok(flags)
 }
 
-fn list(data: &Path, global: &console::Global) -> Result<()> {
+fn list(data: &Path, global: &cli::Global) -> Result<()> {
     let jobs = local::list(data)?;
     if global.output().is_structured() {
-        return Ok(console::print(&json!({ "items": jobs }), global)?);
+        return Ok(cli::print(&json!({ "items": jobs }), global)?);
     }
     let mut text =
         format!("{:<60} {:<10} {:<8} {:<7} DETAIL\n", "JOB", "PHASE", "ASSIGNED", "GUARD");
@@ -237,12 +237,12 @@ fn list(data: &Path, global: &console::Global) -> Result<()> {
     print(text.trim_end())
 }
 
-fn inspect(job: &JobArguments, global: &console::Global) -> Result<()> {
+fn inspect(job: &JobArguments, global: &cli::Global) -> Result<()> {
     let found = local::inspect(&job.folder.data, &job.job)?;
-    Ok(console::print(&serde_json::to_value(found)?, global)?)
+    Ok(cli::print(&serde_json::to_value(found)?, global)?)
 }
 
-fn stop_jobs(stop: &StopArguments, global: &console::Global) -> Result<()> {
+fn stop_jobs(stop: &StopArguments, global: &cli::Global) -> Result<()> {
     let data = &stop.folder.data;
     let stopped = match &stop.job {
         Some(job) => vec![local::stop(data, job)?.name],
@@ -254,8 +254,8 @@ fn stop_jobs(stop: &StopArguments, global: &console::Global) -> Result<()> {
         }
     };
     match global.output() {
-        Output::Json | Output::Yaml => Ok(console::print(&json!({ "stopped": stopped }), global)?),
-        Output::Name => Ok(console::print_text(&lines(&stopped), global)?),
+        Output::Json | Output::Yaml => Ok(cli::print(&json!({ "stopped": stopped }), global)?),
+        Output::Name => Ok(cli::print_text(&lines(&stopped), global)?),
         Output::Table | Output::Wide if stop.all => {
             print(&format!("{} jobs stopped", stopped.len()))
         }

@@ -1,20 +1,20 @@
 //! `muster dev`: starts a whole cluster on this machine, with two example applications.
 //!
 //! Three control nodes and three agents run as processes on loopback, in a temporary or a given
-//! folder. `muster dev` only starts processes; for all other steps it runs the console's verbs, as
+//! folder. `muster dev` only starts processes; for all other steps it runs the CLI's verbs, as
 //! a user would.
 
 mod cluster;
-mod console;
 mod examples;
 mod processes;
 mod report;
+mod verbs;
 
 use crate::{
-    dev::{cluster::DevCluster, console::ConsoleRunner},
+    dev::{cluster::DevCluster, verbs::VerbRunner},
     errors::report,
 };
-use ::console::Failure;
+use ::cli::Failure;
 use anyhow::{Context, Result, bail};
 use std::{
     fs::{self, File},
@@ -56,7 +56,7 @@ const _: () = assert!(
 );
 
 /// Runs the cluster until Ctrl-C, or until the check is complete.
-pub(crate) fn run(arguments: &Arguments, global: &::console::Global) -> ExitCode {
+pub(crate) fn run(arguments: &Arguments, global: &::cli::Global) -> ExitCode {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => return report(&anyhow::Error::from(error), global),
@@ -67,7 +67,7 @@ pub(crate) fn run(arguments: &Arguments, global: &::console::Global) -> ExitCode
     }
 }
 
-async fn dev(arguments: &Arguments, global: &::console::Global) -> Result<()> {
+async fn dev(arguments: &Arguments, global: &::cli::Global) -> Result<()> {
     let temporary;
     let folder = match &arguments.data {
         Some(folder) => std::path::absolute(folder).context("name the data folder")?,
@@ -137,13 +137,13 @@ pub(crate) struct StartupTimes {
 async fn bring_up(cluster: &mut DevCluster, began: Instant) -> Result<StartupTimes> {
     cluster.start_nodes().await?;
     cluster.start_agents().await?;
-    let console = cluster.console();
-    deploy_examples(&console, &cluster.folder).await?;
+    let cli = cluster.cli();
+    deploy_examples(&cli, &cluster.folder).await?;
     let mut running = None;
     let mut shown = report::LiveTable::new();
     loop {
         cluster.check()?;
-        let view = report::ExamplesStatus::read(&console).await?;
+        let view = report::ExamplesStatus::read(&cli).await?;
         shown.draw(&view, began.elapsed());
         if view.running == examples::PARTITIONS && running.is_none() {
             running = Some(began.elapsed());
@@ -157,18 +157,18 @@ async fn bring_up(cluster: &mut DevCluster, began: Instant) -> Result<StartupTim
     }
 }
 
-async fn deploy_examples(console: &ConsoleRunner, folder: &Path) -> Result<()> {
+async fn deploy_examples(cli: &VerbRunner, folder: &Path) -> Result<()> {
     for example in examples::ALL {
         let source = example.unpack(&folder.join("examples"))?;
         let source = source.to_str().context("the data folder's path must be UTF-8")?;
-        let image = console.json(&["-t", cluster::TENANT, "image", "push", source]).await?;
+        let image = cli.json(&["-t", cluster::TENANT, "image", "push", source]).await?;
         let Some(digest) = image["digest"].as_str() else { bail!("the image has no digest") };
         let partitions = example.partitions.to_string();
         let flags =
             ["--name", example.name, "--cluster", cluster::NAME, "--partitions", &partitions];
         let mut words = vec!["-t", cluster::TENANT, "deploy", digest];
         words.extend(flags);
-        console.run(&words).await?;
+        cli.run(&words).await?;
     }
     Ok(())
 }

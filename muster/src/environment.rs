@@ -1,6 +1,6 @@
 //! Environment variables. Their values may be any bytes, such as a name in another encoding.
 
-use console::Failure;
+use cli::Failure;
 use std::{env, ffi::OsString, os::unix::ffi::OsStrExt};
 
 /// Beginning of the names of muster's own variables.

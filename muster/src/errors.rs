@@ -1,8 +1,8 @@
 //! The errors of `serve`, `agent`, `dev`, `guard`, `storage` and `what-if`, in the shape and with
 //! the exit codes of the console's errors.
 
-use agent::{RunError, enrol::EnrolError, local::LocalError};
-use console::{Failure, Global, exit};
+use agent::{RunError, credentials::enrol::EnrolError, host::local::LocalError};
+use cli::{Failure, Global, exit};
 use node::{
     ConfigError, InspectError, JoinError, NodeIdentityError, RecoverError, RejoinError,
     RestoreError, ServeError,

@@ -2,7 +2,7 @@
 //! guards before it parses the command line, because a guard needs a process without threads.
 
 use crate::errors::report;
-use console::{Failure, Global};
+use cli::{Failure, Global};
 use std::{path::PathBuf, process::ExitCode};
 
 /// Flags of `muster guard`.

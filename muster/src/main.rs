@@ -23,7 +23,7 @@ use std::process::ExitCode;
     muster status shop --wait=60s    wait until a deployment runs")]
 struct Muster {
     #[command(flatten)]
-    global: console::Global,
+    global: cli::Global,
     #[command(subcommand)]
     verb: Verb,
 }
@@ -44,7 +44,7 @@ enum Verb {
     /// Supervise one job; started by agents
     Guard(guard_verb::Arguments),
     #[command(flatten)]
-    Console(console::Verb),
+    Console(cli::Verb),
 }
 
 fn main() -> ExitCode {
@@ -55,7 +55,7 @@ fn main() -> ExitCode {
     // Open files of the shell would reach every job.
     close_fds::set_fds_cloexec(3, &[]);
     if let Err(failure) = environment::check(std::env::vars_os()) {
-        return failure.show(console::Output::asked_by(std::env::args_os().skip(1)));
+        return failure.show(cli::Output::asked_by(std::env::args_os().skip(1)));
     }
     let muster = match parsed() {
         Ok(muster) => Muster { global: muster.global.without_empty(), ..muster },
@@ -68,7 +68,7 @@ fn main() -> ExitCode {
         Verb::WhatIf(arguments) => what_if_verb::run(&arguments, &muster.global),
         Verb::Agent(arguments) => agent_verb::run(arguments, &muster.global),
         Verb::Guard(arguments) => guard_verb::run(&arguments, &muster.global),
-        Verb::Console(verb) => console::run(verb, muster.global),
+        Verb::Console(verb) => cli::run(verb, muster.global),
     }
 }
 
@@ -93,7 +93,7 @@ fn parsed() -> Result<Muster, clap::Error> {
 /// Prints an error of the command line: for people as clap formats it, for programs like every
 /// other error. Help and version are not errors.
 fn report_usage(error: &clap::Error) -> ExitCode {
-    let output = console::Output::asked_by(std::env::args_os().skip(1));
+    let output = cli::Output::asked_by(std::env::args_os().skip(1));
     if !error.use_stderr() || !output.is_structured() {
         error.exit();
     }
@@ -102,7 +102,7 @@ fn report_usage(error: &clap::Error) -> ExitCode {
     let lines: Vec<_> = lines.filter(|line| !line.is_empty()).collect();
     let message = lines.join(" ");
     let message = message.strip_prefix("error: ").unwrap_or(&message).to_owned();
-    console::Failure::usage(message, "see `muster VERB --help`").at("arguments").show(output)
+    cli::Failure::usage(message, "see `muster VERB --help`").at("arguments").show(output)
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use crate::{environment::variables, errors::report};
 use anyhow::Result;
-use console::{Failure, exit};
+use cli::{Failure, exit};
 use identity::{CertificateBundle, JoinToken, Principal};
 use node::{Config, LogFormat, NodeConfig, NodeJoinOptions, RestoreSource, StartMode};
 use std::{
@@ -74,14 +74,14 @@ pub(crate) struct Arguments {
 }
 
 /// Runs the node until a signal stops it.
-pub(crate) fn run(arguments: Arguments, global: &console::Global) -> ExitCode {
+pub(crate) fn run(arguments: Arguments, global: &cli::Global) -> ExitCode {
     match serve(arguments, global) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => report(&error, global),
     }
 }
 
-fn serve(arguments: Arguments, global: &console::Global) -> Result<()> {
+fn serve(arguments: Arguments, global: &cli::Global) -> Result<()> {
     let mut config = Config::load(arguments.config.as_deref(), variables(), flags(&arguments)?)?;
     if arguments.print_config {
         std::io::stdout().lock().write_all(config.to_toml().as_bytes())?;
@@ -128,7 +128,7 @@ fn serve(arguments: Arguments, global: &console::Global) -> Result<()> {
     node::start_logs(format, env::var(node::LOG_VARIABLE).ok().as_deref())?;
     // One thread gives more commits per second, with shorter tails, than several.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(node::serve(config, begin, node::asked_by_signal()))?;
+    runtime.block_on(node::serve(config, begin, Box::pin(node::asked_by_signal())))?;
     Ok(())
 }
 

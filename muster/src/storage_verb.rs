@@ -6,7 +6,7 @@ mod rejoin;
 
 use crate::errors::report;
 use anyhow::{Context, Result};
-use console::{Failure, exit};
+use cli::{Failure, exit};
 use node::FolderReport;
 use serde_json::{Value, json};
 use std::{
@@ -95,7 +95,7 @@ struct NodeFolder {
 const DAMAGED: u8 = 4;
 
 /// Runs a verb of `muster storage`.
-pub(crate) fn run(arguments: &Arguments, global: &console::Global) -> ExitCode {
+pub(crate) fn run(arguments: &Arguments, global: &cli::Global) -> ExitCode {
     let done = match &arguments.verb {
         Verb::Inspect(folder) => look(&folder.data, false, global),
         Verb::Verify(folder) => look(&folder.data, true, global),
@@ -110,7 +110,7 @@ pub(crate) fn run(arguments: &Arguments, global: &console::Global) -> ExitCode {
     }
 }
 
-fn look(data: &Path, deep: bool, global: &console::Global) -> Result<bool> {
+fn look(data: &Path, deep: bool, global: &cli::Global) -> Result<bool> {
     if !data.is_dir() {
         let message = format!("{} is not a folder", data.display());
         let remedy = "name the folder of `muster serve --data`";
@@ -122,11 +122,9 @@ fn look(data: &Path, deep: bool, global: &console::Global) -> Result<bool> {
     let report = runtime.block_on(node::inspect(data, scratch.path(), deep))?;
     let document = document(&report);
     let text = match global.output() {
-        console::Output::Json => serde_json::to_string_pretty(&document)?,
-        console::Output::Yaml => serde_saphyr::to_string(&document)?,
-        console::Output::Table | console::Output::Wide | console::Output::Name => {
-            tables(&document, deep)
-        }
+        cli::Output::Json => serde_json::to_string_pretty(&document)?,
+        cli::Output::Yaml => serde_saphyr::to_string(&document)?,
+        cli::Output::Table | cli::Output::Wide | cli::Output::Name => tables(&document, deep),
     };
     writeln!(std::io::stdout().lock(), "{}", text.trim_end())
         .context("write to standard output")?;

@@ -7,9 +7,9 @@ mod saved_runs;
 
 use crate::errors::report;
 use anyhow::{Context, Result};
-use console::{Failure, Global, exit};
-use rehearsal::{Timings, WhatIf, WhatIfReport};
+use cli::{Failure, Global, exit};
 use std::{path::PathBuf, process::ExitCode, time::Duration};
+use what_if::{Timings, WhatIf, WhatIfReport};
 
 /// Flags of `muster what-if`.
 #[derive(Debug, clap::Args)]
@@ -78,7 +78,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "SPAN", value_parser = with_unit, default_value = "1s", requires = "state")]
     start: Duration,
     /// Download speed of images, in bytes per second
-    #[arg(long, value_name = "BYTES", value_parser = console::bytes, default_value = "10MiB", requires = "state")]
+    #[arg(long, value_name = "BYTES", value_parser = cli::bytes, default_value = "10MiB", requires = "state")]
     fetch: u64,
     /// Lifetime of a host's lease: `lease.ttl_ms` of the control nodes
     #[arg(long, value_name = "SPAN", value_parser = with_unit, default_value = "20s", requires = "state")]
@@ -99,7 +99,7 @@ fn percent(text: &str) -> Result<f64, String> {
 fn with_unit(text: &str) -> Result<Duration, String> {
     match !text.is_empty() && text.bytes().all(|it| it.is_ascii_digit()) {
         true => Err(format!("the unit is missing: write {text}s, {text}m or {text}h")),
-        false => console::span(text),
+        false => cli::span(text),
     }
 }
 
@@ -151,7 +151,7 @@ fn run_what_if(arguments: &Arguments, global: &Global) -> Result<u8> {
     let (report, trace) = what_if.run(|thousandths, events| progress.show(thousandths, events));
     progress.end();
     if let Some(file) = &arguments.html {
-        let page = rehearsal::html_report(&report);
+        let page = what_if::html_report(&report);
         std::fs::write(file, page).with_context(|| format!("write {}", file.display()))?;
     }
     show(&report, (&trace, &saved_runs::command(&words, seed)), global)?;
@@ -205,27 +205,27 @@ fn show(report: &WhatIfReport, (trace, replay): (&str, &str), global: &Global) -
             document["trace"] = trace.lines().collect();
         }
         document["replay"] = replay.into();
-        return Ok(console::print(&document, global)?);
+        return Ok(cli::print(&document, global)?);
     }
     let mut text = trace.to_owned();
-    for line in rehearsal::summary(report) {
+    for line in what_if::summary(report) {
         text.push_str(&line);
         text.push('\n');
     }
     text.push('\n');
-    console::print_text(&text, global)?;
-    let rows = report.applications.iter().map(|it| rehearsal::row(report, it).to_vec());
-    console::print_table(&rehearsal::heading(), rows.collect(), global)?;
+    cli::print_text(&text, global)?;
+    let rows = report.applications.iter().map(|it| what_if::row(report, it).to_vec());
+    cli::print_table(&what_if::heading(), rows.collect(), global)?;
     let mut text = String::new();
-    if let Some(line) = rehearsal::note(report) {
+    if let Some(line) = what_if::note(report) {
         text.push_str(&format!("\n{line}\n"));
     }
-    for (what, things) in rehearsal::shortfalls(report) {
+    for (what, things) in what_if::shortfalls(report) {
         text.push_str(&format!("\n{what}\n"));
         for it in things {
             text.push_str(&format!("  {it}\n"));
         }
     }
     text.push_str(&format!("\nto print every event: {replay}\n"));
-    Ok(console::print_text(&text, global)?)
+    Ok(cli::print_text(&text, global)?)
 }

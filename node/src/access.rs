@@ -29,7 +29,7 @@ use rules::authorized;
 use stream_auth::CallAuth;
 pub(crate) use watch_quota::{ReservedBytes, WatchQuota, WatchSlot};
 
-use crate::{NodeContext, grpc_status};
+use crate::{NodeContext, rpc::grpc_status};
 use api::access::{RequiredScope, Requirement, TenantNamed};
 use consensus::Ledger;
 use identity::Principal;

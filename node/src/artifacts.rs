@@ -28,7 +28,7 @@ pub(crate) use errors::{field, of_store};
 pub(crate) use local_store::{Item, Source, StoredPart};
 pub(crate) use upload::Chunk;
 
-use crate::{NodeContext, grpc_status, raft_group::RaftGroup};
+use crate::{NodeContext, membership::raft_group::RaftGroup, rpc::grpc_status};
 use artifact::{Digest, Inspector};
 use bytes::Bytes;
 use consensus::Ledger;

@@ -4,7 +4,7 @@
 //! and simulation run the same services over a `MemoryLedger`. It proposes and reads for a caller
 //! within a deadline; the services decide what to propose.
 
-use crate::{Config, Folders, Peers, grpc_status};
+use crate::{Config, Folders, Peers, rpc::grpc_status};
 use consensus::{Ledger, Proposal};
 use identity::{Authority, Entropy};
 use model::{

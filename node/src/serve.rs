@@ -16,15 +16,15 @@ pub use error::ServeError;
 use crate::{
     Config, Folders, NodeContext, SystemClock,
     artifacts::Artifacts,
-    bootstrap::{bootstrap, save_client_file},
-    join::{Joiner, NodeJoinOptions},
-    node_identity::{LogStage, NodeIdentity, private_folder},
-    peers,
-    ports::{Listener, listen},
-    raft_group::{LedgerRaftGroup, RaftGroup},
-    renewal::Renewal,
-    restore::{RestoreSource, restore},
-    self_registration::SelfRegistration,
+    keys::node_identity::{LogStage, NodeIdentity, private_folder},
+    keys::renewal::Renewal,
+    membership::bootstrap::{bootstrap, save_client_file},
+    membership::join::{Joiner, NodeJoinOptions},
+    membership::peers,
+    membership::raft_group::{LedgerRaftGroup, RaftGroup},
+    membership::self_registration::SelfRegistration,
+    recovery::restore::{RestoreSource, restore},
+    rpc::ports::{Listener, listen},
     web::{self, PortParts, Web, WebService},
 };
 use actors::Actors;
@@ -32,6 +32,7 @@ use addresses::write_addresses;
 use api::Network;
 use consensus::{Peer, RaftLedger, StartError, StopReason};
 use folder::check_folder;
+use futures::future::BoxFuture;
 use identity::{CertificateBundle, Entropy, RotatingCertificate, SystemEntropy};
 use model::Clock;
 use open_files::limit_connections;
@@ -64,12 +65,22 @@ pub enum StartMode {
 
 /// Runs a control node on this machine until `until` resolves.
 ///
+/// The future is boxed so that the server is compiled in this crate, and not again in each caller.
+///
 /// # Errors
 /// See [`ServeError`], also if the ledger stopped by itself.
-pub async fn serve(
+pub fn serve(
     config: Config,
     mode: StartMode,
-    until: impl Future<Output = ()>,
+    until: BoxFuture<'static, ()>,
+) -> BoxFuture<'static, Result<(), ServeError>> {
+    Box::pin(run(config, mode, until))
+}
+
+async fn run(
+    config: Config,
+    mode: StartMode,
+    until: BoxFuture<'static, ()>,
 ) -> Result<(), ServeError> {
     let config = limit_connections(config, api::network::raise_open_files_limit());
     let folders = Folders::new(&config.node.data);

@@ -35,9 +35,9 @@ pub(crate) mod watch;
 use crate::{
     NodeContext,
     access::Granted,
-    consistency::{Consistency, ReadRequest},
-    grpc_status,
-    page::{Page, PageCache, PageRequest},
+    rpc::consistency::{Consistency, ReadRequest},
+    rpc::grpc_status,
+    rpc::page::{Page, PageCache, PageRequest},
 };
 use api::{reason::bad_field, v1};
 use consensus::Ledger;

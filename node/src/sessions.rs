@@ -18,7 +18,7 @@ mod tests;
 use crate::{
     NodeContext,
     config::SessionsConfig,
-    grpc_status,
+    rpc::grpc_status,
     service::inspect::{Branch, Part},
 };
 use api::v1;

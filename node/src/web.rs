@@ -12,7 +12,7 @@ mod rest;
 
 pub(crate) use port::{PortParts, WebService, open};
 
-use crate::{NodeContext, artifacts::Artifacts, raft_group::RaftGroup};
+use crate::{NodeContext, artifacts::Artifacts, membership::raft_group::RaftGroup};
 use api::BoxFuture;
 use bytes::Bytes;
 use consensus::Ledger;

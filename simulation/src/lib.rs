@@ -23,5 +23,5 @@ pub use fault_kinds::FaultKinds;
 pub use level::Level;
 pub use numbers::Numbers;
 pub use oracle::Violation;
-pub use rehearsal::script;
-use rehearsal::{machine, names, rng, trace};
+pub use what_if::script;
+use what_if::{machine, names, rng, trace};

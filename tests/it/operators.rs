@@ -182,5 +182,5 @@ fn damaged_log_names_one_remedy_and_exit_codes_match_the_docs() {
 
 /// The exit code for a hanging cluster comes from its definition: this test has no such cluster.
 mod console_exit {
-    pub(super) use console::exit::NOT_REACHED;
+    pub(super) use cli::exit::NOT_REACHED;
 }

@@ -13,7 +13,7 @@ const ALLOWED_IN: &[(&str, &[&str])] = &[
     ("bincode", &["storage"]),
     ("ractor", &["actors"]),
     ("prost", &["api"]),
-    ("tonic", &["api", "consensus", "agent", "console", "node"]),
+    ("tonic", &["api", "consensus", "agent", "cli", "node"]),
     ("rustls", &["identity"]),
     ("rcgen", &["identity"]),
     ("tokio-rustls", &["identity"]),
@@ -24,9 +24,9 @@ const ALLOWED_IN: &[(&str, &[&str])] = &[
     // children of the binary, not of an agent.
     ("nix", &["agent", "api", "muster"]),
     // Terminals, at both ends of `muster exec`.
-    ("rustix", &["agent", "console"]),
+    ("rustix", &["agent", "cli"]),
     ("criterion", &["bench"]),
-    ("clap", &["console", "muster"]),
+    ("clap", &["cli", "muster"]),
     ("anyhow", &["muster"]),
     ("rand", &["node"]),
     ("imbl", &["model"]),

@@ -19,7 +19,7 @@ const GIVE_REASONS: &[&str] = &[
     "agent/src/reconcile/failure.rs",
     "agent/src/reconcile/report.rs",
     "agent/src/executor.rs",
-    "model/src/deadlines.rs",
+    "model/src/state/deadlines.rs",
     "model/src/evolve/job.rs",
 ];
 
@@ -52,11 +52,11 @@ fn every_reason_of_a_job_is_documented_and_no_other() {
 }
 
 /// Crates that set reasons without a cluster: behind an exit code, or by `reason = `.
-const LOCAL_CRATES: &[&str] = &["console/src/", "muster/src/"];
+const LOCAL_CRATES: &[&str] = &["cli/src/", "muster/src/"];
 
 /// Files in which every word in capitals is such a reason.
 const LOCAL_REASONS: &[&str] =
-    &["muster/src/errors.rs", "node/src/recover.rs", "node/src/serve/error.rs"];
+    &["muster/src/errors.rs", "node/src/recovery/recover.rs", "node/src/serve/error.rs"];
 
 #[test]
 fn every_local_error_reason_is_documented_and_no_other() {

@@ -19,7 +19,6 @@ use sha2::{Digest, Sha256};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::cgroup::Cgroups;
 use crate::config::GuardsConfig;
 use crate::driver::{
     Capability, Cause, Containment, Driver, DriverError, DriverKind, GuardPhase, Isolation,
@@ -30,6 +29,7 @@ use crate::guard::container;
 use crate::guard::control::GuardRequest;
 use crate::guard::files::{self, LeaseFile, removed};
 use crate::guard::logs;
+use crate::host::cgroup::Cgroups;
 
 use self::detect::{detect_containers, detect_isolation};
 

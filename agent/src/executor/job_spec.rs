@@ -8,7 +8,7 @@ use storage::Disk;
 use super::{Executor, StartError};
 use crate::driver::{Cause, DriverError, DriverKind, JobSpec, SecretVariable};
 use crate::guard::spec::{JobLimits, LogLimits};
-use crate::naming::{self, DataFolder};
+use crate::host::naming::{self, DataFolder};
 
 /// Names with this prefix are reserved: the next agent reads them back.
 const RESERVED: &str = "MUSTER_";

@@ -16,7 +16,6 @@ use nix::sched::{CloneFlags, unshare};
 use nix::unistd::{getgid, getuid};
 use serde::{Deserialize, Serialize};
 
-use crate::cgroup::{Cgroups, JobCgroup};
 use crate::guard::GUARD;
 use crate::guard::container::Container;
 use crate::guard::fs_sandbox::FsAccess;
@@ -25,6 +24,7 @@ use crate::guard::init_process::InitProcess;
 use crate::guard::running_job::{Launched, RunningJob};
 use crate::guard::spec::{JobSpec, ModuleSpec};
 use crate::guard::state::{Containment, Isolation};
+use crate::host::cgroup::{Cgroups, JobCgroup};
 
 /// The job's init process, which owns all others.
 pub(crate) struct ExecJob {

@@ -23,7 +23,7 @@ use super::init::InitPlan;
 use super::init_process::InitProcess;
 use super::state::JobState;
 use super::{GUARD, files};
-use crate::local::ask;
+use crate::host::local::ask;
 
 /// Argument of the first process.
 pub(crate) const JOIN: &str = "--join";

@@ -9,7 +9,7 @@ use nix::sys::memfd::{MFdFlags, memfd_create};
 use serde::{Deserialize, Serialize};
 
 use super::spec::JobSpec;
-use crate::naming;
+use crate::host::naming;
 
 /// A variable of a job with the value of a secret.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]

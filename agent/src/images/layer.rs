@@ -16,7 +16,7 @@ use nix::unistd::{geteuid, mkfifo};
 use tar::{Archive, Entry, EntryType};
 
 use crate::guard::container::like;
-use crate::in_root::{Found, Root};
+use crate::images::in_root::{Found, Root};
 
 /// Marks a folder that hides those of lower layers.
 const OPAQUE: &str = "user.overlay.opaque";

@@ -24,7 +24,7 @@ use super::modules::{Description, lone_module, spec_of};
 use super::prune::prune;
 use super::{HostImages, ImageError};
 use crate::config::Config;
-use crate::control_nodes::ControlNodePool;
+use crate::control::nodes::ControlNodePool;
 use crate::driver::guarded::CACHE;
 use crate::guard::container::{DESCRIPTION, LAYERS};
 use crate::guard::files::removed;

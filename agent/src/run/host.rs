@@ -9,11 +9,11 @@ use tokio::time::sleep;
 
 use super::{AgentLoop, RECOVERIES_MAX, RunError};
 use crate::agent_state::{AgentState, Record};
-use crate::data_gc;
 use crate::driver::GuardPhase;
 use crate::executor::{ProbeResult, observed_job};
+use crate::host::data_gc;
+use crate::host::naming::{self, DataFolder};
 use crate::host_agent::add_component;
-use crate::naming::{self, DataFolder};
 use crate::reconcile::{Busy, ObservedJob, Step};
 
 /// Shown in the status of the host.

@@ -9,9 +9,9 @@ use storage::{Disk, Failpoint};
 use super::{AgentLoop, RunError};
 use crate::agent_state::{OrderSet, Record, SavedJob, StaleOrders};
 use crate::config::Config;
+use crate::control::session::SessionEvent;
 use crate::driver::Cause;
-use crate::naming::DataFolder;
-use crate::session::SessionEvent;
+use crate::host::naming::DataFolder;
 
 impl<D: Disk> AgentLoop<D> {
     /// Handles one session event.

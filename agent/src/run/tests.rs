@@ -113,7 +113,7 @@ fn control_nodes(clock: &Arc<dyn Clock>) -> ControlNodePool {
     let issue = Issue { principal, serial, now_ms, server_names: Vec::new() };
     let certificate = authority.sign(request.request_pem(), &issue).unwrap();
     let bundle = request.complete(&certificate, &authority.certificate_pem()).unwrap();
-    let wire = (crate::enrol::time_of(clock), api::network::GrpcConfig::default());
+    let wire = (crate::credentials::enrol::time_of(clock), api::network::GrpcConfig::default());
     ControlNodePool::new(Tcp::default(), &bundle, wire, (Vec::new(), 8)).unwrap()
 }
 

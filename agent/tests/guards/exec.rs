@@ -4,12 +4,12 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use agent::cgroup::{Cgroups, Controller};
 use agent::driver::conformance::{self, must, name, until};
 use agent::driver::{
     Cause, Driver, DriverError, DriverKind, ExitReason, GuardPhase, JobState, SecretVariable,
 };
 use agent::guard::spec::{LogLimits, OnDisconnect};
+use agent::host::cgroup::{Cgroups, Controller};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 

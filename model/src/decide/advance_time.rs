@@ -1,7 +1,7 @@
 //! `AdvanceTime`: applies the changes whose deadline has passed. Without any it changes nothing.
 
 use super::{Decided, Decision, done};
-use crate::{Assignment, DueItem, Event, JobKey, Name, deadlines, limits::ITEMS_MAX};
+use crate::{Assignment, DueItem, Event, JobKey, Name, limits::ITEMS_MAX, state::deadlines};
 
 impl Decision<'_> {
     pub(super) fn advance_time(&mut self, tenant: &Name) -> Decided {

@@ -3,8 +3,8 @@
 use super::Decision;
 use crate::{
     Application, Context, Draft, DriverKind, Labels, Meta, Name, Rejection, Resources, Value,
+    common::feature_level::LEVEL_USER_REVISION,
     event::WrittenMeta,
-    feature_level::LEVEL_USER_REVISION,
     limits::{
         ANNOTATIONS_MAX_BYTES, CPU_MAX_MILLIS, ENV_MAX, ENV_MAX_BYTES, LABELS_MAX,
         MEMORY_MAX_BYTES, PARTITIONS_MAX, VERSION_MAX_BYTES,

@@ -6,8 +6,8 @@
 use super::{Decision, waiting_on};
 use crate::{
     Assignment, Contact, Counts, DeploymentState, Event, Key, Name, PlantedBug,
-    index::{Pair, Triple},
-    rollup,
+    deployment::rollup,
+    state::index::{Pair, Triple},
 };
 use std::collections::BTreeMap;
 

@@ -96,7 +96,7 @@ impl Decision<'_> {
     }
 
     fn images_of(&self, tenant: &Name, spec: &DeploymentSpec) -> BTreeSet<Digest> {
-        crate::workload::applications(&self.state, tenant, spec)
+        crate::deployment::workload::applications(&self.state, tenant, spec)
             .into_iter()
             .map(|(_, it)| it.image)
             .collect()

@@ -4,7 +4,7 @@ use super::{Decided, Decision, check, done};
 use crate::{
     Contact, Digest, Draft, Event, Host, HostProfile, HostState, Key, Name, NodeId, OnDisconnect,
     PlantedBug, Rejection, Reply, State,
-    feature_level::LEVEL_JOINED_HOSTS,
+    common::feature_level::LEVEL_JOINED_HOSTS,
     limits::{COMPONENTS_MAX, FACT_MAX_BYTES, HOST_ADDRESSES_MAX, HOST_PATHS_MAX, TEXT_MAX_BYTES},
     rejection::Code,
 };

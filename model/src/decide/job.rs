@@ -4,10 +4,10 @@ use super::{Decided, Decision, check, rollout_allowance};
 use crate::{
     Assign, Assignment, Event, Job, JobKey, Name, OnDisconnect, Placement, PlantedBug, Rejection,
     Removal, Reply, Retirement, Revision, Slot, State, expected_workload, feasible,
-    index::{in_contact, is_replaceable},
-    job_counts::{JobHealth, job_health},
+    job::counts::{JobHealth, job_health},
     limits::TEXT_MAX_BYTES,
     rejection::Code,
+    state::index::{in_contact, is_replaceable},
 };
 
 /// Most copies of a `replace` job, including those on lost hosts.

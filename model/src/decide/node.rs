@@ -2,7 +2,7 @@
 
 use super::{Decided, Decision, check, done};
 use crate::{
-    Caller, Contact, Event, Name, NodeId, Rejection, feature_level::LEVEL_REMOVED_NODES,
+    Caller, Contact, Event, Name, NodeId, Rejection, common::feature_level::LEVEL_REMOVED_NODES,
     limits::ADDRESS_MAX_BYTES, rejection::Code,
 };
 
@@ -146,7 +146,7 @@ fn address(text: &str, field: &str) -> Result<(), Rejection> {
 mod tests {
     use crate::{
         Caller, Command, FEATURE_LEVEL_MAX, Name, NodeId, Outcome, Stamp, State, Timestamp,
-        feature_level::LEVEL_REMOVED_NODES, limits::REMOVED_NODES_MAX,
+        common::feature_level::LEVEL_REMOVED_NODES, limits::REMOVED_NODES_MAX,
     };
 
     fn ask(state: &mut State, feature_level: u32, caller: Caller, command: &Command) -> Outcome {

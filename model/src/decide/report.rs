@@ -3,8 +3,8 @@
 use super::{Decided, Decision, check};
 use crate::{
     Current, Event, JobError, JobKey, Name, Phase, Placement, PlantedBug, Rejection, Removal,
-    Reply, Report, ReportNumber, feature_level::LEVEL_WAVES, limits::TEXT_MAX_BYTES, ports,
-    rejection::Code, workload::keeps_place,
+    Reply, Report, ReportNumber, common::feature_level::LEVEL_WAVES,
+    deployment::workload::keeps_place, job::ports, limits::TEXT_MAX_BYTES, rejection::Code,
 };
 
 /// Reason of an agent that found another program at a port of the job.

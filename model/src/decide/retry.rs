@@ -4,11 +4,11 @@
 use super::{Decided, Decision, check, done};
 use crate::{
     DriverKind, Event, JobKey, Name, Obstacle, Phase,
-    feature_level::LEVEL_EXEC,
-    job_counts::is_retryable,
+    common::feature_level::LEVEL_EXEC,
+    deployment::rollup::troubled_or_retrying,
+    job::counts::is_retryable,
     limits::{ITEMS_MAX, TEXT_MAX_BYTES},
     rejection::Code,
-    rollup::troubled_or_retrying,
 };
 
 impl Decision<'_> {

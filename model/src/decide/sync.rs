@@ -3,13 +3,14 @@
 use super::{Decided, Decision};
 use crate::{
     Event, Job, JobKey, OnDisconnect, Placement, PlantedBug, Rejection, Removal, Reply, Retirement,
-    State, Workload, expected_workload,
-    feasible::{able, fits},
-    feature_level::LEVEL_VISIBLE_DOWN,
-    job_counts::{JobCounts, JobHealth, job_health},
-    ports,
+    State, Workload,
+    common::feature_level::LEVEL_VISIBLE_DOWN,
+    deployment::workload::{self, CopyEnd, SyncStep, step, superfluous},
+    expected_workload,
+    job::counts::{JobCounts, JobHealth, job_health},
+    job::feasible::{able, fits},
+    job::ports,
     rejection::Code,
-    workload::{self, CopyEnd, SyncStep, step, superfluous},
 };
 
 /// More steps than any job needs: a guard against an endless loop.

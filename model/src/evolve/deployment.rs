@@ -5,8 +5,8 @@ use crate::{
     Added, Application, Condition, Copies, Counts, Deployment, DeploymentCluster,
     DeploymentRevision, DeploymentSpec, DeploymentState, Indicator, Meta, Name, Package, State,
     Status, Summary, Version,
+    common::feature_level::{LEVEL_FROZEN_PARTITIONS, LEVEL_WAVES},
     event::WrittenMeta,
-    feature_level::{LEVEL_FROZEN_PARTITIONS, LEVEL_WAVES},
     limits::REVISIONS_MAX,
     release::CERTIFIED,
 };

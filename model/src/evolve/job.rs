@@ -3,8 +3,8 @@
 use super::StateWriter;
 use crate::{
     Added, Assignment, ExecRecord, Job, JobKey, Name, Phase, Placement, PortNumbers, Scheduled,
-    State, Trouble, Uid, Workload, deadlines::PROGRESS_DEADLINE, expected_workload,
-    feature_level::LEVEL_WAVES, job_counts, ports,
+    State, Trouble, Uid, Workload, common::feature_level::LEVEL_WAVES, expected_workload,
+    job::counts, job::ports, state::deadlines::PROGRESS_DEADLINE,
 };
 
 /// `Trouble::reason` of a job that fits on no host.
@@ -15,9 +15,9 @@ impl StateWriter<'_> {
     /// while it runs it, it has no trouble.
     fn change_job(&mut self, key: &JobKey, change: impl FnOnce(&mut Job)) {
         let Some(mut job) = self.state.jobs.get(key).cloned() else { return };
-        let ran = job_counts::runs_current_spec(&job);
+        let ran = counts::runs_current_spec(&job);
         change(&mut job);
-        let runs = job_counts::runs_current_spec(&job);
+        let runs = counts::runs_current_spec(&job);
         if ran && !runs {
             job.progress_since = self.context.time;
         }
@@ -203,7 +203,7 @@ impl StateWriter<'_> {
             job.trouble = None;
             job.progress_since = now;
             for placement in &mut job.placements {
-                if placement.scheduled.active && !job_counts::runs_current_order(placement) {
+                if placement.scheduled.active && !counts::runs_current_order(placement) {
                     placement.scheduled.revision = revision;
                 }
             }
@@ -216,7 +216,7 @@ impl StateWriter<'_> {
         self.change_job(key, |job| {
             let before = job.trouble.take();
             let mut text = "does not run as asked within the progress deadline".to_owned();
-            if let Some(error) = job_counts::worst_error(job).filter(|_| says_why) {
+            if let Some(error) = counts::worst_error(job).filter(|_| says_why) {
                 text = format!("{text}: {}: {}", error.reason, error.text);
             }
             job.trouble = Some(Box::new(Trouble {

@@ -3,7 +3,7 @@
 use super::{StateWriter, deployment::workload_fields};
 use crate::{
     Added, Deployment, DeploymentCluster, DeploymentState, EarlierSpec, Name, OnFailure, Revision,
-    Rollout, RolloutPhase, RolloutStep, index::Triple, rollout::awaited,
+    Rollout, RolloutPhase, RolloutStep, deployment::rollout::awaited, state::index::Triple,
 };
 use std::collections::BTreeSet;
 

@@ -6,7 +6,7 @@
 use super::{Certification, ReleaseKey};
 use crate::{
     Certifiers, Cluster, Deployment, DeploymentCluster, DeploymentSpec, Name, ObjectKind,
-    ObjectSpec, PRODUCTION, PlantedBug, Policy, PolicyMode, State, index::Triple,
+    ObjectSpec, PRODUCTION, PlantedBug, Policy, PolicyMode, State, state::index::Triple,
 };
 
 /// The kind of the condition with which a deployment is flagged.

@@ -1,11 +1,11 @@
 //! The cluster of `muster dev`: three control nodes, three agents, one tenant, one cluster.
 
 use super::{
-    console::ConsoleRunner,
     processes::{DevProcess, RESTARTS_MAX, stop, stop_jobs},
     report::say,
+    verbs::VerbRunner,
 };
-use ::console::{Failure, exit};
+use ::cli::{Failure, exit};
 use anyhow::{Context, Result, bail};
 use identity::CertificateBundle;
 use serde_json::Value;
@@ -35,7 +35,7 @@ pub(crate) struct DevCluster {
     pub(crate) nodes: Vec<DevProcess>,
     /// Agents.
     pub(crate) agents: Vec<DevProcess>,
-    /// The operator's folder of another development cluster, which the console used before this one started.
+    /// The operator's folder of another development cluster, which the CLI used before this one started.
     pub(crate) other: Option<PathBuf>,
 }
 
@@ -44,10 +44,10 @@ impl DevCluster {
         Self { folder: folder.to_owned(), nodes: Vec::new(), agents: Vec::new(), other: None }
     }
 
-    /// Returns a console with the identity of the first operator.
-    pub(crate) fn console(&self) -> ConsoleRunner {
+    /// Returns a cli with the identity of the first operator.
+    pub(crate) fn cli(&self) -> VerbRunner {
         let servers = (1..=SIZE).filter_map(|n| self.kept_addr(n, "client")).collect();
-        ConsoleRunner { identity: self.folder.join("node-1").join("admin"), servers }
+        VerbRunner { identity: self.folder.join("node-1").join("admin"), servers }
     }
 
     /// Starts the control nodes. The first one creates the cluster, the others join with tokens.
@@ -94,12 +94,12 @@ impl DevCluster {
     /// Starts the agents and adds them to the cluster. Resources of an earlier start are not
     /// changed.
     pub(crate) async fn start_agents(&mut self) -> Result<()> {
-        let console = self.console();
-        if !names(&console, "tenants").await?.iter().any(|it| it == TENANT) {
-            console.run(&["tenant", "create", TENANT]).await?;
+        let cli = self.cli();
+        if !names(&cli, "tenants").await?.iter().any(|it| it == TENANT) {
+            cli.run(&["tenant", "create", TENANT]).await?;
         }
-        let registered = names(&console, "hosts").await?;
-        let servers = console.servers.join(",");
+        let registered = names(&cli, "hosts").await?;
+        let servers = cli.servers.join(",");
         let hosts: Vec<_> = (1..=SIZE).map(|n| format!("edge-{n}")).collect();
         for (index, host) in hosts.iter().enumerate() {
             let folder = self.folder.join(host);
@@ -119,7 +119,7 @@ impl DevCluster {
             }
             let zone = format!("zone-{}", index + 1);
             if !registered.contains(host) {
-                console.run(&["-t", TENANT, "host", "register", host, "--zone", &zone]).await?;
+                cli.run(&["-t", TENANT, "host", "register", host, "--zone", &zone]).await?;
             }
             if !known {
                 let token = self.token(&["--kind", "agent", "--tenant", TENANT]).await?;
@@ -129,13 +129,11 @@ impl DevCluster {
             self.agents.push(DevProcess::start(host, &folder, &words)?);
         }
         for host in &hosts {
-            self.connected(&console, host).await?;
+            self.connected(&cli, host).await?;
         }
-        if !names(&console, "clusters").await?.iter().any(|it| it == NAME) {
+        if !names(&cli, "clusters").await?.iter().any(|it| it == NAME) {
             let processes = hosts.join(",");
-            console
-                .run(&["-t", TENANT, "cluster", "create", NAME, "--members", &processes])
-                .await?;
+            cli.run(&["-t", TENANT, "cluster", "create", NAME, "--members", &processes]).await?;
         }
         Ok(())
     }
@@ -176,8 +174,8 @@ impl DevCluster {
         if let Err(error) = all.try_for_each(DevProcess::check) {
             return error;
         }
-        let console = self.console();
-        let seen = match timeout(limit, console.run(&["-t", TENANT, "get", "jobs"])).await {
+        let cli = self.cli();
+        let seen = match timeout(limit, cli.run(&["-t", TENANT, "get", "jobs"])).await {
             Ok(Ok(table)) => table,
             Ok(Err(error)) => format!("{error:#}"),
             Err(_) => "the control nodes did not answer".to_owned(),
@@ -201,7 +199,7 @@ impl DevCluster {
         let uses = (RESTARTS_MAX + 1).to_string();
         let mut words = vec!["token", "create", "--uses", &uses];
         words.extend_from_slice(flags);
-        let token: Value = self.console().json(&words).await?;
+        let token: Value = self.cli().json(&words).await?;
         token["token"].as_str().map(str::to_owned).context("`muster token create` printed no token")
     }
 
@@ -214,10 +212,10 @@ impl DevCluster {
         Ok(())
     }
 
-    async fn connected(&mut self, console: &ConsoleRunner, host: &str) -> Result<()> {
+    async fn connected(&mut self, cli: &VerbRunner, host: &str) -> Result<()> {
         loop {
             self.check()?;
-            let seen = console.json(&["-t", TENANT, "get", "hosts"]).await?;
+            let seen = cli.json(&["-t", TENANT, "get", "hosts"]).await?;
             let Some(hosts) = seen["items"].as_array() else { bail!("no list of hosts") };
             let is_it =
                 |it: &Value| it["meta"]["name"] == host && it["contact"]["state"] == "CONNECTED";
@@ -255,24 +253,24 @@ impl DevCluster {
         self.kept_addr(1, "web").unwrap_or_default()
     }
 
-    /// Stores where the console finds this cluster by default.
+    /// Stores where the CLI finds this cluster by default.
     fn announce(&mut self) -> Result<()> {
         let admin = self.folder.join("node-1").join("admin");
-        self.other = ::console::running_dev().filter(|other| *other != admin && is_running(other));
-        let console = self.console();
+        self.other = ::cli::running_dev().filter(|other| *other != admin && is_running(other));
+        let cli = self.cli();
         let client = admin.join("client.json");
         let text = fs::read_to_string(&client).unwrap_or_else(|_| "{}".into());
         let mut known: Value = serde_json::from_str(&text).context("parse client.json")?;
-        known["servers"] = console.servers.into();
+        known["servers"] = cli.servers.into();
         known["tenant"] = TENANT.into();
         fs::write(&client, known.to_string()).context("write client.json")?;
-        ::console::announce_dev(&admin).context("store the cluster's address for the console")
+        ::cli::announce_dev(&admin).context("store the cluster's address for the CLI")
     }
 }
 
 /// Returns the names of all resources of a kind.
-async fn names(console: &ConsoleRunner, kind: &str) -> Result<Vec<String>> {
-    let listed = console.json(&["-t", TENANT, "get", kind]).await?;
+async fn names(cli: &VerbRunner, kind: &str) -> Result<Vec<String>> {
+    let listed = cli.json(&["-t", TENANT, "get", kind]).await?;
     let Some(rows) = listed["items"].as_array() else { bail!("no list of {kind}") };
     Ok(rows.iter().filter_map(|row| Some(row["meta"]["name"].as_str()?.to_owned())).collect())
 }
@@ -283,14 +281,13 @@ fn has_joined(folder: &Path) -> bool {
     CertificateBundle::exists(&folder.join("identity"))
 }
 
-/// Lets the console use the other development cluster again, if it used this one and the other still runs.
+/// Lets the CLI use the other development cluster again, if it used this one and the other still runs.
 fn retire_announcement(folder: &Path, other: Option<&Path>) {
-    ::console::retire_dev(&folder.join("node-1").join("admin"));
-    if let Some(other) =
-        other.filter(|other| ::console::running_dev().is_none() && is_running(other))
-        && let Err(error) = ::console::announce_dev(other)
+    ::cli::retire_dev(&folder.join("node-1").join("admin"));
+    if let Some(other) = other.filter(|other| ::cli::running_dev().is_none() && is_running(other))
+        && let Err(error) = ::cli::announce_dev(other)
     {
-        say(&format!("the console does not find the other development cluster: {error}"));
+        say(&format!("the CLI does not find the other development cluster: {error}"));
     }
 }
 

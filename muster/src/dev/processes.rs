@@ -1,7 +1,7 @@
 //! The processes of a development cluster. They start in order and stop in reverse order.
 
 use super::report::say;
-use ::console::{Failure, exit};
+use ::cli::{Failure, exit};
 use anyhow::{Context, Result};
 use nix::{
     sys::signal::{Signal, kill},
@@ -166,12 +166,12 @@ pub(crate) async fn stop(mut processes: Vec<DevProcess>) {
 pub(crate) fn stop_jobs(folders: &[PathBuf]) {
     let deadline = Instant::now() + STOP_JOBS_TIMEOUT;
     for folder in folders {
-        let jobs = agent::local::guard_pids(folder).unwrap_or_default();
+        let jobs = agent::host::local::guard_pids(folder).unwrap_or_default();
         for (job, pid) in jobs {
             let left = deadline.saturating_duration_since(Instant::now());
             if left < STOP_JOB_LONGEST {
                 send(pid, Signal::SIGKILL);
-            } else if let Err(error) = agent::local::stop(folder, &job) {
+            } else if let Err(error) = agent::host::local::stop(folder, &job) {
                 say(&format!("{job} does not stop and is killed: {error}"));
                 send(pid, Signal::SIGKILL);
             }

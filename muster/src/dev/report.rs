@@ -3,9 +3,9 @@
 use super::{
     StartupTimes,
     cluster::{DevCluster, NAME, TENANT},
-    console::ConsoleRunner,
     examples,
     processes::resident_bytes,
+    verbs::VerbRunner,
 };
 use anyhow::{Context, Result};
 use node::NodeFile;
@@ -23,7 +23,7 @@ pub(crate) fn say(line: &str) {
     let _ = writeln!(std::io::stderr().lock(), "{line}");
 }
 
-/// The status of the examples, as the console reports it.
+/// The status of the examples, as the CLI reports it.
 #[derive(Debug)]
 pub(crate) struct ExamplesStatus {
     rows: Vec<[String; 5]>,
@@ -34,9 +34,9 @@ pub(crate) struct ExamplesStatus {
 }
 
 impl ExamplesStatus {
-    pub(crate) async fn read(console: &ConsoleRunner) -> Result<Self> {
-        let jobs = console.json(&["-t", TENANT, "get", "jobs"]).await?;
-        let deployments = console.json(&["-t", TENANT, "get", "deployments"]).await?;
+    pub(crate) async fn read(cli: &VerbRunner) -> Result<Self> {
+        let jobs = cli.json(&["-t", TENANT, "get", "jobs"]).await?;
+        let deployments = cli.json(&["-t", TENANT, "get", "deployments"]).await?;
         // A restarted cluster may have other deployments too.
         let own = |name: &Value| examples::ALL.iter().any(|it| *name == it.name);
         let jobs = items(&jobs).iter().filter(|job| own(&job["key"]["deployment"]));
@@ -164,7 +164,7 @@ pub(crate) fn measure(cluster: &DevCluster, times: &StartupTimes) -> Value {
     };
     let mut guards = serde_json::Map::new();
     for process in &cluster.agents {
-        for (job, pid) in agent::local::guard_pids(&process.folder).unwrap_or_default() {
+        for (job, pid) in agent::host::local::guard_pids(&process.folder).unwrap_or_default() {
             guards.insert(format!("{}/{job}", process.name), json!(resident_bytes(pid)));
         }
     }
@@ -185,9 +185,9 @@ fn seconds(duration: Duration) -> f64 {
 }
 
 /// Prints the measurements of a check to standard output.
-pub(crate) fn print_check(measured: &Value, global: &::console::Global) -> Result<()> {
+pub(crate) fn print_check(measured: &Value, global: &::cli::Global) -> Result<()> {
     if global.output().is_structured() {
-        return Ok(::console::print(measured, global)?);
+        return Ok(::cli::print(measured, global)?);
     }
     let mut out = std::io::stdout().lock();
     writeln!(

@@ -2,7 +2,7 @@
 
 use crate::{environment::variables, serve_verb::reuse_addresses};
 use anyhow::{Context, Result};
-use console::{Failure, Global, Output, exit};
+use cli::{Failure, Global, Output, exit};
 use node::{Config, NodeIdentityError};
 use serde_json::json;
 use std::{

@@ -1,7 +1,7 @@
 //! `muster storage recover`: continues with one control node after a majority is lost for good.
 
 use anyhow::{Context, Result};
-use console::{Global, Output};
+use cli::{Global, Output};
 use serde_json::{Value, json};
 use std::{io::Write, path::PathBuf};
 

@@ -3,7 +3,7 @@
 
 use crate::{environment::variables, serve_verb::reuse_addresses};
 use anyhow::{Context, Result};
-use console::{ControlNode, ControlNodes, Failure, Global, Output, exit};
+use cli::{ControlNode, ControlNodes, Failure, Global, Output, exit};
 use node::{Config, NodeJoinOptions, Rejoin};
 use serde_json::{Value, json};
 use std::{

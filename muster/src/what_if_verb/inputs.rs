@@ -2,14 +2,14 @@
 
 use super::{Arguments, UNTIL_MAX, progress, saved_runs};
 use anyhow::{Context, Result};
-use console::{Failure, Global, exit};
-use rehearsal::{
-    Name, State, SyntheticCluster, UnknownName, WhatIf,
-    script::{Script, ScriptError},
-};
+use cli::{Failure, Global, exit};
 use std::{
     path::{Path, PathBuf},
     time::Duration,
+};
+use what_if::{
+    Name, State, SyntheticCluster, UnknownName, WhatIf,
+    script::{Script, ScriptError},
 };
 
 /// Synthetic clusters with this many hosts take seconds to start.
@@ -57,7 +57,7 @@ pub(super) fn state(arguments: &Arguments, global: &Global) -> Result<(State, Op
     let folder = tempfile::TempDir::with_prefix("muster-sim-").context("create a folder")?;
     let runs_folder = saved_runs::folder();
     let file = runs_folder.as_deref().unwrap_or(folder.path()).join("rehearsed-now");
-    let taken = console::take_backup(&file, global)?;
+    let taken = cli::take_backup(&file, global)?;
     match runs_folder.and_then(|runs_folder| {
         saved_runs::keep_live_state(&runs_folder, &file, taken.revision).ok()
     }) {
@@ -101,7 +101,7 @@ fn missing(
     UnknownName { clause, noun, name, known }: UnknownName,
     tenant: Option<&Name>,
 ) -> Failure {
-    let near = console::nearest(&name, known.iter().map(String::as_str));
+    let near = cli::nearest(&name, known.iter().map(String::as_str));
     let remedy = match (near, known.as_slice()) {
         (Some(near), _) => format!("did you mean {noun}={near}?"),
         (None, []) => format!("the state has no {noun}"),
@@ -127,9 +127,9 @@ pub(super) fn changes(
     arguments: &Arguments,
     state: &State,
     global: &Global,
-) -> Result<Vec<(Duration, rehearsal::Command)>> {
+) -> Result<Vec<(Duration, what_if::Command)>> {
     let Some(file) = &arguments.apply else { return Ok(Vec::new()) };
-    let documents = console::read_manifests(file, || {
+    let documents = cli::read_manifests(file, || {
         // A synthetic cluster has its own tenant, so MUSTER_TENANT does not apply.
         tenant(state, global.tenant.as_ref().filter(|_| arguments.hosts.is_none()))
     })?;

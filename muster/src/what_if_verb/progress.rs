@@ -35,7 +35,7 @@ impl Progress {
         }
         self.shown = Instant::now();
         let over = self.until.mul_f64(thousandths as f64 / 1_000.0);
-        let over = rehearsal::span(u64::try_from(over.as_millis()).unwrap_or(0));
+        let over = what_if::span(u64::try_from(over.as_millis()).unwrap_or(0));
         let line = format!("simulated {over}, {} %, {events} events", thousandths / 10);
         let mut err = std::io::stderr().lock();
         // Standard error may be closed.

@@ -5,7 +5,7 @@
 use super::Arguments;
 use anyhow::Result;
 use clap::Parser;
-use console::{Failure, Global, exit};
+use cli::{Failure, Global, exit};
 use serde::{Deserialize, Serialize};
 use std::{
     fs, io,
@@ -42,7 +42,7 @@ pub(super) struct SavedCommand {
 
 /// Returns the folder of the saved runs; `None` for users without a home folder.
 pub(super) fn folder() -> Option<PathBuf> {
-    let folder = console::config_folder()?;
+    let folder = cli::config_folder()?;
     fs::DirBuilder::new().recursive(true).mode(0o700).create(&folder).ok()?;
     Some(folder)
 }

@@ -9,7 +9,7 @@ use super::{
     request_budget::MeteredBody,
     response_memory,
 };
-use crate::{NodeContext, grpc_status};
+use crate::{NodeContext, rpc::grpc_status};
 use api::access::{RequiredScope, Requirement};
 use consensus::Ledger;
 use identity::Principal;

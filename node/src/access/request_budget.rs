@@ -5,7 +5,7 @@
 //!
 //! Rejects requests over the memory limit. They have no effect.
 
-use crate::grpc_status;
+use crate::rpc::grpc_status;
 use hyper::body::{Body as HttpBody, Bytes, Frame, SizeHint};
 use std::{
     pin::Pin,

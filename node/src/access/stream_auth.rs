@@ -5,7 +5,7 @@
 //! certificate ends running streams too.
 
 use super::{Denied, Granted, authorized};
-use crate::{NodeContext, grpc_status};
+use crate::{NodeContext, rpc::grpc_status};
 use api::{BoxStream, access::Requirement};
 use consensus::Ledger;
 use futures::{StreamExt, stream};

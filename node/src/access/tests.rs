@@ -128,10 +128,10 @@ fn expected(path: &str, requirement: &Requirement, who: &TestCaller) -> Expected
 
 /// Reasons that only the access layer uses.
 const ACCESS_REASONS: [&str; 4] = [
-    crate::grpc_status::CERTIFICATE,
-    crate::grpc_status::CALLER,
-    crate::grpc_status::ROLE,
-    crate::grpc_status::UNKNOWN_TENANT,
+    crate::rpc::grpc_status::CERTIFICATE,
+    crate::rpc::grpc_status::CALLER,
+    crate::rpc::grpc_status::ROLE,
+    crate::rpc::grpc_status::UNKNOWN_TENANT,
 ];
 
 /// Methods whose valid request fails in this test, because the agent, the other nodes, the

@@ -9,7 +9,7 @@
 //! not read cannot exceed its limit, however much is written.
 
 use super::quota::{QuotaOwner, QuotaSlot, Quotas};
-use crate::{WatchConfig, grpc_status};
+use crate::{WatchConfig, rpc::grpc_status};
 use model::{Caller, Class, Name};
 use std::{mem, sync::Arc};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};

@@ -1,6 +1,6 @@
 //! gRPC statuses of image errors, and the application that an image describes.
 
-use crate::{artifacts::local_store::TakeError, grpc_status};
+use crate::{artifacts::local_store::TakeError, rpc::grpc_status};
 use api::{reason::bad_field, status::FieldError, v1};
 use artifact::{
     Digest, StoreError,

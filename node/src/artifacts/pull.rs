@@ -162,7 +162,7 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         let context = &self.inner.context;
         let decided = context.decided(copy.operator.clone(), None, command, deadline).await?;
         let applied = context.ledger.wait_for(decided.0, deadline).await;
-        applied.map(drop).map_err(|error| crate::grpc_status::of_ledger(&error))
+        applied.map(drop).map_err(|error| crate::rpc::grpc_status::of_ledger(&error))
     }
 
     /// Copies a manifest with all that it names, and adds their names to `items`. Of an index, only the images for the
@@ -274,14 +274,15 @@ fn of_upstream(error: UpstreamError) -> Status {
             let remedy = "correct the name, or push the image; for a private one, apply a Registry with credentials";
             let rejection = model::rejection::Code::UnknownContent.reject(error.to_string());
             let rejection = model::Rejection { remedy: remedy.to_owned(), ..rejection };
-            crate::grpc_status::of_rejection(&rejection.at("reference"))
+            crate::rpc::grpc_status::of_rejection(&rejection.at("reference"))
         }
         UpstreamError::Failed { .. } => {
             let message = format!("cannot fetch the image: {error}");
             let remedy = "correct the name, connect the control nodes with that registry, or push the image here";
             let class = model::Class::FailedPrecondition;
-            let rejection = crate::grpc_status::rejection(class, REGISTRY_FAILED, &message, remedy);
-            crate::grpc_status::of_rejection(&rejection.at("reference"))
+            let rejection =
+                crate::rpc::grpc_status::rejection(class, REGISTRY_FAILED, &message, remedy);
+            crate::rpc::grpc_status::of_rejection(&rejection.at("reference"))
         }
     }
 }

@@ -141,7 +141,9 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         };
         let message =
             format!("there is no {tenant}/{inner}:{}; the repository {has}", reference.tag);
-        Err(crate::grpc_status::of_rejection(&Code::UnknownContent.reject(message).at("reference")))
+        Err(crate::rpc::grpc_status::of_rejection(
+            &Code::UnknownContent.reject(message).at("reference"),
+        ))
     }
 
     /// The copy of another registry's image.
@@ -359,7 +361,7 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         let caller = Caller::Node(context.node_id);
         let (revision, _) = context.decided(caller, request_id, command, deadline).await?;
         let applied = context.ledger.wait_for(revision, deadline).await;
-        applied.map_err(|error| crate::grpc_status::of_ledger(&error))?;
+        applied.map_err(|error| crate::rpc::grpc_status::of_ledger(&error))?;
         self.image(item).ok_or_else(|| Status::aborted("the image was removed in the meantime"))
     }
 }

@@ -41,7 +41,7 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
             true => Ok(()),
             false => {
                 let unknown = crate::service::unknown(&Key::Tenant(tenant.clone()));
-                Err(crate::grpc_status::of_rejection(&unknown))
+                Err(crate::rpc::grpc_status::of_rejection(&unknown))
             }
         }
     }

@@ -1,6 +1,6 @@
 //! The errors of a control node.
 
-use crate::{RestoreError, join::JoinError, node_identity::NodeIdentityError};
+use crate::{RestoreError, keys::node_identity::NodeIdentityError, membership::join::JoinError};
 use consensus::StartError;
 use model::NodeId;
 use std::{io, path::PathBuf};

@@ -1,7 +1,9 @@
 //! The parts of a node that follow from its settings, environment and identity.
 
 use super::{Environment, ServeError};
-use crate::{Config, Folders, NodeContext, Peers, join::time, node_identity::NodeIdentity};
+use crate::{
+    Config, Folders, NodeContext, Peers, keys::node_identity::NodeIdentity, membership::join::time,
+};
 use api::Network;
 use consensus::{GrpcTransport, Ledger, LedgerDependencies, RaftLedger};
 use model::{Clock, NodeId};

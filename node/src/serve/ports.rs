@@ -3,10 +3,12 @@
 use super::ServeError;
 use crate::{
     artifacts::Artifacts,
-    join::time,
-    node_identity::NodeIdentity,
-    ports::{Listener, Port, client_routes, peer_routes, serve_port, with_copies, with_images},
-    raft_group::RaftGroup,
+    keys::node_identity::NodeIdentity,
+    membership::join::time,
+    membership::raft_group::RaftGroup,
+    rpc::ports::{
+        Listener, Port, client_routes, peer_routes, serve_port, with_copies, with_images,
+    },
     service::inspect::Inspect,
     sessions::Sessions,
     web,

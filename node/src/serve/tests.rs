@@ -3,7 +3,8 @@
 use super::{Environment, Node, ServeError, StartMode, serve};
 use crate::{
     Config, Folders, JoinError, NodeIdentityError, NodeJoinOptions, SystemClock,
-    bootstrap::bootstrap, join::time, peers::wrap_as_peer, ports::listen,
+    membership::bootstrap::bootstrap, membership::join::time, membership::peers::wrap_as_peer,
+    rpc::ports::listen,
 };
 use api::{Tcp, network::GrpcConfig, v1};
 use consensus::{Ledger, Proposal, StartError};
@@ -61,7 +62,7 @@ async fn run_with(config: Config, mode: StartMode) -> Running {
     let until_stopped = async move {
         let _ = stopped.await;
     };
-    let mut ended = tokio::spawn(serve(config, mode, until_stopped));
+    let mut ended = tokio::spawn(serve(config, mode, Box::pin(until_stopped)));
     let file = folder.join("addr.json");
     let client = until("the node serves", || {
         let text = std::fs::read(&file).ok();
@@ -134,11 +135,13 @@ async fn bootstrapped_node_restarts_at_another_address() {
             .unwrap();
     assert_eq!(client["servers"][0], first.client.as_str());
     apply_tenant(admin(folder.path(), &first.client), "acme").await.unwrap();
-    let locked = serve(config(folder.path()), StartMode::Existing, std::future::ready(())).await;
+    let locked =
+        serve(config(folder.path()), StartMode::Existing, Box::pin(std::future::ready(()))).await;
     assert!(matches!(locked, Err(ServeError::Storage(_))), "{locked:?}");
     first.stop().await;
 
-    let twice = serve(config(folder.path()), StartMode::Bootstrap, std::future::ready(())).await;
+    let twice =
+        serve(config(folder.path()), StartMode::Bootstrap, Box::pin(std::future::ready(()))).await;
     let exists = matches!(twice, Err(ServeError::NodeIdentity(NodeIdentityError::Exists { .. })));
     assert!(exists, "{twice:?}");
     let again = run(folder.path(), StartMode::Existing).await;
@@ -169,8 +172,9 @@ async fn build_without_current_rules_level_cannot_join_or_start() {
     })
     .await;
     let join_options = join_options(channel.clone(), &first.client).await;
-    let older =
-        || serve(knowing(1, other.path()), StartMode::Join(join_options.clone()), pending());
+    let older = || {
+        serve(knowing(1, other.path()), StartMode::Join(join_options.clone()), Box::pin(pending()))
+    };
     let refused = tokio::time::timeout(Duration::from_secs(60), older()).await.unwrap();
     let Err(ServeError::Join(JoinError::Refused { status, .. })) = refused else {
         panic!("{refused:?}");
@@ -180,8 +184,9 @@ async fn build_without_current_rules_level_cannot_join_or_start() {
     let listed = tokens.list(v1::ListRequest::default()).await.unwrap().into_inner().tokens;
     assert_eq!(listed[0].uses_left, 1, "the token is good for a newer build");
     first.stop().await;
-    let refused =
-        serve(knowing(1, folder.path()), StartMode::Existing, pending()).await.unwrap_err();
+    let refused = serve(knowing(1, folder.path()), StartMode::Existing, Box::pin(pending()))
+        .await
+        .unwrap_err();
     assert!(matches!(refused, ServeError::Ledger(StartError::FeatureLevel(_))), "{refused:?}");
     assert_eq!(refused.lasting().map(|(reason, _)| reason), Some("RULES_UNKNOWN"));
     run_with(knowing(2, folder.path()), StartMode::Existing).await.stop().await;
@@ -190,7 +195,8 @@ async fn build_without_current_rules_level_cannot_join_or_start() {
 #[tokio::test]
 async fn start_without_identity_is_rejected() {
     let folder = tempfile::tempdir().unwrap();
-    let refused = serve(config(folder.path()), StartMode::Existing, std::future::ready(())).await;
+    let refused =
+        serve(config(folder.path()), StartMode::Existing, Box::pin(std::future::ready(()))).await;
     assert!(matches!(refused, Err(ServeError::NodeIdentity(NodeIdentityError::Missing { .. }))));
 }
 
@@ -201,10 +207,12 @@ async fn foreign_folder_is_rejected_and_unchanged() {
     std::fs::create_dir(&foreign).unwrap();
     std::fs::set_permissions(&foreign, std::fs::Permissions::from_mode(0o755)).unwrap();
     std::fs::write(foreign.join("notes"), "precious").unwrap();
-    let refused = serve(config(&foreign), StartMode::Bootstrap, std::future::ready(())).await;
+    let refused =
+        serve(config(&foreign), StartMode::Bootstrap, Box::pin(std::future::ready(()))).await;
     assert!(matches!(refused, Err(ServeError::Foreign { .. })), "{refused:?}");
     for folder in [&foreign, &missing] {
-        let refused = serve(config(folder), StartMode::Existing, std::future::ready(())).await;
+        let refused =
+            serve(config(folder), StartMode::Existing, Box::pin(std::future::ready(()))).await;
         let none =
             matches!(refused, Err(ServeError::NodeIdentity(NodeIdentityError::Missing { .. })));
         assert!(none, "{refused:?}");
@@ -266,7 +274,8 @@ async fn node_with_lost_log_is_rejected_and_starts_no_new_cluster() {
             std::fs::remove_dir_all(folder).unwrap();
         }
         let refused =
-            serve(config(place.path()), StartMode::Existing, std::future::ready(())).await;
+            serve(config(place.path()), StartMode::Existing, Box::pin(std::future::ready(())))
+                .await;
         let Err(ServeError::Ledger(error @ StartError::LogLost { .. })) = refused else {
             panic!("{gone:?}: {refused:?}");
         };

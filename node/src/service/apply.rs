@@ -2,7 +2,7 @@
 //! `Apply` of its own service.
 
 use crate::{
-    grpc_status,
+    rpc::grpc_status,
     service::{ResourceApi, WriteOptions},
 };
 use api::v1::{self, apply_server::Apply as Service};

@@ -94,7 +94,7 @@ impl<L: Ledger, D: Disk> Service for Artifacts<L, D> {
         let item = Images::<L, D>::item(&tenant, digest, 0)?;
         check_id(item.id.as_str(), upload_id)?;
         let request_id = api::request_id::parse(request_id)
-            .map_err(|bad| crate::grpc_status::of_rejection(&bad))?;
+            .map_err(|bad| crate::rpc::grpc_status::of_rejection(&bad))?;
         let finished = self.0.finish_upload(item, request_id, call.deadline).await?;
         Ok(Response::new(finished))
     }

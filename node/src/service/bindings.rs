@@ -1,8 +1,8 @@
 //! Role bindings of operators.
 
 use crate::{
-    consistency::ReadRequest,
-    page::Page,
+    rpc::consistency::ReadRequest,
+    rpc::page::Page,
     service::{ResourceApi, WriteOptions, no_tenant, page_request},
 };
 use api::{

@@ -1,8 +1,8 @@
 //! Clusters: sets of hosts.
 
 use crate::{
-    consistency::ReadRequest,
-    page::Page,
+    rpc::consistency::ReadRequest,
+    rpc::page::Page,
     service::{ResourceApi, WriteOptions, of_tenant, page_request, tenant_of},
 };
 use api::{

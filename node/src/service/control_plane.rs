@@ -8,8 +8,9 @@
 mod status;
 
 use crate::{
-    NodeContext, grpc_status,
-    raft_group::RaftGroup,
+    NodeContext,
+    membership::raft_group::RaftGroup,
+    rpc::grpc_status,
     service::{ResourceApi, WriteOptions},
 };
 use api::{

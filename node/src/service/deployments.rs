@@ -1,8 +1,8 @@
 //! Deployments, their status by cluster, and rollback.
 
 use crate::{
-    consistency::ReadRequest,
-    page::{Page, PageRequest},
+    rpc::consistency::ReadRequest,
+    rpc::page::{Page, PageRequest},
     service::{
         ResourceApi, Rows, WriteOptions, first_name, of_tenant, page_request, tenant_of, unknown,
     },

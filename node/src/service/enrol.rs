@@ -10,7 +10,7 @@
 //! the private key, and the state still recognizes a host's machine by its key. A host that may not
 //! open a session gets no certificate.
 
-use crate::{NodeContext, grpc_status};
+use crate::{NodeContext, rpc::grpc_status};
 use api::{
     reason::bad_field,
     v1::{self, enrol_server::Enrol as Service},

@@ -2,7 +2,7 @@
 
 use super::logs::locate;
 use crate::{
-    grpc_status,
+    rpc::grpc_status,
     sessions::{ExecInputs, Sessions},
 };
 use api::{

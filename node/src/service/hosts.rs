@@ -1,9 +1,9 @@
 //! Hosts: the edge machines in the state.
 
 use crate::{
-    consistency::ReadRequest,
-    grpc_status,
-    page::Page,
+    rpc::consistency::ReadRequest,
+    rpc::grpc_status,
+    rpc::page::Page,
     service::{ResourceApi, WriteOptions, of_tenant, page_request, tenant_of},
     sessions::Sessions,
 };

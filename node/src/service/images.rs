@@ -1,8 +1,8 @@
 //! Registered images. `Artifacts` transfers their bytes.
 
 use crate::{
-    consistency::ReadRequest,
-    page::Page,
+    rpc::consistency::ReadRequest,
+    rpc::page::Page,
     service::{ResourceApi, page_request, tenant_of},
 };
 use api::{

@@ -1,6 +1,6 @@
 //! The internal state of this node as a tree of values, collected on request.
 
-use crate::{NodeContext, raft_group::RaftGroup};
+use crate::{NodeContext, membership::raft_group::RaftGroup};
 use api::{
     limits::RESPONSE_BYTES_MAX,
     reason::bad_field,

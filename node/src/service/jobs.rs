@@ -1,9 +1,9 @@
 //! Jobs of deployments, one row per partition.
 
 use crate::{
-    consistency::ReadRequest,
-    grpc_status,
-    page::{Page, PageRequest},
+    rpc::consistency::ReadRequest,
+    rpc::grpc_status,
+    rpc::page::{Page, PageRequest},
     service::{ResourceApi, Rows, WriteOptions, first_name, tenant_of},
 };
 use api::{

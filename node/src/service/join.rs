@@ -6,7 +6,7 @@
 //! a learner. Its addresses are written to the state. Both calls are safe to repeat.
 
 use super::enrol::peers_of;
-use crate::{NodeContext, grpc_status, raft_group::RaftGroup};
+use crate::{NodeContext, membership::raft_group::RaftGroup, rpc::grpc_status};
 use api::v1::{self, join_server::Join as Service};
 use consensus::{Ledger, MemberChange, Peer};
 use model::{Caller, Class, Command, NodeId};

@@ -2,7 +2,8 @@
 
 use super::unknown;
 use crate::{
-    NodeContext, grpc_status,
+    NodeContext,
+    rpc::grpc_status,
     sessions::{HostKey, Sessions},
 };
 use api::{

@@ -1,8 +1,8 @@
 //! The control nodes in the state.
 
 use crate::{
-    consistency::{Consistency, ReadRequest},
-    page::Page,
+    rpc::consistency::{Consistency, ReadRequest},
+    rpc::page::Page,
     service::{ResourceApi, no_tenant, page_request},
 };
 use api::{

@@ -1,9 +1,9 @@
 //! Resources of simple kinds, such as registries.
 
 use crate::{
-    consistency::ReadRequest,
-    grpc_status,
-    page::{Page, PageRequest},
+    rpc::consistency::ReadRequest,
+    rpc::grpc_status,
+    rpc::page::{Page, PageRequest},
     service::{ResourceApi, first_name, tenant_of},
 };
 use api::{

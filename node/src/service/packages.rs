@@ -1,8 +1,8 @@
 //! Packages: immutable versions of applications to deploy.
 
 use crate::{
-    consistency::ReadRequest,
-    page::Page,
+    rpc::consistency::ReadRequest,
+    rpc::page::Page,
     service::{ResourceApi, WriteOptions, first_name, page_request, tenant_of},
 };
 use api::{

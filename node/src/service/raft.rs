@@ -1,6 +1,6 @@
 //! Calls of other control nodes to the Raft group. `consensus::PeerServer` has the gRPC services.
 
-use crate::{NodeContext, raft_group::RaftGroup};
+use crate::{NodeContext, membership::raft_group::RaftGroup};
 use api::BoxFuture;
 use bytes::Bytes;
 use consensus::{Ledger, Method, PeerHandler, ServiceError};

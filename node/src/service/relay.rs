@@ -1,6 +1,6 @@
 //! Requests of other nodes for a host whose session is on this node.
 
-use crate::{grpc_status, sessions::Sessions};
+use crate::{rpc::grpc_status, sessions::Sessions};
 use api::{
     BoxStream,
     v1::{self, peer_relay_server::PeerRelay as Service},

@@ -3,10 +3,10 @@
 use crate::{
     access::Granted,
     artifacts::Artifacts,
-    consistency::ReadRequest,
-    page::{Page, PageRequest},
+    keys::statement::Statement,
+    rpc::consistency::ReadRequest,
+    rpc::page::{Page, PageRequest},
     service::{ResourceApi, WriteOptions, name_in, rejected, tenant_of, unknown},
-    statement::Statement,
 };
 use api::{
     BoxStream,

@@ -2,7 +2,7 @@
 
 use crate::{
     access::Granted,
-    grpc_status,
+    rpc::grpc_status,
     service::{ResourceApi, WriteOptions},
 };
 use api::{

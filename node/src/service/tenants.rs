@@ -1,8 +1,8 @@
 //! Tenants, which own all other resources except control nodes.
 
 use crate::{
-    consistency::{Consistency, ReadRequest},
-    page::Page,
+    rpc::consistency::{Consistency, ReadRequest},
+    rpc::page::Page,
     service::{ResourceApi, WriteOptions, no_tenant, page_request},
 };
 use api::{

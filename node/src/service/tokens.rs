@@ -2,9 +2,9 @@
 
 use crate::{
     NodeContext,
-    consistency::ReadRequest,
-    grpc_status,
-    page::Page,
+    rpc::consistency::ReadRequest,
+    rpc::grpc_status,
+    rpc::page::Page,
     service::{ResourceApi, no_tenant, page_request},
 };
 use api::{

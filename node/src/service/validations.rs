@@ -4,7 +4,7 @@ use crate::{
     NodeContext,
     access::Granted,
     artifacts::Artifacts,
-    grpc_status,
+    rpc::grpc_status,
     service::{name_in, rejected, unknown},
 };
 use api::{

@@ -18,7 +18,7 @@ mod queue;
 use crate::{
     NodeContext, WatchConfig,
     access::{Granted, ResponseMemory, WatchQuota},
-    grpc_status,
+    rpc::grpc_status,
 };
 use api::{
     BoxStream,

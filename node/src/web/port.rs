@@ -1,7 +1,7 @@
 //! Connections of the web port.
 
 use super::Body;
-use crate::{WebConfig, join::time};
+use crate::{WebConfig, membership::join::time};
 use api::BoxFuture;
 use futures::StreamExt;
 use http_body_util::BodyExt;

@@ -221,7 +221,7 @@ impl<L: Ledger, D: Disk> Registry<L, D> {
         let caller = crate::access::caller_of(&access.caller);
         let (revision, _) = context.decided(caller, None, command, deadline).await?;
         let applied = context.ledger.wait_for(revision, deadline).await;
-        applied.map_err(|error| crate::grpc_status::of_ledger(&error))?;
+        applied.map_err(|error| crate::rpc::grpc_status::of_ledger(&error))?;
         Ok(())
     }
 }

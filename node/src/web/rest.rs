@@ -7,7 +7,7 @@ use super::{Body, credentials::operator, full};
 use crate::{
     NodeContext,
     access::{AccessLayer, Connection},
-    grpc_status,
+    rpc::grpc_status,
     service::rejected,
 };
 use api::{

@@ -15,7 +15,7 @@ use agent::{
         Capability, Driver, DriverError, JobId, JobSpec, JobState, LogChunk, LogPosition,
         LogStream, RecoveredJob, SecretVariable, fake::FakeDriver,
     },
-    naming::job_id,
+    host::naming::job_id,
 };
 use futures::{FutureExt as _, future::BoxFuture};
 use std::{

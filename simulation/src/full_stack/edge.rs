@@ -18,8 +18,8 @@ use agent::{
         Driver as _, JobId, JobSpec,
         fake::{FakeHost, JobScript},
     },
+    host::naming::job_id,
     images::FakeImages,
-    naming::job_id,
 };
 use identity::{Peer, Principal, SealingKeys};
 use model::{Clock, DriverKind, HostProfile, Name, Resources, State};

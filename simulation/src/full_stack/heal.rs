@@ -12,7 +12,7 @@ use crate::{
     names::name,
     oracle::{at_the_end, deletions, one_job, stays_quiet},
 };
-use agent::{driver::JobSpec, naming::job_id};
+use agent::{driver::JobSpec, host::naming::job_id};
 use consensus::{JournalRow, Ledger as _, RaftLedger};
 use model::{
     Clock as _, Contact, Current, HostState, NodeId, Order, Outcome, Phase, RequestId, Revision,

@@ -6,8 +6,8 @@ use super::{
 };
 use agent::reconcile::Step;
 use model::{JobKey, Outcome};
-pub(crate) use rehearsal::step_progress::StepProgress;
 use std::cmp::Ordering;
+pub(crate) use what_if::step_progress::StepProgress;
 
 /// An event.
 #[derive(Debug)]

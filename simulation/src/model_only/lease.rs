@@ -1,6 +1,6 @@
 //! The host's lease as its agent counts it: from the moment at which each renewal was sent.
 //!
-//! The rules are those of `agent::lease`, which is private to the agent. Only a grant extends the lease.
+//! The rules are those of `agent::control::lease`, which is private to the agent. Only a grant extends the lease.
 //! The new end is the time at which the answered renewal was sent, plus the granted time. A grant counts
 //! once.
 

@@ -37,7 +37,7 @@ impl Settings {
     /// Simulated time of a step, in ms.
     pub const STEP_MS: u64 = 250;
     /// Duration of a lease, in ms.
-    pub(crate) const TTL_MS: u64 = rehearsal::LEASE_MS;
+    pub(crate) const TTL_MS: u64 = what_if::LEASE_MS;
     /// Duration of a lease, and the grace until its host is declared lost.
     pub(crate) const TIMES: LeaseTimes =
         LeaseTimes { ttl: Duration::from_millis(Self::TTL_MS), grace: Duration::from_secs(5) };

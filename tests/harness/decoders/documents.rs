@@ -2,7 +2,7 @@
 
 use super::{fleet, kind_of};
 use api::convert::draft;
-use console::ClientFile;
+use cli::ClientFile;
 use model::Caller;
 use node::{Config, NodeFile};
 use std::path::Path;
@@ -10,7 +10,7 @@ use std::path::Path;
 /// Reads documents like `muster apply`, and decides their commands.
 pub(super) fn documents(bytes: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(bytes) else { return false };
-    let Ok(sources) = console::parse_manifests("file.yaml", text, "acme") else { return false };
+    let Ok(sources) = cli::parse_manifests("file.yaml", text, "acme") else { return false };
     let documents: Vec<_> = sources.iter().map(|source| source.document.clone()).collect();
     for document in &documents {
         if let Ok(command) = draft::command(document.clone()) {

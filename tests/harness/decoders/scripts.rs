@@ -1,7 +1,7 @@
 //! Fault scripts, from a file or a command line.
 
 use super::kind_of;
-use rehearsal::script::Script;
+use what_if::script::Script;
 
 /// Reads the rest as a file (`f`) or as a line (`l`). Printed and read again it is the same.
 pub(super) fn scripts(bytes: &[u8]) -> bool {

@@ -2,7 +2,7 @@
 //! text has one canonical form, which is read as the same value.
 
 use api::{page, request_id, resource, selector::Selector};
-use console::parse;
+use cli::parse;
 use identity::{Identity, JoinToken, Principal, TokenHash};
 use model::{Name, Revision};
 use std::{fmt::Display, str::FromStr, time::Duration};

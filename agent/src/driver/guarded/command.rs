@@ -15,7 +15,7 @@ use super::{GuardedDriver, guard_error};
 use crate::driver::{Cause, DriverError, DriverKind, GuardPhase, JobCommand, JobId, LogStream};
 use crate::guard::init_process::InitProcess;
 use crate::guard::{GUARD, join::JOIN};
-use crate::in_root::Root;
+use crate::images::in_root::Root;
 
 impl GuardedDriver {
     pub(super) async fn run_command(

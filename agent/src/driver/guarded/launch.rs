@@ -21,8 +21,8 @@ use crate::driver::{
 use crate::guard::GUARD;
 use crate::guard::files::{self, LeaseFile, removed};
 use crate::guard::spec::OnDisconnect;
-use crate::in_root::Root;
-use crate::naming;
+use crate::host::naming;
+use crate::images::in_root::Root;
 
 impl GuardedDriver {
     pub(super) async fn put_in_place(

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::ContainerImage;
 use crate::guard::exec::{OwnIds, may_have_user_namespaces};
 use crate::guard::state::{Containment, Isolation};
-use crate::in_root::Root;
+use crate::images::in_root::Root;
 
 /// A user of an image.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -14,7 +14,7 @@ use nix::sys::statvfs::{FsFlags, statvfs};
 
 use super::{Container, FOLDER};
 use crate::guard::files::removed;
-use crate::in_root::Root;
+use crate::images::in_root::Root;
 
 const NONE: Option<&str> = None;
 /// Folders in the container's folder.

@@ -11,7 +11,7 @@ use nix::mount::MsFlags;
 
 use super::rootfs::{Mounts, trying};
 use super::{Container, DATA};
-use crate::in_root::Root;
+use crate::images::in_root::Root;
 
 /// The folder in a job's data that the program sees at [`DATA`].
 const OWN_DATA: &str = "data";

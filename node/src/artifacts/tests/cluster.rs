@@ -3,10 +3,10 @@
 use crate::{
     Config, Folders, NodeContext, Peers, RaftGroup, SingleNodeGroup, SystemClock,
     artifacts::{Artifacts, ArtifactsConfig},
-    join::time,
-    node_identity::issue,
-    peers::wrap_as_peer,
-    ports::{Port, serve_port, with_copies, with_images},
+    keys::node_identity::issue,
+    membership::join::time,
+    membership::peers::wrap_as_peer,
+    rpc::ports::{Port, serve_port, with_copies, with_images},
     testing::{name, packed},
 };
 use api::{BoxFuture, Tcp, network::GrpcConfig, v1::artifacts_client::ArtifactsClient};

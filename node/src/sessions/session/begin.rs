@@ -3,7 +3,7 @@
 use super::{PROTOCOL, Session, SessionChannels};
 use crate::{
     context::NodeContext,
-    grpc_status::{self, rejection},
+    rpc::grpc_status::{self, rejection},
     service::enrol::peers_of,
     sessions::{SessionEntry, copies},
 };

@@ -4,9 +4,9 @@
 use crate::{
     Config, Folders, NodeContext, Peers, RaftGroup, SingleNodeGroup,
     config::LeaseConfig,
-    join::time,
-    node_identity::issue,
-    ports::{Port, client_routes, serve_port},
+    keys::node_identity::issue,
+    membership::join::time,
+    rpc::ports::{Port, client_routes, serve_port},
     service::inspect::Inspect,
     sessions::Sessions,
     testing::{deployment, digest, draft, host, image, name, spec, tenant},

@@ -2,7 +2,7 @@
 //! a revocation replaces a certificate at once.
 
 use super::{Access, Body, CONTENT_DIGEST, Registry, add, full};
-use crate::statement::PAYLOAD_TYPE;
+use crate::keys::statement::PAYLOAD_TYPE;
 use artifact::Digest;
 use consensus::Ledger;
 use hyper::{

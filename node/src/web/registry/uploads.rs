@@ -126,7 +126,7 @@ impl<L: Ledger, D: Disk> Registry<L, D> {
         let push = Command::PutContent { tenant, repository, items: Vec::new() };
         let rejected = |state: &State| consensus::rejected_by_level(&push, state);
         match self.context().ledger.read(rejected).map(|outcome| outcome.result) {
-            Some(Err(rejection)) => Err(crate::grpc_status::of_rejection(&rejection).into()),
+            Some(Err(rejection)) => Err(crate::rpc::grpc_status::of_rejection(&rejection).into()),
             _ => Ok(()),
         }
     }

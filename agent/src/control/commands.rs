@@ -1,0 +1,173 @@
+//! Commands that operators run in jobs of this host.
+//!
+//! Each has a call of its own to the control node with the session, so that a slow operator holds up nothing else.
+
+use std::collections::BTreeMap;
+use std::process::ExitStatus;
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::network::RpcChannel;
+use api::v1::{self, agents_client::AgentsClient};
+use model::Rejection;
+use rustix::termios::{Winsize, tcsetwinsize};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
+use tokio::sync::mpsc;
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::timeout;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Status, Streaming};
+
+use crate::control::logs::{rejection_of, unknown_job};
+use crate::driver::{Driver, DriverError, JobCommand, LogStream};
+use crate::host::naming;
+
+/// Most bytes of output in one message.
+const PART_BYTES: usize = 32 << 10;
+/// Messages that wait for the operator.
+const PARTS_AHEAD: usize = 4;
+/// A program that a command left behind may keep its output open. Its output is read until it is silent for this long.
+const SILENCE: Duration = Duration::from_millis(300);
+/// Longest time for the last message to arrive.
+const FAREWELL: Duration = Duration::from_secs(30);
+
+type Output = mpsc::Sender<v1::ExecOutput>;
+
+/// The commands in progress by id. They end with this value.
+#[derive(Default)]
+pub(crate) struct CommandRunner {
+    tasks: JoinSet<()>,
+    by_id: BTreeMap<u64, AbortHandle>,
+}
+
+impl CommandRunner {
+    /// Asks the node behind `calls` for the command `id`, and runs it.
+    pub(crate) fn start(&mut self, id: u64, driver: Arc<dyn Driver>, calls: RpcChannel) {
+        while self.tasks.try_join_next().is_some() {}
+        self.by_id.retain(|_, task| !task.is_finished());
+        let task = self.tasks.spawn(async move {
+            if let Err(status) = run(&*driver, id, calls).await {
+                tracing::info!(error = status.message(), "a command in a job was cut off");
+            }
+        });
+        self.by_id.insert(id, task);
+    }
+
+    /// Kills a command whose operator has gone.
+    pub(crate) fn cancel(&mut self, id: u64) {
+        if let Some(task) = self.by_id.remove(&id) {
+            task.abort();
+        }
+    }
+}
+
+async fn run(driver: &dyn Driver, id: u64, calls: RpcChannel) -> Result<(), Status> {
+    let (output, sent) = mpsc::channel(PARTS_AHEAD);
+    // Cannot fail: the queue is new.
+    drop(output.try_send(v1::ExecOutput { id, ..v1::ExecOutput::default() }));
+    let mut input = AgentsClient::new(calls).exec(ReceiverStream::new(sent)).await?.into_inner();
+    let gone = || Status::cancelled("the operator has gone");
+    let asked = input.message().await?.ok_or_else(gone)?;
+    let last = match begin(driver, &asked).await {
+        Ok(command) => {
+            let code = serve(command, &mut input, &output).await.ok_or_else(gone)?;
+            v1::ExecOutput { exit_code: Some(code), ..v1::ExecOutput::default() }
+        }
+        Err(rejection) => {
+            let rejection = Some(api::convert::rejection::to_proto(&rejection));
+            v1::ExecOutput { rejection, ..v1::ExecOutput::default() }
+        }
+    };
+    drop(output.send(last).await);
+    drop(output);
+    // Dropping the answer now would reset the call, and with it what is still on its way.
+    let ended = async { while let Ok(Some(_)) = input.message().await {} };
+    drop(timeout(FAREWELL, ended).await);
+    Ok(())
+}
+
+async fn begin(driver: &dyn Driver, asked: &v1::ExecInput) -> Result<JobCommand, Rejection> {
+    let key = api::convert::job::key_from_proto("job", asked.job.clone())?;
+    let job = naming::job_id(&key).ok_or_else(unknown_job)?;
+    let terminal = asked.terminal.as_ref().map(size_of);
+    let begun = driver.exec(&job, &asked.command, terminal).await;
+    begun.map_err(|error: DriverError| rejection_of(&error))
+}
+
+fn size_of(terminal: &v1::TerminalSize) -> Winsize {
+    let cells = |number: u32| u16::try_from(number).unwrap_or(u16::MAX);
+    let (ws_row, ws_col) = (cells(terminal.rows), cells(terminal.columns));
+    Winsize { ws_row, ws_col, ws_xpixel: 0, ws_ypixel: 0 }
+}
+
+/// Passes input and output on until the command ends. Returns its exit code, or `None` if the operator has gone: then the
+/// command is killed.
+async fn serve(
+    command: JobCommand,
+    input: &mut Streaming<v1::ExecInput>,
+    output: &Output,
+) -> Option<i32> {
+    let JobCommand { mut process, input: stdin, outputs, terminal } = command;
+    let pumps = outputs.into_iter().map(|(stream, from)| pump(from, stream, output));
+    let all_read = futures::future::join_all(pumps);
+    let ended = async {
+        tokio::pin!(all_read);
+        let wait = process.wait();
+        tokio::pin!(wait);
+        let status = tokio::select! {
+            biased;
+            _ = &mut all_read => return wait.await,
+            status = &mut wait => status,
+        };
+        while timeout(SILENCE, &mut all_read).await.is_err() {
+            if output.capacity() == output.max_capacity() {
+                break;
+            }
+        }
+        status
+    };
+    let feed = async {
+        let mut stdin = Some(stdin);
+        while let Ok(Some(message)) = input.message().await {
+            if let (Some(size), Some(terminal)) = (&message.terminal, &terminal) {
+                // Fails if the command has just ended.
+                let _ = tcsetwinsize(terminal, size_of(size));
+            }
+            if let Some(to) = &mut stdin
+                && to.write_all(&message.data).await.is_err()
+            {
+                stdin = None;
+            }
+            if message.end {
+                stdin = None;
+            }
+        }
+    };
+    let status = tokio::select! {
+        biased;
+        status = ended => status,
+        () = feed => return None,
+    };
+    Some(status.map_or(-1, exit_code))
+}
+
+fn exit_code(status: ExitStatus) -> i32 {
+    use std::os::unix::process::ExitStatusExt;
+    status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or_default())
+}
+
+async fn pump(mut from: impl AsyncRead + Unpin, stream: LogStream, output: &Output) {
+    let stream = match stream {
+        LogStream::Stdout => v1::LogStream::Stdout,
+        LogStream::Stderr => v1::LogStream::Stderr,
+    };
+    let mut part = vec![0; PART_BYTES];
+    // A terminal ends with an error.
+    while let Ok(count @ 1..) = from.read(&mut part).await {
+        let data = part[..count].to_vec().into();
+        let message = v1::ExecOutput { stream: stream.into(), data, ..v1::ExecOutput::default() };
+        if output.send(message).await.is_err() {
+            return;
+        }
+    }
+}

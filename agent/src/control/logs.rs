@@ -1,0 +1,395 @@
+//! Sends job logs that control requested, from the guards' log files.
+//!
+//! Each log has a task that reads, sends and pauses. A slow link or reader holds up only this task,
+//! never the session. `lines` chooses the lines.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::v1::{self, agent_message};
+use model::{Class, Clock, Rejection, Timestamp};
+use tokio::sync::{Semaphore, mpsc};
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::sleep;
+
+use crate::config::LogSendConfig;
+use crate::control::logs::lines::{DriverLog, LineReader, Piece, Selection};
+use crate::control::session::message;
+use crate::driver::{Cause, Driver, DriverError, JobId, LogStream};
+use crate::host::naming;
+
+mod lines;
+
+type AgentMessages = mpsc::Sender<v1::AgentMessage>;
+
+/// Replaces an unknown time.
+const NO_TIME: &str = "-";
+
+/// All logs that are being sent.
+pub(crate) struct LogSenders {
+    config: LogSendConfig,
+    driver: Arc<dyn Driver>,
+    clock: Arc<dyn Clock>,
+    tasks: JoinSet<u64>,
+    active: BTreeMap<u64, ActiveLog>,
+}
+
+/// A log that is being sent.
+struct ActiveLog {
+    task: AbortHandle,
+    window: Option<Arc<SendWindow>>,
+}
+
+/// Limits the parts sent ahead of the reader.
+struct SendWindow {
+    parts_max: usize,
+    parts: Semaphore,
+}
+
+impl SendWindow {
+    /// `None` if the control node does not set a limit.
+    fn of(asked: &v1::LogRequest) -> Option<Arc<Self>> {
+        let parts_max = usize::try_from(asked.parts_ahead).ok().filter(|parts| *parts > 0)?;
+        let parts_max = parts_max.min(Semaphore::MAX_PERMITS);
+        Some(Arc::new(Self { parts_max, parts: Semaphore::new(parts_max) }))
+    }
+
+    fn more(&self, parts: u32) {
+        let room = self.parts_max.saturating_sub(self.parts.available_permits());
+        self.parts.add_permits(room.min(usize::try_from(parts).unwrap_or(usize::MAX)));
+    }
+
+    async fn take(&self) {
+        // This semaphore is never closed.
+        if let Ok(part) = self.parts.acquire().await {
+            part.forget();
+        }
+    }
+}
+
+impl LogSenders {
+    pub(crate) fn new(
+        config: LogSendConfig,
+        driver: Arc<dyn Driver>,
+        clock: Arc<dyn Clock>,
+    ) -> Self {
+        Self { config, driver, clock, tasks: JoinSet::new(), active: BTreeMap::new() }
+    }
+
+    /// Starts to send a log.
+    pub(crate) fn start(&mut self, asked: v1::LogRequest, out: AgentMessages) {
+        self.remove_finished();
+        let id = asked.id;
+        let rejection = if self.active.len() >= self.config.logs_max {
+            Some(rejection(Class::ResourceExhausted, "OVERLOADED", "too many logs are under way"))
+        } else {
+            None
+        };
+        let key = api::convert::job::key_from_proto("key", asked.key.clone());
+        let key = match (rejection, key) {
+            (Some(rejection), _) | (None, Err(rejection)) => {
+                return end(&out, id, Some(&rejection));
+            }
+            (None, Ok(key)) => key,
+        };
+        let Some(job) = naming::job_id(&key) else {
+            return end(&out, id, Some(&unknown_job()));
+        };
+        let window = SendWindow::of(&asked);
+        let sender = LogSender {
+            config: self.config,
+            driver: self.driver.clone(),
+            clock: self.clock.clone(),
+            job,
+            out,
+            asked,
+            window: window.clone(),
+        };
+        let task = self.tasks.spawn(async move {
+            let ended = sender.send().await;
+            let over = agent_message::Message::LogEnd(v1::LogEnd {
+                id,
+                rejection: ended.err().as_ref().map(api::convert::rejection::to_proto),
+            });
+            // If the session has ended, no one needs this message.
+            drop(sender.out.send(message(over)).await);
+            id
+        });
+        self.active.insert(id, ActiveLog { task, window });
+    }
+
+    /// The reader has processed more parts.
+    pub(crate) fn more(&mut self, more: &v1::LogMore) {
+        if let Some(ActiveLog { window: Some(window), .. }) = self.active.get(&more.id) {
+            window.more(more.parts);
+        }
+    }
+
+    /// Stops sending a log, because its reader has gone.
+    pub(crate) fn cancel(&mut self, id: u64) {
+        if let Some(log) = self.active.remove(&id) {
+            log.task.abort();
+        }
+    }
+
+    /// Stops all logs, because the session has ended.
+    pub(crate) fn clear(&mut self) {
+        self.tasks.abort_all();
+        self.active.clear();
+    }
+
+    fn remove_finished(&mut self) {
+        while let Some(ended) = self.tasks.try_join_next() {
+            if let Ok(id) = ended {
+                self.active.remove(&id);
+            }
+        }
+    }
+}
+
+fn end(out: &AgentMessages, id: u64, rejection: Option<&Rejection>) {
+    let rejection = rejection.map(api::convert::rejection::to_proto);
+    let over = agent_message::Message::LogEnd(v1::LogEnd { id, rejection });
+    drop(out.try_send(message(over)));
+}
+
+fn rejection(class: Class, code: &str, text: &str) -> Rejection {
+    Rejection {
+        class,
+        code: code.to_owned(),
+        message: text.to_owned(),
+        field: String::new(),
+        remedy: "try again later".to_owned(),
+        details: BTreeMap::new(),
+    }
+}
+
+pub(crate) fn unknown_job() -> Rejection {
+    rejection(Class::NotFound, "UNKNOWN_JOB", "the job has not been started on this host")
+}
+
+/// Reads and sends one log.
+struct LogSender {
+    config: LogSendConfig,
+    driver: Arc<dyn Driver>,
+    clock: Arc<dyn Clock>,
+    job: JobId,
+    out: AgentMessages,
+    asked: v1::LogRequest,
+    window: Option<Arc<SendWindow>>,
+}
+
+/// Lines of one stream that are sent together.
+#[derive(Default)]
+struct Part {
+    stream: v1::LogStream,
+    data: Vec<u8>,
+    /// Bytes sent since the last pause.
+    sent_bytes: usize,
+}
+
+impl Part {
+    /// Whether a piece belongs to the same part.
+    fn takes(&self, piece: &Piece, bytes_max: usize) -> bool {
+        let fits = self.data.len() + piece.bytes.len() <= bytes_max;
+        self.data.is_empty() || (fits && self.stream == stream_of(piece.stream))
+    }
+
+    fn push(&mut self, piece: &Piece, timestamps: bool) {
+        self.stream = stream_of(piece.stream);
+        if timestamps && piece.begins {
+            let time = piece.written_at_ms.map(|ms| time_text(Timestamp(ms)));
+            self.data.extend_from_slice(time.as_deref().unwrap_or(NO_TIME).as_bytes());
+            self.data.push(b' ');
+        }
+        self.data.extend_from_slice(&piece.bytes);
+    }
+}
+
+fn stream_of(stream: LogStream) -> v1::LogStream {
+    match stream {
+        LogStream::Stdout => v1::LogStream::Stdout,
+        LogStream::Stderr => v1::LogStream::Stderr,
+    }
+}
+
+impl LogSender {
+    async fn send(&self) -> Result<(), Rejection> {
+        let part_bytes = self.config.part_bytes.max(1);
+        let (driver, job) = (self.driver.clone(), self.job.clone());
+        let log = DriverLog { driver, job, part_bytes };
+        let lines = LineReader::open(&log, &self.selection()).await;
+        let mut lines = lines.map_err(|error| rejection_of(&error))?;
+        let (mut part, mut is_live) = (Part::default(), !self.asked.follow);
+        loop {
+            if !is_live && lines.is_live() {
+                // An empty part says that the stored output is complete.
+                is_live = true;
+                self.pass(&mut part).await?;
+                self.pass_data(&part, Vec::new()).await?;
+            }
+            match lines.next(&log).await {
+                Ok(Some(piece)) => {
+                    if !part.takes(&piece, part_bytes) {
+                        self.pass(&mut part).await?;
+                    }
+                    part.push(&piece, self.asked.timestamps);
+                }
+                Ok(None) if self.asked.follow => {
+                    self.pass(&mut part).await?;
+                    sleep(Duration::from_millis(self.config.follow_every_ms)).await;
+                }
+                Ok(None) => return self.pass(&mut part).await,
+                // The job was removed from this host, and its log with it.
+                Err(error) if error.cause() == Cause::Unknown => return self.pass(&mut part).await,
+                Err(error) => return Err(rejection_of(&error)),
+            }
+        }
+    }
+
+    fn selection(&self) -> Selection {
+        let streams = match self.asked.stream() {
+            v1::LogStream::Stdout => vec![LogStream::Stdout],
+            v1::LogStream::Stderr => vec![LogStream::Stderr],
+            v1::LogStream::Unspecified | v1::LogStream::Both => {
+                vec![LogStream::Stdout, LogStream::Stderr]
+            }
+        };
+        let now_ms = self.clock.now().0;
+        Selection {
+            streams,
+            tail: self.asked.tail_lines.map(u64::from),
+            tail_bytes_max: self.config.tail_bytes_max as u64,
+            since_ms: self.asked.since_ms.map(|ms| now_ms.saturating_sub(ms)),
+            follow: self.asked.follow,
+        }
+    }
+
+    /// Sends the collected lines.
+    async fn pass(&self, part: &mut Part) -> Result<(), Rejection> {
+        let data = std::mem::take(&mut part.data);
+        if data.is_empty() {
+            return Ok(());
+        }
+        part.sent_bytes += data.len();
+        self.pass_data(part, data).await?;
+        if part.sent_bytes >= self.config.part_bytes {
+            part.sent_bytes = 0;
+            sleep(Duration::from_millis(self.config.pause_ms)).await;
+        }
+        Ok(())
+    }
+
+    async fn pass_data(&self, part: &Part, data: Vec<u8>) -> Result<(), Rejection> {
+        if let Some(window) = &self.window {
+            window.take().await;
+        }
+        let part = v1::LogPart {
+            id: self.asked.id,
+            stream: part.stream.into(),
+            data: data.into(),
+            time: api::convert::time_to_proto(self.clock.now()),
+        };
+        let sent = self.out.send(message(agent_message::Message::LogPart(part))).await;
+        sent.map_err(|_| rejection(Class::Aborted, "STOPPED", "the session is over"))
+    }
+}
+
+pub(crate) fn rejection_of(error: &DriverError) -> Rejection {
+    match error.cause() {
+        Cause::Unknown => unknown_job(),
+        _ => rejection(Class::Aborted, "FAULT", &storage::with_causes(error)),
+    }
+}
+
+/// Formats a time as RFC 3339 in UTC.
+fn time_text(now: Timestamp) -> String {
+    let (days, of_day_ms) = (now.0 / 86_400_000, now.0 % 86_400_000);
+    // Days since 1 March of the year 0, in which leap days come last.
+    let shifted = days + 719_468;
+    let (era, of_era) = (shifted / 146_097, shifted % 146_097);
+    let year_of_era = (of_era - of_era / 1_460 + of_era / 36_524 - of_era / 146_096) / 365;
+    let of_year = of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
+    let month_index = (5 * of_year + 2) / 153;
+    let day = of_year - (153 * month_index + 2) / 5 + 1;
+    let month = if month_index < 10 { month_index + 3 } else { month_index - 9 };
+    let year = era * 400 + year_of_era + u64::from(month <= 2);
+    let (seconds, ms) = (of_day_ms / 1_000, of_day_ms % 1_000);
+    let (hour, minute, second) = (seconds / 3_600, seconds / 60 % 60, seconds % 60);
+    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{ms:03}Z")
+}
+
+#[cfg(test)]
+mod tests {
+    use model::{Clock, JobKey, Name, Slot};
+    use tokio::time::timeout;
+
+    use super::*;
+    use crate::driver::fake::tests::spec;
+    use crate::driver::fake::{FakeHost, JobScript};
+
+    struct FixedClock;
+
+    impl Clock for FixedClock {
+        fn now(&self) -> Timestamp {
+            Timestamp(1_700_000_000_000)
+        }
+    }
+
+    fn key() -> JobKey {
+        let name = |text: &str| Name::new(text).unwrap();
+        JobKey {
+            tenant: name("acme"),
+            deployment: name("shop"),
+            cluster: name("north"),
+            application: name("web"),
+            slot: Slot::Partition(0),
+        }
+    }
+
+    #[test]
+    fn each_line_gets_its_time() {
+        assert_eq!(time_text(Timestamp(951_782_400_000)), "2000-02-29T00:00:00.000Z");
+        let mut part = Part::default();
+        for (begins, written_at_ms, text) in
+            [(true, None, "old\n"), (true, Some(1_700_000_000_123), "ab"), (false, Some(1), "c\n")]
+        {
+            let (stream, bytes) = (LogStream::Stdout, text.into());
+            part.push(&Piece { stream, begins, written_at_ms, bytes }, true);
+        }
+        let all = String::from_utf8(part.data).unwrap();
+        assert_eq!(all, "- old\n2023-11-14T22:13:20.123Z abc\n");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn sending_waits_for_the_reader() {
+        let (host, key) = (FakeHost::new(), key());
+        host.script("web", JobScript { output: b"0123456789".to_vec(), ..JobScript::default() });
+        let (driver, job) = (Arc::new(host.driver()), naming::job_id(&key).unwrap());
+        driver.prepare(&job, spec("web", 1)).await.unwrap();
+        driver.start(&job, &[]).await.unwrap();
+        let config = LogSendConfig { part_bytes: 1, ..LogSendConfig::default() };
+        let mut logs = LogSenders::new(config, driver, Arc::new(FixedClock));
+        let (out, mut sent) = mpsc::channel(64);
+        let key = Some(api::convert::job::key_to_proto(&key));
+        logs.start(v1::LogRequest { id: 3, key, parts_ahead: 4, ..Default::default() }, out);
+        let mut text = Vec::new();
+        for expected in ["0123", "0123456", "0123456789"] {
+            // The log waits for its reader: nothing arrives within an hour.
+            while let Ok(message) = timeout(Duration::from_secs(3_600), sent.recv()).await {
+                match message.unwrap().message.unwrap() {
+                    agent_message::Message::LogPart(part) => text.extend(part.data),
+                    agent_message::Message::LogEnd(end) => {
+                        assert_eq!((end.rejection, text.len()), (None, 10));
+                        return;
+                    }
+                    other => panic!("{other:?}"),
+                }
+            }
+            assert_eq!(String::from_utf8_lossy(&text), expected);
+            logs.more(&v1::LogMore { id: 3, parts: 3 });
+        }
+        panic!("the log has no end");
+    }
+}

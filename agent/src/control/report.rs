@@ -1,0 +1,81 @@
+//! Sends reports to control in order, batched, with one message in flight.
+//!
+//! The persisted state keeps each report until control confirms it. Reports that were unconfirmed
+//! when a session ended are sent again in the next one; control ignores duplicates.
+
+use std::time::Duration;
+
+use api::v1::{self, agent_message};
+use tokio::time::Instant;
+
+use crate::agent_state::AgentState;
+use crate::config::SessionConfig;
+use crate::control::session::{Outbound, message};
+
+/// The message in flight and the next due time.
+#[derive(Debug)]
+pub(crate) struct Reporter {
+    config: SessionConfig,
+    sequence: u64,
+    /// Sequence number of the message in flight, and number of its last report.
+    in_flight: Option<(u64, u64)>,
+    due: Option<Instant>,
+}
+
+impl Reporter {
+    pub(crate) fn new(config: SessionConfig) -> Self {
+        Self { config, sequence: 0, in_flight: None, due: None }
+    }
+
+    /// Forgets the message in flight, because the session started or ended.
+    pub(crate) fn reset(&mut self) {
+        self.in_flight = None;
+        self.sequence = 0;
+        self.due = None;
+    }
+
+    /// When to call [`Reporter::send`]; `None` if there is nothing to send.
+    pub(crate) fn due(&mut self, memory: &AgentState) -> Option<Instant> {
+        if self.in_flight.is_some() || memory.unsent().next().is_none() {
+            return None;
+        }
+        let gather = Duration::from_millis(self.config.gather_ms);
+        Some(*self.due.get_or_insert_with(|| Instant::now() + gather))
+    }
+
+    /// Sends unconfirmed reports, if they are due and no message is in flight.
+    pub(crate) fn send(&mut self, memory: &AgentState, out: &Outbound) {
+        if self.due(memory).is_none_or(|due| due > Instant::now()) {
+            return;
+        }
+        self.due = None;
+        let reports_max = self.config.reports_max.clamp(1, api::convert::session::REPORTS_MAX);
+        let batch: Vec<_> = memory.unsent().take(reports_max).collect();
+        let Some((through, _)) = batch.last() else { return };
+        let (sequence, through) = (self.sequence + 1, *through);
+        let report =
+            |(_, report): &(u64, &model::Report)| api::convert::session::report_to_proto(report);
+        let items = batch.iter().map(report).collect();
+        let reports = agent_message::Message::Reports(v1::Reports { sequence, items });
+        // If the queue is full, the next batch retries.
+        if out.urgent.try_send(message(reports)).is_ok() {
+            self.sequence = sequence;
+            self.in_flight = Some((sequence, through));
+        }
+    }
+
+    /// Handles control's answer. Returns the number of the last confirmed report.
+    pub(crate) fn taken(&mut self, taken: &v1::ReportsTaken) -> Option<u64> {
+        let (sequence, through) = self.in_flight?;
+        if taken.sequence != sequence {
+            return None;
+        }
+        self.in_flight = None;
+        self.due = Some(Instant::now());
+        for rejection in taken.results.iter().filter_map(|result| result.rejection.as_ref()) {
+            let (code, text) = (&rejection.code, &rejection.message);
+            tracing::info!(code, text, "control rejected a report");
+        }
+        Some(through)
+    }
+}

@@ -1,0 +1,7 @@
+//! The host's certificate and secrets: how the agent gets, renews and stores them.
+
+pub mod enrol;
+pub(crate) mod host_secrets;
+pub(crate) mod kept;
+pub(crate) mod rejoin;
+pub(crate) mod renewal;

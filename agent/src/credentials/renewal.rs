@@ -1,0 +1,164 @@
+//! Renews the agent's certificate while the agent runs, long before it expires.
+//!
+//! Any control node signs the new certificate over a connection that uses the old one. The key
+//! stays the same, because control recognises the machine by it. An agent that was offline until
+//! its certificate expired therefore gets its host and jobs back with a join token. For an agent
+//! that control rejects despite a valid certificate see `rejoin`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::Network;
+use api::status::ClientError;
+use api::v1::{self, enrol_client::EnrolClient};
+use identity::{CertificateBundle, CertificateRequest, Entropy, RotatingCertificate};
+use model::Clock;
+use storage::{Disk, with_causes};
+use tokio::time::sleep;
+use tonic::Request;
+
+use crate::config::Config;
+use crate::control::nodes::ControlNodePool;
+use crate::credentials::enrol::{JoinOptions, enrol, tenant_and_host};
+use crate::credentials::rejoin::join_remedy;
+
+/// Everything needed to renew an agent's certificate.
+#[derive(Clone)]
+pub(crate) struct CertificateRenewal<F: Network, D: Disk> {
+    pub(crate) network: F,
+    pub(crate) disk: D,
+    pub(crate) config: Config,
+    /// Join token for an expired certificate.
+    pub(crate) join: Option<JoinOptions>,
+    pub(crate) certificate: RotatingCertificate,
+    pub(crate) control_nodes: Arc<ControlNodePool>,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) entropy: Arc<dyn Entropy>,
+}
+
+impl<F: Network, D: Disk> CertificateRenewal<F, D> {
+    /// Renews the certificate whenever it is due, until dropped. Retries soon after a failure, then
+    /// with growing pauses.
+    pub(crate) async fn run(self) {
+        let mut retry_ms = self.config.session.retry_first_ms;
+        loop {
+            let every_ms = self.certificate.current().renewal_check_ms();
+            let pause_ms = match self.renew_if_due().await {
+                Ok(()) => {
+                    retry_ms = self.config.session.retry_first_ms;
+                    every_ms
+                }
+                Err(why) => {
+                    self.log_failure(&why);
+                    retry_ms = retry_ms.saturating_mul(2).min(every_ms);
+                    retry_ms
+                }
+            };
+            sleep(Duration::from_millis(pause_ms)).await;
+        }
+    }
+
+    fn log_failure(&self, why: &str) {
+        let bundle = self.certificate.current();
+        let not_after_ms = bundle.not_after_ms();
+        if bundle.has_ended(self.clock.now().0) {
+            let own = tenant_and_host(&bundle, &self.config).ok();
+            let remedy = own.map(|(tenant, host)| join_remedy((&tenant, &host), &self.config.data));
+            tracing::error!(
+                why,
+                not_after_ms,
+                remedy,
+                "the certificate has ended: control accepts no new session of this agent; its jobs run on"
+            );
+        } else {
+            tracing::warn!(why, not_after_ms, "could not renew the certificate yet");
+        }
+    }
+
+    /// Renews the certificate if that is due.
+    async fn renew_if_due(&self) -> Result<(), String> {
+        let (bundle, now_ms) = (self.certificate.current(), self.clock.now().0);
+        if !bundle.renew_due(now_ms) {
+            return Ok(());
+        }
+        let request = CertificateRequest::renewing(&bundle);
+        let request = request.map_err(|error| with_causes(&error))?;
+        let renewed = match bundle.has_ended(now_ms) {
+            false => self.ask(request).await?,
+            true => self.join(request).await?,
+        };
+        if renewed.identity() != bundle.identity() {
+            return Err(format!("the new certificate belongs to {}", renewed.identity()));
+        }
+        if !renewed.is_good(self.clock.now().0) {
+            return Err(
+                "the new certificate is not valid yet: the clock of this host or of the control node is wrong".into()
+            );
+        }
+        let (path, text) = renewed.private_file(&self.config.identity());
+        let kept = self.disk.replace_file(&path, text.expose().clone().into()).await;
+        kept.map_err(|fault| with_causes(&fault))?;
+        tracing::info!(not_after_ms = renewed.not_after_ms(), "renewed the certificate");
+        self.certificate.replace(renewed);
+        Ok(())
+    }
+
+    /// Asks one control node after the other.
+    async fn ask(&self, request: CertificateRequest) -> Result<CertificateBundle, String> {
+        let mut last = "no control node is known".to_owned();
+        for addr in self.control_nodes.known() {
+            let calls = match self.control_nodes.calls(&addr) {
+                Ok(calls) => calls,
+                Err(error) => {
+                    last = with_causes(&error);
+                    continue;
+                }
+            };
+            let csr_pem = request.request_pem().to_owned();
+            let mut asked = Request::new(v1::RenewRequest { csr_pem });
+            asked.set_timeout(Duration::from_millis(self.config.session.call_ms));
+            match EnrolClient::new(calls).renew(asked).await {
+                Ok(answer) => {
+                    let answer = answer.into_inner();
+                    let bundle = request.complete(&answer.cert_pem, &answer.ca_pem);
+                    return bundle.map_err(|error| with_causes(&error));
+                }
+                Err(status) => last = format!("{addr}: {}", ClientError::from(status)),
+            }
+        }
+        Err(last)
+    }
+
+    /// Joins as the same host with the same key.
+    async fn join(&self, request: CertificateRequest) -> Result<CertificateBundle, String> {
+        let join = self.own_join_options()?;
+        if self.token_is_for_other_cluster() {
+            return Err("the join token belongs to another cluster".to_owned());
+        }
+        let config = Config { servers: self.control_nodes.known(), ..self.config.clone() };
+        let sources = (&self.clock, &*self.entropy);
+        let joined = enrol(&self.network, &config, (join, request), sources).await;
+        joined.map_err(|error| with_causes(&error))
+    }
+
+    /// The join options, if they are for the host in this folder.
+    pub(crate) fn own_join_options(&self) -> Result<&JoinOptions, String> {
+        let Some(join) = &self.join else { return Err("the agent has no join token".to_owned()) };
+        let own = tenant_and_host(&self.certificate.current(), &self.config);
+        let (_tenant, host) = own.map_err(|error| with_causes(&error))?;
+        if join.host != host {
+            // The token would turn this machine into another host.
+            return Err(format!(
+                "this folder is host {host}, not {}: say --host {host}, or name another --data",
+                join.host
+            ));
+        }
+        Ok(join)
+    }
+
+    /// Whether the join token belongs to another cluster than the certificate.
+    pub(crate) fn token_is_for_other_cluster(&self) -> bool {
+        let own = self.certificate.current().trust().sha256();
+        self.join.as_ref().is_some_and(|join| join.token.authority_sha256() != own)
+    }
+}

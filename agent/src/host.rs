@@ -1,0 +1,8 @@
+//! The machine that the agent runs on: its hardware, addresses, cgroups and data folders.
+
+pub(crate) mod addresses;
+pub mod cgroup;
+pub(crate) mod data_gc;
+pub mod discover;
+pub mod local;
+pub mod naming;

@@ -1,0 +1,369 @@
+//! Calls the control nodes: one after the other until one answers, within one deadline.
+//!
+//! The rules for retries are in `retry`. Each try sends the node its deadline, so that the node
+//! reports what is missing before the console gives up.
+
+use crate::{
+    failure::{Failure, exit},
+    global::Global,
+    profile::Profile,
+    renewal::OperatorIdentity,
+    resource_kind::{ListFilter, ReadConsistency, ResourceKind},
+    retry::{Backoff, Effect, TryResult, hash},
+};
+use api::{
+    BoxFuture, Tcp, TcpConfig,
+    json::{Schema, SchemaError},
+    network::GrpcConfig,
+    reason::UNKNOWN_OUTCOME,
+    status::ClientError,
+};
+use identity::{ClientConfig, Entropy, SystemEntropy};
+use serde_json::Value;
+use std::{
+    future::Future,
+    io,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
+use tokio::time::Instant;
+use tonic::{
+    Request, Status,
+    service::{Interceptor, interceptor::InterceptedService},
+    transport::Channel,
+};
+
+/// Timeout of a try while other servers have not been tried in this round. A node that is cut off
+/// from its peers holds a call until the call's own deadline. Elections and failed dials take less.
+const TRY_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The error for a missing --tenant names at most this many tenants.
+const TENANTS_SHOWN_MAX: usize = 5;
+
+/// A channel on which every call sends the time its caller still waits.
+pub type DeadlineChannel = InterceptedService<Channel, CallDeadline>;
+
+/// Sets the `grpc-timeout` of each call to the time left until this deadline.
+#[derive(Clone, Copy, Debug)]
+pub struct CallDeadline(Instant);
+
+impl Interceptor for CallDeadline {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        request.set_timeout(self.0.saturating_duration_since(Instant::now()));
+        Ok(request)
+    }
+}
+
+/// Connections to the control nodes of one cluster, as one operator.
+///
+/// A call goes to one node after the other until a node answers, the deadline (`--timeout`) passes,
+/// or no other node could answer differently. If a change may have been carried out but no node
+/// confirmed it, the call fails with `UNKNOWN_OUTCOME`. Retries carry the same request id, so the
+/// cluster carries out the change once.
+///
+/// ```no_run
+/// use api::v1::{CordonHostRequest, hosts_client::HostsClient};
+/// # async fn cordon(flags: &cli::Global) -> Result<(), cli::Failure> {
+/// let client = cli::Client::open(flags)?;
+/// let request = CordonHostRequest {
+///     resource: "tenants/acme/hosts/h1".into(),
+///     cordoned: true,
+///     request_id: cli::request_id()?,
+///     ..Default::default()
+/// };
+/// client
+///     .change(|wire| {
+///         let request = request.clone();
+///         async move { HostsClient::new(wire).cordon(request).await }
+///     })
+///     .await?;
+/// # Ok(())
+/// # }
+/// ```
+pub struct Client {
+    /// The operator's certificate; `None` in tests.
+    pub(crate) operator: Option<OperatorIdentity>,
+    servers: Vec<(String, Channel)>,
+    current: AtomicUsize,
+    /// Deadline of one call, including its retries.
+    pub(crate) timeout: Duration,
+    tenant: Option<String>,
+    schema: Schema,
+    /// Seeds the backoff of the next call, and differs between clients.
+    seed: AtomicU64,
+}
+
+impl Client {
+    /// Loads the identity that the flags name. Does not dial yet.
+    ///
+    /// # Errors
+    /// If there is no usable certificate or no server address.
+    pub fn open(global: &Global) -> Result<Self, Failure> {
+        let Profile { bundle, folder, servers, tenant } = Profile::load(global)?;
+        let operator = OperatorIdentity::new(bundle, folder)?;
+        let trust = operator.certificate().current().trust().clone();
+        let config =
+            identity::client_config(&trust, Some(operator.certificate()), Arc::new(now_ms));
+        let config = config.map_err(|error| {
+            Failure::usage(format!("the certificate cannot be used: {error}"), "log in again")
+        })?;
+        let servers: Result<Vec<_>, _> =
+            servers.into_iter().map(|addr| dial(addr, config.clone())).collect();
+        Ok(Self {
+            operator: Some(operator),
+            servers: servers?,
+            current: AtomicUsize::new(0),
+            timeout: Duration::from_secs(global.timeout),
+            tenant,
+            schema: Schema::load().map_err(|error| broken(&error))?,
+            seed: AtomicU64::new(hash(request_id()?.as_bytes())),
+        })
+    }
+
+    /// Sends a read, and retries it until a node answers. `call` builds the request anew for each
+    /// try.
+    ///
+    /// # Errors
+    /// The cluster's rejection, or `UNREACHABLE` if no node answered in time.
+    pub async fn call<T, F, Fut>(&self, call: F) -> Result<T, Failure>
+    where
+        F: Fn(DeadlineChannel) -> Fut,
+        Fut: Future<Output = Result<tonic::Response<T>, Status>>,
+    {
+        self.call_with_retries(Effect::Read, Some(TRY_TIMEOUT), call).await
+    }
+
+    /// Sends a change, and retries it under the [`request_id`] in its request.
+    ///
+    /// # Errors
+    /// The cluster's rejection: the change has no effect. `UNREACHABLE` if no node answered in
+    /// time. `UNKNOWN_OUTCOME` if a try may have been carried out.
+    pub async fn change<T, F, Fut>(&self, call: F) -> Result<T, Failure>
+    where
+        F: Fn(DeadlineChannel) -> Fut,
+        Fut: Future<Output = Result<tonic::Response<T>, Status>>,
+    {
+        self.call_with_retries(Effect::Idempotent, Some(TRY_TIMEOUT), call).await
+    }
+
+    /// Calls like [`Client::call`], but each try may use all the time left. For calls that take
+    /// long, and for changes without a request id: these are not retried after an unknown outcome.
+    pub(crate) async fn call_as<T, F, Fut>(&self, effect: Effect, call: F) -> Result<T, Failure>
+    where
+        F: Fn(DeadlineChannel) -> Fut,
+        Fut: Future<Output = Result<tonic::Response<T>, Status>>,
+    {
+        self.call_with_retries(effect, None, call).await
+    }
+
+    /// Calls one node after the other. A try ends after `patience`, or after a third of the time
+    /// left. The last try of a round may use all of it.
+    async fn call_with_retries<T, F, Fut>(
+        &self,
+        effect: Effect,
+        patience: Option<Duration>,
+        call: F,
+    ) -> Result<T, Failure>
+    where
+        F: Fn(DeadlineChannel) -> Fut,
+        Fut: Future<Output = Result<tonic::Response<T>, Status>>,
+    {
+        let deadline = Instant::now() + self.timeout;
+        let mut backoff = self.backoff();
+        let (mut tries, mut unknown) = (0, false);
+        // An answer with a reason says more than a connection error of another node.
+        let mut last_reason = None;
+        loop {
+            tries += 1;
+            let round_over = tries % self.servers.len() == 0;
+            let now = Instant::now();
+            let until = match patience.filter(|_| !round_over) {
+                Some(patience) => now + patience.min(deadline.saturating_duration_since(now) / 3),
+                None => deadline,
+            };
+            let (addr, channel) = self.server();
+            let wire = InterceptedService::new(channel, CallDeadline(until));
+            let status = match tokio::time::timeout_at(until, call(wire)).await {
+                Ok(Ok(response)) => return Ok(response.into_inner()),
+                Ok(Err(status)) => status,
+                Err(_) => Status::deadline_exceeded(format!("{addr} did not answer in time")),
+            };
+            let try_result = TryResult::of(&status);
+            unknown |= try_result == TryResult::Unknown;
+            if !ClientError::from(status.clone()).reason.is_empty() {
+                last_reason = Some(status.clone());
+            }
+            let pause = match round_over || try_result == TryResult::Overloaded {
+                true => backoff.pause(),
+                false => Duration::ZERO,
+            };
+            if !try_result.may_repeat(effect) || Instant::now() + pause >= deadline {
+                let rejected = try_result == TryResult::Rejected;
+                let answered = rejected && ClientError::from(status.clone()).answers_all_tries;
+                let status = if rejected { status } else { last_reason.unwrap_or(status) };
+                return Err(match unknown && effect != Effect::Read && !answered {
+                    true => self.unknown(&status, tries),
+                    false => self.failure(&status, tries),
+                });
+            }
+            self.next_server();
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    /// Starts a backoff for callers with a retry loop of their own.
+    pub(crate) fn backoff(&self) -> Backoff {
+        Backoff::new(self.seed.fetch_add(1, Ordering::Relaxed))
+    }
+
+    /// Converts an API message to JSON.
+    pub(crate) fn json<M: api::json::Message>(&self, message: &M) -> Result<Value, Failure> {
+        self.schema.write(message).map_err(|error| broken(&error))
+    }
+
+    /// Converts JSON of the API to a message.
+    pub(crate) fn read<M: api::json::Message>(&self, json: &Value) -> Result<M, Failure> {
+        let read = self.schema.read(json);
+        read.map_err(|bad| Failure::usage(bad.message, &bad.remedy).at(&bad.field))
+    }
+
+    /// Returns the current server and its channel, for streams. Their readers resume them.
+    pub(crate) fn server(&self) -> (&str, Channel) {
+        let index = self.current.load(Ordering::Relaxed) % self.servers.len();
+        let (addr, channel) = &self.servers[index];
+        (addr, channel.clone())
+    }
+
+    /// Returns the addresses of all known servers.
+    pub(crate) fn addresses(&self) -> Vec<&str> {
+        self.servers.iter().map(|(addr, _)| addr.as_str()).collect()
+    }
+
+    /// Returns the number of servers.
+    pub(crate) fn servers_count(&self) -> usize {
+        self.servers.len()
+    }
+
+    /// Switches to the next server.
+    pub(crate) fn next_server(&self) {
+        self.current.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Returns the tenant to work in: the one named by flag or identity, else the only tenant.
+    pub(crate) async fn tenant(&self) -> Result<String, Failure> {
+        self.tenant_as(ReadConsistency::default()).await
+    }
+
+    /// Like [`Client::tenant`], read with the given consistency.
+    pub(crate) async fn tenant_as(&self, consistency: ReadConsistency) -> Result<String, Failure> {
+        if let Some(tenant) = &self.tenant {
+            return Ok(tenant.clone());
+        }
+        let filter = ListFilter { consistency, ..ListFilter::default() };
+        let tenants = ResourceKind::Tenant.list(self, &filter).await?;
+        let names: Vec<_> = tenants.iter().filter_map(|it| it["meta"]["name"].as_str()).collect();
+        match names.as_slice() {
+            [only] => Ok((*only).to_owned()),
+            [] => Err(Failure::usage(
+                "this operator can see no tenant".into(),
+                "create one with `muster tenant create NAME`, or ask an admin for a role in one",
+            )),
+            many => {
+                let (some, all) = (many.len().min(TENANTS_SHOWN_MAX), many.len());
+                let more =
+                    if some < all { format!(" and {} more", all - some) } else { String::new() };
+                Err(Failure::usage(
+                    format!("there are several tenants: {}{more}", many[..some].join(", ")),
+                    "name one with --tenant or MUSTER_TENANT; `muster get tenants` lists them",
+                ))
+            }
+        }
+    }
+
+    /// Converts a node's error to the failure that the user sees.
+    pub(crate) fn failure(&self, status: &Status, tries: usize) -> Failure {
+        let mut failure = Failure::from_status(status);
+        if TryResult::of(status) != TryResult::Rejected {
+            self.note(&mut failure, tries);
+            if failure.remedy.is_empty() {
+                failure.remedy = "check that the control nodes run and can be reached".into();
+            }
+        }
+        failure
+    }
+
+    /// The failure for a change that may have been carried out. `last` is the last answer.
+    fn unknown(&self, last: &Status, tries: usize) -> Failure {
+        let last = Failure::from_status(last);
+        let message =
+            "no control node confirmed the change: it may have been carried out".to_owned();
+        let remedy = "check whether it was carried out; if not, run the command again";
+        let mut failure = Failure::of(exit::ERROR, UNKNOWN_OUTCOME, message, remedy);
+        failure.code = last.code.clone();
+        let word = if last.reason.is_empty() { last.code } else { last.reason };
+        failure.metadata.insert("last_answer".into(), format!("{word}: {}", last.message));
+        self.note(&mut failure, tries);
+        failure
+    }
+
+    fn note(&self, failure: &mut Failure, tries: usize) {
+        let silent = ["UNAVAILABLE", "DEADLINE_EXCEEDED"].contains(&failure.code.as_str());
+        if failure.reason.is_empty() && silent {
+            // No node answered, so the console itself gives the reason.
+            failure.reason = "UNREACHABLE".into();
+        }
+        failure.metadata.insert("servers".into(), self.addresses().join(", "));
+        failure.metadata.insert("tries".into(), tries.to_string());
+    }
+}
+
+fn broken(error: &SchemaError) -> Failure {
+    let message = format!("the answer cannot be read: {error}");
+    Failure::of(exit::ERROR, "ANSWER", message, "use the console of the cluster's version")
+}
+
+fn dial(addr: String, config: Arc<ClientConfig>) -> Result<(String, Channel), Failure> {
+    let wrap = move |io| -> BoxFuture<'static, io::Result<_>> {
+        let config = config.clone();
+        Box::pin(async move {
+            let (stream, _) = identity::connect(io, config).await.map_err(io::Error::other)?;
+            Ok(stream)
+        })
+    };
+    let network = Tcp::new(TcpConfig::default());
+    let channel = api::network::channel(&network, &addr, wrap, GrpcConfig::default());
+    let channel = channel.map_err(|error| {
+        let message = format!("{addr} is not an address: {error}");
+        Failure::usage(message, "write it as host:port, such as 10.0.0.1:7400").at("server")
+    })?;
+    Ok((addr, channel))
+}
+
+/// Returns this machine's time in Unix milliseconds, for certificates and request ids.
+#[expect(clippy::disallowed_methods, reason = "a console is where wall-clock time enters")]
+pub(crate) fn now_ms() -> u64 {
+    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
+    since.map_or(0, |since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+}
+
+/// Makes a request id. Every try of one change carries the same id.
+///
+/// # Errors
+/// If this machine provides no random numbers.
+pub fn request_id() -> Result<String, Failure> {
+    let mut random = [0; 16];
+    SystemEntropy::new().fill(&mut random).map_err(|_| {
+        Failure::usage(
+            "this machine provides no random numbers".into(),
+            "check that /dev/urandom can be read",
+        )
+    })?;
+    Ok(format!("{}-{}", now_ms(), hex::encode(random)))
+}
+
+#[cfg(test)]
+#[path = "client/tests.rs"]
+pub(crate) mod tests;

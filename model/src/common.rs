@@ -1,0 +1,10 @@
+//! Types that all resources share: names, ids, metadata, time and feature levels.
+
+pub(crate) mod added;
+pub(crate) mod digest;
+pub(crate) mod feature_level;
+pub(crate) mod id;
+pub(crate) mod meta;
+pub(crate) mod name;
+pub mod retry;
+pub(crate) mod time;

@@ -1,0 +1,157 @@
+//! Upcoming changes of a deployment, computed for each reader: the next retry, when started copies
+//! count as running, and the trouble that delays it.
+//!
+//! They are not stored: they follow from the rows, and a stored countdown would change all the
+//! time.
+
+use crate::{
+    Deployment, DeploymentState, DriverKind, DueItem, Job, JobKey, Name, State, Timestamp,
+    deployment::rollup,
+    job::counts::{has_rolled_back, worst_error},
+    job::first_key,
+    limits::ANTI_FLAP_MS,
+    state::deadlines,
+};
+use std::{
+    collections::BTreeMap,
+    ops::Bound::{Included, Unbounded},
+};
+
+/// Most deadlines or jobs that are read; copies beyond them are not counted.
+const LOOKED_AT_MAX: usize = 65_536;
+
+/// Most jobs that are searched for one without a host.
+const SEARCHED_MAX: usize = 1_000;
+
+/// Jobs that run, but not yet for the anti-flap time (APP-27).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Stabilizing {
+    /// Number of jobs.
+    pub jobs: u64,
+    /// When the last of them counts as running.
+    pub until: Timestamp,
+}
+
+impl Stabilizing {
+    fn add(&mut self, other: Self) {
+        self.jobs += other.jobs;
+        self.until = self.until.max(other.until);
+    }
+}
+
+/// The upcoming changes of a deployment, overall or on one cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Upcoming {
+    /// Next retry of the job with the most attempts.
+    pub next_retry_at: Option<Timestamp>,
+    /// Jobs that will count as running soon.
+    pub stabilizing: Stabilizing,
+    /// Jobs whose host runs an earlier version again, because the current one failed there.
+    pub rolled_back: usize,
+    /// The error of the worst job, or the reason why a job has no host.
+    pub trouble: Option<String>,
+}
+
+/// The upcoming changes of all deployments of a tenant.
+#[derive(Clone, Debug)]
+pub struct UpcomingByDeployment<'a> {
+    state: &'a State,
+    tenant: Name,
+    /// By deployment and cluster.
+    stabilizing: BTreeMap<(Name, Name), Stabilizing>,
+}
+
+impl State {
+    /// Reads the tenant's next deadlines once for all its deployments.
+    pub fn upcoming(&self, tenant: &Name) -> UpcomingByDeployment<'_> {
+        let start = (tenant.clone(), Timestamp::default(), DueItem::Job(first_key()));
+        // No copy that runs now has a later deadline.
+        let end = self.globals.time.plus_ms(ANTI_FLAP_MS);
+        let soon = self.index.due.range((Included(start), Unbounded));
+        let soon = soon.take_while(|(of, at, _)| of == tenant && *at <= end).take(LOOKED_AT_MAX);
+        let mut stabilizing: BTreeMap<(Name, Name), Stabilizing> = BTreeMap::new();
+        for (_, _, due) in soon {
+            let DueItem::Job(key) = due else { continue };
+            let Some(job) = self.jobs.get(key) else { continue };
+            if let Some(until) = job.placements.iter().filter_map(deadlines::of_placement).max() {
+                let at = (key.deployment.clone(), key.cluster.clone());
+                stabilizing.entry(at).or_default().add(Stabilizing { jobs: 1, until });
+            }
+        }
+        UpcomingByDeployment { state: self, tenant: tenant.clone(), stabilizing }
+    }
+}
+
+impl<'a> UpcomingByDeployment<'a> {
+    /// The upcoming changes of a deployment, on `cluster` or overall.
+    pub fn of(&self, deployment: &Name, cluster: Option<&Name>) -> Upcoming {
+        let row = self.state.deployment(&self.tenant, deployment);
+        let Some(row) = row.filter(|row| row.meta.deletion.is_none()) else {
+            return Upcoming::default();
+        };
+        let mut stabilizing = Stabilizing::default();
+        let start = (deployment.clone(), cluster.cloned().unwrap_or_else(Name::first));
+        let own = self.stabilizing.range(start..).take_while(|((of, _), _)| of == deployment);
+        for ((_, here), some) in own {
+            if cluster.is_none_or(|cluster| cluster == here) {
+                stabilizing.add(*some);
+            }
+        }
+        let next_retry_at = rollup::next_retry_at(self.state, &self.tenant, deployment, cluster);
+        let rolled_back = self.rolled_back(deployment, cluster);
+        let trouble = match row.state {
+            DeploymentState::Running => self.drift(row, cluster),
+            _ => self.trouble(row, cluster),
+        };
+        Upcoming { next_retry_at, stabilizing, rolled_back, trouble }
+    }
+
+    fn rolled_back(&self, deployment: &Name, cluster: Option<&Name>) -> usize {
+        let rolled_back = |job: &&Job| job.placements.iter().any(has_rolled_back);
+        if let Some(cluster) = cluster {
+            let jobs = self.state.jobs_of_deployment_cluster(&self.tenant, deployment, cluster);
+            return jobs.map(|(_, job)| job).filter(rolled_back).count();
+        }
+        let keys = rollup::troubled_or_retrying(self.state, &self.tenant, deployment);
+        keys.filter_map(|key| self.state.jobs.get(key)).filter(rolled_back).count()
+    }
+
+    /// The first change by others to a chart, which runs nevertheless.
+    fn drift(&self, row: &Deployment, cluster: Option<&Name>) -> Option<String> {
+        let (state, name) = (self.state, &row.meta.name);
+        state
+            .workloads_of(&self.tenant, name, row.workload_revision)
+            .find(|(_, it)| it.driver == DriverKind::Helm)?;
+        let found = |(key, job): (&JobKey, &Job)| {
+            let error = worst_error(job).filter(|it| it.reason == "DRIFT")?;
+            Some(format!("DRIFT on {}: {}", key.cluster, error.text))
+        };
+        match cluster {
+            Some(cluster) => {
+                state.jobs_of_deployment_cluster(&self.tenant, name, cluster).find_map(found)
+            }
+            None => state.jobs_of(&self.tenant, name).take(LOOKED_AT_MAX).find_map(found),
+        }
+    }
+
+    fn trouble(&self, row: &Deployment, cluster: Option<&Name>) -> Option<String> {
+        let without_host = || {
+            let (state, name) = (self.state, &row.meta.name);
+            let found = |(key, job): (&'a JobKey, &'a Job)| {
+                let trouble = job.trouble.as_ref().map(|it| (&it.reason, &it.text));
+                let error = || worst_error(job).map(|it| (&it.reason, &it.text));
+                Some((key, trouble.or_else(error)?))
+            };
+            let (key, (reason, text)) = match cluster {
+                Some(cluster) => {
+                    let jobs = state.jobs_of_deployment_cluster(&self.tenant, name, cluster);
+                    jobs.take(SEARCHED_MAX).find_map(found)
+                }
+                None => state.jobs_of(&self.tenant, name).take(SEARCHED_MAX).find_map(found),
+            }?;
+            let (application, slot) = (&key.application, &key.slot);
+            Some(format!("app {application} partition {slot}: {reason}: {text}"))
+        };
+        rollup::worst_error_text(self.state, (&self.tenant, row), cluster).or_else(without_host)
+    }
+}

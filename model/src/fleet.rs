@@ -1,0 +1,6 @@
+//! The fleet: tenants, their hosts and clusters, and the leases of hosts.
+
+pub(crate) mod cluster;
+pub(crate) mod host;
+pub(crate) mod lease;
+pub(crate) mod tenant;

@@ -1,0 +1,220 @@
+//! Hosts: edge machines, their capabilities and contact with them.
+
+use crate::{
+    Added, Digest, HostProfile, Meta, Name, NodeId, Revision, Status, Timestamp,
+    common::feature_level::{LEVEL_EXEC, LEVEL_REPOSITORIES},
+};
+use serde::{Deserialize, Serialize};
+use std::{collections::BTreeSet, fmt};
+
+/// The runtime of a job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DriverKind {
+    /// Native executables.
+    Exec,
+    /// WASI command modules.
+    Wasm,
+    /// Container images.
+    #[serde(serialize_with = "crate::added_variant::<7, _>")]
+    Container,
+    /// Helm charts, on a Kubernetes cluster.
+    #[serde(serialize_with = "crate::added_variant::<8, _>")]
+    Helm,
+}
+
+impl DriverKind {
+    /// The feature level that brought it. Control nodes below that level do not know it.
+    pub fn feature_level(self) -> u32 {
+        match self {
+            Self::Exec | Self::Wasm => 1,
+            Self::Container => LEVEL_REPOSITORIES,
+            Self::Helm => LEVEL_EXEC,
+        }
+    }
+
+    /// The driver's word in every interface: `exec`, `wasm`, `container`, `helm`.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Exec => "exec",
+            Self::Wasm => "wasm",
+            Self::Container => "container",
+            Self::Helm => "helm",
+        }
+    }
+}
+
+impl fmt::Display for DriverKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
+    }
+}
+
+/// Countable resources of a host, or those that a job reserves.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
+pub struct Resources {
+    /// Thousandths of a CPU.
+    pub cpu_millis: u64,
+    /// Bytes of memory.
+    pub memory_bytes: u64,
+}
+
+/// Facts that the agent found on the machine (INF-32). A component is identified by `(kind, name)`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Facts {
+    /// CPU architecture, as printed by `uname -m`.
+    pub arch: String,
+    /// Operating system name and version.
+    pub os: String,
+    /// Kernel release.
+    pub kernel: String,
+    /// CPU model name.
+    pub cpu_model: String,
+    /// Number of CPUs.
+    pub cpu_count: u32,
+    /// Bytes of memory.
+    pub memory_bytes: u64,
+    /// The machine's own host name.
+    pub hostname: String,
+    /// Changes with each boot.
+    pub boot_id: String,
+    /// Version of the agent.
+    pub agent_version: String,
+    /// Disks, NICs and other components.
+    pub components: Vec<Component>,
+}
+
+/// A component of a machine.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Component {
+    /// `disk`, `nic`, `usb`, or one of the constants below.
+    pub kind: String,
+    /// Device name: the identity of the component.
+    pub name: String,
+    /// Free text: size, address, state.
+    pub detail: String,
+}
+
+impl Component {
+    /// Kind of a problem that keeps the host from starting jobs. The name says which.
+    pub const PROBLEM: &str = "problem";
+    /// Kind and name of the agent's data folder. The detail differs between copies of a folder.
+    pub const FOLDER: &str = "agent-folder";
+}
+
+/// Knowledge and offers of a host's agent, beside its runtimes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct AgentOffer {
+    /// The highest feature level that it knows; 0 for agents that do not say.
+    pub feature_level: u32,
+    /// Addresses at which its jobs are reached, the usual one first.
+    pub addresses: Vec<String>,
+    /// The first port that muster may give to jobs; 0: the default range.
+    pub port_from: u16,
+    /// The last one.
+    pub port_to: u16,
+    /// Paths of the host that its operator lets jobs use, with everything below them.
+    pub paths: Added<804, Vec<String>>,
+}
+
+/// Contact with a host. Lease renewals stay in memory; only these changes are in the log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Contact {
+    /// No agent has connected yet.
+    #[default]
+    Never,
+    /// An agent has a session with this control node, under a live lease.
+    Connected {
+        /// The control node that holds the session.
+        node: NodeId,
+        /// Number of the session, counted per host: later sessions are higher.
+        session: u64,
+        /// Start of the session.
+        since: Timestamp,
+    },
+    /// The lease expired.
+    Lost {
+        /// When control declared it lost.
+        since: Timestamp,
+        /// Last session number seen.
+        session: u64,
+    },
+}
+
+impl Contact {
+    /// The last session number seen, 0 if never.
+    pub fn session(&self) -> u64 {
+        match *self {
+            Self::Never => 0,
+            Self::Connected { session, .. } | Self::Lost { session, .. } => session,
+        }
+    }
+}
+
+/// Registration and trust of a host (INF-14 to 16).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum HostState {
+    /// Registered; no agent has joined yet.
+    #[default]
+    Registered,
+    /// Its agent has joined.
+    Onboarded,
+    /// Distrusted: rejected until deleted.
+    Untrusted,
+}
+
+/// An edge machine with its agent.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Host {
+    /// The envelope.
+    pub meta: Meta,
+    /// Site, for people and for spreading jobs.
+    pub site: Option<Name>,
+    /// Failure zone, for constraints and for spreading jobs.
+    pub zone: Option<Name>,
+    /// Whether its agent has joined and is trusted.
+    pub state: HostState,
+    /// Whether it gets no new placements; running ones stay.
+    pub cordoned: bool,
+    /// Whether an operator declared it lost: its `keep_running` jobs may be replaced.
+    pub declared_lost: bool,
+    /// Whether the grace after the loss of contact has ended: `replace` jobs may get a second copy.
+    pub replaceable: bool,
+    /// SHA-256 of the public key of the only agent that may speak for it; `None` until one joined
+    /// or connected.
+    pub agent_key: Option<Digest>,
+    /// Contact.
+    pub contact: Contact,
+    /// Resources for jobs; 0 in a field means none.
+    pub capacity: Resources,
+    /// Revision at which the capacity last shrank. Only older placements may exceed it.
+    pub capacity_revision: Revision,
+    /// Runtimes the agent offers.
+    pub drivers: BTreeSet<DriverKind>,
+    /// Whether the agent can make a job die with its guard; without that the host gets no `stop`
+    /// jobs.
+    pub fenced: bool,
+    /// Facts about the machine.
+    pub facts: Box<Facts>,
+    /// Status for people. While contact is lost, facts and jobs are outdated.
+    pub status: Status,
+    /// Knowledge and offers of its agent.
+    pub agent: Added<611, AgentOffer>,
+    /// Whether its jobs move to other hosts.
+    pub draining: Added<612, bool>,
+}
+
+impl Host {
+    /// The profile that its agent reported last.
+    pub fn profile(&self) -> HostProfile {
+        HostProfile {
+            facts: (*self.facts).clone(),
+            capacity: self.capacity,
+            drivers: self.drivers.clone(),
+            fenced: self.fenced,
+            agent: self.agent.clone(),
+        }
+    }
+}

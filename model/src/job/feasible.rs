@@ -1,0 +1,206 @@
+//! The one feasibility function: may this job run on that host? `decide`, the planner, `plan`,
+//! what-if and the simulation all call it, so they cannot disagree.
+
+use crate::{
+    Added, Contact, HostState, JobKey, Name, OnDisconnect, PlantedBug, PortNumbers, Process,
+    Resources, Serving, Slot, State, Value, Workload,
+    common::feature_level::{LEVEL_EXEC, LEVEL_REPOSITORIES, LEVEL_SERVING},
+    job::ports,
+};
+use std::fmt;
+
+/// Reason why a job may not be placed on a host. Ordered from permanent facts about the host to
+/// temporary ones: reports show the first that holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Obstacle {
+    /// No such host.
+    UnknownHost,
+    /// The host is not in the job's cluster.
+    NotMember,
+    /// The host is being deleted.
+    Deleting,
+    /// The host is distrusted.
+    Untrusted,
+    /// The job belongs to another host: it is one of those with a copy on each.
+    OtherHost,
+    /// The host does not offer the driver.
+    NoDriver,
+    /// The job's image is not built for the host.
+    WrongArchitecture,
+    /// The host's agent does not know what the job needs.
+    AgentTooOld,
+    /// The host does not offer a path that the job uses.
+    PathNotOffered,
+    /// The job's policy is `stop` and the host cannot contain its jobs.
+    NotFenced,
+    /// The host is in none of the job's zones.
+    WrongZone,
+    /// Another application must run on the cluster first.
+    Waits,
+    /// The host is cordoned.
+    Cordoned,
+    /// The host is unreachable.
+    NotConnected,
+    /// Another job has a port of this one, or none is left.
+    PortTaken,
+    /// Not enough CPU is free.
+    CpuShort,
+    /// Not enough memory is free.
+    MemoryShort,
+}
+
+impl Obstacle {
+    /// The obstacle in a few words, such as `not enough memory`.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::UnknownHost => "unknown host",
+            Self::NotMember => "not in the cluster",
+            Self::Deleting => "being deleted",
+            Self::Untrusted => "not trusted",
+            Self::Cordoned => "cordoned",
+            Self::OtherHost => "another host",
+            Self::NoDriver => "driver not offered",
+            Self::WrongArchitecture => "image built for another architecture",
+            Self::AgentTooOld => "agent too old",
+            Self::PathNotOffered => "host path not offered",
+            Self::Waits => "waiting for another application",
+            Self::PortTaken => "port taken",
+            Self::NotFenced => "cannot contain stop jobs",
+            Self::WrongZone => "in another zone",
+            Self::NotConnected => "out of contact",
+            Self::CpuShort => "not enough cpu",
+            Self::MemoryShort => "not enough memory",
+        }
+    }
+}
+
+impl fmt::Display for Obstacle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
+    }
+}
+
+/// Whether the job `key` with `workload` may be placed on `host`, where other jobs reserve `usage`.
+/// The caller leaves the job's own reservation out of `usage`.
+///
+/// # Errors
+/// The first [`Obstacle`], in the order of its variants.
+pub fn feasible(
+    state: &State,
+    key: &JobKey,
+    workload: &Workload,
+    host: &Name,
+    usage: Resources,
+) -> Result<(), Obstacle> {
+    able(state, key, workload, host)?;
+    let Some(row) = state.host(&key.tenant, host) else { return Err(Obstacle::UnknownHost) };
+    if waits_for(state, key, workload).is_some() {
+        return Err(Obstacle::Waits);
+    }
+    // A job of this host has no other place.
+    if row.cordoned && !matches!(key.slot, Slot::Host(_)) {
+        return Err(Obstacle::Cordoned);
+    }
+    if !matches!(row.contact, Contact::Connected { .. }) {
+        return Err(Obstacle::NotConnected);
+    }
+    if ports::choose(state, (key, host), workload, (&PortNumbers::None, false)).is_none() {
+        return Err(Obstacle::PortTaken);
+    }
+    fits(workload.limits, usage, row.capacity)
+}
+
+/// Whether `host` could run the job at all, regardless of temporary facts (cordon, contact, free
+/// resources). A running copy that fails this check moves to another host.
+pub(crate) fn able(
+    state: &State,
+    key: &JobKey,
+    workload: &Workload,
+    host: &Name,
+) -> Result<(), Obstacle> {
+    belongs(state, key, host)?;
+    let Some(row) = state.host(&key.tenant, host) else { return Err(Obstacle::UnknownHost) };
+    if matches!(&key.slot, Slot::Host(own) if own != host) {
+        return Err(Obstacle::OtherHost);
+    }
+    if !row.drivers.contains(&workload.driver) {
+        return Err(Obstacle::NoDriver);
+    }
+    let image = state.images.get(&(key.tenant.clone(), workload.image));
+    let built_for = image.map_or(&[][..], |image| &image.parts.architectures);
+    if !built_for.is_empty() && !built_for.contains(&row.facts.arch) {
+        return Err(Obstacle::WrongArchitecture);
+    }
+    let in_file = |value: &Value| matches!(value, Value::SecretRef { file: Added(true), .. });
+    let needs_new = *workload.serving != Serving::default() || workload.env.values().any(in_file);
+    let needs_process = *workload.process != Process::default();
+    let needs_volumes =
+        !workload.process.volumes.is_empty() || !workload.process.devices.is_empty();
+    let known = row.agent.feature_level;
+    let needed = [
+        (needs_new, LEVEL_SERVING),
+        (needs_process, LEVEL_REPOSITORIES),
+        (needs_volumes, LEVEL_EXEC),
+    ];
+    if needed.iter().any(|(needs, level)| *needs && known < *level) {
+        return Err(Obstacle::AgentTooOld);
+    }
+    if !workload.process.host_paths().all(|path| row.agent.allows(path)) {
+        return Err(Obstacle::PathNotOffered);
+    }
+    if workload.on_disconnect == OnDisconnect::Stop && !row.fenced {
+        return Err(Obstacle::NotFenced);
+    }
+    let in_zone = row.zone.as_ref().is_some_and(|zone| workload.zones.contains(zone));
+    if !workload.zones.is_empty() && !in_zone && !PlantedBug::IgnoreZone.is_planted() {
+        return Err(Obstacle::WrongZone);
+    }
+    Ok(())
+}
+
+/// The application that must run on the job's cluster before the job gets a host there, and does not run yet. Copies on
+/// hosts out of contact count as running.
+pub fn waits_for<'a>(state: &State, key: &JobKey, workload: &'a Workload) -> Option<&'a Name> {
+    let runs = |first: &Name| {
+        let part = (key.tenant.clone(), key.deployment.clone(), key.cluster.clone(), first.clone());
+        let counts = state.index.job_counts.get(&part);
+        counts.is_some_and(|jobs| {
+            let active = jobs.rows - jobs.retired;
+            active > 0 && jobs.available() + jobs.unknown >= active
+        })
+    };
+    workload.process.after.iter().find(|first| !runs(first))
+}
+
+/// Whether `host` may hold jobs of the job's cluster.
+pub(crate) fn belongs(state: &State, key: &JobKey, host: &Name) -> Result<(), Obstacle> {
+    let Some(row) = state.host(&key.tenant, host) else { return Err(Obstacle::UnknownHost) };
+    if state.cluster_of(&key.tenant, host) != Some(&key.cluster) {
+        return Err(Obstacle::NotMember);
+    }
+    if row.meta.deletion.is_some() {
+        return Err(Obstacle::Deleting);
+    }
+    match row.state {
+        HostState::Untrusted => Err(Obstacle::Untrusted),
+        HostState::Registered | HostState::Onboarded => Ok(()),
+    }
+}
+
+/// Whether `asked` fits beside `usage` into `capacity`.
+pub(crate) fn fits(
+    asked: Resources,
+    usage: Resources,
+    capacity: Resources,
+) -> Result<(), Obstacle> {
+    if PlantedBug::OverCommit.is_planted() {
+        return Ok(());
+    }
+    if usage.cpu_millis.saturating_add(asked.cpu_millis) > capacity.cpu_millis {
+        return Err(Obstacle::CpuShort);
+    }
+    if usage.memory_bytes.saturating_add(asked.memory_bytes) > capacity.memory_bytes {
+        return Err(Obstacle::MemoryShort);
+    }
+    Ok(())
+}

@@ -1,0 +1,100 @@
+//! The workload as a host gets it: with the numbers of its ports, and with the values of its cluster and host.
+
+use crate::{JobKey, Labels, Name, Scheduled, State, Value, common::feature_level::LEVEL_WAVES};
+use std::{collections::BTreeMap, sync::Arc};
+
+/// The order with all values filled in. Changed labels take effect with the next order.
+pub(crate) fn resolved(
+    state: &State,
+    key: &JobKey,
+    host: &Name,
+    scheduled: &Scheduled,
+) -> Scheduled {
+    let globals = &state.globals;
+    let fills = globals.feature_level >= LEVEL_WAVES
+        && scheduled.workload.spec_revision >= *globals.filled_since;
+    let names = |value: &Value| matches!(value, Value::Literal(text) if text.contains("${"));
+    let fills = fills && scheduled.workload.env.values().any(names);
+    let ports = scheduled.ports.as_deref();
+    if ports.is_none() && !fills {
+        return scheduled.clone();
+    }
+    let mut workload = scheduled.workload.as_ref().clone();
+    let none = Labels::new();
+    let of_cluster = state.cluster(&key.tenant, &key.cluster).map_or(&none, |row| &row.meta.labels);
+    let of_host = state.host(&key.tenant, host).map_or(&none, |row| &row.meta.labels);
+    let value_of = |name: &str| match name.split_once('.')? {
+        ("cluster", "name") => Some(key.cluster.as_str()),
+        ("host", "name") => Some(host.as_str()),
+        ("cluster", rest) => label(of_cluster, rest),
+        ("host", rest) => label(of_host, rest),
+        _ => None,
+    };
+    for value in workload.env.values_mut().filter(|_| fills) {
+        if let Value::Literal(text) = value {
+            *text = filled(text, value_of);
+        }
+    }
+    if let Some(numbers) = ports {
+        for (name, number) in numbers {
+            let number = Value::Literal(number.to_string());
+            workload.env.entry(port_variable(name)).or_insert(number);
+        }
+        workload.serving.0 = workload.serving.with_numbers(numbers);
+    }
+    Scheduled { workload: Arc::new(workload), ..scheduled.clone() }
+}
+
+/// The environment variable with the number of a port: `PORT_HTTP` for `http`.
+fn port_variable(name: &Name) -> String {
+    format!("PORT_{}", name.as_str().to_ascii_uppercase().replace('-', "_"))
+}
+
+/// The value of `labels.KEY`; a label that is not there is empty.
+fn label<'a>(labels: &'a BTreeMap<String, String>, path: &str) -> Option<&'a str> {
+    let key = path.strip_prefix("labels.")?;
+    Some(labels.get(key).map_or("", String::as_str))
+}
+
+/// Replaces each `${NAME}` that has a value. Others stay: they may be meant for the program. `$${NAME}` stands for
+/// the text `${NAME}`.
+pub fn filled<'a>(text: &str, value_of: impl Fn(&str) -> Option<&'a str>) -> String {
+    let (mut out, mut rest) = (String::with_capacity(text.len()), text);
+    while let Some((before, behind)) = rest.split_once("${") {
+        let found = behind.split_once('}');
+        let found = found.and_then(|(name, after)| Some((value_of(name)?, after)));
+        match (found, before.strip_suffix('$')) {
+            (Some((value, after)), None) => {
+                out.push_str(before);
+                out.push_str(value);
+                rest = after;
+            }
+            (Some(_), Some(before)) => {
+                out.push_str(before);
+                out.push_str("${");
+                rest = behind;
+            }
+            (None, _) => {
+                out.push_str(before);
+                out.push_str("${");
+                rest = behind;
+            }
+        }
+    }
+    out.push_str(rest);
+    out
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_with_a_value_are_replaced_and_others_stay() {
+        let value_of = |name: &str| (name == "cluster.name").then_some("north");
+        let text = "a ${cluster.name}/${HOME} $cluster ${cluster.name";
+        assert_eq!(filled(text, value_of), "a north/${HOME} $cluster ${cluster.name");
+        let kept = "$${cluster.name} $${HOME}";
+        assert_eq!(filled(kept, value_of), "${cluster.name} $${HOME}");
+    }
+}

@@ -1,0 +1,78 @@
+//! The index of workloads: of each spec that clusters run, and with the changes for single clusters.
+
+use super::{Pair, Triple};
+use crate::{Copies, Deployment, Name, Revision, State, deployment::workload};
+use std::{collections::BTreeSet, sync::Arc};
+
+impl State {
+    /// Indexes the workloads of specs that the row got, and drops those of specs that it lost. Returns whether
+    /// there were any.
+    pub(super) fn move_workloads(
+        &mut self,
+        key: &Pair,
+        before: Option<&Deployment>,
+        after: Option<&Deployment>,
+    ) -> bool {
+        let revisions = |row: Option<&Deployment>| -> BTreeSet<Revision> {
+            row.into_iter().flat_map(|row| row.specs().map(|(at, ..)| at)).collect()
+        };
+        let (had, has) = (revisions(before), revisions(after));
+        for revision in had.difference(&has) {
+            let gone = self.workloads_of(&key.0, &key.1, *revision).map(|(at, _)| at.clone());
+            for at in gone.collect::<Vec<_>>() {
+                self.index.workloads.remove(&at);
+            }
+        }
+        for revision in has.difference(&had) {
+            let Some((_, spec)) = after.map(|row| row.spec_at(*revision)) else { continue };
+            for (application, mut workload) in workload::applications(self, &key.0, spec) {
+                workload.spec_revision = *revision;
+                let at = (key.0.clone(), key.1.clone(), *revision, application);
+                self.index.workloads.insert(at, Arc::new(workload));
+            }
+        }
+        had != has
+    }
+
+    /// Applications with a copy on every host count the hosts of their cluster.
+    pub(super) fn recount_hosts(&mut self, (tenant, cluster): &Pair) {
+        let counts_hosts = |deployment: &&Name| {
+            let row = self.deployment(tenant, deployment);
+            let revisions = row.into_iter().flat_map(|row| row.specs().map(|(at, ..)| at));
+            let mut workloads = revisions.flat_map(|at| self.workloads_of(tenant, deployment, at));
+            workloads.any(|(_, workload)| workload.serving.copies == Copies::EveryHost)
+        };
+        let parts = self.deployments_on(tenant, cluster).filter(counts_hosts);
+        let parts: Vec<_> = parts.map(|it| (tenant.clone(), it.clone(), cluster.clone())).collect();
+        self.dirty.deployment_clusters.extend(parts);
+    }
+
+    /// Indexes the workloads that a deployment changes on one cluster.
+    pub(super) fn override_part(&mut self, part: &Triple) {
+        let (tenant, deployment, cluster) = part;
+        let first = (tenant.clone(), deployment.clone(), cluster.clone(), Name::first());
+        let old = self.index.overridden.range(first..).map(|(at, _)| at);
+        let old = old.take_while(|at| (&at.0, &at.1, &at.2) == (tenant, deployment, cluster));
+        for at in old.cloned().collect::<Vec<_>>() {
+            self.index.overridden.remove(&at);
+        }
+        let rows = self.deployment(tenant, deployment).zip(self.deployment_clusters.get(part));
+        let Some(((row, part), here)) = rows.zip(self.cluster(tenant, cluster)) else { return };
+        let revision = row.revision_on(part);
+        let spec = row.spec_at(revision).1;
+        if spec.on_clusters.is_empty() {
+            return;
+        }
+        let workloads = self.workloads_of(tenant, deployment, revision);
+        let changed: Vec<_> = workloads
+            .filter_map(|((.., application), workload)| {
+                let changed = workload::overridden(spec, (cluster, here), (application, workload))?;
+                Some((application.clone(), Arc::new(changed)))
+            })
+            .collect();
+        for (application, workload) in changed {
+            let at = (tenant.clone(), deployment.clone(), cluster.clone(), application);
+            self.index.overridden.insert(at, workload);
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! Creates the first node of a cluster that restarts from a backup.
+//!
+//! `consensus::restore` explains the change to the state. The authority is a copy of the old
+//! cluster's, so agents and operators recognize the cluster and reconnect by themselves.
+//! `node.json` is written last.
+
+use crate::{
+    Config, Folders, NodeIdentityError,
+    keys::node_identity::{FOLDER_FORMAT, LogStage, NodeFile, NodeIdentity, issue, private_folder},
+    membership::bootstrap::{FIRST_OPERATOR, server_names},
+};
+use consensus::{FirstNode, backup::Backup};
+use identity::{Authority, CertificateBundle, Entropy, Principal};
+use model::{Clock, Name, NodeId, Timestamp};
+use std::path::PathBuf;
+use storage::{Disk, Fault};
+
+/// The files from which a cluster is restored.
+#[derive(Clone, Debug)]
+pub struct RestoreSource {
+    /// A file written by `muster control backup`.
+    pub backup: PathBuf,
+    /// A folder with a copy of `authority.pem` and `authority.key`.
+    pub authority: PathBuf,
+}
+
+/// An error while restoring a cluster.
+#[derive(Debug, thiserror::Error)]
+pub enum RestoreError {
+    /// The backup cannot be read or is incomplete.
+    #[error("could not use the backup")]
+    Backup(#[source] Fault),
+    /// The authority cannot be read or is invalid.
+    #[error("could not use authority.pem and authority.key in {}", path.display())]
+    Authority {
+        /// The given folder.
+        path: PathBuf,
+        /// The problem.
+        #[source]
+        source: identity::Error,
+    },
+    /// Backup and authority belong to different clusters, so agents and operators would not
+    /// recognize the restored one.
+    #[error("the backup belongs to cluster {found}, but the authority to cluster {known}")]
+    OtherCluster {
+        /// The cluster id in the backup.
+        found: String,
+        /// The cluster id of the authority.
+        known: String,
+    },
+    /// The data folder contains data of a node without an identity.
+    #[error("{} holds no node, but data of an earlier one: {found}", path.display())]
+    Leftovers {
+        /// The data folder.
+        path: PathBuf,
+        /// One of the files.
+        found: String,
+    },
+    /// The identity cannot be created or written.
+    #[error(transparent)]
+    NodeIdentity(#[from] NodeIdentityError),
+    /// The ledger cannot be created.
+    #[error(transparent)]
+    Ledger(#[from] consensus::RecoverError),
+}
+
+/// Creates a single node with the state of the backup, and an identity of operator `admin`.
+///
+/// # Errors
+/// See [`RestoreError`].
+pub(crate) async fn restore<D: Disk>(
+    disk: &D,
+    config: &Config,
+    (clock, entropy): (&dyn Clock, &dyn Entropy),
+    source: &RestoreSource,
+) -> Result<(), RestoreError> {
+    let folders = Folders::new(&config.node.data);
+    let path = folders.data().to_owned();
+    if NodeIdentity::exists(disk, &folders).await? {
+        return Err(NodeIdentityError::Exists { path }.into());
+    }
+    for left in [folders.log(), folders.snapshots(), folders.kv(), folders.identity()] {
+        if disk.exists(&left).await.map_err(NodeIdentityError::from)? {
+            let found = left.display().to_string();
+            return Err(RestoreError::Leftovers { path, found });
+        }
+    }
+    let RestoreSource { backup, authority: place } = source;
+    let authority = Authority::load(place, config.certificates.clone());
+    let authority =
+        authority.map_err(|source| RestoreError::Authority { path: place.clone(), source })?;
+    let Backup { cluster_id: found, state } =
+        consensus::backup::read(disk, backup).await.map_err(RestoreError::Backup)?;
+    let known = authority.cluster().to_string();
+    if !found.is_empty() && found != known {
+        return Err(RestoreError::OtherCluster { found, known });
+    }
+    let (dir, log_config) = (folders.data(), config.log.clone());
+    let first_node = FirstNode { disk: disk.clone(), dir, log_config, clock };
+    let (node_id, restored) = consensus::restore(first_node, state).await?;
+    write_papers(disk, config, &authority, node_id, (clock.now(), entropy)).await?;
+    let cluster_id = authority.cluster().as_str();
+    tracing::info!(
+        cluster_id,
+        node = node_id.0,
+        kept_revision = restored.found.0,
+        revision = restored.revision.0,
+        "restored the cluster from a backup: later writes are lost"
+    );
+    Ok(())
+}
+
+async fn write_papers<D: Disk>(
+    disk: &D,
+    config: &Config,
+    authority: &Authority,
+    node_id: NodeId,
+    dice: (Timestamp, &dyn Entropy),
+) -> Result<(), NodeIdentityError> {
+    let folders = Folders::new(&config.node.data);
+    private_folder(&folders.identity())?;
+    private_folder(&folders.admin())?;
+    authority.save(&folders.identity())?;
+    let node = Principal::Node { id: node_id.0 };
+    issue(authority, node, server_names(config), dice)?.save(&folders.identity())?;
+    if !CertificateBundle::exists(&folders.admin()) {
+        let name = Name::new(FIRST_OPERATOR).map_err(|_| identity::Error::NotAuthority)?;
+        issue(authority, Principal::Operator { name }, Vec::new(), dice)?.save(&folders.admin())?;
+    }
+    let cluster_id = authority.cluster().to_string();
+    let (format, bootstrap, learner) = (FOLDER_FORMAT, false, false);
+    let (peers, log) = (Vec::new(), LogStage::Used);
+    let node = NodeFile { format, cluster_id, node_id, bootstrap, peers, learner, log };
+    node.save(disk, &folders).await
+}
