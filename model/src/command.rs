@@ -294,7 +294,7 @@ pub enum Command {
         /// The level.
         level: u32,
     },
-    /// Distrust a host for good (INF-16). It leaves its cluster, its agent is rejected, and only
+    /// Distrust a host for good. It leaves its cluster, its agent is rejected, and only
     /// its deletion remains possible.
     DistrustHost {
         /// Tenant.
@@ -304,7 +304,7 @@ pub enum Command {
         /// Reason, for people.
         reason: String,
     },
-    /// Retry failed or waiting jobs now and reset their attempt counts (INF-23). At most 4,096 jobs a time.
+    /// Retry failed or waiting jobs now and reset their attempt counts. At most 4,096 jobs a time.
     RetryDeployment {
         /// Tenant.
         tenant: Name,

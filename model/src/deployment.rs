@@ -113,7 +113,7 @@ pub struct DeploymentRevision {
     pub spec: DeploymentSpec,
 }
 
-/// State of a deployment, or of a deployment on one cluster (APP-26).
+/// State of a deployment, or of a deployment on one cluster.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -187,7 +187,7 @@ pub struct Deployment {
     /// Revision of the last spec change that affects workloads (package, version, profile,
     /// overrides). A change of targets or strategy moves no job.
     pub workload_revision: Revision,
-    /// Whether the current generation, or a new target cluster, has not been RUNNING yet (APP-26).
+    /// Whether the current generation, or a new target cluster, has not been RUNNING yet.
     /// Also cleared when the grace without a target cluster ends.
     pub in_progress: bool,
     /// Since when it has no target cluster; starts the NO_TARGET_CLUSTERS grace.
@@ -210,7 +210,7 @@ pub struct Deployment {
 pub struct DeploymentCluster {
     /// Whether the cluster is a target now; if not, its jobs are being removed.
     pub targeted: bool,
-    /// Number of partitions by application, as first deployed: frozen (PART-9).
+    /// Number of partitions by application, as first deployed: frozen.
     pub num_partitions: BTreeMap<Name, u32>,
     /// State on this cluster.
     pub state: DeploymentState,
@@ -225,7 +225,7 @@ pub struct DeploymentCluster {
 }
 
 /// Numbers of partitions on clusters that the deployment has left. Hosts there may still hold data
-/// by partition, so the numbers stay frozen until the deployment is deleted (PART-9).
+/// by partition, so the numbers stay frozen until the deployment is deleted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct FrozenPartitions {
     /// Number of partitions by application, the same on all clusters of a deployment.

@@ -224,7 +224,7 @@ pub struct Current {
     pub since: Timestamp,
     /// Restarts on this host under this assignment.
     pub restarts: u32,
-    /// Whether it has been `Running` for the anti-flap time (APP-27).
+    /// Whether it has been `Running` for the anti-flap time.
     pub stable: bool,
     /// Whether its data directory was empty at the start although the job ran on another host
     /// before: data does not follow a move.

@@ -3,7 +3,7 @@
 //! They are constants, not settings, because every control node must decide alike. A change needs a
 //! new feature level (`feature_level`).
 
-/// How long a copy must run before it counts as running (APP-27), in ms.
+/// How long a copy must run before it counts as running, in ms.
 pub const ANTI_FLAP_MS: u64 = 10_000;
 /// How long a new deployment without a target cluster shows DEPLOYING, in ms.
 pub const NO_TARGET_GRACE_MS: u64 = 30_000;

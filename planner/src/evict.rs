@@ -1,4 +1,4 @@
-//! Evicts copies from lost hosts, as far as the job's `on_disconnect` policy allows (PART-23).
+//! Evicts copies from lost hosts, as far as the job's `on_disconnect` policy allows.
 //!
 //! - `stop`: as soon as the host is lost, because the agent has stopped the job by then.
 //! - `keep_running` and `replace`: after an operator declared the host lost. Before that, `place`

@@ -1,4 +1,4 @@
-//! Assigns a host to each job that has none (PART-11).
+//! Assigns a host to each job that has none.
 //!
 //! `model::feasible` checks all hard constraints, with the usage that this plan leads to. A job
 //! prefers the feasible host that holds its data. Otherwise it takes the host with the fewest

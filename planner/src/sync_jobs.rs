@@ -1,5 +1,4 @@
-//! Finds the jobs to create, update, retire or remove so that they match their deployments
-//! (PART-10).
+//! Finds the jobs to create, update, retire or remove so that they match their deployments.
 //!
 //! `SyncJobs` carries only keys: `decide` derives each job's new content. Creations and retirements
 //! are proposed at once, updates of running jobs as the rollout allows. Rollouts count each cluster

@@ -78,7 +78,7 @@ pub enum Indicator {
     Idle,
 }
 
-/// Status of a resource. Text, indicator and time always change together (INF-10).
+/// Status of a resource. Text, indicator and time always change together.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Status {
     /// Machine-readable summary.

@@ -1,4 +1,4 @@
-//! Requests of operators about running jobs: retry on demand (INF-23), which resets the attempts of failed or waiting
+//! Requests of operators about running jobs: retry on demand, which resets the attempts of failed or waiting
 //! jobs, and commands that they run in a job.
 
 use super::{Decided, Decision, check, done};

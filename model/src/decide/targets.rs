@@ -1,5 +1,5 @@
 //! Target clusters of deployments, stored as `DeploymentCluster` rows. So a cluster that appears,
-//! changes its labels or is deleted takes effect at once (APP-18, APP-19, APP-24).
+//! changes its labels or is deleted takes effect at once.
 
 use super::Decision;
 use crate::{Cluster, Copies, Deployment, Event, Name, State};

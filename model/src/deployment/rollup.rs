@@ -1,5 +1,4 @@
-//! Derives the state of a deployment, overall and per cluster, from the health of its jobs (APP-26,
-//! APP-27).
+//! Derives the state of a deployment, overall and per cluster, from the health of its jobs.
 //!
 //! The job counts are updated with each job, so a change costs only the rows that it touches. The
 //! state is a function of the counts. Time has an effect only through rows that `AdvanceTime`
@@ -40,7 +39,7 @@ struct Inputs {
     generation: u64,
 }
 
-/// The state by the first matching rule (APP-26).
+/// The state by the first matching rule.
 fn state_of(inputs: Inputs) -> DeploymentState {
     let Inputs { terminating, stopped, unreconciled, troubled, rolling, .. } = inputs;
     let Inputs { targetless, counts, in_progress, generation, .. } = inputs;

@@ -23,7 +23,7 @@ const LOOKED_AT_MAX: usize = 65_536;
 /// Most jobs that are searched for one without a host.
 const SEARCHED_MAX: usize = 1_000;
 
-/// Jobs that run, but not yet for the anti-flap time (APP-27).
+/// Jobs that run, but not yet for the anti-flap time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stabilizing {
     /// Number of jobs.

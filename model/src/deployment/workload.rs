@@ -1,4 +1,4 @@
-//! Derives the workload of each job from its deployment; pure functions (PART-10).
+//! Derives the workload of each job from its deployment; pure functions.
 
 use crate::{
     Application, Cluster, Copies, Deployment, DeploymentSpec, Job, JobKey, Name, Placement,

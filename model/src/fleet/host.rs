@@ -61,7 +61,7 @@ pub struct Resources {
     pub memory_bytes: u64,
 }
 
-/// Facts that the agent found on the machine (INF-32). A component is identified by `(kind, name)`.
+/// Facts that the agent found on the machine. A component is identified by `(kind, name)`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Facts {
     /// CPU architecture, as printed by `uname -m`.
@@ -153,7 +153,7 @@ impl Contact {
     }
 }
 
-/// Registration and trust of a host (INF-14 to 16).
+/// Registration and trust of a host.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum HostState {
     /// Registered; no agent has joined yet.
