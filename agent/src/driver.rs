@@ -261,7 +261,7 @@ pub trait Driver: Send + Sync + 'static {
         _command: &'a [String],
         _terminal: Option<Winsize>,
     ) -> BoxFuture<'a, Result<JobCommand, DriverError>> {
-        let message = format!("the driver of {job} runs no commands");
+        let message = format!("the driver of {job} does not support exec");
         Box::pin(std::future::ready(Err(DriverError::permanent(Cause::NoDriver, message))))
     }
 

@@ -295,7 +295,7 @@ fn id_of(key: &JobKey) -> Result<JobId, Failure> {
     naming::job_id(key).ok_or_else(|| Failure {
         stage: FailureStage::Start,
         reason: Cause::Spec.code().to_owned(),
-        text: format!("{key} has no name that fits a folder"),
+        text: format!("{key} cannot be used as a folder name"),
         permanent: true,
     })
 }

@@ -90,7 +90,7 @@ pub fn dispatch(arguments: impl IntoIterator<Item = OsString>) -> Option<ExitCod
 enum GuardError {
     #[error("another guard holds the job in {0}")]
     Held(PathBuf),
-    #[error("processes of an earlier start of the job in {0} still run")]
+    #[error("processes of an earlier start of the job in {0} are still running")]
     NotAlone(PathBuf),
     #[error("cannot {attempt}")]
     Io { attempt: &'static str, source: io::Error },

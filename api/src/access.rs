@@ -90,7 +90,7 @@ pub fn document(
         Some(Draft::Deployment(draft)) => ("/muster.v1.Deployments/Apply", &draft.resource),
         Some(Draft::RoleBinding(draft)) => ("/muster.v1.RoleBindings/Apply", &draft.resource),
         Some(Draft::Object(draft)) => (like_object(&draft.resource), &draft.resource),
-        None => return Err(no_tenant("draft", "the document holds no draft")),
+        None => return Err(no_tenant("draft", "the document contains no draft")),
     };
     let Some(requirement) = requirement(path) else {
         return Err(no_tenant("draft", "the document is of a kind that cannot be applied"));
@@ -133,7 +133,7 @@ fn tenant_name(field: &str, value: Option<&str>) -> Result<Name, Rejection> {
 fn tenant_of_resource(field: &str, value: Option<&str>) -> Result<Name, Rejection> {
     let name = value.unwrap_or_default();
     resource::tenant(name).ok_or_else(|| {
-        bad_tenant(field, name, "a resource name begins with tenants/ and the tenant")
+        bad_tenant(field, name, "a resource name must begin with tenants/ and the tenant")
     })
 }
 
@@ -145,7 +145,7 @@ fn bad_tenant(field: &str, resource: &str, message: &str) -> Rejection {
 }
 
 fn no_tenant(field: &str, message: &str) -> Rejection {
-    let message = format!("the request names no tenant: {message}");
+    let message = format!("the request does not specify a tenant: {message}");
     bad_field(field, message, format!("set {field} to name the tenant"))
 }
 

@@ -3,33 +3,33 @@
 
 /// Every reason with its meaning, in the order of the page.
 pub const ALL: &[(&str, &str)] = &[
-    ("COMPLETED", "the program ended by itself, with success, and is started again"),
-    ("CRASHED", "the program ended by itself, with an error or by a signal"),
+    ("COMPLETED", "the program exited successfully and is restarted"),
+    ("CRASHED", "the program exited with an error or was killed by a signal"),
     ("OOM", "the kernel killed the program: it used more memory than its limit"),
     (
         "GUARD_LOST",
         "the guard of the job is gone, and the job with it: killed, or the machine restarted",
     ),
-    ("UNHEALTHY", "a health probe failed, so the program was ended and is started again"),
+    ("UNHEALTHY", "a health probe failed, so the program was terminated and is restarted"),
     ("UNREADY", "it runs, but its health probes do not succeed"),
-    ("DRIFT", "it runs, but somebody changed its objects on the Kubernetes cluster"),
-    ("LEASE_EXPIRED", "the host's lease ended, so a `stop` job was ended"),
+    ("DRIFT", "it is running, but its Kubernetes objects were modified externally"),
+    ("LEASE_EXPIRED", "the host's lease ended, so a `stop` job was terminated"),
     ("STOPPED", "it was told to stop"),
     ("DRIVER", "the program could not be started"),
     ("IMAGE", "the image could not be fetched, verified or unpacked on the host"),
-    ("SPEC", "what is to run contradicts itself or names what the host does not have"),
+    ("SPEC", "the workload is inconsistent or needs something that the host does not have"),
     ("NO_DRIVER", "the host has no driver of that kind"),
     ("ISOLATION", "the host cannot isolate the job as its policy needs"),
     ("PROGRAM", "a module could not be started or compiled"),
     ("NO_LEASE", "too little of the host's lease is left to start a `stop` job"),
     ("GUARD", "the guard does not answer, or could not be started"),
-    ("STILL_RUNNING", "what ran before has not ended yet"),
+    ("STILL_RUNNING", "the previous workload has not stopped yet"),
     ("UNKNOWN_JOB", "the driver of the host does not know the job"),
     ("DISK", "a file operation failed on the host"),
-    ("PORT_TAKEN", "another program on the host has a port of the job"),
+    ("PORT_TAKEN", "another program on the host is using a port of the job"),
     ("NO_SECRET", "a secret that the job names is not set"),
     ("UNSCHEDULABLE", "no host of the cluster can take the job now"),
-    ("PROGRESS_DEADLINE", "the job did not run as asked within ten minutes"),
+    ("PROGRESS_DEADLINE", "the job did not reach its desired state within ten minutes"),
 ];
 
 /// The meaning of a reason, in half a sentence; `None` for an unknown one.

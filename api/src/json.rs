@@ -78,7 +78,7 @@ impl Schema {
     /// `FIELD` at the first field that is unknown, of another type, or out of range.
     pub fn read<M: Message>(&self, json: &Value) -> Result<M, Rejection> {
         let broken = |error: &dyn std::fmt::Display| {
-            crate::reason::bad_field("", error, "use a build that is not broken")
+            crate::reason::bad_field("", error, "use a working build")
         };
         let descriptor = self.descriptor(&M::full_name()).map_err(|error| broken(&error))?;
         let message = self.read_message(&descriptor, json, DEPTH_MAX)?;

@@ -171,7 +171,7 @@ where
 
 /// A text is not a `host:port`.
 #[derive(Debug, thiserror::Error)]
-#[error("an address is host:port")]
+#[error("an address must be host:port")]
 pub struct AddressError(#[source] Option<tonic::transport::Error>);
 
 fn endpoint(addr: &str, config: GrpcConfig) -> Result<Endpoint, AddressError> {

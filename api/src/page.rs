@@ -58,8 +58,8 @@ impl Page {
         let after = decode(page_token, list).ok_or_else(|| {
             bad_field(
                 "page_token",
-                "page_token was not given out for this list",
-                "send next_page_token of the page before, and the rest of the request unchanged",
+                "page_token was not issued for this list",
+                "send next_page_token of the previous page, and the rest of the request unchanged",
             )
         })?;
         Ok(Self { size, after: Some(after) })

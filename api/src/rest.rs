@@ -158,7 +158,7 @@ impl Call {
             if is_plain {
                 let set =
                     message.try_set_field_by_name(DATA, prost_reflect::Value::Bytes(body.clone()));
-                set.map_err(|_| bad("this call takes no plain bytes".to_owned()))?;
+                set.map_err(|_| bad("this call does not accept raw bytes".to_owned()))?;
             }
             framed.put_u8(0);
             framed.put_u32(u32::try_from(message.encoded_len()).unwrap_or(u32::MAX));

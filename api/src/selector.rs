@@ -34,7 +34,7 @@ impl Selector {
                 .map_err(|problem| refuse(format!("pair {} of the selector {problem}", at + 1)))?;
             let before = labels.insert(key.to_owned(), value.to_owned());
             if before.is_some_and(|before| before != value) {
-                return Err(refuse(format!("the selector wants two values of one key: {key}")));
+                return Err(refuse(format!("the selector requires two values for one key: {key}")));
             }
         }
         if labels.len() > PAIRS_MAX {

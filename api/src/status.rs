@@ -84,18 +84,18 @@ pub fn unavailable_not_leader(hint: Option<NodeId>) -> Status {
     let Some(hint) = hint else {
         let message = "no leader answers: less than a majority of the control nodes can be reached \
             from this one, or they are about to elect one";
-        let remedy = "try again; if it stays so, see that a majority of the control nodes run and \
-            reach each other (`muster control status` says what each of them knows)";
+        let remedy = "try again; if this persists, check that a majority of the control nodes are running \
+            and can reach each other (`muster control status` shows the view of each)";
         return certain(Code::Unavailable, reason::NO_LEADER, message, remedy, None);
     };
-    let message = "the node does not lead and could not reach the one that does";
+    let message = "the node is not the leader and could not reach the leader";
     let (remedy, leader) = ("try again, or ask another node", Some(("leader", hint.to_string())));
     certain(Code::Unavailable, reason::NOT_LEADER, message, remedy, leader)
 }
 
 /// UNAVAILABLE `REVISION_NOT_REACHED`: the contacted node is still at `now`.
 pub fn revision_not_reached(wanted: Revision, now: Revision) -> Status {
-    let message = format!("this node is at revision {now} and did not get to {wanted} in time");
+    let message = format!("this node is at revision {now} and did not reach {wanted} in time");
     let remedy = "ask another node, or read without at_least; if no node gets there, the revision is \
         not of this cluster";
     let now = Some(("revision", now.to_string()));
@@ -110,13 +110,14 @@ pub fn overloaded() -> Status {
 
 /// INVALID_ARGUMENT `COMMAND_TOO_LARGE`: the request had no effect, and a retry does not help.
 pub fn command_too_large(bytes: u64, max: u64) -> Status {
-    let message = format!("the request makes a command of {bytes} bytes, at most {max} are taken");
+    let message =
+        format!("the request produces a command of {bytes} bytes, but the limit is {max}");
     rejected(&Rejection {
         class: Class::InvalidArgument,
         code: reason::COMMAND_TOO_LARGE.to_owned(),
         message,
         field: "request".to_owned(),
-        remedy: "split it: apply fewer documents at a time, or shorten what each brings".to_owned(),
+        remedy: "split it: apply fewer documents at a time, or make them smaller".to_owned(),
         details: [("bytes", bytes), ("max", max)]
             .map(|(name, size)| (name.to_owned(), size.to_string()))
             .into(),
@@ -148,8 +149,8 @@ pub fn unknown_outcome() -> Status {
 
 /// OUT_OF_RANGE `COMPACTED`: revisions before `oldest` are compacted.
 pub fn compacted(oldest: Revision) -> Status {
-    let message = format!("history before revision {oldest} is gone");
-    let remedy = "list what is there, then go on from the revision of the list";
+    let message = format!("history before revision {oldest} has been compacted");
+    let remedy = "list the resources again, then watch from the revision of the list";
     let oldest = Some(("oldest", oldest.to_string()));
     certain(Code::OutOfRange, reason::COMPACTED, &message, remedy, oldest)
 }
@@ -163,7 +164,7 @@ pub fn lagged(resume: Revision) -> Status {
 
 /// OUT_OF_RANGE `UPLOAD_OFFSET`: the chunk does not begin at the end of the upload.
 pub fn upload_offset(offset: u64) -> Status {
-    let message = format!("the upload goes on at byte {offset}");
+    let message = format!("the upload continues at byte {offset}");
     let offset = Some(("offset", offset.to_string()));
     certain(Code::OutOfRange, reason::UPLOAD_OFFSET, &message, "send the chunk at offset", offset)
 }
@@ -201,7 +202,7 @@ pub fn disk_full() -> Status {
 /// INTERNAL `FAULT`: this node has a fault. The details are in its log, not in the answer.
 pub fn fault() -> Status {
     let remedy = "ask another node, and read this node's log";
-    certain(Code::Internal, reason::FAULT, "the node could not carry this out", remedy, None)
+    certain(Code::Internal, reason::FAULT, "the node could not complete the request", remedy, None)
 }
 
 fn certain(

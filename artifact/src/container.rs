@@ -124,7 +124,7 @@ impl Document {
             manifests: Vec<Descriptor>,
         }
         let unreadable = |bad: serde_json::Error| {
-            ContainerError::new(format!("the manifest is not one of a container image: {bad}"))
+            ContainerError::new(format!("the manifest does not describe a container image: {bad}"))
         };
         let fields: serde_json::Value = serde_json::from_slice(bytes).map_err(unreadable)?;
         if fields.get("manifests").is_some() {

@@ -268,7 +268,7 @@ impl Client {
         match names.as_slice() {
             [only] => Ok((*only).to_owned()),
             [] => Err(Failure::usage(
-                "this operator can see no tenant".into(),
+                "this operator has no access to any tenant".into(),
                 "create one with `muster tenant create NAME`, or ask an admin for a role in one",
             )),
             many => {
@@ -289,7 +289,7 @@ impl Client {
         if TryResult::of(status) != TryResult::Rejected {
             self.note(&mut failure, tries);
             if failure.remedy.is_empty() {
-                failure.remedy = "check that the control nodes run and can be reached".into();
+                failure.remedy = "check that the control nodes are running and reachable".into();
             }
         }
         failure
@@ -322,7 +322,7 @@ impl Client {
 
 fn broken(error: &SchemaError) -> Failure {
     let message = format!("the answer cannot be read: {error}");
-    Failure::of(exit::ERROR, "ANSWER", message, "use the console of the cluster's version")
+    Failure::of(exit::ERROR, "ANSWER", message, "use a CLI version that matches the cluster")
 }
 
 fn dial(addr: String, config: Arc<ClientConfig>) -> Result<(String, Channel), Failure> {
@@ -357,7 +357,7 @@ pub fn request_id() -> Result<String, Failure> {
     let mut random = [0; 16];
     SystemEntropy::new().fill(&mut random).map_err(|_| {
         Failure::usage(
-            "this machine provides no random numbers".into(),
+            "cannot get random numbers from the operating system".into(),
             "check that /dev/urandom can be read",
         )
     })?;

@@ -92,7 +92,7 @@ pub enum Verb {
     /// Show, pause and resume updates
     #[command(subcommand)]
     Rollout(rollout::Verb),
-    /// Return to an earlier generation of a deployment
+    /// Roll back to an earlier generation of a deployment
     Rollback(rollout::RollbackArguments),
     /// Restart all jobs of a deployment
     Restart(run_state::RestartArguments),
@@ -105,7 +105,7 @@ pub enum Verb {
     /// Retry failed or waiting jobs now
     #[command(subcommand)]
     Retry(retry::Verb),
-    /// Set secrets, which only the hosts of their jobs read
+    /// Manage secrets; only hosts whose jobs use a secret can read it
     #[command(subcommand)]
     Secret(secret::Verb),
     /// Manage products, subscriptions and the policy for production
@@ -114,7 +114,7 @@ pub enum Verb {
     /// Submit, follow and certify versions of products
     #[command(subcommand)]
     Release(release::Verb),
-    /// Manage and run validators, the CIs that test versions
+    /// Manage and run validators, the CI systems that test versions
     #[command(subcommand)]
     Validator(validator::Verb),
     /// Grant and revoke roles of operators
@@ -155,8 +155,10 @@ pub(crate) async fn run(verb: Verb, global: &Global) -> Result<ExitCode, Failure
         _ => {}
     }
     if global.dry_run && !can_be_tried(&verb) {
-        let remedy = "leave --dry-run out";
-        return Err(Failure::usage("this verb has no --dry-run".into(), remedy).at("dry_run"));
+        let remedy = "omit --dry-run";
+        return Err(
+            Failure::usage("this command does not support --dry-run".into(), remedy).at("dry_run")
+        );
     }
     if let Verb::Validator(validator::Verb::Run(arguments)) = verb {
         return crate::runner::run(&arguments, global).await;

@@ -27,7 +27,7 @@ pub struct Global {
     /// Show the effect of a change without making it
     #[arg(long, global = true, help_heading = HEADING)]
     pub dry_run: bool,
-    /// Stop running jobs without a question
+    /// Stop running jobs without asking for confirmation
     #[arg(short, long, global = true, help_heading = HEADING)]
     pub yes: bool,
     /// Timeout of a call to the control nodes, in seconds
@@ -83,7 +83,7 @@ impl Output {
 /// The output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Output {
-    /// Columns for people
+    /// Human-readable table
     Table,
     /// Table with more columns
     Wide,

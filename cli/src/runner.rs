@@ -37,7 +37,7 @@ const STOP_MAX: Duration = Duration::from_secs(5);
     \n\
     The command gets MUSTER_PRODUCT, MUSTER_VERSION, the images in MUSTER_ARTIFACTS, and the folder\n\
     MUSTER_RESULTS for JUnit and other files. Its exit codes: 0 success, 77 skipped, 75, 126 and 127\n\
-    a fault of the lab, all others a failure of the version.")]
+    an infrastructure error, all others a failure of the version.")]
 pub struct Arguments {
     /// Product to test
     #[arg(long)]
@@ -45,22 +45,22 @@ pub struct Arguments {
     /// Web ports of control nodes, tried in order, as https://host:port,...
     #[arg(long, env = "MUSTER_URL", value_delimiter = ',', required = true)]
     url: Vec<String>,
-    /// Certificate authority of the web ports, if this machine does not know it
+    /// Certificate authority of the web ports, if this machine does not trust it
     #[arg(long, env = "MUSTER_CA_FILE", value_name = "FILE")]
     ca_file: Option<PathBuf>,
-    /// JUnit file, or folder with such files, that the command writes elsewhere; repeat for more
+    /// JUnit file, or folder with such files, that the command writes elsewhere; can be repeated
     #[arg(long, value_name = "PATH")]
     junit: Vec<PathBuf>,
-    /// Test one version if one waits, and end: with code 4 after a failure, 1 after a fault of the lab
+    /// Test one pending version, if any, and exit: with code 4 after a failure, 1 after an infrastructure error
     #[arg(long)]
     once: bool,
-    /// Ask this often instead of holding a stream open
+    /// Poll at this interval instead of keeping a stream open
     #[arg(long, value_name = "SPAN", value_parser = parse::span, conflicts_with = "once")]
     poll: Option<Duration>,
-    /// Time after the death of this runner until its version is offered again
+    /// Time after this runner dies until its version is offered again
     #[arg(long, value_name = "SPAN", value_parser = parse::span, default_value = "2m")]
     lease: Duration,
-    /// Longest time of the command; then the version has failed
+    /// Timeout of the command, after which the version fails
     #[arg(long, value_name = "SPAN", value_parser = parse::span, default_value = "6h")]
     max_time: Duration,
     /// The command and its arguments, after --
@@ -135,7 +135,7 @@ async fn serve(
             });
         }
     }
-    say(&format!("no version of {product} waits"));
+    say(&format!("no version of {product} is pending"));
     Ok(ExitCode::SUCCESS)
 }
 

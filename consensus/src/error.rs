@@ -100,7 +100,7 @@ pub enum MembershipError {
         needed: u64,
     },
     /// The node did not take over leadership in time. An election decides who leads.
-    #[error("node {node} did not take leadership over in time")]
+    #[error("node {node} did not take over leadership in time")]
     NotTakenOver {
         /// The node.
         node: NodeId,

@@ -77,7 +77,7 @@ pub enum Error {
     #[error("certificate is not a cluster authority's")]
     NotAuthority,
     /// A certificate and the authority beside it name different clusters.
-    #[error("certificate belongs to another cluster than its authority")]
+    #[error("certificate and its authority belong to different clusters")]
     ForeignAuthority,
     /// A certificate was asked for with serial 0, or carries one of more than 16 bytes.
     #[error("certificate serial must be a number of 1 to 16 bytes, not 0")]

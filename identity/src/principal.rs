@@ -20,7 +20,7 @@ const SCHEME: &str = "spiffe://";
 #[non_exhaustive]
 pub enum PrincipalError {
     /// The text has none of the known forms, or is too long.
-    #[error("identity has none of the known shapes")]
+    #[error("identity has an unknown format")]
     Shape,
     /// A name in the text is invalid.
     #[error("identity holds an invalid name")]

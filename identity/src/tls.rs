@@ -59,7 +59,7 @@ pub enum TlsError {
     #[error("cannot complete the TLS handshake")]
     Handshake(#[source] io::Error),
     /// The handshake succeeded without a required certificate.
-    #[error("peer showed no certificate")]
+    #[error("peer presented no certificate")]
     NoCertificate,
 }
 

@@ -70,7 +70,7 @@ struct AgentFolder {
 struct JobArguments {
     #[command(flatten)]
     folder: AgentFolder,
-    /// Job, as `muster agent list` names it, or the beginning of its name
+    /// Job, as `muster agent list` names it, or a prefix of its name
     job: String,
 }
 
@@ -78,7 +78,7 @@ struct JobArguments {
 struct StopArguments {
     #[command(flatten)]
     folder: AgentFolder,
-    /// Job, as `muster agent list` names it, or the beginning of its name
+    /// Job, as `muster agent list` names it, or a prefix of its name
     #[arg(required_unless_present = "all")]
     job: Option<String>,
     /// Stop all jobs of this host
@@ -103,10 +103,10 @@ struct RunArguments {
     /// Memory available to jobs, in bytes [default: all of the machine]
     #[arg(long)]
     memory_bytes: Option<u64>,
-    /// Install Helm charts on the Kubernetes cluster of this file, in place of running jobs on this machine
+    /// Install Helm charts on the Kubernetes cluster of this file, instead of running jobs on this machine
     #[arg(long, value_name = "FILE")]
     kubeconfig: Option<PathBuf>,
-    /// Registry of the control nodes, for which the namespaces of charts get a pull secret; repeat for more
+    /// Registry of the control nodes, for which the namespaces of charts get a pull secret; can be repeated
     #[arg(long = "registry", value_name = "HOST:PORT", requires = "kubeconfig")]
     registries: Vec<String>,
     /// Keep the identity of this agent, and the state of its charts, in a Secret of the Kubernetes cluster
@@ -115,7 +115,7 @@ struct RunArguments {
     /// Settings file in TOML
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Set one setting; repeat for more
+    /// Set one setting; can be repeated
     #[arg(long = "set", value_name = "KEY=VALUE")]
     set: Vec<String>,
     /// Print the settings in effect and exit
@@ -196,7 +196,7 @@ fn ticket(token: Option<&str>, host: Option<&str>) -> Result<Option<JoinOptions>
     // Host names of machines are not case-sensitive.
     let host = host.to_lowercase();
     Ok(Some(JoinOptions {
-        token: read("join", token, "copy the whole token that `muster token create` printed")?,
+        token: read("join", token, "copy the full token that `muster token create` printed")?,
         host: read("host", &host, "use a name such as till-17")?,
     }))
 }

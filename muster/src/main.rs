@@ -85,7 +85,7 @@ fn parsed() -> Result<Muster, clap::Error> {
     let muster = Muster::from_arg_matches(&command.try_get_matches_from_mut(std::env::args_os())?)?;
     if muster.global.dry_run && !matches!(muster.verb, Verb::Console(_)) {
         let kind = clap::error::ErrorKind::ArgumentConflict;
-        return Err(command.error(kind, "this verb has no --dry-run"));
+        return Err(command.error(kind, "this command does not support --dry-run"));
     }
     Ok(muster)
 }

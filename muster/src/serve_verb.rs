@@ -62,7 +62,7 @@ pub(crate) struct Arguments {
     /// Settings file in TOML
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Set one setting; repeat for more
+    /// Set one setting; can be repeated
     #[arg(long = "set", value_name = "KEY=VALUE")]
     set: Vec<String>,
     /// Print the settings in effect and exit
@@ -113,7 +113,7 @@ fn serve(arguments: Arguments, global: &cli::Global) -> Result<()> {
             }
             let token = token.parse().map_err(|bad| {
                 let message = format!("the join token is invalid: {bad}");
-                let remedy = "copy the whole token that `muster token create --kind node` printed";
+                let remedy = "copy the full token that `muster token create --kind node` printed";
                 Failure::usage(message, remedy).at("join")
             })?;
             let (servers, learner) = (global.server.clone(), arguments.learner);

@@ -44,11 +44,11 @@ enum Verb {
         Exit codes: 0 no damage, or the next start repairs it, 1 the folder cannot be\n\
         read, 4 damage found")]
     Verify(NodeFolder),
-    /// Continue with one control node after the others are lost for good
+    /// Continue with one control node after the others are permanently lost
     #[command(after_help = "Examples:\n  \
         muster storage recover /var/lib/muster --as-only-node\n\
         \n\
-        Use this only if a majority of the control nodes is lost for good. If a majority\n\
+        Use this only if a majority of the control nodes is permanently lost. If a majority\n\
         is left, remove the dead nodes with `muster control remove` instead.\n\
         \n\
         The node keeps its id and all of its data. Writes that only the lost nodes had\n\

@@ -166,7 +166,7 @@ fn told(code: u8) -> Failure {
     let (reason, message, remedy) = match code {
         exit::NOT_REACHED => (
             "NOT_REACHED",
-            "something does not run as asked at the end of the run",
+            "some workloads are not in their desired state at the end of the run",
             "see `unmet` in the report",
         ),
         _ => (

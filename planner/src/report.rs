@@ -57,7 +57,7 @@ impl fmt::Display for PlanReport {
         part(self.out_of_contact, "updates wait for their host");
         part(self.evicted, "copies evicted");
         part(self.placed, "jobs placed");
-        part(self.unplaced.len(), "jobs fit on no host");
+        part(self.unplaced.len(), "jobs do not fit on any host");
         part(usize::from(self.time_due), "deadline passed");
         match parts.is_empty() {
             true => f.write_str("nothing to do"),

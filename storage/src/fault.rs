@@ -81,7 +81,9 @@ pub enum Fault {
         bytes_max: u64,
     },
     /// A requested log entry is purged or was never written.
-    #[error("log entry {index} is not held: the log has {first} up to but without {next}")]
+    #[error(
+        "log entry {index} is not available: the log has entries from {first} up to, but not including, {next}"
+    )]
     Missing {
         /// The requested entry.
         index: u64,

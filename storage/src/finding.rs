@@ -23,10 +23,10 @@ impl Remedy {
         match self {
             Remedy::Nothing => "nothing: the next start rebuilds it from snapshot and log",
             Remedy::Upgrade => "upgrade muster to the release that wrote it, or to a newer one",
-            Remedy::Look => "see the disk and the permissions of the folder",
+            Remedy::Look => "check the disk and the permissions of the folder",
             Remedy::Rejoin => {
                 "do not start it: `muster storage rejoin DIR --server OTHER` makes it a new node, under a new id, \
-                 that copies all from the others"
+                 that copies all data from the others"
             }
         }
     }

@@ -164,7 +164,7 @@ impl<D: Disk> Snapshots<D> {
         meta: Bytes,
     ) -> Result<SnapshotWriter<D>, Fault> {
         if !name.is_valid() {
-            let detail = format!("{:?} is no snapshot id", name.id);
+            let detail = format!("{:?} is not a valid snapshot id", name.id);
             return Err(Fault::Codec { attempted: "encode", detail });
         }
         too_large("snapshot meta", meta.len(), self.config.chunk_bytes_max)?;

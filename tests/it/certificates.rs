@@ -108,7 +108,7 @@ fn an_agent_and_an_operator_come_back(cluster: &mut Cluster, ann: &Path) {
     let log = cluster.root().join("agent-h2.log");
     until("the agent says what to do", 30, || {
         let said = fs::read_to_string(&log).unwrap_or_default();
-        said.contains("the certificate has ended") && said.contains("--join")
+        said.contains("the certificate has expired") && said.contains("--join")
     });
     assert!(!cluster.contacts("acme", &[0, 1, 2]).contains_key("h2"));
     cluster.renew_token("acme", 1);

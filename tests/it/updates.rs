@@ -100,7 +100,7 @@ fn failed_job_shows_next_retry_and_can_be_retried_now() {
     let why = cluster.cli(&["-t", "acme", "describe", "job", "waits/north/waits/0"]).ok();
     assert!(
         why.contains("CRASHED: main ended with code 3")
-            && why.contains("the program ended by itself"),
+            && why.contains("the program exited with an error"),
         "{why}"
     );
     fs::write(&file, "").unwrap();

@@ -41,7 +41,7 @@ impl WhatIf {
             let rule = format!(
                 "the feature level is {level}, but this build supports only {FEATURE_LEVEL_MAX}"
             );
-            return Err(error("from", rule, "use muster in the version of the cluster"));
+            return Err(error("from", rule, "use a muster version that matches the cluster"));
         }
         for TimedFault { fault, .. } in &script.faults {
             if let Err((rule, remedy)) = possible(fault) {
@@ -81,9 +81,10 @@ fn possible(fault: &Fault) -> Result<(), (&'static str, &'static str)> {
                 "omit the second target, or name control nodes: site=x cut from leader 1h",
             ))
         }
-        FaultKind::Slow(by, _) if *by > SLOW_MAX => {
-            Err(("a link slower than 5 s carries no session", "cut the link: site=x cut 1h"))
-        }
+        FaultKind::Slow(by, _) if *by > SLOW_MAX => Err((
+            "a link with more than 5 s of latency cannot carry a session",
+            "cut the link: site=x cut 1h",
+        )),
         FaultKind::Slow(_, Some(FaultTarget::Hosts(..))) if control => Err((
             "a slow link belongs to a host, not to a control node",
             "name the host: site=x slow 300ms 1h",

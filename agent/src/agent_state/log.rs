@@ -119,8 +119,10 @@ impl<D: Disk> AgentStateLog<D> {
             written => written.map(|()| false)?,
         };
         match (was_full, is_full) {
-            (false, true) => tracing::error!("the disk is full: jobs run on, and new ones wait"),
-            (true, false) => tracing::info!("the disk has room again"),
+            (false, true) => {
+                tracing::error!("the disk is full: running jobs continue, and new ones wait")
+            }
+            (true, false) => tracing::info!("the disk has free space again"),
             _ => {}
         }
         self.state.set_disk_full(is_full);

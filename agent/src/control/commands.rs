@@ -66,7 +66,7 @@ async fn run(driver: &dyn Driver, id: u64, calls: RpcChannel) -> Result<(), Stat
     // Cannot fail: the queue is new.
     drop(output.try_send(v1::ExecOutput { id, ..v1::ExecOutput::default() }));
     let mut input = AgentsClient::new(calls).exec(ReceiverStream::new(sent)).await?.into_inner();
-    let gone = || Status::cancelled("the operator has gone");
+    let gone = || Status::cancelled("the operator disconnected");
     let asked = input.message().await?.ok_or_else(gone)?;
     let last = match begin(driver, &asked).await {
         Ok(command) => {

@@ -82,7 +82,7 @@ impl LogSenders {
         self.remove_finished();
         let id = asked.id;
         let rejection = if self.active.len() >= self.config.logs_max {
-            Some(rejection(Class::ResourceExhausted, "OVERLOADED", "too many logs are under way"))
+            Some(rejection(Class::ResourceExhausted, "OVERLOADED", "too many log streams are open"))
         } else {
             None
         };

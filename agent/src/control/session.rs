@@ -320,7 +320,11 @@ impl SessionClient {
             let (why, remedy) = rejoin::advice(&goodbye.text, &self.host, &self.data);
             tracing::warn!(why, remedy, "control rejects this agent");
         } else {
-            tracing::info!(reason = goodbye.reason, text = goodbye.text, "the node said goodbye");
+            tracing::info!(
+                reason = goodbye.reason,
+                text = goodbye.text,
+                "the node closed the session"
+            );
         }
         SessionEnd::Goodbye { stay_away: goodbye.reason != "SHUTDOWN" }
     }

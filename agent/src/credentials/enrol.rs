@@ -38,10 +38,10 @@ pub enum EnrolError {
         path: PathBuf,
     },
     /// No control node's address is given.
-    #[error("could not join: no server is named")]
+    #[error("could not join: no server is specified")]
     NoServer,
     /// The control plane rejected the request.
-    #[error("could not join by {addr}: {}", api::status::ClientError::from((**status).clone()))]
+    #[error("could not join through {addr}: {}", api::status::ClientError::from((**status).clone()))]
     Rejected {
         /// The control node's address.
         addr: String,
@@ -49,7 +49,7 @@ pub enum EnrolError {
         status: Box<Status>,
     },
     /// The address is malformed.
-    #[error("could not join by {addr}")]
+    #[error("could not join through {addr}")]
     Address {
         /// The address.
         addr: String,
@@ -61,7 +61,7 @@ pub enum EnrolError {
     #[error("could not use the agent's key and certificate")]
     Identity(#[from] identity::Error),
     /// The system's random source failed.
-    #[error("could not choose the number of a request")]
+    #[error("could not generate a request id")]
     Entropy(#[from] identity::EntropyError),
     /// The folder could not be created or changed.
     #[error("could not change {}", path.display())]

@@ -124,7 +124,7 @@ impl<D: Disk> HostSecrets<D> {
             Err(error) => return tracing::warn!(%error, "could not encrypt the secrets"),
         };
         if let Err(error) = self.disk.replace_file(&self.path(), sealed.into()).await {
-            tracing::warn!(%error, "could not save the secrets: jobs need a link after a reboot");
+            tracing::warn!(%error, "could not save the secrets: jobs need a connection to control after a reboot");
         }
     }
 

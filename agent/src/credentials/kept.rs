@@ -72,7 +72,7 @@ impl Kept {
             if files != stored {
                 match self.store(&files).await {
                     Ok(()) => stored = files,
-                    Err(error) => tracing::warn!(%error, "could not keep the agent's files"),
+                    Err(error) => tracing::warn!(%error, "could not back up the agent's files"),
                 }
             }
             // The pod's own image comes from the registry too.

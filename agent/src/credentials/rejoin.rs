@@ -81,7 +81,7 @@ pub(crate) fn acceptance(first: &Message) -> Option<bool> {
 pub(crate) fn join_remedy((tenant, host): (&Name, &Name), data: &Path) -> String {
     let data = data.display();
     format!(
-        "make a token by `muster token create --kind agent --tenant {tenant}`, and start this agent again with it: \
+        "create a token with `muster token create --kind agent --tenant {tenant}`, and start this agent again with it: \
          `muster agent run --data {data} --host {host} --join TOKEN`"
     )
 }
@@ -198,8 +198,8 @@ impl<F: Network, D: Disk> CertificateRenewal<F, D> {
     async fn keep_identity(&self) {
         if self.token_is_for_other_cluster() {
             tracing::warn!(
-                "the join token is of another cluster and was not used, for this machine's own takes it: delete its \
-                 host there, then start this agent with a new token"
+                "the join token belongs to another cluster and was not used, because the current cluster \
+                 still accepts this machine: delete its host there, then start this agent with a new token"
             );
         }
         self.note_token().await;

@@ -68,7 +68,7 @@ impl<F: Network, D: Disk> CertificateRenewal<F, D> {
                 why,
                 not_after_ms,
                 remedy,
-                "the certificate has ended: control accepts no new session of this agent; its jobs run on"
+                "the certificate has expired: control accepts no new session of this agent; its jobs keep running"
             );
         } else {
             tracing::warn!(why, not_after_ms, "could not renew the certificate yet");
@@ -149,7 +149,7 @@ impl<F: Network, D: Disk> CertificateRenewal<F, D> {
         if join.host != host {
             // The token would turn this machine into another host.
             return Err(format!(
-                "this folder is host {host}, not {}: say --host {host}, or name another --data",
+                "this folder is host {host}, not {}: use --host {host}, or name another --data",
                 join.host
             ));
         }

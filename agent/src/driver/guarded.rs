@@ -346,7 +346,7 @@ fn unknown(job: &JobId) -> DriverError {
 }
 
 fn running(job: &JobId) -> DriverError {
-    DriverError::transient(Cause::Running, format!("{job} still runs"))
+    DriverError::transient(Cause::Running, format!("{job} is still running"))
 }
 
 fn guard_error(message: String, source: io::Error) -> DriverError {

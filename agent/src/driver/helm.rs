@@ -136,7 +136,7 @@ impl HelmDriver {
     async fn end_earlier(&self, (job, spec): (&JobId, &JobSpec)) -> Result<(), DriverError> {
         let Ok(pid) = fs::read_to_string(self.dir(job).join(AT_WORK)) else { return Ok(()) };
         if fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|name| name.trim() == "helm") {
-            let message = format!("helm still works for {job}, as process {pid}");
+            let message = format!("helm is still running for {job}, as process {pid}");
             return Err(DriverError::transient(Cause::Program, message));
         }
         let (release, namespace) = release_of(spec);
@@ -200,7 +200,7 @@ impl HelmDriver {
         let release = release_of(&spec);
         let refused = |why: String| Err(DriverError::transient(Cause::Spec, why));
         if spec.num_partitions > 1 {
-            return refused("a chart has one copy on each cluster, so take 1 partition".to_owned());
+            return refused("a chart has one copy on each cluster, so use 1 partition".to_owned());
         }
         let is_same = |it: &RecoveredJob| it.job != *job && release_of(&it.spec) == release;
         let has_release = |it: &RecoveredJob| it.state.phase != GuardPhase::Exited;
@@ -208,7 +208,7 @@ impl HelmDriver {
             let (name, namespace) = release;
             let of = &other.spec.deployment;
             return refused(format!(
-                "release {name} in namespace {namespace} belongs to deployment {of}: take another \
+                "release {name} in namespace {namespace} belongs to deployment {of}: use another \
                  namespace"
             ));
         }
@@ -217,7 +217,7 @@ impl HelmDriver {
         {
             let (name, namespace) = release;
             return refused(format!(
-                "release {name} in namespace {namespace} was not installed by muster: take another name, or hand it over (docs/charts.md)"
+                "release {name} in namespace {namespace} was not installed by muster: use another name, or hand it over (docs/charts.md)"
             ));
         }
         if self.spec(job).is_ok_and(|earlier| release_of(&earlier) != release) {

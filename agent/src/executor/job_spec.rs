@@ -109,7 +109,8 @@ impl<D: Disk> Executor<D> {
 }
 
 fn missing(name: &Name, key: &str) -> DriverError {
-    let message =
-        format!("secret {name} with a value {key} not found: set it by `muster secret set {name}`");
+    let message = format!(
+        "secret {name} with a value {key} not found: set it with `muster secret set {name}`"
+    );
     DriverError::transient(Cause::Secret, message)
 }

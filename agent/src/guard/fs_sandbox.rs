@@ -225,7 +225,7 @@ fn inode(file: &File) -> io::Result<(u64, u64)> {
 fn restrict_to(allowed: impl Iterator<Item = Allowed>) -> io::Result<()> {
     restrict(allowed).map_err(|error| match error {
         RulesetError::HandleAccesses(_) => {
-            let message = "this kernel has no landlock, or that of before Linux 5.19";
+            let message = "this kernel has no landlock, or a version older than Linux 5.19";
             io::Error::new(ErrorKind::Unsupported, message)
         }
         error => io::Error::other(format!("landlock: {error}")),
@@ -253,7 +253,7 @@ fn missing(covered: io::Result<()>, restricted: io::Result<()>) -> Option<String
     let is_root = Uid::effective().is_root();
     match (covered, restricted) {
         (Ok(()), Ok(())) if is_root => {
-            Some("jobs run as root, which finds ways into the agent's folder".to_owned())
+            Some("jobs run as root and can therefore access the agent's folder".to_owned())
         }
         (Ok(()), Ok(())) => None,
         // Only root can remove the cover.
@@ -261,7 +261,7 @@ fn missing(covered: io::Result<()>, restricted: io::Result<()>) -> Option<String
             is_root.then(|| format!("a job can uncover the agent's folder: {error}"))
         }
         (Err(error), Ok(())) => Some(format!(
-            "a job can make no files beside the agent's folder, and may reach other jobs' guards: no mounts: \
+            "a job cannot create files next to the agent's folder, and may reach other jobs' guards: no mounts: \
              {error}"
         )),
         (Err(mounts), Err(error)) => Some(format!(

@@ -241,7 +241,7 @@ impl ProcessTree {
                 && let Err(error) = container::restrict()
             {
                 // The commands of probes must not have more rights than the program.
-                let text = format!("its health probes run no commands: {error}");
+                let text = format!("its health probes cannot run commands: {error}");
                 drop(tell(&mut events, &InitEvent::Shortfall(text)));
                 tree.checks.refuse();
             }

@@ -87,7 +87,7 @@ fn become_command(dir: &Path, command: &str) -> io::Result<io::Error> {
     let command: Vec<String> = serde_json::from_str(command)?;
     let name = command.first().cloned().unwrap_or_default();
     let plan: InitPlan = ask(dir, GuardRequest::Plan).map_err(|error| {
-        let message = format!("the job's guard does not answer: {error}; if it is of an earlier release, restart the job");
+        let message = format!("the job's guard does not answer: {error}; if it is from an earlier release, restart the job");
         io::Error::other(message)
     })?;
     for file in &plan.join {

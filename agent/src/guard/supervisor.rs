@@ -93,7 +93,7 @@ impl Supervisor {
         if self.lease_bound().is_some_and(|stop_at| files::boottime_ms() >= stop_at) {
             return Err(JobExit::because(
                 ExitReason::LeaseExpired,
-                "not started: the rest of the host's lease is shorter than the job's stop takes",
+                "not started: the host's remaining lease is shorter than the time the job needs to stop",
             ));
         }
         let mut isolation = Isolation::default();

@@ -207,7 +207,7 @@ impl<'a> Layer<'a> {
             EntryType::Fifo => mkfifo(&at, Mode::from_bits_truncate(mode))?,
             EntryType::Char | EntryType::Block if !self.is_root => return Ok(()),
             EntryType::Char | EntryType::Block => device(&at, entry, mode)?,
-            other => return Err(invalid(format!("an entry of the unknown kind {other:?}"))),
+            other => return Err(invalid(format!("an entry of unknown type {other:?}"))),
         }
         self.finish_entry(&at, entry, (mode, time))
     }
@@ -266,7 +266,7 @@ impl<'a> Layer<'a> {
                 return like(&found.path(), at, self.is_root);
             }
         }
-        Err(invalid(format!("a link to {}, which is not there", target.display())))
+        Err(invalid(format!("a link to {}, which does not exist", target.display())))
     }
 
     /// The deepest first: a new file changes its folder's time, and may need its rights.

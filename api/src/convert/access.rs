@@ -36,8 +36,8 @@ pub fn binding_from_proto(binding: v1::RoleBinding) -> Read<RoleBinding> {
         Some(tenant) => Scope::Tenant(tenant),
     };
     if scope != named {
-        let message = "tenant is not the one that meta.resource says";
-        return Err(bad_field("tenant", message, "make the two agree"));
+        let message = "tenant does not match meta.resource";
+        return Err(bad_field("tenant", message, "use the same value in both"));
     }
     Ok(RoleBinding {
         meta,
@@ -132,8 +132,8 @@ pub fn node_from_proto(node: v1::ControlNode) -> Read<ControlNode> {
     };
     let id = NodeId(node.id);
     if id != named {
-        let message = "id is not the one that meta.resource says";
-        return Err(bad_field("id", message, "make the two agree"));
+        let message = "id does not match meta.resource";
+        return Err(bad_field("id", message, "use the same value in both"));
     }
     Ok(ControlNode {
         meta,

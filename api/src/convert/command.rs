@@ -41,18 +41,13 @@ pub fn delete(kind: v1::Kind, request: &v1::DeleteRequest) -> Read<Command> {
         | Key::Content(..)
         | Key::Release(_)
         | Key::Run(_) => {
-            let message =
-                "resource names a thing that follows from others and is not deleted alone";
-            return Err(bad_field("resource", message, "delete the deployment it follows from"));
+            let message = "resource names a derived resource, which cannot be deleted directly";
+            return Err(bad_field("resource", message, "delete the deployment that owns it"));
         }
     };
     match force {
         false => Ok(command),
-        true => Err(bad_field(
-            "force",
-            "force is set for a kind that waits for no host",
-            "leave force out",
-        )),
+        true => Err(bad_field("force", "force is not supported for this kind", "omit force")),
     }
 }
 

@@ -142,9 +142,9 @@ pub fn add_upcoming(status: &mut Option<v1::Status>, upcoming: &Upcoming, now: T
     }
     match upcoming.rolled_back {
         0 => {}
-        1 => status.text.insert_str(0, "1 job went back to the version before; "),
+        1 => status.text.insert_str(0, "1 job rolled back to the previous version; "),
         jobs => {
-            status.text.insert_str(0, &format!("{jobs} jobs went back to the version before; "))
+            status.text.insert_str(0, &format!("{jobs} jobs rolled back to the previous version; "))
         }
     }
 }

@@ -49,7 +49,7 @@ pub fn apply(draft: Option<Draft>) -> Read<Command> {
 /// [`DOCUMENTS_MAX`].
 pub fn batch(documents: Vec<v1::Document>) -> Read<Command> {
     if documents.is_empty() || documents.len() > DOCUMENTS_MAX {
-        let message = format!("a request applies 1 to {DOCUMENTS_MAX} documents");
+        let message = format!("a request must contain 1 to {DOCUMENTS_MAX} documents");
         return Err(bad_field("documents", message, "split it into several requests"));
     }
     let read = |(at, document)| command(document).within(format_args!("documents[{at}]"));

@@ -39,7 +39,11 @@ pub(crate) fn required<T>(field: &str, value: Option<T>) -> Read<T> {
 
 pub(crate) fn name(field: &str, text: &str) -> Read<Name> {
     Name::new(text).map_err(|bad| {
-        bad_field(field, format!("{field} is not a name: {bad}"), "write a name such as web-1")
+        bad_field(
+            field,
+            format!("{field} is not a valid name: {bad}"),
+            "write a name such as web-1",
+        )
     })
 }
 
@@ -58,7 +62,11 @@ pub(crate) fn name_set(field: &str, texts: &[String]) -> Read<BTreeSet<Name>> {
     for (at, text) in texts.iter().enumerate() {
         let field = format!("{field}[{at}]");
         if !set.insert(name(&field, text)?) {
-            return Err(bad_field(&field, format!("{field} names one twice"), "name each once"));
+            return Err(bad_field(
+                &field,
+                format!("{field} contains a duplicate"),
+                "remove the duplicate",
+            ));
         }
     }
     Ok(set)
@@ -81,7 +89,7 @@ pub(crate) fn digest(field: &str, text: &str) -> Read<Digest> {
     text.parse().map_err(|bad| {
         bad_field(
             field,
-            format!("{field} is no digest: {bad}"),
+            format!("{field} is not a valid digest: {bad}"),
             "copy the digest as it was printed",
         )
     })
@@ -92,7 +100,7 @@ pub(crate) fn version(field: &str, text: String) -> Read<Version> {
         true => Ok(text),
         false => Err(bad_field(
             field,
-            format!("{field} is no version"),
+            format!("{field} is not a valid version"),
             "use 1 to 40 characters of A-Z, a-z, 0-9, '.', '+', '-', starting with a letter or digit",
         )),
     }
@@ -105,7 +113,7 @@ pub(crate) fn uid(field: &str, text: &str) -> Read<Uid> {
         Some(Uid { revision: Revision(resource::number(revision)?), ordinal })
     };
     read().ok_or_else(|| {
-        bad_field(field, format!("{field} is no uid"), "copy the uid as it was printed")
+        bad_field(field, format!("{field} is not a valid uid"), "copy the uid as it was printed")
     })
 }
 
@@ -135,7 +143,7 @@ pub(crate) fn read_optional_time(
     read().map(Some).ok_or_else(|| {
         bad_field(
             field,
-            format!("{field} is no time in whole milliseconds from 1970 to 9999"),
+            format!("{field} is not a valid time in whole milliseconds from 1970 to 9999"),
             "write a time such as 2026-01-31T12:00:00Z",
         )
     })
@@ -145,7 +153,7 @@ pub(crate) fn read_optional_time(
 pub(crate) fn unknown_word<T>(field: &str, words: &str) -> Read<T> {
     Err(bad_field(
         field,
-        format!("{field} is not stated, or not known to this version"),
+        format!("{field} is not set, or is unknown to this version"),
         format!("use one of {words}"),
     ))
 }

@@ -114,7 +114,7 @@ fn offer(
             Ok(AgentOffer { feature_level, addresses, port_from, port_to, paths: paths.into() })
         }
         _ => {
-            let message = format!("{from} to {to} is no range of ports");
+            let message = format!("{from} to {to} is not a valid port range");
             Err(bad_field("ports", message, "use two numbers from 1 to 65535, the lower one first"))
         }
     }
@@ -220,7 +220,11 @@ fn drivers_from_proto(drivers: &[i32]) -> Read<BTreeSet<DriverKind>> {
     for (at, driver) in drivers.iter().enumerate() {
         let field = format!("drivers[{at}]");
         if !set.insert(driver_from_proto(&field, *driver)?) {
-            return Err(bad_field(&field, format!("{field} names one twice"), "name each once"));
+            return Err(bad_field(
+                &field,
+                format!("{field} contains a duplicate"),
+                "remove the duplicate",
+            ));
         }
     }
     Ok(set)

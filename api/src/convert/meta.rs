@@ -45,7 +45,7 @@ fn read(meta: v1::Meta) -> Read<(Key, Meta)> {
     let key = resource::parse("resource", &meta.resource)?;
     let name = field::name("name", &meta.name)?;
     if own_name(&key).is_some_and(|own| own != meta.name) {
-        let message = "name is not the one that resource says";
+        let message = "name does not match resource";
         return Err(bad_field("name", message, "make name and resource agree"));
     }
     let owner = |(at, owner): (usize, v1::OwnerRef)| {

@@ -97,7 +97,7 @@ pub(crate) fn command(draft: v1::ObjectDraft) -> Read<Command> {
     let parts = DraftMeta { resource, labels, annotations, if_revision };
     let spec = Box::new(spec_from_proto(spec).within("spec")?);
     if let ObjectSpec::Secret(_) = *spec {
-        let remedy = "set it by `muster secret set`, so that no manifest holds its values";
+        let remedy = "set it with `muster secret set`, so that no manifest holds its values";
         return Err(bad_field("spec", "a manifest cannot set a secret", remedy));
     }
     match parts.key()? {

@@ -29,8 +29,8 @@ pub fn from_proto(package: v1::Package) -> Read<(Name, Package)> {
         return Err(resource::other_kind("meta.resource", v1::Kind::Package));
     };
     if version != package.version {
-        let message = "version is not the one that meta.resource says";
-        return Err(bad_field("version", message, "make the two agree"));
+        let message = "version does not match meta.resource";
+        return Err(bad_field("version", message, "use the same value in both"));
     }
     let applications = applications_from_proto(package.applications)?;
     Ok((tenant, Package { meta, version, applications }))
@@ -56,8 +56,8 @@ pub fn image_from_proto(image: v1::Image) -> Read<(Name, Image)> {
     };
     let digest = field::digest("digest", &image.digest)?;
     if digest != named {
-        let message = "digest is not the one that meta.resource says";
-        return Err(bad_field("digest", message, "make the two agree"));
+        let message = "digest does not match meta.resource";
+        return Err(bad_field("digest", message, "use the same value in both"));
     }
     let application = field::required("application", image.application)?;
     let application = application_from_proto(application).within("application")?;

@@ -44,7 +44,11 @@ fn stage_from_proto(stage: v1::Stage) -> Read<Stage> {
         (Ok(v1::Gate::Unspecified | v1::Gate::All), None) => Gate::All,
         (Ok(v1::Gate::Any), None) => Gate::Any,
         (Ok(_), Some(_)) => {
-            return Err(bad_field("quorum", "a stage has a gate or a quorum", "leave one out"));
+            return Err(bad_field(
+                "quorum",
+                "a stage cannot have both a gate and a quorum",
+                "omit one of them",
+            ));
         }
         (Err(_unknown), _) => return field::unknown_word("gate", "all, any"),
     };

@@ -48,7 +48,8 @@ pub(crate) fn from_proto(fields: ServingFields) -> Read<Serving> {
             (true, false) => Copies::Stateless,
             (false, true) => Copies::EveryHost,
             (true, true) => {
-                let message = "an application with a copy on every host has no number of copies";
+                let message =
+                    "the number of copies cannot be set for an application that runs on every host";
                 return Err(bad_field(
                     "stateless",
                     message,
@@ -61,7 +62,7 @@ pub(crate) fn from_proto(fields: ServingFields) -> Read<Serving> {
 
 fn port_number(field: &str, number: u32) -> Read<u16> {
     u16::try_from(number)
-        .map_err(|_| bad_field(field, format!("{number} is no port"), "use 1 to 65535"))
+        .map_err(|_| bad_field(field, format!("{number} is not a valid port"), "use 1 to 65535"))
 }
 
 fn probe_to_proto(probe: &Probe) -> v1::Probe {

@@ -44,7 +44,8 @@ fn status_of_a_deployment_begins_with_the_trouble_of_its_jobs() {
         deployment::add_upcoming(&mut status, &upcoming, model::Timestamp(0));
         status.unwrap().text
     };
-    let all = "2 jobs went back to the version before; app web partition 0: CRASHED: exit code 1";
+    let all =
+        "2 jobs rolled back to the previous version; app web partition 0: CRASHED: exit code 1";
     assert_eq!(said("1 of 3 partitions running"), format!("{all}; 1 of 3 partitions running"));
     assert_eq!(said("app web partition 0: CRASHED: exit code 1"), all, "it is not repeated");
 }

@@ -18,14 +18,14 @@ impl Schema {
         depth: usize,
     ) -> Read<DynamicMessage> {
         let Some(depth) = depth.checked_sub(1) else {
-            return Err(refuse("messages stand too deep inside each other"));
+            return Err(refuse("messages are nested too deeply"));
         };
         let mut message = DynamicMessage::new(descriptor.clone());
         if descriptor.full_name() == TIMESTAMP {
             let (seconds, nanos) = json
                 .as_str()
                 .and_then(time::parse)
-                .ok_or_else(|| refuse("this is no time such as 2026-01-31T12:00:00Z"))?;
+                .ok_or_else(|| refuse("expected a timestamp such as 2026-01-31T12:00:00Z"))?;
             message.set_field_by_name("seconds", Value::I64(seconds));
             message.set_field_by_name("nanos", Value::I32(nanos));
             return Ok(message);
@@ -41,7 +41,7 @@ impl Schema {
             message.set_field(&field, value);
             return Ok(message);
         }
-        let Json::Object(object) = json else { return Err(refuse("fields are expected here")) };
+        let Json::Object(object) = json else { return Err(refuse("expected an object")) };
         for (name, json) in object {
             let field =
                 descriptor.get_field_by_name(name).ok_or_else(|| unknown(descriptor, name))?;
@@ -62,7 +62,7 @@ impl Schema {
         let kind = field.kind();
         if let (true, Kind::Message(entry)) = (field.is_map(), &kind) {
             let Json::Object(object) = json else {
-                return Err(refuse("keys with values are expected here"));
+                return Err(refuse("expected a map"));
             };
             let kind = entry.map_entry_value_field().kind();
             let item = |(key, json): (&String, &Json)| {
@@ -73,7 +73,7 @@ impl Schema {
             return object.iter().map(item).collect::<Read<_>>().map(Value::Map);
         }
         if field.is_list() {
-            let Json::Array(items) = json else { return Err(refuse("a list is expected here")) };
+            let Json::Array(items) = json else { return Err(refuse("expected a list")) };
             let item = |(at, json): (usize, &Json)| {
                 let value = self.read_value(&kind, json, depth);
                 value.map_err(|error| below(&format!("[{at}]"), error))
@@ -89,7 +89,7 @@ impl Schema {
                 self.read_message(descriptor, json, depth).map(Value::Message)
             }
             Kind::Enum(words) => {
-                let text = json.as_str().ok_or_else(|| refuse("a word is expected here"))?;
+                let text = json.as_str().ok_or_else(|| refuse("expected an enum value"))?;
                 let found = words.values().filter(|value| value.number() != 0).find(|value| {
                     value.name() == text
                         || self.word(words, value.name()).eq_ignore_ascii_case(text)
@@ -97,24 +97,19 @@ impl Schema {
                 found.map(|value| Value::EnumNumber(value.number())).ok_or_else(|| {
                     let known = words.values().filter(|value| value.number() != 0);
                     let known: Vec<_> = known.map(|value| self.word(words, value.name())).collect();
-                    bad_field(
-                        "",
-                        "the word is not known",
-                        format!("use one of {}", known.join(", ")),
-                    )
+                    bad_field("", "unknown value", format!("use one of {}", known.join(", ")))
                 })
             }
-            Kind::Bool => json
-                .as_bool()
-                .map(Value::Bool)
-                .ok_or_else(|| refuse("true or false is expected here")),
+            Kind::Bool => {
+                json.as_bool().map(Value::Bool).ok_or_else(|| refuse("expected true or false"))
+            }
             Kind::String => match json {
                 Json::String(text) => Ok(Value::String(text.clone())),
-                _ => Err(bad_field("", "a text is expected here", "put it in quotes")),
+                _ => Err(bad_field("", "expected a string", "put it in quotes")),
             },
             Kind::Bytes => {
                 let bytes = json.as_str().and_then(|text| hex::decode(text).ok());
-                let bytes = bytes.ok_or_else(|| refuse("hexadecimal digits are expected here"))?;
+                let bytes = bytes.ok_or_else(|| refuse("expected hexadecimal digits"))?;
                 Ok(Value::Bytes(bytes.into()))
             }
             Kind::Int32 | Kind::Sint32 | Kind::Sfixed32 => {
@@ -126,12 +121,12 @@ impl Schema {
             }
             Kind::Uint64 | Kind::Fixed64 => unsigned(json).map(Value::U64),
             Kind::Double => {
-                json.as_f64().map(Value::F64).ok_or_else(|| refuse("a number is expected here"))
+                json.as_f64().map(Value::F64).ok_or_else(|| refuse("expected a number"))
             }
             Kind::Float => json
                 .as_f64()
                 .map(|value| Value::F32(value as f32))
-                .ok_or_else(|| refuse("a number is expected here")),
+                .ok_or_else(|| refuse("expected a number")),
         }
     }
 }
@@ -160,11 +155,11 @@ fn unknown(descriptor: &MessageDescriptor, name: &str) -> Rejection {
         true => "leave it out".to_owned(),
         false => format!("use one of {}", known.join(", ")),
     };
-    bad_field(name, format!("there is no field {name} here"), remedy)
+    bad_field(name, format!("unknown field {name}"), remedy)
 }
 
 fn range() -> Rejection {
-    refuse("a whole number is expected here, and within range")
+    refuse("expected an integer within range")
 }
 
 fn refuse(message: impl Display) -> Rejection {

@@ -204,7 +204,7 @@ impl<'p> Fields<'p> {
         match self.object.remove(field)? {
             Value::Number(number) => Some(number),
             other => {
-                self.wrong_type(field, "a whole number from 0", &other, f);
+                self.wrong_type(field, "a non-negative integer", &other, f);
                 None
             }
         }

@@ -33,7 +33,7 @@ pub(crate) fn broken_rule(
         return not("the ELF header is incomplete");
     };
     if head[4] != 2 || head[5] != 1 {
-        return not("the ELF file is not of 64 bits, little-endian");
+        return not("the ELF file is not 64-bit little-endian");
     }
     // Type 2 is an executable, type 3 a position-independent one.
     if !matches!(head[16..18], [2 | 3, 0]) {

@@ -26,7 +26,7 @@ use crate::{
 #[derive(Debug, thiserror::Error)]
 pub enum ExtractError {
     /// The destination already exists.
-    #[error("{} exists already", .0.display())]
+    #[error("{} already exists", .0.display())]
     Exists(PathBuf),
     /// The zip differs from the one that was validated.
     #[error("the image differs from the validated one: {0}")]

@@ -43,7 +43,7 @@ pub(crate) fn read(fields: &mut Fields<'_>, findings: &mut Findings) -> Serving 
         (_, false) if stateless => Copies::Stateless,
         (false, true) => Copies::EveryHost,
         (true, true) => {
-            let detail = "with a copy on every host their number is fixed";
+            let detail = "the number of copies is fixed when there is one on every host";
             fields.add(ViolationCode::BadCopies, "stateless", detail, findings);
             Copies::EveryHost
         }
@@ -71,7 +71,7 @@ fn port_name(
 ) -> Option<Name> {
     let name = Name::new(text);
     if name.is_err() {
-        let detail = format!("`{}` is not a name of a port", printable(text));
+        let detail = format!("`{}` is not a valid port name", printable(text));
         fields.add(ViolationCode::BadPort, field, detail, findings);
     }
     name.ok()

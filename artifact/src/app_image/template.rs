@@ -52,7 +52,8 @@ pub(crate) fn read(
         if let Ok(expected) = expected
             && expected != scanned.digest
         {
-            let detail = format!("the file has digest {}, listed is {expected}", scanned.digest);
+            let detail =
+                format!("the file has digest {}, but {expected} is listed", scanned.digest);
             findings.add(ViolationCode::TemplateDigestMismatch, &place, detail);
         }
         data.push(scanned.file(&place));

@@ -108,7 +108,7 @@ pub enum StoreError {
         size_bytes: u64,
     },
     /// The content does not match the announced digest. The upload was removed.
-    #[error("the content has digest {found}, announced was {expected}")]
+    #[error("the content has digest {found}, expected {expected}")]
     DigestMismatch {
         /// The announced digest.
         expected: Digest,

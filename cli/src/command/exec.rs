@@ -96,7 +96,7 @@ async fn print_output(
         let message = messages.message().await.map_err(|status| Failure::from_status(&status))?;
         let Some(message) = message else {
             let remedy = "see `muster get jobs`: the job may have ended";
-            let broke = "the connection to the command broke".to_owned();
+            let broke = "the connection to the command was lost".to_owned();
             return Err(Failure::of(exit::ERROR, "UNREACHABLE", broke, remedy));
         };
         if let Some(code) = message.exit_code {

@@ -49,7 +49,7 @@ pub struct Arguments {
     /// Keep printing changes after the list
     #[arg(short, long)]
     watch: bool,
-    /// List events of this time span instead of the newest 50
+    /// List events newer than this duration instead of the latest 50
     #[arg(long, value_name = "SPAN", value_parser = parse::span)]
     since: Option<Duration>,
     #[command(flatten)]
@@ -96,7 +96,7 @@ pub(super) async fn run(session: &Session, arguments: Arguments) -> Result<(), F
             return events::run(session, request, arguments.since, arguments.watch).await;
         }
         (Subject::Events, Some(_)) => {
-            let remedy = "use --deployment, --cluster or --host to choose events";
+            let remedy = "use --deployment, --cluster or --host to filter events";
             return Err(Failure::usage("events have no names".into(), remedy).at("name"));
         }
         // A name is that of the deployment.
@@ -110,7 +110,7 @@ pub(super) async fn run(session: &Session, arguments: Arguments) -> Result<(), F
         (Subject::Resources(kind), _) => kind,
     };
     if arguments.since.is_some() {
-        let message = format!("--since chooses events, not {}", kind.plural());
+        let message = format!("--since applies to events, not {}", kind.plural());
         return Err(Failure::usage(message, "use it with `muster get events`").at("since"));
     }
     if arguments.watch && kind.has_tenant() && !consistency.stale {

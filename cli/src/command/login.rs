@@ -33,7 +33,7 @@ pub struct Arguments {
 
 pub(super) async fn run(arguments: Arguments, global: &Global) -> Result<ExitCode, Failure> {
     let token: JoinToken = arguments.token.parse().map_err(|error| {
-        Failure::usage(format!("the token is invalid: {error}"), "copy the whole token").at("token")
+        Failure::usage(format!("the token is invalid: {error}"), "copy the full token").at("token")
     })?;
     let Some(folder) = global.identity.clone().or_else(config_folder) else {
         return Err(Failure::usage(
@@ -46,7 +46,7 @@ pub(super) async fn run(arguments: Arguments, global: &Global) -> Result<ExitCod
         confirm(&format!("this replaces the identity in {}", folder.display()))?;
     }
     if global.server.is_empty() {
-        let message = "no control node is named".into();
+        let message = "no control node is specified".into();
         return Err(Failure::usage(message, "add --server host:port").at("server"));
     }
     let limit = Duration::from_secs(global.timeout);
@@ -54,7 +54,7 @@ pub(super) async fn run(arguments: Arguments, global: &Global) -> Result<ExitCod
         Ok(done) => done,
         Err(_) => {
             let message = "no control node answered in time".to_owned();
-            let remedy = "check that it runs and can be reached, or raise --timeout";
+            let remedy = "check that it is running and reachable, or raise --timeout";
             Err(Failure::of(exit::ERROR, "TIMEOUT", message, remedy).at("server"))
         }
     }

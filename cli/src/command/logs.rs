@@ -24,13 +24,13 @@ pub struct Arguments {
     /// Deployment, DEPLOYMENT/CLUSTER, or a job as `muster get jobs` names it
     #[arg(value_name = "NAME")]
     name: String,
-    /// Keep printing new lines, also of jobs that start later
+    /// Keep printing new lines, including those of jobs that start later
     #[arg(short, long)]
     follow: bool,
     /// Show only this many of the newest lines
     #[arg(long, value_name = "LINES")]
     tail: Option<u32>,
-    /// Show only lines of this time, such as 90s, 10m or 2h
+    /// Show only lines newer than this duration, such as 90s, 10m or 2h
     #[arg(long, value_name = "SPAN", value_parser = parse::span)]
     since: Option<Duration>,
     /// Show only standard error

@@ -39,7 +39,7 @@ pub enum Verb {
         #[arg(long, value_name = "SPAN", value_parser = parse::span, default_value = "24h")]
         ttl: Duration,
     },
-    /// Give a learner a vote
+    /// Promote a learner to a voter
     #[command(after_help = "Examples:\n  \
         muster control promote 57\n  \
         muster control promote node-57")]
@@ -48,7 +48,7 @@ pub enum Verb {
         #[arg(value_parser = node_id)]
         node: u64,
     },
-    /// Remove a control node for good, whether it runs or not
+    /// Permanently remove a control node, whether or not it is running
     #[command(after_help = "Examples:\n  \
         muster control remove 57\n  \
         muster control remove node-57 -o json\n\

@@ -16,7 +16,7 @@ use std::{process::ExitCode, time::Duration};
 /// Verbs of `muster rollout`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Verb {
-    /// Show how far an update is, by cluster
+    /// Show the progress of an update, by cluster
     #[command(after_help = "Examples:\n  \
         muster rollout status shop\n  \
         muster rollout status shop --wait=10m")]
@@ -35,7 +35,7 @@ pub enum Verb {
         /// Name of the deployment
         name: String,
     },
-    /// Let a paused update go on, or try a held one again
+    /// Resume a paused update, or retry a held one
     #[command(after_help = "Examples:\n  \
         muster rollout resume shop")]
     Resume {
@@ -59,7 +59,7 @@ pub enum Verb {
 pub struct RollbackArguments {
     /// Name of the deployment
     name: String,
-    /// Generation to return to, as `muster rollout history` lists them [default: the one before]
+    /// Generation to roll back to, as listed by `muster rollout history` [default: the previous one]
     #[arg(long, value_name = "GENERATION", default_value_t = 0, hide_default_value = true)]
     to: u64,
 }
@@ -149,7 +149,7 @@ pub(super) fn summary(deployment: &Value) -> String {
         }
         Some(_) => match number(&rollout["wave"]) {
             0 => format!("{update} begins"),
-            wave => format!("{update} is on its way, in wave {wave}"),
+            wave => format!("{update} is in progress, in wave {wave}"),
         },
     }
 }
@@ -294,7 +294,7 @@ mod tests {
             "generation 3 (shop@1.2) is held, and generation 2 runs: cluster north: UNHEALTHY";
         assert_eq!(summary(&it), held);
         it["rollout"] = json!({ "phase": "UPDATING", "wave": 2 });
-        assert_eq!(summary(&it), "generation 3 (shop@1.2) is on its way, in wave 2");
+        assert_eq!(summary(&it), "generation 3 (shop@1.2) is in progress, in wave 2");
     }
 
     #[test]

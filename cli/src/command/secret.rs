@@ -17,7 +17,7 @@ const SECRET: ResourceKind = ResourceKind::Simple("secret");
 /// Verbs of `muster secret`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Verb {
-    /// Set values of a secret; those that are not named stay
+    /// Set values of a secret; other keys are left unchanged
     #[command(after_help = "Examples:\n  \
         muster secret set db user=shop password < password.txt\n  \
         muster secret set db --from-env-file db.env\n  \
@@ -25,7 +25,7 @@ pub enum Verb {
         muster secret set db password=s3cret\n\
         \n\
         A value on the command line is visible to other users of this machine, and stays in\n\
-        the shell's history. A changed value restarts the jobs that have it, like an update.")]
+        the shell's history. A changed value restarts the jobs that use it, like an update.")]
     Set(Set),
     /// List the secrets with their keys and users, without values
     #[command(after_help = "Examples:\n  \
@@ -38,7 +38,7 @@ pub enum Verb {
         /// Name of the secret
         name: String,
     },
-    /// Delete a secret that nothing uses
+    /// Delete an unused secret
     #[command(after_help = "Examples:\n  \
         muster secret delete db")]
     Delete {

@@ -18,8 +18,7 @@ use tokio::time::Instant;
     muster status shop\n  \
     muster status shop --wait=2m\n\
     \n\
-    Exit codes with --wait: 0 it runs, 3 it does not run in time, 4 it failed for\n\
-    good")]
+    Exit codes with --wait: 0 running, 3 timed out, 4 failed permanently")]
 pub struct Arguments {
     /// Name of a deployment; without it all are listed
     deployment: Option<String>,
@@ -75,8 +74,8 @@ pub(crate) async fn wait(
                 true => ("its update is paused", "rollout resume"),
                 false => ("it is stopped", "start"),
             };
-            let message = format!("deployment {name} does not go on: {why}");
-            let remedy = format!("let it go on with `muster {verb} {name}`");
+            let message = format!("deployment {name} is not progressing: {why}");
+            let remedy = format!("continue with `muster {verb} {name}`");
             return Err(Failure::of(exit::NOT_REACHED, "NOT_REACHED", message, &remedy));
         }
         let retryable = found["status"]["retryable"].as_bool().unwrap_or(false);

@@ -61,7 +61,7 @@ pub(crate) enum Kind {
     Agent,
     /// An operator
     Operator,
-    /// A program, which shows the token as an operator's password, such as docker login
+    /// A program that uses the token as an operator's password, such as docker login
     Api,
 }
 

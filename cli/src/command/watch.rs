@@ -132,7 +132,7 @@ pub(super) async fn stream(
             }
             session.client.next_server();
         }
-        let why = if broke(&ended) { "the connection broke" } else { &failure.message };
+        let why = if broke(&ended) { "the connection was lost" } else { &failure.message };
         session.printer.say(&format!("{addr}: {why}; resuming"));
         tokio::time::sleep(backoff.pause()).await;
     }

@@ -14,7 +14,7 @@ fn unreadable(error: impl ToString) -> Failure {
         exit::ERROR,
         "ANSWER",
         error.to_string(),
-        "use the program of the cluster's version",
+        "use a muster version that matches the cluster",
     )
 }
 
@@ -56,7 +56,7 @@ impl Attempt<'_> {
         self.rest
             .download(
                 self.run,
-                archive.ok_or_else(|| unreadable(format!("{own} is no chart")))?,
+                archive.ok_or_else(|| unreadable(format!("{own} is not a chart")))?,
                 path,
             )
             .await

@@ -176,7 +176,7 @@ impl Attempt<'_> {
             let ended = match timeout(LOOK_EVERY, child.wait()).await {
                 Ok(status) => Some(verdict(status.map_err(local("wait for the command"))?)),
                 Err(_) => (began.elapsed() > limit)
-                    .then(|| ("failure", format!("no end within {} s", limit.as_secs()))),
+                    .then(|| ("failure", format!("timed out after {} s", limit.as_secs()))),
             };
             if ended.is_some() {
                 drop(watchdog.stdin.take());

@@ -78,7 +78,7 @@ impl Rest {
         let token =
             env::var(TOKEN).ok().and_then(|it| it.trim().parse().ok()).ok_or_else(|| {
                 Failure::usage(
-                    format!("{TOKEN} has no token"),
+                    format!("{TOKEN} does not contain a token"),
                     "set it to the output of `muster validator token NAME`",
                 )
             })?;
@@ -203,7 +203,7 @@ impl Rest {
             }
             match hasher.finish() == digest {
                 true => Ok(()),
-                false => Err(unreachable(format!("{digest} arrived damaged"))),
+                false => Err(unreachable(format!("the download of {digest} is corrupt"))),
             }
         };
         self.repeat("Download", |it| it.query(&query).header(ACCEPT, PLAIN), read).await

@@ -389,7 +389,7 @@ impl RaftSnapshotBuilder<RaftTypes> for StateSnapshotBuilder {
         self.replica.snapshots.finished(stored.clone()).await?;
         self.replica.snapshot_trigger.rest(began.elapsed());
         points.pass(Failpoint::BuildAfter).await;
-        tracing::info!(revision = %self.position.globals.revision, "made a snapshot");
+        tracing::info!(revision = %self.position.globals.revision, "created a snapshot");
         let place = self.replica.snapshots.clone();
         Ok(Snapshot { meta, snapshot: SnapshotContent::Stored(place, stored) })
     }

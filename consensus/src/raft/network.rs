@@ -173,7 +173,7 @@ impl PeerClient {
         (place, stored): (&dyn SnapshotStore, &StoredSnapshot),
         fault: &storage::Fault,
     ) -> RPCError<RaftTypes> {
-        tracing::warn!(%fault, "cannot read a snapshot, making a new one");
+        tracing::warn!(%fault, "cannot read a snapshot, creating a new one");
         if fault.is_corrupt()
             && let Err(fault) = place.set_aside(stored).await
         {

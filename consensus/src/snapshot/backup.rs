@@ -83,7 +83,7 @@ impl ByteSink for ChunkSender {
                 let chunk = bytes.split_to(bytes.len().min(CHUNK_BYTES));
                 self.hasher.update(&chunk);
                 if self.sender.send(Ok(chunk)).await.is_err() {
-                    let detail = "its reader has gone".to_owned();
+                    let detail = "its reader disconnected".to_owned();
                     return Err(Fault::Stopped { what: WHAT, detail });
                 }
             }

@@ -16,7 +16,7 @@ const AHEAD_MS: u64 = 60_000;
 /// checks is logged, in ms.
 const JUMP_MS: i64 = 60_000;
 
-const REMEDY: &str = "set the clock right, for example with an NTP service";
+const REMEDY: &str = "correct the clock, for example with an NTP service";
 
 /// Runs until it is aborted.
 pub(crate) async fn run(core: Arc<LedgerCore>) {
@@ -66,7 +66,7 @@ impl ClockLog {
         for node in self.wrong.keys().filter(|node| !wrong.contains_key(node)) {
             tracing::info!(
                 node = node.0,
-                "the clock of a control node is no longer known as wrong"
+                "the clock of a control node is no longer considered wrong"
             );
         }
         self.wrong = wrong;

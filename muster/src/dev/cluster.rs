@@ -180,7 +180,7 @@ impl DevCluster {
             Ok(Err(error)) => format!("{error:#}"),
             Err(_) => "the control nodes did not answer".to_owned(),
         };
-        let message = format!("some jobs do not run in time\n{seen}");
+        let message = format!("some jobs did not start in time\n{seen}");
         let remedy = "run it with --data DIR, which keeps the logs, and read DIR/*.log";
         Failure::of(exit::NOT_REACHED, "NOT_RUNNING", message, remedy).at("jobs").into()
     }

@@ -143,7 +143,7 @@ pub(crate) fn print_next_steps(cluster: &DevCluster) {
     ));
     if let Some(other) = &cluster.other {
         say(&format!(
-            "Another `muster dev` runs. Commands use this cluster until it stops; for the other one add\n  \
+            "Another `muster dev` is running. Commands use this cluster until it stops; for the other one add\n  \
              --identity {}",
             other.display()
         ));

@@ -21,7 +21,7 @@ const KNOWN_MAX: usize = 8;
 pub(super) fn times(arguments: &Arguments) -> Result<(), Failure> {
     let Arguments { apply, apply_at, until, .. } = arguments;
     if until.is_zero() || *until > UNTIL_MAX {
-        let message = "a run lasts from one second to one year".to_owned();
+        let message = "the duration must be between one second and one year".to_owned();
         return Err(Failure::usage(message, "write a time such as --until 24h").at("until"));
     }
     if apply.is_some() && apply_at >= until {

@@ -139,7 +139,7 @@ pub(super) fn find(folder: Option<&Path>, seed: u64) -> Result<(Arguments, Optio
     });
     found.ok_or_else(|| {
         let message = format!("this machine has no saved run with seed {seed}");
-        let remedy = "use the whole command at the end of its report, or add --from or --hosts";
+        let remedy = "use the full command at the end of its report, or add --from or --hosts";
         Failure::of(exit::USAGE, "NO_REHEARSAL", message, remedy).at("replay").into()
     })
 }

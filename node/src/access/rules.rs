@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Denied {
     /// UNAUTHENTICATED: a certificate is needed and none was shown.
-    #[error("caller must show a certificate of this cluster")]
+    #[error("caller must present a certificate of this cluster")]
     Unauthenticated,
     /// PERMISSION_DENIED: the method is not open to this kind of caller.
     #[error("caller of kind {kind} may not make this request")]

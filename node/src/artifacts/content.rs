@@ -98,8 +98,10 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
     /// Reads all of a document: a manifest or a configuration.
     pub(crate) async fn whole_content(&self, tenant: &Name, blob: Blob) -> Result<Bytes, Status> {
         if blob.size_bytes > DOCUMENT_BYTES_MAX {
-            let message =
-                format!("{} has {} bytes, so it is no manifest", blob.digest, blob.size_bytes);
+            let message = format!(
+                "{} has {} bytes, which is too large for a manifest",
+                blob.digest, blob.size_bytes
+            );
             return Err(errors::field("reference", &message, "name an image"));
         }
         let mut parts = self.content(tenant, blob, (0, blob.size_bytes)).await?;

@@ -129,11 +129,11 @@ pub(crate) fn of_store(error: StoreError) -> Status {
             "send chunks of the size and offset that `Upload` states",
         ),
         StoreError::Fault(fault @ Fault::Full { .. }) => {
-            tracing::error!(%fault, "there is no room for images");
+            tracing::error!(%fault, "there is no space left for images");
             api::status::disk_full()
         }
         StoreError::Fault(fault) => {
-            tracing::error!(%fault, "the disk of the images failed");
+            tracing::error!(%fault, "the disk that stores images failed");
             api::status::fault()
         }
     }

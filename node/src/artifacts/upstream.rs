@@ -24,7 +24,7 @@ const CONNECT: Duration = Duration::from_secs(10);
 #[derive(Debug, thiserror::Error)]
 pub(super) enum UpstreamError {
     /// It has no such content, or hides it.
-    #[error("{0} has no such image, or wants credentials for it")]
+    #[error("{0} has no such image, or requires credentials for it")]
     Missing(String),
     /// It did not answer, or answered with an error.
     #[error("{registry}: {problem}")]
@@ -173,7 +173,7 @@ impl Upstream {
         {
             bytes.extend_from_slice(&part);
             if bytes.len() as u64 > DOCUMENT_BYTES_MAX {
-                let problem = "it sent too large a manifest".to_owned();
+                let problem = "it sent a manifest that is too large".to_owned();
                 return Err(UpstreamError::Failed {
                     registry: self.place.registry.clone(),
                     problem,
@@ -231,7 +231,8 @@ impl Upstream {
                 Err(UpstreamError::Missing(registry.to_owned()))
             }
             StatusCode::TOO_MANY_REQUESTS => {
-                let problem = "its limit of pulls is reached: log in, or name a mirror".to_owned();
+                let problem = "its pull rate limit has been reached: log in, or configure a mirror"
+                    .to_owned();
                 Err(UpstreamError::Failed { registry: registry.to_owned(), problem })
             }
             status => {

@@ -80,7 +80,7 @@ impl WebConfig {
             return Err(refused(setting, "it must be above 0"));
         }
         if self.certificate.as_os_str().is_empty() != self.key.as_os_str().is_empty() {
-            return Err(refused("web.key", "certificate and key are set together"));
+            return Err(refused("web.key", "certificate and key must be set together"));
         }
         if !self.tls && !self.listen_addr(node).is_none_or(|addr| is_loopback(&addr)) {
             return Err(refused("web.tls", "without HTTPS the port must be on loopback"));

@@ -91,7 +91,7 @@ pub enum NodeIdentityError {
         path: PathBuf,
     },
     /// The folder already holds a node, which must keep its identity.
-    #[error("{} holds a node already: start it without --bootstrap and --join", path.display())]
+    #[error("{} already holds a node: start it without --bootstrap and --join", path.display())]
     Exists {
         /// The data folder.
         path: PathBuf,
@@ -106,7 +106,7 @@ pub enum NodeIdentityError {
     #[error("could not use the node's folder")]
     Storage(#[from] storage::Fault),
     /// The permissions of a folder cannot be restricted to its owner.
-    #[error("could not make folder {}", path.display())]
+    #[error("could not create folder {}", path.display())]
     Folder {
         /// The folder.
         path: PathBuf,

@@ -42,10 +42,10 @@ pub struct NodeJoinOptions {
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
     /// No server was given.
-    #[error("could not join: no server is named")]
+    #[error("could not join: no server is specified")]
     NoServer,
     /// An address is invalid.
-    #[error("could not join by {addr}")]
+    #[error("could not join through {addr}")]
     Address {
         /// The address.
         addr: String,
@@ -54,7 +54,7 @@ pub enum JoinError {
         source: api::network::AddressError,
     },
     /// The cluster rejected the node, or no server answered in time.
-    #[error("could not join by {addr}: {status}")]
+    #[error("could not join through {addr}: {status}")]
     Refused {
         /// The server asked last.
         addr: String,

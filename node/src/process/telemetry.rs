@@ -26,7 +26,7 @@ pub enum LogFormat {
 #[derive(Debug, thiserror::Error)]
 pub enum TelemetryError {
     /// The filter is invalid.
-    #[error("could not understand {LOG_VARIABLE}: {0}")]
+    #[error("could not parse {LOG_VARIABLE}: {0}")]
     Filter(String),
     /// The process has already started logs.
     #[error("could not start logs: the process has already started them")]

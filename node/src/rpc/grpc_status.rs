@@ -63,7 +63,7 @@ fn of_members(refused: &MembershipError) -> Rejection {
             failed(reason::LEARNER, "promote it first, or name a voter").with("node", node)
         }
         MembershipError::Silent { node } => {
-            failed(reason::NODE_SILENT, "check that it runs and is reachable").with("node", node)
+            failed(reason::NODE_SILENT, "check that it is running and reachable").with("node", node)
         }
         MembershipError::Lagging { node, lag, max } => failed(
             reason::NOT_CAUGHT_UP,
@@ -151,7 +151,7 @@ pub(crate) fn removal_begun(node: NodeId, after: &BTreeSet<NodeId>) -> Rejection
         voters.join(", node ")
     );
     let remedy = "restart enough of them: the leader then finishes the removal by itself; if \
-                  they are lost for good, see `muster storage recover --help`";
+                  they are permanently lost, see `muster storage recover --help`";
     rejection(Class::FailedPrecondition, api::reason::REMOVAL_BEGUN, &message, remedy)
         .with("node", node)
         .with("needed", needed)

@@ -18,7 +18,7 @@ pub(super) fn limit_connections(mut config: Config, open_files_max: u64) -> Conf
             open_files_max,
             connections_max = for_clients,
             remedy = "raise the limit, such as with LimitNOFILE in the systemd unit",
-            "the system lets this node open few files, so it takes fewer connections"
+            "the open file limit is low, so this node accepts fewer connections"
         );
         server.client_connections_max = for_clients;
     }

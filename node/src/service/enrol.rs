@@ -91,7 +91,7 @@ impl<L: Ledger> Service for Enrol<L> {
         let key = identity::key_sha256(&cert_pem);
         let key = Digest(key.map_err(|error| Status::internal(error.to_string()))?);
         if call.key != Some(key) {
-            let message = "the request has another key than the caller's certificate";
+            let message = "the key of the request does not match the caller's certificate";
             let remedy = "make the request with the key that the certificate is for";
             return Err(refused(bad_field("csr_pem", message, remedy)));
         }
@@ -124,10 +124,10 @@ struct ParsedEnrolment {
 impl<L: Ledger> Enrol<L> {
     fn enrolment(&self, asked: &v1::EnrolRequest) -> Result<ParsedEnrolment, Status> {
         let token: JoinToken = asked.token.parse().map_err(|bad: identity::TokenError| {
-            refused(bad_field("token", bad, "copy the whole token as it was printed"))
+            refused(bad_field("token", bad, "copy the full token as it was printed"))
         })?;
         if token.authority_sha256() != self.0.authority.sha256() {
-            let message = "the token is of another cluster";
+            let message = "the token belongs to another cluster";
             return Err(refused(bad_field("token", message, "ask a node of the token's cluster")));
         }
         let id = Name::new(token.id()).map_err(|_| unknown_token())?;

@@ -113,7 +113,7 @@ fn placement_on<'a>(
 
 fn without_host(key: &JobKey) -> Rejection {
     Rejection {
-        message: format!("{key} has not got a host yet"),
+        message: format!("{key} is not assigned to a host yet"),
         field: "job".to_owned(),
         remedy: format!("see the reason with `muster describe job {key}`"),
         ..unknown(&Key::Job(key.clone()))

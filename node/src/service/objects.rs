@@ -23,7 +23,7 @@ pub(crate) struct Objects<L: Ledger>(pub(crate) ResourceApi<L>);
 fn not_simple() -> Status {
     let kinds: Vec<_> = ObjectKind::ALL.iter().map(|kind| kind.plural()).collect();
     let remedy = format!("write one of {}", kinds.join(", "));
-    grpc_status::of_rejection(&bad_field("kind", "this is no simple kind", remedy))
+    grpc_status::of_rejection(&bad_field("kind", "this is not a simple kind", remedy))
 }
 
 #[tonic::async_trait]

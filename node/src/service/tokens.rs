@@ -61,7 +61,7 @@ impl<L: Ledger> Service for Tokens<L> {
         let ttl_ms = if ttl_ms == 0 { usual_ms } else { ttl_ms };
         if ttl_ms > ttl_max_ms {
             let message = format!("a token is valid for at most {ttl_max_ms} ms");
-            return Err(refused(bad_field("ttl_ms", message, "choose a shorter time")));
+            return Err(refused(bad_field("ttl_ms", message, "choose a shorter duration")));
         }
         let (id, secret_hash, token) =
             make(context, &kind).map_err(|error| Status::internal(error.to_string()))?;

@@ -87,8 +87,8 @@ impl<L: Ledger> TaskRequest<L> {
         if !(RUN_LEASE_MIN_MS..=RUN_LEASE_MAX_MS).contains(&lease_ms) {
             return Err(rejected(bad_field(
                 "lease_ms",
-                "a lease lasts from 1 second to 7 days",
-                "choose such a time",
+                "a lease must last between 1 second and 7 days",
+                "choose a duration in that range",
             )));
         }
         context.linearize(call.deadline).await?;

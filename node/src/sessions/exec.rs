@@ -104,9 +104,10 @@ impl<L: Ledger> Sessions<L> {
     ) -> Result<ExecInputs, Status> {
         let limit = Duration::from_millis(self.config().hello_ms);
         let first = timeout(limit, output.message()).await;
-        let first = first.map_err(|_| Status::deadline_exceeded("no id in time"))??;
+        let first =
+            first.map_err(|_| Status::deadline_exceeded("timed out waiting for the id"))??;
         let waiting = first.and_then(|first| self.inner.execs.take(first.id, host));
-        let gone = || Status::not_found("no operator waits for this command");
+        let gone = || Status::not_found("no operator is waiting for this command");
         let Waiting { input, answer, .. } = waiting.ok_or_else(gone)?;
         answer.send(output).map_err(|_| gone())?;
         Ok(input)

@@ -26,7 +26,7 @@ impl<L: Ledger, D: Disk> Web<L, D> {
         let caller = match caller(context, headers, None, deadline).await {
             Ok(caller) => caller,
             Err(Unproven::Unauthenticated) => {
-                let message = "show an API token of an operator that may see the cluster\n";
+                let message = "present an API token of an operator that may view the cluster\n";
                 let mut response = text(StatusCode::UNAUTHORIZED, message);
                 let challenge = HeaderValue::from_static("Basic realm=\"muster\"");
                 response.headers_mut().insert(WWW_AUTHENTICATE, challenge);
@@ -61,7 +61,7 @@ impl<L: Ledger, D: Disk> Web<L, D> {
         );
         out.of(
             "muster_leader",
-            "Whether this control node leads.",
+            "Whether this control node is the leader.",
             one(u64::from(leadership.is_leader)),
         );
         out.of(

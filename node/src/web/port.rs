@@ -87,7 +87,7 @@ pub(crate) async fn open(
             () = upkeep => {}
         }
         if !stop.is_cancelled() {
-            tracing::error!("the web port ended by itself");
+            tracing::error!("the web server stopped unexpectedly");
         }
     });
     Ok((addr, task))

@@ -459,7 +459,7 @@ mod tests {
             drop(kv);
             let opened = open_or_set_aside(&home(&place)).unwrap();
             let (fault, _) = opened.set_aside.expect("it is set aside");
-            assert!(fault.to_string().contains("an earlier life found"), "{fault}");
+            assert!(fault.to_string().contains("an earlier run found"), "{fault}");
             assert!(opened.kv.range(b"", b"z", 9).unwrap().is_empty());
         }
         assert!(found > 0, "no damage was found while reading");

@@ -301,7 +301,10 @@ impl Replay {
         }
         match found.head.kind {
             Kind::Entry if index != self.held.next || index == u64::MAX => {
-                return Err(format!("entry {index} stands where {} belongs", self.held.next));
+                return Err(format!(
+                    "entry {index} was found where {} was expected",
+                    self.held.next
+                ));
             }
             Kind::Entry => self.push(found.payload, location),
             Kind::State => {

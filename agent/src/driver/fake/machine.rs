@@ -146,7 +146,7 @@ impl FakeMachine {
         }
         if bound.is_some_and(|bound| now >= bound) {
             let message =
-                format!("{name} must stop without a lease and there is not enough of one");
+                format!("{name} needs a lease to run, and too little of the lease is left");
             return Err(DriverError::transient(Cause::Lease, message));
         }
         job.state = JobState {
@@ -206,5 +206,5 @@ pub(super) fn isolation() -> Isolation {
 }
 
 pub(super) fn running(job: &JobId) -> DriverError {
-    DriverError::transient(Cause::Running, format!("{job} still runs"))
+    DriverError::transient(Cause::Running, format!("{job} is still running"))
 }

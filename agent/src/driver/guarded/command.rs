@@ -25,11 +25,11 @@ impl GuardedDriver {
         size: Option<Winsize>,
     ) -> Result<JobCommand, DriverError> {
         if self.spec(job).await?.driver == DriverKind::Wasm {
-            let message = format!("{job} is a wasm module, which runs no commands");
+            let message = format!("{job} is a wasm module, which does not support exec");
             return Err(DriverError::permanent(Cause::Spec, message));
         }
         if self.state(job).await?.phase != GuardPhase::Running {
-            return Err(DriverError::transient(Cause::Guard, format!("job {job} does not run")));
+            return Err(DriverError::transient(Cause::Guard, format!("job {job} is not running")));
         }
         let dir = self.dir(job);
         let mut start = Command::new(&self.config.program);

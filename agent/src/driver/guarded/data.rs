@@ -16,7 +16,7 @@ impl GuardedDriver {
                 && inside.components().all(|it| matches!(it, Component::Normal(_)))
         });
         if inside.is_none() {
-            let message = format!("{} is no job's data", data_dir.display());
+            let message = format!("{} is not the data folder of a job", data_dir.display());
             return Err(DriverError::permanent(Cause::Spec, message));
         }
         let dir = data_dir.to_owned();

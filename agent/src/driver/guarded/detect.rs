@@ -19,7 +19,7 @@ pub(super) async fn detect_isolation(config: &GuardedConfig) -> Result<Isolation
         // Not killed with this agent, because it removes its control group at its end.
         .kill_on_drop(false)
         .output();
-    let message = "cannot find out what isolation this host gives";
+    let message = "cannot detect which isolation this host supports";
     match timeout(Duration::from_millis(config.start_ms_max), output).await {
         Err(_) => Err(DriverError::transient(Cause::Guard, message)),
         Ok(Err(error)) => Err(guard_error(message.to_owned(), error)),
@@ -41,6 +41,6 @@ pub(super) async fn detect_containers(config: &GuardedConfig) -> Result<(), Stri
         Ok(Ok(output)) if output.status.success() => Ok(()),
         Ok(Ok(output)) => failed(String::from_utf8_lossy(&output.stdout).into_owned()),
         Ok(Err(error)) => failed(error.to_string()),
-        Err(_) => failed("the trial took too long".to_owned()),
+        Err(_) => failed("the check timed out".to_owned()),
     }
 }

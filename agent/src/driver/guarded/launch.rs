@@ -137,7 +137,7 @@ impl GuardedDriver {
         {
             return Ok(());
         }
-        let message = format!("{job} must stop without a lease and there is not enough of one");
+        let message = format!("{job} needs a lease to run, and too little of the lease is left");
         Err(DriverError::transient(Cause::Lease, message))
     }
 

@@ -72,12 +72,12 @@ impl HelmDriver {
         if let Some(own) = own.and_then(|own| own.parse::<u64>().ok()).filter(|own| revision > *own)
         {
             let difference =
-                format!("somebody changed it with helm: revision {revision}, not {own}");
+                format!("modified externally with helm: revision {revision}, not {own}");
             state.drift = Some(difference);
         } else {
             state.drift = self.difference(job, (&release, &namespace), generations).await;
             if let Some(difference) = state.drift.clone().filter(|_| *spec.process.correct_drift) {
-                return Ok(ended(state, format!("somebody changed it: {difference}")));
+                return Ok(ended(state, format!("modified externally: {difference}")));
             }
         }
         if let (Some(unready), Some(drift)) = (&mut state.unready, &state.drift) {

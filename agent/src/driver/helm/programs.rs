@@ -108,7 +108,7 @@ impl Kubernetes {
 fn failed(program: &str, error: io::Error) -> DriverError {
     DriverError::Transient {
         cause: Cause::NoDriver,
-        message: format!("cannot run {program}: install it, version 4 of Helm"),
+        message: format!("cannot run {program}: check that kubectl and Helm 4 are in PATH"),
         retry_after_ms: 1_000,
         source: Some(error),
     }
@@ -136,7 +136,7 @@ pub(super) async fn finish(
     match timeout(limit, both).await {
         Ok(output) => output.map_err(|error| failed(program, error)),
         Err(_) => {
-            let message = format!("{program} did not end within {} s", limit.as_secs());
+            let message = format!("{program} did not finish within {} s", limit.as_secs());
             Err(DriverError::transient(Cause::Program, message))
         }
     }

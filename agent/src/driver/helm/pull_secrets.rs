@@ -52,7 +52,7 @@ impl PullSecrets {
         let bundle = self.certificate.current();
         let until = bundle.not_after_ms().min(now + VALID_MS);
         let pass = bundle.pass(until, None).map_err(|error| {
-            DriverError::transient(Cause::Secret, format!("cannot make a pull secret: {error}"))
+            DriverError::transient(Cause::Secret, format!("cannot create a pull secret: {error}"))
         })?;
         let login = json!({ "username": "agent", "password": pass.expose() });
         let logins: Map<_, _> =

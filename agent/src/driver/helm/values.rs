@@ -52,7 +52,7 @@ pub(super) fn values_of(
     }
     for secret in secrets {
         let text = String::from_utf8(secret.value.clone()).map_err(|_| {
-            let message = format!("the secret for {} is no text", secret.name);
+            let message = format!("the secret for {} is not valid UTF-8", secret.name);
             DriverError::transient(Cause::Spec, message)
         })?;
         set(&mut texts, &secret.name, text.into());

@@ -121,7 +121,7 @@ pub(super) fn describe(error: &ZipError) -> String {
         ZipError::InvalidArchive(text) => match text.to_string().to_lowercase() {
             // The record that ends every zip.
             text if text.contains("eocd") || text.contains("end of central directory") => {
-                "the file is no zip or is incomplete: the directory at its end is missing".into()
+                "the file is not a zip archive or is incomplete: the directory at its end is missing".into()
             }
             text => text,
         },

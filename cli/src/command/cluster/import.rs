@@ -39,19 +39,19 @@ const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 pub struct Import {
     /// Name of the new cluster and of its host
     name: String,
-    /// File that says how to reach the Kubernetes cluster
+    /// Kubeconfig file of the Kubernetes cluster
     #[arg(long, value_name = "FILE", env = "KUBECONFIG")]
     kubeconfig: PathBuf,
     /// Environment, such as production
     #[arg(long)]
     environment: Option<String>,
-    /// Label for selectors; repeat for more
+    /// Label for selectors; can be repeated
     #[arg(long = "label", value_name = "K=V", value_parser = parse::pair)]
     labels: Vec<(String, String)>,
-    /// Image of the agent in another registry [default: one that this command makes and pushes]
+    /// Image of the agent in another registry [default: one that this command builds and pushes]
     #[arg(long)]
     image: Option<String>,
-    /// Use the network of the Kubernetes node, if its pods do not reach the control nodes
+    /// Use the network of the Kubernetes node, if its pods cannot reach the control nodes
     #[arg(long)]
     host_network: bool,
     /// Wait at most this long for the agent
@@ -111,8 +111,10 @@ impl Import {
 /// Installs the agent and waits for it.
 pub(super) async fn install(session: &Session, import: &Import) -> Result<(), Failure> {
     if session.dry_run {
-        let remedy = "leave --dry-run out";
-        return Err(Failure::usage("this verb has no --dry-run".into(), remedy).at("dry_run"));
+        let remedy = "omit --dry-run";
+        return Err(
+            Failure::usage("this command does not support --dry-run".into(), remedy).at("dry_run")
+        );
     }
     let path = "jsonpath={.items[*].status.nodeInfo.architecture}";
     let architectures = import.ask(&["get", "nodes", "-o", path])?;

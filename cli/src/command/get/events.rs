@@ -265,7 +265,7 @@ fn host(before: &Value, after: &Value) -> Option<String> {
         texts.push("distrusted");
     }
     if now("/capacity") && !now("/contact/state") {
-        texts.push("has other resources for jobs");
+        texts.push("changed its capacity");
     }
     texts.retain(|text| !text.is_empty());
     (!texts.is_empty()).then(|| texts.join(", "))

@@ -46,7 +46,7 @@ pub(in crate::command) fn run(init: &Init, printer: Printer) -> Result<(), Failu
     let name = init.name.clone().unwrap_or_else(|| name_of(&init.path));
     let out = init.out.clone().unwrap_or_else(|| PathBuf::from(format!("{name}-image")));
     if out.exists() {
-        let message = format!("{} exists already", out.display());
+        let message = format!("{} already exists", out.display());
         return Err(
             Failure::usage(message, "delete it, or name another folder with --out").at("out")
         );
@@ -75,7 +75,7 @@ fn fill(init: &Init, name: &str, out: &Path) -> Result<(), Failure> {
         Failure::usage(message, "name a program").at("path")
     })?;
     let payloads = payloads(&bytes).ok_or_else(|| {
-        let message = format!("{} is no program for muster", program.display());
+        let message = format!("{} is not a supported executable", program.display());
         let remedy = "name a 64-bit ELF executable for x86_64 or aarch64, a script that begins with #!, or a .wasm file";
         Failure::usage(message, remedy).at("path")
     })?;
@@ -112,7 +112,7 @@ fn program_of(init: &Init) -> Result<PathBuf, Failure> {
         (Some(program), true) => return Ok(init.path.join(program)),
         (None, false) => return Ok(init.path.clone()),
         (None, true) => (
-            format!("{} is a folder, and its program is not named", init.path.display()),
+            format!("{} is a folder, but no program is specified", init.path.display()),
             "add --program FILE, a path in the folder",
         ),
         (Some(_), false) => (

@@ -44,7 +44,9 @@ impl Selection {
         if parts.len() > 4 || parts.iter().any(String::is_empty) {
             let remedy =
                 "write DEPLOYMENT, DEPLOYMENT/CLUSTER, or a job as `muster get jobs` shows it";
-            return Err(Failure::usage(format!("{text:?} names no job"), remedy).at("job"));
+            return Err(
+                Failure::usage(format!("{text:?} is not a valid job name"), remedy).at("job")
+            );
         }
         if let [_, _, _, slot] = parts.as_slice() {
             slot_of(slot)?;

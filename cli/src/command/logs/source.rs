@@ -182,7 +182,7 @@ impl Source {
 fn failure_of(status: &Status) -> Failure {
     let mut failure = Failure::from_status(status);
     if failure.reason.is_empty() {
-        failure.message = format!("the connection broke: {}", failure.message);
+        failure.message = format!("the connection was lost: {}", failure.message);
         failure.remedy = "run the command again".to_owned();
     }
     failure

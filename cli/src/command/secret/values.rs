@@ -23,7 +23,7 @@ pub(super) fn read(
     let mut add = |key: String, value: Vec<u8>| {
         let message = format!("the value {key} is given twice");
         match values.insert(key, value) {
-            Some(_) => Err(Failure::usage(message, "leave one out").at("values")),
+            Some(_) => Err(Failure::usage(message, "omit one of them").at("values")),
             None => Ok(()),
         }
     };
@@ -39,7 +39,7 @@ pub(super) fn read(
         let bytes = contents(file)?;
         let text = std::str::from_utf8(&bytes).map_err(|_| {
             let remedy = "save it as UTF-8, or use --from-file for a single value";
-            Failure::usage(format!("{file} is no text"), remedy).at("from_env_file")
+            Failure::usage(format!("{file} is not valid UTF-8"), remedy).at("from_env_file")
         })?;
         let lines = lines(text).map_err(|(line, why)| {
             let remedy = "write KEY=VALUE, or use --from-file for a value with several lines";
@@ -133,7 +133,7 @@ fn unquoted(value: &str) -> Result<String, &'static str> {
     let is_over = |rest: &str| rest.trim().is_empty() || rest.trim().starts_with('#');
     let over = |text: String, rest: &str| match is_over(rest) {
         true => Ok(text),
-        false => Err("there is text behind the quotes"),
+        false => Err("unexpected text after the closing quote"),
     };
     if let Some(inner) = value.strip_prefix('\'') {
         let (text, rest) = inner.split_once('\'').ok_or(OPEN)?;
@@ -141,7 +141,7 @@ fn unquoted(value: &str) -> Result<String, &'static str> {
     }
     let Some(inner) = value.strip_prefix('"') else {
         let has_comment = value.contains(" #") || value.contains("\t#");
-        let unclear = "# begins a comment or belongs to the value: put the value in quotes";
+        let unclear = "# could start a comment or be part of the value: put the value in quotes";
         return if has_comment { Err(unclear) } else { Ok(value.to_owned()) };
     };
     let (mut text, mut letters) = (String::new(), inner.chars());

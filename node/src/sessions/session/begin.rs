@@ -31,7 +31,7 @@ impl<L: Ledger> Session<L> {
             biased;
             outcome = self.connect(profile, newest) => outcome?,
             // The agent has connected to another node; this proposal would end its newer session.
-            () = self.out.closed() => return Err(Status::cancelled("the agent went")),
+            () = self.out.closed() => return Err(Status::cancelled("the agent disconnected")),
         };
         // The proposal may have waited long, and the host may have got a lease from another node
         // since. So the lease counts from now.
@@ -77,7 +77,7 @@ impl<L: Ledger> Session<L> {
         let welcome = self.welcome(session);
         self.told =
             v1::Peers { peers: welcome.peers.clone(), feature_level: welcome.feature_level };
-        let gone = || Status::cancelled("the agent went");
+        let gone = || Status::cancelled("the agent disconnected");
         self.send(control_message::Message::Welcome(welcome)).await.map_err(|_| gone())?;
         self.send_orders(true).await.map_err(|_| gone())
     }
@@ -86,10 +86,11 @@ impl<L: Ledger> Session<L> {
     async fn hello(&mut self) -> Result<(HostProfile, Revision), Status> {
         let limit = Duration::from_millis(self.sessions.config().hello_ms);
         let first = timeout(limit, self.inbound.message()).await;
-        let first = first.map_err(|_| Status::deadline_exceeded("no Hello in time"))??;
+        let first =
+            first.map_err(|_| Status::deadline_exceeded("timed out waiting for Hello"))??;
         let Some(v1::AgentMessage { message: Some(agent_message::Message::Hello(hello)) }) = first
         else {
-            return Err(Status::invalid_argument("a session begins with Hello"));
+            return Err(Status::invalid_argument("a session must begin with Hello"));
         };
         if hello.protocol != PROTOCOL {
             let text = format!("this node speaks protocol {PROTOCOL}, not {}", hello.protocol);
@@ -146,7 +147,7 @@ impl<L: Ledger> Session<L> {
         let (tenant, host) = &self.host;
         let message = format!("another machine with the same key is in contact as host {host}");
         let remedy = format!(
-            "if this agent's folder is a copy, delete it here, make a token by `muster token create --kind agent \
+            "if this agent's folder is a copy, delete it here, create a token with `muster token create --kind agent \
              --tenant {tenant}`, and start the agent with --join TOKEN and another --host; if the other machine is \
              gone, wait until the host is out of contact"
         );

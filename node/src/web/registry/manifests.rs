@@ -186,8 +186,12 @@ impl<L: Ledger, D: Disk> Registry<L, D> {
         let limit = Duration::from_millis(self.context().config.server.call_timeout_ms);
         let (mut body, mut bytes, until) =
             (request.into_body(), BytesMut::new(), Instant::now() + limit);
-        let broken =
-            |error: String| Failure::new(Code::Unknown, format!("the manifest broke off: {error}"));
+        let broken = |error: String| {
+            Failure::new(
+                Code::Unknown,
+                format!("the upload of the manifest was interrupted: {error}"),
+            )
+        };
         while let Some(frame) =
             timeout_at(until, body.frame()).await.map_err(|late| broken(late.to_string()))?
         {

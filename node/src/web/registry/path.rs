@@ -76,7 +76,7 @@ fn place(parts: &[&str]) -> Result<Place, Failure> {
     let invalid = |why: &str| Failure::new(Code::NameInvalid, format!("{name}: {why}"));
     let [tenant, repository @ ..] = parts else { return Err(invalid("the name is empty")) };
     if repository.is_empty() {
-        let why = format!("a name here begins with the tenant: write TENANT/{name}");
+        let why = format!("a repository name must begin with the tenant: write TENANT/{name}");
         // Docker repeats requests after other codes.
         return Err(Failure::new(Code::Denied, format!("{name}: {why}")));
     }

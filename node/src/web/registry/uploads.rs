@@ -103,7 +103,7 @@ impl<L: Ledger, D: Disk> Registry<L, D> {
         let max = self.context().config.web.uploads_max;
         if self.uploads().0.len() >= max {
             let message =
-                format!("{max} uploads are under way, which is the limit; try again later");
+                format!("{max} uploads are in progress, which is the limit; try again later");
             return Err(Failure::new(Code::TooManyRequests, message));
         }
         let id = self.artifacts.push_id()?;
@@ -189,8 +189,9 @@ impl<L: Ledger, D: Disk> Registry<L, D> {
         check_begin(request.headers(), staging.length_bytes())?;
         let stall = Duration::from_millis(self.context().config.artifacts.stall_ms);
         let mut body = request.into_body();
-        let broken =
-            |error: String| Failure::new(Code::Unknown, format!("the body broke off: {error}"));
+        let broken = |error: String| {
+            Failure::new(Code::Unknown, format!("the request body was interrupted: {error}"))
+        };
         while let Some(frame) =
             timeout(stall, body.frame()).await.map_err(|late| broken(late.to_string()))?
         {
@@ -217,7 +218,10 @@ impl<L: Ledger, D: Disk> Registry<L, D> {
         (query, request): (&Query, Request<Body>),
     ) -> Answer {
         let digest = query.get("digest").ok_or_else(|| {
-            Failure::new(Code::DigestInvalid, "the last request of an upload states its digest")
+            Failure::new(
+                Code::DigestInvalid,
+                "the last request of an upload must specify its digest",
+            )
         })?;
         let digest = read_digest(digest)?;
         let upload = self.upload(access, id)?;

@@ -78,7 +78,7 @@ pub(super) fn note(store: &Path, why: &Fault) {
 pub(super) fn check(store: &Path) -> Result<(), Fault> {
     match std::fs::read(store.join(NOTE)) {
         Ok(why) => {
-            let detail = format!("an earlier life found: {}", String::from_utf8_lossy(&why));
+            let detail = format!("an earlier run found: {}", String::from_utf8_lossy(&why));
             Err(Fault::corrupt("store", store, 0, detail))
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),

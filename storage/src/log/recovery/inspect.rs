@@ -92,7 +92,11 @@ impl<D: Disk> LogInspection<D> {
             if let Some(segment) = look.file(disk, &path, name, &mut headless).await?
                 && let Some(twin) = all.insert(segment.header.generation, segment)
             {
-                look.damaged(&path, 0, format!("{} is of the same life", twin.path().display()));
+                look.damaged(
+                    &path,
+                    0,
+                    format!("{} has the same generation", twin.path().display()),
+                );
             }
         }
         let chain = chain_of(all);
@@ -176,7 +180,7 @@ impl<D: Disk> LogInspection<D> {
             } else if first_sequence != replay.sequence {
                 let missing = replay.sequence;
                 let detail = format!(
-                    "record {missing} is not valid, and life {generation} begins with {first_sequence}"
+                    "record {missing} is not valid, and generation {generation} begins with {first_sequence}"
                 );
                 self.damaged(&end.0, end.1 as u64, detail);
                 return Ok(());

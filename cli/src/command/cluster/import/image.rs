@@ -30,18 +30,18 @@ pub(super) async fn pushed(registry: &Registry, architectures: &str) -> Result<S
         other => other,
     };
     if let Some(other) = architectures.split_whitespace().find(|it| *it != own) {
-        let message = format!("the cluster has nodes of {other}, and this program is for {own}");
+        let message = format!("the cluster has {other} nodes, but this binary is built for {own}");
         let remedy = "run the command on such a machine, or name an image with --image";
         return Err(Failure::usage(message, remedy).at("image"));
     }
     let files = files()?;
     let unreadable = |error: io::Error| {
-        let message = format!("the agent's image cannot be made: {error}");
+        let message = format!("cannot build the agent's image: {error}");
         Failure::of(exit::ERROR, "IMAGE", message, "check that helm and kubectl can be read")
     };
     let tag = tag(&files).map_err(unreadable)?;
     if !registry.has(AGENT_REPOSITORY, &tag).await? {
-        say("making the agent's image, and pushing it to the registry");
+        say("building the agent's image and pushing it to the registry");
         let (bytes, whole) = layer(&files).map_err(unreadable)?;
         let environment = [
             format!("LD_LIBRARY_PATH=/{LIBRARIES}"),
@@ -64,7 +64,7 @@ pub(super) async fn pushed(registry: &Registry, architectures: &str) -> Result<S
 /// The files of the image, by their paths in it.
 fn files() -> Result<BTreeMap<PathBuf, PathBuf>, Failure> {
     let missing = |program: &str| {
-        let message = format!("there is no {program} on this machine, which the agent needs");
+        let message = format!("the agent needs {program}, which is not installed on this machine");
         Failure::usage(message, &format!("install {program}, or name an image with --image"))
             .at("image")
     };
