@@ -82,15 +82,36 @@ pub fn document(
     document: &v1::Document,
 ) -> Result<(&'static Requirement, Option<Name>), Rejection> {
     use v1::document::Draft;
-    let (path, resource) = match &document.draft {
-        Some(Draft::Tenant(draft)) => ("/muster.v1.Tenants/Apply", &draft.resource),
-        Some(Draft::Host(draft)) => ("/muster.v1.Hosts/Apply", &draft.resource),
-        Some(Draft::Cluster(draft)) => ("/muster.v1.Clusters/Apply", &draft.resource),
-        Some(Draft::Package(draft)) => ("/muster.v1.Packages/Apply", &draft.resource),
-        Some(Draft::Deployment(draft)) => ("/muster.v1.Deployments/Apply", &draft.resource),
-        Some(Draft::RoleBinding(draft)) => ("/muster.v1.RoleBindings/Apply", &draft.resource),
-        Some(Draft::Object(draft)) => (like_object(&draft.resource), &draft.resource),
-        None => return Err(no_tenant("draft", "the document contains no draft")),
+    let (kind, resource) = match &document.draft {
+        Some(Draft::Tenant(draft)) => (v1::Kind::Tenant, &draft.resource),
+        Some(Draft::Host(draft)) => (v1::Kind::Host, &draft.resource),
+        Some(Draft::Cluster(draft)) => (v1::Kind::Cluster, &draft.resource),
+        Some(Draft::Package(draft)) => (v1::Kind::Package, &draft.resource),
+        Some(Draft::Deployment(draft)) => (v1::Kind::Deployment, &draft.resource),
+        Some(Draft::RoleBinding(draft)) => (v1::Kind::RoleBinding, &draft.resource),
+        Some(Draft::Object(draft)) => (v1::Kind::Object, &draft.resource),
+        None => return Err(no_tenant("draft", "the document holds no draft")),
+    };
+    applying(kind, resource)
+}
+
+/// The requirement for creating or changing a resource, and its tenant if the scope is `Tenant`.
+///
+/// # Errors
+/// `FIELD` when the kind cannot be applied, or the resource name is malformed.
+pub fn applying(
+    kind: v1::Kind,
+    resource: &str,
+) -> Result<(&'static Requirement, Option<Name>), Rejection> {
+    let path = match kind {
+        v1::Kind::Tenant => "/muster.v1.Tenants/Apply",
+        v1::Kind::Host => "/muster.v1.Hosts/Apply",
+        v1::Kind::Cluster => "/muster.v1.Clusters/Apply",
+        v1::Kind::Package => "/muster.v1.Packages/Apply",
+        v1::Kind::Deployment => "/muster.v1.Deployments/Apply",
+        v1::Kind::RoleBinding => "/muster.v1.RoleBindings/Apply",
+        v1::Kind::Object => like_object(resource),
+        _ => "",
     };
     let Some(requirement) = requirement(path) else {
         return Err(no_tenant("draft", "the document is of a kind that cannot be applied"));

@@ -36,3 +36,12 @@ pub const ALL: &[(&str, &str)] = &[
 pub fn meaning(reason: &str) -> Option<&'static str> {
     ALL.iter().find(|(code, _)| *code == reason).map(|(_, meaning)| *meaning)
 }
+
+/// Begins the note that an agent appends to an error. Deployed agents send it, so it cannot change.
+pub const NEXT_ATTEMPT: &str = "; next attempt in ";
+
+/// Removes the agent's note about the next attempt, which was true when the agent wrote it.
+pub fn without_retry_note(text: &str) -> &str {
+    let next = [NEXT_ATTEMPT, "; tried again at once", "; the previous workload starts again"];
+    next.into_iter().fold(text, |text, next| text.rsplit_once(next).map_or(text, |(what, _)| what))
+}

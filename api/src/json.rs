@@ -123,6 +123,15 @@ impl Schema {
     }
 }
 
+/// Moves the fields of a simple kind from `spec.KIND` to `spec`, as manifests and tables have them.
+pub fn flatten_object(mut object: Value) -> Value {
+    let spec = object["spec"].as_object_mut().and_then(|spec| spec.values_mut().next());
+    if let Some(fields) = spec.map(Value::take) {
+        object["spec"] = fields;
+    }
+    object
+}
+
 /// Name of the message whose literal is written as its text alone.
 const VALUE: &str = "muster.v1.Value";
 

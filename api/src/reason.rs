@@ -51,9 +51,18 @@ pub const REMOVAL_BEGUN: &str = "REMOVAL_BEGUN";
 pub const NO_SUCCESSOR: &str = "NO_SUCCESSOR";
 /// ABORTED: the next leader did not take over in time; an election follows.
 pub const NOT_TAKEN_OVER: &str = "NOT_TAKEN_OVER";
+/// INVALID_ARGUMENT: a manifest cannot be read, or has an unknown field or an invalid value.
+pub const INVALID_MANIFEST: &str = "INVALID_MANIFEST";
+/// INVALID_ARGUMENT: an option of `Deploy` or `Scale` is missing, or does not suit the deployment.
+pub const INVALID_OPTION: &str = "INVALID_OPTION";
+/// ABORTED: an image is still being copied from another registry. Repeat the request at the same node.
+pub const IMAGE_FETCHING: &str = "IMAGE_FETCHING";
 
 /// All of the above.
 pub const REASONS: &[&str] = &[
+    INVALID_MANIFEST,
+    INVALID_OPTION,
+    IMAGE_FETCHING,
     LEARNER,
     NODE_SILENT,
     NOT_CAUGHT_UP,

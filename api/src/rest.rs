@@ -8,7 +8,7 @@ use crate::{
     json::{DEPTH_MAX, Schema},
     reason::bad_field,
     resource,
-    status::ClientError,
+    status::{ClientError, manifest_errors},
 };
 use bytes::{BufMut, Bytes};
 use http::{Method, StatusCode};
@@ -138,7 +138,8 @@ impl Call {
     /// # Errors
     /// `FIELD` at the first field that is unknown or malformed.
     pub fn request(&self, body: Bytes, is_plain: bool) -> Result<Bytes, Rejection> {
-        let remedy = "send one JSON object; an upload has Content-Type: application/octet-stream";
+        let remedy = "send one JSON object; manifests need Content-Type: application/yaml, and other \
+            files application/octet-stream";
         let bad =
             |why: String| bad_field("body", format!("the body cannot be read: {why}"), remedy);
         let text =
@@ -184,6 +185,7 @@ impl Call {
 
 /// The HTTP status of an error, and its line of JSON.
 pub fn error(status: Status) -> (StatusCode, Bytes) {
+    let list = manifest_errors::read(&status);
     let error = ClientError::from(status);
     let http = match error.code {
         Code::InvalidArgument | Code::OutOfRange => StatusCode::BAD_REQUEST,
@@ -197,10 +199,13 @@ pub fn error(status: Status) -> (StatusCode, Bytes) {
         _ => StatusCode::INTERNAL_SERVER_ERROR,
     };
     let ClientError { code, reason, field, message, remedy, metadata, .. } = error;
-    let error = json!({
+    let mut error = json!({
         "code": code_word(code), "reason": reason, "field": field, "message": message,
         "remedy": remedy, "metadata": metadata,
     });
+    if let Some(list) = list {
+        manifest_errors::add_to_json(&mut error, &list);
+    }
     (http, format!("{}\n", json!({ "error": error })).into())
 }
 

@@ -7,6 +7,8 @@
 //! every other try with that id gets the same answer. [`ClientError`] has the same fields at the
 //! client.
 
+pub mod manifest_errors;
+
 use crate::reason;
 use model::{
     Class, NodeId, Rejection, Revision,
@@ -57,12 +59,17 @@ pub fn rejected(rejection: &Rejection) -> Status {
 /// two exceptions: `REQUEST_EXPIRED` means that the first answer was dropped, and a node may return
 /// `RULES_UNKNOWN` without the log.
 pub fn decided(rejection: &Rejection) -> Status {
+    rejected(&from_the_log(rejection))
+}
+
+/// A rejection with the details that [`decided`] adds.
+pub fn from_the_log(rejection: &Rejection) -> Rejection {
     let of_one_try = [RequestExpired, RulesUnknown].map(|code| code.as_str());
     let mut rejection = rejection.clone();
     if !of_one_try.contains(&rejection.code.as_str()) {
         rejection.details.insert(ANSWER.to_owned(), "final".to_owned());
     }
-    rejected(&rejection)
+    rejection
 }
 
 /// The status of a rejection with several errors, such as those of an image.

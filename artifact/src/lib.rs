@@ -7,6 +7,7 @@
 
 pub mod app_image;
 pub mod container;
+pub mod defaults;
 pub mod junit;
 
 mod digest;

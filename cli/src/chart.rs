@@ -2,11 +2,13 @@
 
 use crate::{
     failure::{Failure, exit},
-    manifest,
-    registry::{Part, Registry},
+    manifest_files,
+    registry::{self, Part, Registry},
 };
-use artifact::{Digest, container::CHART_PREREQUISITES};
+use api::{convert::package::application_to_proto, v1};
+use artifact::{Digest, Reference, container::CHART_PREREQUISITES};
 use flate2::{Compression, read::GzDecoder, write::GzEncoder};
+use manifest::{text, yaml};
 use serde_json::{Value, json};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -61,16 +63,36 @@ impl Chart {
             .iter()
             .find(|(path, _)| path.ends_with("Chart.yaml") && path.components().count() == 2);
         let text = about.map(|(_, text)| String::from_utf8_lossy(text)).unwrap_or_default();
-        let metadata: Value = manifest::read_yaml(&text)?;
+        let part = text::Part { text: text.into_owned(), lines_before: 0 };
+        let metadata = read_yaml("Chart.yaml", &part)?;
         if [&metadata["name"], &metadata["version"]].iter().all(|it| it.is_string()) {
             return Ok(Self { metadata, archive });
         }
-        let message = format!("{} is no Helm chart", path.display());
+        let message = format!("{} is not a Helm chart", path.display());
         Err(Failure::usage(message, "make the archive with `helm package`").at("what"))
     }
 
     /// Pushes the chart, and returns its name in the registry.
     pub(crate) async fn push(self, registry: &Registry) -> Result<String, Failure> {
+        let (Reference { repository, tag, .. }, config, layer) = self.into_parts();
+        registry.push((&repository, &tag), (config, layer)).await?;
+        Ok(format!("{repository}:{tag}"))
+    }
+
+    /// The image that a push would store.
+    pub(crate) fn describe(self) -> Result<v1::Image, Failure> {
+        let (reference, config, layer) = self.into_parts();
+        let manifest = registry::manifest_of(&config, &layer);
+        let digest = Digest::of(manifest.as_bytes());
+        let application = artifact::defaults::of_chart(&reference.repository, &reference, digest);
+        registry::descriptor(
+            application.map(|own| application_to_proto(&own)),
+            manifest.len() as u64,
+        )
+    }
+
+    /// Its name in the registry, its configuration and its layer.
+    fn into_parts(self) -> (Reference, Part, Part) {
         let text = |field: &str| self.metadata[field].as_str().unwrap_or_default().to_owned();
         // A tag has no plus sign. Helm writes it this way too.
         let (name, version) = (text("name"), text("version").replace('+', "_"));
@@ -78,9 +100,13 @@ impl Chart {
         let tag = format!("{version}-{}", &Digest::of(&self.archive).to_hex()[..8]);
         let config = Part { media_type: CONFIG, bytes: self.metadata.to_string().into_bytes() };
         let layer = Part { media_type: CONTENT, bytes: self.archive };
-        registry.push((&name, &tag), (config, layer)).await?;
-        Ok(format!("{name}:{tag}"))
+        (Reference { registry: None, repository: name, tag, digest: None }, config, layer)
     }
+}
+
+fn read_yaml(file: &str, part: &text::Part) -> Result<Value, Failure> {
+    yaml::to_json(part)
+        .map_err(|error| Failure::usage(format!("{file}: {error}"), &error.remedy).at("what"))
 }
 
 fn unreadable(path: &Path, error: &io::Error) -> Failure {
@@ -148,9 +174,9 @@ fn packed(files: &Files) -> io::Result<Vec<u8>> {
 }
 
 /// The documents at a path and in the folders below it, each after the name of its file.
-fn documents(path: &Path) -> Result<Vec<(String, String)>, Failure> {
+fn documents(path: &Path) -> Result<Vec<(String, text::Part)>, Failure> {
     let split = |(file, text): (String, String)| {
-        manifest::split(&text).into_iter().map(move |it| (file.clone(), it))
+        text::split(&text).into_iter().map(move |part| (file.clone(), part))
     };
     let names = ["kustomization.yaml", "kustomization.yml", "Kustomization"];
     if names.iter().any(|name| path.join(name).exists()) {
@@ -159,7 +185,7 @@ fn documents(path: &Path) -> Result<Vec<(String, String)>, Failure> {
             split((path.display().to_string(), String::from_utf8_lossy(&text).into())).collect()
         );
     }
-    let mut all: Vec<_> = manifest::texts(path)?.into_iter().flat_map(split).collect();
+    let mut all: Vec<_> = manifest_files::texts(path)?.into_iter().flat_map(split).collect();
     let entries = fs::read_dir(path).into_iter().flatten().flatten();
     let folders = entries.filter(|it| {
         it.file_type().is_ok_and(|it| it.is_dir())
@@ -175,7 +201,7 @@ fn documents(path: &Path) -> Result<Vec<(String, String)>, Failure> {
 fn resources(path: &Path) -> Result<Vec<(String, String)>, Failure> {
     let (mut resources, mut other) = (Vec::new(), None);
     for (file, document) in documents(path)? {
-        let head: Value = manifest::read_yaml(&document).map_err(|it| it.with_context(&file))?;
+        let head = read_yaml(&file, &document)?;
         match (head["apiVersion"].as_str(), head["kind"].as_str()) {
             (Some(api), Some(_)) if api.starts_with("muster/") => {
                 let message = format!("{} has manifests of muster", path.display());
@@ -188,7 +214,7 @@ fn resources(path: &Path) -> Result<Vec<(String, String)>, Failure> {
                 }));
             }
             (Some(_), Some(kind)) => {
-                resources.push((kind.to_owned(), document.trim_start_matches('\n').to_owned()))
+                resources.push((kind.to_owned(), document.text.trim_start_matches('\n').to_owned()))
             }
             _ => other = other.or(Some(file)),
         }

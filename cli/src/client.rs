@@ -63,26 +63,6 @@ impl Interceptor for CallDeadline {
 /// or no other node could answer differently. If a change may have been carried out but no node
 /// confirmed it, the call fails with `UNKNOWN_OUTCOME`. Retries carry the same request id, so the
 /// cluster carries out the change once.
-///
-/// ```no_run
-/// use api::v1::{CordonHostRequest, hosts_client::HostsClient};
-/// # async fn cordon(flags: &cli::Global) -> Result<(), cli::Failure> {
-/// let client = cli::Client::open(flags)?;
-/// let request = CordonHostRequest {
-///     resource: "tenants/acme/hosts/h1".into(),
-///     cordoned: true,
-///     request_id: cli::request_id()?,
-///     ..Default::default()
-/// };
-/// client
-///     .change(|wire| {
-///         let request = request.clone();
-///         async move { HostsClient::new(wire).cordon(request).await }
-///     })
-///     .await?;
-/// # Ok(())
-/// # }
-/// ```
 pub struct Client {
     /// The operator's certificate; `None` in tests.
     pub(crate) operator: Option<OperatorIdentity>,
@@ -200,7 +180,11 @@ impl Client {
                 true => backoff.pause(),
                 false => Duration::ZERO,
             };
-            if !try_result.may_repeat(effect) || Instant::now() + pause >= deadline {
+            let all_unsupported = round_over && try_result == TryResult::Unsupported;
+            if !try_result.may_repeat(effect)
+                || all_unsupported
+                || Instant::now() + pause >= deadline
+            {
                 let rejected = try_result == TryResult::Rejected;
                 let answered = rejected && ClientError::from(status.clone()).answers_all_tries;
                 let status = if rejected { status } else { last_reason.unwrap_or(status) };
@@ -217,6 +201,11 @@ impl Client {
     /// Starts a backoff for callers with a retry loop of their own.
     pub(crate) fn backoff(&self) -> Backoff {
         Backoff::new(self.seed.fetch_add(1, Ordering::Relaxed))
+    }
+
+    /// The descriptors of the API.
+    pub(crate) fn schema(&self) -> &api::json::Schema {
+        &self.schema
     }
 
     /// Converts an API message to JSON.
@@ -312,7 +301,7 @@ impl Client {
     fn note(&self, failure: &mut Failure, tries: usize) {
         let silent = ["UNAVAILABLE", "DEADLINE_EXCEEDED"].contains(&failure.code.as_str());
         if failure.reason.is_empty() && silent {
-            // No node answered, so the console itself gives the reason.
+            // No node answered, so the CLI itself gives the reason.
             failure.reason = "UNREACHABLE".into();
         }
         failure.metadata.insert("servers".into(), self.addresses().join(", "));
@@ -320,7 +309,7 @@ impl Client {
     }
 }
 
-fn broken(error: &SchemaError) -> Failure {
+pub(crate) fn broken(error: &SchemaError) -> Failure {
     let message = format!("the answer cannot be read: {error}");
     Failure::of(exit::ERROR, "ANSWER", message, "use a CLI version that matches the cluster")
 }

@@ -1,8 +1,11 @@
 //! The error of a verb, in one shape for people and programs.
 
 use crate::{global::Output, render::short};
-use api::rest::code_word;
-use api::{limits::REQUEST_BYTES_MAX, reason::COMMAND_TOO_LARGE};
+use api::{
+    reason::{COMMAND_TOO_LARGE, INVALID_MANIFEST, INVALID_OPTION},
+    rest::code_word,
+    status::manifest_errors,
+};
 use serde_json::json;
 use std::{collections::BTreeMap, fmt, io::Write, process::ExitCode};
 
@@ -19,7 +22,7 @@ pub mod exit {
 }
 
 /// The error of a verb.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Failure {
     /// gRPC code in words, such as `FAILED_PRECONDITION`; `USAGE` for errors found before any call.
     pub(crate) code: String,
@@ -35,6 +38,8 @@ pub struct Failure {
     pub(crate) metadata: BTreeMap<String, String>,
     /// All violations, if there are several: the field or path, and the rule it breaks.
     pub(crate) violations: Vec<(String, String)>,
+    /// All errors of manifests.
+    pub(crate) errors: Option<api::v1::ManifestErrors>,
     /// Exit code.
     pub(crate) exit: u8,
 }
@@ -50,22 +55,34 @@ impl Failure {
             remedy: remedy.into(),
             metadata: BTreeMap::new(),
             violations: Vec::new(),
+            errors: None,
             exit: exit::USAGE,
         }
     }
 
     /// Converts the error of a control node.
     pub fn from_status(status: &tonic::Status) -> Self {
-        if is_too_large(status) {
-            let remedy = "apply fewer manifests at a time, or shorten their values";
-            let message = status.message().to_owned();
-            let failure = Self::of(exit::ERROR, COMMAND_TOO_LARGE, message, remedy).at("request");
-            return Self { code: code_word(status.code()).into(), ..failure };
-        }
         let error = api::status::ClientError::from(status.clone());
+        // gRPC itself rejects these, so they have no reason.
+        let own = |reason, message: &str, remedy| Self {
+            code: code_word(error.code).into(),
+            ..Self::of(exit::ERROR, reason, message.to_owned(), remedy)
+        };
+        match (error.code, error.reason.as_str()) {
+            (tonic::Code::OutOfRange, "") => {
+                let remedy = "apply fewer manifests at a time, or shorten their values";
+                return own(COMMAND_TOO_LARGE, &error.message, remedy).at("request");
+            }
+            (tonic::Code::Unimplemented, "") => {
+                let remedy = "upgrade the control nodes, or use the CLI of their release";
+                return own("", "the control nodes do not support this command", remedy);
+            }
+            _ => {}
+        }
         let violations =
             error.violations.iter().map(|it| (it.field.clone(), it.description.clone()));
-        Self {
+        let is_usage = [INVALID_MANIFEST, INVALID_OPTION].contains(&error.reason.as_str());
+        let failure = Self {
             code: code_word(error.code).into(),
             reason: error.reason,
             field: error.field,
@@ -73,8 +90,18 @@ impl Failure {
             remedy: error.remedy,
             metadata: error.metadata,
             violations: violations.collect(),
+            errors: manifest_errors::read(status),
             exit: exit::ERROR,
+        };
+        if !is_usage {
+            return failure;
         }
+        let location = match (failure.metadata.get("document"), failure.metadata.get("line")) {
+            (Some(document), Some(line)) => format!("{document}: line {line}: "),
+            _ => String::new(),
+        };
+        let message = format!("{location}{}", failure.message);
+        Self { code: "USAGE".into(), reason: "USAGE".into(), message, exit: exit::USAGE, ..failure }
     }
 
     /// An error with this exit code and reason.
@@ -86,6 +113,16 @@ impl Failure {
     #[must_use]
     pub fn at(mut self, field: impl Into<String>) -> Self {
         self.field = field.into();
+        self
+    }
+
+    /// Removes file and line from the error of a manifest that the user did not write.
+    pub(crate) fn without_location(mut self) -> Self {
+        let errors = self.errors.take().map(|list| list.errors).unwrap_or_default();
+        if let Some(shown) = errors.into_iter().find(|error| error.field == self.field) {
+            self.message = shown.message;
+        }
+        self.metadata.retain(|name, _| name != "document" && name != "line");
         self
     }
 
@@ -122,7 +159,7 @@ impl Failure {
 
     /// Returns the error as JSON, as `-o json` prints it.
     pub fn to_json(&self) -> serde_json::Value {
-        json!({ "error": {
+        let mut error = json!({
             "code": self.code,
             "exit_code": self.exit,
             "reason": self.reason,
@@ -133,10 +170,17 @@ impl Failure {
             "violations": self.violations.iter().map(|(field, description)| {
                 json!({ "field": field, "description": description })
             }).collect::<Vec<_>>(),
-        }})
+        });
+        if let Some(list) = &self.errors {
+            manifest_errors::add_to_json(&mut error, list);
+        }
+        json!({ "error": error })
     }
 
     fn to_text(&self) -> String {
+        if let Some(list) = self.errors.as_ref().filter(|list| list.total > 1) {
+            return list_text(list);
+        }
         // People know resources by kind and name.
         let message = match self.metadata.get("resource") {
             Some(resource) => self.message.replace(resource, &short(resource)),
@@ -154,7 +198,10 @@ impl Failure {
         } else if !self.field.is_empty() {
             text.push_str(&format!("  field: {}\n", self.field));
         }
-        for (name, value) in &self.metadata {
+        // The message of an invalid manifest has its location.
+        for (name, value) in
+            self.metadata.iter().filter(|_| self.errors.is_none() || self.exit != exit::USAGE)
+        {
             text.push_str(&format!("  {name}: {value}\n"));
         }
         if !self.remedy.is_empty() {
@@ -164,10 +211,28 @@ impl Failure {
     }
 }
 
-/// Whether gRPC rejected the request for its size, before muster could read it.
-fn is_too_large(status: &tonic::Status) -> bool {
-    let limit = format!("the limit is: {REQUEST_BYTES_MAX} bytes");
-    status.code() == tonic::Code::OutOfRange && status.message().ends_with(&limit)
+/// Several errors of manifests, each with its location.
+fn list_text(list: &api::v1::ManifestErrors) -> String {
+    let mut text = format!("error: the manifests have {} errors\n", list.total);
+    for error in &list.errors {
+        let reason = if error.reason == INVALID_MANIFEST {
+            String::new()
+        } else {
+            format!("{}: ", error.reason)
+        };
+        text += &format!(
+            "{}#{}: line {}: {reason}{}\n",
+            error.file, error.document, error.line, error.message
+        );
+        if !error.field.is_empty() {
+            text += &format!("  field: {}\n", error.field);
+        }
+        text += &format!("  remedy: {}\n", error.remedy);
+    }
+    match (list.total as usize).saturating_sub(list.errors.len()) {
+        0 => text,
+        more => text + &format!("and {more} more\n"),
+    }
 }
 
 impl fmt::Display for Failure {
@@ -198,14 +263,13 @@ mod tests {
     }
     #[test]
     fn request_over_the_grpc_limit_is_command_too_large() {
-        let message = format!("found 9 bytes, the limit is: {REQUEST_BYTES_MAX} bytes");
-        let failure = Failure::from_status(&tonic::Status::out_of_range(message));
+        let failure = Failure::from_status(&tonic::Status::out_of_range("too large"));
         assert_eq!(
             (failure.reason.as_str(), failure.code.as_str()),
             (COMMAND_TOO_LARGE, "OUT_OF_RANGE")
         );
         assert!(!failure.field.is_empty() && !failure.remedy.is_empty());
-        let other = Failure::from_status(&tonic::Status::out_of_range("the limit is: 1 bytes"));
-        assert_eq!(other.reason, "");
+        let other = Failure::from_status(&api::status::upload_offset(7));
+        assert_eq!(other.reason, "UPLOAD_OFFSET");
     }
 }

@@ -1,13 +1,14 @@
-//! The console: the verbs of `muster` that call the API.
+//! The CLI: the commands of `muster` that call the API. It parses flags, reads files, calls the API and prints;
+//! the control nodes decide.
 //!
 //! Reading order: [`Verb`] (the verbs), `global` and `profile` (flags, identity, servers), `client`
 //! and `retry` (calls), `renewal` (renews the certificate), `servers` (stores the addresses of the
 //! control nodes), `resource_kind` and `simple_kind` (kinds of resources), `command` (one module per group of verbs),
-//! `manifest` (YAML files), `chart` and `registry` (charts on this machine, and their way to the registry),
+//! `manifest_files` (YAML files), `chart` and `registry` (charts on this machine, and their way to the registry),
 //! `runner` (a command as a validator), `render` (output), `failure` (errors and exit codes).
 //!
 //! Data goes to standard output, messages to standard error. Exit codes: 0 success, 1 error, 2
-//! usage, 3 not reached in time, 4 failed for good.
+//! usage, 3 not reached in time, 4 failed permanently.
 
 mod chart;
 mod client;
@@ -15,7 +16,7 @@ mod command;
 mod digest;
 mod failure;
 mod global;
-mod manifest;
+mod manifest_files;
 mod pages;
 pub mod parse;
 mod profile;
@@ -27,16 +28,14 @@ mod retry;
 mod runner;
 mod servers;
 mod simple_kind;
-mod suggest;
 
 pub use client::{CallDeadline, Client, DeadlineChannel, request_id};
 pub use command::{BackupInfo, ControlNode, ControlNodes, Verb};
 pub use failure::{Failure, exit};
 pub use global::{Global, Output};
-pub use manifest::{Manifest, parse as parse_manifests};
+pub use manifest::suggest::nearest;
 pub use parse::{bytes, span};
 pub use profile::{ClientFile, announce_dev, config_folder, retire_dev, running_dev};
-pub use suggest::nearest;
 
 use std::{path::Path, process::ExitCode};
 
@@ -77,8 +76,9 @@ pub fn read_manifests(
     file: &Path,
     tenant: impl FnOnce() -> Result<String, Failure>,
 ) -> Result<Vec<api::v1::Document>, Failure> {
-    let sources = runtime()?.block_on(manifest::read(file, async || tenant()))?;
-    Ok(sources.into_iter().map(|source| source.document).collect())
+    let files =
+        runtime()?.block_on(manifest_files::ManifestFiles::read(file, async || tenant()))?;
+    files.drafts(&api::json::Schema::load().map_err(|error| client::broken(&error))?)
 }
 
 /// Backs up the cluster that the flags name into a file.

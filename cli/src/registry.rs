@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use std::time::Duration;
 
 /// Time for a connection, and for an answer.
-const PATIENCE: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Slowest useful upload, in bytes per second.
 const UPLOAD_RATE_MIN: u64 = 50_000;
 /// How long the operator's pass for the registry is valid, in ms.
@@ -46,6 +46,13 @@ impl Part {
     }
 }
 
+/// The OCI manifest of an image or a chart with one layer.
+pub(crate) fn manifest_of(config: &Part, layer: &Part) -> String {
+    let (config, layers) = (config.described(), [layer.described()]);
+    json!({ "schemaVersion": 2, "mediaType": MANIFEST, "config": config, "layers": layers })
+        .to_string()
+}
+
 impl Registry {
     /// Finds the registry of the control node that answers.
     pub(crate) async fn open(client: &Client, tenant: &str) -> Result<Self, Failure> {
@@ -74,8 +81,8 @@ impl Registry {
         let http = authority.and_then(|authority| {
             reqwest::Client::builder()
                 .add_root_certificate(authority)
-                .connect_timeout(PATIENCE)
-                .timeout(PATIENCE)
+                .connect_timeout(REQUEST_TIMEOUT)
+                .timeout(REQUEST_TIMEOUT)
                 .build()
         });
         let http = http.map_err(|error| unusable(error.to_string()))?;
@@ -125,23 +132,20 @@ impl Registry {
         (repository, tag): (&str, &str),
         (config, layer): (Part, Part),
     ) -> Result<(), Failure> {
-        let manifest = json!({
-            "schemaVersion": 2, "mediaType": MANIFEST,
-            "config": config.described(), "layers": [layer.described()],
-        });
+        let manifest = manifest_of(&config, &layer);
         let place = format!("/v2/{}/{repository}", self.tenant);
         for part in [config, layer] {
             let digest = Digest::of(&part.bytes);
             if !self.found(&format!("{place}/blobs/{digest}")).await? {
                 let path = format!("{place}/blobs/uploads/?digest={digest}");
-                let limit =
-                    PATIENCE + Duration::from_secs(part.bytes.len() as u64 / UPLOAD_RATE_MIN);
+                let limit = REQUEST_TIMEOUT
+                    + Duration::from_secs(part.bytes.len() as u64 / UPLOAD_RATE_MIN);
                 self.send(self.request(Method::POST, &path).timeout(limit).body(part.bytes))
                     .await?;
             }
         }
         let put = self.request(Method::PUT, &format!("{place}/manifests/{tag}"));
-        self.send(put.header(CONTENT_TYPE, MANIFEST).body(manifest.to_string())).await
+        self.send(put.header(CONTENT_TYPE, MANIFEST).body(manifest)).await
     }
 
     async fn send(&self, request: RequestBuilder) -> Result<(), Failure> {
@@ -169,4 +173,15 @@ impl Registry {
         let remedy = "check that this machine reaches the web port of the control node";
         Failure::of(exit::ERROR, "REGISTRY", message, remedy)
     }
+}
+
+/// The descriptor of an image that is not stored.
+pub(crate) fn descriptor<E: std::fmt::Display>(
+    application: Result<v1::Application, E>,
+    size_bytes: u64,
+) -> Result<v1::Image, Failure> {
+    let application =
+        application.map_err(|bad| Failure::usage(bad.to_string(), "rename the application"))?;
+    let digest = application.artifacts.get("main").cloned().unwrap_or_default();
+    Ok(v1::Image { meta: None, digest, size_bytes, application: Some(application) })
 }

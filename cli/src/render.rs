@@ -6,20 +6,25 @@ mod columns;
 mod table;
 mod text;
 
+pub(crate) use api::job_reason::without_retry_note;
 pub(crate) use columns::{
     AGE, Column, JOB_ON_HOST, NAME, column, columns, detail, job_name, member_columns, phase,
-    placement, reason, short_digest, without_retry_note,
+    placement, reason, short_digest,
 };
 pub(crate) use text::{age, arguments, bytes, number, pairs, time_left, unix_ms, word, words};
 
 use crate::{
     failure::{Failure, exit},
     global::{Global, Output},
-    manifest::to_manifest,
     resource_kind::ResourceKind,
 };
 use serde_json::{Value, json as object};
 use std::io::{self, IsTerminal, Write};
+
+/// A resource as a manifest; `None` for kinds without manifests.
+fn to_manifest(kind: ResourceKind, row: &Value) -> Option<Value> {
+    Some(manifest::export(kind.manifest_kind()?, row))
+}
 
 /// Longest line of a table on a terminal. `-o wide` has no limit, and neither has output to programs.
 const LINE_MAX: usize = 120;

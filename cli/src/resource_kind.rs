@@ -7,9 +7,9 @@ use crate::{
     pages::all_pages,
     render::Column,
     simple_kind::{SIMPLE_KINDS, SimpleKind},
-    suggest,
 };
-use api::v1;
+use api::{json::flatten_object, v1};
+use manifest::suggest;
 use serde_json::Value;
 
 /// A kind of resource.
@@ -116,18 +116,9 @@ impl ResourceKind {
         SIMPLE_KINDS.iter().map(|kind| Self::Simple(kind.words[0]))
     }
 
-    /// The kind of a document.
-    pub(crate) fn of_document(document: &v1::Document) -> Self {
-        use v1::document::Draft;
-        match &document.draft {
-            Some(Draft::Host(_)) => Self::Host,
-            Some(Draft::Cluster(_)) => Self::Cluster,
-            Some(Draft::Package(_)) => Self::Package,
-            Some(Draft::Deployment(_)) => Self::Deployment,
-            Some(Draft::RoleBinding(_)) => Self::RoleBinding,
-            Some(Draft::Object(it)) => Self::of_object(&it.resource).unwrap_or(Self::Tenant),
-            Some(Draft::Tenant(_)) | None => Self::Tenant,
-        }
+    /// The kind of a manifest.
+    pub(crate) fn of_manifest(kind: manifest::Kind) -> Option<Self> {
+        kinds().map(|(own, _)| own).find(|own| own.manifest_kind() == Some(kind))
     }
 
     /// The simple kind of a resource name.
@@ -136,10 +127,10 @@ impl ResourceKind {
         Self::all_simple().find(|kind| kind.plural() == plural)
     }
 
-    /// The name of a simple kind in manifests: its word with a capital letter.
-    pub(crate) fn manifest_name(self) -> String {
-        let word = self.word();
-        word[..1].to_ascii_uppercase() + &word[1..]
+    /// The kind of its manifests, if it has any.
+    pub(crate) fn manifest_kind(self) -> Option<manifest::Kind> {
+        let word = if self == Self::RoleBinding { "roleBinding" } else { self.word() };
+        manifest::Kind::named(&(word[..1].to_ascii_uppercase() + &word[1..]))
     }
 
     /// Whether all resources of this kind belong to a tenant.
@@ -228,7 +219,7 @@ impl ResourceKind {
             Self::Deployment => get!(deployments_client::DeploymentsClient),
             Self::Job => get!(jobs_client::JobsClient),
             Self::RoleBinding => get!(role_bindings_client::RoleBindingsClient),
-            Self::Simple(_) => get!(objects_client::ObjectsClient).map(of_simple_kind),
+            Self::Simple(_) => get!(objects_client::ObjectsClient).map(flatten_object),
             Self::Token | Self::Node => self.get_from_list(client, resource, consistency).await,
         }
     }
@@ -348,7 +339,7 @@ impl ResourceKind {
         match self {
             Self::Simple(_) => {
                 let rows = list!(objects_client::ObjectsClient, objects, simple)?;
-                Ok(rows.into_iter().map(of_simple_kind).collect())
+                Ok(rows.into_iter().map(flatten_object).collect())
             }
             Self::Tenant => list!(tenants_client::TenantsClient, tenants, plain),
             Self::Host => list!(hosts_client::HostsClient, hosts, plain),
@@ -369,13 +360,4 @@ impl ResourceKind {
     pub(crate) fn columns(self, wide: bool) -> Vec<Column> {
         crate::render::columns(self, wide)
     }
-}
-
-/// Takes the fields out of the message that names their kind.
-pub(crate) fn of_simple_kind(mut object: Value) -> Value {
-    let spec = object["spec"].as_object_mut().and_then(|spec| spec.values_mut().next());
-    if let Some(fields) = spec.map(Value::take) {
-        object["spec"] = fields;
-    }
-    object
 }

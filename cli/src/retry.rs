@@ -50,6 +50,8 @@ pub(crate) enum TryResult {
     NotExecuted,
     /// No effect, because the node was overloaded.
     Overloaded,
+    /// No effect, because the node is of an earlier release.
+    Unsupported,
     /// It may have been carried out.
     Unknown,
 }
@@ -59,6 +61,10 @@ impl TryResult {
         let error = ClientError::from(status.clone());
         if error.reason == OVERLOADED {
             return Self::Overloaded;
+        }
+        if error.code == Code::Unimplemented {
+            // During an upgrade another node may know the call.
+            return Self::Unsupported;
         }
         match (error.reason.as_str(), error.is_worth_repeating()) {
             ("", true) if was_not_sent(status) => Self::NotExecuted,
@@ -76,7 +82,7 @@ impl TryResult {
     pub(crate) fn may_repeat(self, effect: Effect) -> bool {
         match self {
             Self::Rejected => false,
-            Self::NotExecuted | Self::Overloaded => true,
+            Self::NotExecuted | Self::Overloaded | Self::Unsupported => true,
             Self::Unknown => effect != Effect::NotIdempotent,
         }
     }

@@ -53,8 +53,8 @@ pub(crate) fn show(world: &ScriptRunner, words: &mut ScriptWords) -> Parsed<Opti
         }
         "remaining" => {
             let (tenant, deployment) = words.pair()?;
-            let text = state.remaining_jobs_text(&Key::Deployment(tenant, deployment));
-            writeln!(out, "{}", text.as_deref().unwrap_or("nothing"))?;
+            let jobs = state.remaining_jobs(&Key::Deployment(tenant, deployment));
+            writeln!(out, "{}", jobs.as_ref().map_or("nothing", |jobs| &jobs.text))?;
         }
         "due" => {
             let tenant = words.name()?;

@@ -1,7 +1,6 @@
-//! Commands: every change that callers can request, one variant per intent.
-//!
-//! `decide` rejects a command or returns events; only events change the state. Variants are
-//! appended, never reordered: the log stores their position.
+//! Commands: every change that callers can request, one variant per intent. `decide` rejects a
+//! command or returns events; only events change the state. Variants are appended, never
+//! reordered: the log stores their position.
 
 pub(crate) mod batch_depth;
 mod parts;

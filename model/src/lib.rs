@@ -47,6 +47,7 @@ pub use common::name::{BadName, Name};
 pub use common::retry;
 pub use common::time::{Clock, Timestamp};
 pub use decide::{decide, is_evictable, is_placeable, rollout_allowance};
+pub use deployment::remaining::RemainingJobs;
 pub use deployment::rollout::{
     EarlierSpec, OnFailure, Rollout, RolloutPhase, RolloutStep, Wave, WaveClusters, rollout_step,
 };

@@ -168,9 +168,7 @@ fn document(report: &FolderReport) -> Value {
             "format": it.format, "journal_bytes": it.journal_bytes, "applied_index": it.applied, "revision": it.revision,
             "hash": format!("{:032x}", it.hash), "rows": it.rows,
             "journal": it.journal.map(|(oldest, newest)| json!({"oldest": oldest, "newest": newest})),
-            "agrees_with_log": it.replayed.then(|| {
-                !report.findings.iter().any(|it| it.detail.contains("snapshot and log lead to"))
-            }),
+            "agrees_with_log": it.agrees_with_log,
             "files": report.store_files.0, "bytes": report.store_files.1,
         })
     });

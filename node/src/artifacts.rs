@@ -7,11 +7,12 @@
 //! and this node first fetches from there what it lacks.
 //!
 //! Reading order: `local_store` (this node's disk), `peers` (copies on other nodes), `upload`,
-//! `finish`, `content` (what clients of the registry push), `resolve` (images by
+//! `finish`, `content` (what clients of the registry push), `resolve` and `describe` (images by
 //! name), `repair` (fetches missing content, removes unused content).
 
 mod config;
 mod content;
+mod describe;
 mod errors;
 mod finish;
 mod local_store;
@@ -24,6 +25,7 @@ mod upload;
 mod upstream;
 
 pub use config::ArtifactsConfig;
+pub(crate) use describe::Described;
 pub(crate) use errors::{field, of_store};
 pub(crate) use local_store::{Item, Source, StoredPart};
 pub(crate) use upload::Chunk;

@@ -117,7 +117,7 @@ impl<L: Ledger> NodeContext<L> {
     }
 
     /// Applies a command to a fork of the state.
-    fn try_on(
+    pub(crate) fn try_on(
         &self,
         fork: &mut State,
         caller: Caller,

@@ -1,12 +1,13 @@
 //! The composition root of one control node, as a library.
 //!
 //! Reading order: [`Config`], [`NodeContext`] (shared by all services), `access` (authorization),
-//! `service` (one file per gRPC service), `ports` (the services of each port), `web` (the web port), [`serve`] (starts
-//! and stops everything), `bootstrap`, `join` and `self_registration` (how a node gets its identity
-//! and joins the Raft group), `renewal` (how it keeps its certificate valid).
+//! `service` (one file per gRPC service), `changes` (manifests and deploys), `rpc` (the ports), `web` (the
+//! web port), [`serve`] (starts and stops everything), `membership` (how a node joins the Raft group), `keys`
+//! (its certificate), `recovery` (backups and repairs).
 
 mod access;
 mod artifacts;
+mod changes;
 pub mod config;
 mod context;
 mod keys;

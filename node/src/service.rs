@@ -12,7 +12,7 @@ pub(crate) mod control_plane;
 pub(crate) mod deployments;
 pub(crate) mod enrol;
 pub(crate) mod exec;
-mod forecast;
+pub(crate) mod forecast;
 pub(crate) mod hosts;
 pub(crate) mod images;
 pub(crate) mod inspect;

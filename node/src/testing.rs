@@ -102,8 +102,16 @@ impl TestNode {
         };
         let disk = RealDisk::start(&context.config.disk).unwrap();
         let images = Artifacts::open(context.clone(), raft_group.clone(), disk).await.unwrap();
-        let routes =
-            with_images(client_routes(&context, &raft_group, inspect.clone(), &sessions), &images);
+        let routes = with_images(
+            client_routes(
+                &context,
+                &raft_group,
+                inspect.clone(),
+                &sessions,
+                Some(Arc::new(images.clone())),
+            ),
+            &images,
+        );
         let tls = identity::client_port_config(&bundle, time(&clock)).unwrap();
         let web =
             Arc::new(Web::new(images.clone(), raft_group.clone(), Arc::new(|| 0), routes.clone()));

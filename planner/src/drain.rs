@@ -18,17 +18,9 @@ pub(crate) fn drain(
     cluster: &Name,
     changed: &BTreeSet<&JobKey>,
 ) -> Plan {
-    let members = state.cluster(tenant, cluster).map(|row| &row.spec.members);
-    let hosts: Vec<&Name> = members.into_iter().flatten().collect();
+    let mut moves = Moves::new(state, tenant, cluster);
     let is_drained = |host: &Name| state.host(tenant, host).is_some_and(|row| *row.draining);
-    let drained: Vec<&Name> = hosts.iter().copied().filter(|host| is_drained(host)).collect();
-    let mut moves = Moves {
-        state,
-        hosts,
-        reserved: BTreeMap::new(),
-        room: BTreeMap::new(),
-        stuck: BTreeSet::new(),
-    };
+    let drained: Vec<&Name> = moves.hosts.iter().copied().filter(|host| is_drained(host)).collect();
     let (mut items, mut report) = (Vec::new(), PlanReport::default());
     for host in drained {
         for (key, job) in state.jobs_on(tenant, host).filter(|(key, _)| !changed.contains(key)) {
@@ -49,7 +41,7 @@ pub(crate) fn drain(
 }
 
 /// The moves of one plan.
-struct Moves<'a> {
+pub(crate) struct Moves<'a> {
     state: &'a State,
     hosts: Vec<&'a Name>,
     /// Resources that the moved jobs need on their new hosts.
@@ -60,13 +52,34 @@ struct Moves<'a> {
     stuck: BTreeSet<(Name, Name)>,
 }
 
-impl Moves<'_> {
+impl<'a> Moves<'a> {
+    pub(crate) fn new(state: &'a State, tenant: &Name, cluster: &Name) -> Self {
+        let members = state.cluster(tenant, cluster).map(|row| &row.spec.members);
+        Self {
+            state,
+            hosts: members.into_iter().flatten().collect(),
+            reserved: BTreeMap::new(),
+            room: BTreeMap::new(),
+            stuck: BTreeSet::new(),
+        }
+    }
+
     /// Whether a job may move now. If so, counts it.
     fn begin(&mut self, key: &JobKey, workload: &Workload, (from, runs): (&Name, bool)) -> bool {
         let of = (key.deployment.clone(), key.application.clone());
         let allowance = || rollout_allowance(self.state, key);
-        let room = self.room.entry(of.clone()).or_insert_with(allowance);
-        if self.stuck.contains(&of) || runs && *room == 0 {
+        let room = *self.room.entry(of.clone()).or_insert_with(allowance);
+        if runs && room == 0 || !self.reserve(key, workload, from) {
+            return false;
+        }
+        self.room.insert(of, room - u64::from(runs));
+        true
+    }
+
+    /// Whether a host other than `from` can take a job. If so, reserves the job's resources there.
+    pub(crate) fn reserve(&mut self, key: &JobKey, workload: &Workload, from: &Name) -> bool {
+        let of = (key.deployment.clone(), key.application.clone());
+        if self.stuck.contains(&of) {
             return false;
         }
         let fits = |host: &&&Name| {
@@ -83,7 +96,6 @@ impl Moves<'_> {
         let reserved = self.reserved.entry(target).or_default();
         reserved.cpu_millis = reserved.cpu_millis.saturating_add(workload.limits.cpu_millis);
         reserved.memory_bytes = reserved.memory_bytes.saturating_add(workload.limits.memory_bytes);
-        *room -= u64::from(runs);
         true
     }
 }

@@ -1,8 +1,9 @@
 //! The effect of a change on jobs, before it is made.
 
+use crate::drain::Moves;
 use model::{
-    Caller, Command, Context, Event, JobKey, Key, Name, RolloutPhase, RolloutStep, RowChange,
-    Stamp, State, evolve, expected_jobs_on, expected_workload,
+    Caller, Command, Context, Event, Job, JobKey, Key, Name, RolloutPhase, RolloutStep, RowChange,
+    Slot, Stamp, State, evolve, expected_jobs_on, expected_workload,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,12 +15,14 @@ const JOBS_NAMED: usize = 100;
 pub enum JobChange {
     /// Starts.
     Start,
-    /// Stops: for good, or until its cluster has a host again.
+    /// Stops: permanently, or until its cluster has a host again.
     Stop,
     /// Restarts with other settings, or another version.
     Restart,
-    /// Stops on its host, which leaves the cluster, and starts on another one.
+    /// Stops on its host, which leaves the cluster or is drained, and starts on another one.
     Move,
+    /// Stays on its drained host, because no other host can take it.
+    Stay,
 }
 
 /// One job of a [`Forecast`].
@@ -51,11 +54,21 @@ pub struct Forecast {
 pub fn forecast(before: &State, after: &State, changes: &[RowChange]) -> Forecast {
     let (before, after) = (&updated(before, changes), &updated(after, changes));
     let mut forecast = Forecast::default();
+    let mut moves = BTreeMap::new();
     for (tenant, deployment, cluster) in affected(before, after, changes) {
         let of = |state| expected_jobs_on(state, &tenant, &deployment, &cluster);
         let keys: BTreeSet<JobKey> = of(before).into_iter().chain(of(after)).collect();
         for key in keys {
-            let Some(change) = change_of(before, after, &key) else { continue };
+            let drained = newly_drained(before, after, &key).map(|(job, host)| {
+                let moves = moves.entry((tenant.clone(), cluster.clone()));
+                let moves = moves.or_insert_with(|| Moves::new(after, &tenant, &cluster));
+                if moves.reserve(&key, &job.workload, host) {
+                    JobChange::Move
+                } else {
+                    JobChange::Stay
+                }
+            });
+            let Some(change) = drained.or_else(|| change_of(before, after, &key)) else { continue };
             forecast.clusters.insert(cluster.clone());
             *forecast.counts.entry(change).or_default() += 1;
             if forecast.jobs.len() < JOBS_NAMED {
@@ -131,6 +144,21 @@ fn affected(before: &State, after: &State, changes: &[RowChange]) -> BTreeSet<(N
         }
     }
     found
+}
+
+/// The job and its host, if the change drains that host. Jobs that run on every host stay there.
+fn newly_drained<'a>(
+    before: &State,
+    after: &'a State,
+    key: &JobKey,
+) -> Option<(&'a Job, &'a Name)> {
+    let is_drained =
+        |state: &State, host| state.host(&key.tenant, host).is_some_and(|row| *row.draining);
+    let job = after.jobs.get(key).filter(|_| !matches!(key.slot, Slot::Host(_)))?;
+    let mut hosts =
+        job.placements.iter().filter(|copy| copy.scheduled.active).map(|copy| &copy.host);
+    let host = hosts.find(|host| is_drained(after, host) && !is_drained(before, host))?;
+    Some((job, host))
 }
 
 fn change_of(before: &State, after: &State, key: &JobKey) -> Option<JobChange> {

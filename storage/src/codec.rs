@@ -117,27 +117,7 @@ fn left_over(bytes: usize) -> Fault {
 
 /// An enum of all versions of one persisted type.
 ///
-/// ```
-/// # use serde::{Deserialize, Serialize};
-/// #[derive(Serialize, Deserialize)]
-/// enum StoredHost { V1(String), V2(Host) }
-/// #[derive(Serialize, Deserialize, Debug, PartialEq)]
-/// struct Host { name: String, site: Option<String> }
-///
-/// impl storage::codec::Versioned for StoredHost {
-///     type Latest = Host;
-///     fn upgrade(self) -> Host {
-///         match self {
-///             StoredHost::V1(name) => Host { name, site: None },
-///             StoredHost::V2(host) => host,
-///         }
-///     }
-/// }
-///
-/// let old = storage::codec::encode(&StoredHost::V1("edge-2".to_owned())).unwrap();
-/// let host = storage::codec::decode_latest::<StoredHost>(&old).unwrap();
-/// assert_eq!(host, Host { name: "edge-2".to_owned(), site: None });
-/// ```
+/// The test `earlier_shape_is_read_as_the_latest` is an example.
 pub trait Versioned: Serialize + DeserializeOwned {
     /// The type that the code uses.
     type Latest;
@@ -294,5 +274,34 @@ mod tests {
         fn whatever_bytes_decode_never_panics(bytes: Vec<u8>) {
             let _ = decode::<Stored>(&bytes);
         }
+    }
+
+    #[test]
+    fn earlier_shape_is_read_as_the_latest() {
+        use serde::{Deserialize, Serialize};
+        #[derive(Serialize, Deserialize)]
+        enum StoredHost {
+            V1(String),
+            V2(Host),
+        }
+        #[derive(Serialize, Deserialize, Debug, PartialEq)]
+        struct Host {
+            name: String,
+            site: Option<String>,
+        }
+
+        impl crate::codec::Versioned for StoredHost {
+            type Latest = Host;
+            fn upgrade(self) -> Host {
+                match self {
+                    StoredHost::V1(name) => Host { name, site: None },
+                    StoredHost::V2(host) => host,
+                }
+            }
+        }
+
+        let old = crate::codec::encode(&StoredHost::V1("edge-2".to_owned())).unwrap();
+        let host = crate::codec::decode_latest::<StoredHost>(&old).unwrap();
+        assert_eq!(host, Host { name: "edge-2".to_owned(), site: None });
     }
 }

@@ -1,5 +1,6 @@
 //! `cargo it`: runs whole-system tests by hand. Arguments go to the test binary unchanged, except `--minutes
-//! N`: then the selected tests run one after the other for that long, and print what they measure.
+//! N`: then the selected tests run one after the other for that long, and print what they measure. `--release`
+//! tests the optimised build.
 
 use anyhow::{Context as _, bail};
 use std::{os::unix::process::CommandExt as _, process::Command};
@@ -11,7 +12,10 @@ const LENGTHS: [&str; 3] =
 fn main() -> anyhow::Result<()> {
     let cargo = std::env::var_os("CARGO").context("run it as `cargo it`")?;
     let mut tests = Command::new(cargo);
-    tests.args(["test", "--release", "--test", "it", "--"]);
+    let given: Vec<String> = std::env::args().skip(1).filter(|word| word != "--").collect();
+    let (profile, given): (Vec<_>, Vec<_>) =
+        given.into_iter().partition(|word| word == "--release");
+    tests.arg("test").args(profile).args(["--test", "it", "--"]);
     // Removes the variables that cargo sets for this program: some dependencies' build scripts read them and
     // would run again.
     for (name, _) in std::env::vars_os() {
@@ -20,7 +24,6 @@ fn main() -> anyhow::Result<()> {
             tests.env_remove(&*name);
         }
     }
-    let given: Vec<String> = std::env::args().skip(1).filter(|word| word != "--").collect();
     let is_shown = given.iter().any(|word| word == "--nocapture");
     // Stories and long runs print what they do.
     let prints = given.iter().any(|word| word.starts_with("story") || word == "--minutes");

@@ -259,7 +259,7 @@ impl Cluster {
         command.args(["--peer-addr", &self.port(index, "peer")]).args(join);
         command.env("MUSTER_LEASE__TTL_MS", self.settings.lease_ttl_ms.to_string());
         // Any free port: the usual one may be another node's. The first release has no web port.
-        if std::env::var_os("MUSTER_OLD_BINARY").is_none_or(|old| old != self.binary) {
+        if !self.binary.ends_with("muster-7a9f804") {
             command.env("MUSTER_WEB__ADDR", "127.0.0.1:0");
         }
         command.envs(&self.settings.env);

@@ -10,19 +10,16 @@ use std::{
 ///
 /// # Panics
 /// The C compiler cannot build it.
-#[expect(clippy::print_stdout, reason = "a skipped test says why")]
 pub(crate) fn build(source: &str, place: &Path) -> Option<PathBuf> {
+    prerequisites::require_programs(&["cc"]).then_some(())?;
     let library = place.join("preloaded.so");
     let built = Command::new("cc")
         .args(["-O2", "-Wall", "-Wextra", "-Werror", "-shared", "-fPIC", "-o"])
         .arg(&library)
         .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join(source))
         .args(["-ldl", "-lpthread"])
-        .output();
-    let Ok(built) = built else {
-        println!("skipped: there is no C compiler (cc) to build {source} with");
-        return None;
-    };
+        .output()
+        .expect("cc can be started");
     assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
     Some(library)
 }

@@ -5,8 +5,7 @@ use tests::until;
 
 #[test]
 fn an_exec_job_over_its_memory_dies_with_reason_oom() {
-    if !nix::unistd::Uid::effective().is_root() {
-        eprintln!("skipped: limits of memory need root, or a delegated control group");
+    if !prerequisites::require(nix::unistd::Uid::effective().is_root(), "run as root") {
         return;
     }
     let cluster = acme(1, 1);

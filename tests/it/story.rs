@@ -1,5 +1,6 @@
 //! Whole stories on real parts, one module each: `cargo it -- story::NAME` prints every step with its seconds.
 
+mod api_changes;
 mod changes;
 mod charts;
 mod containers;
@@ -27,14 +28,4 @@ impl Steps {
         println!("{}: {:6.1} s  {step}", self.story, (now - self.last).as_secs_f64());
         self.last = now;
     }
-}
-
-/// Whether the programs that a story needs are here. Prints the first that is missing.
-fn has_programs(programs: &[&str]) -> bool {
-    let missing =
-        programs.iter().find(|it| std::process::Command::new(it).arg("--help").output().is_err());
-    if let Some(program) = missing {
-        println!("skipped: there is no {program}");
-    }
-    missing.is_none()
 }

@@ -41,6 +41,18 @@ fn no_leftover_markers() {
     compare("no leftovers", &left, &[]);
 }
 
+#[test]
+fn tests_are_skipped_only_by_the_prerequisites() {
+    // Written in two halves, so that this file does not match.
+    let word = concat!("println!(\"skip", "ped");
+    let found = sources().into_iter().filter(|(_, text)| text.contains(word)).map(|(name, _)| name);
+    compare(
+        "use prerequisites::require",
+        &found.collect::<Vec<_>>(),
+        &["tests/prerequisites/skipped.rs"],
+    );
+}
+
 fn is_test(name: &str) -> bool {
     name.starts_with("tests/")
         || name.contains("/tests/")

@@ -36,6 +36,11 @@ fn every_workspace_member_has_a_layer() {
     let root: toml::Table = text.parse().unwrap();
     for member in root["workspace"]["members"].as_array().unwrap() {
         let member = member.as_str().unwrap();
-        assert!(layer(member).is_some(), "{member} has no layer in tests/tidy/tree.rs");
+        // It has no dependencies, and the tests of every layer use it.
+        let is_helper = member == "tests/prerequisites";
+        assert!(
+            is_helper || layer(member).is_some(),
+            "{member} has no layer in tests/tidy/tree.rs"
+        );
     }
 }

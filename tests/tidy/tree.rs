@@ -18,6 +18,7 @@ pub(crate) const LAYERS: &[(&str, u32)] = &[
     ("storage", 1),
     ("artifact", 2),
     ("identity", 2),
+    ("manifest", 2),
     ("consensus", 3),
     ("agent", 3),
     ("cli", 3),

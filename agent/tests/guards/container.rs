@@ -53,11 +53,9 @@ fn fill(layer: &Path) {
 pub(crate) async fn open() -> Option<GuardedFixture> {
     let fixture = GuardedFixture::open(DriverKind::Container).await;
     let kinds: Vec<_> = fixture.driver.capabilities().iter().map(|it| it.kind).collect();
-    if kinds.contains(&DriverKind::Container) {
-        return Some(fixture);
-    }
-    println!("skipped: {:?}", fixture.driver.capabilities()[0].isolation.shortfalls);
-    None
+    let shortfalls = &fixture.driver.capabilities()[0].isolation.shortfalls;
+    let needs = format!("run on a host that can run containers: {shortfalls:?}");
+    prerequisites::require(kinds.contains(&DriverKind::Container), &needs).then_some(fixture)
 }
 
 pub(crate) async fn container_driver_passes_conformance() {

@@ -141,8 +141,7 @@ pub(crate) async fn start_waits_for_the_previous_init_process() {
 pub(crate) async fn process_tree_dies_with_its_guard_without_namespaces() {
     let without = |words: &[&str]| without("max_pid_namespaces", words);
     let (able, said) = without(&["guard", "--isolation", "muster-refused", "/tmp"]);
-    if !able {
-        println!("skipped: this host has no unshare, or no user namespaces");
+    if !prerequisites::require(able, "install unshare, and allow user namespaces") {
         return;
     }
     assert!(said.contains("\"process_group\""), "{said}");
@@ -214,12 +213,8 @@ pub(crate) async fn job_with_a_damaged_specification_is_prepared_again() {
 }
 
 pub(crate) async fn job_over_its_memory_limit_reports_oom() {
-    if Cgroups::detect().version(Controller::Memory).is_none() || !is_root() {
-        assert!(
-            !(is_root() && std::env::var_os("CI").is_some()),
-            "CI as root must have memory groups"
-        );
-        println!("skipped: no right or no controller to limit memory");
+    let can_limit = Cgroups::detect().version(Controller::Memory).is_some() && is_root();
+    if !prerequisites::require(can_limit, "run as root, with the memory controller of cgroups") {
         return;
     }
     let (fixture, job) = (GuardedFixture::open(DriverKind::Exec).await, name("hog"));

@@ -254,10 +254,8 @@ impl FrozenThreads {
             })
             .map(|fields| Path::new(fields[1]).join(format!("muster-test-{}", threads[0])))
             .find(|dir| fs::create_dir(dir).is_ok());
-        let Some(dir) = freezer else {
-            println!("skipped: there is no freezer, or no right to it");
-            return None;
-        };
+        let needs = "run as root, with the freezer of cgroup v1";
+        let dir = prerequisites::require(freezer.is_some(), needs).then_some(freezer)??;
         for thread in threads {
             fs::write(dir.join("tasks"), thread.to_string()).unwrap();
         }

@@ -47,9 +47,7 @@ pub(crate) async fn job_cannot_access_the_agents_folder() {
     let state =
         until(&*fixture.driver, &job, "end", |state| state.phase == GuardPhase::Exited).await;
     let told = |what: &str| state.isolation.shortfalls.iter().any(|it| it.contains(what));
-    if told("landlock") {
-        assert!(std::env::var_os("CI").is_none(), "CI must have landlock: {state:?}");
-        println!("skipped: this kernel has no landlock");
+    if !prerequisites::require(!told("landlock"), "use a kernel with Landlock") {
         return;
     }
     let mut able = vec!["read its image", "keep data", "write to a folder that is not the agent's"];
@@ -72,8 +70,7 @@ fn write(fixture: &GuardedFixture, file: &str, text: &str) {
 pub(crate) async fn landlock_alone_protects_the_folder_without_mounts() {
     let without = |words: &[&str]| without("max_mnt_namespaces", words);
     let (able, said) = without(&["guard", "--isolation", "muster-refused", "/tmp"]);
-    if !able {
-        println!("skipped: this host has no unshare, or no user namespaces");
+    if !prerequisites::require(able, "install unshare, and allow user namespaces") {
         return;
     }
     assert!(said.contains("no mounts"), "{said}");

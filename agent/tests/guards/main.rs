@@ -92,9 +92,12 @@ fn main() -> ExitCode {
             continue;
         }
         let begun = tokio::time::Instant::now();
-        let outcome =
-            runtime.block_on(async { tokio::time::timeout(PATIENCE, tokio::spawn(test())).await });
-        let passed = matches!(outcome, Ok(Ok(())));
+        // A thread with the test's name, as libtest has: a skipped test is listed by it.
+        let run = || runtime.block_on(async { tokio::time::timeout(PATIENCE, test()).await });
+        let passed = std::thread::scope(|scope| {
+            let thread = std::thread::Builder::new().name((*name).to_owned()).stack_size(8 << 20);
+            matches!(thread.spawn_scoped(scope, run).expect("a thread").join(), Ok(Ok(())))
+        });
         println!(
             "test {name} ... {} ({:?})",
             if passed { "ok" } else { "FAILED" },

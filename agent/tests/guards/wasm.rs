@@ -186,6 +186,8 @@ pub(crate) async fn wasm_guards_are_small() {
     fixture.until_stdout(&job, "ready").await;
     let (rss, pss) = memory_kib(state.guard_pid);
     println!("wasm guard: rss {rss} KiB, pss {pss} KiB");
-    assert!(rss < 13 << 10, "{rss} KiB");
+    // Mapped code counts too, and an unoptimised build has more of it.
+    let limit_mib = if cfg!(debug_assertions) { 24 } else { 13 };
+    assert!(rss < limit_mib << 10, "{rss} KiB");
     must(fixture.driver.stop(&job, 1_000).await, "stop");
 }

@@ -44,8 +44,9 @@ pub fn add_deletion(
 ) {
     let is_deleted = meta.is_some_and(|meta| meta.deletion.is_some());
     if let (true, Some(status)) = (is_deleted, status)
-        && let Some(text) = state.remaining_jobs_text(key)
+        && let Some(remaining) = state.remaining_jobs(key)
     {
-        status.text = format!("deleting: {text}");
+        status.text = format!("deleting: {}", remaining.text);
+        status.waits_for_lost_hosts = remaining.has_lost_hosts;
     }
 }

@@ -136,7 +136,7 @@ pub fn add_upcoming(status: &mut Option<v1::Status>, upcoming: &Upcoming, now: T
     // The reason comes first, since tables cut long texts.
     let trouble = upcoming.trouble.as_deref().unwrap_or_default();
     // `next_retry_at` says when the next attempt is; the agent's note about it is older.
-    let trouble = trouble.split("; next attempt in ").next().unwrap_or_default();
+    let trouble = trouble.split(crate::job_reason::NEXT_ATTEMPT).next().unwrap_or_default();
     if !status.text.contains(trouble) {
         status.text.insert_str(0, &format!("{trouble}; "));
     }

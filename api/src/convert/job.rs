@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 /// The message of a job.
 pub fn to_proto(key: &JobKey, job: &Job) -> v1::Job {
-    v1::Job {
+    let mut message = v1::Job {
         resource: resource::format(&Key::Job(key.clone())).unwrap_or_default(),
         key: Some(key_to_proto(key)),
         uid: job.uid.to_string(),
@@ -41,6 +41,34 @@ pub fn to_proto(key: &JobKey, job: &Job) -> v1::Job {
             host: it.host.to_string(),
             command: it.command.clone(),
         }),
+        phase: 0,
+    };
+    message.set_phase(phase_of(&message));
+    message
+}
+
+/// The phase of a job, derived from its newest placement.
+pub fn phase_of(job: &v1::Job) -> v1::JobPhase {
+    let Some(placement) = job.placements.last() else { return v1::JobPhase::Pending };
+    if placement.host_lost {
+        return v1::JobPhase::Unknown;
+    }
+    let Some(current) = &placement.current else { return v1::JobPhase::Scheduled };
+    let runs_earlier_spec = placement.scheduled.as_ref().is_some_and(|ordered| {
+        let spec_revision = ordered.workload.as_ref().map(|workload| workload.spec_revision);
+        current.order == ordered.revision && Some(current.spec_revision) < spec_revision
+    });
+    match current.phase() {
+        v1::Phase::Unspecified => v1::JobPhase::Scheduled,
+        v1::Phase::Accepted => v1::JobPhase::Accepted,
+        v1::Phase::Downloading => v1::JobPhase::Downloading,
+        v1::Phase::Starting => v1::JobPhase::Starting,
+        v1::Phase::Running => v1::JobPhase::Running,
+        v1::Phase::Stopping => v1::JobPhase::Stopping,
+        v1::Phase::Stopped => v1::JobPhase::Stopped,
+        v1::Phase::Failing => v1::JobPhase::Failing,
+        v1::Phase::Failed if runs_earlier_spec => v1::JobPhase::RolledBack,
+        v1::Phase::Failed => v1::JobPhase::Failed,
     }
 }
 

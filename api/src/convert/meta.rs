@@ -107,6 +107,7 @@ fn deletion(deletion: v1::Deletion) -> Read<Box<Deletion>> {
 
 pub(crate) fn status_to_proto(status: &Status) -> v1::Status {
     v1::Status {
+        waits_for_lost_hosts: false,
         indicator: match status.indicator {
             Indicator::Unspecified => v1::Indicator::Unspecified,
             Indicator::Error => v1::Indicator::Error,

@@ -23,16 +23,19 @@ pub fn apply_response(outcome: &Outcome) -> Result<v1::ApplyResponse, Rejection>
         Reply::Batch(replies) => replies.iter().map(|reply| done(reply, revision)).collect(),
         Reply::Done { .. } | Reply::Items(_) | Reply::Session(_) => vec![done(reply, revision)],
     };
-    Ok(v1::ApplyResponse { outcomes, revision, forecast: None })
+    Ok(v1::ApplyResponse { outcomes, revision, ..Default::default() })
 }
 
 fn done(reply: &Reply, revision: u64) -> v1::Outcome {
     match reply {
-        Reply::Done { resource, changed } => {
-            v1::Outcome { resource: resource.clone(), changed: *changed, revision, forecast: None }
-        }
+        Reply::Done { resource, changed } => v1::Outcome {
+            resource: resource.clone(),
+            changed: *changed,
+            revision,
+            ..Default::default()
+        },
         Reply::Items(_) | Reply::Batch(_) | Reply::Session(_) => {
-            v1::Outcome { resource: String::new(), changed: true, revision, forecast: None }
+            v1::Outcome { resource: String::new(), changed: true, revision, ..Default::default() }
         }
     }
 }

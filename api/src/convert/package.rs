@@ -98,7 +98,11 @@ pub fn application_to_proto(application: &Application) -> v1::Application {
     }
 }
 
-pub(crate) fn application_from_proto(application: v1::Application) -> Read<Application> {
+/// The application of a message.
+///
+/// # Errors
+/// `FIELD` at the first field that is missing or malformed.
+pub fn application_from_proto(application: v1::Application) -> Read<Application> {
     let on_disconnect = match application.on_disconnect {
         0 => OnDisconnect::default(),
         stated => policy_from_proto("on_disconnect", stated)?,

@@ -131,8 +131,13 @@ pub fn with_progress(
         std::iter::once(key.tenant.clone()).chain(state.subscribers(&key.tenant, &key.product));
     let visible =
         tenants.map(|tenant| key.within(&tenant)).filter(|it| state.may_follow(&key.tenant, it));
-    v1::Release {
+    let mut message = v1::Release {
         uncertified: state.uncertified(key).unwrap_or_default(),
+        missing_certifiers: state
+            .missing_certifiers(&key.tenant, release)
+            .iter()
+            .map(Name::to_string)
+            .collect(),
         unvalidated: state.unvalidated(key).unwrap_or_default(),
         validations: validations(state, key, release, now),
         installations: visible
@@ -140,6 +145,24 @@ pub fn with_progress(
             .filter(|it| it.clusters + it.returned > 0)
             .collect(),
         ..to_proto(key, release)
+    };
+    message.set_state(release_state(&message));
+    message
+}
+
+fn release_state(release: &v1::Release) -> v1::ReleaseState {
+    if release.retired {
+        v1::ReleaseState::Retired
+    } else if [release.by_owner(), release.by_tenant()].contains(&v1::Certification::Revoked) {
+        v1::ReleaseState::Revoked
+    } else if release.uncertified.is_empty() {
+        v1::ReleaseState::Certified
+    } else if release.unvalidated.is_empty() {
+        v1::ReleaseState::Validated
+    } else if release.validations.iter().any(|run| run.state == RunPhase::Failure.as_str()) {
+        v1::ReleaseState::Failed
+    } else {
+        v1::ReleaseState::Validating
     }
 }
 

@@ -157,11 +157,10 @@ fn process() -> impl Strategy<Value = Process> {
         ("[a-z]{0,3}", "[a-z/]{0,3}", "[A-Z]{0,3}", btree_map("[a-z/]{1,3}", "[a-z]{0,3}", 0..3));
     let volume = ("[a-z/]{1,3}", "[a-z/]{0,3}", any::<bool>())
         .prop_map(|(path, host_path, read_only)| Volume { path, host_path, read_only });
-    let more = (vec(volume, 0..3), words(), vec(name(), 0..3), any::<bool>());
+    let more = (vec(volume, 0..3), words(), vec(name(), 0..3), any::<bool>(), "[a-z]{0,3}");
     (words(), words(), texts, more).prop_map(|(command, args, texts, more)| {
         let (user, working_dir, stop_signal, files) = texts;
-        let (volumes, devices, after, correct_drift) = more;
-        let namespace = user.clone();
+        let (volumes, devices, after, correct_drift, namespace) = more;
         Process {
             command,
             args,

@@ -293,3 +293,26 @@ fn answers_say_what_was_touched() {
     let refused = Outcome { revision: Revision(7), result: Err(any_of::a_rejection()) };
     assert_eq!(outcome::outcome(&refused), Err(any_of::a_rejection()));
 }
+
+#[test]
+fn job_phase_follows_from_the_newest_placement() {
+    let phase = |current: Option<(v1::Phase, u64)>, host_lost| {
+        let workload = Some(v1::Workload { spec_revision: 8, ..Default::default() });
+        let scheduled = Some(v1::Scheduled { revision: 9, workload, ..Default::default() });
+        let current = current.map(|(phase, spec_revision)| v1::Current {
+            phase: phase.into(),
+            order: 9,
+            spec_revision,
+            ..Default::default()
+        });
+        let newest = v1::Placement { scheduled, current, host_lost, ..Default::default() };
+        let placements = vec![v1::Placement::default(), newest];
+        super::job::phase_of(&v1::Job { placements, ..Default::default() })
+    };
+    assert_eq!(super::job::phase_of(&v1::Job::default()), v1::JobPhase::Pending);
+    assert_eq!(phase(None, false), v1::JobPhase::Scheduled);
+    assert_eq!(phase(Some((v1::Phase::Running, 8)), false), v1::JobPhase::Running);
+    assert_eq!(phase(Some((v1::Phase::Running, 8)), true), v1::JobPhase::Unknown);
+    assert_eq!(phase(Some((v1::Phase::Failed, 8)), false), v1::JobPhase::Failed);
+    assert_eq!(phase(Some((v1::Phase::Failed, 3)), false), v1::JobPhase::RolledBack);
+}

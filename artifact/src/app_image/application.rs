@@ -7,7 +7,7 @@
 //!   "driver": "wasm",                   // optional: derived from the modules, checked if given
 //!   "num_partitions": 8,                // default 1
 //!   "on_disconnect": "keep_running",    // or stop, replace; default keep_running
-//!   "limits": {"cpu_millis": 500, "memory_bytes": 67108864},   // default: none
+//!   "limits": {"cpu_millis": 500, "memory_bytes": 67108864},   // default 100 and 64 MiB
 //!   "stop_grace_ms": 10000,             // default 10000
 //!   "modules": {"cart": {"args": ["--fast"], "env": {"LEVEL": "debug"}}}   // optional
 //! }

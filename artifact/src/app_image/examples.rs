@@ -68,12 +68,10 @@ fn compilers() -> (String, String) {
 fn the_committed_module_is_what_its_source_builds() {
     let (expected, found) = compilers();
     let libc = Path::new("/usr/lib/wasm32-wasi/libc.a").exists();
-    if found != expected || !libc {
-        assert!(
-            std::env::var_os("CI").is_none(),
-            "CI needs clang, lld, wasi-libc and libclang-rt-14-dev-wasm32; clang here: `{found}`"
-        );
-        println!("skipped: needs `{expected}` and wasi-libc, clang here is `{found}`");
+    let needs = format!(
+        "install `{expected}`, lld, wasi-libc and libclang-rt-14-dev-wasm32; clang here is `{found}`"
+    );
+    if !prerequisites::require(found == expected && libc, &needs) {
         return;
     }
     let built = fs::read(build("ticker-wasm").path().join("package.wasm")).unwrap();

@@ -81,7 +81,7 @@ impl fmt::Display for Architecture {
     }
 }
 
-/// Resource limits of one partition. `None` means no limit.
+/// Resource limits of one partition. `None` means the default.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResourceLimits {
     /// Thousandths of one processor.

@@ -1,17 +1,14 @@
 //! `muster apply` and `muster plan`: send all manifests in one request, which succeeds or fails as a whole.
 
 use crate::{
-    chart::Chart,
     client::request_id,
-    command::{Session, edit, image},
+    command::{Session, image},
     failure::Failure,
-    manifest,
-    registry::Registry,
+    manifest_files::ManifestFiles,
     render::say,
-    resource_kind::ResourceKind,
 };
-use api::v1;
-use std::path::PathBuf;
+use api::v1::{self, apply_client::ApplyClient, document::Draft};
+use std::path::{Path, PathBuf};
 
 /// Flags of `muster apply`.
 #[derive(Debug, clap::Args)]
@@ -22,9 +19,9 @@ use std::path::PathBuf;
     muster get deployment shop -o yaml > shop.yaml    export a manifest, to edit and apply again\n\
     \n\
     All manifests are applied, or none. Fields that a manifest names are changed. Fields\n\
-    that the manifest applied before named, and this one does not, return to their\n\
+    that only the previously applied manifest named return to their\n\
     default; all others stay. An exported manifest has `metadata.revision`: it is rejected\n\
-    if somebody has changed the resource since.")]
+    if another user has changed the resource since.")]
 pub struct Arguments {
     /// File or folder of manifests, or - for standard input
     #[arg(short, long, value_name = "FILE")]
@@ -38,7 +35,7 @@ pub struct Arguments {
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
     muster plan -f shop.yaml\n  \
-    muster apply -f shop.yaml --at-revision 1234      carry out what `plan` showed\n\
+    muster apply -f shop.yaml --at-revision 1234      apply what `plan` showed\n\
     \n\
     Shows the changed fields, the clusters, and the jobs that start, stop, restart or move.\n\
     Nothing is changed.")]
@@ -53,207 +50,149 @@ pub(super) async fn plan(session: &Session, arguments: PlanArguments) -> Result<
 }
 
 pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), Failure> {
-    let read = manifest::read(&arguments.file, async || session.client.tenant().await);
-    let mut manifests = read.await?;
-    put_digests(session, &mut manifests).await?;
-    let guarded = manifests.iter().any(|manifest| manifest.revision().is_some());
-    let once = guarded || arguments.at_revision > 0;
-    let (response, changes) = edit::repeated(once, async || {
-        let mut documents: Vec<v1::Document> = Vec::new();
-        let mut changes = Vec::new();
-        for manifest in &manifests {
-            let resource = manifest::resource_name(&manifest.document);
-            let is_again = documents.iter().any(|it| manifest::resource_name(it) == resource);
-            let merged = match is_again {
-                // The present resource is not the one that this manifest will find: it replaces that.
-                true => edit::Merged { document: manifest.document.clone(), changes: Vec::new() },
-                false => edit::merged(session, manifest).await?,
-            };
-            documents.push(merged.document);
-            changes.push(merged.changes);
-        }
-        Ok((send(session, documents, arguments.at_revision).await?, changes))
-    })
-    .await
-    .map_err(|mut failure: Failure| {
-        // The API numbers the manifests; users know them by file.
-        if let Some(manifest) = manifest_of(&failure.field, &manifests) {
-            failure.metadata.insert("document".into(), manifest.location.clone());
-            blame_override(&mut failure, &manifest.document);
-            if failure.reason == "CONFLICT" && guarded {
-                let kind = ResourceKind::of_document(&manifest.document).word();
-                let resource = manifest::resource_name(&manifest.document);
-                let name = resource.rsplit('/').next().unwrap_or_default();
-                let remedy = format!(
-                    "read it again with `muster get {kind} {name} -o yaml` and repeat your change, or \
-                     remove metadata.revision to change it in any case"
-                );
-                failure = failure.with_remedy(&remedy).at("metadata.revision");
-            }
-        }
-        failure
-    })?;
+    let files =
+        ManifestFiles::read(&arguments.file, async || session.client.tenant().await).await?;
+    let images = prepare_images(session, &files).await?;
+    let ManifestFiles { files, tenant, .. } = files;
+    let at_revision = arguments.at_revision;
+    let request =
+        v1::ApplyManifestsRequest { tenant, files, images, at_revision, ..Default::default() };
+    let response = send_manifests(session, request).await?;
     if session.printer.is_structured() {
         return session.printer.document(&session.client.json(&response)?);
     }
-    print(session, &response, &changes)?;
-    edit::warn_of_deployments(session, &manifests).await
+    print(session, &response)
 }
 
-/// Replaces names of images by the digests that they have now: a stored package never changes.
-async fn put_digests(
+/// Uploads the images that manifests name by a path, which begins at the manifest. Fetches those of other
+/// registries too, because that may take longer than one call.
+async fn prepare_images(
     session: &Session,
-    manifests: &mut [manifest::Manifest],
-) -> Result<(), Failure> {
-    for manifest in manifests {
-        let Some(v1::document::Draft::Package(package)) = &mut manifest.document.draft else {
-            continue;
-        };
-        let tenant = package.resource.split('/').nth(1).unwrap_or_default().to_owned();
-        for application in &mut package.applications {
-            push_chart(session, (&tenant, &manifest.location), application).await?;
-        }
-        let images = package.applications.iter_mut().flat_map(|it| it.artifacts.values_mut());
-        for text in images.filter(|text| image::is_name(text)) {
-            let found = image::resolve(session, &tenant, text).await.map_err(|mut failure| {
-                failure.metadata.insert("document".into(), manifest.location.clone());
-                failure
-            });
-            let (image, name) = found?;
-            say(&format!("{text} is {name}"));
-            *text = image.digest;
-        }
-    }
-    Ok(())
-}
-
-/// Pushes the chart or the resource files that an application names by a path, which begins at its manifest.
-async fn push_chart(
-    session: &Session,
-    (tenant, location): (&str, &str),
-    application: &mut v1::Application,
-) -> Result<(), Failure> {
-    let is_chart = application.driver() == v1::DriverKind::Helm;
-    let image = application.artifacts.get_mut("main");
-    let Some(image) = image.filter(|it| is_chart && it.starts_with(['.', '/'])) else {
-        return Ok(());
-    };
-    let path = std::path::Path::new(location).with_file_name(&*image);
-    let unusable = |why: &str, remedy| {
-        Failure::usage(format!("{location}: {image} {why}"), remedy).at("image")
-    };
-    let chart = Chart::read(&path, Some(&application.name))?;
-    let chart = chart
-        .ok_or_else(|| unusable("has no chart and no Kubernetes resources", "correct the path"))?;
-    if session.dry_run {
-        return Err(unusable(
-            "has to be pushed, which a trial cannot do",
-            "apply it, or name a digest from `muster get images`",
-        ));
-    }
-    let name = chart.push(&Registry::open(&session.client, tenant).await?).await?;
-    // The next chart may take the same name.
-    *image = image::resolve(session, tenant, &name).await?.0.digest;
-    Ok(())
-}
-
-fn manifest_of<'a>(
-    field: &str,
-    manifests: &'a [manifest::Manifest],
-) -> Option<&'a manifest::Manifest> {
-    let (index, _) = field.strip_prefix("documents[")?.split_once(']')?;
-    manifests.get(index.parse::<usize>().ok()?)
-}
-
-/// If the deployment overrides the number of partitions, `PARTITIONS_CHANGED` is about that
-/// override, not about the package.
-fn blame_override(failure: &mut Failure, document: &v1::Document) {
-    let Some(v1::document::Draft::Deployment(draft)) = &document.draft else { return };
-    let Some(application) = failure.metadata.get("application") else { return };
-    let change = draft.spec.as_ref().and_then(|spec| spec.overrides.get(application));
-    if failure.reason == "PARTITIONS_CHANGED"
-        && change.is_some_and(|it| it.num_partitions.is_some())
-    {
-        let own = format!("spec.overrides.{application}.numPartitions");
-        let places = failure.violations.iter_mut().map(|(field, _)| field);
-        for location in places.chain([&mut failure.field]) {
-            *location = location.replace("spec.package", &own);
+    files: &ManifestFiles,
+) -> Result<Vec<v1::ManifestImage>, Failure> {
+    let drafts = files
+        .documents
+        .iter()
+        .map(|document| document.draft(session.client.schema(), &files.tenant));
+    let drafts: Vec<_> = drafts.collect();
+    // The control node will reject the request with all its errors, so nothing is stored for it.
+    let preview = session.dry_run || drafts.iter().any(Result::is_err);
+    let mut images = Vec::new();
+    for ((draft, source), document) in drafts.into_iter().zip(&files.documents).zip(0..) {
+        let Ok(v1::Document { draft: Some(Draft::Package(package)) }) = draft else { continue };
+        let tenant = package.resource.split('/').nth(1).unwrap_or_default();
+        for (own, application) in package.applications.iter().zip(0..) {
+            let text = own.artifacts.get("main").map_or("", String::as_str);
+            let image = if text.starts_with(['.', '/']) {
+                let path = Path::new(source.file()).with_file_name(text);
+                let image = image::local(session, tenant, &path, Some(&own.name), preview).await;
+                Some(image.map_err(|failure| failure.with_context(source.file()))?)
+            } else if !preview && image::is_name(text) {
+                match image::resolve(session, tenant, text).await {
+                    // The control node reports it with its line.
+                    Err(failure)
+                        if matches!(failure.code.as_str(), "NOT_FOUND" | "INVALID_ARGUMENT") =>
+                    {
+                        None
+                    }
+                    resolved => {
+                        Some(resolved.map_err(|failure| failure.with_context(source.file()))?)
+                    }
+                }
+            } else {
+                None
+            };
+            images.extend(image.map(|image| v1::ManifestImage {
+                document,
+                application,
+                image: Some(image),
+            }));
         }
     }
+    Ok(images)
 }
 
-/// Applies all documents, or none. With `at_revision` only if nothing they depend on changed since.
-pub(crate) async fn send(
+/// Applies all manifests, or none.
+pub(super) async fn send_manifests(
     session: &Session,
-    documents: Vec<v1::Document>,
-    at_revision: u64,
+    request: v1::ApplyManifestsRequest,
 ) -> Result<v1::ApplyResponse, Failure> {
-    session
-        .change(async |validate_only| {
-            let (documents, request_id) = (documents.clone(), request_id()?);
-            let request = v1::ApplyRequest { documents, validate_only, request_id, at_revision };
-            let call = session.client.change(|channel| {
-                let request = request.clone();
-                async move { v1::apply_client::ApplyClient::new(channel).apply(request).await }
-            });
-            call.await
-        })
-        .await
+    let sent = session.change(async |validate_only| {
+        let request = v1::ApplyManifestsRequest {
+            validate_only,
+            request_id: request_id()?,
+            ..request.clone()
+        };
+        let call = session.client.change(|channel| {
+            let request = request.clone();
+            async move {
+                let client = ApplyClient::new(channel);
+                client
+                    .max_decoding_message_size(api::limits::RESPONSE_BYTES_MAX)
+                    .apply_manifests(request)
+                    .await
+            }
+        });
+        call.await
+    });
+    sent.await
 }
 
-/// Applies one document and prints its outcome.
-pub(crate) async fn one(
-    session: &Session,
-    draft: v1::document::Draft,
-    done: &str,
-) -> Result<(), Failure> {
-    let response = send(session, vec![v1::Document { draft: Some(draft) }], 0).await?;
-    for outcome in &response.outcomes {
+/// Applies one complete resource.
+pub(super) async fn send(session: &Session, draft: Draft) -> Result<v1::ApplyResponse, Failure> {
+    let sent = session.change(async |validate_only| {
+        let documents = vec![v1::Document { draft: Some(draft.clone()) }];
+        let request = v1::ApplyRequest {
+            documents,
+            validate_only,
+            request_id: request_id()?,
+            at_revision: 0,
+        };
+        let call = session.client.change(|channel| {
+            let request = request.clone();
+            async move { ApplyClient::new(channel).apply(request).await }
+        });
+        call.await
+    });
+    sent.await
+}
+
+/// Applies one complete resource and prints its outcome.
+pub(super) async fn one(session: &Session, draft: Draft, done: &str) -> Result<(), Failure> {
+    for outcome in &send(session, draft).await?.outcomes {
         session.printer.outcome(&session.client.json(outcome)?, &session.done(done))?;
     }
     Ok(())
 }
 
-/// Prints the outcome of each document; after a trial also the changed fields and the effect on jobs.
-pub(crate) fn print(
-    session: &Session,
-    response: &v1::ApplyResponse,
-    changes: &[Vec<String>],
-) -> Result<(), Failure> {
-    for (outcome, changes) in response.outcomes.iter().zip(changes) {
+/// Prints the outcome of each resource; after a dry run also the changed fields and the effect on jobs.
+pub(super) fn print(session: &Session, response: &v1::ApplyResponse) -> Result<(), Failure> {
+    print_notes(session, response);
+    for outcome in &response.outcomes {
         session.printer.outcome(&session.client.json(outcome)?, &session.done("applied"))?;
         if session.dry_run && outcome.changed && !session.printer.is_structured() {
-            let lines = changes.iter().map(|line| format!("  {line}\n"));
-            session.printer.text(&lines.collect::<String>())?;
+            session.printer.text(&outcome.changes.iter().map(change_line).collect::<String>())?;
         }
     }
     session.print_forecast(response, response.revision)
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::failure::exit;
+/// Prints the resolved images and the warnings to standard error.
+pub(super) fn print_notes(session: &Session, response: &v1::ApplyResponse) {
+    for (name, full_name) in &response.images {
+        say(&format!("{name} is {full_name}"));
+    }
+    for warning in &response.warnings {
+        session.printer.say(&format!("warning: {}", warning.message));
+    }
+}
 
-    #[test]
-    fn partitions_changed_names_the_override_that_set_them() {
-        let rejected = |overrides: &str| {
-            let text = format!(
-                "apiVersion: muster/v1\nkind: Deployment\nmetadata: {{name: d}}\n\
-                 spec: {{package: p, version: v, targets: {{clusters: [c]}}, overrides: {overrides}}}"
-            );
-            let manifests = manifest::parse("f.yaml", &text, "acme").unwrap();
-            let failure = Failure::of(exit::ERROR, "PARTITIONS_CHANGED", "no".into(), "keep it");
-            let mut failure = failure.at("documents[0].spec.package");
-            failure.metadata.insert("application".into(), "web".into());
-            let manifest = manifest_of(&failure.field, &manifests).unwrap();
-            blame_override(&mut failure, &manifest.document);
-            failure.field
-        };
-        let own = "documents[0].spec.overrides.web.numPartitions";
-        assert_eq!(rejected("{web: {numPartitions: 3}}"), own);
-        for other in ["{}", "{web: {env: {A: b}}}", "{db: {numPartitions: 3}}"] {
-            assert_eq!(rejected(other), "documents[0].spec.package", "{other}");
-        }
+fn change_line(change: &v1::FieldChange) -> String {
+    let field = &change.field;
+    match (&change.before, &change.after) {
+        (Some(before), Some(after)) => format!("  {field}: {before} -> {after}\n"),
+        (Some(before), None) => format!("  {field}: {before} removed\n"),
+        (None, Some(after)) => format!("  {field}: {after} added\n"),
+        (None, None) => String::new(),
     }
 }

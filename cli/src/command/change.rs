@@ -3,13 +3,12 @@
 use crate::{
     command::Session,
     failure::{Failure, exit},
-    render::{count, say, short},
+    render::{count, short},
 };
 use api::v1;
-use serde_json::Value;
 use std::io::{self, BufRead, IsTerminal, Write};
 
-/// Jobs that are listed after a trial.
+/// Jobs that are listed after a dry run.
 const JOBS_SHOWN: usize = 20;
 
 /// The answer to a change.
@@ -69,7 +68,7 @@ impl Session {
         }
     }
 
-    /// Prints the effect on jobs after a trial, unless the output is for programs, which have it already.
+    /// Prints the effect on jobs after a dry run, unless the output is for programs, which have it already.
     pub(super) fn print_forecast(
         &self,
         answer: &impl Answer,
@@ -98,7 +97,7 @@ fn question(forecast: &v1::Forecast) -> Option<String> {
 pub(super) fn confirm(what: &str) -> Result<(), Failure> {
     let mut err = io::stderr().lock();
     // If the question cannot be written, nobody answers it.
-    let _ = write!(err, "{what}. Go on? [y/N] ").and_then(|()| err.flush());
+    let _ = write!(err, "{what}. Continue? [y/N] ").and_then(|()| err.flush());
     let mut answer = String::new();
     let read = io::stdin().lock().read_line(&mut answer);
     if read.is_ok() && matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes") {
@@ -115,6 +114,7 @@ fn text(forecast: &v1::Forecast, revision: u64) -> String {
         (forecast.restarts, "restart"),
         (forecast.moves, "move to another host"),
         (forecast.stops, "stop"),
+        (forecast.stays, "stay, because no other host has room"),
     ];
     let parts: Vec<_> = parts
         .into_iter()
@@ -134,6 +134,7 @@ fn text(forecast: &v1::Forecast, revision: u64) -> String {
             v1::JobChange::Stop => "stop",
             v1::JobChange::Restart => "restart",
             v1::JobChange::Move => "move",
+            v1::JobChange::Stay => "stay",
             v1::JobChange::Unspecified => "change",
         };
         let host = match (&job.host, job.trouble.as_str()) {
@@ -145,33 +146,16 @@ fn text(forecast: &v1::Forecast, revision: u64) -> String {
         text.push_str(format!("  {change:<7} {} {host}", short(&job.resource)).trim_end());
         text.push('\n');
     }
-    let total = forecast.starts + forecast.restarts + forecast.moves + forecast.stops;
+    let total =
+        forecast.starts + forecast.restarts + forecast.moves + forecast.stops + forecast.stays;
     if total > JOBS_SHOWN as u64 {
         text.push_str(&format!("  and {} more\n", total - JOBS_SHOWN as u64));
     }
     if forecast.moves > 0 {
         text.push_str("a job that moves starts without the data on its old host\n");
     }
-    text.push_str(&format!("hosts are a forecast, by the state at revision {revision}\n"));
+    text.push_str(&format!("hosts are a forecast, from the state at revision {revision}\n"));
     text
-}
-
-/// Tells that no cluster has the labels of a selector, with the nearest labels that clusters have.
-pub(super) fn warn_of_no_match(selector: &[(String, String)], clusters: &[Value]) {
-    let wanted: Vec<_> = selector.iter().map(|(key, value)| format!("{key}={value}")).collect();
-    let mut labels = std::collections::BTreeMap::new();
-    for cluster in clusters {
-        for (key, value) in cluster["meta"]["labels"].as_object().into_iter().flatten() {
-            let pair = format!("{key}={}", value.as_str().unwrap_or_default());
-            *labels.entry(pair).or_insert(0_u64) += 1;
-        }
-    }
-    let missing = wanted.iter().find(|pair| !labels.contains_key(*pair));
-    let near = missing.and_then(|pair| {
-        let near = crate::suggest::nearest(pair, labels.keys().map(String::as_str))?;
-        Some(format!("; {near} matches {}", labels.get(near)?))
-    });
-    say(&format!("no cluster has {}{}", wanted.join(","), near.unwrap_or_default()));
 }
 
 #[cfg(test)]
@@ -202,7 +186,7 @@ mod tests {
                         start   job/shop/north/web/0 on h1\n  \
                         start   job/shop/north/web/0 waits: not enough memory on 2 hosts\n  \
                         stop    job/shop/north/web/0 on h2\n\
-                        hosts are a forecast, by the state at revision 7\n";
+                        hosts are a forecast, from the state at revision 7\n";
         assert_eq!(text(&forecast, 7), expected);
         assert_eq!(text(&v1::Forecast::default(), 7), "jobs: no change\n");
     }

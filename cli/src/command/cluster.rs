@@ -3,18 +3,12 @@
 mod import;
 
 use crate::{
-    command::{
-        Session,
-        delete::remove,
-        edit::{edit, set_labels, unset},
-        get, members,
-    },
+    command::{Session, delete::remove, get, members, patch::Patch},
     failure::Failure,
-    manifest::merge::set,
     parse,
     resource_kind::{ListFilter, ResourceKind},
 };
-use serde_json::Value;
+use serde_json::json;
 
 /// Verbs of `muster cluster`.
 #[derive(Debug, clap::Subcommand)]
@@ -40,7 +34,7 @@ pub enum Verb {
         #[arg(long, value_name = "FIELD")]
         unset: Vec<String>,
     },
-    /// Make a cluster of a Kubernetes cluster: install the agent there, which then installs Helm charts
+    /// Register a Kubernetes cluster, and install the agent that manages its Helm charts
     #[command(after_help = "Examples:\n  \
         muster cluster import north --kubeconfig north.yaml --label shop=yes\n\
         \n\
@@ -56,7 +50,7 @@ pub enum Verb {
         #[arg(required = true, value_name = "HOST")]
         hosts: Vec<String>,
     },
-    /// Take hosts out of a cluster; their jobs move to other hosts
+    /// Remove hosts from a cluster; their jobs move to other hosts
     #[command(after_help = "Examples:\n  \
         muster cluster remove-host north till-17")]
     RemoveHost {
@@ -95,7 +89,7 @@ pub enum Verb {
         #[arg(long)]
         force: bool,
     },
-    /// The verbs of `muster control`, which were here before.
+    /// The verbs of `muster control`, under their earlier name.
     #[command(flatten)]
     Nodes(members::Verb),
 }
@@ -125,72 +119,29 @@ pub(super) async fn change_labels(
     kind: ResourceKind,
     arguments: &LabelArguments,
 ) -> Result<(), Failure> {
-    // An unknown name must not create a resource.
-    get::read(session, kind, &arguments.name).await?;
-    edit(session, kind, &arguments.name, |manifest| {
-        for (key, value) in &arguments.labels {
-            match value {
-                Some(value) => set_labels(manifest, &[(key.clone(), value.clone())]),
-                None => unset(manifest, &[format!("label.{key}")], &[])?,
-            }
-        }
-        Ok(())
-    })
-    .await
-}
-
-const MEMBERS: &str = "/spec/members";
-
-/// Changes the members of an existing cluster.
-async fn change_members(
-    session: &Session,
-    name: &str,
-    change: impl Fn(&mut Vec<Value>),
-) -> Result<(), Failure> {
-    get::read(session, ResourceKind::Cluster, name).await?;
-    edit(session, ResourceKind::Cluster, name, |manifest| {
-        let present = manifest.pointer(MEMBERS).and_then(Value::as_array);
-        let mut members = present.cloned().unwrap_or_default();
-        change(&mut members);
-        set(manifest, MEMBERS, Some(members.into()));
-        Ok(())
-    })
-    .await
+    Patch::new(kind, &arguments.name).labels(&arguments.labels).update(session).await
 }
 
 pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
     match verb {
-        Verb::Create { name, members, environment, labels, unset: removed } => {
-            edit(session, ResourceKind::Cluster, &name, |manifest| {
-                if !members.is_empty() {
-                    set(manifest, MEMBERS, Some(members.clone().into()));
-                }
-                if let Some(environment) = &environment {
-                    set(manifest, "/spec/environment", Some(environment.as_str().into()));
-                }
-                set_labels(manifest, &labels);
-                let known = [("members", MEMBERS), ("environment", "/spec/environment")];
-                unset(manifest, &removed, &known)
-            })
-            .await
+        Verb::Create { name, members, environment, labels, unset } => {
+            let patch = Patch::new(ResourceKind::Cluster, &name)
+                .set("members", Some(members).filter(|members| !members.is_empty()))
+                .set("environment", environment)
+                .labels(&labels);
+            patch.unset(&unset, &["members", "environment"])?.create_or_update(session).await
         }
         Verb::Import(wanted) => {
             import::install(session, &wanted).await?;
             Box::pin(run(session, wanted.cluster(session).await?)).await
         }
         Verb::AddHost { name, hosts } => {
-            change_members(session, &name, |members| {
-                let new = hosts.iter().filter(|host| !members.iter().any(|it| it == *host));
-                let new: Vec<Value> = new.map(|host| host.as_str().into()).collect();
-                members.extend(new);
-            })
-            .await
+            let patch = Patch::new(ResourceKind::Cluster, &name);
+            patch.set("members", Some(json!({ "$add": hosts }))).update(session).await
         }
         Verb::RemoveHost { name, hosts } => {
-            change_members(session, &name, |members| {
-                members.retain(|it| !hosts.iter().any(|host| it == host));
-            })
-            .await
+            let patch = Patch::new(ResourceKind::Cluster, &name);
+            patch.set("members", Some(json!({ "$remove": hosts }))).update(session).await
         }
         Verb::Label(arguments) => change_labels(session, ResourceKind::Cluster, &arguments).await,
         Verb::List { selector } => {

@@ -11,7 +11,7 @@ use crate::{
         status::{DeploymentProgress, POLL_INTERVAL},
     },
     failure::{Failure, exit},
-    manifest,
+    manifest_files::ManifestFiles,
     render::short,
     resource_kind::ResourceKind,
 };
@@ -59,13 +59,11 @@ pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), 
 type Resource = (ResourceKind, String);
 
 async fn documents(session: &Session, file: &Path, force: bool) -> Result<(), Failure> {
-    let manifests = manifest::read(file, async || session.client.tenant().await).await?;
-    let resources = manifests.iter().rev().map(|manifest| {
-        (
-            ResourceKind::of_document(&manifest.document),
-            manifest::resource_name(&manifest.document).to_owned(),
-        )
-    });
+    let files = ManifestFiles::read(file, async || session.client.tenant().await).await?;
+    let drafts = files.drafts(session.client.schema())?;
+    let targets = drafts.iter().rev().filter_map(manifest::Target::of);
+    let resources = targets
+        .filter_map(|target| Some((ResourceKind::of_manifest(target.kind)?, target.resource)));
     let resources: Vec<Resource> = resources.collect();
     let deadline = Instant::now() + session.client.timeout;
     let mut outcomes = Vec::new();

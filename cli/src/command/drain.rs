@@ -1,14 +1,14 @@
 //! `muster drain`: moves the jobs of a host to others, and waits until it is empty.
 
 use crate::{
-    command::{Session, change::confirm, get, host, status::POLL_INTERVAL},
+    command::{Session, get, host, status::POLL_INTERVAL},
     failure::{Failure, exit},
     parse,
     render::{count, detail, job_name, say},
     resource_kind::{ListFilter, ResourceKind},
 };
 use serde_json::Value;
-use std::{io::IsTerminal, time::Duration};
+use std::time::Duration;
 use tokio::time::Instant;
 
 /// Jobs that are listed.
@@ -21,13 +21,13 @@ const SHOWN: usize = 20;
     muster drain till-17 --yes --wait=1h\n  \
     muster uncordon till-17\n\
     \n\
-    Jobs move as far as other hosts have room and the limits of their deployments\n\
-    allow. Jobs that run on every host stay. `muster uncordon` ends the drain.")]
+    Jobs move when other hosts have room, within the limits of their\n\
+    deployments. Jobs that run on every host stay. `muster uncordon` ends the drain.")]
 pub struct Arguments {
     /// Name of the host
     name: String,
     /// Longest time to wait until the host is empty; 0s does not wait
-    #[arg(long, value_name = "SPAN", value_parser = parse::span, default_value = "10m")]
+    #[arg(long, value_name = "DURATION", value_parser = parse::span, default_value = "10m")]
     wait: Duration,
 }
 
@@ -35,22 +35,11 @@ pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), 
     let name = &arguments.name;
     get::read(session, ResourceKind::Host, name).await?;
     let jobs = left(session, name).await?;
-    if session.dry_run && !jobs.is_empty() {
-        session.printer.say(&format!(
-            "{} would move, if other hosts have room:",
-            count(jobs.len() as u64, "job")
-        ));
-        list(session, &jobs, |_| String::new());
-    }
     let with_data: Vec<_> = jobs.into_iter().filter(has_data).collect();
     if !with_data.is_empty() {
         let jobs = count(with_data.len() as u64, "job");
         session.printer.say(&format!("{jobs} with data on {name}, which stays there:"));
         list(session, &with_data, |_| String::new());
-        let is_asked = !session.yes && !session.dry_run;
-        if is_asked && std::io::stdin().is_terminal() && std::io::stderr().is_terminal() {
-            confirm(&format!("this moves {jobs} without their data"))?;
-        }
     }
     host::cordon(session, name, host::Cordon::Drained).await?;
     if session.dry_run || arguments.wait.is_zero() {

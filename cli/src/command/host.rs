@@ -6,12 +6,11 @@ use crate::{
         Session,
         cluster::{LabelArguments, change_labels},
         delete::remove,
-        drain,
-        edit::{edit, set_labels, unset},
-        get, print_outcome,
+        drain, get,
+        patch::Patch,
+        print_outcome,
     },
     failure::Failure,
-    manifest::merge::set,
     parse,
     resource_kind::{ListFilter, ResourceKind},
 };
@@ -130,18 +129,12 @@ pub(super) enum Cordon {
 
 pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
     match verb {
-        Verb::Register { name, site, zone, labels, unset: removed } => {
-            let known = [("site", "/spec/site"), ("zone", "/spec/zone")];
-            edit(session, ResourceKind::Host, &name, |manifest| {
-                for (value, (_, place)) in [&site, &zone].into_iter().zip(known) {
-                    if let Some(value) = value {
-                        set(manifest, place, Some(value.as_str().into()));
-                    }
-                }
-                set_labels(manifest, &labels);
-                unset(manifest, &removed, &known)
-            })
-            .await
+        Verb::Register { name, site, zone, labels, unset } => {
+            let patch = Patch::new(ResourceKind::Host, &name)
+                .set("site", site)
+                .set("zone", zone)
+                .labels(&labels);
+            patch.unset(&unset, &["site", "zone"])?.create_or_update(session).await
         }
         Verb::Label(arguments) => change_labels(session, ResourceKind::Host, &arguments).await,
         Verb::List { selector } => {

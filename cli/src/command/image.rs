@@ -26,7 +26,7 @@ mod init;
 mod resolve;
 
 pub(super) use init::run as init;
-pub(crate) use resolve::{is_name, resolve};
+pub(crate) use resolve::{is_name, local, resolve};
 
 /// Verbs of `muster image`.
 #[derive(Debug, clap::Subcommand)]
@@ -82,7 +82,8 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         Verb::Init(arguments) => init(&arguments, session.printer),
         Verb::Validate(source) => validate(&source, session.printer),
         Verb::Push(Push { source, no_validate }) => {
-            let image = send(session, open(&source.path, !no_validate, session.printer)?).await?;
+            let local = open(&source.path, !no_validate, session.printer)?;
+            let image = send(session, &session.client.tenant().await?, local).await?;
             if session.printer.is_structured() {
                 return session.printer.document(&image);
             }
@@ -223,20 +224,23 @@ fn describe(violation: &Violation) -> (String, String) {
     (place, format!("[{}] {}; {}", code.code(), violation.detail, code.remedy()))
 }
 
-/// Validates an image on this machine, pushes it, and returns it as JSON.
-pub(crate) async fn push(session: &Session, path: &Path) -> Result<Value, Failure> {
-    send(session, open(path, true, session.printer)?).await
+/// Validates an image on this machine, and pushes it.
+async fn push(session: &Session, tenant: &str, path: &Path) -> Result<v1::Image, Failure> {
+    let pushed = send(session, tenant, open(path, true, session.printer)?).await?;
+    session
+        .client
+        .read(&json!({ "digest": pushed["digest"], "application": pushed["application"] }))
 }
 
-/// Returns the image in a folder or file as JSON, if it was pushed before.
-pub(crate) async fn pushed(session: &Session, path: &Path) -> Result<Option<Value>, Failure> {
-    let local = open(path, true, session.printer)?;
-    let tenant = session.client.tenant().await?;
-    let resource = ResourceKind::Image.resource(&tenant, &local.digest.to_string())?;
-    match ResourceKind::Image.get(&session.client, &resource).await {
-        Err(missing) if missing.code == "NOT_FOUND" => Ok(None),
-        found => found.map(Some),
-    }
+/// Validates an image on this machine, and returns the image that a push would store.
+fn descriptor(session: &Session, path: &Path) -> Result<v1::Image, Failure> {
+    let LocalImage { digest, size_bytes, manifest, .. } = open(path, true, session.printer)?;
+    let manifest = manifest.ok_or_else(|| layout_failure(path, &[]))?;
+    let application = artifact::defaults::of_app_image(&manifest, digest);
+    crate::registry::descriptor(
+        application.map(|own| api::convert::package::application_to_proto(&own)),
+        size_bytes,
+    )
 }
 
 /// The result of an upload.
@@ -249,8 +253,8 @@ struct UploadProgress {
 }
 
 /// Pushes an image and returns it as JSON, with `resumed_from` and `sent_bytes`.
-async fn send(session: &Session, mut local: LocalImage) -> Result<Value, Failure> {
-    let tenant = session.client.tenant().await?;
+async fn send(session: &Session, tenant: &str, mut local: LocalImage) -> Result<Value, Failure> {
+    let tenant = tenant.to_owned();
     let digest = local.digest.to_string();
     let begin = v1::BeginUploadRequest {
         tenant: tenant.clone(),

@@ -1,12 +1,10 @@
 //! `muster product`: products, subscriptions, and the policy for production.
 
 use crate::{
-    command::{Session, edit::edit, get},
+    command::{Session, get, patch::Patch},
     failure::Failure,
-    manifest::merge::set,
     resource_kind::{ListFilter, ResourceKind},
 };
-use serde_json::Value;
 
 const PRODUCT: ResourceKind = ResourceKind::Simple("product");
 
@@ -19,7 +17,7 @@ pub enum Verb {
     Create {
         /// Name of the product, and of its package
         name: String,
-        /// Text for people
+        /// Description for people
         #[arg(long)]
         description: Option<String>,
         /// All tenants that may subscribe
@@ -58,8 +56,8 @@ pub enum Verb {
 pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
     match verb {
         Verb::Create { name, description, subscribers } => {
-            let fields = [("description", description.into()), ("subscribers", subscribers.into())];
-            set_fields(session, PRODUCT, &name, &fields).await
+            let patch = Patch::new(PRODUCT, &name).set("description", description);
+            patch.set("subscribers", subscribers).create_or_update(session).await
         }
         Verb::List => get::list(session, PRODUCT, ListFilter::default()).await,
         Verb::Subscribe { product } => {
@@ -68,37 +66,15 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                     .at("product")
             };
             let (owner, name) = product.split_once('/').ok_or_else(missing)?;
-            set_fields(
-                session,
-                ResourceKind::Simple("subscription"),
-                name,
-                &[("owner", owner.into())],
-            )
-            .await
+            let patch = Patch::new(ResourceKind::Simple("subscription"), name);
+            patch.set("owner", Some(owner)).create_or_update(session).await
         }
         Verb::Policy { mode, certified_by, all_packages } => {
-            let fields = [
-                ("mode", mode.into()),
-                ("certifiedBy", certified_by.into()),
-                ("allPackages", all_packages.into()),
-            ];
-            set_fields(session, ResourceKind::Simple("policy"), "production", &fields).await
+            let patch = Patch::new(ResourceKind::Simple("policy"), "production")
+                .set("mode", Some(mode))
+                .set("certifiedBy", certified_by)
+                .set("allPackages", all_packages);
+            patch.create_or_update(session).await
         }
     }
-}
-
-/// Creates a resource of a simple kind, or changes its fields. Null leaves a field as it is.
-pub(super) async fn set_fields(
-    session: &Session,
-    kind: ResourceKind,
-    name: &str,
-    fields: &[(&str, Value)],
-) -> Result<(), Failure> {
-    edit(session, kind, name, |manifest| {
-        for (field, value) in fields.iter().filter(|(_, value)| !value.is_null()) {
-            set(manifest, &format!("/spec/{field}"), Some(value.clone()));
-        }
-        Ok(())
-    })
-    .await
 }

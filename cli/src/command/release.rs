@@ -252,8 +252,7 @@ async fn store_package(
     let mut draft = v1::PackageDraft { resource, ..Default::default() };
     for image in images {
         let image = deploy::image_of(session, tenant, image, None).await?;
-        draft.applications.push(session.client.read(&image["application"])?);
+        draft.applications.extend(image.application);
     }
-    let document = v1::Document { draft: Some(v1::document::Draft::Package(draft)) };
-    apply::send(session, vec![document], 0).await.map(drop)
+    apply::send(session, v1::document::Draft::Package(draft)).await.map(drop)
 }

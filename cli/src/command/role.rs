@@ -3,7 +3,6 @@
 use crate::{
     command::{Session, apply, delete, get},
     failure::Failure,
-    manifest,
     resource_kind::{ListFilter, ResourceKind},
 };
 use api::v1;
@@ -48,7 +47,10 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             // A role in a tenant differs from a role everywhere, so the output names the scope.
             let tenant = resource.strip_prefix("tenants/").and_then(|it| it.split('/').next());
             let place = tenant.map_or("everywhere".to_owned(), |it| format!("in tenant {it}"));
-            let mut more = roles.iter().map(|role| Ok(manifest::role(role)?.into()));
+            let invalid =
+                |remedy: String| Failure::usage("role is not valid".into(), &remedy).at("role");
+            let mut more =
+                roles.iter().map(|role| manifest::role(role).map(Into::into).map_err(invalid));
             let draft = v1::RoleBindingDraft {
                 resource: resource.clone(),
                 role: more.next().transpose()?.unwrap_or_default(),

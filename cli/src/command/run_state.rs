@@ -1,20 +1,20 @@
 //! `muster restart`, `stop`, `start` and `scale`: changes of how an existing deployment runs.
 
 use crate::{
-    command::{Session, edit::edit, get},
+    client::request_id,
+    command::{Session, apply, patch::Patch},
     failure::Failure,
-    manifest::merge::{escape, set},
-    render::word,
     resource_kind::ResourceKind,
 };
-use serde_json::Value;
+use api::v1::{self, deployments_client::DeploymentsClient};
+use serde_json::json;
 
 /// The deployment of `muster restart`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
     muster restart shop\n\
     \n\
-    The jobs restart like in an update: one cluster first, and within the limits of\n\
+    The jobs restart as in an update: one cluster first, and within the limits of\n\
     the deployment.")]
 pub struct RestartArguments {
     /// Name of the deployment
@@ -44,7 +44,7 @@ pub struct StopArguments {
 pub struct ScaleArguments {
     /// Name of the deployment
     name: String,
-    /// Number of copies per cluster, for one application: APPLICATION=NUMBER
+    /// Number of replicas per cluster, for one application: APPLICATION=NUMBER
     #[arg(required = true, value_name = "[APPLICATION=]NUMBER", value_parser = copies)]
     copies: Vec<(Option<String>, u32)>,
 }
@@ -58,33 +58,18 @@ fn copies(text: &str) -> Result<(Option<String>, u32), String> {
 
 fn number_of_copies(text: &str) -> Result<u32, String> {
     match text.parse() {
-        Ok(0) => Err("`muster stop` stops all copies".to_owned()),
+        Ok(0) => Err("`muster stop` stops all replicas".to_owned()),
         Ok(number @ 1..=65_535) => Ok(number),
         _ => Err("write a number from 1 to 65535, or APPLICATION=NUMBER".to_owned()),
     }
-}
-
-/// Changes a deployment that exists.
-async fn change(
-    session: &Session,
-    name: &str,
-    change: impl Fn(&mut Value) -> Result<(), Failure>,
-) -> Result<(), Failure> {
-    // An unknown name must not create a deployment.
-    get::read(session, ResourceKind::Deployment, name).await?;
-    edit(session, ResourceKind::Deployment, name, change).await
 }
 
 pub(super) async fn restart(
     session: &Session,
     arguments: &RestartArguments,
 ) -> Result<(), Failure> {
-    change(session, &arguments.name, |manifest| {
-        let restarts = manifest.pointer("/spec/restarts").and_then(Value::as_u64).unwrap_or(0);
-        set(manifest, "/spec/restarts", Some((restarts + 1).into()));
-        Ok(())
-    })
-    .await
+    let patch = Patch::new(ResourceKind::Deployment, &arguments.name);
+    patch.set("restarts", Some(json!({ "$increment": 1 }))).update(session).await
 }
 
 pub(super) async fn stop(
@@ -92,53 +77,35 @@ pub(super) async fn stop(
     arguments: &StopArguments,
     stopped: bool,
 ) -> Result<(), Failure> {
-    change(session, &arguments.name, |manifest| {
-        set(manifest, "/spec/stopped", stopped.then_some(true.into()));
-        Ok(())
-    })
-    .await
+    Patch::new(ResourceKind::Deployment, &arguments.name)
+        .set("stopped", Some(stopped))
+        .update(session)
+        .await
 }
 
 pub(super) async fn scale(session: &Session, arguments: &ScaleArguments) -> Result<(), Failure> {
-    let found = get::read(session, ResourceKind::Deployment, &arguments.name).await?;
-    let package =
-        format!("{}@{}", word(&found["spec"]["package"]), word(&found["spec"]["version"]));
-    let package = get::read(session, ResourceKind::Package, &package).await?;
-    let applications = package["applications"].as_array().cloned().unwrap_or_default();
-    let known: Vec<String> = applications.iter().map(|it| word(&it["name"])).collect();
-    let mut wanted = Vec::new();
+    let kind = ResourceKind::Deployment;
+    let resource = kind.resource(&session.client.tenant().await?, &arguments.name)?;
+    let mut request = v1::ScaleRequest { resource, ..Default::default() };
     for (application, number) in &arguments.copies {
-        let application = match (application, known.as_slice()) {
-            (Some(name), known) if known.contains(name) => name.clone(),
-            (None, [only]) => only.clone(),
-            _ => {
-                let message = match application {
-                    Some(name) => format!("the deployment has no application {name}"),
-                    None => "the deployment has several applications".to_owned(),
-                };
-                let remedy = format!("write APPLICATION=NUMBER, with one of {}", known.join(", "));
-                return Err(Failure::usage(message, &remedy).at("copies"));
-            }
-        };
-        let is_it = |it: &&Value| it["name"] == application.as_str();
-        if !applications.iter().find(is_it).is_some_and(|it| it["stateless"] == true) {
-            let message = format!(
-                "application {application} is not stateless, so its number of copies is fixed"
-            );
-            let remedy =
-                "mark it as `stateless` in a new version, if its copies need no data of their own";
-            return Err(Failure::usage(message, remedy).at("copies"));
+        match application {
+            Some(name) => _ = request.applications.insert(name.clone(), *number),
+            None => request.replicas = Some(*number),
         }
-        wanted.push((application, *number));
     }
-    change(session, &arguments.name, |manifest| {
-        for (application, number) in &wanted {
-            let place = format!("/spec/overrides/{}/numPartitions", escape(application));
-            set(manifest, &place, Some((*number).into()));
-        }
-        Ok(())
-    })
-    .await
+    let sent = session.change(async |validate_only| {
+        let request =
+            v1::ScaleRequest { validate_only, request_id: request_id()?, ..request.clone() };
+        let call = session.client.change(|channel| {
+            let request = request.clone();
+            async move { DeploymentsClient::new(channel).scale(request).await }
+        });
+        call.await
+    });
+    match sent.await {
+        Ok(response) => apply::print(session, &response),
+        Err(failure) => Err(kind.with_suggestion(&session.client, &arguments.name, failure).await),
+    }
 }
 
 #[cfg(test)]

@@ -1,9 +1,8 @@
 //! `muster tenant`: creates, lists, shows and deletes tenants.
 
 use crate::{
-    command::{Session, delete::remove, edit::edit, get},
+    command::{Session, delete::remove, get, patch::Patch},
     failure::Failure,
-    manifest::merge::set,
     resource_kind::{ListFilter, ResourceKind},
 };
 
@@ -43,13 +42,10 @@ pub enum Verb {
 pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
     match verb {
         Verb::Create { name, display_name } => {
-            edit(session, ResourceKind::Tenant, &name, |manifest| {
-                if let Some(text) = &display_name {
-                    set(manifest, "/spec/displayName", Some(text.as_str().into()));
-                }
-                Ok(())
-            })
-            .await
+            Patch::new(ResourceKind::Tenant, &name)
+                .set("displayName", display_name)
+                .create_or_update(session)
+                .await
         }
         Verb::List => get::list(session, ResourceKind::Tenant, ListFilter::default()).await,
         Verb::Get { name } => get::one(session, ResourceKind::Tenant, &name).await,

@@ -1,7 +1,7 @@
 //! `muster validator`: creates validators and their tokens. `runner` has `muster validator run`.
 
 use crate::{
-    command::{Session, get, product::set_fields},
+    command::{Session, get, patch::Patch},
     failure::Failure,
     parse,
     resource_kind::{ListFilter, ResourceKind},
@@ -51,13 +51,11 @@ pub enum Verb {
 pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
     match verb {
         Verb::Create { name, products, state } => {
-            set_fields(
-                session,
-                VALIDATOR,
-                &name,
-                &[("products", products.into()), ("state", state.into())],
-            )
-            .await
+            Patch::new(VALIDATOR, &name)
+                .set("products", products)
+                .set("state", state)
+                .create_or_update(session)
+                .await
         }
         Verb::Token { name, ttl } => {
             let resource = VALIDATOR.resource(&session.client.tenant().await?, &name)?;

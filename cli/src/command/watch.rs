@@ -6,7 +6,7 @@ use crate::{
     command::Session,
     failure::Failure,
     render::{self, short},
-    resource_kind::{ResourceKind, of_simple_kind},
+    resource_kind::ResourceKind,
     retry::{TryResult, broke},
 };
 use api::{
@@ -185,7 +185,7 @@ fn print(session: &Session, event: &v1::WatchEvent) -> Result<(), Failure> {
         let mut event = session.client.json(event)?;
         for resource in ["resource", "previous"] {
             if let Some(object) = event.get_mut(resource).and_then(|it| it.get_mut("object")) {
-                *object = of_simple_kind(object.take());
+                *object = api::json::flatten_object(object.take());
             }
         }
         return session.printer.next(&event);

@@ -2,6 +2,7 @@
 
 use super::text::{age, bytes, compact, count, number, pairs, time_left, word, words};
 use crate::resource_kind::ResourceKind;
+use api::job_reason::without_retry_note;
 use serde_json::Value;
 use std::iter;
 
@@ -245,24 +246,7 @@ pub(crate) fn placement(job: &Value) -> &Value {
 
 /// Returns the phase of a job.
 pub(crate) fn phase(job: &Value) -> String {
-    let placement = placement(job);
-    if placement["host_lost"] == true {
-        return "UNKNOWN".to_owned();
-    }
-    match placement["current"]["phase"].as_str() {
-        Some(_) if is_rolled_back(placement) => "ROLLED_BACK".to_owned(),
-        Some(phase) => phase.to_owned(),
-        None if placement.is_null() => "PENDING".to_owned(),
-        None => "SCHEDULED".to_owned(),
-    }
-}
-
-/// Whether the host runs an earlier version again, because the ordered one failed there.
-fn is_rolled_back(placement: &Value) -> bool {
-    let (ordered, current) = (&placement["scheduled"], &placement["current"]);
-    current["phase"] == "FAILED"
-        && number(&current["order"]) == number(&ordered["revision"])
-        && number(&current["spec_revision"]) < number(&ordered["workload"]["spec_revision"])
+    word(&job["phase"])
 }
 
 /// Returns the error of a job: its own, or that of its newest copy.
@@ -303,7 +287,7 @@ fn own_detail(job: &Value, current: &Value) -> String {
                 without_retry_note(&word(&it["text"]))
             )
         }
-        Some(it) if is_rolled_back(placement(job)) => {
+        Some(it) if job["phase"] == "ROLLED_BACK" => {
             let (reason, text) = (word(&it["reason"]), word(&it["text"]));
             format!("the version before runs, since {reason}: {}", without_retry_note(&text))
         }
@@ -324,22 +308,14 @@ fn own_detail(job: &Value, current: &Value) -> String {
     }
 }
 
-/// Removes the agent's note about the next attempt, which was true when the agent wrote it.
-pub(crate) fn without_retry_note(text: &str) -> &str {
-    let next =
-        ["; next attempt in ", "; tried again at once", "; the previous workload starts again"];
-    next.into_iter().fold(text, |text, next| text.rsplit_once(next).map_or(text, |(what, _)| what))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use serde_json::json;
 
     #[test]
-    fn job_without_placement_is_pending() {
+    fn job_without_placement_shows_its_trouble() {
         let job = json!({"trouble": {"reason": "UNSCHEDULABLE", "text": "2 hosts: CPU_SHORT"}});
-        assert_eq!(phase(&job), "PENDING");
         assert_eq!(detail(&job), "UNSCHEDULABLE: 2 hosts: CPU_SHORT");
     }
 
@@ -358,15 +334,10 @@ mod tests {
 
     #[test]
     fn job_that_went_back_to_an_earlier_version_is_rolled_back() {
-        let job = |runs: u64| {
-            let text = "exit code 1; the previous workload starts again";
-            let error = json!({"reason": "CRASHED", "text": text});
-            let current = json!({"phase": "FAILED", "order": "9", "spec_revision": runs.to_string(), "error": error});
-            let scheduled = json!({"revision": "9", "workload": {"spec_revision": "8"}});
-            json!({"placements": [{"scheduled": scheduled, "current": current}]})
-        };
-        assert_eq!((phase(&job(3)), phase(&job(8))), ("ROLLED_BACK".into(), "FAILED".into()));
-        assert_eq!(detail(&job(3)), "the version before runs, since CRASHED: exit code 1");
+        let text = "exit code 1; the previous workload starts again";
+        let current = json!({"phase": "FAILED", "error": {"reason": "CRASHED", "text": text}});
+        let job = json!({"phase": "ROLLED_BACK", "placements": [{"current": current}]});
+        assert_eq!(detail(&job), "the version before runs, since CRASHED: exit code 1");
     }
 
     #[test]
@@ -381,9 +352,8 @@ mod tests {
     #[test]
     fn job_on_a_lost_host_is_unknown() {
         let mut job = json!({"placements": [{"host": "h1", "current": {"phase": "RUNNING"}}]});
-        assert_eq!((phase(&job), detail(&job)), ("RUNNING".to_owned(), String::new()));
+        assert_eq!(detail(&job), "");
         job["placements"][0]["host_lost"] = true.into();
-        assert_eq!(phase(&job), "UNKNOWN");
         assert_eq!(detail(&job), "host out of contact, RUNNING when last heard");
         let unseen = json!({"placements": [{"host": "h1", "host_lost": true}]});
         assert_eq!(detail(&unseen), "host out of contact");

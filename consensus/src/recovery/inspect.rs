@@ -80,8 +80,8 @@ pub struct StoreReport {
     pub journal: Option<(u64, u64)>,
     /// Bytes of the journal's rows, as stored beside it.
     pub journal_bytes: u64,
-    /// Whether the state was compared with the result of snapshot and log.
-    pub replayed: bool,
+    /// Whether the state equals the result of snapshot and log; `None` if they were not compared.
+    pub agrees_with_log: Option<bool>,
 }
 
 /// The result of [`inspect`].
@@ -146,7 +146,7 @@ pub async fn inspect<D: Disk, K: Kv>(
         report.log = Some(log);
         let hash = replay(&look, newest, kept.as_ref(), &mut report.findings).await?;
         if let (Some(report_of), Some((_, path)), Some(hash)) = (&mut report.store, store, hash) {
-            report_of.replayed = true;
+            report_of.agrees_with_log = Some(hash == report_of.hash);
             if hash != report_of.hash {
                 let found = report_of.hash;
                 let detail =
@@ -326,6 +326,6 @@ fn store_report(
         rows,
         journal: store.journal_bounds()?,
         journal_bytes: store.stored_journal_size()?.bytes,
-        replayed: false,
+        agrees_with_log: None,
     })
 }

@@ -12,10 +12,19 @@ const LOOKED_AT_MAX: usize = 65_536;
 /// Most hosts that the text names.
 const NAMED_MAX: usize = 3;
 
+/// The jobs that a deletion waits for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RemainingJobs {
+    /// One line that names their hosts.
+    pub text: String,
+    /// Whether some of these hosts are out of contact.
+    pub has_lost_hosts: bool,
+}
+
 impl State {
     /// Says on which hosts jobs of a resource remain, for the status of a resource that is being deleted;
     /// `None` if there are no such jobs.
-    pub fn remaining_jobs_text(&self, key: &Key) -> Option<String> {
+    pub fn remaining_jobs(&self, key: &Key) -> Option<RemainingJobs> {
         let (tenant, jobs): (&Name, Box<dyn Iterator<Item = (&JobKey, &Job)> + '_>) = match key {
             Key::Tenant(tenant) => {
                 let start = JobKey { tenant: tenant.clone(), ..first_key() };
@@ -48,12 +57,13 @@ impl State {
         };
         let (lost, seen) = (named(true), named(false));
         let jobs: u64 = hosts.values().map(|(_, jobs)| jobs).sum();
-        Some(match (lost.is_empty(), seen.is_empty()) {
+        let text = match (lost.is_empty(), seen.is_empty()) {
             (true, true) => return None,
             (false, _) => format!("waits for {}, out of contact", listed(&lost)),
             (true, false) if jobs == 1 => format!("1 job stops on {}", listed(&seen)),
             (true, false) => format!("{jobs} jobs stop on {}", listed(&seen)),
-        })
+        };
+        Some(RemainingJobs { text, has_lost_hosts: !lost.is_empty() })
     }
 }
 

@@ -3,7 +3,7 @@
 //! A cluster gets a version in three ways, and each asks here: a deployment is applied, the cluster becomes a
 //! target, or a wave reaches it. The return after a failed update does not ask.
 
-use super::{Certification, ReleaseKey};
+use super::{Certification, Release, ReleaseKey};
 use crate::{
     Certifiers, Cluster, Deployment, DeploymentCluster, DeploymentSpec, Name, ObjectKind,
     ObjectSpec, PRODUCTION, PlantedBug, Policy, PolicyMode, State, state::index::Triple,
@@ -47,7 +47,7 @@ impl Deployment {
     }
 
     /// The text about uncertified versions that run in production, or wait for it.
-    pub(crate) fn flag(&self) -> Option<&str> {
+    pub fn flag(&self) -> Option<&str> {
         self.conditions.iter().find(|it| it.kind == CERTIFIED).map(|it| it.message.as_str())
     }
 }
@@ -63,7 +63,7 @@ impl State {
 
     /// Why a package version counts as uncertified in its tenant, as the end of a sentence about it.
     pub fn uncertified(&self, key: &ReleaseKey) -> Option<String> {
-        use Certification::{Open, Revoked};
+        use Certification::Revoked;
         let (tenant, policy) = (&key.tenant, self.policy(&key.tenant));
         let Some(release) = self.releases.get(key) else {
             let is_of = |kind| self.object(tenant, kind, &key.product).is_some();
@@ -73,20 +73,31 @@ impl State {
             return is_gated.then(|| "was not submitted".to_owned());
         };
         let owner = &release.owner;
-        let needs = |other: Certifiers| policy.certified_by != other;
-        let lacks_owner =
-            owner != tenant && release.by_owner == Open && needs(Certifiers::Subscriber);
-        let lacks_tenant =
-            release.by_tenant == Open && (owner == tenant || needs(Certifiers::Owner));
-        Some(match (lacks_owner, lacks_tenant) {
+        let missing = self.missing_certifiers(tenant, release);
+        Some(match missing.as_slice() {
             _ if release.retired => "is retired".to_owned(),
             _ if release.by_owner == Revoked => format!("was revoked by {owner}"),
             _ if release.by_tenant == Revoked => format!("was revoked by {tenant}"),
-            (true, true) => format!("is not certified by {owner} and by {tenant}"),
-            (true, false) => format!("is not certified by {owner}"),
-            (false, true) => format!("is not certified by {tenant}"),
-            (false, false) => return None,
+            [] => return None,
+            [one] => format!("is not certified by {one}"),
+            _ => format!("is not certified by {owner} and by {tenant}"),
         })
+    }
+
+    /// The tenants whose certification a release of `tenant` needs and lacks, the owner first.
+    pub fn missing_certifiers(&self, tenant: &Name, release: &Release) -> Vec<Name> {
+        let (owner, policy) = (&release.owner, self.policy(tenant));
+        let needs = |other: Certifiers| policy.certified_by != other;
+        let is_open = |certification| certification == Certification::Open;
+        let lacks_owner =
+            owner != tenant && is_open(release.by_owner) && needs(Certifiers::Subscriber);
+        let lacks_tenant =
+            is_open(release.by_tenant) && (owner == tenant || needs(Certifiers::Owner));
+        lacks_owner
+            .then(|| owner.clone())
+            .into_iter()
+            .chain(lacks_tenant.then(|| tenant.clone()))
+            .collect()
     }
 
     /// Whether the tenant's policy keeps a spec's version from production.

@@ -101,7 +101,7 @@ fn expected(path: &str, requirement: &Requirement, who: &TestCaller) -> Expected
     };
     let judged_by_service = match path {
         // The document is a host of acme.
-        "/muster.v1.Apply/Apply" => Some(Role::Operator),
+        "/muster.v1.Apply/Apply" | "/muster.v1.Apply/ApplyManifests" => Some(Role::Operator),
         // The token is for a host of acme.
         "/muster.v1.Tokens/Create" => Some(Role::Operator),
         // The resource is a registry.

@@ -6,8 +6,7 @@ use artifact::{
     Digest, StoreError,
     app_image::{self, Manifest},
 };
-use model::{Application, Class, Name, Rejection, Resources};
-use std::collections::BTreeMap;
+use model::{Application, Class, Rejection};
 use storage::Fault;
 use tonic::Status;
 
@@ -18,34 +17,10 @@ pub(crate) const IMAGE_DIGEST: &str = "IMAGE_DIGEST";
 /// NOT_FOUND: the tenant has no upload of this digest.
 pub(crate) const UNKNOWN_UPLOAD: &str = "UNKNOWN_UPLOAD";
 
-/// Resources of a partition if the image states none.
-const CPU_MILLIS_DEFAULT: u64 = 100;
-const MEMORY_BYTES_DEFAULT: u64 = 64 << 20;
-
 /// The application that an image describes, with defaults for missing fields.
 pub(crate) fn application(manifest: &Manifest, digest: Digest) -> Result<Application, Status> {
-    let unnamed = |bad: model::BadName| {
+    artifact::defaults::of_app_image(manifest, digest).map_err(|bad| {
         grpc_status::of_rejection(&bad_field("application.name", bad, "rename the application"))
-    };
-    let main = Name::new("main").map_err(unnamed)?;
-    let limits = &manifest.limits;
-    Ok(Application {
-        name: Name::new(&manifest.name).map_err(unnamed)?,
-        version: manifest.version.to_string(),
-        driver: manifest.driver,
-        num_partitions: manifest.num_partitions.into(),
-        artifacts: BTreeMap::from([(main, model::Digest(*digest.as_bytes()))]),
-        limits: Resources {
-            cpu_millis: limits.cpu_millis.map_or(CPU_MILLIS_DEFAULT, u64::from),
-            memory_bytes: limits.memory_bytes.unwrap_or(MEMORY_BYTES_DEFAULT),
-        },
-        on_disconnect: manifest.on_disconnect,
-        stop_grace_ms: manifest.stop_grace_ms,
-        // The image contains the arguments and variables of its modules.
-        env: BTreeMap::new(),
-        zones: Vec::new(),
-        serving: manifest.serving.clone().into(),
-        process: Default::default(),
     })
 }
 

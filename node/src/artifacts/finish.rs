@@ -88,6 +88,16 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         Ok((application, valid.warnings.iter().map(errors::warning).collect()))
     }
 
+    /// The application of an image in a repository. Invalid content stays, because the repository names it.
+    pub(super) async fn application_of(&self, item: &Item) -> Result<Application, Status> {
+        match self.validate(item).await {
+            Ok(valid) => errors::application(&valid.manifest, item.digest),
+            Err(ValidationFailure::Invalid(status) | ValidationFailure::Inconclusive(status)) => {
+                Err(status)
+            }
+        }
+    }
+
     pub(super) fn image(&self, item: &Item) -> Option<v1::Image> {
         let key = (item.tenant.clone(), model::Digest(*item.digest.as_bytes()));
         self.inner.context.ledger.read(|state| {

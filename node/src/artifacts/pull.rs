@@ -1,6 +1,6 @@
 //! Copies images of other registries into the tenant's own, where they are deployed from.
 //!
-//! A pull goes on when its caller leaves. The caller asks again until it has ended, and learns how far it has come.
+//! A pull continues when its caller leaves. The caller asks again until it has ended, and learns how far it has come.
 
 use super::{
     Artifacts, errors, lock,
@@ -41,7 +41,7 @@ const RESULT_KEPT: Duration = Duration::from_secs(10);
 /// Most pulls at a time.
 const PULLS_MAX: usize = 16;
 
-/// A pull that goes on or has ended.
+/// A pull that runs or has ended.
 #[derive(Clone)]
 pub(super) struct Pull {
     /// Bytes that have arrived.
@@ -56,7 +56,7 @@ pub(super) fn copied_to(place: &Place) -> Option<Repository> {
 }
 
 impl<L: Ledger, D: Disk> Artifacts<L, D> {
-    /// Copies an image into the tenant's repositories. Returns the number of bytes so far while it goes on.
+    /// Copies an image into the tenant's repositories. Returns the number of bytes so far while it runs.
     pub(super) async fn pull(
         &self,
         (tenant, operator): (&Name, &Caller),
@@ -87,15 +87,7 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         (tenant, operator): (&Name, &Caller),
         reference: &Reference,
     ) -> Result<Pull, Status> {
-        let context = &self.inner.context;
-        let place = context.ledger.read(|state| Place::of(state, tenant, reference));
-        let login = place.credentials.as_ref().map(|secret| self.login(tenant, secret));
-        let login = login.transpose()?;
-        let http = &self.inner.config.http_registries;
-        let upstream = Upstream::new(place.clone(), login, http).map_err(of_upstream)?;
-        let repository = copied_to(&place).ok_or_else(|| {
-            errors::field("reference", "the image's name is too long", "use a shorter one")
-        })?;
+        let (upstream, repository) = self.upstream(tenant, reference)?;
         let (done, ended) = watch::channel(None);
         let bytes = Arc::new(AtomicU64::new(0));
         let copy = Copying {
@@ -114,6 +106,38 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
             lock(&all.inner.pulls).retain(|_, pull| !Arc::ptr_eq(&pull.bytes, &copy.bytes));
         }));
         Ok(Pull { bytes, ended })
+    }
+
+    /// The registry of a name, and the repository that has the copies of its images.
+    pub(super) fn upstream(
+        &self,
+        tenant: &Name,
+        reference: &Reference,
+    ) -> Result<(Upstream, Repository), Status> {
+        let context = &self.inner.context;
+        let place = context.ledger.read(|state| Place::of(state, tenant, reference));
+        let login = place.credentials.as_ref().map(|secret| self.login(tenant, secret));
+        let login = login.transpose()?;
+        let http = &self.inner.config.http_registries;
+        let upstream = Upstream::new(place.clone(), login, http).map_err(of_upstream)?;
+        let repository = copied_to(&place).ok_or_else(|| {
+            errors::field("reference", "the image's name is too long", "use a shorter one")
+        })?;
+        Ok((upstream, repository))
+    }
+
+    /// The images of an index that the tenant's hosts can run.
+    pub(super) fn for_hosts<'a>(
+        &self,
+        tenant: &Name,
+        index: &'a [Descriptor],
+    ) -> Vec<&'a Descriptor> {
+        let hosts = self.inner.context.ledger.read(|state| architectures(state, tenant));
+        let fits = |image: &&Descriptor| {
+            let architecture = image.platform.as_ref().and_then(Platform::architecture);
+            architecture.is_some_and(|own| hosts.is_empty() || hosts.contains(own))
+        };
+        index.iter().filter(fits).collect()
     }
 
     /// User name and password in a secret.
@@ -173,11 +197,8 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         reference: &str,
         (items, may_be_index): (&mut Vec<(ContentName, ContentValue)>, bool),
     ) -> Result<Digest, Status> {
-        let (text, media_type) = copy.upstream.manifest(reference).await.map_err(of_upstream)?;
+        let (text, media_type) = manifest(&copy.upstream, reference).await?;
         let digest = Digest::of(&text);
-        if reference.contains(':') && reference != digest.to_string() {
-            return Err(Status::data_loss("the registry sent a manifest with another digest"));
-        }
         let document = Document::read(&text).map_err(|bad| {
             errors::field("reference", &bad.to_string(), "name a container image")
         })?;
@@ -187,20 +208,15 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
                 for part in manifest.layers.iter().chain([&manifest.config]) {
                     let name = ContentName::Blob(named(&part.digest));
                     if uses.insert(name.clone()) {
-                        let blob = self.copy_blob(copy, part).await?;
+                        let blob =
+                            self.copy_blob(&copy.tenant, &copy.upstream, part, &copy.bytes).await?;
                         // At once: bytes without a name are removed after a while.
                         self.name(copy, vec![(name, ContentValue::Blob(blob))]).await?;
                     }
                 }
             }
             Document::Index(index) if may_be_index => {
-                let hosts =
-                    self.inner.context.ledger.read(|state| architectures(state, &copy.tenant));
-                let of = |it: &Descriptor| it.platform.as_ref().and_then(Platform::architecture);
-                let fits = |it: &&Descriptor| {
-                    of(it).is_some_and(|own| hosts.is_empty() || hosts.contains(own))
-                };
-                for own in index.iter().filter(fits) {
+                for own in self.for_hosts(&copy.tenant, &index) {
                     let own = own.digest.to_string();
                     let own =
                         Box::pin(self.copy_manifest(copy, &own, (&mut *items, false))).await?;
@@ -219,27 +235,34 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         Ok(digest)
     }
 
-    async fn copy_blob(&self, copy: &Copying, part: &Descriptor) -> Result<Blob, Status> {
+    /// Copies a blob, and counts its bytes in `bytes`.
+    pub(super) async fn copy_blob(
+        &self,
+        tenant: &Name,
+        upstream: &Upstream,
+        part: &Descriptor,
+        bytes: &AtomicU64,
+    ) -> Result<Blob, Status> {
         let digest = model::Digest(*part.digest.as_bytes());
-        let owned = |state: &State| state.blob_size(&copy.tenant, digest);
+        let owned = |state: &State| state.blob_size(tenant, digest);
         if let Some(size_bytes) = self.inner.context.ledger.read(owned)
-            && self.is_available(&copy.tenant, Blob { digest, size_bytes }).await
+            && self.is_available(tenant, Blob { digest, size_bytes }).await
         {
             return Ok(Blob { digest, size_bytes });
         }
-        let response = copy.upstream.blob(&part.digest).await.map_err(of_upstream)?;
+        let response = upstream.blob(&part.digest).await.map_err(of_upstream)?;
         let mut staging = self.stage(self.push_id()?).await?;
         let mut chunks = response.bytes_stream();
         while let Some(chunk) = chunks.next().await {
-            let broken = |_| Status::unavailable("the registry broke off a download");
+            let broken = |_| Status::unavailable("the registry interrupted a download");
             let chunk = chunk.map_err(broken)?;
-            copy.bytes.fetch_add(chunk.len() as u64, Ordering::Relaxed);
+            bytes.fetch_add(chunk.len() as u64, Ordering::Relaxed);
             staging.append(&chunk).await.map_err(errors::of_store)?;
         }
         if staging.sha256().await.map_err(errors::of_store)? != part.digest {
             return Err(Status::data_loss("the registry sent content with another digest"));
         }
-        self.keep_content(&copy.tenant, staging).await
+        self.keep_content(tenant, staging).await
     }
 
     pub(crate) async fn keep_bytes(&self, tenant: &Name, bytes: &[u8]) -> Result<Blob, Status> {
@@ -247,6 +270,18 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         staging.append(bytes).await.map_err(errors::of_store)?;
         self.keep_content(tenant, staging).await
     }
+}
+
+/// A manifest of another registry by tag or digest, with its media type.
+pub(super) async fn manifest(
+    upstream: &Upstream,
+    reference: &str,
+) -> Result<(Vec<u8>, String), Status> {
+    let (text, media_type) = upstream.manifest(reference).await.map_err(of_upstream)?;
+    if reference.contains(':') && reference != Digest::of(&text).to_string() {
+        return Err(Status::data_loss("the registry sent a manifest with another digest"));
+    }
+    Ok((text, media_type))
 }
 
 /// An image that is being copied.
@@ -268,7 +303,7 @@ fn architectures(state: &State, tenant: &Name) -> BTreeSet<String> {
     hosts.map(|(_, host)| host.facts.arch.clone()).filter(|arch| !arch.is_empty()).collect()
 }
 
-fn of_upstream(error: UpstreamError) -> Status {
+pub(super) fn of_upstream(error: UpstreamError) -> Status {
     match error {
         UpstreamError::Missing(_) => {
             let remedy = "correct the name, or push the image; for a private one, apply a Registry with credentials";

@@ -3,26 +3,24 @@
 //! The image is registered by the digest of its manifest, with all parts that it needs. So it stays what it is when its
 //! tag moves, and its content stays when the tag is deleted.
 
-use super::{Artifacts, Item, errors, pull::copied_to, upstream::Place};
-use api::v1;
-use artifact::{
-    APP_IMAGE_MEDIA_TYPE, Digest, Reference,
-    app_image::VERSION_BYTES_MAX,
-    container::{Chart, Config, Descriptor, Document, Manifest, Platform, Process},
+use super::{
+    Artifacts, Item,
+    describe::{Described, Origin},
+    errors,
+    pull::copied_to,
+    upstream::Place,
 };
+use api::v1;
+use artifact::{Digest, Reference};
 use consensus::Ledger;
 use model::{
-    Added, Application, Blob, Caller, Command, ContentDigest, ContentName, ContentValue, Copies,
-    DriverKind, ImageParts, Name, OnDisconnect, Repository, Resources, Serving, State,
+    Blob, Caller, Command, ContentDigest, ContentName, ContentValue, Name, Repository, State,
     rejection::Code,
 };
-use std::collections::{BTreeMap, BTreeSet};
 use storage::Disk;
 use tokio::time::Instant;
 use tonic::Status;
 
-/// Time to stop gracefully, as with Docker, in ms.
-const STOP_GRACE_MS: u64 = 10_000;
 /// Most tags that an error names.
 const TAGS_SHOWN: usize = 10;
 
@@ -33,12 +31,6 @@ struct Found {
     blob: Blob,
 }
 
-/// The parts of a container image, and how it starts.
-struct Parts {
-    parts: ImageParts,
-    process: Process,
-}
-
 impl<L: Ledger, D: Disk> Artifacts<L, D> {
     /// Registers an image of the tenant's repositories, or of another registry, which is copied there first.
     pub(crate) async fn resolve(
@@ -47,9 +39,7 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         reference: &str,
         deadline: Instant,
     ) -> Result<v1::ResolvedImage, Status> {
-        let reference = Reference::read(reference).map_err(|bad| {
-            errors::field("reference", &bad.to_string(), "write it like web:1.0 or shop/web:1.0")
-        })?;
+        let reference = read_reference(reference)?;
         // A tag may have moved a moment ago.
         self.inner.context.linearize(deadline).await?;
         let found = match self.find(tenant, &reference) {
@@ -68,37 +58,56 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
                 }
             }
         };
-        let digest = Digest::from_bytes(found.blob.digest.0);
         let manifest = self.whole_content(tenant, found.blob).await?;
-        let document = Document::read(&manifest);
-        if let Ok(Document::Manifest(manifest)) = &document
-            && let [layer] = &manifest.layers[..]
-            && layer.media_type == APP_IMAGE_MEDIA_TYPE
-        {
-            return self.resolve_app_image(tenant, layer, (&reference, &found), deadline).await;
-        }
-        let (parts, application) = match &document {
-            Ok(Document::Manifest(manifest)) if manifest.chart().is_some() => {
-                self.chart(tenant, manifest, (&reference, digest)).await?
-            }
-            _ => {
-                let Parts { parts, process } = self.parts(tenant, &found, document).await?;
-                (parts, application(&reference, digest, &process)?)
-            }
-        };
-        let command = Command::RegisterImage {
-            tenant: tenant.clone(),
-            digest: found.blob.digest,
-            size_bytes: found.blob.size_bytes,
-            application: Box::new(application.clone()),
-            parts: Added(parts),
-        };
-        let item = Item::copy(tenant, digest, found.blob.size_bytes);
+        let described = self.describe(tenant, &Origin::Stored, &manifest, &reference).await?;
+        let Blob { digest, size_bytes } = described.blob;
+        let item = Item::copy(tenant, Digest::from_bytes(digest.0), size_bytes);
         let item = item.ok_or_else(errors::unknown_upload)?;
-        let mut image = self.register(&item, None, command, deadline).await?;
+        let mut image =
+            self.register(&item, None, described.registration(tenant), deadline).await?;
         // Another tag may have registered the same image.
-        image.application = Some(api::convert::package::application_to_proto(&application));
-        Ok(resolved(image, tenant, &found, &reference))
+        image.application =
+            Some(api::convert::package::application_to_proto(&described.application));
+        let name = full_name(tenant, &found.repository, &reference, found.blob.digest);
+        Ok(v1::ResolvedImage { image: Some(image), name, fetched_bytes: 0 })
+    }
+
+    /// Finds the image that [`Artifacts::resolve`] would register, and its full name. Registers and copies nothing.
+    pub(crate) async fn preview(
+        &self,
+        tenant: &Name,
+        reference: &str,
+        deadline: Instant,
+    ) -> Result<(Described, String), Status> {
+        let reference = read_reference(reference)?;
+        self.inner.context.linearize(deadline).await?;
+        let found = match self.find(tenant, &reference) {
+            Some(found) => found,
+            None => {
+                self.check_own(tenant, &reference)?;
+                match self.preview_upstream(tenant, &reference).await {
+                    Ok(found) => return Ok(found),
+                    Err(status) => self.find_copy(tenant, &reference).ok_or(status)?,
+                }
+            }
+        };
+        let manifest = self.whole_content(tenant, found.blob).await?;
+        let described = self.describe(tenant, &Origin::Stored, &manifest, &reference).await?;
+        Ok((described, full_name(tenant, &found.repository, &reference, found.blob.digest)))
+    }
+
+    async fn preview_upstream(
+        &self,
+        tenant: &Name,
+        reference: &Reference,
+    ) -> Result<(Described, String), Status> {
+        let (upstream, repository) = self.upstream(tenant, reference)?;
+        let wanted = reference.digest.as_deref().unwrap_or(&reference.tag);
+        let (manifest, _) = super::pull::manifest(&upstream, wanted).await?;
+        let described =
+            self.describe(tenant, &Origin::Upstream(&upstream), &manifest, reference).await?;
+        let digest = model::Digest(*Digest::of(&manifest).as_bytes());
+        Ok((described, full_name(tenant, &repository, reference, digest)))
     }
 
     /// The manifest that a name stands for in the tenant's own repositories. A registry on the host of a control node is
@@ -136,7 +145,7 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
             return Ok(());
         }
         let has = match tags.is_empty() {
-            true => "is not there".to_owned(),
+            true => "does not exist".to_owned(),
             false => format!("has the tags {}", tags.join(", ")),
         };
         let message =
@@ -177,175 +186,23 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         };
         self.inner.context.ledger.read(look)
     }
-
-    /// Reads the documents of a container image, those for all architectures.
-    async fn parts(
-        &self,
-        tenant: &Name,
-        found: &Found,
-        document: Result<Document, artifact::container::ContainerError>,
-    ) -> Result<Parts, Status> {
-        let unusable = |bad: artifact::container::ContainerError| {
-            errors::field("reference", &bad.to_string(), "name a container image")
-        };
-        let mut images = Vec::new();
-        let (mut blobs, mut architectures) = (BTreeSet::new(), Vec::new());
-        match document.map_err(unusable)? {
-            Document::Manifest(manifest) => images.push(manifest),
-            Document::Index(index) => {
-                for own in index {
-                    let known = own.platform.as_ref().and_then(Platform::architecture);
-                    // Attestations of a builder, and images for other systems.
-                    if known.is_none() {
-                        continue;
-                    }
-                    // Of another registry's image there are only copies for the tenant's hosts.
-                    let Ok(blob) = self.part(tenant, &own) else { continue };
-                    blobs.insert(blob);
-                    let text = self.whole_content(tenant, blob).await?;
-                    match Document::read(&text).map_err(unusable)? {
-                        Document::Manifest(manifest) => images.push(manifest),
-                        Document::Index(_) => {}
-                    }
-                }
-            }
-        }
-        let mut process = None;
-        for Manifest { config, layers } in images {
-            for part in layers.iter().chain([&config]) {
-                blobs.insert(self.part(tenant, part)?);
-            }
-            let text = self.whole_content(tenant, self.part(tenant, &config)?).await?;
-            let config = Config::read(&text).map_err(unusable)?;
-            let architecture = config.platform.architecture();
-            architectures.extend(architecture.map(str::to_owned));
-            if architecture.is_some() || config.platform.is_unknown() {
-                process.get_or_insert(config.config);
-            }
-        }
-        let process = process.ok_or_else(|| {
-            let message = format!("image {} runs on no Linux host", found.repository);
-            errors::field("reference", &message, "name an image that is built for Linux")
-        })?;
-        // In order, as the log compares them with those of an earlier registration.
-        architectures.sort_unstable();
-        architectures.dedup();
-        let parts = ImageParts { blobs: blobs.into_iter().collect(), architectures };
-        Ok(Parts { parts, process })
-    }
-
-    /// The parts of a Helm chart, and the application that installs it.
-    async fn chart(
-        &self,
-        tenant: &Name,
-        manifest: &Manifest,
-        (reference, digest): (&Reference, Digest),
-    ) -> Result<(ImageParts, Application), Status> {
-        let unusable = |bad: &dyn std::fmt::Display| {
-            errors::field("reference", &bad.to_string(), "package the chart again with Helm")
-        };
-        let all = manifest.layers.iter().chain([&manifest.config]);
-        let blobs: Result<BTreeSet<Blob>, _> = all.map(|part| self.part(tenant, part)).collect();
-        let text = self.whole_content(tenant, self.part(tenant, &manifest.config)?).await?;
-        let chart: Chart = serde_json::from_slice(&text).map_err(|bad| unusable(&bad))?;
-        let name = Name::new(&chart.name).map_err(|bad| unusable(&bad))?;
-        let application = Application {
-            name,
-            driver: DriverKind::Helm,
-            serving: Default::default(),
-            ..application(reference, digest, &Process::default())?
-        };
-        let blobs = blobs?.into_iter().collect();
-        Ok((ImageParts { blobs, architectures: Vec::new() }, application))
-    }
-
-    /// A part of an image, which the tenant must have.
-    fn part(&self, tenant: &Name, part: &Descriptor) -> Result<Blob, Status> {
-        let digest = model::Digest(*part.digest.as_bytes());
-        let size = |state: &State| state.blob_size(tenant, digest);
-        let size = self.inner.context.ledger.read(size).ok_or_else(|| {
-            let message = format!("a part of the image, {}, is not in the repository", part.digest);
-            errors::field("reference", &message, "push the image again")
-        })?;
-        Ok(Blob { digest, size_bytes: size })
-    }
-
-    /// Registers an application image that was pushed as the only layer of a manifest.
-    async fn resolve_app_image(
-        &self,
-        tenant: &Name,
-        layer: &Descriptor,
-        (reference, found): (&Reference, &Found),
-        deadline: Instant,
-    ) -> Result<v1::ResolvedImage, Status> {
-        let blob = self.part(tenant, layer)?;
-        let item = Item::copy(tenant, layer.digest, blob.size_bytes);
-        let item = item.ok_or_else(errors::unknown_upload)?;
-        self.ensure(&item).await?;
-        let (application, _warnings) = self.described(&item).await?;
-        let command = Command::RegisterImage {
-            tenant: tenant.clone(),
-            digest: blob.digest,
-            size_bytes: blob.size_bytes,
-            application,
-            parts: Added::default(),
-        };
-        let image = self.register(&item, None, command, deadline).await?;
-        Ok(resolved(image, tenant, found, reference))
-    }
 }
 
-/// The whole name of an image, with the digest that it has now.
-fn resolved(
-    image: v1::Image,
-    tenant: &Name,
-    found: &Found,
-    reference: &Reference,
-) -> v1::ResolvedImage {
-    let tag = if reference.tag.is_empty() { String::new() } else { format!(":{}", reference.tag) };
-    let name = format!("{tenant}/{}{tag}@{}", found.repository, found.blob.digest);
-    v1::ResolvedImage { image: Some(image), name, fetched_bytes: 0 }
-}
-
-/// The application that runs a container image.
-fn application(
-    reference: &Reference,
-    digest: Digest,
-    process: &Process,
-) -> Result<Application, Status> {
-    let unnamed =
-        |bad: model::BadName| errors::field("reference", &bad.to_string(), "rename the repository");
-    let name = reference.short_name().replace(['.', '_'], "-");
-    let version = reference.tag.replace('_', "-");
-    let version = version.trim_start_matches(['-', '.']);
-    let version = match version.get(..VERSION_BYTES_MAX).unwrap_or(version) {
-        "" => "0",
-        version => version,
-    };
-    let copies = match process.volumes.as_ref().is_none_or(BTreeMap::is_empty) {
-        true => Copies::Stateless,
-        false => Copies::Partitions,
-    };
-    let port = |number: u16| Some((Name::new(&format!("tcp-{number}")).ok()?, Some(number)));
-    let ports = process.tcp_ports().filter_map(port).take(model::limits::PORTS_MAX).collect();
-    Ok(Application {
-        name: Name::new(&name).map_err(unnamed)?,
-        version: version.to_owned(),
-        driver: DriverKind::Container,
-        num_partitions: 1,
-        artifacts: BTreeMap::from([(
-            Name::new("main").map_err(unnamed)?,
-            model::Digest(*digest.as_bytes()),
-        )]),
-        // As everywhere else, a container has no limits unless someone sets them.
-        limits: Resources::default(),
-        on_disconnect: OnDisconnect::default(),
-        stop_grace_ms: STOP_GRACE_MS,
-        env: BTreeMap::new(),
-        zones: Vec::new(),
-        serving: Serving { ports, copies, ..Serving::default() }.into(),
-        process: Default::default(),
+fn read_reference(text: &str) -> Result<Reference, Status> {
+    Reference::read(text).map_err(|bad| {
+        errors::field("reference", &bad.to_string(), "write it like web:1.0 or shop/web:1.0")
     })
+}
+
+/// The full name of an image, with the digest that it has now.
+fn full_name(
+    tenant: &Name,
+    repository: &Repository,
+    reference: &Reference,
+    digest: model::Digest,
+) -> String {
+    let tag = if reference.tag.is_empty() { String::new() } else { format!(":{}", reference.tag) };
+    format!("{tenant}/{repository}{tag}@{digest}")
 }
 
 impl<L: Ledger, D: Disk> Artifacts<L, D> {

@@ -166,7 +166,7 @@ impl Upstream {
     }
 
     /// Reads a document to its end.
-    async fn document(&self, mut response: Response) -> Result<Vec<u8>, UpstreamError> {
+    pub(super) async fn document(&self, mut response: Response) -> Result<Vec<u8>, UpstreamError> {
         let mut bytes = Vec::new();
         while let Some(part) =
             response.chunk().await.map_err(|error| failed(&self.place.registry, &error))?

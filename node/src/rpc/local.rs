@@ -48,7 +48,7 @@ impl LocalPort {
             sessions: Arc::new(move || held.count()),
             parts: sessions.parts(),
         };
-        let routes = client_routes(context, raft_group, inspect, &sessions).prepare();
+        let routes = client_routes(context, raft_group, inspect, &sessions, None).prepare();
         let services = AccessLayer::new(context.clone()).layer(routes);
         let slots = context.config.server.client_connections_max.min(Semaphore::MAX_PERMITS);
         Self {

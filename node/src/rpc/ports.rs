@@ -8,6 +8,7 @@ use crate::{
     Config, NodeContext,
     access::{AccessLayer, Connection},
     artifacts::Artifacts as Images,
+    changes::{Changes, ImageSource},
     membership::raft_group::RaftGroup,
     service::{
         self, ResourceApi, agents::Agents, apply::Apply, bindings::RoleBindings,
@@ -64,8 +65,10 @@ pub(crate) fn client_routes<L: Ledger>(
     raft_group: &Arc<dyn RaftGroup>,
     inspect: Inspect<L>,
     sessions: &Sessions<L>,
+    images: Option<Arc<dyn ImageSource>>,
 ) -> Routes {
     let resources = ResourceApi::new(context.clone());
+    let changes = Changes::new(context.clone(), images);
     macro_rules! mount {
         ($routes:expr, $($server:ident :: $kind:ident ( $service:expr )),+ $(,)?) => {
             $routes$(.add_service(
@@ -82,14 +85,14 @@ pub(crate) fn client_routes<L: Ledger>(
         clusters_server::ClustersServer(Clusters(resources.clone())),
         images_server::ImagesServer(images::Images(resources.clone())),
         packages_server::PackagesServer(Packages(resources.clone())),
-        deployments_server::DeploymentsServer(Deployments(resources.clone())),
+        deployments_server::DeploymentsServer(Deployments(resources.clone(), changes.clone())),
         jobs_server::JobsServer(Jobs(resources.clone())),
         objects_server::ObjectsServer(Objects(resources.clone())),
         secrets_server::SecretsServer(service::secrets::Secrets(resources.clone())),
         role_bindings_server::RoleBindingsServer(RoleBindings(resources.clone())),
         tokens_server::TokensServer(Tokens(resources.clone())),
         nodes_server::NodesServer(Nodes(resources.clone())),
-        apply_server::ApplyServer(Apply(resources.clone())),
+        apply_server::ApplyServer(Apply(resources.clone(), changes)),
         logs_server::LogsServer(Logs(sessions.clone())),
         exec_server::ExecServer(service::exec::Exec(sessions.clone())),
         watch_server::WatchServer(Watch::new(context.clone())),

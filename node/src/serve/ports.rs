@@ -63,8 +63,16 @@ pub(super) fn open_ports<F: Network, D: Disk>(
         connections_max: config.server.peer_connections_max,
         stop: peer_stop.clone(),
     };
-    let routes =
-        with_images(client_routes(context, raft_group, inspect.clone(), &sessions), images);
+    let routes = with_images(
+        client_routes(
+            context,
+            raft_group,
+            inspect.clone(),
+            &sessions,
+            Some(Arc::new(images.clone())),
+        ),
+        images,
+    );
     let client = serve_port::<_, F>(context, client.incoming, routes.clone(), client_port);
     let of_peers = with_copies(peer_routes(context, raft_group, inspect, &sessions), images);
     let peer = serve_port::<_, F>(context, peer.incoming, of_peers, peer_port);

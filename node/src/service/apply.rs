@@ -2,6 +2,7 @@
 //! `Apply` of its own service.
 
 use crate::{
+    changes::Changes,
     rpc::grpc_status,
     service::{ResourceApi, WriteOptions},
 };
@@ -11,10 +12,17 @@ use model::{Command, Revision};
 use tonic::{Request, Response, Status};
 
 /// The service.
-pub(crate) struct Apply<L: Ledger>(pub(crate) ResourceApi<L>);
+pub(crate) struct Apply<L: Ledger>(pub(crate) ResourceApi<L>, pub(crate) Changes<L>);
 
 #[tonic::async_trait]
 impl<L: Ledger> Service for Apply<L> {
+    async fn apply_manifests(
+        &self,
+        request: Request<v1::ApplyManifestsRequest>,
+    ) -> Result<Response<v1::ApplyResponse>, Status> {
+        self.1.apply_manifests(self.0.context.granted(request)?).await.map(Response::new)
+    }
+
     async fn apply(
         &self,
         request: Request<v1::ApplyRequest>,

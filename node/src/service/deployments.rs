@@ -1,6 +1,7 @@
 //! Deployments, their status by cluster, and rollback.
 
 use crate::{
+    changes::Changes,
     rpc::consistency::ReadRequest,
     rpc::page::{Page, PageRequest},
     service::{
@@ -21,7 +22,7 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 use tonic::{Request, Response, Status};
 
 /// The service.
-pub(crate) struct Deployments<L: Ledger>(pub(crate) ResourceApi<L>);
+pub(crate) struct Deployments<L: Ledger>(pub(crate) ResourceApi<L>, pub(crate) Changes<L>);
 
 #[tonic::async_trait]
 impl<L: Ledger> Service for Deployments<L> {
@@ -102,6 +103,20 @@ impl<L: Ledger> Service for Deployments<L> {
             .await
     }
 
+    async fn deploy(
+        &self,
+        request: Request<v1::DeployRequest>,
+    ) -> Result<Response<v1::ApplyResponse>, Status> {
+        self.1.deploy(self.0.context.granted_in_tenant(request).await?).await.map(Response::new)
+    }
+
+    async fn scale(
+        &self,
+        request: Request<v1::ScaleRequest>,
+    ) -> Result<Response<v1::ApplyResponse>, Status> {
+        self.1.scale(self.0.context.granted_in_tenant(request).await?).await.map(Response::new)
+    }
+
     async fn delete(
         &self,
         request: Request<v1::DeleteRequest>,
@@ -173,9 +188,9 @@ fn parts<'a>(
         }
         add_upcoming(&mut message.status, &upcoming.of(name, Some(cluster)), now);
         let is_ending = message.state == i32::from(v1::DeploymentState::Terminating);
-        let text = is_ending.then(|| state.remaining_jobs_text(&key)).flatten();
-        if let (Some(status), Some(text)) = (&mut message.status, text) {
-            status.text = text;
+        let remaining = is_ending.then(|| state.remaining_jobs(&key)).flatten();
+        if let (Some(status), Some(remaining)) = (&mut message.status, remaining) {
+            (status.text, status.waits_for_lost_hosts) = (remaining.text, remaining.has_lost_hosts);
         }
         (key, message)
     })))

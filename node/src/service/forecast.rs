@@ -7,7 +7,7 @@ use planner::{Forecast, JobChange};
 /// Clusters that are named.
 const CLUSTERS_NAMED: usize = 100;
 
-pub(super) fn to_proto(forecast: Forecast) -> v1::Forecast {
+pub(crate) fn to_proto(forecast: Forecast) -> v1::Forecast {
     let count = |change| forecast.counts.get(&change).copied().unwrap_or_default() as u64;
     let job = |job: &planner::JobForecast| v1::JobForecast {
         resource: api::resource::format(&Key::Job(job.key.clone())).unwrap_or_default(),
@@ -16,6 +16,7 @@ pub(super) fn to_proto(forecast: Forecast) -> v1::Forecast {
             JobChange::Stop => v1::JobChange::Stop,
             JobChange::Restart => v1::JobChange::Restart,
             JobChange::Move => v1::JobChange::Move,
+            JobChange::Stay => v1::JobChange::Stay,
         }
         .into(),
         host: job.host.as_ref().map(Name::to_string),
@@ -28,6 +29,7 @@ pub(super) fn to_proto(forecast: Forecast) -> v1::Forecast {
         stops: count(JobChange::Stop),
         restarts: count(JobChange::Restart),
         moves: count(JobChange::Move),
+        stays: count(JobChange::Stay),
         jobs: forecast.jobs.iter().map(job).collect(),
     }
 }

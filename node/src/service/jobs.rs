@@ -154,6 +154,7 @@ fn add_host_facts(state: &State, tenant: Option<&Name>, job: &mut v1::Job) {
         let endpoint = |(name, port): (&String, &u32)| (name.clone(), endpoint(address, *port));
         placement.endpoints = ports.map(endpoint).collect();
     }
+    job.set_phase(convert::job::phase_of(job));
 }
 
 /// Address and port, as programs take them.

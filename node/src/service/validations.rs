@@ -59,7 +59,7 @@ async fn decide<L: Ledger>(
         .map_err(|error| grpc_status::of_ledger(&error))?;
     match reply {
         Reply::Done { resource, changed } => {
-            Ok(v1::Outcome { resource, changed, revision: revision.0, forecast: None })
+            Ok(v1::Outcome { resource, changed, revision: revision.0, ..Default::default() })
         }
         _ => Err(Status::internal("the answer is of another kind")),
     }

@@ -105,9 +105,8 @@ impl<L: Ledger> Rest<L> {
         {
             call.set(&name, &text);
         }
-        let is_plain = |header| head.headers.get(header).is_some_and(|it| it == PLAIN);
         let body =
-            call.request(self.read(body).await?, is_plain(CONTENT_TYPE)).map_err(rejected)?;
+            call.request(self.read(body).await?, is_file(&head.headers)).map_err(rejected)?;
         // The caller has proved no key, so it cannot ask for a certificate.
         let peer = Peer {
             principal: Principal::Operator { name },
@@ -129,7 +128,8 @@ impl<L: Ledger> Rest<L> {
         let request = request.map_err(|error| Status::internal(error.to_string()))?;
         let Ok(response) = self.access.layer(self.routes.clone()).oneshot(request).await;
         check_status(response.headers())?;
-        let is_plain = is_plain(ACCEPT) && call.answers_bytes();
+        let is_plain =
+            head.headers.get(ACCEPT).is_some_and(|wanted| wanted == PLAIN) && call.answers_bytes();
         let (context, body) = (self.context.clone(), response.into_body());
         let mut messages =
             Messages { context, token, call, is_plain, body, buffer: BytesMut::new(), _caller };
@@ -151,7 +151,7 @@ impl<L: Ledger> Rest<L> {
             rejected(bad_field(
                 "body",
                 format!("the body cannot be read: {error}"),
-                "send at most 4 MiB at a time",
+                format!("send at most {} MiB at a time", REQUEST_BYTES_MAX >> 20),
             ))
         })
     }
@@ -199,6 +199,14 @@ impl<L: Ledger> Messages<L> {
         });
         StreamBody::new(frames).map_err(Into::into).boxed_unsync()
     }
+}
+
+/// Whether the body is a file for the field `data`, and not a request in JSON.
+fn is_file(headers: &HeaderMap) -> bool {
+    let header =
+        headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let media_type = header.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
+    [PLAIN, "application/yaml", "application/x-yaml", "text/yaml"].contains(&media_type.as_str())
 }
 
 fn check_status(headers: &HeaderMap) -> Result<(), Status> {

@@ -1,17 +1,26 @@
 //! Files that people write: documents for `muster apply`, settings, `client.json`, `node.json`.
 
 use super::{fleet, kind_of};
-use api::convert::draft;
+use api::{convert::draft, json::Schema};
 use cli::ClientFile;
 use model::Caller;
 use node::{Config, NodeFile};
-use std::path::Path;
+use std::{path::Path, sync::LazyLock};
 
 /// Reads documents like `muster apply`, and decides their commands.
 pub(super) fn documents(bytes: &[u8]) -> bool {
-    let Ok(text) = std::str::from_utf8(bytes) else { return false };
-    let Ok(sources) = cli::parse_manifests("file.yaml", text, "acme") else { return false };
-    let documents: Vec<_> = sources.iter().map(|source| source.document.clone()).collect();
+    static SCHEMA: LazyLock<Schema> =
+        LazyLock::new(|| Schema::load().expect("the schema is valid"));
+    let Ok(text) = manifest::text::decode(bytes) else { return false };
+    let files = [api::v1::ManifestFile { name: "file.yaml".to_owned(), text }];
+    let Ok(sources) = manifest::documents(&files) else { return false };
+    for source in &sources {
+        if let Err(errors) = source.patch(&SCHEMA, "acme", None) {
+            assert!(!errors.is_empty(), "a rejected patch has an error");
+        }
+    }
+    let documents = sources.iter().map(|source| source.draft(&SCHEMA, "acme"));
+    let Ok(documents) = documents.collect::<Result<Vec<_>, _>>() else { return false };
     for document in &documents {
         if let Ok(command) = draft::command(document.clone()) {
             let back = draft::document(&command).expect("a draft's command has a document");

@@ -128,15 +128,14 @@ fn texts(clusters: &[&Kubernetes]) -> Vec<String> {
 
 #[test]
 fn charts_reach_clusters_by_label() {
-    if !super::has_programs(&["helm", "kubectl", "skopeo", "busybox"]) {
+    if !prerequisites::require_programs(&["helm", "kubectl", "skopeo", "busybox"])
+        || !prerequisites::require(nix::unistd::Uid::effective().is_root(), "run as root")
+    {
         return;
     }
     let mut steps = Steps::begin("charts");
     let mut shop = Shop::start();
-    let Some([north, south, west]) = Kubernetes::start(shop.cluster.root()) else {
-        println!("skipped: this machine runs no Kubernetes");
-        return;
-    };
+    let [north, south, west] = Kubernetes::start(shop.cluster.root());
     for kubernetes in [&north, &south, &west] {
         kubernetes.trust(&shop.address, &shop.registry.certificates.join("ca.crt"));
     }

@@ -156,7 +156,7 @@ fn run_commands(cluster: &Cluster, steps: &mut Steps) {
 
 #[test]
 fn containers_are_pushed_deployed_updated_and_removed() {
-    if !super::has_programs(&["skopeo", "busybox", "tar"]) {
+    if !prerequisites::require_programs(&["skopeo", "busybox", "tar"]) {
         return;
     }
     let mut steps = Steps::begin("containers");
@@ -167,8 +167,8 @@ fn containers_are_pushed_deployed_updated_and_removed() {
     }
     run(&cluster, &["cluster", "create", "north", "--members", "h1,h2,h3"]).ok();
     let described = run(&cluster, &["describe", "host", "h1"]).ok();
-    if !described.contains("container: ") {
-        println!("skipped: this machine runs no containers: {described}");
+    let needs = format!("run on a host that can run containers: {}", described.replace('\n', " "));
+    if !prerequisites::require(described.contains("container: "), &needs) {
         return;
     }
     steps.done("three control nodes and three hosts");

@@ -174,7 +174,7 @@ const DEPLOY: &str = "east deploy shop@1.1 --selector shop=yes --env PORT=${clus
 
 #[test]
 fn only_a_certified_version_reaches_production() {
-    if !super::has_programs(&["skopeo", "busybox", "curl", "jq", "openssl"]) {
+    if !prerequisites::require_programs(&["skopeo", "busybox", "curl", "jq", "openssl"]) {
         return;
     }
     let mut steps = Steps::begin("release");

@@ -7,6 +7,7 @@ use super::{
 };
 use crate::BINARY;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use std::{fs, path::Path, process::Command};
 use tests::{Cluster, CommandOutput, Settings, until, until_some};
 
@@ -104,6 +105,16 @@ fn secrets_reach_their_jobs_only() {
     steps.done("the same value again, and a new key for the tenant, restart no job");
 
     set(&cluster, "two").ok();
+    let updated_sites = || {
+        let is_new =
+            |address: &str| fetch(address, "/").is_some_and(|(_, text)| text.contains("-two "));
+        let updated = endpoints(&cluster).into_iter().filter(|(_, address)| is_new(address));
+        updated.map(|(job, _)| job.contains("store-1")).collect::<BTreeSet<_>>().len()
+    };
+    let first = until_some("a site has the new value", 30, || {
+        Some(updated_sites()).filter(|sites| *sites > 0)
+    });
+    assert_eq!(first, 1, "the other site waits until the first one is stable");
     run(&cluster, &["rollout", "status", "shop", "--wait=90s"]).ok();
     assert!(all_answer(&cluster, "two"), "{:?}", answers(&cluster));
     steps.done("a changed value restarts its jobs, one site first");

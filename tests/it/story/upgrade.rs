@@ -1,4 +1,4 @@
-//! Data and programs of commit 7a9f804, the first that counts as released, keep working.
+//! Data and programs of the commits that count as released, 7a9f804 and 0f76ee7, keep working.
 
 mod rolling;
 mod stored;

@@ -244,8 +244,7 @@ fn next_of_deployment(it: &Value) -> Option<String> {
 }
 
 fn deletion_next(kind: &str, name: &str, status: &Value) -> String {
-    let waits = status["text"].as_str().is_some_and(|text| text.contains("out of contact"));
-    match waits {
+    match status["waits_for_lost_hosts"] == true {
         true => format!("`muster delete {kind} {name} --force` does not wait for these hosts"),
         false => "it is gone when its jobs have stopped".to_owned(),
     }

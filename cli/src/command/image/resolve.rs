@@ -1,24 +1,20 @@
-//! Names of images in registries, such as `web:1.0`, and the digests behind them.
+//! Turns names and paths of images into stored images, or into descriptors for a dry run.
 
-use crate::{command::Session, failure::Failure, render::say};
+use crate::{chart::Chart, command::Session, failure::Failure, registry::Registry, render::say};
 use api::v1;
+use std::path::Path;
 
-/// Whether a text names an image in a registry. A digest is no name.
+/// Whether a string names an image in a registry. A digest is not a name.
 pub(crate) fn is_name(text: &str) -> bool {
     !text.starts_with("sha256:") && artifact::Reference::read(text).is_ok()
 }
 
-/// Registers an image under the digest that its name has now. Returns the image and its whole name.
+/// Registers an image under the digest that its name has now.
 pub(crate) async fn resolve(
     session: &Session,
     tenant: &str,
     reference: &str,
-) -> Result<(v1::Image, String), Failure> {
-    if session.dry_run {
-        let message = format!("{reference} has to be registered first, which --dry-run cannot do");
-        let remedy = "name its digest from `muster get images`, or leave out --dry-run";
-        return Err(Failure::usage(message, remedy).at("dry_run"));
-    }
+) -> Result<v1::Image, Failure> {
     let request =
         v1::ResolveImageRequest { tenant: tenant.to_owned(), reference: reference.to_owned() };
     loop {
@@ -28,9 +24,32 @@ pub(crate) async fn resolve(
         });
         let found = call.await?;
         match found.image {
-            Some(image) => return Ok((image, found.name)),
+            Some(image) => {
+                say(&format!("{reference} is {}", found.name));
+                return Ok(image);
+            }
             None => say(&format!("fetching {reference}: {} MB", found.fetched_bytes / 1_000_000)),
         }
+    }
+}
+
+/// Pushes the application image, chart or Kubernetes resources at a path; with `preview` only describes them.
+/// `name` is for resources, which have none.
+pub(crate) async fn local(
+    session: &Session,
+    tenant: &str,
+    path: &Path,
+    name: Option<&str>,
+    preview: bool,
+) -> Result<v1::Image, Failure> {
+    match Chart::read(path, name)? {
+        Some(chart) if preview => chart.describe(),
+        Some(chart) => {
+            let reference = chart.push(&Registry::open(&session.client, tenant).await?).await?;
+            resolve(session, tenant, &reference).await
+        }
+        None if preview => super::descriptor(session, path),
+        None => super::push(session, tenant, path).await,
     }
 }
 

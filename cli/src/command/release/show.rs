@@ -53,20 +53,7 @@ fn name(release: &Value) -> String {
 }
 
 fn state(release: &Value) -> String {
-    let word = if release["retired"] == true {
-        "RETIRED"
-    } else if release["by_owner"] == "revoked" || release["by_tenant"] == "revoked" {
-        "REVOKED"
-    } else if release["uncertified"] == "" {
-        "CERTIFIED"
-    } else if release["unvalidated"] == "" {
-        "VALIDATED"
-    } else if items(&release["validations"]).iter().any(|it| it["state"] == "failure") {
-        "FAILED"
-    } else {
-        "VALIDATING"
-    };
-    word.to_owned()
+    word(&release["state"])
 }
 
 fn running(release: &Value) -> String {
@@ -95,7 +82,10 @@ fn waits_for(release: &Value) -> String {
     let is_open = |it: &&Value| !matches!(it["state"].as_str(), Some("success" | "later"));
     let open: Vec<_> = items(&release["validations"]).iter().filter(is_open).collect();
     match state(release).as_str() {
-        "VALIDATED" => word(&release["uncertified"]).replace("is not certified", "certification"),
+        "VALIDATED" => {
+            let tenants: Vec<_> = items(&release["missing_certifiers"]).iter().map(word).collect();
+            format!("certification by {}", tenants.join(" and by "))
+        }
         "VALIDATING" | "FAILED" if open.is_empty() => word(&release["unvalidated"]),
         "VALIDATING" | "FAILED" => {
             let named = open

@@ -270,6 +270,12 @@ async fn streams(path: &str, channel: Channel, new: &str) -> Result<(), Status> 
             let asked = v1::ApplyRequest { documents, ..Default::default() };
             ask!(channel, apply_client::ApplyClient.apply(asked))
         }
+        "/muster.v1.Apply/ApplyManifests" => {
+            let data =
+                format!("{{apiVersion: muster/v1, kind: Host, metadata: {{name: {new}}}}}").into();
+            let asked = v1::ApplyManifestsRequest { tenant, data, ..Default::default() };
+            ask!(channel, apply_client::ApplyClient.apply_manifests(asked))
+        }
         "/muster.v1.Watch/Watch" => {
             let asked = v1::WatchRequest { tenant, ..Default::default() };
             ask!(channel, watch_client::WatchClient.watch(asked))

@@ -159,7 +159,7 @@ impl SessionFixture {
             sessions: Arc::new(|| 0),
             parts: BTreeMap::new(),
         };
-        let routes = client_routes(&context, &raft_group, inspect, &sessions);
+        let routes = client_routes(&context, &raft_group, inspect, &sessions, None);
         let fixture = Self { context, network, bundles: Mutex::default() };
         let (peer_addr, client_addr) = ("node-1:7401".to_owned(), ADDR.to_owned());
         let id = NodeId(1);

@@ -22,8 +22,8 @@ fn tool(verb: &str, folder: &Path, more: &[&str]) -> bool {
 }
 
 impl Kubernetes {
-    /// Starts clusters side by side; `None` if this machine runs none.
-    pub(super) fn start<const N: usize>(root: &Path) -> Option<[Self; N]> {
+    /// Starts clusters side by side.
+    pub(super) fn start<const N: usize>(root: &Path) -> [Self; N] {
         let all: [Self; N] = std::array::from_fn(|at| Self { folder: root.join(format!("k{at}")) });
         let up = |it: &Self| tool("up", &it.folder, &[]);
         // The first one fetches programs that are missing.
@@ -33,7 +33,8 @@ impl Kubernetes {
                     all[1..].iter().map(|it| scope.spawn(move || up(it))).collect();
                 others.into_iter().all(|it| it.join().unwrap())
             });
-        are_up.then_some(all)
+        assert!(are_up, "a Kubernetes cluster did not start");
+        all
     }
 
     pub(super) fn kubeconfig(&self) -> PathBuf {
@@ -59,16 +60,21 @@ impl Kubernetes {
         self.reach(registry);
     }
 
-    /// The output of a program that speaks to this cluster.
+    /// The output of a program that speaks to this cluster. It must succeed.
     pub(super) fn ask(&self, program: &str, arguments: &[&str]) -> String {
         let mut command = Command::new(program);
         let output = command.args(arguments).env("KUBECONFIG", self.kubeconfig()).output().unwrap();
+        let errors = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{program} {arguments:?}: {errors}");
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
     /// A field of an object; empty if it is not there.
     pub(super) fn field(&self, object: &str, path: &str) -> String {
-        self.ask("kubectl", &["get", object, "-o", &format!("jsonpath={{{path}}}")])
+        self.ask(
+            "kubectl",
+            &["get", object, "--ignore-not-found", "-o", &format!("jsonpath={{{path}}}")],
+        )
     }
 }
 

@@ -1,9 +1,7 @@
-//! A rolling upgrade from the program of commit 7a9f804, node by node, while clients write.
-//!
-//! `MUSTER_OLD_BINARY` names the old program, as `.ci/run` does where it has one. Without it the test is skipped.
+//! Rolling upgrades from the programs of earlier releases, node by node, while clients write.
 
 use super::super::Steps;
-use crate::{BINARY, acme_of, loss, runtime};
+use crate::{BINARY, acme_of, images, loss, runtime};
 use serde_json::Value;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,11 +14,13 @@ use tests::{
     Cluster, CommandOutput, Load, LoadSettings, Operator, Process, Settings, number, until,
 };
 
+const NEW_LEVEL: u64 = model::FEATURE_LEVEL_MAX as u64;
 const NODES: [usize; 3] = [0, 1, 2];
 /// They try again as a client with several addresses does.
 const CLIENTS: LoadSettings =
     LoadSettings { writers: 4, readers: 2, patience: Duration::from_secs(30), keep: true };
-/// A kind that only the new program knows, and takes once the feature level has risen.
+/// The feature level that introduced registries.
+const REGISTRY_LEVEL: u64 = 5;
 const REGISTRY: &str = "apiVersion: muster/v1\nkind: Registry\nmetadata: {name: main, tenant: acme}\n\
     spec: {address: registry.example.com}\n";
 
@@ -38,7 +38,7 @@ fn rules(cluster: &Cluster) -> (u64, Vec<u64>) {
     (level(&status["rules"]), members.iter().map(|member| level(&member["rules_max"])).collect())
 }
 
-/// Applies a registry with the new console, through one node.
+/// Applies a registry with the new CLI, through one node.
 fn apply_registry(cluster: &mut Cluster, node: usize) -> CommandOutput {
     let file = cluster.root().join("registry.yaml");
     fs::write(&file, REGISTRY).unwrap();
@@ -74,7 +74,7 @@ fn guards(cluster: &Cluster) -> Vec<BTreeMap<String, i32>> {
 impl Upgrade {
     fn write_more(&self) {
         let before = self.load.written();
-        until("writes go on", 60, || self.load.written() > before + 50);
+        until("writes continue", 60, || self.load.written() > before + 50);
     }
 
     fn compare_paused(&self) {
@@ -90,10 +90,8 @@ impl Upgrade {
         self.write_more();
         self.cluster.set_binary(binary.into());
         self.cluster.restart_node(node);
-        let is_new = binary == BINARY;
-        until("the node reports its level", 60, || {
-            (rules(&self.cluster).1[node] > self.old) == is_new
-        });
+        let level = if binary == BINARY { NEW_LEVEL } else { self.old };
+        until("the node reports its level", 60, || rules(&self.cluster).1[node] == level);
         self.write_more();
     }
 
@@ -150,16 +148,58 @@ impl Upgrade {
     }
 }
 
-#[test]
-fn old_nodes_and_agents_are_replaced_one_by_one_under_load() {
-    let Ok(old_binary) = std::env::var("MUSTER_OLD_BINARY") else {
-        println!("skipped: MUSTER_OLD_BINARY does not name a program of commit 7a9f804");
-        return;
+/// The old CLI deploys, applies and scales through new nodes, and the new one takes over what it left.
+fn use_both_clis(cluster: &mut Cluster, old_binary: &str) {
+    let image = |version| images::ticker(cluster.root(), version).display().to_string();
+    let (first, second, third) = (image("1.0.0"), image("1.1.0"), image("1.2.0"));
+    let mut run = |binary: &str, words: &str| {
+        cluster.set_binary(binary.into());
+        cluster.cli(&format!("-t acme {words}").split(' ').collect::<Vec<_>>()).ok()
     };
-    let mut steps = Steps::begin("upgrade");
+    run(
+        old_binary,
+        &format!("deploy {first} --name mixed --cluster north --on-disconnect replace --port 9000"),
+    );
+    assert!(run(BINARY, &format!("deploy {first} --name mixed")).contains("unchanged"));
+    run(BINARY, &format!("deploy {second} --name mixed --env A=1"));
+    run(old_binary, &format!("deploy {third} --name mixed"));
+    run(old_binary, "stop mixed");
+    let deployment: Value =
+        serde_json::from_str(&run(BINARY, "get deployment mixed -o json")).unwrap();
+    let spec = &deployment["spec"];
+    assert_eq!(
+        (&spec["stopped"], &spec["overrides"]["ticker"]["env"]["A"]),
+        (&true.into(), &"1".into())
+    );
+    let package = run(
+        old_binary,
+        &format!("get package ticker@{} -o yaml", spec["version"].as_str().unwrap()),
+    );
+    for kept in ["onDisconnect: replace", "tcp-9000: 9000", "version: 1.2.0"] {
+        assert!(package.contains(kept), "{kept}: {package}");
+    }
+    cluster.set_binary(BINARY.into());
+}
+
+#[test]
+fn nodes_and_agents_of_7a9f804_are_replaced_one_by_one_under_load() {
+    let Some(old_binary) = prerequisites::old_program("7a9f804") else { return };
+    upgrade_from(&old_binary, Steps::begin("upgrade from 7a9f804"));
+}
+
+#[test]
+fn nodes_and_agents_of_0f76ee7_are_replaced_one_by_one_under_load() {
+    let Some(old_binary) = prerequisites::old_program("0f76ee7") else { return };
+    let mut cluster = upgrade_from(&old_binary, Steps::begin("upgrade from 0f76ee7"));
+    let mut steps = Steps::begin("upgrade from 0f76ee7");
+    use_both_clis(&mut cluster, &old_binary);
+    steps.done("the old and the new CLI change one deployment in turn, and it keeps its settings");
+}
+
+fn upgrade_from(old_binary: &str, mut steps: Steps) -> Cluster {
     let mut settings = Settings::new(NODES.len());
     settings.env.insert("MUSTER_RAFT__HASH_CHECK_ENTRIES".into(), "16".into());
-    let cluster = acme_of(&old_binary, settings, 2);
+    let cluster = acme_of(old_binary, settings, 2);
     loss::deploy(&cluster, "keep", "keep_running");
     let runtime = runtime();
     let operator = runtime.block_on(async { Operator::open(&cluster) });
@@ -179,10 +219,17 @@ fn old_nodes_and_agents_are_replaced_one_by_one_under_load() {
     assert_eq!(rules(&upgrade.cluster).0, old, "the level rises with the last node");
     upgrade.compare_paused();
     steps.done("two of three nodes are new, all have the same state");
-    upgrade.replace_node(1, &old_binary);
+    upgrade.replace_node(1, old_binary);
     upgrade.compare_paused();
-    let rejected = apply_registry(&mut upgrade.cluster, 0);
-    assert!(rejected.code != 0 && rejected.stderr.contains("RULES_UNKNOWN"), "{rejected:?}");
+    if old < REGISTRY_LEVEL {
+        let rejected = apply_registry(&mut upgrade.cluster, 0);
+        assert!(rejected.code != 0 && rejected.stderr.contains("RULES_UNKNOWN"), "{rejected:?}");
+    }
+    let rejected = apply_registry(&mut upgrade.cluster, 2);
+    assert!(
+        rejected.code == 1 && rejected.stderr.contains("upgrade the control nodes"),
+        "{rejected:?}"
+    );
     steps.done("one of them goes back to the old program");
     upgrade.replace_node(1, BINARY);
     upgrade.replace_node(2, BINARY);
@@ -197,9 +244,11 @@ fn old_nodes_and_agents_are_replaced_one_by_one_under_load() {
     }
     upgrade.write_more();
     upgrade.compare_paused();
-    steps.done("all nodes are new, the feature level has risen");
-    upgrade.reject_old(&old_binary);
-    steps.done("the old program is rejected");
+    steps.done("all nodes are new, and the newest feature level is in force");
+    if old < NEW_LEVEL {
+        upgrade.reject_old(old_binary);
+        steps.done("the old program is rejected");
+    }
     loss::deploy(&upgrade.cluster, "more", "keep_running");
     upgrade.replace_agent(1, BINARY);
     let kept = |(now, then): (&BTreeMap<String, i32>, &BTreeMap<String, i32>)| {
@@ -219,4 +268,5 @@ fn old_nodes_and_agents_are_replaced_one_by_one_under_load() {
         assert!(!log.contains("differ in their state"), "node {}: {log}", node + 1);
     }
     steps.done("no write failed; the whole log replays to the same state");
+    cluster
 }

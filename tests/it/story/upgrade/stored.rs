@@ -1,4 +1,4 @@
-//! The folders and the backup that commit 7a9f804 stored open in the current program, whole.
+//! The folders and the backup that earlier releases stored open in the current program, whole.
 
 use super::super::Steps;
 use crate::BINARY;
@@ -12,11 +12,9 @@ use std::{
 };
 use tests::{CommandOutput, Faults, Process, until};
 
-const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/fixtures/7a9f804");
-const KINDS: [&str; 8] =
-    ["tenants", "hosts", "clusters", "images", "packages", "deployments", "jobs", "roles"];
-/// 2026-12-24, when the certificates of the stored data were valid.
-const THEN_S: u64 = 1_798_070_400;
+const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/fixtures");
+/// 2026-12-26, when the certificates and tokens of the stored data were valid.
+const THEN_S: u64 = 1_798_243_200;
 /// Fields that change when a cluster runs without its agents: times, contact and status. A restored
 /// cluster gives every agent its orders again.
 const CHANGING: [&str; 11] = [
@@ -53,21 +51,27 @@ fn differences(want: &Value, got: &Value, path: &str, found: &mut Vec<String>) {
     }
 }
 
-/// The console, with the first operator's identity of the old cluster.
+/// The CLI, with the first operator's identity of the old cluster.
 fn ask(place: &Path, faults: &Faults, server: &str, words: &[&str]) -> CommandOutput {
-    let mut console = Command::new(BINARY);
-    console.env("MUSTER_IDENTITY", place.join("dev/node-1/admin")).env("MUSTER_SERVER", server);
-    console.env("XDG_CONFIG_HOME", place).envs(faults.env(0, None)).args(["-t", "dev"]).args(words);
-    CommandOutput::of(&console.output().unwrap())
+    let mut cli = Command::new(BINARY);
+    cli.env("MUSTER_IDENTITY", place.join("dev/node-1/admin")).env("MUSTER_SERVER", server);
+    cli.env("XDG_CONFIG_HOME", place).envs(faults.env(0, None)).args(["-t", "dev"]).args(words);
+    CommandOutput::of(&cli.output().unwrap())
 }
 
 /// Every field of the stored output has the same value in what `server` answers.
-fn compare_all(place: &Path, faults: &Faults, server: &str) {
+fn compare_all(commit: &str, place: &Path, faults: &Faults, server: &str) {
     until("the old data is served", 60, || ask(place, faults, server, &["get", "hosts"]).code == 0);
-    for kind in KINDS {
-        let want = fs::read_to_string(format!("{FIXTURES}/want/{kind}.json")).unwrap();
-        let want: Value = serde_json::from_str(&want).unwrap();
-        let got = ask(place, faults, server, &["get", kind, "-o", "json"]).json();
+    for file in fs::read_dir(format!("{FIXTURES}/{commit}/want")).unwrap() {
+        let file = file.unwrap().path();
+        let kind = file.file_stem().unwrap().to_str().unwrap();
+        let want: Value = serde_json::from_slice(&fs::read(&file).unwrap()).unwrap();
+        let words: &[&str] = match kind {
+            "release" => &["release", "show", "till@1.0", "-o", "json"],
+            "statement" => &["release", "statement", "till@1.0"],
+            kind => &["get", kind, "-o", "json"],
+        };
+        let got = ask(place, faults, server, words).json();
         let mut found = Vec::new();
         differences(&want, &got, kind, &mut found);
         assert_eq!(found, Vec::<String>::new());
@@ -80,9 +84,66 @@ fn serve(place: &Path, faults: &Faults, node: &str, flags: &[&str]) -> Process {
     Process::start(node, &mut serve, &place.join(format!("{}.said", node.replace('/', "-"))))
 }
 
+/// The token is accepted, the secret is decrypted, and an agent keeps its volume and continues its jobs' data.
+fn use_secret_token_and_volume(place: &Path, faults: &Faults, server: &str) {
+    let value = place.join("password");
+    fs::write(&value, "s3same").unwrap();
+    let words = ["secret", "set", "db", "--from-file", &format!("password={}", value.display())];
+    let same = ask(place, faults, server, &words).ok();
+    assert!(same.contains("unchanged"), "{same}");
+
+    let token = fs::read_to_string(format!("{FIXTURES}/0f76ee7/api-token")).unwrap();
+    let web = fs::read_to_string(place.join("dev/node-1.web")).unwrap();
+    let mut curl = Command::new("curl");
+    curl.envs(faults.env(0, None)).args(["-fsS", "--oauth2-bearer", token.trim(), "--cacert"]);
+    curl.arg(place.join("dev/node-1/admin/ca.pem"))
+        .arg(format!("https://{web}/v1/tenants/dev/deployments/shop"));
+    assert_eq!(CommandOutput::of(&curl.output().unwrap()).json()["spec"]["package"], "shop");
+
+    let data = place.join("dev/edge-1/data/dev");
+    let (volume, count) =
+        ("shop/edge/web/2@70-2/volumes/data/seen", "ticker-exec/edge/ticker-exec/1@37-1/count");
+    let number =
+        || fs::read_to_string(data.join(count)).unwrap().trim().parse::<u64>().unwrap_or(0);
+    let (kept, counted) = (fs::read(data.join(volume)).unwrap(), number());
+    let mut agent = Command::new(BINARY);
+    agent.envs(faults.env(0, None)).args(["agent", "run", "--data"]).arg(place.join("dev/edge-1"));
+    let agent = Process::start("edge-1", &mut agent, &place.join("edge-1.said"));
+    let _jobs = StopJobs(place.join("dev/edge-1"), Some(agent));
+    until("an old job continues its count", 90, || number() > counted);
+    assert_eq!(fs::read(data.join(volume)).unwrap(), kept);
+}
+
+/// Stops an agent, and then the jobs in its folder.
+struct StopJobs(std::path::PathBuf, Option<Process>);
+
+impl Drop for StopJobs {
+    fn drop(&mut self) {
+        drop(self.1.take());
+        for (job, _) in agent::host::local::guard_pids(&self.0).unwrap_or_default() {
+            drop(agent::host::local::stop(&self.0, &job));
+        }
+    }
+}
+
 #[test]
-fn opens_the_folders_and_the_backup_of_the_first_release() {
-    let mut steps = Steps::begin("upgrade");
+fn opens_the_folders_and_the_backup_of_7a9f804() {
+    open("7a9f804", Steps::begin("data of 7a9f804"), |_, _, _, _| {});
+}
+
+#[test]
+fn opens_the_folders_and_the_backup_of_0f76ee7() {
+    if !prerequisites::require_programs(&["curl"]) {
+        return;
+    }
+    open("0f76ee7", Steps::begin("data of 0f76ee7"), |place, faults, server, steps| {
+        use_secret_token_and_volume(place, faults, server);
+        steps.done("the secret, the API token and an agent's folder with a volume work");
+    });
+}
+
+/// Opens the data of a commit, and calls `more` while its control nodes run.
+fn open(commit: &str, mut steps: Steps, more: impl FnOnce(&Path, &Faults, &str, &mut Steps)) {
     let Some(faults) = Faults::build(1) else { return };
     #[expect(clippy::disallowed_methods, reason = "the test sets the clock")]
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
@@ -90,17 +151,18 @@ fn opens_the_folders_and_the_backup_of_the_first_release() {
     let folder = tempfile::tempdir().unwrap();
     let place = folder.path();
     let mut tar = Command::new("tar");
-    tar.arg("-xzf").arg(format!("{FIXTURES}/nodes.tar.gz")).arg("-C").arg(place);
+    tar.arg("-xzf").arg(format!("{FIXTURES}/{commit}/nodes.tar.gz")).arg("-C").arg(place);
     assert!(tar.status().unwrap().success());
     let nodes: Vec<_> =
         (1..=3).map(|node| serve(place, &faults, &format!("dev/node-{node}"), &[])).collect();
     let server = fs::read_to_string(place.join("dev/node-1.client")).unwrap();
-    compare_all(place, &faults, &server);
-    drop(nodes);
+    compare_all(commit, place, &faults, &server);
     steps.done("three control nodes open their old folders, and every field has its value");
+    more(place, &faults, &server, &mut steps);
+    drop(nodes);
 
     let (backup, authority) = (
-        format!("{FIXTURES}/state.backup"),
+        format!("{FIXTURES}/{commit}/state.backup"),
         place.join("dev/node-1/identity").display().to_string(),
     );
     let flags = ["--restore", &backup, "--authority", &authority];
@@ -109,7 +171,7 @@ fn opens_the_folders_and_the_backup_of_the_first_release() {
     let addresses = || fs::read_to_string(place.join("restored/addr.json")).unwrap_or_default();
     until("the restored node serves", 60, || addresses().contains("client"));
     let addresses: Value = serde_json::from_str(&addresses()).unwrap();
-    compare_all(place, &faults, addresses["client"].as_str().unwrap());
+    compare_all(commit, place, &faults, addresses["client"].as_str().unwrap());
     steps.done("a new cluster begins from the old backup, and every field has its value");
 }
 
@@ -131,7 +193,7 @@ fn accepts_every_setting_of_the_first_release() {
     let place = tempfile::tempdir().unwrap();
     let data = place.path().join("data").display().to_string();
     for (verb, file) in [(&["serve"][..], "serve.toml"), (&["agent", "run"][..], "agent.toml")] {
-        let file = format!("{FIXTURES}/{file}");
+        let file = format!("{FIXTURES}/7a9f804/{file}");
         let mut program = Command::new(BINARY);
         program.args(verb).args(["--data", &data, "--config", &file, "--print-config"]);
         let answer = CommandOutput::of(&program.output().unwrap());

@@ -59,6 +59,22 @@ pub(super) async fn content(
             let asked = v1::ApplyDeploymentRequest { deployment, ..Default::default() };
             ask!(channel, deployments_client::DeploymentsClient.apply(asked))
         }
+        "/muster.v1.Deployments/Deploy" => {
+            let source = Some(v1::deploy_request::Source::Package("p1@1".to_owned()));
+            let (tenant, name) = ("acme".to_owned(), "d1".to_owned());
+            let asked = v1::DeployRequest { tenant, name, source, ..Default::default() };
+            ask!(channel, deployments_client::DeploymentsClient.deploy(asked))
+        }
+        "/muster.v1.Deployments/Scale" => {
+            let mut stateless = package("acme", new, digest(1));
+            if let model::Command::ApplyPackage { applications, .. } = &mut stateless {
+                applications[0].serving.copies = model::Copies::Stateless;
+            }
+            node.decide(stateless).await;
+            node.decide(deployment("acme", new, spec(new, "c1"))).await;
+            let asked = v1::ScaleRequest { resource, replicas: Some(3), ..Default::default() };
+            ask!(channel, deployments_client::DeploymentsClient.scale(asked))
+        }
         "/muster.v1.Deployments/Delete" => {
             node.decide(deployment("acme", new, spec("p1", "c1"))).await;
             ask!(channel, deployments_client::DeploymentsClient.delete(delete(resource)))

@@ -1,0 +1,146 @@
+//! The flags of `muster deploy` that change how an image's program is started.
+
+use crate::failure::Failure;
+use api::v1;
+use std::collections::BTreeMap;
+
+/// Changes of an application's settings. Empty ones change nothing.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub(super) struct SettingsFlags {
+    /// Port instead of those that the image exposes, such as 8080, http=8080 or http=auto; repeat for more
+    #[arg(long = "port", value_name = "[NAME=]PORT")]
+    ports: Vec<String>,
+    /// Folder of the job's data, or of the host, for a container; repeat for more
+    #[arg(long = "volume", value_name = "[HOST_PATH:]PATH[:ro]")]
+    volumes: Vec<String>,
+    /// Device of the host for a container, such as /dev/ttyUSB0; repeat for more
+    #[arg(long = "device", value_name = "PATH")]
+    devices: Vec<String>,
+    /// Program to run in a container instead of the image's
+    #[arg(long, value_name = "PROGRAM")]
+    command: Option<String>,
+    /// User in a container, as USER or USER:GROUP
+    #[arg(long)]
+    user: Option<String>,
+    /// Working directory in a container
+    #[arg(long, value_name = "PATH")]
+    workdir: Option<String>,
+    /// File with values for a Helm chart; repeat for more, and later files win
+    #[arg(long = "values", value_name = "FILE", value_parser = values)]
+    values: Vec<String>,
+    /// Value for a Helm chart, such as image.tag=1.2; repeat for more
+    #[arg(long = "set", value_name = "PATH=VALUE", value_parser = crate::parse::pair)]
+    set: Vec<(String, String)>,
+    /// Kubernetes namespace for a Helm chart [default: default]
+    #[arg(long)]
+    namespace: Option<String>,
+    /// Install a Helm chart again when its objects are changed on the cluster
+    #[arg(long)]
+    correct_drift: bool,
+    /// Arguments of the program, after --
+    #[arg(last = true, value_name = "ARGUMENT")]
+    args: Vec<String>,
+}
+
+impl SettingsFlags {
+    pub(super) fn to_proto(&self) -> Result<v1::ApplicationSettings, Failure> {
+        let mut ports = BTreeMap::new();
+        for text in &self.ports {
+            let (name, number) = port(text)?;
+            if ports.insert(name, number).is_some() {
+                let message = format!("--port {text}: another port has this name");
+                return Err(Failure::usage(message, "give each port its own name").at("port"));
+            }
+        }
+        Ok(v1::ApplicationSettings {
+            on_disconnect: 0,
+            ports,
+            volumes: self.volumes.iter().map(|text| volume(text)).collect::<Result<_, _>>()?,
+            devices: self.devices.clone(),
+            command: self.command.clone(),
+            args: self.args.clone(),
+            user: self.user.clone(),
+            working_dir: self.workdir.clone(),
+            values: self.values.clone(),
+            set: self.set.iter().cloned().collect(),
+            namespace: self.namespace.clone(),
+            correct_drift: self.correct_drift,
+        })
+    }
+}
+
+/// The contents of a values file.
+fn values(path: &str) -> Result<String, String> {
+    let bytes = std::fs::read(path).map_err(|error| error.to_string())?;
+    let text =
+        manifest::text::decode(&bytes).map_err(|line| format!("line {line} is not valid UTF-8"))?;
+    manifest::yaml::check_values(&text).map_err(|error| error.to_string())?;
+    Ok(text)
+}
+
+/// Reads `8080`, `http=8080` or `http=auto`.
+fn port(text: &str) -> Result<(String, u32), Failure> {
+    let (name, number) = match text.split_once('=') {
+        Some((name, number)) => (name.to_owned(), number),
+        None => (format!("tcp-{text}"), text),
+    };
+    let number = match number {
+        "auto" => Some(0),
+        number => number.parse::<u16>().ok().filter(|number| *number > 0).map(u32::from),
+    };
+    number.map(|number| (name, number)).ok_or_else(|| {
+        let remedy = "write a number from 1 to 65535, NAME=NUMBER or NAME=auto";
+        Failure::usage(format!("--port {text} is not a valid port"), remedy).at("port")
+    })
+}
+
+/// Reads `[HOST_PATH:]PATH[:ro]`. The cluster checks the paths.
+fn volume(text: &str) -> Result<v1::Volume, Failure> {
+    let mut parts: Vec<&str> = text.split(':').collect();
+    let read_only = parts.last() == Some(&"ro");
+    if parts.len() > 1 && ["ro", "rw", "z", "Z"].contains(&parts[parts.len() - 1]) {
+        parts.pop();
+    }
+    let (host_path, path) = match parts[..] {
+        [path] => ("", path),
+        [host_path, path] => (host_path, path),
+        _ => {
+            let remedy = "write PATH, HOST_PATH:PATH or HOST_PATH:PATH:ro";
+            let message = format!("--volume {text} is not a valid volume");
+            return Err(Failure::usage(message, remedy).at("volume"));
+        }
+    };
+    Ok(v1::Volume { path: path.to_owned(), host_path: host_path.to_owned(), read_only })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ports_and_volumes_are_read_as_docker_writes_them() {
+        let texts = |list: &[&str]| list.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>();
+        let flags = SettingsFlags {
+            ports: texts(&["8080", "admin=auto"]),
+            volumes: texts(&["/data", "/srv/media:/media:ro"]),
+            ..SettingsFlags::default()
+        };
+        let settings = flags.to_proto().unwrap();
+        let ports = [("admin".to_owned(), 0), ("tcp-8080".to_owned(), 8_080)];
+        assert_eq!(settings.ports, BTreeMap::from(ports));
+        let volume = |path: &str, host_path: &str, read_only| v1::Volume {
+            path: path.to_owned(),
+            host_path: host_path.to_owned(),
+            read_only,
+        };
+        assert_eq!(
+            settings.volumes,
+            [volume("/data", "", false), volume("/media", "/srv/media", true)]
+        );
+        for bad in ["http", "0", "http=70000"] {
+            assert!(port(bad).is_err(), "{bad}");
+        }
+        assert_eq!(super::volume("/srv:/data:Z").unwrap().path, "/data");
+        assert!(super::volume("/a:/b:/c").is_err());
+    }
+}

@@ -1,0 +1,86 @@
+//! Changes some fields of a resource. The control node merges the patch with the present resource.
+
+use crate::{
+    command::{Session, apply},
+    failure::Failure,
+    resource_kind::ResourceKind,
+};
+use api::v1::{self, ApplyMode};
+use serde_json::{Value, json};
+
+/// The fields to change of one resource.
+pub(super) struct Patch {
+    kind: ResourceKind,
+    name: String,
+    manifest: Value,
+}
+
+impl Patch {
+    pub(super) fn new(kind: ResourceKind, name: &str) -> Self {
+        // Answers name resources like `deployment/shop`.
+        let name =
+            name.strip_prefix(kind.word()).and_then(|rest| rest.strip_prefix('/')).unwrap_or(name);
+        let kind_name = kind.manifest_kind().map(manifest::Kind::name);
+        let manifest =
+            json!({ "apiVersion": "muster/v1", "kind": kind_name, "metadata": { "name": name } });
+        Self { kind, name: name.to_owned(), manifest }
+    }
+
+    /// Sets a field of `spec`, if there is a value.
+    pub(super) fn set(mut self, field: &str, value: Option<impl Into<Value>>) -> Self {
+        if let Some(value) = value {
+            self.manifest["spec"][field] = value.into();
+        }
+        self
+    }
+
+    /// Sets labels, and removes those whose value is null.
+    pub(super) fn labels<V: Clone + Into<Value>>(mut self, labels: &[(String, V)]) -> Self {
+        for (key, value) in labels {
+            self.manifest["metadata"]["labels"][key] = value.clone().into();
+        }
+        self
+    }
+
+    /// Removes the fields of `--unset`: those of `spec` in `known`, and `label.KEY`.
+    pub(super) fn unset(mut self, fields: &[String], known: &[&str]) -> Result<Self, Failure> {
+        for field in fields {
+            self = match field.strip_prefix("label.") {
+                Some(key) => self.labels(&[(key.to_owned(), Value::Null)]),
+                None if known.contains(&field.as_str()) => self.set(field, Some(Value::Null)),
+                None => {
+                    let message = format!("--unset {field} is not a field that can be removed");
+                    let remedy = format!("write {} or label.KEY", known.join(", "));
+                    return Err(Failure::usage(message, &remedy).at("unset"));
+                }
+            };
+        }
+        Ok(self)
+    }
+
+    /// Changes the resource, which must exist.
+    pub(super) async fn update(self, session: &Session) -> Result<(), Failure> {
+        match self.send(session, ApplyMode::Patch).await {
+            Err(failure) if failure.field == "metadata.name" => {
+                Err(self.kind.with_suggestion(&session.client, &self.name, failure).await)
+            }
+            done => done,
+        }
+    }
+
+    /// Changes the resource, or creates it.
+    pub(super) async fn create_or_update(self, session: &Session) -> Result<(), Failure> {
+        self.send(session, ApplyMode::PatchOrCreate).await
+    }
+
+    async fn send(&self, session: &Session, mode: ApplyMode) -> Result<(), Failure> {
+        let tenant =
+            if self.kind.has_tenant() { session.client.tenant().await? } else { String::new() };
+        let files = vec![v1::ManifestFile { name: String::new(), text: self.manifest.to_string() }];
+        let request =
+            v1::ApplyManifestsRequest { tenant, files, mode: mode.into(), ..Default::default() };
+        let response =
+            apply::send_manifests(session, request).await.map_err(Failure::without_location)?;
+        apply::print(session, &response)
+    }
+}

@@ -1,0 +1,143 @@
+//! Reads the files of manifests.
+
+use crate::failure::Failure;
+use api::{json::Schema, v1};
+use manifest::{Document, text::decode};
+use std::{
+    fs,
+    io::Read,
+    path::{Path, PathBuf},
+};
+
+/// Largest file read, in bytes.
+const FILE_BYTES_MAX: u64 = 8 << 20;
+
+/// The manifests of a file, of standard input (`-`), or of the `.yaml`, `.yml` and `.json` files of a folder in
+/// the order of their names.
+pub(crate) struct ManifestFiles {
+    pub(crate) files: Vec<v1::ManifestFile>,
+    pub(crate) documents: Vec<Document>,
+    /// The default tenant; empty if no manifest needs one.
+    pub(crate) tenant: String,
+}
+
+impl ManifestFiles {
+    /// Reads the files. Calls `tenant` if a manifest needs a tenant and names none.
+    pub(crate) async fn read(
+        path: &Path,
+        tenant: impl AsyncFnOnce() -> Result<String, Failure>,
+    ) -> Result<Self, Failure> {
+        let files = texts(path)?.into_iter().map(|(name, text)| v1::ManifestFile { name, text });
+        let files: Vec<_> = files.collect();
+        let documents = manifest::documents(&files).map_err(|rejection| {
+            let message = format!("{}: {}", path.display(), rejection.message);
+            Failure::usage(message, &rejection.remedy).at("file")
+        })?;
+        let needs_tenant = documents.iter().any(Document::needs_tenant);
+        let tenant = if needs_tenant { tenant().await? } else { String::new() };
+        Ok(Self { files, documents, tenant })
+    }
+
+    /// The drafts of all manifests, for commands that do not apply them.
+    pub(crate) fn drafts(&self, schema: &Schema) -> Result<Vec<v1::Document>, Failure> {
+        let (mut drafts, mut errors) = (Vec::new(), Vec::new());
+        for document in &self.documents {
+            match document.draft(schema, &self.tenant) {
+                Ok(draft) => drafts.push(draft),
+                Err(found) => errors.extend(found),
+            }
+        }
+        if errors.is_empty() {
+            return Ok(drafts);
+        }
+        Err(Failure::from_status(&api::status::manifest_errors::status(errors, None)))
+    }
+}
+
+/// The texts of these files, with their names.
+pub(crate) fn texts(path: &Path) -> Result<Vec<(String, String)>, Failure> {
+    let read = |file: PathBuf| Ok((file.display().to_string(), read_text(&file)?));
+    files(path)?.into_iter().map(read).collect()
+}
+
+fn files(path: &Path) -> Result<Vec<PathBuf>, Failure> {
+    if !path.is_dir() {
+        return Ok(vec![path.to_owned()]);
+    }
+    let unreadable = |error: std::io::Error| {
+        let message = format!("{} cannot be read: {error}", path.display());
+        Failure::usage(message, "check that the folder exists and its permissions")
+    };
+    let mut files = Vec::new();
+    for entry in fs::read_dir(path).map_err(unreadable)? {
+        let file = entry.map_err(unreadable)?.path();
+        let end = file.extension().and_then(|end| end.to_str()).unwrap_or_default();
+        if file.is_file() && matches!(end, "yaml" | "yml" | "json") {
+            files.push(file);
+        }
+    }
+    files.sort();
+    Ok(files)
+}
+
+fn read_text(file: &Path) -> Result<String, Failure> {
+    let mut bytes = Vec::new();
+    let read = if file == Path::new("-") {
+        std::io::stdin().lock().take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)
+    } else {
+        fs::File::open(file).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
+    };
+    let failed = |why: String| {
+        let message = format!("{} cannot be read: {why}", file.display());
+        Failure::usage(message, "name a text file of at most 8 MiB").at("file")
+    };
+    read.map_err(|error| match error.kind() {
+        std::io::ErrorKind::NotFound => failed("the file does not exist".into())
+            .with_remedy("name a file or folder, or - for standard input"),
+        _ => failed(error.to_string()),
+    })?;
+    if bytes.len() as u64 > FILE_BYTES_MAX {
+        return Err(failed("the file is larger than 8 MiB".into()));
+    }
+    decode(&bytes).map_err(|line| {
+        failed(format!("line {line} is not valid UTF-8")).with_remedy("save the file as UTF-8")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::failure::exit;
+
+    fn file(text: &str) -> tempfile::NamedTempFile {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(file.path(), text).unwrap();
+        file
+    }
+
+    #[tokio::test]
+    async fn tenant_is_looked_up_only_for_manifests_without_one() {
+        let missing = || Failure::of(exit::ERROR, "NO_LEADER", "none".into(), "wait");
+        for (text, asks) in [
+            ("kind: Tenant\nmetadata: {name: t}", false),
+            ("kind: Cluster\nmetadata: {name: c, tenant: t}", false),
+            ("kind: Cluster\nmetadata: {name: c}", true),
+        ] {
+            let file = file(&format!("apiVersion: muster/v1\n{text}\n"));
+            let found = ManifestFiles::read(file.path(), async || Err(missing())).await;
+            assert_eq!(found.err(), asks.then(missing), "{text}");
+        }
+    }
+
+    #[tokio::test]
+    async fn at_most_500_manifests_are_read() {
+        let read = async |number| {
+            let file = file(&"---\nkind: Tenant\n".repeat(number));
+            ManifestFiles::read(file.path(), async || Ok("acme".to_owned())).await
+        };
+        assert_eq!(read(500).await.unwrap().documents.len(), 500);
+        let rejected = read(501).await.err().unwrap();
+        assert_eq!((rejected.exit, rejected.field.as_str()), (exit::USAGE, "file"));
+        assert!(rejected.remedy.contains("500"), "{}", rejected.remedy);
+    }
+}

@@ -1,0 +1,268 @@
+//! `Deployments.Deploy` and `Scale`: the changes that turn the present deployment into the requested one.
+
+mod application;
+mod package;
+
+use crate::{Change, Kind, Present, Target};
+use api::{
+    convert,
+    json::Schema,
+    reason::{INVALID_OPTION, bad_field},
+    v1::{self, document::Draft},
+};
+use model::{Key, Name, Rejection, State, rejection::Code};
+use std::collections::BTreeMap;
+
+/// The thing to deploy.
+#[derive(Clone, Debug)]
+pub enum Source {
+    /// The application that an image describes.
+    Image(Box<v1::Application>),
+    /// Name and version of a stored package.
+    Package(Name, String),
+}
+
+/// Names for `unset` of fields of the deployment, beside `env.NAME` and `label.KEY`.
+const UNSETTABLE: [&str; 3] = ["cpu", "memory", "max-unavailable"];
+
+fn invalid(field: &str, message: impl std::fmt::Display, remedy: impl Into<String>) -> Rejection {
+    Rejection { code: INVALID_OPTION.to_owned(), ..bad_field(field, message, remedy) }
+}
+
+fn name_in(field: &str, text: &str) -> Result<Name, Rejection> {
+    crate::read::name(text).map_err(|remedy| {
+        invalid(field, format!("{} is not a valid name", crate::path::quoted(text)), remedy)
+    })?;
+    Name::new(text).map_err(|bad| invalid(field, bad, "correct the name"))
+}
+
+impl Source {
+    /// Parses `NAME@VERSION`.
+    ///
+    /// # Errors
+    /// `INVALID_OPTION` for another form.
+    pub fn package(text: &str) -> Result<Self, Rejection> {
+        let missing =
+            || invalid("package", "the version of the package is missing", "write NAME@VERSION");
+        let (name, version) = text.split_once('@').ok_or_else(missing)?;
+        Ok(Self::Package(name_in("package", name)?, version.to_owned()))
+    }
+}
+
+/// Rejects options that are invalid in every state, before an image is fetched for them.
+///
+/// # Errors
+/// `INVALID_OPTION`.
+pub fn check(request: &v1::DeployRequest) -> Result<(), Rejection> {
+    let is_setting = |field: &String| application::SETTINGS.contains(&field.as_str());
+    let is_known = |field: &&String| {
+        field.starts_with("env.")
+            || field.starts_with("label.")
+            || UNSETTABLE.contains(&field.as_str())
+            || is_setting(field)
+    };
+    if let Some(field) = request.unset.iter().find(|field| !is_known(field)) {
+        let message = format!("{} is not a field that can be removed", crate::path::quoted(field));
+        let remedy = format!(
+            "write env.NAME, label.KEY, {}, {}",
+            UNSETTABLE.join(", "),
+            application::SETTINGS.join(", ")
+        );
+        return Err(invalid("unset", message, remedy));
+    }
+    let settings = request.settings.clone().unwrap_or_default();
+    if let Some(v1::deploy_request::Source::Package(package)) = &request.source
+        && (settings != v1::ApplicationSettings::default() || request.unset.iter().any(is_setting))
+    {
+        let message = format!("the settings of the applications of {package} are fixed");
+        let remedy = "apply another version of the package with these settings: docs/manifests.md";
+        return Err(invalid("settings", message, remedy));
+    }
+    application::check(&settings)
+}
+
+/// The changes of a `Deploy`: a package version if one is generated, then the deployment.
+///
+/// # Errors
+/// `INVALID_OPTION`, or `UNKNOWN_PACKAGE`.
+pub fn deploy(
+    schema: &Schema,
+    state: &State,
+    request: &v1::DeployRequest,
+    source: &Source,
+) -> Result<Vec<Change>, Rejection> {
+    let tenant = name_in("tenant", &request.tenant)?;
+    let name = match (request.name.as_str(), source) {
+        ("", Source::Image(application)) => name_in("name", &application.name)?,
+        ("", Source::Package(name, _)) => name.clone(),
+        (name, _) => name_in("name", name)?,
+    };
+    let mut draft = deployment_draft(state, &tenant, &name);
+    let mut spec = draft.spec.take().unwrap_or_default();
+    let mut changes = Vec::new();
+    let (package, selected) = match source {
+        Source::Package(name, version) => {
+            let package = stored(state, &tenant, name.as_str(), version).ok_or_else(|| {
+                Code::UnknownPackage
+                    .reject(format!("there is no package {name} {version}"))
+                    .at("package")
+            })?;
+            let selected =
+                (!request.app.is_empty()).then(|| position_of(&package, &request.app, "app"));
+            (package, selected.transpose()?)
+        }
+        Source::Image(image) => {
+            let current = stored(state, &tenant, &spec.package, &spec.version);
+            let built = package::with_image(state, &tenant, current.as_ref(), image, request)?;
+            changes.extend(built.change(schema, state, current.as_ref()));
+            (built.package, Some(built.position))
+        }
+    };
+    spec.package = package.meta.clone().unwrap_or_default().name;
+    spec.version.clone_from(&package.version);
+    // Overrides of applications that the package no longer has would be rejected.
+    spec.overrides.retain(|name, _| package.applications.iter().any(|known| known.name == *name));
+    for (position, application) in package.applications.iter().enumerate() {
+        if selected.is_none_or(|selected| selected == position) {
+            change_override(&mut spec.overrides, application, request);
+        }
+    }
+    spec.targets = request.targets.clone().or(spec.targets);
+    if spec.targets.is_none() {
+        let remedy = "name clusters with --cluster NAME, or their labels with --selector K=V; \
+                      `muster cluster list -o wide` shows both";
+        return Err(invalid("targets", "no cluster is named", remedy));
+    }
+    let strategy =
+        spec.strategy.get_or_insert(v1::Strategy { max_unavailable: 1, ..Default::default() });
+    let reset = request.unset.iter().any(|field| field == "max-unavailable").then_some(1);
+    strategy.max_unavailable =
+        reset.or(request.max_unavailable).unwrap_or(strategy.max_unavailable);
+    for key in request.unset.iter().filter_map(|field| field.strip_prefix("label.")) {
+        draft.labels.remove(key);
+    }
+    changes.push(deployment_change(
+        schema,
+        state,
+        v1::DeploymentDraft { spec: Some(spec), ..draft },
+    ));
+    Ok(changes)
+}
+
+/// The change of a `Scale`.
+///
+/// # Errors
+/// `INVALID_OPTION`, or `UNKNOWN_DEPLOYMENT`.
+pub fn scale(
+    schema: &Schema,
+    state: &State,
+    request: &v1::ScaleRequest,
+) -> Result<Change, Rejection> {
+    let Key::Deployment(tenant, name) = api::resource::parse("resource", &request.resource)? else {
+        return Err(api::resource::other_kind("resource", v1::Kind::Deployment));
+    };
+    let mut draft = deployment_draft(state, &tenant, &name);
+    let unknown =
+        || Code::UnknownDeployment.reject(format!("there is no deployment {name}")).at("resource");
+    let spec = draft.spec.as_mut().ok_or_else(unknown)?;
+    let package = stored(state, &tenant, &spec.package, &spec.version).ok_or_else(unknown)?;
+    let mut wanted = request.applications.clone();
+    match (request.replicas, package.applications.as_slice()) {
+        (Some(replicas), [only]) => _ = wanted.entry(only.name.clone()).or_insert(replicas),
+        (Some(_), _) => {
+            let remedy = format!("write APPLICATION=NUMBER, with one of {}", names(&package));
+            return Err(invalid("replicas", "the deployment has several applications", remedy));
+        }
+        (None, _) if wanted.is_empty() => {
+            return Err(invalid("replicas", "no number is given", "set replicas or applications"));
+        }
+        (None, _) => {}
+    }
+    for (name, replicas) in wanted {
+        if !package.applications[position_of(&package, &name, "replicas")?].stateless {
+            let message =
+                format!("application {name} is not stateless, so its number of replicas is fixed");
+            let remedy = "mark it as `stateless` in a new version, if its replicas need no data of their own";
+            return Err(invalid("replicas", message, remedy));
+        }
+        spec.overrides.entry(name).or_default().num_partitions = Some(replicas);
+    }
+    Ok(deployment_change(schema, state, draft))
+}
+
+/// The present deployment as a guarded draft; without a spec if it does not exist.
+fn deployment_draft(state: &State, tenant: &Name, name: &Name) -> v1::DeploymentDraft {
+    let present =
+        state.deployment(tenant, name).map(|row| convert::deployment::to_proto(tenant, row));
+    let v1::Deployment { meta, spec, .. } = present.unwrap_or_default();
+    let v1::Meta { labels, annotations, revision, .. } = meta.unwrap_or_default();
+    let resource = format!("tenants/{tenant}/deployments/{name}");
+    v1::DeploymentDraft { resource, labels, annotations, if_revision: Some(revision), spec }
+}
+
+fn deployment_change(schema: &Schema, state: &State, draft: v1::DeploymentDraft) -> Change {
+    let target = Target { kind: Kind::Deployment, resource: draft.resource.clone() };
+    let present = Present::read(schema, state, &target);
+    Change::new(schema, present.as_ref(), v1::Document { draft: Some(Draft::Deployment(draft)) })
+}
+
+fn stored(state: &State, tenant: &Name, name: &str, version: &str) -> Option<v1::Package> {
+    let row = state.packages.get(&(tenant.clone(), Name::new(name).ok()?, version.to_owned()))?;
+    Some(convert::package::to_proto(tenant, row))
+}
+
+fn names(package: &v1::Package) -> String {
+    package
+        .applications
+        .iter()
+        .map(|application| application.name.as_str())
+        .collect::<Vec<_>>()
+        .join(", ")
+}
+
+fn position_of(package: &v1::Package, name: &str, field: &str) -> Result<usize, Rejection> {
+    package.applications.iter().position(|application| application.name == name).ok_or_else(|| {
+        let message = format!("the deployment has no application {}", crate::path::quoted(name));
+        invalid(field, message, format!("name one of {}", names(package)))
+    })
+}
+
+fn change_override(
+    overrides: &mut BTreeMap<String, v1::Override>,
+    application: &v1::Application,
+    request: &v1::DeployRequest,
+) {
+    let before = overrides.get(&application.name).cloned().unwrap_or_default();
+    let mut after = before.clone();
+    after.env.extend(request.env.clone());
+    for variable in request.unset.iter().filter_map(|field| field.strip_prefix("env.")) {
+        after.env.remove(variable);
+    }
+    after.num_partitions = request.partitions.or(after.num_partitions);
+    // An override has both limits, so the one that is left out keeps its value.
+    let own = application.limits.unwrap_or_default();
+    let reset =
+        |name: &str, own: u64| request.unset.iter().any(|field| field == name).then_some(own);
+    let (cpu, memory) = (reset("cpu", own.cpu_millis), reset("memory", own.memory_bytes));
+    let is_reset = cpu.or(memory).is_some();
+    let (cpu, memory) = (cpu.or(request.cpu_millis), memory.or(request.memory_bytes));
+    if cpu.or(memory).is_some() {
+        let present = after.limits.unwrap_or(own);
+        let limits = v1::Resources {
+            cpu_millis: cpu.unwrap_or(present.cpu_millis),
+            memory_bytes: memory.unwrap_or(present.memory_bytes),
+        };
+        after.limits = Some(limits).filter(|limits| !is_reset || *limits != own);
+    }
+    if after == before {
+        return;
+    }
+    if after == v1::Override::default() {
+        overrides.remove(&application.name);
+    } else {
+        overrides.insert(application.name.clone(), after);
+    }
+}
+
+#[cfg(test)]
+mod tests;

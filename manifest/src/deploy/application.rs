@@ -1,0 +1,215 @@
+//! Changes one application: its image, and the settings of a request.
+
+use super::invalid;
+use api::v1;
+use model::Rejection;
+use serde::{Deserialize, Serialize};
+
+/// The names of settings for `unset`.
+pub(super) const SETTINGS: [&str; 11] = [
+    "port",
+    "volume",
+    "device",
+    "command",
+    "user",
+    "workdir",
+    "values",
+    "set",
+    "namespace",
+    "correct-drift",
+    "args",
+];
+
+/// The settings that earlier requests gave, which are stored as an annotation of the package. They do not follow
+/// the image, and a new `values` or `set` replaces them. Earlier releases of the CLI read this format too.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Given {
+    ports: Vec<String>,
+    volumes: Vec<String>,
+    devices: Vec<String>,
+    command: Option<String>,
+    user: Option<String>,
+    workdir: Option<String>,
+    values: Vec<String>,
+    set: Vec<(String, String)>,
+    namespace: Option<String>,
+    correct_drift: bool,
+    args: Vec<String>,
+    /// Whether the policy for lost contact was given.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) on_disconnect: bool,
+}
+
+pub(super) fn check(settings: &v1::ApplicationSettings) -> Result<(), Rejection> {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '.';
+    if let Some(path) = settings.set.keys().find(|path| !path.chars().all(is_plain)) {
+        let message = format!("{} is not a valid path of a value", crate::path::quoted(path));
+        let remedy = "use letters, digits, '_' and dots; write other paths into a values file";
+        return Err(invalid("settings.set", message, remedy));
+    }
+    Ok(())
+}
+
+/// Gives an application another image. All its settings stay.
+pub(super) fn replace_image(application: &mut v1::Application, image: &v1::Application) {
+    application.artifacts.extend(image.artifacts.clone());
+    application.version.clone_from(&image.version);
+    application.driver = image.driver;
+}
+
+/// Gives an application the defaults of the `new` image where it still has those of the `old` one.
+pub(super) fn follow_defaults(
+    application: &mut v1::Application,
+    old: &v1::Application,
+    new: &v1::Application,
+    given: &Given,
+) {
+    macro_rules! follow {
+        ($($field:ident),+) => {$(
+            if application.$field == old.$field {
+                application.$field.clone_from(&new.$field);
+            }
+        )+};
+    }
+    follow!(num_partitions, limits, stop_grace_ms, stateless, every_host);
+    follow!(startup_probe, readiness_probe, liveness_probe);
+    if given.ports.is_empty() {
+        follow!(ports);
+    }
+    if !given.on_disconnect {
+        follow!(on_disconnect);
+    }
+}
+
+/// Removes the settings that `unset` names. `defaults` is the image, if the application follows it.
+pub(super) fn unset(
+    application: &mut v1::Application,
+    given: &mut Given,
+    unset: &[String],
+    defaults: Option<&v1::Application>,
+) {
+    for field in unset {
+        let process = application.process.get_or_insert_default();
+        match field.as_str() {
+            "port" => {
+                application.ports = defaults.map(|image| image.ports.clone()).unwrap_or_default();
+                given.ports.clear();
+            }
+            "volume" => {
+                (process.volumes, given.volumes) = Default::default();
+                application.stateless =
+                    defaults.map_or(application.stateless, |image| image.stateless);
+            }
+            "device" => (process.devices, given.devices) = Default::default(),
+            "command" => (process.command, given.command) = Default::default(),
+            "args" => (process.args, given.args) = Default::default(),
+            "user" => (process.user, given.user) = Default::default(),
+            "workdir" => (process.working_dir, given.workdir) = Default::default(),
+            "namespace" => (process.namespace, given.namespace) = Default::default(),
+            "correct-drift" => (process.correct_drift, given.correct_drift) = Default::default(),
+            "values" => replace_values(process, given, &[]),
+            "set" => replace_set(application, given, Vec::new()),
+            other => _ = other.strip_prefix("env.").and_then(|name| application.env.remove(name)),
+        }
+    }
+}
+
+/// Sets the settings of a request that are not empty.
+pub(super) fn set(
+    application: &mut v1::Application,
+    given: &mut Given,
+    settings: &v1::ApplicationSettings,
+) {
+    if settings.on_disconnect != 0 {
+        (application.on_disconnect, given.on_disconnect) = (settings.on_disconnect, true);
+    }
+    if !settings.ports.is_empty() {
+        application.ports.clone_from(&settings.ports);
+        given.ports =
+            settings.ports.iter().map(|(name, number)| port_flag(name, *number)).collect();
+    }
+    if !settings.set.is_empty() {
+        // In the environment `__` stands for the dot.
+        let values =
+            settings.set.iter().map(|(path, value)| (path.replace('.', "__"), value.clone()));
+        replace_set(application, given, values.collect());
+    }
+    let process = application.process.get_or_insert_default();
+    if !settings.volumes.is_empty() {
+        process.volumes.clone_from(&settings.volumes);
+        given.volumes = settings.volumes.iter().map(volume_flag).collect();
+    }
+    if !given.volumes.is_empty() {
+        // Replicas with data of their own are told apart.
+        application.stateless &= process.volumes.iter().all(|volume| !volume.host_path.is_empty());
+    }
+    if !settings.values.is_empty() {
+        replace_values(process, given, &settings.values);
+    }
+    for (wanted, field, remembered) in [
+        (&settings.devices, &mut process.devices, &mut given.devices),
+        (&settings.args, &mut process.args, &mut given.args),
+    ] {
+        if !wanted.is_empty() {
+            (*field, *remembered) = (wanted.clone(), wanted.clone());
+        }
+    }
+    for (wanted, field, remembered) in [
+        (&settings.user, &mut process.user, &mut given.user),
+        (&settings.working_dir, &mut process.working_dir, &mut given.workdir),
+        (&settings.namespace, &mut process.namespace, &mut given.namespace),
+    ] {
+        if let Some(text) = wanted {
+            (*field, *remembered) = (text.clone(), wanted.clone());
+        }
+    }
+    if let Some(command) = &settings.command {
+        (process.command, given.command) = (vec![command.clone()], Some(command.clone()));
+    }
+    process.correct_drift |= settings.correct_drift;
+    given.correct_drift |= settings.correct_drift;
+    application.process.take_if(|process| *process == v1::Process::default());
+}
+
+/// Replaces the values files of earlier requests. Those of a manifest stay.
+fn replace_values(process: &mut v1::Process, given: &mut Given, values: &[String]) {
+    process
+        .files
+        .retain(|name, text| !(name.ends_with("-values.yaml") && given.values.contains(text)));
+    // Helm gets the files in the order of their names, and the new ones must win.
+    let last = process.files.keys().next_back().cloned().unwrap_or_default();
+    for (index, text) in values.iter().enumerate() {
+        process.files.insert(format!("{last}{index:02}-values.yaml"), text.clone());
+    }
+    given.values = values.to_vec();
+}
+
+/// Replaces the single values of earlier requests. Those of a manifest stay.
+fn replace_set(
+    application: &mut v1::Application,
+    given: &mut Given,
+    values: Vec<(String, String)>,
+) {
+    for (name, _) in &given.set {
+        application.env.remove(name);
+    }
+    for (name, text) in &values {
+        let value = v1::Value { value: Some(v1::value::Value::Literal(text.clone())) };
+        application.env.insert(name.clone(), value);
+    }
+    given.set = values;
+}
+
+fn port_flag(name: &str, number: u32) -> String {
+    match number {
+        0 => format!("{name}=auto"),
+        number if name == format!("tcp-{number}") => number.to_string(),
+        number => format!("{name}={number}"),
+    }
+}
+
+fn volume_flag(volume: &v1::Volume) -> String {
+    let parts = [volume.host_path.as_str(), &volume.path, if volume.read_only { "ro" } else { "" }];
+    parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(":")
+}

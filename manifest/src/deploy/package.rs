@@ -1,0 +1,255 @@
+//! The package version that runs an image: the deployment's current one with the image replaced, or a new one
+//! with the image's defaults.
+//!
+//! A package from a manifest keeps every setting. A package that was generated from an image also takes the new
+//! image's defaults, such as its probes, wherever no user has set another value.
+
+use super::{
+    application::{self, Given},
+    invalid, name_in, names, position_of, stored,
+};
+use crate::{Change, Kind, Present, Target};
+use api::{
+    convert,
+    json::Schema,
+    v1::{self, document::Draft},
+};
+use model::{Name, Rejection, State, limits::VERSION_MAX_BYTES};
+use sha2::{Digest, Sha256};
+use std::collections::BTreeMap;
+
+/// The annotation with the settings that requests gave. With several applications, `.NAME` follows.
+const GIVEN: &str = "muster/deploy-flags";
+/// The annotation of a package that was generated from an image's defaults.
+const GENERATED: &str = "muster/generated";
+
+/// A package version with the new image.
+pub(super) struct Built {
+    pub(super) package: v1::Package,
+    /// The position of the application that has the image.
+    pub(super) position: usize,
+    /// Whether the version is not stored yet.
+    is_new: bool,
+}
+
+impl Built {
+    /// The change that stores the package, with its differences from `current`.
+    pub(super) fn change(
+        &self,
+        schema: &Schema,
+        state: &State,
+        current: Option<&v1::Package>,
+    ) -> Option<Change> {
+        if current == Some(&self.package) {
+            return None;
+        }
+        let before = current.and_then(|package| {
+            let resource = package.meta.as_ref()?.resource.clone();
+            Present::read(schema, state, &Target { kind: Kind::Package, resource })
+        });
+        let v1::Meta { resource, labels, annotations, .. } = self.package.meta.clone()?;
+        let (applications, if_revision) =
+            (self.package.applications.clone(), self.is_new.then_some(0));
+        let draft = v1::PackageDraft { resource, labels, annotations, if_revision, applications };
+        let mut change = Change::new(
+            schema,
+            before.as_ref(),
+            v1::Document { draft: Some(Draft::Package(draft)) },
+        );
+        // The annotations repeat the settings, and the deployment shows the version.
+        change.fields.retain(|change| change.field.starts_with("spec.applications"));
+        Some(change)
+    }
+}
+
+pub(super) fn with_image(
+    state: &State,
+    tenant: &Name,
+    current: Option<&v1::Package>,
+    image: &v1::Application,
+    request: &v1::DeployRequest,
+) -> Result<Built, Rejection> {
+    if image.driver() == v1::DriverKind::Helm && request.partitions.is_some_and(|number| number > 1)
+    {
+        let remedy = "omit --partitions; the chart's own values set the number of its pods";
+        return Err(invalid("partitions", "a chart has one release on each cluster", remedy));
+    }
+    let mut package = current.cloned().map_or_else(|| from_image(image, &request.app), Ok)?;
+    let position = select(state, tenant, &package, image, &request.app)?;
+    let is_generated = is_generated(&package);
+    let key = match package.applications.as_slice() {
+        [_] => GIVEN.to_owned(),
+        several => {
+            format!("{GIVEN}.{:.50}", several[position].name).trim_end_matches('-').to_owned()
+        }
+    };
+    let earlier = given(&package, &key);
+    let mut given = earlier.clone();
+    let application = &mut package.applications[position];
+    if is_generated
+        && let Some(old) = defaults(state, tenant, application).filter(|_| current.is_some())
+    {
+        application::follow_defaults(application, &old, image, &given);
+    }
+    application::replace_image(application, image);
+    application::unset(application, &mut given, &request.unset, is_generated.then_some(image));
+    application::set(application, &mut given, &request.settings.clone().unwrap_or_default());
+    if current == Some(&package) && given == earlier {
+        return Ok(Built { package, position, is_new: false });
+    }
+    let annotations = &mut package.meta.get_or_insert_default().annotations;
+    annotations.remove(&key);
+    if given != Given::default() {
+        annotations.insert(key, serde_json::to_string(&given).unwrap_or_default());
+    }
+    if is_generated {
+        annotations.insert(GENERATED.to_owned(), "true".to_owned());
+    }
+    let is_plain = is_generated && given == Given::default();
+    Ok(with_free_version(state, tenant, package, position, is_plain, given.on_disconnect))
+}
+
+fn from_image(image: &v1::Application, app: &str) -> Result<v1::Package, Rejection> {
+    let name = if app.is_empty() { image.name.clone() } else { name_in("app", app)?.to_string() };
+    let annotations = BTreeMap::from([(GENERATED.to_owned(), "true".to_owned())]);
+    Ok(v1::Package {
+        meta: Some(v1::Meta { name: name.clone(), annotations, ..Default::default() }),
+        version: String::new(),
+        applications: vec![v1::Application { name, ..image.clone() }],
+    })
+}
+
+/// The application that gets the image: the named one, the only one, or the one that the repository identifies.
+fn select(
+    state: &State,
+    tenant: &Name,
+    package: &v1::Package,
+    image: &v1::Application,
+    app: &str,
+) -> Result<usize, Rejection> {
+    if !app.is_empty() {
+        return position_of(package, app, "app");
+    }
+    let matches = |application: &v1::Application| {
+        package.applications.len() == 1
+            || application.name == image.name
+            || defaults(state, tenant, application).is_some_and(|old| old.name == image.name)
+    };
+    let mut found =
+        package.applications.iter().enumerate().filter(|(_, application)| matches(application));
+    match (found.next(), found.next()) {
+        (Some((position, _)), None) => Ok(position),
+        _ => {
+            let message = format!(
+                "the deployment has several applications, and {} does not identify one",
+                image.name
+            );
+            Err(invalid("app", message, format!("name one with --app: {}", names(package))))
+        }
+    }
+}
+
+fn digest_of(application: &v1::Application) -> &str {
+    application.artifacts.get("main").map_or("", String::as_str)
+}
+
+/// `-` and the first digits of the digest of an application's image.
+fn digest_suffix(application: &v1::Application) -> String {
+    format!("-{:.8}", digest_of(application).trim_start_matches("sha256:"))
+}
+
+/// The defaults of an application's image.
+fn defaults(
+    state: &State,
+    tenant: &Name,
+    application: &v1::Application,
+) -> Option<v1::Application> {
+    let image = state.images.get(&(tenant.clone(), digest_of(application).parse().ok()?))?;
+    Some(convert::package::application_to_proto(&image.application))
+}
+
+fn has_marker(package: &v1::Package) -> bool {
+    package.meta.as_ref().is_some_and(|meta| meta.annotations.contains_key(GENERATED))
+}
+
+/// Earlier releases set no annotation. Their generated packages have the image's digest in the version.
+fn is_generated(package: &v1::Package) -> bool {
+    let [only] = package.applications.as_slice() else { return false };
+    has_marker(package) || package.version.contains(&digest_suffix(only))
+}
+
+fn policy_suffix(application: &v1::Application) -> &'static str {
+    match application.on_disconnect() {
+        v1::OnDisconnect::Stop => "-stop",
+        v1::OnDisconnect::Replace => "-replace",
+        v1::OnDisconnect::KeepRunning | v1::OnDisconnect::Unspecified => "-keep-running",
+    }
+}
+
+fn given(package: &v1::Package, key: &str) -> Given {
+    let text = package.meta.as_ref().and_then(|meta| meta.annotations.get(key));
+    let mut given: Given =
+        text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
+    // Earlier releases noted only in the version that a policy was given. Its value is the application's.
+    if is_generated(package) && !has_marker(package) {
+        given.on_disconnect = package.version.ends_with(policy_suffix(&package.applications[0]));
+    }
+    given
+}
+
+/// Names the version. Equal content gets the same version, and other content never one that is taken.
+fn with_free_version(
+    state: &State,
+    tenant: &Name,
+    mut package: v1::Package,
+    position: usize,
+    is_plain: bool,
+    has_policy: bool,
+) -> Built {
+    let application = package.applications[position].clone();
+    let mut meta = package.meta.take().unwrap_or_default();
+    let settings = |annotations: &BTreeMap<String, String>| {
+        let mut settings = annotations.clone();
+        settings.remove(GENERATED);
+        settings
+    };
+    let content = format!("{:?} {:?} {:?}", package.applications, meta.labels, meta.annotations);
+    // Earlier releases of the CLI keep a given policy only if the version ends with it.
+    let policy = if has_policy { policy_suffix(&application) } else { "" };
+    let is_generated = meta.annotations.contains_key(GENERATED);
+    let mut attempt = u64::from(!is_plain);
+    loop {
+        let suffix = match attempt {
+            0 => digest_suffix(&application),
+            _ => format!(
+                "-{:.12}{policy}",
+                hex::encode(Sha256::digest(format!("{attempt} {content}")))
+            ),
+        };
+        let version = with_suffix(&application.version, &suffix);
+        match stored(state, tenant, &meta.name, &version) {
+            None => {
+                meta.resource =
+                    format!("tenants/{tenant}/packages/{}/versions/{version}", meta.name);
+                let package = v1::Package { meta: Some(meta), version, ..package };
+                return Built { package, position, is_new: true };
+            }
+            Some(taken)
+                if taken.applications == package.applications
+                    && self::is_generated(&taken) == is_generated
+                    && taken.meta.as_ref().is_some_and(|own| {
+                        settings(&own.annotations) == settings(&meta.annotations)
+                    }) =>
+            {
+                return Built { package: taken, position, is_new: false };
+            }
+            Some(_) => attempt += 1,
+        }
+    }
+}
+
+/// Appends a suffix to an application's version, and cuts the version if both are too long.
+pub(super) fn with_suffix(version: &str, suffix: &str) -> String {
+    let kept = version.get(..VERSION_MAX_BYTES.saturating_sub(suffix.len())).unwrap_or(version);
+    format!("{}{suffix}", kept.trim_end_matches(['.', '-', '+']))
+}

@@ -1,0 +1,240 @@
+//! A deploy replaces the image, and loses no setting.
+
+use super::*;
+use crate::tests::{SCHEMA, parse};
+use model::{Caller, Command, FEATURE_LEVEL_MAX, Stamp, Timestamp};
+use serde_json::{Value, json};
+
+/// A tenant with the cluster `north`.
+struct Shop(State);
+
+impl Shop {
+    fn new() -> Self {
+        let mut shop = Self(State::default());
+        shop.apply("{apiVersion: muster/v1, kind: Tenant, metadata: {name: acme}}");
+        shop.apply("{apiVersion: muster/v1, kind: Cluster, metadata: {name: north}}");
+        shop
+    }
+
+    fn decide(&mut self, command: &Command) {
+        let stamp = Stamp {
+            time: Timestamp(1),
+            feature_level: FEATURE_LEVEL_MAX,
+            caller: Caller::System,
+            request_id: None,
+        };
+        self.0.apply(&stamp, command).outcome.result.unwrap();
+    }
+
+    fn apply(&mut self, text: &str) {
+        self.decide(&convert::draft::batch(parse(text, "acme").unwrap()).unwrap());
+    }
+
+    /// Registers the image whose digest repeats `digit`.
+    fn image(&mut self, digit: char, name: &str, more: &Value) -> v1::Application {
+        let digest = digest(digit);
+        let mut json = json!({
+            "name": name, "version": "1.0", "driver": "container", "num_partitions": 1, "stateless": true,
+            "artifacts": { "main": digest }, "limits": {}, "on_disconnect": "keep_running", "stop_grace_ms": 1000,
+        });
+        json.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+        let image: v1::Application = SCHEMA.read(&json).unwrap();
+        self.decide(&Command::RegisterImage {
+            tenant: Name::new("acme").unwrap(),
+            digest: digest.parse().unwrap(),
+            size_bytes: 1,
+            application: Box::new(convert::package::application_from_proto(image.clone()).unwrap()),
+            parts: Default::default(),
+        });
+        image
+    }
+
+    /// Stores a package of these applications, and deploys it as `shop`.
+    fn manifest(&mut self, version: &str, applications: &[(&str, char, &str)]) {
+        let application = |(name, digit, more): &(&str, char, &str)| {
+            format!(
+                "{{name: {name}, version: '1.0', driver: container, numPartitions: 1, image: '{}', {more}}}",
+                digest(*digit)
+            )
+        };
+        let applications = applications.iter().map(application).collect::<Vec<_>>().join(",");
+        self.apply(&format!(
+            "{{apiVersion: muster/v1, kind: Package, metadata: {{name: shop}}, \
+              spec: {{version: {version}, applications: [{applications}]}}}}\n---\n\
+             {{apiVersion: muster/v1, kind: Deployment, metadata: {{name: shop}}, \
+              spec: {{package: shop, version: {version}, targets: {{clusters: [north]}}, strategy: {{waves: [{{count: 1}}]}}}}}}"
+        ));
+    }
+
+    /// Deploys an image as `shop`, and returns the number of changed fields.
+    fn deploy(&mut self, image: &v1::Application, mut request: Value) -> Result<usize, Rejection> {
+        (request["tenant"], request["name"]) = ("acme".into(), "shop".into());
+        request["targets"] = json!({ "clusters": ["north"] });
+        let request = SCHEMA.read(&request).unwrap();
+        check(&request)?;
+        let changes = deploy(&SCHEMA, &self.0, &request, &Source::Image(Box::new(image.clone())))?;
+        let fields = changes.iter().map(|change| change.fields.len()).sum();
+        self.decide(&convert::draft::batch(
+            changes.into_iter().map(|change| change.document).collect(),
+        )?);
+        Ok(fields)
+    }
+
+    fn spec(&self) -> v1::DeploymentSpec {
+        deployment_draft(&self.0, &Name::new("acme").unwrap(), &Name::new("shop").unwrap())
+            .spec
+            .unwrap()
+    }
+
+    fn applications(&self) -> Vec<v1::Application> {
+        let spec = self.spec();
+        stored(&self.0, &Name::new("acme").unwrap(), &spec.package, &spec.version)
+            .unwrap()
+            .applications
+    }
+}
+
+fn digest(digit: char) -> String {
+    format!("sha256:{}", digit.to_string().repeat(64))
+}
+
+#[test]
+fn package_of_a_manifest_keeps_every_setting() {
+    let mut shop = Shop::new();
+    shop.image('a', "web", &json!({}));
+    let settings = "onDisconnect: stop, env: {LEVEL: high}, ports: {http: 80}, livenessProbe: {tcpSocket: {port: http}}";
+    shop.manifest("1", &[("till", 'a', settings)]);
+    let before = shop.applications().remove(0);
+    for digit in ['b', 'c'] {
+        let image =
+            shop.image(digit, "other", &json!({ "ports": { "tcp-1": 1 }, "stop_grace_ms": 7 }));
+        shop.deploy(&image, json!({})).unwrap();
+        assert_eq!(
+            shop.applications(),
+            [v1::Application { artifacts: image.artifacts.clone(), ..before.clone() }]
+        );
+        assert_eq!(shop.deploy(&image, json!({})), Ok(0), "the same image again changes nothing");
+    }
+}
+
+#[test]
+fn version_that_ends_like_a_policy_sets_none() {
+    let mut shop = Shop::new();
+    shop.image('a', "web", &json!({}));
+    shop.manifest("2.0-non-stop", &[("web", 'a', "")]);
+    let image = shop.image('b', "web", &json!({}));
+    shop.deploy(&image, json!({})).unwrap();
+    assert_eq!(shop.applications()[0].on_disconnect(), v1::OnDisconnect::KeepRunning);
+}
+
+#[test]
+fn generated_package_follows_its_image_except_where_a_user_chose() {
+    let mut shop = Shop::new();
+    let first =
+        shop.image('a', "web", &json!({ "on_disconnect": "stop", "ports": { "tcp-80": 80 } }));
+    shop.deploy(&first, json!({ "settings": { "on_disconnect": "stop", "user": "web" } })).unwrap();
+    let second = shop.image('b', "web", &json!({ "ports": { "tcp-81": 81 }, "stop_grace_ms": 7 }));
+    shop.deploy(&second, json!({})).unwrap();
+    let now = shop.applications().remove(0);
+    assert_eq!(
+        (now.on_disconnect(), now.stop_grace_ms, &now.ports),
+        (v1::OnDisconnect::Stop, 7, &second.ports)
+    );
+    assert_eq!(now.process.unwrap().user, "web");
+    shop.deploy(
+        &second,
+        json!({ "settings": { "volumes": [{ "path": "/data" }] }, "unset": ["user"] }),
+    )
+    .unwrap();
+    shop.deploy(&first, json!({})).unwrap();
+    let now = shop.applications().remove(0);
+    let process = now.process.unwrap();
+    assert_eq!((process.user.as_str(), process.volumes.len(), now.stateless), ("", 1, false));
+}
+
+#[test]
+fn one_of_several_applications_gets_the_image_and_the_overrides() {
+    let mut shop = Shop::new();
+    shop.image('a', "nginx", &json!({}));
+    shop.image('b', "postgres", &json!({}));
+    shop.manifest("1", &[("web", 'a', ""), ("db", 'b', "")]);
+    let images = |shop: &Shop| {
+        shop.applications().iter().map(|own| own.artifacts["main"].clone()).collect::<Vec<_>>()
+    };
+    let postgres = shop.image('c', "postgres", &json!({}));
+    shop.deploy(&postgres, json!({ "env": { "A": "1" } })).unwrap();
+    assert_eq!(images(&shop), [digest('a'), digest('c')]);
+    assert_eq!(shop.spec().overrides.keys().collect::<Vec<_>>(), ["db"]);
+    let other = shop.image('d', "caddy", &json!({}));
+    for request in [json!({}), json!({ "app": "wbe" })] {
+        let rejection = shop.deploy(&other, request).unwrap_err();
+        assert!(rejection.field == "app" && rejection.remedy.contains("web, db"), "{rejection:?}");
+    }
+    shop.deploy(&other, json!({ "app": "web" })).unwrap();
+    assert_eq!(images(&shop), [digest('d'), digest('c')]);
+}
+
+#[test]
+fn generated_version_avoids_one_with_other_content() {
+    let mut shop = Shop::new();
+    let image = shop.image('a', "shop", &json!({}));
+    shop.manifest("1.0-aaaaaaaa", &[("squatter", 'a', "")]);
+    shop.decide(&Command::DeleteDeployment {
+        tenant: Name::new("acme").unwrap(),
+        deployment: Name::new("shop").unwrap(),
+        force: true,
+    });
+    let request = json!({ "tenant": "acme", "name": "next", "targets": { "clusters": ["north"] } });
+    let changes =
+        deploy(&SCHEMA, &shop.0, &SCHEMA.read(&request).unwrap(), &Source::Image(Box::new(image)));
+    shop.decide(
+        &convert::draft::batch(
+            changes.unwrap().into_iter().map(|change| change.document).collect(),
+        )
+        .unwrap(),
+    );
+    assert_eq!(shop.0.packages.len(), 2);
+    let long =
+        package::with_suffix("1.2.3-rc.4+20260101.0123456789abcdef0123", "-0123abcd-keep-running");
+    assert_eq!(long, "1.2.3-rc.4+2026010-0123abcd-keep-running");
+}
+
+#[test]
+fn values_of_a_request_replace_those_of_earlier_requests_and_win_over_the_manifest() {
+    let mut application = v1::Application::default();
+    application.process.get_or_insert_default().files.insert("values.yaml".into(), "own".into());
+    application.env.insert("own".into(), v1::Value::default());
+    let mut given = application::Given::default();
+    for round in ["first", "second"] {
+        let settings = json!({ "values": [round], "set": { format!("{round}.tag"): "1" } });
+        application::set(&mut application, &mut given, &SCHEMA.read(&settings).unwrap());
+    }
+    assert_eq!(application.env.keys().collect::<Vec<_>>(), ["own", "second__tag"]);
+    assert_eq!(application.process.unwrap().files.values().collect::<Vec<_>>(), ["own", "second"]);
+}
+
+#[test]
+fn overrides_that_are_left_out_change_nothing() {
+    let mut shop = Shop::new();
+    let image = shop.image('a', "web", &json!({}));
+    shop.manifest("1", &[("web", 'a', "limits: {cpu: 900m, memory: 9MiB}")]);
+    let mut deploy = |request| {
+        shop.deploy(&image, request).unwrap();
+        SCHEMA.write(&shop.spec()).unwrap()
+    };
+    let limits = |cpu: u64, mib: u64| json!({ "cpu_millis": cpu, "memory_bytes": mib << 20 });
+    let first = deploy(
+        json!({ "memory_bytes": 64 << 20, "env": { "A": "1", "B": "2" }, "max_unavailable": 3 }),
+    );
+    assert_eq!(first["overrides"]["web"]["limits"], limits(900, 64));
+    let second = deploy(json!({ "cpu_millis": 250, "env": { "B": "3" } }));
+    assert_eq!(second["overrides"]["web"]["limits"], limits(250, 64));
+    assert_eq!(second["overrides"]["web"]["env"], json!({ "A": "1", "B": "3" }));
+    let third = deploy(json!({ "unset": ["cpu", "memory", "env.A", "env.B", "max-unavailable"] }));
+    assert_eq!(
+        (&third["overrides"], &third["strategy"]["max_unavailable"]),
+        (&json!({}), &json!(1))
+    );
+    assert_eq!(third["strategy"]["waves"], first["strategy"]["waves"]);
+    assert_eq!(shop.deploy(&image, json!({ "unset": ["memroy"] })).unwrap_err().field, "unset");
+}

@@ -1,0 +1,251 @@
+//! One manifest of a request: its draft, its merge or patch, and the location of its errors.
+
+use crate::{
+    Change, Kind, Present, Target,
+    change::{canonical, metadata},
+    field::{self, Field, Problem},
+    merge, patch, path, read,
+    text::{self, Part},
+    yaml::{self, Node, Position},
+};
+use api::{
+    json::Schema,
+    limits::DOCUMENTS_MAX,
+    reason::{INVALID_MANIFEST, bad_field},
+    v1,
+};
+use model::Rejection;
+use serde_json::json;
+use std::collections::BTreeSet;
+
+/// Most memory that the trees of one request take, in bytes. Aliases can make them much larger than their text.
+const TREES_BYTES_MAX: usize = 64 << 20;
+
+/// The errors of a manifest; never empty.
+pub type Errors = Vec<v1::ManifestError>;
+
+/// One manifest.
+#[derive(Clone, Debug)]
+pub struct Document {
+    file: String,
+    /// Its number in the file, from 1.
+    number: u32,
+    part: Part,
+    tree: Node,
+    syntax_error: Option<Problem>,
+}
+
+/// Splits files into their manifests. A document that is not valid YAML returns its error when it is read.
+///
+/// # Errors
+/// `INVALID_MANIFEST` if there is no manifest, or if there are too many or they are too large.
+pub fn documents(files: &[v1::ManifestFile]) -> Result<Vec<Document>, Rejection> {
+    let invalid = |message: &str, remedy: &str| Rejection {
+        code: INVALID_MANIFEST.to_owned(),
+        ..bad_field("files", message, remedy)
+    };
+    let (mut documents, mut bytes) = (Vec::new(), 0);
+    for file in files {
+        for (part, number) in text::split(&file.text).into_iter().zip(1..) {
+            if documents.len() == DOCUMENTS_MAX {
+                let remedy = format!("apply at most {DOCUMENTS_MAX} at a time");
+                return Err(invalid("there are too many manifests for one request", &remedy));
+            }
+            let (tree, syntax_error) = match Node::parse(&part) {
+                Ok(tree) => (tree, None),
+                Err(yaml::SyntaxError { position, message, remedy, is_too_large }) => {
+                    bytes += if is_too_large { TREES_BYTES_MAX / 4 } else { 0 };
+                    (
+                        Node::default(),
+                        Some(Problem { position, path: String::new(), message, remedy }),
+                    )
+                }
+            };
+            bytes += tree.size();
+            if bytes > TREES_BYTES_MAX {
+                let message = "the manifests are too large, with their aliases expanded";
+                return Err(invalid(message, "apply fewer at a time, or use fewer aliases"));
+            }
+            documents.push(Document { file: file.name.clone(), number, part, tree, syntax_error });
+        }
+    }
+    if documents.is_empty() {
+        let remedy = "write at least one manifest, with apiVersion, kind and metadata";
+        return Err(invalid("there is no manifest", remedy));
+    }
+    Ok(documents)
+}
+
+impl Document {
+    /// The name of its file.
+    pub fn file(&self) -> &str {
+        &self.file
+    }
+
+    /// Its kind, even if it is invalid otherwise.
+    pub fn kind(&self) -> Option<Kind> {
+        Kind::named(self.tree.get("kind")?.text()?)
+    }
+
+    /// Its name, even if it is invalid otherwise.
+    pub fn name(&self) -> Option<&str> {
+        self.tree.get("metadata")?.get("name")?.text()
+    }
+
+    /// Whether its resource belongs to a tenant, and it names none.
+    pub fn needs_tenant(&self) -> bool {
+        let named = self.tree.get("metadata").and_then(|metadata| metadata.get("tenant")?.text());
+        named.is_none() && self.kind().is_some_and(Kind::has_tenant)
+    }
+
+    /// Reads it as a complete manifest. `tenant` is the default tenant.
+    ///
+    /// # Errors
+    /// All its errors.
+    pub fn draft(&self, schema: &Schema, tenant: &str) -> Result<v1::Document, Errors> {
+        self.read(&self.tree, |root| read::draft(root, schema, tenant))
+    }
+
+    /// Reads only the fields that identify the resource of a patch.
+    ///
+    /// # Errors
+    /// If they are invalid, or the kind cannot be patched.
+    pub fn patch_target(&self, tenant: &str) -> Result<Target, Errors> {
+        let target = self.read(&self.tree, |root| {
+            let target = read::target(root, tenant)?;
+            root.peek("metadata").peek("name").required();
+            if matches!(target.kind, Kind::Package | Kind::RoleBinding) {
+                let message = format!("a {} cannot be patched", target.kind.name());
+                root.peek("kind").reject(message, "apply its complete manifest");
+            }
+            Some(target)
+        });
+        target?.ok_or_else(Vec::new)
+    }
+
+    /// Merges its `draft` with the present resource.
+    ///
+    /// # Errors
+    /// If the merged manifest is invalid.
+    pub fn merge(
+        &self,
+        schema: &Schema,
+        mut draft: v1::Document,
+        present: Option<&Present>,
+    ) -> Result<Change, Errors> {
+        // Packages never change, and role bindings are replaced as a whole.
+        if matches!(self.kind(), Some(Kind::Package | Kind::RoleBinding)) {
+            return Ok(Change::new(schema, present, draft));
+        }
+        let named = merge::fields(&self.tree.to_json());
+        let seen = metadata(&mut draft).and_then(|(_, revision)| *revision);
+        Ok(match (present, seen) {
+            (None, None) => Change::new(schema, None, draft).guarded(0, &named),
+            // An export has every field, so it says nothing about those that its user cares for.
+            (None, Some(_)) => Change::new(schema, None, draft).guarded(0, &BTreeSet::new()),
+            (Some(present), Some(seen)) => {
+                let change = Change::new(schema, Some(present), draft);
+                // A manifest without changes overwrites nothing, so its revision does not matter.
+                let revision = if change.fields.is_empty() { present.revision } else { seen };
+                change.guarded(revision, &present.applied)
+            }
+            (Some(present), None) => {
+                let wanted = canonical(schema, &draft);
+                let merged =
+                    merge::merge(present.manifest.clone(), &wanted, &named, &present.applied);
+                let merged = Node { position: self.tree.position, ..Node::from_json(&merged) };
+                let merged = self.read(&merged, |root| read::draft(root, schema, ""))?;
+                Change::new(schema, Some(present), merged).guarded(present.revision, &named)
+            }
+        })
+    }
+
+    /// Applies it as a patch to the present resource, or to an empty one.
+    ///
+    /// # Errors
+    /// If the patch or the patched manifest is invalid.
+    pub fn patch(
+        &self,
+        schema: &Schema,
+        tenant: &str,
+        present: Option<&Present>,
+    ) -> Result<Change, Errors> {
+        let before = Node::from_json(present.map_or(&json!({}), |present| &present.manifest));
+        let after = self.read(&self.tree, |root| patch::patched(before.clone(), root))?;
+        let mut draft = self.read(&after, |root| read::draft(root, schema, tenant))?;
+        let seen = metadata(&mut draft).and_then(|(_, revision)| *revision);
+        let mut change = Change::new(schema, present, draft);
+        let Some(present) = present else {
+            return Ok(change.guarded(seen.unwrap_or(0), &BTreeSet::new()));
+        };
+        if change.fields.is_empty() {
+            // Removing a missing field must not leave empty objects above it.
+            change.document = self.read(&before, |root| read::draft(root, schema, tenant))?;
+        }
+        Ok(change.guarded(seen.unwrap_or(present.revision), &present.applied))
+    }
+
+    fn read<T>(&self, tree: &Node, reader: impl FnOnce(&Field<'_>) -> T) -> Result<T, Errors> {
+        let read = match &self.syntax_error {
+            Some(problem) => Err(vec![problem.clone()]),
+            None => field::read(tree, reader),
+        };
+        let error = |Problem { position, path, message, remedy }| {
+            let remedy = yaml::odd_spaces(&self.part, position.line).unwrap_or(remedy);
+            self.error(position, path, INVALID_MANIFEST, message, remedy)
+        };
+        read.map_err(|problems| problems.into_iter().map(error).collect())
+    }
+
+    /// The value of the field that a rejection of its draft names.
+    pub fn rejected_value(&self, rejection: &Rejection) -> Option<&str> {
+        path::locate(&self.tree, self.kind(), &rejection.field).node?.text()
+    }
+
+    /// A rejection of its draft, as an error of the manifest.
+    pub fn locate(&self, rejection: &Rejection) -> v1::ManifestError {
+        let locate = |field: &str| path::locate(&self.tree, self.kind(), field);
+        let mut found = locate(&rejection.field);
+        let mut remedy = rejection.remedy.clone();
+        if let ("PARTITIONS_CHANGED", Some(name)) =
+            (rejection.code.as_str(), rejection.details.get("application"))
+        {
+            // If the deployment overrides the number, the error is about that override and not the package.
+            found = Some(locate(&format!("spec.overrides[{name}].numPartitions")))
+                .filter(|own| own.node.is_some())
+                .unwrap_or(found);
+        }
+        if rejection.code == "CONFLICT" && found.path == "metadata.revision" && found.node.is_some()
+        {
+            let kind = self.kind().map(Kind::name).unwrap_or_default().to_lowercase();
+            remedy = format!(
+                "read it again with `muster get {kind} {} -o yaml` and repeat your change, or remove \
+                 metadata.revision to change it in any case",
+                self.name().unwrap_or_default()
+            );
+        }
+        self.error(found.position, found.path, &rejection.code, rejection.message.clone(), remedy)
+    }
+
+    fn error(
+        &self,
+        position: Position,
+        field: String,
+        reason: &str,
+        message: String,
+        remedy: String,
+    ) -> v1::ManifestError {
+        let Position { line, column } = position;
+        let (file, reason) = (self.file.clone(), reason.to_owned());
+        v1::ManifestError {
+            file,
+            document: self.number,
+            line,
+            column,
+            field,
+            reason,
+            message,
+            remedy,
+        }
+    }
+}

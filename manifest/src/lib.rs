@@ -1,0 +1,39 @@
+//! Manifests: YAML or JSON documents in the shape that Kubernetes users know. No I/O.
+//!
+//! ```yaml
+//! apiVersion: muster/v1
+//! kind: Deployment
+//! metadata: {name: shop, labels: {team: web}}
+//! spec: {package: shop, version: "1.0", targets: {clusters: [north]}}
+//! ```
+//!
+//! Reading order: `text` (files to documents), `yaml` (a document to a tree with lines), `field` and `read`
+//! (the tree to a draft of the API, with all errors), `export` (a resource to a manifest), `change` (a draft
+//! and the present resource to the next one, by `merge` or `patch`, with its `diff`), [`deploy`] (an image
+//! to a package and a deployment).
+
+mod change;
+pub mod deploy;
+mod diff;
+mod document;
+mod export;
+mod field;
+mod kind;
+mod merge;
+mod patch;
+mod path;
+mod read;
+pub mod suggest;
+pub mod text;
+pub mod units;
+pub mod yaml;
+
+pub use change::{Change, Present};
+pub use document::{Document, Errors, documents};
+pub use export::export;
+pub use kind::{Kind, Target};
+pub use path::field_path;
+pub use read::{on_disconnect, role};
+
+#[cfg(test)]
+mod tests;

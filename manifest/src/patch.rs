@@ -1,0 +1,52 @@
+//! Applies a patch to a manifest, as JSON Merge Patch (RFC 7386) does: objects are merged, `null` removes a field,
+//! and everything else is replaced. `targets` is replaced too, because its fields exclude each other.
+//!
+//! `{$add: [..], $remove: [..]}` changes a list of strings, and `{$increment: N}` a number. Neither needs the
+//! caller to read the present value first, so concurrent changes are not lost.
+
+use crate::{
+    field::Field,
+    yaml::{Content, Node},
+};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The result of a patch. Its nodes keep their positions in the patch.
+pub(crate) fn patched(present: Node, patch: &Field<'_>) -> Node {
+    let position = patch.position();
+    let Some(node) = patch.node() else { return Node { content: Content::Removed, position } };
+    let has = |key| node.get(key).is_some();
+    let content = match &node.content {
+        Content::Map(_) if has("$increment") => {
+            let step: u32 =
+                patch.object(&["$increment"]).require("$increment").number().unwrap_or_default();
+            let number: u64 = present.text().and_then(|text| text.parse().ok()).unwrap_or_default();
+            Node::from_json(&number.saturating_add(step.into()).into()).content
+        }
+        Content::Map(_) if has("$add") || has("$remove") => Content::List(list(&present, patch)),
+        Content::Map(_) if patch.path() != "spec.targets" => {
+            let mut fields = match present.content {
+                Content::Map(fields) => fields.into_iter().collect(),
+                _ => BTreeMap::new(),
+            };
+            for (key, member) in patch.members() {
+                let present = fields.remove(key).unwrap_or_default();
+                fields.insert(key.to_owned(), patched(present, &member));
+            }
+            Content::Map(fields.into_iter().collect())
+        }
+        content => content.clone(),
+    };
+    Node { content, position }
+}
+
+fn list(present: &Node, patch: &Field<'_>) -> Vec<Node> {
+    let fields = patch.object(&["$add", "$remove"]);
+    let removed: BTreeSet<String> = fields.get("$remove").texts().into_iter().collect();
+    let added = fields
+        .get("$add")
+        .list(|item| Node { content: Content::Text(item.text()), position: item.position() });
+    let mut seen = BTreeSet::new();
+    let mut is_new = |text: &str| !removed.contains(text) && seen.insert(text.to_owned());
+    let items = present.items().iter().cloned().chain(added);
+    items.filter(|item| item.text().is_none_or(&mut is_new)).collect()
+}

@@ -1,0 +1,92 @@
+//! The spec of a deployment.
+
+use super::package::{duration_ms, env, limits};
+use crate::field::Field;
+use api::v1;
+use std::collections::BTreeMap;
+
+pub(super) fn spec(field: &Field<'_>) -> v1::DeploymentSpec {
+    let spec = field.object(&[
+        "package",
+        "version",
+        "profile",
+        "overrides",
+        "onClusters",
+        "targets",
+        "strategy",
+        "stopped",
+        "restarts",
+    ]);
+    let on_clusters = spec.get("onClusters").list(|entry| {
+        let entry = entry.object(&["targets", "overrides"]);
+        let overrides = overrides(&entry.get("overrides"));
+        v1::ClusterOverride { targets: Some(targets(&entry.require("targets"))), overrides }
+    });
+    v1::DeploymentSpec {
+        package: spec.require("package").text(),
+        version: spec.require("version").text(),
+        profile: spec.get("profile").optional_text(),
+        overrides: overrides(&spec.get("overrides")),
+        on_clusters,
+        targets: Some(targets(&spec.require("targets"))),
+        strategy: Some(strategy(&spec.get("strategy"))),
+        stopped: spec.get("stopped").flag(),
+        restarts: spec.get("restarts").number().unwrap_or_default(),
+    }
+}
+
+fn overrides(field: &Field<'_>) -> BTreeMap<String, v1::Override> {
+    field.map(|entry| {
+        let entry = entry.object(&["env", "numPartitions", "limits"]);
+        v1::Override {
+            env: env(&entry.get("env")),
+            num_partitions: entry.get("numPartitions").number(),
+            limits: Some(entry.get("limits")).filter(Field::is_set).as_ref().map(limits),
+        }
+    })
+}
+
+fn selector(field: &Field<'_>) -> v1::LabelSelector {
+    v1::LabelSelector { labels: field.map(|value| value.required().text()) }
+}
+
+fn targets(field: &Field<'_>) -> v1::Targets {
+    use v1::targets::Targets;
+    let fields = field.object(&["clusters", "selector"]);
+    fields.require_one_of(&["clusters", "selector"]);
+    let clusters = fields.get("clusters");
+    let targets = if clusters.is_set() {
+        Targets::Clusters(v1::ClusterNames { names: clusters.texts() })
+    } else {
+        Targets::Selector(selector(&fields.get("selector")))
+    };
+    v1::Targets { targets: Some(targets) }
+}
+
+fn strategy(field: &Field<'_>) -> v1::Strategy {
+    let fields = field.object(&["maxUnavailable", "waves", "onFailure"]);
+    let on_failure = fields.get("onFailure").parse(|word| match word {
+        "rollback" => Ok(v1::OnFailure::Rollback),
+        "pause" => Ok(v1::OnFailure::Pause),
+        _ => Err("write rollback or pause".to_owned()),
+    });
+    v1::Strategy {
+        max_unavailable: fields.get("maxUnavailable").number().unwrap_or(1),
+        waves: fields.get("waves").list(|entry| wave(&entry)),
+        on_failure: on_failure.unwrap_or_default().into(),
+    }
+}
+
+fn wave(field: &Field<'_>) -> v1::Wave {
+    use v1::wave::Clusters;
+    let fields = field.object(&["count", "percent", "selector", "soak"]);
+    fields.require_one_of(&["count", "percent", "selector"]);
+    let count = fields.get("count").number().map(Clusters::Count);
+    let percent = fields.get("percent").number().map(Clusters::Percent);
+    let clusters =
+        count.or(percent).unwrap_or_else(|| Clusters::Selector(selector(&fields.get("selector"))));
+    v1::Wave {
+        clusters: Some(clusters),
+        soak_ms: duration_ms(&fields.get("soak")).unwrap_or_default(),
+    }
+}

@@ -1,0 +1,172 @@
+//! The applications of a package. Probes have the fields of Kubernetes.
+
+use crate::{
+    field::{Field, Object},
+    units,
+    yaml::Content,
+};
+use api::v1;
+use std::collections::BTreeMap;
+
+/// Default time for an application to stop.
+const DEFAULT_STOP_GRACE_MS: u64 = 5_000;
+/// Default limits.
+const DEFAULT_LIMITS: v1::Resources = v1::Resources { cpu_millis: 100, memory_bytes: 64 << 20 };
+
+#[rustfmt::skip]
+const APPLICATION_FIELDS: &[&str] = &[
+    "name", "version", "driver", "numPartitions", "image", "limits", "onDisconnect", "stopGrace", "env", "zones",
+    "ports", "startupProbe", "readinessProbe", "livenessProbe", "stateless", "everyHost", "command", "args", "user",
+    "workingDir", "stopSignal", "files", "volumes", "devices", "after", "namespace", "correctDrift",
+];
+
+#[rustfmt::skip]
+const PROBE_FIELDS: &[&str] = &[
+    "httpGet", "tcpSocket", "exec", "initialDelaySeconds", "periodSeconds", "timeoutSeconds", "successThreshold",
+    "failureThreshold",
+];
+
+pub(super) fn applications(field: &Field<'_>) -> Vec<v1::Application> {
+    let spec = field.object(&["version", "applications"]);
+    // The version is a part of the resource name.
+    spec.require("version").text();
+    spec.require("applications").list(|entry| application(&entry.object(APPLICATION_FIELDS)))
+}
+
+fn application(fields: &Object<'_>) -> v1::Application {
+    let policy = fields.get("onDisconnect").parse(on_disconnect);
+    v1::Application {
+        name: fields.require("name").text(),
+        version: fields.require("version").text(),
+        driver: fields.require("driver").parse(driver).unwrap_or_default().into(),
+        num_partitions: fields.require("numPartitions").number().unwrap_or_default(),
+        artifacts: BTreeMap::from([("main".to_owned(), fields.require("image").text())]),
+        limits: Some(limits(&fields.get("limits"))),
+        on_disconnect: policy.unwrap_or(v1::OnDisconnect::KeepRunning).into(),
+        stop_grace_ms: duration_ms(&fields.get("stopGrace")).unwrap_or(DEFAULT_STOP_GRACE_MS),
+        env: env(&fields.get("env")),
+        zones: fields.get("zones").texts(),
+        ports: fields.get("ports").map(|number| number.required().parse(port).unwrap_or_default()),
+        startup_probe: probe(&fields.get("startupProbe")),
+        readiness_probe: probe(&fields.get("readinessProbe")),
+        liveness_probe: probe(&fields.get("livenessProbe")),
+        stateless: fields.get("stateless").flag(),
+        every_host: fields.get("everyHost").flag(),
+        process: Some(process(fields)).filter(|process| *process != v1::Process::default()),
+    }
+}
+
+fn process(fields: &Object<'_>) -> v1::Process {
+    let volumes = fields.get("volumes").list(|entry| {
+        let entry = entry.object(&["path", "hostPath", "readOnly"]);
+        v1::Volume {
+            path: entry.require("path").text(),
+            host_path: entry.get("hostPath").text(),
+            read_only: entry.get("readOnly").flag(),
+        }
+    });
+    v1::Process {
+        command: fields.get("command").texts(),
+        args: fields.get("args").texts(),
+        user: fields.get("user").text(),
+        working_dir: fields.get("workingDir").text(),
+        stop_signal: fields.get("stopSignal").text(),
+        files: fields.get("files").map(|content| content.required().text()),
+        volumes,
+        devices: fields.get("devices").texts(),
+        after: fields.get("after").texts(),
+        namespace: fields.get("namespace").text(),
+        correct_drift: fields.get("correctDrift").flag(),
+    }
+}
+
+pub(super) fn limits(field: &Field<'_>) -> v1::Resources {
+    let fields = field.object(&["cpu", "memory"]);
+    let memory = fields.get("memory");
+    // `muster get -o yaml` prints any number of bytes, as a string.
+    let is_string = memory.node().is_some_and(|node| matches!(node.content, Content::Text(_)));
+    let memory = memory.parse(if is_string { units::bytes } else { units::memory });
+    v1::Resources {
+        cpu_millis: fields.get("cpu").parse(units::cpu_millis).unwrap_or(DEFAULT_LIMITS.cpu_millis),
+        memory_bytes: memory.unwrap_or(DEFAULT_LIMITS.memory_bytes),
+    }
+}
+
+pub(super) fn duration_ms(field: &Field<'_>) -> Option<u64> {
+    field.parse(|text| units::span(text).map(units::ms))
+}
+
+pub(super) fn env(field: &Field<'_>) -> BTreeMap<String, v1::Value> {
+    use v1::value::Value;
+    field.map(|variable| {
+        let is_object = variable.node().is_some_and(|node| matches!(node.content, Content::Map(_)));
+        let value = if is_object {
+            let secret =
+                variable.object(&["secret"]).require("secret").object(&["name", "key", "file"]);
+            let (name, key) = (secret.require("name").text(), secret.require("key").text());
+            Value::SecretRef(v1::SecretRef { name, key, file: secret.get("file").flag() })
+        } else {
+            Value::Literal(variable.text())
+        };
+        v1::Value { value: Some(value) }
+    })
+}
+
+/// Reads a probe. The API rejects one without a check.
+fn probe(field: &Field<'_>) -> Option<v1::Probe> {
+    use v1::probe::Check;
+    let fields = field.node().map(|_| field.object(PROBE_FIELDS))?;
+    let given =
+        |key, known| Some(fields.get(key)).filter(Field::is_set).map(|check| check.object(known));
+    let http = given("httpGet", &["path", "port"]).map(|check| {
+        Check::HttpGet(v1::HttpGet {
+            path: check.get("path").text(),
+            port: check.require("port").text(),
+        })
+    });
+    let tcp = given("tcpSocket", &["port"])
+        .map(|check| Check::TcpSocket(v1::TcpSocket { port: check.require("port").text() }));
+    let exec = given("exec", &["command"])
+        .map(|check| Check::Exec(v1::ExecCheck { command: check.require("command").texts() }));
+    let number = |key| fields.get(key).number().unwrap_or_default();
+    Some(v1::Probe {
+        check: http.or(tcp).or(exec),
+        initial_delay_seconds: number("initialDelaySeconds"),
+        period_seconds: number("periodSeconds"),
+        timeout_seconds: number("timeoutSeconds"),
+        success_threshold: number("successThreshold"),
+        failure_threshold: number("failureThreshold"),
+    })
+}
+
+fn port(text: &str) -> Result<u32, String> {
+    match (text, text.parse::<u16>()) {
+        ("auto", _) => Ok(0),
+        (_, Ok(number @ 1..)) => Ok(number.into()),
+        _ => Err("write auto, or a number from 1 to 65535".to_owned()),
+    }
+}
+
+fn driver(word: &str) -> Result<v1::DriverKind, String> {
+    match word {
+        "exec" => Ok(v1::DriverKind::Exec),
+        "wasm" => Ok(v1::DriverKind::Wasm),
+        "container" => Ok(v1::DriverKind::Container),
+        // Resource files become a chart.
+        "helm" | "manifests" => Ok(v1::DriverKind::Helm),
+        _ => Err("write exec, wasm, container, helm or manifests".to_owned()),
+    }
+}
+
+/// Parses a policy for lost contact.
+///
+/// # Errors
+/// The valid policies.
+pub fn on_disconnect(word: &str) -> Result<v1::OnDisconnect, String> {
+    match word {
+        "keep_running" => Ok(v1::OnDisconnect::KeepRunning),
+        "stop" => Ok(v1::OnDisconnect::Stop),
+        "replace" => Ok(v1::OnDisconnect::Replace),
+        _ => Err("write keep_running, stop or replace".to_owned()),
+    }
+}

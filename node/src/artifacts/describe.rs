@@ -1,0 +1,217 @@
+//! Reads the documents of an image: its parts, and the application that runs it.
+
+use super::{
+    Artifacts, Item, errors,
+    pull::{self, of_upstream},
+    upstream::Upstream,
+};
+use artifact::{
+    APP_IMAGE_MEDIA_TYPE, Digest, Reference,
+    container::{Chart, Config, ContainerError, Descriptor, Document, Manifest, Platform},
+    defaults,
+};
+use bytes::Bytes;
+use consensus::Ledger;
+use model::{Added, Application, Blob, Command, ImageParts, Name};
+use std::collections::BTreeSet;
+use storage::Disk;
+use tonic::Status;
+
+/// The place of an image's documents.
+pub(super) enum Origin<'a> {
+    /// The tenant's own repositories.
+    Stored,
+    /// Another registry.
+    Upstream(&'a Upstream),
+}
+
+/// An image that can be registered.
+#[derive(Clone, Debug)]
+pub(crate) struct Described {
+    pub(crate) blob: Blob,
+    pub(crate) application: Application,
+    pub(crate) parts: ImageParts,
+}
+
+impl Described {
+    /// The command that registers the image.
+    pub(crate) fn registration(&self, tenant: &Name) -> Command {
+        Command::RegisterImage {
+            tenant: tenant.clone(),
+            digest: self.blob.digest,
+            size_bytes: self.blob.size_bytes,
+            application: Box::new(self.application.clone()),
+            parts: Added(self.parts.clone()),
+        }
+    }
+}
+
+fn unusable(bad: ContainerError) -> Status {
+    errors::field("reference", &bad.to_string(), "name a container image")
+}
+
+impl<L: Ledger, D: Disk> Artifacts<L, D> {
+    /// Describes the image with this manifest or index.
+    pub(super) async fn describe(
+        &self,
+        tenant: &Name,
+        origin: &Origin<'_>,
+        text: &[u8],
+        reference: &Reference,
+    ) -> Result<Described, Status> {
+        let digest = Digest::of(text);
+        let blob =
+            Blob { digest: model::Digest(*digest.as_bytes()), size_bytes: text.len() as u64 };
+        let mut blobs = BTreeSet::new();
+        let images = match Document::read(text).map_err(unusable)? {
+            Document::Manifest(manifest) => {
+                if let [layer] = &manifest.layers[..]
+                    && layer.media_type == APP_IMAGE_MEDIA_TYPE
+                {
+                    return self.app_image(tenant, origin, layer).await;
+                }
+                if manifest.chart().is_some() {
+                    let (parts, application) =
+                        self.chart(tenant, origin, &manifest, reference, digest).await?;
+                    return Ok(Described { blob, application, parts });
+                }
+                vec![manifest]
+            }
+            Document::Index(index) => self.images_of(tenant, origin, &index, &mut blobs).await?,
+        };
+        let (mut process, mut architectures) = (None, BTreeSet::new());
+        for Manifest { config, layers } in images {
+            for part in layers.iter().chain([&config]) {
+                blobs.insert(self.part(tenant, origin, part)?);
+            }
+            let config =
+                Config::read(&self.config(tenant, origin, &config).await?).map_err(unusable)?;
+            let architecture = config.platform.architecture();
+            architectures.extend(architecture.map(str::to_owned));
+            if architecture.is_some() || config.platform.is_unknown() {
+                process.get_or_insert(config.config);
+            }
+        }
+        let process = process.ok_or_else(|| {
+            let message = format!("image {} runs on no Linux host", reference.repository);
+            errors::field("reference", &message, "name an image that is built for Linux")
+        })?;
+        let application = defaults::of_container(reference, digest, &process)
+            .map_err(|bad| errors::field("reference", &bad.to_string(), "rename the repository"))?;
+        // In order, as the log compares them with those of an earlier registration.
+        let (blobs, architectures) =
+            (blobs.into_iter().collect(), architectures.into_iter().collect());
+        Ok(Described { blob, application, parts: ImageParts { blobs, architectures } })
+    }
+
+    /// The manifests of an index that the tenant has, or that a pull would copy. Adds them to `blobs`.
+    async fn images_of(
+        &self,
+        tenant: &Name,
+        origin: &Origin<'_>,
+        index: &[Descriptor],
+        blobs: &mut BTreeSet<Blob>,
+    ) -> Result<Vec<Manifest>, Status> {
+        let wanted = match origin {
+            Origin::Upstream(_) => self.for_hosts(tenant, index),
+            // The others are attestations of a builder, and images for other systems.
+            Origin::Stored => index
+                .iter()
+                .filter(|own| own.platform.as_ref().and_then(Platform::architecture).is_some())
+                .collect(),
+        };
+        let mut images = Vec::new();
+        for own in wanted {
+            // Of another registry's image there are only copies for the tenant's hosts.
+            let Ok(blob) = self.part(tenant, origin, own) else { continue };
+            blobs.insert(blob);
+            let text = match origin {
+                Origin::Stored => self.whole_content(tenant, blob).await?,
+                Origin::Upstream(upstream) => {
+                    pull::manifest(upstream, &own.digest.to_string()).await?.0.into()
+                }
+            };
+            if let Document::Manifest(manifest) = Document::read(&text).map_err(unusable)? {
+                images.push(manifest);
+            }
+        }
+        Ok(images)
+    }
+
+    /// The parts of a Helm chart, and the application that installs it.
+    async fn chart(
+        &self,
+        tenant: &Name,
+        origin: &Origin<'_>,
+        manifest: &Manifest,
+        reference: &Reference,
+        digest: Digest,
+    ) -> Result<(ImageParts, Application), Status> {
+        let unusable = |bad: &dyn std::fmt::Display| {
+            errors::field("reference", &bad.to_string(), "package the chart again with Helm")
+        };
+        let all = manifest.layers.iter().chain([&manifest.config]);
+        let blobs: BTreeSet<Blob> =
+            all.map(|part| self.part(tenant, origin, part)).collect::<Result<_, _>>()?;
+        let text = self.config(tenant, origin, &manifest.config).await?;
+        let chart: Chart = serde_json::from_slice(&text).map_err(|bad| unusable(&bad))?;
+        let application =
+            defaults::of_chart(&chart.name, reference, digest).map_err(|bad| unusable(&bad))?;
+        Ok((
+            ImageParts { blobs: blobs.into_iter().collect(), architectures: Vec::new() },
+            application,
+        ))
+    }
+
+    /// An application image that was pushed as the only layer of a manifest.
+    async fn app_image(
+        &self,
+        tenant: &Name,
+        origin: &Origin<'_>,
+        layer: &Descriptor,
+    ) -> Result<Described, Status> {
+        let blob = match origin {
+            Origin::Stored => self.part(tenant, origin, layer)?,
+            // Its defaults are in the layer. Bytes without a name are removed after a while.
+            Origin::Upstream(upstream) => {
+                self.copy_blob(tenant, upstream, layer, &Default::default()).await?
+            }
+        };
+        let item =
+            Item::copy(tenant, layer.digest, blob.size_bytes).ok_or_else(errors::unknown_upload)?;
+        self.ensure(&item).await?;
+        let application = self.application_of(&item).await?;
+        Ok(Described { blob, application, parts: ImageParts::default() })
+    }
+
+    async fn config(
+        &self,
+        tenant: &Name,
+        origin: &Origin<'_>,
+        config: &Descriptor,
+    ) -> Result<Bytes, Status> {
+        match origin {
+            Origin::Stored => self.whole_content(tenant, self.part(tenant, origin, config)?).await,
+            Origin::Upstream(upstream) => {
+                let response = upstream.blob(&config.digest).await.map_err(of_upstream)?;
+                Ok(upstream.document(response).await.map_err(of_upstream)?.into())
+            }
+        }
+    }
+
+    /// A part of an image. The tenant must have all parts of a stored one.
+    fn part(&self, tenant: &Name, origin: &Origin<'_>, part: &Descriptor) -> Result<Blob, Status> {
+        let digest = model::Digest(*part.digest.as_bytes());
+        let size = match origin {
+            Origin::Stored => {
+                self.inner.context.ledger.read(|state| state.blob_size(tenant, digest))
+            }
+            Origin::Upstream(_) => Some(part.size_bytes),
+        };
+        let size_bytes = size.ok_or_else(|| {
+            let message = format!("a part of the image, {}, is not in the repository", part.digest);
+            errors::field("reference", &message, "push the image again")
+        })?;
+        Ok(Blob { digest, size_bytes })
+    }
+}

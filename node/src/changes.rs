@@ -1,0 +1,191 @@
+//! Changes that start from the present resource: manifests, patches, `Deploy` and `Scale`.
+//!
+//! The node that receives the request works out the complete resources on a fork of its state (`trial`), and
+//! proposes them as one batch, each guarded by the revision that it read. If another change came first, it starts
+//! again. The crate `manifest` has the rules.
+//!
+//! `manifests` and `deploy` are the calls, `images` finds the images that they name, and `warnings` looks at the
+//! result.
+
+mod deploy;
+mod images;
+mod manifests;
+mod trial;
+mod warnings;
+
+pub(crate) use images::ImageSource;
+
+use crate::{NodeContext, access::Granted, rpc::grpc_status, service::rejected};
+use api::{json::Schema, v1};
+use consensus::Ledger;
+use model::{Command, Outcome, Rejection, RequestId, State, rejection::Code};
+use sha2::{Digest, Sha256};
+use std::sync::{Arc, OnceLock};
+use tonic::Status;
+use trial::Trial;
+
+/// Most attempts of one request. In each round one of the concurrent changes of a resource wins.
+const ATTEMPTS_MAX: u32 = 100;
+
+/// Carries out these changes. Clones share all data.
+#[derive(Clone)]
+pub(crate) struct Changes<L: Ledger> {
+    context: NodeContext<L>,
+    /// The node's registry; a simulated node has none.
+    images: Option<Arc<dyn ImageSource>>,
+    /// Loaded at the first request.
+    schema: Arc<OnceLock<Option<Schema>>>,
+}
+
+/// The options that all these requests have.
+struct Options {
+    validate_only: bool,
+    request_id: Option<RequestId>,
+    at_revision: u64,
+    /// For `validate_only`: the images that the real request would have registered.
+    registrations: Vec<Command>,
+}
+
+impl Options {
+    fn new(validate_only: bool, request_id: &str, at_revision: u64) -> Result<Self, Status> {
+        let request_id = api::request_id::parse(request_id).map_err(rejected)?;
+        let request_id = request_id.filter(|_| !validate_only);
+        Ok(Self { validate_only, request_id, at_revision, registrations: Vec::new() })
+    }
+}
+
+/// One kind of request.
+trait Plan: Send + Sync + 'static {
+    /// Adds the changed resources to a trial.
+    fn build<L: Ledger>(&self, schema: &Schema, trial: &mut Trial<L>) -> Result<(), Status>;
+
+    /// The error for a rejection of the resource at `position`.
+    fn error(&self, position: usize, rejection: Rejection) -> Status;
+}
+
+impl<L: Ledger> Changes<L> {
+    pub(crate) fn new(context: NodeContext<L>, images: Option<Arc<dyn ImageSource>>) -> Self {
+        Self { context, images, schema: Arc::default() }
+    }
+
+    fn schema(&self) -> Result<&Schema, Status> {
+        self.schema.get_or_init(|| Schema::load().ok()).as_ref().ok_or_else(api::status::fault)
+    }
+
+    /// Runs `work` on another thread, because this one also serves Raft and manifests may be large.
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the work is a pure function, and no simulation sends manifests"
+    )]
+    async fn compute<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Self) -> Result<T, Status> + Send + 'static,
+    ) -> Result<T, Status> {
+        let changes = self.clone();
+        let done = tokio::task::spawn_blocking(move || work(&changes)).await;
+        done.map_err(|error| {
+            Status::internal(format!("the change could not be computed: {error}"))
+        })?
+    }
+
+    /// The answer to an earlier try of the same request, if the log has a final one.
+    fn remembered(&self, options: &Options) -> Option<Outcome> {
+        self.context.ledger.read(|state| {
+            let answers = (0..ATTEMPTS_MAX).map_while(|attempt| answer_in(state, options, attempt));
+            answers.last().filter(|outcome| !lost_race(outcome, options))
+        })
+    }
+
+    /// Builds the change on the present state, and proposes it until no other change comes first.
+    async fn commit<T>(
+        &self,
+        call: &Granted<T>,
+        options: Options,
+        plan: impl Plan,
+    ) -> Result<v1::ApplyResponse, Status> {
+        let (options, plan) = (Arc::new(options), Arc::new(plan));
+        let mut attempt = 0;
+        loop {
+            self.context.linearize(call.deadline).await?;
+            let state = self.context.ledger.read(State::clone);
+            let (outcome, mut details) = match answer_in(&state, &options, attempt) {
+                // The state has the effect of the first try, so a new trial could be rejected.
+                Some(outcome) => (outcome, trial::Details::default()),
+                None => {
+                    let (own, plan, caller) = (options.clone(), plan.clone(), call.caller.clone());
+                    let built = self.compute(move |changes| {
+                        let mut trial =
+                            Trial::new(changes.context.clone(), caller, state, &own.registrations)?;
+                        plan.build(changes.schema()?, &mut trial)?;
+                        Ok(trial.finish(own.at_revision, own.validate_only))
+                    });
+                    let (command, outcome, details) = built.await?;
+                    let outcome = match outcome {
+                        Some(outcome) => outcome,
+                        None => {
+                            let id = attempt_id(&options, attempt);
+                            self.context
+                                .propose(call.caller.clone(), id, command, call.deadline)
+                                .await?
+                        }
+                    };
+                    (outcome, details)
+                }
+            };
+            attempt += 1;
+            if lost_race(&outcome, &options) && attempt < ATTEMPTS_MAX {
+                continue;
+            }
+            let mut response =
+                api::convert::outcome::apply_response(&outcome).map_err(|rejection| {
+                    match split_position(api::status::from_the_log(&rejection)) {
+                        (Some(position), rejection) => plan.error(position, rejection),
+                        (None, rejection) => grpc_status::of_rejection(&rejection),
+                    }
+                })?;
+            for (outcome, fields) in response.outcomes.iter_mut().zip(details.fields.drain(..)) {
+                outcome.changes = fields;
+            }
+            (response.warnings, response.forecast) = (details.warnings, details.forecast);
+            return Ok(response);
+        }
+    }
+}
+
+/// Whether a guard rejected the change. If the guard is the user's own, the next trial rejects it too.
+fn lost_race(outcome: &Outcome, options: &Options) -> bool {
+    let is_guard = |rejection: &Rejection| {
+        [Code::Conflict, Code::Exists].iter().any(|code| rejection.code == code.as_str())
+    };
+    !options.validate_only
+        && options.at_revision == 0
+        && outcome.result.as_ref().is_err_and(is_guard)
+}
+
+/// The log remembers a rejection under its request id, so each attempt needs an id of its own. All nodes derive
+/// the same ones: a repeated request follows the same attempts, and takes effect once.
+fn attempt_id(options: &Options, attempt: u32) -> Option<RequestId> {
+    let id = options.request_id.clone()?;
+    if attempt == 0 {
+        return Some(id);
+    }
+    let hash =
+        Sha256::new().chain_update(id.unique.to_be_bytes()).chain_update(attempt.to_be_bytes());
+    Some(RequestId { unique: u128::from_be_bytes(*hash.finalize().first_chunk()?), ..id })
+}
+
+fn answer_in(state: &State, options: &Options, attempt: u32) -> Option<Outcome> {
+    state.requests.get(&attempt_id(options, attempt)?).cloned()
+}
+
+/// Takes `documents[N]` from the field of a batch's rejection.
+fn split_position(mut rejection: Rejection) -> (Option<usize>, Rejection) {
+    let parts = rejection.field.strip_prefix("documents[").and_then(|rest| rest.split_once(']'));
+    let Some((position, field)) = parts else { return (None, rejection) };
+    let position = position.parse().ok();
+    rejection.field = field.trim_start_matches('.').to_owned();
+    (position, rejection)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,97 @@
+//! `Deployments.Deploy` and `Deployments.Scale`.
+
+use super::{Changes, Options, Plan, trial::Trial};
+use crate::{
+    access::Granted,
+    service::{name_in, rejected},
+};
+use api::{
+    json::Schema,
+    reason::{INVALID_OPTION, bad_field},
+    v1::{self, deploy_request::Source as Wanted},
+};
+use consensus::Ledger;
+use manifest::deploy::{self, Source};
+use model::Rejection;
+use tonic::Status;
+
+struct Deploy {
+    request: v1::DeployRequest,
+    /// `None` if the log has the answer already.
+    source: Option<Source>,
+}
+
+impl Plan for Deploy {
+    fn build<L: Ledger>(&self, schema: &Schema, trial: &mut Trial<L>) -> Result<(), Status> {
+        let source = self.source.as_ref().ok_or_else(api::status::unknown_outcome)?;
+        let changes =
+            deploy::deploy(schema, trial.state(), &self.request, source).map_err(rejected)?;
+        changes
+            .into_iter()
+            .try_for_each(|change| trial.add(change))
+            .map_err(|rejection| self.error(0, rejection))
+    }
+
+    fn error(&self, _position: usize, rejection: Rejection) -> Status {
+        rejected(Rejection { field: manifest::field_path(&rejection.field), ..rejection })
+    }
+}
+
+impl Plan for v1::ScaleRequest {
+    fn build<L: Ledger>(&self, schema: &Schema, trial: &mut Trial<L>) -> Result<(), Status> {
+        let change = deploy::scale(schema, trial.state(), self).map_err(rejected)?;
+        trial.add(change).map_err(|rejection| self.error(0, rejection))
+    }
+
+    fn error(&self, _position: usize, rejection: Rejection) -> Status {
+        rejected(Rejection { field: manifest::field_path(&rejection.field), ..rejection })
+    }
+}
+
+impl<L: Ledger> Changes<L> {
+    pub(crate) async fn deploy(
+        &self,
+        call: Granted<v1::DeployRequest>,
+    ) -> Result<v1::ApplyResponse, Status> {
+        let request = call.request.clone();
+        let mut options =
+            Options::new(request.validate_only, &request.request_id, request.at_revision)?;
+        let tenant = name_in("tenant", &request.tenant)?;
+        deploy::check(&request).map_err(rejected)?;
+        self.context.linearize(call.deadline).await?;
+        if self.remembered(&options).is_some() {
+            return self.commit(&call, options, Deploy { request, source: None }).await;
+        }
+        let preview = request.validate_only;
+        let (name, found) = match &request.source {
+            Some(Wanted::Image(name)) => {
+                (name.clone(), self.named_image(&call, &tenant, name, preview).await?)
+            }
+            Some(Wanted::Descriptor(image)) => {
+                (String::new(), self.described_image(&tenant, image, preview)?)
+            }
+            Some(Wanted::Package(package)) => {
+                let source = Some(Source::package(package).map_err(rejected)?);
+                return self.commit(&call, options, Deploy { request, source }).await;
+            }
+            None => {
+                let missing =
+                    bad_field("image", "there is nothing to deploy", "set image or package");
+                return Err(rejected(Rejection { code: INVALID_OPTION.to_owned(), ..missing }));
+            }
+        };
+        options.registrations.extend(found.registration);
+        let source = Some(Source::Image(Box::new(found.application)));
+        let mut response = self.commit(&call, options, Deploy { request, source }).await?;
+        response.images.extend(found.full_name.map(|full_name| (name, full_name)));
+        Ok(response)
+    }
+
+    pub(crate) async fn scale(
+        &self,
+        call: Granted<v1::ScaleRequest>,
+    ) -> Result<v1::ApplyResponse, Status> {
+        let options = Options::new(call.request.validate_only, &call.request.request_id, 0)?;
+        self.commit(&call, options, call.request.clone()).await
+    }
+}

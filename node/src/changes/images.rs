@@ -1,0 +1,164 @@
+//! Finds the images that a request names. A node never opens a path.
+
+use super::Changes;
+use crate::{
+    access::Granted,
+    artifacts::{Artifacts, Described},
+    rpc::grpc_status,
+    service::rejected,
+};
+use api::{
+    convert::package::{application_from_proto, application_to_proto},
+    reason::{IMAGE_FETCHING, bad_field},
+    v1,
+};
+use consensus::Ledger;
+use model::{Blob, Caller, Class, Command, Name, rejection::Code};
+use std::time::Duration;
+use storage::Disk;
+use tokio::time::{Instant, timeout_at};
+use tonic::Status;
+
+/// The end of a call's time that a pull leaves for the change itself.
+const COMMIT_TIME: Duration = Duration::from_secs(3);
+
+/// The registry of a node: see [`Artifacts::resolve`] and [`Artifacts::preview`].
+#[tonic::async_trait]
+pub(crate) trait ImageSource: Send + Sync {
+    async fn resolve(
+        &self,
+        tenant: &Name,
+        caller: &Caller,
+        name: &str,
+        deadline: Instant,
+    ) -> Result<v1::ResolvedImage, Status>;
+
+    async fn preview(
+        &self,
+        tenant: &Name,
+        name: &str,
+        deadline: Instant,
+    ) -> Result<(Described, String), Status>;
+}
+
+#[tonic::async_trait]
+impl<L: Ledger, D: Disk> ImageSource for Artifacts<L, D> {
+    async fn resolve(
+        &self,
+        tenant: &Name,
+        caller: &Caller,
+        name: &str,
+        deadline: Instant,
+    ) -> Result<v1::ResolvedImage, Status> {
+        Self::resolve(self, (tenant, caller), name, deadline).await
+    }
+
+    async fn preview(
+        &self,
+        tenant: &Name,
+        name: &str,
+        deadline: Instant,
+    ) -> Result<(Described, String), Status> {
+        Self::preview(self, tenant, name, deadline).await
+    }
+}
+
+/// An image of a request.
+#[derive(Clone, Debug)]
+pub(super) struct Found {
+    /// The application that it describes, which has its digest.
+    pub(super) application: v1::Application,
+    /// Its full name, if the request named it by repository.
+    pub(super) full_name: Option<String>,
+    /// The command that registers it, if it was only looked at.
+    pub(super) registration: Option<Command>,
+}
+
+impl<L: Ledger> Changes<L> {
+    /// The image with a name. It is registered, and copied from another registry, unless `preview` is set.
+    pub(super) async fn named_image<T>(
+        &self,
+        call: &Granted<T>,
+        tenant: &Name,
+        name: &str,
+        preview: bool,
+    ) -> Result<Found, Status> {
+        if name.starts_with("sha256:") {
+            let descriptor = v1::Image { digest: name.to_owned(), ..Default::default() };
+            return self.described_image(tenant, &descriptor, false);
+        }
+        if name.starts_with(['.', '/']) {
+            let remedy =
+                "use the CLI, which uploads it; or push the image, and write its name or digest";
+            return Err(rejected(bad_field("image", "a control node does not open paths", remedy)));
+        }
+        let images = self
+            .images
+            .as_ref()
+            .ok_or_else(|| Status::unimplemented("this node has no registry"))?;
+        if preview {
+            let found =
+                timeout_at(call.deadline, images.preview(tenant, name, call.deadline)).await;
+            let (image, full_name) = found.map_err(|_| fetching(name, 0))??;
+            let (application, registration) =
+                (application_to_proto(&image.application), image.registration(tenant));
+            return Ok(Found {
+                application,
+                full_name: Some(full_name),
+                registration: Some(registration),
+            });
+        }
+        loop {
+            // Each call waits for the pull for a while.
+            let resolved = images.resolve(tenant, &call.caller, name, call.deadline).await?;
+            if let Some(application) = resolved.image.and_then(|image| image.application) {
+                return Ok(Found {
+                    application,
+                    full_name: Some(resolved.name),
+                    registration: None,
+                });
+            }
+            if Instant::now() + COMMIT_TIME >= call.deadline {
+                return Err(fetching(name, resolved.fetched_bytes));
+            }
+        }
+    }
+
+    /// The image of a descriptor. It must be registered, unless `preview` is set.
+    pub(super) fn described_image(
+        &self,
+        tenant: &Name,
+        image: &v1::Image,
+        preview: bool,
+    ) -> Result<Found, Status> {
+        let digest: model::Digest = image.digest.parse().map_err(|bad| {
+            rejected(bad_field("image", bad, "write sha256: and all 64 hexadecimal digits"))
+        })?;
+        let stored = self.context.ledger.read(|state| {
+            state
+                .images
+                .get(&(tenant.clone(), digest))
+                .map(|row| application_to_proto(&row.application))
+        });
+        let is_stored = stored.is_some();
+        let application = image.application.clone().filter(|_| is_stored || preview).or(stored);
+        let mut application = application.ok_or_else(|| {
+            rejected(Code::UnknownImage.reject(format!("there is no image {digest}")).at("image"))
+        })?;
+        application.artifacts.insert("main".to_owned(), digest.to_string());
+        let described = Described {
+            blob: Blob { digest, size_bytes: image.size_bytes },
+            application: application_from_proto(application.clone()).map_err(rejected)?,
+            parts: Default::default(),
+        };
+        let registration = (!is_stored).then(|| described.registration(tenant));
+        Ok(Found { application, full_name: None, registration })
+    }
+}
+
+fn fetching(name: &str, bytes: u64) -> Status {
+    let message = format!("{name} is still being fetched from its registry");
+    let remedy = "repeat the request at the same control node";
+    let rejection = grpc_status::rejection(Class::Aborted, IMAGE_FETCHING, &message, remedy);
+    rejected(rejection.at("image").with("fetched_bytes", bytes))
+}

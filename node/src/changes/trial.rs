@@ -1,0 +1,125 @@
+//! Tries changed resources one after the other on a fork of the state, and makes one command of them.
+
+use super::warnings;
+use crate::{
+    NodeContext,
+    service::{forecast, rejected},
+};
+use api::{json::Schema, v1};
+use consensus::Ledger;
+use manifest::{Change, Present, Target};
+use model::{Caller, Command, Name, Outcome, Rejection, Revision, State};
+use std::collections::BTreeSet;
+use tonic::Status;
+
+/// The parts of an answer that the log does not have.
+#[derive(Debug, Default)]
+pub(super) struct Details {
+    /// The changed fields of each resource.
+    pub(super) fields: Vec<Vec<v1::FieldChange>>,
+    pub(super) warnings: Vec<v1::Warning>,
+    pub(super) forecast: Option<v1::Forecast>,
+}
+
+/// The resources of one request so far.
+pub(super) struct Trial<L: Ledger> {
+    context: NodeContext<L>,
+    caller: Caller,
+    /// The revision of the real state.
+    revision: Revision,
+    /// The state before the request.
+    before: State,
+    /// The state with the resources so far.
+    after: State,
+    commands: Vec<Command>,
+    fields: Vec<Vec<v1::FieldChange>>,
+    resources: BTreeSet<String>,
+}
+
+impl<L: Ledger> Trial<L> {
+    /// Starts from `state`, with the images of `registrations`.
+    pub(super) fn new(
+        context: NodeContext<L>,
+        caller: Caller,
+        mut state: State,
+        registrations: &[Command],
+    ) -> Result<Self, Status> {
+        let revision = state.globals.revision;
+        for command in registrations {
+            context
+                .try_on(&mut state, Caller::Node(context.node_id), command)
+                .0
+                .result
+                .map_err(rejected)?;
+        }
+        let (commands, fields, resources) = Default::default();
+        Ok(Self {
+            context,
+            caller,
+            revision,
+            before: state.clone(),
+            after: state,
+            commands,
+            fields,
+            resources,
+        })
+    }
+
+    /// The state before the request.
+    pub(super) fn state(&self) -> &State {
+        &self.before
+    }
+
+    /// The resource that a manifest changes: the real one, or that of an earlier manifest of the request.
+    pub(super) fn present(&self, schema: &Schema, target: &Target) -> Option<Present> {
+        let is_repeated = self.resources.contains(&target.resource);
+        Present::read(schema, if is_repeated { &self.after } else { &self.before }, target)
+    }
+
+    /// Adds a resource. A rejected one leaves the trial as it was.
+    pub(super) fn add(&mut self, mut change: Change) -> Result<(), Rejection> {
+        let resource =
+            Target::of(&change.document).map(|target| target.resource).unwrap_or_default();
+        if self.resources.contains(&resource) {
+            // Revisions of the fork mean nothing to the log. The first manifest's guard covers the batch.
+            change.replace_guard(None);
+        }
+        let command = api::convert::draft::command(change.document)?;
+        self.context.try_on(&mut self.after, self.caller.clone(), &command).0.result?;
+        self.resources.insert(resource);
+        self.commands.push(command);
+        self.fields.push(change.fields);
+        Ok(())
+    }
+
+    /// The command for all resources, and with `validate_only` the outcome that it would have.
+    pub(super) fn finish(
+        self,
+        at_revision: u64,
+        validate_only: bool,
+    ) -> (Command, Option<Outcome>, Details) {
+        let warnings = self.commands.iter().filter_map(deployment_of);
+        let warnings =
+            warnings.flat_map(|(tenant, name)| warnings::of_deployment(&self.after, tenant, name));
+        let mut details =
+            Details { fields: self.fields, warnings: warnings.collect(), forecast: None };
+        let command = match at_revision {
+            0 => Command::Batch(self.commands),
+            since => Command::BatchSince { since: Revision(since), commands: self.commands },
+        };
+        if !validate_only {
+            return (command, None, details);
+        }
+        let mut after = self.before.clone();
+        let (outcome, rows) = self.context.try_on(&mut after, self.caller, &command);
+        details.forecast = Some(forecast::to_proto(planner::forecast(&self.before, &after, &rows)));
+        (command, Some(Outcome { revision: self.revision, ..outcome }), details)
+    }
+}
+
+fn deployment_of(command: &Command) -> Option<(&Name, &Name)> {
+    match command {
+        Command::ApplyDeployment { tenant, draft, .. } => Some((tenant, &draft.name)),
+        _ => None,
+    }
+}

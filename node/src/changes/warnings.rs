@@ -1,0 +1,42 @@
+//! Results of a change that are allowed, but probably unintended.
+
+use crate::service::of_tenant;
+use api::v1;
+use model::{Labels, Name, State, Targets};
+use std::collections::BTreeMap;
+
+/// The warnings about a deployment in the state after a change.
+pub(super) fn of_deployment(state: &State, tenant: &Name, name: &Name) -> Vec<v1::Warning> {
+    let Some(deployment) = state.deployment(tenant, name) else { return Vec::new() };
+    let unmatched = match &deployment.spec.targets {
+        Targets::Selector(selector) => no_match(state, tenant, selector),
+        Targets::Clusters(_) => None,
+    };
+    let warning = |(code, message): (&str, Option<String>)| {
+        let resource = format!("tenants/{tenant}/deployments/{name}");
+        Some(v1::Warning { resource, code: code.to_owned(), message: message? })
+    };
+    let all =
+        [("UNCERTIFIED", deployment.flag().map(str::to_owned)), ("NO_MATCHING_CLUSTER", unmatched)];
+    all.into_iter().filter_map(warning).collect()
+}
+
+/// Says that no cluster has the labels of a selector, with the nearest label that clusters have.
+fn no_match(state: &State, tenant: &Name, selector: &Labels) -> Option<String> {
+    let clusters =
+        || of_tenant(&state.clusters, tenant, None).map(|(_, cluster)| &cluster.meta.labels);
+    if clusters().any(|labels| selector.iter().all(|(key, value)| labels.get(key) == Some(value))) {
+        return None;
+    }
+    let pair = |(key, value)| format!("{key}={value}");
+    let mut counts = BTreeMap::new();
+    for label in clusters().flatten().map(pair) {
+        *counts.entry(label).or_insert(0_u64) += 1;
+    }
+    let wanted: Vec<String> = selector.iter().map(pair).collect();
+    let near = wanted.iter().find(|label| !counts.contains_key(*label)).and_then(|label| {
+        let near = manifest::suggest::nearest(label, counts.keys().map(String::as_str))?;
+        Some(format!("; {near} matches {}", counts.get(near)?))
+    });
+    Some(format!("no cluster has {}{}", wanted.join(","), near.unwrap_or_default()))
+}

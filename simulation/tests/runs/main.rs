@@ -1,0 +1,6 @@
+//! Tests that run whole simulations. They are one program, because each one takes long to link.
+
+mod full_stack;
+mod model_only;
+mod scenarios;
+mod shrinking;
