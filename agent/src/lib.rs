@@ -5,12 +5,8 @@
 //! Read `driver` first (the contract), then `guard`, then `agent_state` and `reconcile` (persisted
 //! state and planning, both pure), then `run` (the agent's main loop).
 //!
-//! `session`, `control_nodes`, `report` and `logs` talk to control nodes. `executor`,
-//! `start_validity`, `images` and `data_gc` do the work on the host. `host_agent` assembles an
-//! agent on a real machine; `enrol`, `renewal` and `rejoin` manage its certificate. `local` serves
-//! the operator on the host without a link, `discover` reads the host's hardware, and `addresses` how it is
-//! reached. `host_secrets` keeps the secrets that control sent, and `in_root`
-//! finds files of container images. `kept` keeps the files of an agent in a pod.
+//! `control` talks to control nodes. `executor`, `images` and `host` do the work on the machine. `host_agent`
+//! assembles an agent on a real machine, and `credentials` manages its certificate and secrets.
 
 pub mod agent_state;
 pub mod config;

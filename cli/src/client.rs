@@ -1,7 +1,7 @@
 //! Calls the control nodes: one after the other until one answers, within one deadline.
 //!
 //! The rules for retries are in `retry`. Each try sends the node its deadline, so that the node
-//! reports what is missing before the console gives up.
+//! reports what is missing before the CLI gives up.
 
 use crate::{
     failure::{Failure, exit},
@@ -332,7 +332,7 @@ fn dial(addr: String, config: Arc<ClientConfig>) -> Result<(String, Channel), Fa
 }
 
 /// Returns this machine's time in Unix milliseconds, for certificates and request ids.
-#[expect(clippy::disallowed_methods, reason = "a console is where wall-clock time enters")]
+#[expect(clippy::disallowed_methods, reason = "a CLI is where wall-clock time enters")]
 pub(crate) fn now_ms() -> u64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     since.map_or(0, |since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX))

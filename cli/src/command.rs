@@ -1,4 +1,4 @@
-//! The verbs of the console, one module per group. A verb reads its arguments, calls the API and
+//! The verbs of the CLI, one module per group. A verb reads its arguments, calls the API and
 //! prints the result. `failure` formats every error.
 
 mod apply;
@@ -40,7 +40,7 @@ use std::{path::Path, process::ExitCode};
 pub use backup::BackupInfo;
 pub use members::{ControlNode, ControlNodes};
 
-/// The verbs of the console.
+/// The verbs of the CLI.
 #[derive(Debug, Subcommand)]
 pub enum Verb {
     /// Log in with a join token and store the operator's certificate

@@ -1,4 +1,4 @@
-//! The identity and the servers of the console: the folder with the operator's certificate, and the
+//! The identity and the servers of the CLI: the folder with the operator's certificate, and the
 //! file `client.json` in it.
 //!
 //! The first of these folders is used: `--identity` or `MUSTER_IDENTITY`; `$XDG_CONFIG_HOME/muster`
@@ -65,7 +65,7 @@ impl ClientFile {
     }
 }
 
-/// The identity and the servers of the console.
+/// The identity and the servers of the CLI.
 pub(crate) struct Profile {
     pub(crate) bundle: CertificateBundle,
     /// The folder of the certificate.
@@ -177,7 +177,7 @@ fn write_atomically(path: &Path, text: &str) -> io::Result<()> {
     fs::rename(temporary, path)
 }
 
-/// Records the folder of the development cluster's operator, so that the console finds the cluster.
+/// Records the folder of the development cluster's operator, so that the CLI finds the cluster.
 ///
 /// # Errors
 /// If the record cannot be written, or its folder belongs to another user.
@@ -207,7 +207,7 @@ pub fn retire_dev(admin: &Path) {
     }
 }
 
-/// The folder of the operator of the development cluster that the console uses, if there is one.
+/// The folder of the operator of the development cluster that the CLI uses, if there is one.
 pub fn running_dev() -> Option<PathBuf> {
     let folder = dev_folder();
     if !is_private(&folder) {

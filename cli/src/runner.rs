@@ -55,13 +55,13 @@ pub struct Arguments {
     #[arg(long)]
     once: bool,
     /// Poll at this interval instead of keeping a stream open
-    #[arg(long, value_name = "SPAN", value_parser = parse::span, conflicts_with = "once")]
+    #[arg(long, value_name = "DURATION", value_parser = parse::span, conflicts_with = "once")]
     poll: Option<Duration>,
     /// Time after this runner dies until its version is offered again
-    #[arg(long, value_name = "SPAN", value_parser = parse::span, default_value = "2m")]
+    #[arg(long, value_name = "DURATION", value_parser = parse::span, default_value = "2m")]
     lease: Duration,
     /// Timeout of the command, after which the version fails
-    #[arg(long, value_name = "SPAN", value_parser = parse::span, default_value = "6h")]
+    #[arg(long, value_name = "DURATION", value_parser = parse::span, default_value = "6h")]
     max_time: Duration,
     /// The command and its arguments, after --
     #[arg(last = true, required = true, value_name = "COMMAND")]

@@ -21,7 +21,7 @@ pub(crate) enum FileAccess {
 }
 
 /// Replaces the file in one step, durable on return. Several processes may do so at once: each
-/// console renews its operator's certificate.
+/// CLI renews its operator's certificate.
 pub(crate) fn write(path: &Path, text: &str, access: FileAccess) -> Result<(), Error> {
     let failed = |source| Error::File { action: "write", path: path.to_owned(), source };
     let mut aside = path.as_os_str().to_owned();

@@ -375,18 +375,19 @@ fn anchors_and_merge_keys_work() {
 }
 
 #[test]
-fn aliases_cannot_exhaust_the_memory() {
+fn aliases_and_nesting_cannot_exhaust_memory_or_stack() {
     let head = "apiVersion: muster/v1\nkind: Cluster\nmetadata: {name: a}\nstatus:\n";
     let level = |at: usize| format!("  l{at}: &l{at} [{}]\n", format!("*l{},", at - 1).repeat(9));
     let deep = format!("{head}  l0: &l0 [x]\n{}", (1..12).map(level).collect::<String>());
     let wide = format!("{head}  a: &a {}\n  b: [{}]\n", "x".repeat(1 << 20), "*a,".repeat(90));
-    for text in [deep, wide] {
-        let errors = parse(&text, "acme").unwrap_err();
+    let chain = (1..200).map(|at| format!("  l{at}: &l{at} [*l{}]\n", at - 1)).collect::<String>();
+    let nested = format!("{head}  a: {}{}\n", "[".repeat(60), "]".repeat(60));
+    for text in [&deep, &wide, &format!("{head}  l0: &l0 [x]\n{chain}"), &nested] {
+        let errors = parse(text, "acme").unwrap_err();
         assert!(errors[0].remedy.contains("aliases"), "{errors:?}");
-        let files =
-            [v1::ManifestFile { name: String::new(), text: format!("---\n{text}").repeat(6) }];
-        assert!(documents(&files).is_err(), "several of them end the request");
     }
+    let files = [v1::ManifestFile { name: String::new(), text: format!("---\n{nested}").repeat(6) }];
+    assert!(documents(&files).is_err(), "several of them end the request");
 }
 
 #[test]
@@ -399,7 +400,7 @@ fn rejections_name_the_fields_of_the_manifest() {
         (1, "spec.overrides[web].limits.memory_bytes", "spec.overrides.web.limits.memory", 16),
         (2, "package.applications[1].artifacts[main]", "spec.applications[1].image", 32),
         (2, "spec.applications[0].stop_grace_ms", "spec.applications[0].stopGrace", 26),
-        (4, "object.spec.registry.address", "spec.address", 57),
+        (4, "object.spec.registry.address", "spec.address", 56),
     ] {
         let error = documents[document].locate(&api::reason::bad_field(field, "", ""));
         assert_eq!((error.field.as_str(), error.line), (path, line), "{field}");

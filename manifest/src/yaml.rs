@@ -12,6 +12,8 @@ use serde_saphyr::{
 };
 use std::fmt;
 
+/// Deepest nesting of a manifest. The parser is recursive, and needs 32 KiB of stack for a level unless optimised.
+const DEPTH_MAX: usize = 24;
 /// Most values of a manifest, with its aliases expanded.
 const NODES_MAX: usize = 250_000;
 /// Most bytes of the strings of a manifest, with its aliases expanded.
@@ -76,6 +78,7 @@ impl Node {
             // The reader of the tree rejects a repeated key, because it knows the path.
             duplicate_keys: DuplicateKeyPolicy::LastWins,
             budget: serde_saphyr::budget! {
+                max_depth: DEPTH_MAX,
                 max_nodes: NODES_MAX,
                 max_total_scalar_bytes: BYTES_MAX,
             },
@@ -213,7 +216,7 @@ fn explain(part: &Part, error: &Error) -> SyntaxError {
     };
     let remedy = match error {
         Error::DuplicateMappingKey { .. } => "keep one of them; put `---` between two documents",
-        Error::Budget { .. } => "split the document, or use fewer aliases",
+        Error::Budget { .. } => "split the document, nest it less deeply, or use fewer aliases",
         _ => {
             "align the fields of one object, quote a string that contains `: `, and put `---` \
              between two documents"

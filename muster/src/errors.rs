@@ -1,5 +1,5 @@
 //! The errors of `serve`, `agent`, `dev`, `guard`, `storage` and `what-if`, in the shape and with
-//! the exit codes of the console's errors.
+//! the exit codes of the CLI's errors.
 
 use agent::{RunError, credentials::enrol::EnrolError, host::local::LocalError};
 use cli::{Failure, Global, exit};

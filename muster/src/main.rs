@@ -44,7 +44,7 @@ enum Verb {
     /// Supervise one job; started by agents
     Guard(guard_verb::Arguments),
     #[command(flatten)]
-    Console(cli::Verb),
+    Cli(cli::Verb),
 }
 
 fn main() -> ExitCode {
@@ -68,7 +68,7 @@ fn main() -> ExitCode {
         Verb::WhatIf(arguments) => what_if_verb::run(&arguments, &muster.global),
         Verb::Agent(arguments) => agent_verb::run(arguments, &muster.global),
         Verb::Guard(arguments) => guard_verb::run(&arguments, &muster.global),
-        Verb::Console(verb) => cli::run(verb, muster.global),
+        Verb::Cli(verb) => cli::run(verb, muster.global),
     }
 }
 
@@ -83,7 +83,7 @@ fn parsed() -> Result<Muster, clap::Error> {
     };
     let mut command = Muster::command().mut_subcommand("cluster", hidden);
     let muster = Muster::from_arg_matches(&command.try_get_matches_from_mut(std::env::args_os())?)?;
-    if muster.global.dry_run && !matches!(muster.verb, Verb::Console(_)) {
+    if muster.global.dry_run && !matches!(muster.verb, Verb::Cli(_)) {
         let kind = clap::error::ErrorKind::ArgumentConflict;
         return Err(command.error(kind, "this command does not support --dry-run"));
     }

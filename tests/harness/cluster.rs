@@ -419,7 +419,7 @@ impl Cluster {
         }
     }
 
-    /// Runs the console with the first operator's identity.
+    /// Runs the CLI with the first operator's identity.
     pub fn cli(&self, arguments: &[&str]) -> CommandOutput {
         self.cli_at(&(0..self.nodes.len()).collect::<Vec<_>>(), arguments)
     }
@@ -430,7 +430,7 @@ impl Cluster {
         self.run(&self.nodes[0].folder.join("admin"), &servers.join(","), arguments)
     }
 
-    /// The JSON output of the console with some of the nodes as servers; `None` after an error.
+    /// The JSON output of the CLI with some of the nodes as servers; `None` after an error.
     pub fn ask(&self, nodes: &[usize], arguments: &[&str]) -> Option<serde_json::Value> {
         let answer = self.cli_at(nodes, &[arguments, &["-o", "json"]].concat());
         serde_json::from_str(&answer.stdout).ok()
@@ -466,7 +466,7 @@ impl Cluster {
         nodes.iter().copied().zip(states.into_iter().map(|(_, hash)| hash)).collect()
     }
 
-    /// Runs the console with an identity and these servers.
+    /// Runs the CLI with an identity and these servers.
     ///
     /// # Panics
     /// The binary does not start.
@@ -478,7 +478,7 @@ impl Cluster {
             .env("XDG_CONFIG_HOME", self.root.path())
             .env("NO_COLOR", "1")
             .output()
-            .expect("the console runs");
+            .expect("the CLI runs");
         CommandOutput::of(&output)
     }
 

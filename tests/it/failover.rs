@@ -143,7 +143,7 @@ fn request_through_a_follower_ends_soon_when_the_leader_dies() {
         let (name, clients) = (signal.as_str().to_lowercase(), PERSISTENT);
         let clients = LoadSettings { patience: Duration::ZERO, ..clients };
         let load = Load::start(&runtime, (operator, &name), &[follower], clients);
-        // The console uses the same node. Each tenant is created once, or the outcome is unknown.
+        // The CLI uses the same node. Each tenant is created once, or the outcome is unknown.
         let mut asked = Vec::new();
         let (die, mut dead) = (Instant::now() + Duration::from_millis(300), false);
         while Instant::now() < die + Duration::from_secs(3) {
@@ -167,7 +167,7 @@ fn request_through_a_follower_ends_soon_when_the_leader_dies() {
             _ => cluster.nodes[leader].process.as_ref().unwrap().signal(Signal::SIGCONT),
         }
         println!(
-            "{signal}: {} writes through a follower, the slowest after {:?}; {} by the console",
+            "{signal}: {} writes through a follower, the slowest after {:?}; {} by the CLI",
             tries.len(),
             took(slowest),
             asked.len()
@@ -182,7 +182,7 @@ fn request_through_a_follower_ends_soon_when_the_leader_dies() {
     }
 }
 
-/// Creates a new tenant by the console, through one node. Returns the revision; `None` if the outcome is
+/// Creates a new tenant by the CLI, through one node. Returns the revision; `None` if the outcome is
 /// unknown. A retry under another request id would fail, because the tenant exists.
 fn make_once(cluster: &Cluster, node: usize, name: &str) -> Option<serde_json::Value> {
     let file = cluster.root().join("once.yaml");

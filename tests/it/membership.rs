@@ -172,7 +172,7 @@ fn agents_and_operators_learn_the_addresses_of_new_nodes() {
         fs::read_to_string(&kept).is_ok_and(|kept| kept.contains(&newest))
     });
     let operator = cluster.nodes[0].folder.join("admin");
-    until("the console hears of them", 60, || {
+    until("the CLI hears of them", 60, || {
         // The operator gets only the address of the first node.
         cluster.run(&operator, "", &["get", "hosts"]).ok();
         fs::read_to_string(operator.join("client.json")).is_ok_and(|kept| kept.contains(&newest))
@@ -231,7 +231,7 @@ fn node_answers_a_request_to_remove_itself_before_it_stops() {
     let operator = cluster.nodes[0].folder.join("admin");
     let leader = cluster.leader();
     let follower = (0..3).rfind(|index| *index != leader).unwrap();
-    // The console knows only the node to remove: first a follower, then the leader.
+    // The CLI knows only the node to remove: first a follower, then the leader.
     for index in [follower, leader] {
         let id = cluster.node_id(index).to_string();
         let addr = cluster.client_addr(index);

@@ -1,4 +1,4 @@
-//! Errors and outputs for operators, of the console and of `serve`: each is correct, has the documented
+//! Errors and outputs for operators, of the CLI and of `serve`: each is correct, has the documented
 //! shape, and names a remedy.
 
 use crate::BINARY;

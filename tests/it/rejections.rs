@@ -209,7 +209,7 @@ fn bad_images_and_specs_are_rejected_and_change_nothing() {
         let path = image.0.to_str().unwrap();
         let here = refusal(&cluster, &["image", "push", path]);
         let node = refusal(&cluster, &["image", "push", "--no-validate", path]);
-        assert_eq!(here, node, "the console and a control node judge alike");
+        assert_eq!(here, node, "the CLI and a control node judge alike");
         codes.extend(node);
         count += 1;
     }

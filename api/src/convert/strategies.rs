@@ -151,7 +151,7 @@ fn probe() -> impl Strategy<Value = Probe> {
     })
 }
 
-fn process() -> impl Strategy<Value = Process> {
+fn process() -> BoxedStrategy<Process> {
     let words = || vec("[a-z]{0,3}", 0..3);
     let texts =
         ("[a-z]{0,3}", "[a-z/]{0,3}", "[A-Z]{0,3}", btree_map("[a-z/]{1,3}", "[a-z]{0,3}", 0..3));
@@ -174,7 +174,7 @@ fn process() -> impl Strategy<Value = Process> {
             namespace: namespace.into(),
             correct_drift: correct_drift.into(),
         }
-    })
+    }).boxed()
 }
 
 fn serving() -> impl Strategy<Value = Serving> {
@@ -248,7 +248,7 @@ fn contact() -> impl Strategy<Value = Contact> {
     ]
 }
 
-fn host() -> impl Strategy<Value = Host> {
+fn host() -> BoxedStrategy<Host> {
     let states = vec![HostState::Registered, HostState::Onboarded, HostState::Untrusted];
     let places = (option::of(name()), option::of(name()), select(states));
     let contact = (contact(), option::of(digest()));
@@ -272,7 +272,7 @@ fn host() -> impl Strategy<Value = Host> {
             agent: profile.agent,
             draining: flags[1].into(),
         },
-    )
+    ).boxed()
 }
 
 fn cluster_spec() -> impl Strategy<Value = ClusterSpec> {
@@ -298,7 +298,7 @@ fn policy() -> impl Strategy<Value = OnDisconnect> {
     select(vec![OnDisconnect::KeepRunning, OnDisconnect::Stop, OnDisconnect::Replace])
 }
 
-fn application() -> impl Strategy<Value = Application> {
+fn application() -> BoxedStrategy<Application> {
     let first = (name(), version(), driver(), any::<u32>(), btree_map(name(), digest(), 0..3));
     let rest =
         (resources(), policy(), any::<u64>(), env(), vec(name(), 0..3), serving(), process());
@@ -319,7 +319,7 @@ fn application() -> impl Strategy<Value = Application> {
             serving: serving.into(),
             process: process.into(),
         }
-    })
+    }).boxed()
 }
 
 fn targets() -> impl Strategy<Value = Targets> {
@@ -379,7 +379,7 @@ fn counts() -> impl Strategy<Value = Counts> {
     })
 }
 
-fn deployment() -> impl Strategy<Value = Deployment> {
+fn deployment() -> BoxedStrategy<Deployment> {
     let revision_of = (any::<u64>(), time(), deployment_spec())
         .prop_map(|(generation, at, spec)| DeploymentRevision { generation, at, spec });
     let condition = (text(), any::<bool>(), text(), text(), time()).prop_map(
@@ -407,7 +407,7 @@ fn deployment() -> impl Strategy<Value = Deployment> {
                 rollout: rollout.into(),
             }
         },
-    )
+    ).boxed()
 }
 
 fn part() -> impl Strategy<Value = DeploymentCluster> {
@@ -538,7 +538,7 @@ fn placement() -> impl Strategy<Value = Placement> {
     )
 }
 
-fn job() -> impl Strategy<Value = Job> {
+fn job() -> BoxedStrategy<Job> {
     let trouble = (text(), text(), time(), any::<u32>(), option::of(time())).prop_map(
         |(reason, text, since, attempt, next_retry_at)| {
             Box::new(Trouble { reason, text, since, attempt, next_retry_at })
@@ -568,7 +568,7 @@ fn job() -> impl Strategy<Value = Job> {
             last_exec: data_on.as_ref().map(record).map(Box::new).into(),
             data_on,
         }
-    })
+    }).boxed()
 }
 
 pub(super) fn order() -> impl Strategy<Value = Order> {
@@ -631,7 +631,10 @@ pub(super) fn row() -> BoxedStrategy<(Key, Row)> {
         (Key::DeploymentCluster(tenant, name, cluster), Row::DeploymentCluster(Arc::new(row)))
     });
     let job = (job_key(), job()).prop_map(|(key, row)| (Key::Job(key), Row::Job(Arc::new(row))));
-    prop_oneof![tenant, host, cluster, image, package, deployment, part, job, access_row()].boxed()
+    // Boxed one by one: unoptimised, their values together do not fit a thread's stack.
+    let rows = [tenant.boxed(), host.boxed(), cluster.boxed(), image.boxed(), package.boxed()];
+    let more = [deployment.boxed(), part.boxed(), job.boxed(), access_row().boxed()];
+    proptest::strategy::Union::new(rows.into_iter().chain(more)).boxed()
 }
 
 fn access_row() -> impl Strategy<Value = (Key, Row)> {

@@ -3,7 +3,7 @@
 //! Entries are sorted, times are fixed, modes depend on file names, and no entry is compressed. The
 //! output of a compressor depends on its version and processor, which would change the image's
 //! digest. Transfers are compressed instead. This module uses the host's file system directly: it
-//! runs in the console and in tests, never in a control node.
+//! runs in the CLI and in tests, never in a control node.
 
 use std::{
     fs,

@@ -5,7 +5,6 @@ use crate::{
     command::{Session, image},
     failure::Failure,
     manifest_files::ManifestFiles,
-    render::say,
 };
 use api::v1::{self, apply_client::ApplyClient, document::Draft};
 use std::path::{Path, PathBuf};
@@ -180,7 +179,7 @@ pub(super) fn print(session: &Session, response: &v1::ApplyResponse) -> Result<(
 /// Prints the resolved images and the warnings to standard error.
 pub(super) fn print_notes(session: &Session, response: &v1::ApplyResponse) {
     for (name, full_name) in &response.images {
-        say(&format!("{name} is {full_name}"));
+        session.printer.say(&format!("{name} is {full_name}"));
     }
     for warning in &response.warnings {
         session.printer.say(&format!("warning: {}", warning.message));

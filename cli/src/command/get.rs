@@ -50,7 +50,7 @@ pub struct Arguments {
     #[arg(short, long)]
     watch: bool,
     /// List events newer than this duration instead of the latest 50
-    #[arg(long, value_name = "SPAN", value_parser = parse::span)]
+    #[arg(long, value_name = "DURATION", value_parser = parse::span)]
     since: Option<Duration>,
     #[command(flatten)]
     consistency: ReadConsistency,

@@ -31,7 +31,7 @@ pub struct Arguments {
     #[arg(long, value_name = "LINES")]
     tail: Option<u32>,
     /// Show only lines newer than this duration, such as 90s, 10m or 2h
-    #[arg(long, value_name = "SPAN", value_parser = parse::span)]
+    #[arg(long, value_name = "DURATION", value_parser = parse::span)]
     since: Option<Duration>,
     /// Show only standard error
     #[arg(long, conflicts_with = "stdout")]

@@ -36,7 +36,7 @@ pub enum Verb {
         #[arg(long)]
         learner: bool,
         /// Lifetime of the token
-        #[arg(long, value_name = "SPAN", value_parser = parse::span, default_value = "24h")]
+        #[arg(long, value_name = "DURATION", value_parser = parse::span, default_value = "24h")]
         ttl: Duration,
     },
     /// Promote a learner to a voter

@@ -23,7 +23,7 @@ pub struct Arguments {
     /// Name of a deployment; without it all are listed
     deployment: Option<String>,
     /// Wait until the deployment runs, at most this long [default: 10m]
-    #[arg(long, value_name = "SPAN", value_parser = parse::span, num_args = 0..=1,
+    #[arg(long, value_name = "DURATION", value_parser = parse::span, num_args = 0..=1,
         default_missing_value = "10m", require_equals = true, requires = "deployment")]
     wait: Option<Duration>,
 }

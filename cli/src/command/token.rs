@@ -48,7 +48,7 @@ pub struct Create {
     #[arg(long, default_value_t = 1)]
     uses: u32,
     /// Lifetime of the token [default: 24h; 90d for kind api]
-    #[arg(long, value_name = "SPAN", value_parser = parse::span)]
+    #[arg(long, value_name = "DURATION", value_parser = parse::span)]
     ttl: Option<Duration>,
 }
 

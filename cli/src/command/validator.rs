@@ -37,7 +37,7 @@ pub enum Verb {
         /// Name of the validator
         name: String,
         /// Lifetime of the token [default: 90d]
-        #[arg(long, value_name = "SPAN", value_parser = parse::span)]
+        #[arg(long, value_name = "DURATION", value_parser = parse::span)]
         ttl: Option<Duration>,
     },
     /// List the validators

@@ -1,5 +1,5 @@
 //! The generated files of the corpora: valid examples written by the product's code, and invalid ones made by
-//! hand. `UPDATE_GOLDENFILES=1 cargo test --release --test corpora` writes them again.
+//! hand. `UPDATE_GOLDENFILES=1 cargo test --test corpora` writes them again.
 
 mod disk;
 mod peers;

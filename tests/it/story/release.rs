@@ -62,7 +62,7 @@ impl Market {
         market
     }
 
-    /// Runs the console. The line begins with the tenant.
+    /// Runs the CLI. The line begins with the tenant.
     fn run(&self, line: &str) -> CommandOutput {
         self.cluster.cli(&["-t"].into_iter().chain(line.split(' ')).collect::<Vec<_>>())
     }

@@ -55,7 +55,7 @@ pub struct Import {
     #[arg(long)]
     host_network: bool,
     /// Wait at most this long for the agent
-    #[arg(long, value_name = "SPAN", value_parser = parse::span, default_value = "3m")]
+    #[arg(long, value_name = "DURATION", value_parser = parse::span, default_value = "3m")]
     wait: Duration,
 }
 

@@ -430,7 +430,7 @@ mod tests {
         );
         assert!(text.contains("Next:        attempt 5 in "), "{text}");
         it["state"] = "TERMINATING".into();
-        it["status"] = json!({ "text": "deleting: waits for host h1, out of contact" });
+        it["status"] = json!({ "text": "deleting", "waits_for_lost_hosts": true });
         let text = facts(&deployment_state(&it));
         assert!(text.contains("`muster delete deployment shop --force`"), "{text}");
     }

@@ -1,6 +1,6 @@
 //! `muster get events`: recent changes that matter to a person, the newest last.
 //!
-//! The control nodes keep all changes in a journal, which a watch reads from any revision. The console reads the
+//! The control nodes keep all changes in a journal, which a watch reads from any revision. The CLI reads the
 //! newest revisions first, and more of them until it has enough events.
 
 use super::history::transition_text;
@@ -332,7 +332,8 @@ mod tests {
     fn job_events_leave_out_steps_without_trouble() {
         let row = |phase: &str, error: Value| {
             let current = object!({ "phase": phase, "error": error });
-            object!({ "placements": [{ "host": "h1", "assignment": "4", "current": current }] })
+            let copy = object!({ "host": "h1", "assignment": "4", "current": current });
+object!({ "phase": phase, "placements": [copy] })
         };
         let of = |before, after| text("job", before, after);
         let error = object!({ "reason": "CRASHED", "text": "exit code 1" });
@@ -341,8 +342,9 @@ mod tests {
         assert_eq!(runs.as_deref(), Some("RUNNING on h1"));
         let fails = of(row("RUNNING", Value::Null), row("FAILING", error));
         assert_eq!(fails.as_deref(), Some("FAILING on h1 CRASHED: exit code 1"));
-        let trouble = object!({ "trouble": { "reason": "UNSCHEDULABLE", "text": "no host" } });
-        let waits = of(object!({}), trouble);
+        let trouble = object!({ "reason": "UNSCHEDULABLE", "text": "no host" });
+let trouble = object!({ "phase": "PENDING", "trouble": trouble });
+        let waits = of(object!({ "phase": "PENDING" }), trouble);
         assert_eq!(waits.as_deref(), Some("PENDING UNSCHEDULABLE: no host"));
     }
 

@@ -145,7 +145,7 @@ mod tests {
     fn job(revision: u64) -> Value {
         let phase = if revision % 12 < 6 { "RUNNING" } else { "FAILING" };
         let copy = object!({ "host": "h1", "current": { "phase": phase } });
-        object!({ "revision": revision, "placements": [copy] })
+        object!({ "revision": revision, "phase": phase, "placements": [copy] })
     }
 
     async fn walked(newest: u64, oldest: u64) -> Vec<u64> {
@@ -208,7 +208,7 @@ mod tests {
             let trouble = Some(trouble).filter(|it| it["text"] != "");
             let current = object!({ "phase": phase, "order": "7", "error": error });
             let copy = object!({ "assignment": "5", "host": "h1", "current": current });
-            let after = object!({ "placements": [copy], "trouble": trouble });
+            let after = object!({ "phase": phase, "placements": [copy], "trouble": trouble });
             assert_eq!(transition_text(&before, &after).as_deref(), expected, "{after}");
             before = after;
         }
@@ -220,7 +220,8 @@ mod tests {
         let current = object!({ "phase": "FAILING", "error": error });
         let old = object!({ "assignment": "5", "host": "h1", "current": current });
         let new = object!({ "assignment": "9", "host": "h2" });
-        let (both, one) = (object!({ "placements": [old, new] }), object!({ "placements": [old] }));
+        let both = object!({ "phase": "SCHEDULED", "placements": [old, new] });
+let one = object!({ "phase": "FAILING", "placements": [old] });
         assert_eq!(transition_text(&one, &both).as_deref(), Some("SCHEDULED on h2"));
         assert_eq!(transition_text(&both, &one).as_deref(), Some("FAILING on h1"));
     }

@@ -1,6 +1,6 @@
 //! Turns names and paths of images into stored images, or into descriptors for a dry run.
 
-use crate::{chart::Chart, command::Session, failure::Failure, registry::Registry, render::say};
+use crate::{chart::Chart, command::Session, failure::Failure, registry::Registry};
 use api::v1;
 use std::path::Path;
 
@@ -25,10 +25,10 @@ pub(crate) async fn resolve(
         let found = call.await?;
         match found.image {
             Some(image) => {
-                say(&format!("{reference} is {}", found.name));
+                session.printer.say(&format!("{reference} is {}", found.name));
                 return Ok(image);
             }
-            None => say(&format!("fetching {reference}: {} MB", found.fetched_bytes / 1_000_000)),
+            None => session.printer.say(&format!("fetching {reference}: {} MB", found.fetched_bytes / 1_000_000)),
         }
     }
 }
