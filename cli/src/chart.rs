@@ -333,4 +333,34 @@ mod tests {
         fs::write(&broken, "text").unwrap();
         assert_eq!(Chart::read(&broken, None).unwrap_err().field, "what");
     }
+
+    #[test]
+    fn helm_fills_values_into_resource_files_as_strings() {
+        if !prerequisites::require_programs(&["helm"]) {
+            return;
+        }
+        let folder = tempfile::tempdir().unwrap();
+        let path = |name: &str| folder.path().join(name);
+        let data = "{password: '${db.password}', rest: '${LEVEL} ${HOME} {{ raw }}'}";
+        let map = format!("apiVersion: v1\nkind: ConfigMap\nmetadata: {{name: a}}\ndata: {data}\n");
+        fs::write(path("map.yaml"), map).unwrap();
+        fs::write(
+            path("chart.tgz"),
+            Chart::read(&path("map.yaml"), None).unwrap().unwrap().archive,
+        )
+        .unwrap();
+        let password = "a\"b: ${LEVEL}\n{{ c }}";
+        fs::write(
+            path("values.json"),
+            json!({ "db": { "password": password }, "LEVEL": 3 }).to_string(),
+        )
+        .unwrap();
+        let mut helm = Command::new("helm");
+        let rendered = output_of(
+            helm.arg("template").arg(path("chart.tgz")).arg("-f").arg(path("values.json")),
+        );
+        let parts = text::split(&String::from_utf8(rendered.unwrap()).unwrap());
+        let expected = json!({ "password": password, "rest": "3 ${HOME} {{ raw }}" });
+        assert_eq!(yaml::to_json(&parts[0]).unwrap()["data"], expected);
+    }
 }

@@ -10,7 +10,7 @@ use api::{
     json::Schema,
     v1::{self, document::Draft, resource::Resource},
 };
-use model::State;
+use model::{Rejection, State};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -65,9 +65,39 @@ impl Change {
         self
     }
 
-    /// Replaces the guard, and returns the previous one.
-    pub fn replace_guard(&mut self, revision: Option<u64>) -> Option<u64> {
-        std::mem::replace(metadata(&mut self.document)?.1, revision)
+    /// Corrects the index in a rejection of this draft: the log has sets of names, which it counts in sorted order.
+    pub fn in_written_order(&self, mut rejection: Rejection) -> Rejection {
+        let (list, names) = match &self.document.draft {
+            Some(Draft::Cluster(v1::ClusterDraft { spec: Some(spec), .. })) => {
+                ("spec.members", &spec.members)
+            }
+            Some(Draft::Deployment(v1::DeploymentDraft { spec: Some(spec), .. })) => {
+                match spec.targets.as_ref().and_then(|targets| targets.targets.as_ref()) {
+                    Some(v1::targets::Targets::Clusters(clusters)) => {
+                        ("spec.targets.clusters", &clusters.names)
+                    }
+                    _ => return rejection,
+                }
+            }
+            _ => return rejection,
+        };
+        let index = rejection
+            .field
+            .strip_prefix(list)
+            .and_then(|rest| rest.trim_matches(['[', ']']).parse().ok());
+        let name =
+            index.and_then(|index| names.iter().collect::<BTreeSet<_>>().into_iter().nth(index));
+        if let Some(index) = names.iter().position(|written| Some(written) == name) {
+            rejection.field = format!("{list}[{index}]");
+        }
+        rejection
+    }
+
+    /// Removes the guard.
+    pub fn remove_guard(&mut self) {
+        if let Some((_, if_revision)) = metadata(&mut self.document) {
+            *if_revision = None;
+        }
     }
 }
 

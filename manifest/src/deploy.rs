@@ -30,10 +30,10 @@ fn invalid(field: &str, message: impl std::fmt::Display, remedy: impl Into<Strin
 }
 
 fn name_in(field: &str, text: &str) -> Result<Name, Rejection> {
-    crate::read::name(text).map_err(|remedy| {
-        invalid(field, format!("{} is not a valid name", crate::path::quoted(text)), remedy)
-    })?;
-    Name::new(text).map_err(|bad| invalid(field, bad, "correct the name"))
+    Name::new(text).map_err(|_| {
+        let message = format!("{} is not a valid name", crate::path::quoted(text));
+        bad_field(field, message, crate::read::name(text).err().unwrap_or_default())
+    })
 }
 
 impl Source {
@@ -113,7 +113,14 @@ pub fn deploy(
         }
         Source::Image(image) => {
             let current = stored(state, &tenant, &spec.package, &spec.version);
-            let built = package::with_image(state, &tenant, current.as_ref(), image, request)?;
+            let built = package::with_image(
+                state,
+                &tenant,
+                current.as_ref(),
+                image,
+                &spec.overrides,
+                request,
+            )?;
             changes.extend(built.change(schema, state, current.as_ref()));
             (built.package, Some(built.position))
         }
@@ -131,7 +138,11 @@ pub fn deploy(
     if spec.targets.is_none() {
         let remedy = "name clusters with --cluster NAME, or their labels with --selector K=V; \
                       `muster cluster list -o wide` shows both";
-        return Err(invalid("targets", "no cluster is named", remedy));
+        return Err(invalid(
+            "targets",
+            format!("deployment {name} does not exist yet, and no cluster is named"),
+            remedy,
+        ));
     }
     let strategy =
         spec.strategy.get_or_insert(v1::Strategy { max_unavailable: 1, ..Default::default() });
@@ -170,7 +181,10 @@ pub fn scale(
     match (request.replicas, package.applications.as_slice()) {
         (Some(replicas), [only]) => _ = wanted.entry(only.name.clone()).or_insert(replicas),
         (Some(_), _) => {
-            let remedy = format!("write APPLICATION=NUMBER, with one of {}", names(&package));
+            let remedy = format!(
+                "give a number for each application to scale, by its name (APPLICATION=NUMBER): {}",
+                names(&package)
+            );
             return Err(invalid("replicas", "the deployment has several applications", remedy));
         }
         (None, _) if wanted.is_empty() => {

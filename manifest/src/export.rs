@@ -109,6 +109,11 @@ fn probe_spec(probe: &Value) -> Value {
     }
 }
 
+/// A string, unless it is empty.
+fn text(value: &Value) -> Option<&str> {
+    value.as_str().filter(|text| !text.is_empty())
+}
+
 /// A number, which the JSON of the API may write as a string.
 fn number(value: &Value) -> u64 {
     value.as_u64().or_else(|| value.as_str()?.parse().ok()).unwrap_or_default()
@@ -127,11 +132,11 @@ fn application(value: &Value) -> Value {
         "livenessProbe": probe_spec(&value["liveness_probe"]),
         "stateless": Some(true).filter(|set| value["stateless"] == *set),
         "command": value["process"]["command"], "args": value["process"]["args"],
-        "user": value["process"]["user"], "workingDir": value["process"]["working_dir"],
-        "stopSignal": value["process"]["stop_signal"], "files": value["process"]["files"],
+        "user": text(&value["process"]["user"]), "workingDir": text(&value["process"]["working_dir"]),
+        "stopSignal": text(&value["process"]["stop_signal"]), "files": value["process"]["files"],
         "volumes": volumes(&value["process"]["volumes"]),
         "devices": value["process"]["devices"], "after": value["process"]["after"],
-        "namespace": value["process"]["namespace"],
+        "namespace": text(&value["process"]["namespace"]),
         "correctDrift": Some(true).filter(|set| value["process"]["correct_drift"] == *set),
         "everyHost": Some(true).filter(|set| value["every_host"] == *set),
     })
@@ -139,7 +144,7 @@ fn application(value: &Value) -> Value {
 
 fn volumes(volumes: &Value) -> Vec<Value> {
     let read_only = |value: &Value| Some(true).filter(|set| value["read_only"] == *set);
-    let one = |value: &Value| json!({ "path": value["path"], "hostPath": value["host_path"], "readOnly": read_only(value) });
+    let one = |value: &Value| json!({ "path": value["path"], "hostPath": text(&value["host_path"]), "readOnly": read_only(value) });
     volumes.as_array().into_iter().flatten().map(one).collect()
 }
 

@@ -15,6 +15,9 @@ use std::{
 /// Most errors of one document.
 const PROBLEMS_MAX: usize = 200;
 
+/// Longest key of an object or a list, in bytes. The path of every field below it repeats the key.
+const KEY_BYTES_MAX: usize = 253;
+
 /// An invalid field.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Problem {
@@ -125,7 +128,11 @@ impl<'a> Field<'a> {
         let mut members = Vec::new();
         for (key, node) in entries {
             let member = self.below(child(&self.path, key), Some(node));
-            if seen.insert(key) {
+            if key.len() > KEY_BYTES_MAX
+                && matches!(node.content, Content::Map(_) | Content::List(_))
+            {
+                member.must("has too long a name", format!("use at most {KEY_BYTES_MAX} bytes"));
+            } else if seen.insert(key) {
                 members.push((key.as_str(), member));
             } else {
                 member.must("is repeated", "keep one of them; put `---` between two manifests");
@@ -138,6 +145,9 @@ impl<'a> Field<'a> {
     pub(crate) fn object(&self, known: &[&'static str]) -> Object<'a> {
         let mut misspelled = Vec::new();
         for (key, member) in self.members().into_iter().filter(|(key, _)| !known.contains(key)) {
+            if self.problems.borrow().len() >= PROBLEMS_MAX {
+                break;
+            }
             let meant = suggest::nearest(key, known.iter().copied());
             let remedy = match meant {
                 Some(meant) => format!("did you mean `{meant}`?"),
@@ -188,7 +198,10 @@ impl<'a> Field<'a> {
 
     /// A string that follows a rule. The rule's error is the remedy.
     pub(crate) fn parse<T>(&self, rule: impl Fn(&str) -> Result<T, String>) -> Option<T> {
-        rule(&self.optional_text()?).map_err(|remedy| self.must("is not valid", remedy)).ok()
+        let text = self.optional_text()?;
+        rule(&text)
+            .map_err(|remedy| self.must(&format!("cannot be {}", quoted(&text)), remedy))
+            .ok()
     }
 
     pub(crate) fn number<T: TryFrom<u64>>(&self) -> Option<T> {

@@ -1,5 +1,5 @@
 //! Field paths, in the one form that errors and changes use: `spec.applications[0].env.LEVEL`. A key with other
-//! characters than letters, digits, `_`, `-` and `/` is quoted: `metadata.labels["example.com/team"]`.
+//! characters than letters, digits, `_` and `-` is quoted: `metadata.labels["example.com/team"]`.
 
 use crate::{
     Kind,
@@ -11,7 +11,7 @@ const SHOWN_MAX: usize = 100;
 
 /// The path of a field of the object at `path`.
 pub(crate) fn child(path: &str, key: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "_-/".contains(c);
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "_-".contains(c);
     if key.is_empty() || key.len() > SHOWN_MAX || !key.chars().all(is_plain) {
         format!("{path}[{}]", quoted(key))
     } else if path.is_empty() {

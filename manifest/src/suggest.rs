@@ -8,7 +8,16 @@ pub fn nearest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Opti
     let allowed = (name.chars().count() / 3).clamp(1, 2);
     let far = |it: &'a str| {
         let begun = name.len() >= 3 && it.starts_with(name);
-        let distance = if begun { 1 } else { distance(name, it) };
+        let is_far =
+            name.chars().take(CHARS_MAX).count().abs_diff(it.chars().take(CHARS_MAX).count())
+                > allowed;
+        let distance = if begun {
+            1
+        } else if is_far {
+            usize::MAX
+        } else {
+            distance(name, it)
+        };
         (distance, it)
     };
     let best = known.into_iter().map(far).min()?;

@@ -313,7 +313,7 @@ fn remedy_says_what_to_write() {
             "5 metadata.labls: unknown field `labls`",
             "`labels`?",
         ),
-        ("metadata: {name: North_1}", "3 metadata.name: `name` is not valid", "north-1"),
+        ("metadata: {name: North_1}", "3 metadata.name: `name` cannot be \"North_1\"", "north-1"),
         ("metadata:\n\tname: a", "4 ", "write line 4 with ordinary spaces"),
         ("metadata:\n\u{a0}\u{a0}name: a", "3 ", "write line 4 with ordinary spaces"),
         (
@@ -386,7 +386,8 @@ fn aliases_and_nesting_cannot_exhaust_memory_or_stack() {
         let errors = parse(text, "acme").unwrap_err();
         assert!(errors[0].remedy.contains("aliases"), "{errors:?}");
     }
-    let files = [v1::ManifestFile { name: String::new(), text: format!("---\n{nested}").repeat(6) }];
+    let files =
+        [v1::ManifestFile { name: String::new(), text: format!("---\n{nested}").repeat(6) }];
     assert!(documents(&files).is_err(), "several of them end the request");
 }
 
@@ -439,4 +440,14 @@ fn patch_changes_only_the_fields_that_it_names() {
         let errors = patched(patch).unwrap_err();
         assert_eq!((errors[0].field.as_str(), errors[0].line), (field, 4), "{patch}");
     }
+}
+
+#[test]
+fn long_key_above_other_fields_is_rejected_before_paths_repeat_it() {
+    let text = GOOD.replace("web:", &format!("{}:", "w".repeat(254)));
+    let errors = parse(&text, "acme").unwrap_err();
+    assert!(
+        errors[0].message.ends_with("has too long a name") && errors[0].field.len() < 150,
+        "{errors:?}"
+    );
 }

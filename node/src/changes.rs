@@ -21,11 +21,18 @@ use consensus::Ledger;
 use model::{Command, Outcome, Rejection, RequestId, State, rejection::Code};
 use sha2::{Digest, Sha256};
 use std::sync::{Arc, OnceLock};
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, timeout_at},
+};
 use tonic::Status;
 use trial::Trial;
 
 /// Most attempts of one request. In each round one of the concurrent changes of a resource wins.
 const ATTEMPTS_MAX: u32 = 100;
+
+/// Most requests that are computed at a time. Each may take a core, and 100 MB for a large request.
+const THREADS_MAX: usize = 2;
 
 /// Carries out these changes. Clones share all data.
 #[derive(Clone)]
@@ -35,6 +42,7 @@ pub(crate) struct Changes<L: Ledger> {
     images: Option<Arc<dyn ImageSource>>,
     /// Loaded at the first request.
     schema: Arc<OnceLock<Option<Schema>>>,
+    threads: Arc<Semaphore>,
 }
 
 /// The options that all these requests have.
@@ -65,7 +73,12 @@ trait Plan: Send + Sync + 'static {
 
 impl<L: Ledger> Changes<L> {
     pub(crate) fn new(context: NodeContext<L>, images: Option<Arc<dyn ImageSource>>) -> Self {
-        Self { context, images, schema: Arc::default() }
+        Self {
+            context,
+            images,
+            schema: Arc::default(),
+            threads: Arc::new(Semaphore::new(THREADS_MAX)),
+        }
     }
 
     fn schema(&self) -> Result<&Schema, Status> {
@@ -79,10 +92,18 @@ impl<L: Ledger> Changes<L> {
     )]
     async fn compute<T: Send + 'static>(
         &self,
+        deadline: Instant,
         work: impl FnOnce(&Self) -> Result<T, Status> + Send + 'static,
     ) -> Result<T, Status> {
         let changes = self.clone();
-        let done = tokio::task::spawn_blocking(move || work(&changes)).await;
+        let permit = timeout_at(deadline, self.threads.clone().acquire_owned()).await;
+        let permit = permit.map_err(|_| api::status::overloaded())?;
+        let done = tokio::task::spawn_blocking(move || {
+            // The work continues if its caller leaves, so it holds the permit.
+            let _permit = permit;
+            work(&changes)
+        })
+        .await;
         done.map_err(|error| {
             Status::internal(format!("the change could not be computed: {error}"))
         })?
@@ -113,7 +134,7 @@ impl<L: Ledger> Changes<L> {
                 Some(outcome) => (outcome, trial::Details::default()),
                 None => {
                     let (own, plan, caller) = (options.clone(), plan.clone(), call.caller.clone());
-                    let built = self.compute(move |changes| {
+                    let built = self.compute(call.deadline, move |changes| {
                         let mut trial =
                             Trial::new(changes.context.clone(), caller, state, &own.registrations)?;
                         plan.build(changes.schema()?, &mut trial)?;

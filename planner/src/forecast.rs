@@ -2,8 +2,8 @@
 
 use crate::drain::Moves;
 use model::{
-    Caller, Command, Context, Event, Job, JobKey, Key, Name, RolloutPhase, RolloutStep, RowChange,
-    Slot, Stamp, State, evolve, expected_jobs_on, expected_workload,
+    Caller, Command, Context, Event, Job, JobKey, Key, Name, Obstacle, RolloutPhase, RolloutStep,
+    RowChange, Slot, Stamp, State, evolve, expected_jobs_on, expected_workload, feasible,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,7 +34,7 @@ pub struct JobForecast {
     pub change: JobChange,
     /// The host that it runs on, or that it would get now.
     pub host: Option<Name>,
-    /// Why no host can take it now.
+    /// Why no host can take it now; for a restart, why its own host cannot.
     pub trouble: Option<String>,
 }
 
@@ -74,7 +74,10 @@ pub fn forecast(before: &State, after: &State, changes: &[RowChange]) -> Forecas
             if forecast.jobs.len() < JOBS_NAMED {
                 let copies = before.jobs.get(&key).map(|job| &job.placements[..]);
                 let host = copies.and_then(|copies| Some(copies.last()?.host.clone()));
-                forecast.jobs.push(JobForecast { key, change, host, trouble: None });
+                let restarts_on = host.as_ref().filter(|_| change == JobChange::Restart);
+                let trouble = restarts_on.and_then(|host| obstacle_of_restart(after, &key, host));
+                let trouble = trouble.map(|obstacle| format!("does not fit its host: {obstacle}"));
+                forecast.jobs.push(JobForecast { key, change, host, trouble });
             }
         }
     }
@@ -144,6 +147,18 @@ fn affected(before: &State, after: &State, changes: &[RowChange]) -> BTreeSet<(N
         }
     }
     found
+}
+
+/// Why a job's host cannot run its new workload. Obstacles that pass, or that the job itself is, do not count.
+fn obstacle_of_restart(after: &State, key: &JobKey, host: &Name) -> Option<Obstacle> {
+    let own = after.jobs.get(key)?.placements.last()?.scheduled.workload.limits;
+    let mut usage = after.usage(&key.tenant, host);
+    usage.cpu_millis = usage.cpu_millis.saturating_sub(own.cpu_millis);
+    usage.memory_bytes = usage.memory_bytes.saturating_sub(own.memory_bytes);
+    let passing =
+        [Obstacle::Waits, Obstacle::Cordoned, Obstacle::NotConnected, Obstacle::PortTaken];
+    let workload = expected_workload(after, key)?;
+    feasible(after, key, &workload, host, usage).err().filter(|found| !passing.contains(found))
 }
 
 /// The job and its host, if the change drains that host. Jobs that run on every host stay there.

@@ -364,7 +364,10 @@ impl Cluster {
     /// # Panics
     /// The agent is not up within a minute.
     pub fn add_agent(&mut self, tenant: &str, host: &str, flags: &[&str]) {
-        let folder = self.root.path().join(format!("agent-{host}"));
+        let mut folder = self.root.path().join(format!("agent-{host}"));
+        if self.agents.iter().any(|agent| agent.host == host) {
+            folder.set_extension(tenant);
+        }
         fs::create_dir(&folder).unwrap();
         let token = self.token(&["--kind", "agent", "--tenant", tenant]);
         let servers: Vec<_> = (0..self.nodes.len()).map(|index| self.client_addr(index)).collect();

@@ -6,33 +6,12 @@
     reason = "a test binary may panic, and says what it measured"
 )]
 
-mod certificates;
-mod dev;
-mod failover;
-mod faults;
 mod images;
-mod isolation;
-mod jepsen;
-mod logs;
-mod loss;
-mod membership;
 mod memory_usage;
-mod operators;
-mod outages;
-mod overload;
-mod planted_bugs;
-mod power_cut;
 mod processor_time;
-mod recovery;
-mod rejections;
-mod rejoin;
-mod restore;
-mod storage;
+// Tests start in the order of their names. The stories take longest, so they come first.
 mod story;
-mod tour;
-mod updates;
-mod watchers;
-mod what_if;
+mod system;
 
 use tests::{Cluster, Settings};
 

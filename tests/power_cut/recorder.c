@@ -7,6 +7,7 @@
 //                     with `all`, every later one)
 //   POWER_CUT_FAIL_WHEN  optional: a file; calls count and fail only while it exists
 //   POWER_CUT_FAIL_PATH  optional: only paths that contain this text
+//   POWER_CUT_SYNC_MS    optional: each sync takes this much longer, as on a slow disk
 //
 // A record is a head and then name, other name and data; tests/harness/trace.rs reads it. Changes of
 // files hold one lock over the call and its record, so the order of the trace is the order of the
@@ -387,6 +388,8 @@ ALLOCATE(fallocate64, off64_t)
         if (!failed) put(SYNC_BEGIN, fd, number, NULL, NULL, NULL, 0, 0); \
         pthread_mutex_unlock(&lock); \
         if (failed) return -1; \
+        const char *slower = getenv("POWER_CUT_SYNC_MS"); \
+        if (slower) usleep((useconds_t)atoi(slower) * 1000); \
         int done = real(fd); \
         if (done == 0) { \
             pthread_mutex_lock(&lock); \

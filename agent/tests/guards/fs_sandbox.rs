@@ -51,7 +51,7 @@ pub(crate) async fn job_cannot_access_the_agents_folder() {
         return;
     }
     let mut able = vec!["read its image", "keep data", "write to a folder that is not the agent's"];
-    if !told("beside the agent's folder") {
+    if !told("next to the agent's folder") {
         able.push("make a file beside the agent's folder");
     }
     let said = fixture.stdout(&job).await;

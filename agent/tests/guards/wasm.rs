@@ -187,7 +187,7 @@ pub(crate) async fn wasm_guards_are_small() {
     let (rss, pss) = memory_kib(state.guard_pid);
     println!("wasm guard: rss {rss} KiB, pss {pss} KiB");
     // Mapped code counts too, and an unoptimised build has more of it.
-    let limit_mib = if cfg!(debug_assertions) { 24 } else { 13 };
+    let limit_mib = if cfg!(debug_assertions) { 18 } else { 13 };
     assert!(rss < limit_mib << 10, "{rss} KiB");
     must(fixture.driver.stop(&job, 1_000).await, "stop");
 }

@@ -158,23 +158,25 @@ fn process() -> BoxedStrategy<Process> {
     let volume = ("[a-z/]{1,3}", "[a-z/]{0,3}", any::<bool>())
         .prop_map(|(path, host_path, read_only)| Volume { path, host_path, read_only });
     let more = (vec(volume, 0..3), words(), vec(name(), 0..3), any::<bool>(), "[a-z]{0,3}");
-    (words(), words(), texts, more).prop_map(|(command, args, texts, more)| {
-        let (user, working_dir, stop_signal, files) = texts;
-        let (volumes, devices, after, correct_drift, namespace) = more;
-        Process {
-            command,
-            args,
-            user,
-            working_dir,
-            stop_signal,
-            files,
-            volumes: volumes.into(),
-            devices: devices.into(),
-            after: after.into(),
-            namespace: namespace.into(),
-            correct_drift: correct_drift.into(),
-        }
-    }).boxed()
+    (words(), words(), texts, more)
+        .prop_map(|(command, args, texts, more)| {
+            let (user, working_dir, stop_signal, files) = texts;
+            let (volumes, devices, after, correct_drift, namespace) = more;
+            Process {
+                command,
+                args,
+                user,
+                working_dir,
+                stop_signal,
+                files,
+                volumes: volumes.into(),
+                devices: devices.into(),
+                after: after.into(),
+                namespace: namespace.into(),
+                correct_drift: correct_drift.into(),
+            }
+        })
+        .boxed()
 }
 
 fn serving() -> impl Strategy<Value = Serving> {
@@ -252,27 +254,31 @@ fn host() -> BoxedStrategy<Host> {
     let states = vec![HostState::Registered, HostState::Onboarded, HostState::Untrusted];
     let places = (option::of(name()), option::of(name()), select(states));
     let contact = (contact(), option::of(digest()));
-    (meta(name()), places, any::<[bool; 3]>(), contact, profile(), revision(), status()).prop_map(
-        |(meta, (site, zone, state), flags, contact, profile, capacity_revision, status)| Host {
-            meta,
-            site,
-            zone,
-            state,
-            cordoned: flags[0],
-            declared_lost: flags[1],
-            replaceable: flags[2],
-            agent_key: contact.1,
-            contact: contact.0,
-            capacity: profile.capacity,
-            capacity_revision,
-            drivers: profile.drivers,
-            fenced: profile.fenced,
-            facts: Box::new(profile.facts),
-            status,
-            agent: profile.agent,
-            draining: flags[1].into(),
-        },
-    ).boxed()
+    (meta(name()), places, any::<[bool; 3]>(), contact, profile(), revision(), status())
+        .prop_map(
+            |(meta, (site, zone, state), flags, contact, profile, capacity_revision, status)| {
+                Host {
+                    meta,
+                    site,
+                    zone,
+                    state,
+                    cordoned: flags[0],
+                    declared_lost: flags[1],
+                    replaceable: flags[2],
+                    agent_key: contact.1,
+                    contact: contact.0,
+                    capacity: profile.capacity,
+                    capacity_revision,
+                    drivers: profile.drivers,
+                    fenced: profile.fenced,
+                    facts: Box::new(profile.facts),
+                    status,
+                    agent: profile.agent,
+                    draining: flags[1].into(),
+                }
+            },
+        )
+        .boxed()
 }
 
 fn cluster_spec() -> impl Strategy<Value = ClusterSpec> {
@@ -302,24 +308,26 @@ fn application() -> BoxedStrategy<Application> {
     let first = (name(), version(), driver(), any::<u32>(), btree_map(name(), digest(), 0..3));
     let rest =
         (resources(), policy(), any::<u64>(), env(), vec(name(), 0..3), serving(), process());
-    (first, rest).prop_map(|(first, rest)| {
-        let (name, version, driver, num_partitions, artifacts) = first;
-        let (limits, on_disconnect, stop_grace_ms, env, zones, serving, process) = rest;
-        Application {
-            name,
-            version,
-            driver,
-            num_partitions,
-            artifacts,
-            limits,
-            on_disconnect,
-            stop_grace_ms,
-            env,
-            zones,
-            serving: serving.into(),
-            process: process.into(),
-        }
-    }).boxed()
+    (first, rest)
+        .prop_map(|(first, rest)| {
+            let (name, version, driver, num_partitions, artifacts) = first;
+            let (limits, on_disconnect, stop_grace_ms, env, zones, serving, process) = rest;
+            Application {
+                name,
+                version,
+                driver,
+                num_partitions,
+                artifacts,
+                limits,
+                on_disconnect,
+                stop_grace_ms,
+                env,
+                zones,
+                serving: serving.into(),
+                process: process.into(),
+            }
+        })
+        .boxed()
 }
 
 fn targets() -> impl Strategy<Value = Targets> {
@@ -389,8 +397,8 @@ fn deployment() -> BoxedStrategy<Deployment> {
     let rest =
         (any::<bool>(), option::of(time()), state(), counts(), status(), revision(), rollout);
     let lists = (vec(revision_of, 0..2), vec(condition, 0..2));
-    (meta(name()), deployment_spec(), lists, rest).prop_map(
-        |(meta, spec, (revisions, conditions), rest)| {
+    (meta(name()), deployment_spec(), lists, rest)
+        .prop_map(|(meta, spec, (revisions, conditions), rest)| {
             let (in_progress, targetless_since, state, counts, status, workload_revision, rollout) =
                 rest;
             Deployment {
@@ -406,8 +414,8 @@ fn deployment() -> BoxedStrategy<Deployment> {
                 conditions,
                 rollout: rollout.into(),
             }
-        },
-    ).boxed()
+        })
+        .boxed()
 }
 
 fn part() -> impl Strategy<Value = DeploymentCluster> {
@@ -546,29 +554,31 @@ fn job() -> BoxedStrategy<Job> {
     );
     let first = (uid(), revision(), time(), any::<bool>(), workload());
     let rest = (option::of(trouble), option::of(time()), time(), option::of(name()));
-    (first, vec(placement(), 0..3), rest).prop_map(|(first, placements, rest)| {
-        let (uid, revision, created_at, active, workload) = first;
-        let (trouble, due_at, progress_since, data_on) = rest;
-        let record = |host: &Name| ExecRecord {
-            at: created_at,
-            by: "operator:ann".into(),
-            host: host.clone(),
-            command: "sh".into(),
-        };
-        Job {
-            uid,
-            revision,
-            created_at,
-            active,
-            workload,
-            placements,
-            trouble,
-            due_at,
-            progress_since,
-            last_exec: data_on.as_ref().map(record).map(Box::new).into(),
-            data_on,
-        }
-    }).boxed()
+    (first, vec(placement(), 0..3), rest)
+        .prop_map(|(first, placements, rest)| {
+            let (uid, revision, created_at, active, workload) = first;
+            let (trouble, due_at, progress_since, data_on) = rest;
+            let record = |host: &Name| ExecRecord {
+                at: created_at,
+                by: "operator:ann".into(),
+                host: host.clone(),
+                command: "sh".into(),
+            };
+            Job {
+                uid,
+                revision,
+                created_at,
+                active,
+                workload,
+                placements,
+                trouble,
+                due_at,
+                progress_since,
+                last_exec: data_on.as_ref().map(record).map(Box::new).into(),
+                data_on,
+            }
+        })
+        .boxed()
 }
 
 pub(super) fn order() -> impl Strategy<Value = Order> {

@@ -3,9 +3,10 @@
 use crate::{
     client::request_id,
     command::{Session, image},
-    failure::Failure,
+    failure::{Failure, exit},
     manifest_files::ManifestFiles,
 };
+use api::reason::INVALID_MANIFEST;
 use api::v1::{self, apply_client::ApplyClient, document::Draft};
 use std::path::{Path, PathBuf};
 
@@ -51,11 +52,14 @@ pub(super) async fn plan(session: &Session, arguments: PlanArguments) -> Result<
 pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), Failure> {
     let files =
         ManifestFiles::read(&arguments.file, async || session.client.tenant().await).await?;
-    let images = prepare_images(session, &files).await?;
+    let (images, unreadable) = prepare_images(session, &files).await?;
     let ManifestFiles { files, tenant, .. } = files;
     let at_revision = arguments.at_revision;
     let request =
         v1::ApplyManifestsRequest { tenant, files, images, at_revision, ..Default::default() };
+    if !unreadable.is_empty() {
+        return Err(with_other_errors(session, request, unreadable).await);
+    }
     let response = send_manifests(session, request).await?;
     if session.printer.is_structured() {
         return session.printer.document(&session.client.json(&response)?);
@@ -64,11 +68,11 @@ pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), 
 }
 
 /// Uploads the images that manifests name by a path, which begins at the manifest. Fetches those of other
-/// registries too, because that may take longer than one call.
+/// registries too, because that may take longer than one call. Also returns the errors of paths that cannot be read.
 async fn prepare_images(
     session: &Session,
     files: &ManifestFiles,
-) -> Result<Vec<v1::ManifestImage>, Failure> {
+) -> Result<(Vec<v1::ManifestImage>, manifest::Errors), Failure> {
     let drafts = files
         .documents
         .iter()
@@ -76,7 +80,7 @@ async fn prepare_images(
     let drafts: Vec<_> = drafts.collect();
     // The control node will reject the request with all its errors, so nothing is stored for it.
     let preview = session.dry_run || drafts.iter().any(Result::is_err);
-    let mut images = Vec::new();
+    let (mut images, mut errors) = (Vec::new(), Vec::new());
     for ((draft, source), document) in drafts.into_iter().zip(&files.documents).zip(0..) {
         let Ok(v1::Document { draft: Some(Draft::Package(package)) }) = draft else { continue };
         let tenant = package.resource.split('/').nth(1).unwrap_or_default();
@@ -84,8 +88,19 @@ async fn prepare_images(
             let text = own.artifacts.get("main").map_or("", String::as_str);
             let image = if text.starts_with(['.', '/']) {
                 let path = Path::new(source.file()).with_file_name(text);
-                let image = image::local(session, tenant, &path, Some(&own.name), preview).await;
-                Some(image.map_err(|failure| failure.with_context(source.file()))?)
+                match image::local(session, tenant, &path, Some(&own.name), preview).await {
+                    Err(failure) if failure.exit == exit::USAGE => {
+                        let field = format!("spec.applications[{application}].image");
+                        let invalid =
+                            api::reason::bad_field(&field, failure.message, failure.remedy);
+                        errors.push(v1::ManifestError {
+                            reason: INVALID_MANIFEST.to_owned(),
+                            ..source.locate(&invalid)
+                        });
+                        None
+                    }
+                    image => Some(image.map_err(|failure| failure.with_context(source.file()))?),
+                }
             } else if !preview && image::is_name(text) {
                 match image::resolve(session, tenant, text).await {
                     // The control node reports it with its line.
@@ -108,7 +123,29 @@ async fn prepare_images(
             }));
         }
     }
-    Ok(images)
+    Ok((images, errors))
+}
+
+/// The errors of paths, together with those that a control node finds in the same manifests.
+async fn with_other_errors(
+    session: &Session,
+    request: v1::ApplyManifestsRequest,
+    mut errors: manifest::Errors,
+) -> Failure {
+    let request = v1::ApplyManifestsRequest { validate_only: true, ..request };
+    let call = session.client.call(|channel| {
+        let request = request.clone();
+        async move { ApplyClient::new(channel).apply_manifests(request).await }
+    });
+    let others = call.await.err().and_then(|failure| failure.errors).unwrap_or_default().errors;
+    let place = |error: &v1::ManifestError| {
+        (error.file.clone(), error.document, error.line, error.field.clone())
+    };
+    errors.extend(others);
+    // The node rejects these paths too. The sort is stable, so the error of this machine stays.
+    errors.sort_by_key(place);
+    errors.dedup_by_key(|error| place(error));
+    Failure::from_status(&api::status::manifest_errors::status(errors, None))
 }
 
 /// Applies all manifests, or none.

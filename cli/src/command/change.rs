@@ -139,7 +139,8 @@ fn text(forecast: &v1::Forecast, revision: u64) -> String {
         };
         let host = match (&job.host, job.trouble.as_str()) {
             (Some(host), _) if job.change() == v1::JobChange::Move => format!("from {host}"),
-            (Some(host), _) => format!("on {host}"),
+            (Some(host), "") => format!("on {host}"),
+            (Some(host), trouble) => format!("on {host}, but {trouble}"),
             (None, "") => String::new(),
             (None, trouble) => format!("waits: {trouble}"),
         };

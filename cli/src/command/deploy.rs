@@ -134,8 +134,14 @@ impl Arguments {
 pub(super) async fn run(session: &Session, arguments: Arguments) -> Result<ExitCode, Failure> {
     let mut request = arguments.request()?;
     // Invalid flags must not push an image first.
-    manifest::deploy::check(&request)
-        .map_err(|rejection| Failure::from_status(&api::status::rejected(&rejection)))?;
+    manifest::deploy::check(&request).map_err(|rejection| {
+        let flag = match rejection.field.as_str() {
+            "settings" if arguments.on_disconnect.is_some() => "on_disconnect",
+            "settings" => "what",
+            field => field,
+        };
+        Failure::from_status(&api::status::rejected(&rejection)).at(flag)
+    })?;
     request.tenant = session.client.tenant().await?;
     if request.source.is_none() {
         let source =
@@ -217,6 +223,7 @@ async fn with_suggestion(session: &Session, arguments: &Arguments, failure: Fail
     let (kind, names) = match failure.reason.as_str() {
         "UNKNOWN_CLUSTER" => (ResourceKind::Cluster, arguments.clusters.as_slice()),
         "UNKNOWN_PACKAGE" => (ResourceKind::Package, std::slice::from_ref(&arguments.what)),
+        _ if failure.field == "targets" => return failure.at("cluster"),
         _ => return not_a_file(&arguments.what, failure),
     };
     for name in names {

@@ -38,7 +38,7 @@ pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), 
     let with_data: Vec<_> = jobs.into_iter().filter(has_data).collect();
     if !with_data.is_empty() {
         let jobs = count(with_data.len() as u64, "job");
-        session.printer.say(&format!("{jobs} with data on {name}, which stays there:"));
+        session.printer.say(&format!("the data of {jobs} stays on {name}:"));
         list(session, &with_data, |_| String::new());
     }
     host::cordon(session, name, host::Cordon::Drained).await?;

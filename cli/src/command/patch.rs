@@ -61,9 +61,10 @@ impl Patch {
     /// Changes the resource, which must exist.
     pub(super) async fn update(self, session: &Session) -> Result<(), Failure> {
         match self.send(session, ApplyMode::Patch).await {
-            Err(failure) if failure.field == "metadata.name" => {
-                Err(self.kind.with_suggestion(&session.client, &self.name, failure).await)
-            }
+            Err(failure) if failure.field == "metadata.name" => Err(self
+                .kind
+                .with_suggestion(&session.client, &self.name, failure.at("resource"))
+                .await),
             done => done,
         }
     }
@@ -76,6 +77,8 @@ impl Patch {
     async fn send(&self, session: &Session, mode: ApplyMode) -> Result<(), Failure> {
         let tenant =
             if self.kind.has_tenant() { session.client.tenant().await? } else { String::new() };
+        let resource = api::resource::parse("resource", &self.kind.resource(&tenant, &self.name)?);
+        resource.map_err(|rejection| Failure::from_status(&api::status::rejected(&rejection)))?;
         let files = vec![v1::ManifestFile { name: String::new(), text: self.manifest.to_string() }];
         let request =
             v1::ApplyManifestsRequest { tenant, files, mode: mode.into(), ..Default::default() };

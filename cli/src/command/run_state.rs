@@ -104,6 +104,7 @@ pub(super) async fn scale(session: &Session, arguments: &ScaleArguments) -> Resu
     });
     match sent.await {
         Ok(response) => apply::print(session, &response),
+        Err(failure) if failure.field == "replicas" => Err(failure.at("copies")),
         Err(failure) => Err(kind.with_suggestion(&session.client, &arguments.name, failure).await),
     }
 }

@@ -1,9 +1,10 @@
 //! Changes one application: its image, and the settings of a request.
 
 use super::invalid;
-use api::v1;
+use api::v1::{self, value::Value};
 use model::Rejection;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// The names of settings for `unset`.
 pub(super) const SETTINGS: [&str; 11] = [
@@ -39,6 +40,24 @@ pub(super) struct Given {
     /// Whether the policy for lost contact was given.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) on_disconnect: bool,
+    /// The manifest's own values that `set` hides.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    hidden: BTreeMap<String, Hidden>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged)]
+enum Hidden {
+    Literal(String),
+    Secret { name: String, key: String, file: bool },
+}
+
+impl Given {
+    /// Sorts the lists whose order has no meaning.
+    pub(super) fn sort(&mut self) {
+        self.ports.sort();
+        self.set.sort_by(|(one, _), (other, _)| one.cmp(other));
+    }
 }
 
 pub(super) fn check(settings: &v1::ApplicationSettings) -> Result<(), Rejection> {
@@ -169,6 +188,7 @@ pub(super) fn set(
     }
     process.correct_drift |= settings.correct_drift;
     given.correct_drift |= settings.correct_drift;
+    given.sort();
     application.process.take_if(|process| *process == v1::Process::default());
 }
 
@@ -185,7 +205,7 @@ fn replace_values(process: &mut v1::Process, given: &mut Given, values: &[String
     given.values = values.to_vec();
 }
 
-/// Replaces the single values of earlier requests. Those of a manifest stay.
+/// Replaces the single values of earlier requests. Those of a manifest return.
 fn replace_set(
     application: &mut v1::Application,
     given: &mut Given,
@@ -194,9 +214,25 @@ fn replace_set(
     for (name, _) in &given.set {
         application.env.remove(name);
     }
+    for (name, hidden) in std::mem::take(&mut given.hidden) {
+        let value = match hidden {
+            Hidden::Literal(text) => Value::Literal(text),
+            Hidden::Secret { name, key, file } => {
+                Value::SecretRef(v1::SecretRef { name, key, file })
+            }
+        };
+        application.env.insert(name, v1::Value { value: Some(value) });
+    }
     for (name, text) in &values {
-        let value = v1::Value { value: Some(v1::value::Value::Literal(text.clone())) };
-        application.env.insert(name.clone(), value);
+        let value = v1::Value { value: Some(Value::Literal(text.clone())) };
+        let hidden = match application.env.insert(name.clone(), value).and_then(|own| own.value) {
+            Some(Value::Literal(text)) => Hidden::Literal(text),
+            Some(Value::SecretRef(v1::SecretRef { name, key, file })) => {
+                Hidden::Secret { name, key, file }
+            }
+            None => continue,
+        };
+        given.hidden.insert(name.clone(), hidden);
     }
     given.set = values;
 }

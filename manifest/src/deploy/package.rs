@@ -67,6 +67,7 @@ pub(super) fn with_image(
     tenant: &Name,
     current: Option<&v1::Package>,
     image: &v1::Application,
+    overrides: &BTreeMap<String, v1::Override>,
     request: &v1::DeployRequest,
 ) -> Result<Built, Rejection> {
     if image.driver() == v1::DriverKind::Helm && request.partitions.is_some_and(|number| number > 1)
@@ -76,14 +77,14 @@ pub(super) fn with_image(
     }
     let mut package = current.cloned().map_or_else(|| from_image(image, &request.app), Ok)?;
     let position = select(state, tenant, &package, image, &request.app)?;
-    let is_generated = is_generated(&package);
+    let is_generated = is_generated(state, tenant, &package);
     let key = match package.applications.as_slice() {
         [_] => GIVEN.to_owned(),
         several => {
             format!("{GIVEN}.{:.50}", several[position].name).trim_end_matches('-').to_owned()
         }
     };
-    let earlier = given(&package, &key);
+    let earlier = given(&package, &key, is_generated);
     let mut given = earlier.clone();
     let application = &mut package.applications[position];
     if is_generated
@@ -92,7 +93,13 @@ pub(super) fn with_image(
         application::follow_defaults(application, &old, image, &given);
     }
     application::replace_image(application, image);
-    application::unset(application, &mut given, &request.unset, is_generated.then_some(image));
+    // Removing an override brings the package's own value back.
+    let is_overridden =
+        |name: &str| overrides.get(&application.name).is_some_and(|own| own.env.contains_key(name));
+    let unset =
+        request.unset.iter().filter(|field| !field.strip_prefix("env.").is_some_and(is_overridden));
+    let unset: Vec<String> = unset.cloned().collect();
+    application::unset(application, &mut given, &unset, is_generated.then_some(image));
     application::set(application, &mut given, &request.settings.clone().unwrap_or_default());
     if current == Some(&package) && given == earlier {
         return Ok(Built { package, position, is_new: false });
@@ -172,10 +179,22 @@ fn has_marker(package: &v1::Package) -> bool {
     package.meta.as_ref().is_some_and(|meta| meta.annotations.contains_key(GENERATED))
 }
 
-/// Earlier releases set no annotation. Their generated packages have the image's digest in the version.
-fn is_generated(package: &v1::Package) -> bool {
-    let [only] = package.applications.as_slice() else { return false };
-    has_marker(package) || package.version.contains(&digest_suffix(only))
+/// Whether a package was generated from an image. Earlier releases set no annotation: their packages are named like
+/// the application, have the digest in the version, and differ from the image only by flags.
+fn is_generated(state: &State, tenant: &Name, package: &v1::Package) -> bool {
+    let ([only], Some(meta)) = (package.applications.as_slice(), &package.meta) else {
+        return false;
+    };
+    let has_defaults = || {
+        defaults(state, tenant, only).is_some_and(|image| {
+            let (name, version) = (only.name.clone(), only.version.clone());
+            *only == v1::Application { name, version, on_disconnect: only.on_disconnect, ..image }
+        })
+    };
+    has_marker(package)
+        || (meta.name == only.name
+            && package.version.contains(&digest_suffix(only))
+            && (meta.annotations.contains_key(GIVEN) || has_defaults()))
 }
 
 fn policy_suffix(application: &v1::Application) -> &'static str {
@@ -186,14 +205,15 @@ fn policy_suffix(application: &v1::Application) -> &'static str {
     }
 }
 
-fn given(package: &v1::Package, key: &str) -> Given {
+fn given(package: &v1::Package, key: &str, is_generated: bool) -> Given {
     let text = package.meta.as_ref().and_then(|meta| meta.annotations.get(key));
     let mut given: Given =
         text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
     // Earlier releases noted only in the version that a policy was given. Its value is the application's.
-    if is_generated(package) && !has_marker(package) {
+    if is_generated && !has_marker(package) {
         given.on_disconnect = package.version.ends_with(policy_suffix(&package.applications[0]));
     }
+    given.sort();
     given
 }
 
@@ -236,7 +256,7 @@ fn with_free_version(
             }
             Some(taken)
                 if taken.applications == package.applications
-                    && self::is_generated(&taken) == is_generated
+                    && self::is_generated(state, tenant, &taken) == is_generated
                     && taken.meta.as_ref().is_some_and(|own| {
                         settings(&own.annotations) == settings(&meta.annotations)
                     }) =>

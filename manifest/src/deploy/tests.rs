@@ -118,6 +118,28 @@ fn package_of_a_manifest_keeps_every_setting() {
 }
 
 #[test]
+fn unset_removes_the_override_first_and_then_the_variable_of_the_package() {
+    let mut shop = Shop::new();
+    let image = shop.image('a', "web", &json!({}));
+    shop.manifest("1", &[("web", 'a', "env: {LEVEL: high}")]);
+    shop.deploy(&image, json!({ "env": { "LEVEL": "debug" } })).unwrap();
+    for left in [1, 0] {
+        shop.deploy(&image, json!({ "unset": ["env.LEVEL"] })).unwrap();
+        assert_eq!((shop.spec().overrides.len(), shop.applications()[0].env.len()), (0, left));
+    }
+}
+
+#[test]
+fn version_with_the_digest_does_not_make_a_manifest_follow_its_image() {
+    let mut shop = Shop::new();
+    shop.image('a', "shop", &json!({}));
+    shop.manifest("1.0-aaaaaaaa", &[("shop", 'a', "onDisconnect: keep_running")]);
+    let image = shop.image('b', "shop", &json!({ "on_disconnect": "replace" }));
+    shop.deploy(&image, json!({})).unwrap();
+    assert_eq!(shop.applications()[0].on_disconnect(), v1::OnDisconnect::KeepRunning);
+}
+
+#[test]
 fn version_that_ends_like_a_policy_sets_none() {
     let mut shop = Shop::new();
     shop.image('a', "web", &json!({}));
@@ -179,11 +201,6 @@ fn generated_version_avoids_one_with_other_content() {
     let mut shop = Shop::new();
     let image = shop.image('a', "shop", &json!({}));
     shop.manifest("1.0-aaaaaaaa", &[("squatter", 'a', "")]);
-    shop.decide(&Command::DeleteDeployment {
-        tenant: Name::new("acme").unwrap(),
-        deployment: Name::new("shop").unwrap(),
-        force: true,
-    });
     let request = json!({ "tenant": "acme", "name": "next", "targets": { "clusters": ["north"] } });
     let changes =
         deploy(&SCHEMA, &shop.0, &SCHEMA.read(&request).unwrap(), &Source::Image(Box::new(image)));
@@ -203,13 +220,15 @@ fn generated_version_avoids_one_with_other_content() {
 fn values_of_a_request_replace_those_of_earlier_requests_and_win_over_the_manifest() {
     let mut application = v1::Application::default();
     application.process.get_or_insert_default().files.insert("values.yaml".into(), "own".into());
-    application.env.insert("own".into(), v1::Value::default());
+    let own = v1::Value { value: Some(v1::value::Value::Literal("manifest".into())) };
+    application.env.insert("first__tag".into(), own.clone());
     let mut given = application::Given::default();
     for round in ["first", "second"] {
         let settings = json!({ "values": [round], "set": { format!("{round}.tag"): "1" } });
         application::set(&mut application, &mut given, &SCHEMA.read(&settings).unwrap());
     }
-    assert_eq!(application.env.keys().collect::<Vec<_>>(), ["own", "second__tag"]);
+    assert_eq!(application.env.keys().collect::<Vec<_>>(), ["first__tag", "second__tag"]);
+    assert_eq!(application.env["first__tag"], own);
     assert_eq!(application.process.unwrap().files.values().collect::<Vec<_>>(), ["own", "second"]);
 }
 

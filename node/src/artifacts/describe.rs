@@ -170,16 +170,20 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         origin: &Origin<'_>,
         layer: &Descriptor,
     ) -> Result<Described, Status> {
-        let blob = match origin {
-            Origin::Stored => self.part(tenant, origin, layer)?,
-            // Its defaults are in the layer. Bytes without a name are removed after a while.
-            Origin::Upstream(upstream) => {
-                self.copy_blob(tenant, upstream, layer, &Default::default()).await?
-            }
-        };
+        let blob = self.part(tenant, origin, layer)?;
         let item =
             Item::copy(tenant, layer.digest, blob.size_bytes).ok_or_else(errors::unknown_upload)?;
-        self.ensure(&item).await?;
+        let owned = self.inner.context.ledger.read(|state| state.blob_size(tenant, blob.digest));
+        match origin {
+            // The defaults are in the layer. No row names this copy, so this node removes it after a while.
+            Origin::Upstream(upstream) if owned.is_none() => {
+                let _slot = self.download_slot()?;
+                let staging = self.download(upstream, layer, &Default::default()).await?;
+                staging.finish().await.map_err(errors::of_store)?;
+                self.touch(&layer.digest);
+            }
+            _ => self.ensure(&item).await?,
+        }
         let application = self.application_of(&item).await?;
         Ok(Described { blob, application, parts: ImageParts::default() })
     }

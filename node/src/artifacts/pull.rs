@@ -7,7 +7,7 @@ use super::{
     upstream::{Place, Upstream, UpstreamError},
 };
 use artifact::{
-    Digest, Reference,
+    Digest, Reference, Staging,
     container::{Descriptor, Document, Platform},
 };
 use consensus::Ledger;
@@ -236,7 +236,7 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
     }
 
     /// Copies a blob, and counts its bytes in `bytes`.
-    pub(super) async fn copy_blob(
+    async fn copy_blob(
         &self,
         tenant: &Name,
         upstream: &Upstream,
@@ -250,6 +250,16 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         {
             return Ok(Blob { digest, size_bytes });
         }
+        self.keep_content(tenant, self.download(upstream, part, bytes).await?).await
+    }
+
+    /// Downloads a blob to this node, and checks its digest.
+    pub(super) async fn download(
+        &self,
+        upstream: &Upstream,
+        part: &Descriptor,
+        bytes: &AtomicU64,
+    ) -> Result<Staging<D>, Status> {
         let response = upstream.blob(&part.digest).await.map_err(of_upstream)?;
         let mut staging = self.stage(self.push_id()?).await?;
         let mut chunks = response.bytes_stream();
@@ -262,7 +272,7 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         if staging.sha256().await.map_err(errors::of_store)? != part.digest {
             return Err(Status::data_loss("the registry sent content with another digest"));
         }
-        self.keep_content(tenant, staging).await
+        Ok(staging)
     }
 
     pub(crate) async fn keep_bytes(&self, tenant: &Name, bytes: &[u8]) -> Result<Blob, Status> {

@@ -153,6 +153,10 @@ impl Plan for Manifests {
 
 /// Whether a manifest is rejected only because it refers to an `earlier` one that has an error of its own.
 fn follows_from(earlier: &Document, document: &Document, rejection: &Rejection) -> bool {
+    if earlier.name().is_none() {
+        // It could not be read, so it may be the missing resource.
+        return rejection.class == Class::NotFound;
+    }
     if rejection.code == Code::UnknownTenant.as_str() {
         return earlier.kind() == Some(Kind::Tenant);
     }
@@ -186,7 +190,9 @@ impl<L: Ledger> Changes<L> {
         let mut options =
             Options::new(request.validate_only, &request.request_id, request.at_revision)?;
         let mut manifests = self
-            .compute(move |changes| Manifests::read(changes.schema()?, &request, files))
+            .compute(call.deadline, move |changes| {
+                Manifests::read(changes.schema()?, &request, files)
+            })
             .await?;
         // Before any resource or image is read: errors and changed fields would show them.
         for (position, entry) in manifests.entries.iter().enumerate() {

@@ -188,6 +188,12 @@ async fn later_manifest_of_the_same_resource_builds_on_the_earlier_one() {
     let state = state(&node);
     let north = state.cluster(&name("acme"), &name("north")).unwrap();
     assert_eq!((north.meta.labels.len(), north.spec.members.len()), (1, 1));
+    let stale = [
+        patches[0],
+        "kind: Cluster, metadata: {name: north, revision: 1}, spec: {environment: lab}",
+    ];
+    let stale = send(&node, request(ApplyMode::Patch, &stale)).await.unwrap_err();
+    assert_eq!(errors(&stale), [(2, "CONFLICT".into(), "metadata.revision".into())]);
     let missing =
         send(&node, request(ApplyMode::Patch, &["kind: Cluster, metadata: {name: nroth}"])).await;
     assert_eq!(

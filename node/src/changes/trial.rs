@@ -80,13 +80,14 @@ impl<L: Ledger> Trial<L> {
     pub(super) fn add(&mut self, mut change: Change) -> Result<(), Rejection> {
         let resource =
             Target::of(&change.document).map(|target| target.resource).unwrap_or_default();
-        if self.resources.contains(&resource) {
+        let mut command = api::convert::draft::command(change.document.clone())?;
+        let (outcome, _) = self.context.try_on(&mut self.after, self.caller.clone(), &command);
+        outcome.result.map_err(|rejection| change.in_written_order(rejection))?;
+        if !self.resources.insert(resource) {
             // Revisions of the fork mean nothing to the log. The first manifest's guard covers the batch.
-            change.replace_guard(None);
+            change.remove_guard();
+            command = api::convert::draft::command(change.document)?;
         }
-        let command = api::convert::draft::command(change.document)?;
-        self.context.try_on(&mut self.after, self.caller.clone(), &command).0.result?;
-        self.resources.insert(resource);
         self.commands.push(command);
         self.fields.push(change.fields);
         Ok(())

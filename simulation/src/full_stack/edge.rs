@@ -189,7 +189,7 @@ impl EdgeMachine {
     }
 
     /// Whether all control nodes that the agent knows were replaced while it was away: then it has to be
-    /// started again with a current address. A running agent learns new addresses; `tests/it/membership`
+    /// started again with a current address. A running agent learns new addresses; `tests/it/system/membership`
     /// checks that.
     pub(super) fn is_stranded(&self, common: &SimContext) -> bool {
         let known = self.servers.as_ref().map(|servers| servers.known()).unwrap_or_default();

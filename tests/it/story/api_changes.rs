@@ -53,7 +53,7 @@ spec:
   package: shop
   version: 2.0-non-stop
   targets:
-    clusters: [north, west]
+    clusters: [north, east]
 ";
 
 /// The CLI works in the tenant `acme`, and curl in `beta`.
@@ -236,7 +236,11 @@ fn curl_and_the_cli_get_equal_results() {
     let drain = json!({ "resource": "tenants/beta/hosts/h1", "cordoned": true, "drain": true, "validate_only": true });
     assert_eq!(twins.call("Hosts/Cordon", &drain)["forecast"]["moves"], 1);
     assert!(drained.contains("jobs: 1 move to another host"), "{drained}");
-    steps.done("the forecast of a drain has the job that would move");
+    twins.cli("cordon h2").ok();
+    let stuck = twins.cli("drain h1 --dry-run").ok();
+    assert!(stuck.contains("jobs: 1 stay"), "{stuck}");
+    twins.cli("uncordon h2").ok();
+    steps.done("the forecast of a drain has the job that would move, or stay for lack of a host");
 
     let before = twins.resources("acme");
     let image = images::ticker(twins.cluster.root(), "1.0.0");
@@ -247,6 +251,8 @@ fn curl_and_the_cli_get_equal_results() {
         plan.contains("spec.applications[0].image: ") && plan.contains("jobs: 2 restart"),
         "{plan}"
     );
+    let plan = twins.cli("deploy web:1.1 --name shop --memory 900GiB --dry-run").ok();
+    assert!(plan.contains("but does not fit its host: not enough memory"), "{plan}");
     assert_eq!(twins.resources("acme"), before);
     assert_eq!(
         twins.cli("get images -o name").ok().lines().count(),

@@ -228,7 +228,9 @@ fn resources(shop: &Shop, west: &Kubernetes) {
     );
     run(&shop.cluster, &deploy).ok();
     until("one is new, and one is pruned", 90, || {
-        west.field("note/new", ".size") == "20000000"
+        west.ask("kubectl", &["api-resources", "--api-group=example.com", "-o", "name"])
+            .contains("notes.")
+            && west.field("note/new", ".size") == "20000000"
             && west.field("configmap/leaves", ".kind").is_empty()
     });
     assert_eq!(west.field("configmap/stays", ".data.rest"), "3 ${HOME} {{ raw }}");

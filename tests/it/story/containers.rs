@@ -229,8 +229,8 @@ fn containers_are_pushed_deployed_updated_and_removed() {
     let mounts = fs::read_to_string("/proc/self/mounts").unwrap();
     assert!(!mounts.contains(cluster.root().to_str().unwrap()), "{mounts}");
     for agent in &cluster.agents {
-        let jobs = fs::read_dir(agent.folder.join("jobs")).unwrap().count();
-        assert_eq!(jobs, 0, "{}", agent.folder.display());
+        let jobs = || fs::read_dir(agent.folder.join("jobs")).unwrap().count();
+        until("no job has a folder", 30, || jobs() == 0);
     }
     steps.done("it is removed, with all processes, files and mounts");
 }

@@ -333,7 +333,7 @@ mod tests {
         let row = |phase: &str, error: Value| {
             let current = object!({ "phase": phase, "error": error });
             let copy = object!({ "host": "h1", "assignment": "4", "current": current });
-object!({ "phase": phase, "placements": [copy] })
+            object!({ "phase": phase, "placements": [copy] })
         };
         let of = |before, after| text("job", before, after);
         let error = object!({ "reason": "CRASHED", "text": "exit code 1" });
@@ -343,7 +343,7 @@ object!({ "phase": phase, "placements": [copy] })
         let fails = of(row("RUNNING", Value::Null), row("FAILING", error));
         assert_eq!(fails.as_deref(), Some("FAILING on h1 CRASHED: exit code 1"));
         let trouble = object!({ "reason": "UNSCHEDULABLE", "text": "no host" });
-let trouble = object!({ "phase": "PENDING", "trouble": trouble });
+        let trouble = object!({ "phase": "PENDING", "trouble": trouble });
         let waits = of(object!({ "phase": "PENDING" }), trouble);
         assert_eq!(waits.as_deref(), Some("PENDING UNSCHEDULABLE: no host"));
     }

@@ -221,7 +221,7 @@ mod tests {
         let old = object!({ "assignment": "5", "host": "h1", "current": current });
         let new = object!({ "assignment": "9", "host": "h2" });
         let both = object!({ "phase": "SCHEDULED", "placements": [old, new] });
-let one = object!({ "phase": "FAILING", "placements": [old] });
+        let one = object!({ "phase": "FAILING", "placements": [old] });
         assert_eq!(transition_text(&one, &both).as_deref(), Some("SCHEDULED on h2"));
         assert_eq!(transition_text(&both, &one).as_deref(), Some("FAILING on h1"));
     }

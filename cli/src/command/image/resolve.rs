@@ -28,7 +28,9 @@ pub(crate) async fn resolve(
                 session.printer.say(&format!("{reference} is {}", found.name));
                 return Ok(image);
             }
-            None => session.printer.say(&format!("fetching {reference}: {} MB", found.fetched_bytes / 1_000_000)),
+            None => session
+                .printer
+                .say(&format!("fetching {reference}: {} MB", found.fetched_bytes / 1_000_000)),
         }
     }
 }
@@ -42,6 +44,11 @@ pub(crate) async fn local(
     name: Option<&str>,
     preview: bool,
 ) -> Result<v1::Image, Failure> {
+    if !path.exists() {
+        let remedy =
+            "name an application image, a Helm chart or Kubernetes resources on this machine";
+        return Err(Failure::usage(format!("{} does not exist", path.display()), remedy).at("path"));
+    }
     match Chart::read(path, name)? {
         Some(chart) if preview => chart.describe(),
         Some(chart) => {

@@ -1,7 +1,7 @@
 //! Rolling upgrades from the programs of earlier releases, node by node, while clients write.
 
 use super::super::Steps;
-use crate::{BINARY, acme_of, images, loss, runtime};
+use crate::{BINARY, acme_of, images, runtime, system::loss};
 use serde_json::Value;
 use std::{
     collections::{BTreeMap, BTreeSet},

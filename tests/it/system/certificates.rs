@@ -1,7 +1,7 @@
 //! Certificates that live for 30 s instead of a year. Running nodes, agents and operators renew them before
 //! they expire, without a restart. An agent or operator that was away beyond the end can come back.
 
-use crate::{BINARY, acme_of, loss};
+use crate::{BINARY, acme_of, system::loss};
 use identity::{CertificateBundle, TimeSource};
 use std::{
     collections::BTreeMap,

@@ -2,7 +2,7 @@
 
 use crate::{
     BINARY, acme, images,
-    loss::{deploy, hosts},
+    system::loss::{deploy, hosts},
 };
 use nix::sys::signal::Signal;
 use std::{

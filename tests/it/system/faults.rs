@@ -1,7 +1,7 @@
 //! Bad links and clocks on control nodes that have sessions of hosts: leases stay correct, and jobs run only
 //! where they may.
 
-use crate::{BINARY, acme_of, loss};
+use crate::{BINARY, acme_of, system::loss};
 use serde_json::Value;
 use std::{sync::Arc, time::Duration};
 use tests::{Cluster, Faults, Settings, Ticks, number, until};

@@ -1,6 +1,6 @@
 //! Injects faults one after the other, and ends each before the next.
 
-use crate::faults::leader_id;
+use crate::system::faults::leader_id;
 use nix::sys::signal::Signal;
 use std::{collections::BTreeMap, fs, sync::Arc, time::Duration};
 use storage::Rng;

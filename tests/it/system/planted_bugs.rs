@@ -12,9 +12,9 @@
 
 use crate::{
     BINARY, acme_of,
-    jepsen::{FaultKind, Plan, run},
-    outages::cut_off_leader_lets_jobs_stop,
-    power_cut::{images, record_of},
+    system::jepsen::{FaultKind, Plan, run},
+    system::outages::cut_off_leader_lets_jobs_stop,
+    system::power_cut::{images, record_of},
 };
 use std::{collections::BTreeMap, time::Duration};
 use tests::Settings;
@@ -39,7 +39,9 @@ fn jepsen(bug: &str, kinds: &'static [FaultKind]) -> String {
 fn planted_bugs_ack_before_sync_is_found() {
     // A power cut loses random data, so three runs are cut at many moments.
     for seed in 1..=3 {
-        let planted = planted("ack-before-sync");
+        let mut planted = planted("ack-before-sync");
+        // On a busy machine a fast sync ends before the early acknowledgement leaves the process.
+        planted.insert("POWER_CUT_SYNC_MS".to_owned(), "50".to_owned());
         let Some(recording) = record_of(BINARY, planted, 1, (8, 40)) else { return };
         let wrong = images::wrong(&recording, 63, seed);
         println!("ack-before-sync: {} wrong, such as {:?}", wrong.len(), wrong.first());

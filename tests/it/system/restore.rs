@@ -1,7 +1,7 @@
 //! All control nodes and their disks are lost. A new node starts from a backup and the cluster's authority.
 //! Agents and operators reconnect by themselves, and jobs hardly notice.
 
-use crate::{BINARY, acme_of, loss};
+use crate::{BINARY, acme_of, system::loss};
 use std::{collections::BTreeMap, fs, path::Path};
 use tests::{Cluster, Settings, until};
 

@@ -1,6 +1,6 @@
 //! A machine that control rejects joins again with a new token and its old folder.
 
-use crate::{BINARY, acme, loss};
+use crate::{BINARY, acme, system::loss};
 use identity::CertificateBundle;
 use std::{fs, process::Command};
 use tests::{Cluster, Process, until};

@@ -1,6 +1,6 @@
 //! Compares `what-if` runs on a backup of a real cluster with the behaviour of that cluster.
 
-use crate::{acme, loss};
+use crate::{acme, system::loss};
 use serde_json::Value;
 use std::{collections::BTreeMap, fs, os::unix::fs::PermissionsExt};
 use tests::{Cluster, CommandOutput, until};

@@ -2,7 +2,7 @@
 //! and jobs hardly notice, the cluster grows again, and the old disks are rejected. Also: one node that lost
 //! its data rejoins with one command and copies everything from the others.
 
-use crate::{BINARY, acme_of, loss};
+use crate::{BINARY, acme_of, system::loss};
 use std::{
     collections::BTreeMap,
     fs,

@@ -1,0 +1,25 @@
+//! Tests of one property of whole clusters each.
+
+mod certificates;
+mod dev;
+mod failover;
+mod faults;
+mod isolation;
+mod jepsen;
+mod logs;
+pub(crate) mod loss;
+mod membership;
+mod operators;
+mod outages;
+mod overload;
+mod planted_bugs;
+mod power_cut;
+mod recovery;
+mod rejections;
+mod rejoin;
+mod restore;
+mod storage;
+mod tour;
+mod updates;
+mod watchers;
+mod what_if;
