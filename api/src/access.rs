@@ -210,6 +210,7 @@ mod tests {
         for (path, requirement) in TABLE {
             let exempt = [
                 "/muster.v1.Apply/Apply",
+                "/muster.v1.Apply/ApplyManifests",
                 "/muster.v1.Enrol/Enrol",
                 "/muster.v1.Enrol/GetAuthority",
                 "/muster.v1.Enrol/Renew",

@@ -14,8 +14,8 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::fixture::{
-    FrozenThreads, GuardedFixture, gone, is_alive, is_root, marked, memory_kib, parent, threads,
-    wait, without,
+    FrozenThreads, GuardedFixture, gone, is_alive, is_root, marked, own_memory_kib, parent,
+    threads, wait, without,
 };
 
 fn exited(state: &JobState) -> bool {
@@ -375,11 +375,8 @@ pub(crate) async fn first_failed_module_ends_the_job() {
 pub(crate) async fn guards_are_small() {
     let (fixture, job) = (GuardedFixture::open(DriverKind::Exec).await, name("small"));
     let state = fixture.up(&job, fixture.exec(&["run"])).await;
-    let (rss, pss) = memory_kib(state.guard_pid);
-    let (init_rss, init_pss) = memory_kib(parent(state.pids[0]));
-    println!(
-        "exec guard: rss {rss} KiB, pss {pss} KiB; its init: rss {init_rss} KiB, pss {init_pss} KiB"
-    );
-    assert!(rss < 10 << 10 && init_rss < 10 << 10, "guard {rss} KiB, init {init_rss} KiB");
+    let (guard, init) = (own_memory_kib(state.guard_pid), own_memory_kib(parent(state.pids[0])));
+    println!("exec guard: {guard} KiB; its init: {init} KiB");
+    assert!(guard < 3 << 10 && init < 3 << 10, "guard {guard} KiB, init {init} KiB");
     must(fixture.driver.stop(&job, Duration::from_secs(5).as_millis() as u64).await, "stop");
 }

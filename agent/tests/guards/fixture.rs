@@ -304,14 +304,11 @@ pub(crate) async fn wait(what: &str, condition: impl Fn() -> bool) {
     }
 }
 
-/// Resident and proportional set size of a process in KiB.
-pub(crate) fn memory_kib(pid: u32) -> (u64, u64) {
+/// The memory of a process without mapped files, in KiB. Unlike the mapped code, it hardly depends on the build.
+pub(crate) fn own_memory_kib(pid: u32) -> u64 {
     let text = fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).unwrap();
-    let field = |name: &str| {
-        let line = text.lines().find(|line| line.starts_with(name)).unwrap();
-        line.split_whitespace().nth(1).unwrap().parse().unwrap()
-    };
-    (field("Rss:"), field("Pss:"))
+    let line = text.lines().find(|line| line.starts_with("Anonymous:")).unwrap();
+    line.split_whitespace().nth(1).unwrap().parse().unwrap()
 }
 
 pub(crate) fn is_root() -> bool {

@@ -6,7 +6,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::time::Instant;
 
-use crate::fixture::{FrozenThreads, GuardedFixture, gone, memory_kib, threads};
+use crate::fixture::{FrozenThreads, GuardedFixture, gone, own_memory_kib, threads};
 
 /// A module with the imports and helper functions that the tests need.
 fn text(start: &str) -> String {
@@ -184,10 +184,8 @@ pub(crate) async fn wasm_guards_are_small() {
     let sleeps = "(call $ready) (loop (call $sleep (i64.const 3600000000000)) (br 0))";
     let state = fixture.up(&job, fixture.wasm(&text(sleeps))).await;
     fixture.until_stdout(&job, "ready").await;
-    let (rss, pss) = memory_kib(state.guard_pid);
-    println!("wasm guard: rss {rss} KiB, pss {pss} KiB");
-    // Mapped code counts too, and an unoptimised build has more of it.
-    let limit_mib = if cfg!(debug_assertions) { 18 } else { 13 };
-    assert!(rss < limit_mib << 10, "{rss} KiB");
+    let guard = own_memory_kib(state.guard_pid);
+    println!("wasm guard: {guard} KiB");
+    assert!(guard < 4 << 10, "{guard} KiB");
     must(fixture.driver.stop(&job, 1_000).await, "stop");
 }

@@ -84,7 +84,14 @@ fn certificates_are_renewed_before_they_expire() {
         certificate_contains(&node, "localhost"),
         "other programs still know the node by its names"
     );
-    loss::deploy(&cluster, "more", "keep_running");
+    // The deploy takes more than a third of a certificate's life, and only a request renews that of an operator.
+    std::thread::scope(|scope| {
+        let deploy = scope.spawn(|| loss::deploy(&cluster, "more", "keep_running"));
+        until("another deployment runs", 120, || {
+            cluster.run(&ann, &servers(&cluster), &["-t", "acme", "get", "hosts"]).ok();
+            deploy.is_finished()
+        });
+    });
     an_agent_and_an_operator_come_back(&mut cluster, &ann);
     a_new_administrator_gets_in(&cluster);
 }

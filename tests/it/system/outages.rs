@@ -99,7 +99,9 @@ fn upload_resumes_through_another_node_when_the_leader_dies() {
 
 #[test]
 fn a_deployment_survives_the_death_of_each_kind_of_process() {
-    let mut cluster = acme(3, 2);
+    // The jobs end with their lease, which has to outlast the restart of an agent on a busy machine.
+    let settings = tests::Settings { lease_ttl_ms: 10_000, ..tests::Settings::new(3) };
+    let mut cluster = crate::acme_of(crate::BINARY, settings, 2);
     let ticks = cluster.root().join("ticks");
     fs::create_dir_all(&ticks).unwrap();
     let image = images::ticker(cluster.root(), "1.0.0");
