@@ -89,7 +89,11 @@ fn a_working_day() {
     let before = pids(&cluster);
     let broken = image(&cluster, "2.0.0", json!({ "BROKEN": "yes" }));
     let failed = deploy(&broken, &["--wait=120s"]);
-    assert!(failed.code == 4 && failed.stderr.contains("held"), "{failed:?}");
+    assert_eq!(failed.code, 4, "{failed:?}");
+    // The wait ends with the job's failure, which the rollout may not have seen yet.
+    until("the update is held", 30, || {
+        run(&cluster, &["rollout", "status", "shop"]).stdout.contains("is held")
+    });
     until("all sites have the version before", 30, || {
         answers(&cluster).iter().all(|it| it.ends_with(" 1.1.0"))
     });
