@@ -10,13 +10,14 @@ use std::{collections::BTreeMap, env, error::Error, fmt::Write as _, fs, path::P
 type Failure = Box<dyn Error>;
 
 /// Messages with secrets: their `Debug` is written by hand and hides them.
-const SECRETIVE: [&str; 6] = [
+const SECRETIVE: [&str; 7] = [
     "muster.v1.JoinResponse",
     "muster.v1.CreateTokenResponse",
     "muster.v1.EnrolRequest",
     "muster.v1.PeerPayload",
     "muster.v1.SetSecretRequest",
     "muster.v1.HostSecret",
+    "muster.v1.PreviousSecretValue",
 ];
 
 fn main() -> Result<(), Failure> {

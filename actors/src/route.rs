@@ -43,6 +43,14 @@ pub(crate) fn route(state: &State, changes: &[RowChange], route: &mut Route) {
             Key::Job(key) => {
                 route.tenant(&key.tenant).clusters.insert(key.cluster.clone());
             }
+            Key::Volume(key) => {
+                route.tenant(&key.tenant).clusters.insert(key.cluster.clone());
+            }
+            // It has come for another architecture, for which jobs may be waiting.
+            Key::Image(tenant, _) if change.before.is_some() && change.after.is_some() => {
+                let all = state.clusters.iter().filter(|((of, _), _)| of == tenant);
+                route.tenant(tenant).clusters.extend(all.map(|((_, name), _)| name.clone()));
+            }
             Key::Image(..)
             | Key::Binding(..)
             | Key::Token(_)

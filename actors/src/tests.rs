@@ -136,6 +136,7 @@ impl ActorFixture {
             on_clusters: Default::default(),
             stopped: Default::default(),
             restarts: Default::default(),
+            restarts_of: Default::default(),
         };
         let tenant = name("acme");
         let command =

@@ -1,5 +1,9 @@
 //! All settings of an agent. The defaults suit a small edge machine.
 
+mod containers;
+
+pub use containers::ContainersConfig;
+
 use std::path::PathBuf;
 
 use api::network::GrpcConfig;
@@ -43,7 +47,7 @@ pub struct Config {
     pub logs: LogSendConfig,
     /// Timeouts of guards.
     pub guards: GuardsConfig,
-    /// How long to keep the data of jobs that are gone.
+    /// How long to keep the data of stateless jobs that are gone.
     pub data_gc: DataGcConfig,
 }
 
@@ -78,14 +82,6 @@ pub struct NetworkConfig {
     pub port_from: u16,
     /// The last one.
     pub port_to: u16,
-}
-
-/// Parts of this host that containers may use.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct ContainersConfig {
-    /// Paths of this host that containers may name as volumes and devices, with everything below them.
-    pub host_paths: Vec<String>,
 }
 
 /// Sessions with control nodes.
@@ -239,11 +235,11 @@ impl Default for GuardsConfig {
     }
 }
 
-/// How long to keep the data of jobs that are gone.
+/// How long to keep the data of stateless jobs that are gone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct DataGcConfig {
-    /// Data of a job is deleted this long after control withdrew its order, in ms. Only time in
+    /// Data of such a job is deleted this long after control withdrew its order, in ms. Only time in
     /// contact with control counts. 0 deletes it at the next check.
     pub data_keep_ms: u64,
     /// Data folders deleted per check.
@@ -341,7 +337,7 @@ impl Config {
         if self.session.retry_first_ms > self.session.retry_max_ms {
             return Err(("session.retry_first_ms", "it must not exceed retry_max_ms"));
         }
-        Ok(())
+        self.containers.validate()
     }
 
     /// Folder of the key and certificate.

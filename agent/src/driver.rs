@@ -12,6 +12,7 @@
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::Path;
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
 pub use rustix::termios::Winsize;
@@ -153,6 +154,15 @@ pub enum LogStream {
     Stderr,
 }
 
+/// A command to run in a job.
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct CommandSpec {
+    /// The program with its arguments.
+    pub command: Vec<String>,
+    /// `user` or `user:group` in a container; empty: that of the job's program.
+    pub user: String,
+}
+
 /// A command that runs in a job, beside its program.
 pub struct JobCommand {
     /// The process that waits for it. Dropping it kills the command.
@@ -258,7 +268,7 @@ pub trait Driver: Send + Sync + 'static {
     fn exec<'a>(
         &'a self,
         job: &'a JobId,
-        _command: &'a [String],
+        _command: &'a CommandSpec,
         _terminal: Option<Winsize>,
     ) -> BoxFuture<'a, Result<JobCommand, DriverError>> {
         let message = format!("the driver of {job} does not support exec");
@@ -285,7 +295,12 @@ pub trait Driver: Send + Sync + 'static {
     /// unknown job. Errors: `Running`.
     fn remove<'a>(&'a self, job: &'a JobId) -> BoxFuture<'a, Result<(), DriverError>>;
 
-    /// Deletes a data directory. No job of this driver may use it. Succeeds if it does not exist.
+    /// The volumes of this host; `None` if this driver's jobs have none.
+    fn volumes(&self) -> Option<Arc<crate::volumes::VolumeStore>> {
+        None
+    }
+
+    /// Deletes the data folder of a stateless job, and no volume. No job of this driver may use it. Succeeds if it does not exist.
     /// Errors: `Spec` permanent if it is not a job's data directory; `Disk`.
     fn remove_data<'a>(&'a self, data_dir: &'a Path) -> BoxFuture<'a, Result<(), DriverError>>;
 

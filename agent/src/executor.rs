@@ -258,7 +258,12 @@ impl<D: Disk> Executor<D> {
 
     /// Deletes the data of a job that is gone. Reported as a step, so that new orders wait for it.
     pub(crate) async fn forget_data(self: Arc<Self>, folder: DataFolder) -> FinishedStep {
-        self.remove_data(&folder).await;
+        let _turn = self.kills.acquire().await;
+        tracing::info!(%folder, "deleting the data of a stateless job that is gone");
+        if let Err(error) = self.driver.remove_data(&folder.path(&self.data)).await {
+            // The next scan retries it.
+            tracing::warn!(%folder, %error, "could not delete the data of a job that is gone");
+        }
         let key = folder.key;
         FinishedStep {
             key,
@@ -266,15 +271,6 @@ impl<D: Disk> Executor<D> {
             result: Ok(()),
             placed: None,
             probe: ProbeResult::Gone,
-        }
-    }
-
-    /// Deletes an unused data folder. A failed deletion is retried at the next scan.
-    pub(crate) async fn remove_data(&self, folder: &DataFolder) {
-        let _turn = self.kills.acquire().await;
-        tracing::info!(%folder, "deleting the data of a job that is gone");
-        if let Err(error) = self.driver.remove_data(&folder.path(&self.data)).await {
-            tracing::warn!(%folder, %error, "could not delete the data of a job that is gone");
         }
     }
 

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use api::Tcp;
+use api::network::ProxiedTcp;
 use futures::future::LocalBoxFuture;
 use identity::{Entropy, RotatingCertificate};
 use model::{AgentOffer, Clock, Component, FEATURE_LEVEL_MAX, HostProfile, Resources};
@@ -67,7 +67,7 @@ async fn run(
     keep_private(&config.data)?;
     config.data = std::fs::canonicalize(&config.data).unwrap_or(config.data);
     let _lock = disk.lock(&config.data.join("lock")).await?;
-    let tcp = Tcp::default();
+    let tcp = ProxiedTcp::from_env();
     tokio::pin!(until);
     let kubernetes = config.kubernetes.as_ref();
     let kubernetes = kubernetes.map(|it| Kubernetes::new(&config.data, &it.kubeconfig));
@@ -95,13 +95,17 @@ async fn run(
             }
             Arc::new(HelmDriver::open(&config.data, cluster, secrets).await?)
         }
-        None => Arc::new(GuardedDriver::open(guards(&config)).await?),
+        None => tokio::select! {
+            biased;
+            () = &mut until => return Ok(()),
+            driver = GuardedDriver::open(guards(&config)) => Arc::new(driver?),
+        },
     };
     install_next_identity(&disk, &*driver, &config).await?;
     let addresses = known_addresses(&disk, &config).await;
     let wire = (enrol::time_of(&clock), config.wire);
     let known = (addresses, config.session.servers_max);
-    let control_nodes = Arc::new(ControlNodePool::new(tcp, &certificate, wire, known)?);
+    let control_nodes = Arc::new(ControlNodePool::new(tcp.clone(), &certificate, wire, known)?);
     let images = StoredImages::open(disk.clone(), &config, control_nodes.clone()).await?;
     let renewal = CertificateRenewal {
         network: tcp,
@@ -119,12 +123,13 @@ async fn run(
 fn guards(config: &Config) -> GuardedConfig {
     let mut guards = GuardedConfig::new(config.data.clone()).bounded_by(&config.guards);
     guards.host_paths.clone_from(&config.containers.host_paths);
+    guards.privileges = config.containers.privileges();
     guards
 }
 
 /// Runs the agent under its current identity, and again under each new one after it rejoined.
 async fn run_identities(
-    renewal: CertificateRenewal<Tcp, RealDisk>,
+    renewal: CertificateRenewal<ProxiedTcp, RealDisk>,
     (driver, images): (Arc<dyn Driver>, Arc<dyn HostImages>),
     mut until: Pin<&mut impl Future<Output = ()>>,
 ) -> Result<(), RunError> {
@@ -134,7 +139,7 @@ async fn run_identities(
         let (capabilities, capacity) = (driver.capabilities(), renewal.config.capacity);
         let folder = folder_id(&renewal.config.data, Path::new("/sys/class/net"));
         let (network, servers) = (renewal.config.network.clone(), renewal.control_nodes.clone());
-        let host_paths = renewal.config.containers.host_paths.clone();
+        let containers = renewal.config.containers.clone();
         let profile = move || {
             let found = discover(Path::new("/"), capabilities.clone());
             let mut profile = profile_of(&found, capacity);
@@ -143,7 +148,8 @@ async fn run_identities(
                 addresses: addresses(&network.address, &servers.known()),
                 port_from: network.port_from,
                 port_to: network.port_to,
-                paths: host_paths.clone().into(),
+                paths: containers.host_paths.clone().into(),
+                privileges: containers.privileges().into(),
             };
             add_component(&mut profile.facts, Component::FOLDER, Component::FOLDER, &folder);
             profile

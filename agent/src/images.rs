@@ -7,7 +7,7 @@
 
 mod container;
 pub(crate) mod in_root;
-mod layer;
+pub(crate) mod layer;
 mod modules;
 mod prune;
 pub mod stored;

@@ -5,7 +5,7 @@
 //! Read `driver` first (the contract), then `guard`, then `agent_state` and `reconcile` (persisted
 //! state and planning, both pure), then `run` (the agent's main loop).
 //!
-//! `control` talks to control nodes. `executor`, `images` and `host` do the work on the machine. `host_agent`
+//! `control` talks to control nodes. `executor`, `images`, `volumes` and `host` do the work on the machine. `host_agent`
 //! assembles an agent on a real machine, and `credentials` manages its certificate and secrets.
 
 pub mod agent_state;
@@ -20,6 +20,7 @@ pub mod host_agent;
 pub mod images;
 pub mod reconcile;
 mod run;
+pub mod volumes;
 
 pub use config::{
     Capacity, Config, ContainersConfig, DataGcConfig, GuardsConfig, KubernetesConfig,

@@ -16,6 +16,7 @@ mod host;
 mod session_events;
 #[cfg(test)]
 mod tests;
+mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -192,8 +193,7 @@ struct AgentLoop<D: Disk> {
     probes: JoinSet<Vec<(JobKey, u64, ProbeResult)>>,
     /// Listings of the data folders.
     folder_scans: JoinSet<BTreeSet<DataFolder>>,
-    /// Deletions of old data whose job name another deployment uses now.
-    removals: JoinSet<()>,
+    volumes: volumes::VolumeSync,
 }
 
 impl<D: Disk> AgentLoop<D> {
@@ -227,7 +227,7 @@ impl<D: Disk> AgentLoop<D> {
             steps: JoinSet::new(),
             probes: JoinSet::new(),
             folder_scans: JoinSet::new(),
-            removals: JoinSet::new(),
+            volumes: volumes::VolumeSync::new(deps.driver.volumes(), deps.tenant.clone()),
             config,
             deps,
         }
@@ -261,6 +261,7 @@ impl<D: Disk> AgentLoop<D> {
                 Some(folders) = self.folder_scans.join_next() => {
                     self.delete_unused_data(folders.unwrap_or_default()).await;
                 }
+                Some(finished) = self.volumes.finished() => self.volumes.take(finished),
                 () = sleep_until(next) => {}
             }
             let now = Instant::now();
@@ -329,18 +330,6 @@ impl<D: Disk> AgentLoop<D> {
         })
     }
 
-    /// Sends due reports. Returns when the next ones are due.
-    fn send_reports(&mut self) -> Instant {
-        let far = Instant::now() + Duration::from_millis(SLEEP_MS_MAX);
-        let Some(out) = &self.out else { return far };
-        if self.log.state().is_disk_full() {
-            return far;
-        }
-        self.deps.disk.failpoints().reach(Failpoint::AgentBeforeReport);
-        self.reporter.send(self.log.state(), out);
-        self.reporter.due(self.log.state()).unwrap_or(far)
-    }
-
     /// Records the result of a finished step.
     async fn on_step_finished(&mut self, done: FinishedStep) -> Result<(), RunError> {
         let FinishedStep { key, busy, result, placed, probe } = done;
@@ -356,6 +345,7 @@ impl<D: Disk> AgentLoop<D> {
         self.bump_version(&key);
         self.note_probe(&key, placed, probe);
         if busy == Busy::Stopping {
+            self.volumes.job_stopped();
             self.check_for_data(&key).await;
         }
         let Err(failure) = result else { return Ok(()) };

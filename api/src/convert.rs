@@ -27,6 +27,7 @@ mod rollout;
 mod serving;
 pub mod session;
 pub mod tenant;
+pub mod volume;
 pub mod watch;
 
 use crate::v1::{self, resource::Resource};

@@ -7,9 +7,11 @@
 //! closure from `identity`.
 
 mod conn;
+mod proxy;
 mod tcp;
 
 pub use conn::CallerConnection;
+pub use proxy::ProxiedTcp;
 pub use tcp::{Tcp, TcpConfig, raise_open_files_limit};
 
 use futures::{FutureExt, StreamExt, TryFutureExt, stream};

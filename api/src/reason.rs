@@ -57,9 +57,12 @@ pub const INVALID_MANIFEST: &str = "INVALID_MANIFEST";
 pub const INVALID_OPTION: &str = "INVALID_OPTION";
 /// ABORTED: an image is still being copied from another registry. Repeat the request at the same node.
 pub const IMAGE_FETCHING: &str = "IMAGE_FETCHING";
+/// FAILED_PRECONDITION: an agent could not export or import a volume.
+pub const VOLUME_FAILED: &str = "VOLUME_FAILED";
 
 /// All of the above.
 pub const REASONS: &[&str] = &[
+    VOLUME_FAILED,
     INVALID_MANIFEST,
     INVALID_OPTION,
     IMAGE_FETCHING,

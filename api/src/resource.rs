@@ -38,6 +38,7 @@ pub fn format(key: &Key) -> Option<String> {
         | Key::Request(_)
         | Key::RemovedNode(_)
         | Key::Frozen(..)
+        | Key::Volume(_)
         | Key::Content(..) => {
             return None;
         }
@@ -165,6 +166,7 @@ pub fn kind(key: &Key) -> v1::Kind {
         | Key::Request(_)
         | Key::RemovedNode(_)
         | Key::Frozen(..)
+        | Key::Volume(_)
         | Key::Content(..) => v1::Kind::Unspecified,
     }
 }

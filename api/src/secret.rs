@@ -50,6 +50,12 @@ impl fmt::Debug for v1::HostSecret {
     }
 }
 
+impl fmt::Debug for v1::PreviousSecretValue {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PreviousSecretValue").field("key", &self.key).finish_non_exhaustive()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

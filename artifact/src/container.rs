@@ -4,7 +4,7 @@
 //! to start the program, and the layers of its files.
 
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::Digest;
 
@@ -87,12 +87,20 @@ pub struct Platform {
     pub architecture: String,
     /// Such as `linux`.
     pub os: String,
+    /// The version of the processor, such as `v7`.
+    #[serde(default)]
+    pub variant: Option<String>,
 }
 
 impl Platform {
     /// Whether the image says nothing about its platform, as images that were made from a tar file.
     pub fn is_unknown(&self) -> bool {
         self.os.is_empty() && self.architecture.is_empty()
+    }
+
+    /// The version of its variant: 7 for `v7`.
+    fn version(&self) -> Option<u32> {
+        self.variant.as_ref()?.trim_start_matches('v').split('.').next()?.parse().ok()
     }
 
     /// The architecture as hosts report it, such as `x86_64`; `None` if no host of muster has it.
@@ -135,16 +143,27 @@ impl Document {
     }
 }
 
-/// The manifest of an index for this architecture.
+/// The manifest of an index for this architecture. `machine` is what `uname -m` prints: a 32-bit ARM processor gets the
+/// highest variant that it runs, and others get the lowest.
 ///
 /// # Errors
 /// When there is none; the message names those that there are.
 pub fn for_architecture<'a>(
     manifests: &'a [Descriptor],
     architecture: &str,
+    machine: &str,
 ) -> Result<&'a Descriptor, ContainerError> {
     let of = |it: &'a Descriptor| it.platform.as_ref().and_then(Platform::architecture);
-    manifests.iter().find(|it| of(it) == Some(architecture)).ok_or_else(|| {
+    let version = |it: &Descriptor| it.platform.as_ref().and_then(Platform::version);
+    let fitting = manifests.iter().filter(|it| of(it) == Some(architecture));
+    let best = if architecture == "arm" {
+        let own = machine.strip_prefix("armv").and_then(|rest| rest.chars().next()?.to_digit(10));
+        let version = |it: &Descriptor| version(it).unwrap_or(7);
+        fitting.filter(|it| version(it) <= own.unwrap_or(8)).max_by_key(|it| version(it))
+    } else {
+        fitting.min_by_key(|it| version(it))
+    };
+    best.ok_or_else(|| {
         let others: Vec<_> = manifests.iter().filter_map(of).collect();
         let others = if others.is_empty() { "none".into() } else { others.join(", ") };
         ContainerError::new(format!("the image is not built for {architecture}, but for: {others}"))
@@ -203,9 +222,36 @@ pub struct Process {
     pub exposed_ports: Option<BTreeMap<String, serde_json::Value>>,
     /// The signal that asks it to stop, such as `SIGQUIT` or `3`.
     pub stop_signal: Option<String>,
+    /// Its `HEALTHCHECK`.
+    pub healthcheck: Option<Healthcheck>,
+    /// The shell of `CMD-SHELL`, with its first arguments.
+    pub shell: Option<Vec<String>>,
+}
+
+/// The `HEALTHCHECK` of an image. Times are in nanoseconds, and 0 stands for Docker's default.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Healthcheck {
+    /// `["CMD", PROGRAM, ..]`, `["CMD-SHELL", TEXT]` or `["NONE"]`.
+    pub test: Option<Vec<String>>,
+    /// Time between checks.
+    pub interval: Option<i64>,
+    /// Longest time of a check.
+    pub timeout: Option<i64>,
+    /// Failed checks in a row after which the container is unhealthy.
+    pub retries: Option<i64>,
 }
 
 impl Process {
+    /// The paths of its volumes: absolute, without `.` and empty parts. Those with `..` are left out, as is `/`.
+    pub fn volume_paths(&self) -> BTreeSet<String> {
+        let plain = |path: &String| {
+            let parts: Vec<_> = path.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
+            (!parts.is_empty() && !parts.contains(&"..")).then(|| format!("/{}", parts.join("/")))
+        };
+        self.volumes.iter().flat_map(BTreeMap::keys).filter_map(plain).collect()
+    }
+
     /// The TCP ports on which it listens.
     pub fn tcp_ports(&self) -> impl Iterator<Item = u16> {
         self.exposed_ports.iter().flat_map(BTreeMap::keys).filter_map(|port| {
@@ -237,8 +283,8 @@ mod tests {
         let all = [platform("unknown", "unknown"), platform("arm64", "linux")].join(",");
         let index = format!("{{\"manifests\":[{all}]}}");
         let Document::Index(index) = Document::read(index.as_bytes()).unwrap() else { panic!() };
-        assert_eq!(for_architecture(&index, "aarch64").unwrap(), &index[1]);
-        let missing = for_architecture(&index, "x86_64").unwrap_err().to_string();
+        assert_eq!(for_architecture(&index, "aarch64", "aarch64").unwrap(), &index[1]);
+        let missing = for_architecture(&index, "x86_64", "x86_64").unwrap_err().to_string();
         assert_eq!(missing, "the image is not built for x86_64, but for: aarch64");
         assert!(Document::read(b"{}").is_err());
         assert!(Document::read(b"PK\x03\x04").is_err());

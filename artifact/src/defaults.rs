@@ -5,7 +5,11 @@ use crate::{
     app_image::{Manifest, VERSION_BYTES_MAX},
     container::Process,
 };
-use model::{Application, BadName, Copies, DriverKind, Name, OnDisconnect, Resources, Serving};
+use model::{
+    Application, BadName, Copies, DriverKind, Name, OnDisconnect, Probe, ProbeCheck, Probes,
+    Resources, Serving,
+    limits::{PROBE_CHECKS_MAX, PROBE_SECONDS_MAX},
+};
 use std::collections::BTreeMap;
 
 /// Resources of a partition if the image states none.
@@ -64,6 +68,7 @@ pub fn of_container(
     };
     let port = |number: u16| Some((Name::new(&format!("tcp-{number}")).ok()?, Some(number)));
     let ports = process.tcp_ports().filter_map(port).take(model::limits::PORTS_MAX).collect();
+    let probes = Probes { readiness: readiness(process), ..Probes::default() };
     Ok(Application {
         name: Name::new(&name)?,
         version: version.to_owned(),
@@ -76,8 +81,31 @@ pub fn of_container(
         stop_grace_ms: STOP_GRACE_MS,
         env: BTreeMap::new(),
         zones: Vec::new(),
-        serving: Serving { ports, copies, ..Serving::default() }.into(),
+        serving: Serving { ports, copies, probes }.into(),
         process: Default::default(),
+    })
+}
+
+/// The image's `HEALTHCHECK` as a probe, with Docker's defaults.
+fn readiness(process: &Process) -> Option<Probe> {
+    let check = process.healthcheck.as_ref()?;
+    let shell = || process.shell.clone().unwrap_or_else(|| vec!["/bin/sh".into(), "-c".into()]);
+    let command = match check.test.as_ref()?.split_first()? {
+        (_, []) => return None,
+        (kind, command) if kind == "CMD" => command.to_vec(),
+        (kind, text) if kind == "CMD-SHELL" => [shell(), vec![text.join(" ")]].concat(),
+        _ => return None,
+    };
+    let within = |number: Option<i64>, unit: u64, default: u32, max: u32| {
+        let given =
+            number.and_then(|number| u64::try_from(number).ok()).filter(|number| *number > 0);
+        given.map_or(default, |number| u32::try_from(number.div_ceil(unit)).unwrap_or(max).min(max))
+    };
+    Some(Probe {
+        period_seconds: within(check.interval, 1_000_000_000, 30, PROBE_SECONDS_MAX),
+        timeout_seconds: within(check.timeout, 1_000_000_000, 30, PROBE_SECONDS_MAX),
+        failure_threshold: within(check.retries, 1, 3, PROBE_CHECKS_MAX),
+        ..Probe::new(ProbeCheck::Exec { command })
     })
 }
 

@@ -136,6 +136,7 @@ impl Fleet {
                 on_clusters: Default::default(),
                 stopped: Default::default(),
                 restarts: Default::default(),
+                restarts_of: Default::default(),
             }),
         }
     }

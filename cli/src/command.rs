@@ -29,6 +29,7 @@ mod status;
 mod tenant;
 mod token;
 mod validator;
+mod volume;
 mod watch;
 
 use crate::{
@@ -94,7 +95,7 @@ pub enum Verb {
     Rollout(rollout::Verb),
     /// Roll back to an earlier generation of a deployment
     Rollback(rollout::RollbackArguments),
-    /// Restart all jobs of a deployment
+    /// Restart the jobs of a deployment, or some of them
     Restart(run_state::RestartArguments),
     /// Stop a deployment without deleting it
     Stop(run_state::StopArguments),
@@ -108,6 +109,9 @@ pub enum Verb {
     /// Manage secrets; only hosts whose jobs use a secret can read it
     #[command(subcommand)]
     Secret(secret::Verb),
+    /// List, export, import and delete volumes
+    #[command(subcommand)]
+    Volume(volume::Verb),
     /// Manage products, subscriptions and the policy for production
     #[command(subcommand)]
     Product(product::Verb),
@@ -182,6 +186,7 @@ fn can_be_tried(verb: &Verb) -> bool {
         | Verb::Token(token::Verb::Create(_))
         | Verb::Secret(secret::Verb::RotateKeys)
         | Verb::Exec(_)
+        | Verb::Volume(volume::Verb::Export(_) | volume::Verb::Import(_))
         | Verb::Validator(validator::Verb::Run(_) | validator::Verb::Token { .. })
         | Verb::Image(image::Verb::Push(_)) => false,
         Verb::Control(verb) | Verb::Cluster(cluster::Verb::Nodes(verb)) => !matches!(
@@ -221,11 +226,12 @@ async fn carry_out(session: &Session, verb: Verb) -> Result<ExitCode, Failure> {
         Verb::Rollout(verb) => return rollout::run(session, verb).await,
         Verb::Rollback(arguments) => rollout::rollback(session, arguments).await?,
         Verb::Restart(arguments) => run_state::restart(session, &arguments).await?,
-        Verb::Stop(arguments) => run_state::stop(session, &arguments, true).await?,
-        Verb::Start(arguments) => run_state::stop(session, &arguments, false).await?,
+        Verb::Stop(arguments) => return run_state::stop(session, &arguments, true).await,
+        Verb::Start(arguments) => return run_state::stop(session, &arguments, false).await,
         Verb::Scale(arguments) => run_state::scale(session, &arguments).await?,
         Verb::Retry(verb) => retry::run(session, verb).await?,
         Verb::Secret(verb) => secret::run(session, verb).await?,
+        Verb::Volume(verb) => volume::run(session, verb).await?,
         Verb::Product(verb) => product::run(session, verb).await?,
         Verb::Release(verb) => release::run(session, verb).await?,
         Verb::Validator(verb) => validator::run(session, verb).await?,

@@ -10,7 +10,7 @@ use std::{
 };
 
 /// Largest file read, in bytes.
-const FILE_BYTES_MAX: u64 = 8 << 20;
+const FILE_BYTES_MAX: u64 = api::limits::REQUEST_BYTES_MAX as u64;
 
 /// The manifests of a file, of standard input (`-`), or of the `.yaml`, `.yml` and `.json` files of a folder in
 /// the order of their names.
@@ -89,7 +89,7 @@ fn read_text(file: &Path) -> Result<String, Failure> {
     };
     let failed = |why: String| {
         let message = format!("{} cannot be read: {why}", file.display());
-        Failure::usage(message, "name a text file of at most 8 MiB").at("file")
+        Failure::usage(message, "name a text file of at most 5 MiB").at("file")
     };
     read.map_err(|error| match error.kind() {
         std::io::ErrorKind::NotFound => failed("the file does not exist".into())
@@ -97,7 +97,7 @@ fn read_text(file: &Path) -> Result<String, Failure> {
         _ => failed(error.to_string()),
     })?;
     if bytes.len() as u64 > FILE_BYTES_MAX {
-        return Err(failed("the file is larger than 8 MiB".into()));
+        return Err(failed("the file is larger than 5 MiB".into()));
     }
     decode(&bytes).map_err(|line| {
         failed(format!("line {line} is not valid UTF-8")).with_remedy("save the file as UTF-8")

@@ -195,6 +195,7 @@ pub(crate) fn short(resource: &str) -> String {
             format!("run/{name}@{version}/{number}")
         }
         ["tenants", _, "jobs", rest @ ..] => format!("job/{}", rest.join("/")),
+        ["tenants", _, "volumes", rest @ ..] => format!("volume/{}", rest.join("/")),
         ["tenants", _, kind, name] | [kind, name] => {
             let simple = ResourceKind::of_object(resource).map(ResourceKind::word);
             format!("{}/{name}", simple.unwrap_or(kind.strip_suffix('s').unwrap_or(kind)))

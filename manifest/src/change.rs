@@ -30,6 +30,8 @@ pub struct Change {
     pub document: v1::Document,
     /// The changed fields.
     pub fields: Vec<v1::FieldChange>,
+    /// Results that are allowed, but may be unintended.
+    pub warnings: Vec<v1::Warning>,
 }
 
 impl Present {
@@ -50,7 +52,7 @@ impl Change {
     /// The change from `present` to `document`.
     pub(crate) fn new(schema: &Schema, present: Option<&Present>, document: v1::Document) -> Self {
         let before = present.map_or(&Value::Null, |present| &present.manifest);
-        Self { fields: diff(before, &canonical(schema, &document)), document }
+        Self { fields: diff(before, &canonical(schema, &document)), document, warnings: Vec::new() }
     }
 
     /// Sets the guard, and the fields that count as named by the last applied manifest.

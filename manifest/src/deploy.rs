@@ -1,6 +1,7 @@
 //! `Deployments.Deploy` and `Scale`: the changes that turn the present deployment into the requested one.
 
 mod application;
+mod container;
 mod package;
 
 use crate::{Change, Kind, Present, Target};
@@ -54,7 +55,10 @@ impl Source {
 /// # Errors
 /// `INVALID_OPTION`.
 pub fn check(request: &v1::DeployRequest) -> Result<(), Rejection> {
-    let is_setting = |field: &String| application::SETTINGS.contains(&field.as_str());
+    let is_setting = |field: &String| {
+        application::SETTINGS.contains(&field.as_str())
+            || container::SETTINGS.contains(&field.as_str())
+    };
     let is_known = |field: &&String| {
         field.starts_with("env.")
             || field.starts_with("label.")
@@ -64,9 +68,10 @@ pub fn check(request: &v1::DeployRequest) -> Result<(), Rejection> {
     if let Some(field) = request.unset.iter().find(|field| !is_known(field)) {
         let message = format!("{} is not a field that can be removed", crate::path::quoted(field));
         let remedy = format!(
-            "write env.NAME, label.KEY, {}, {}",
+            "write env.NAME, label.KEY, {}, {}, {}",
             UNSETTABLE.join(", "),
-            application::SETTINGS.join(", ")
+            application::SETTINGS.join(", "),
+            container::SETTINGS.join(", ")
         );
         return Err(invalid("unset", message, remedy));
     }
@@ -220,7 +225,12 @@ fn deployment_change(schema: &Schema, state: &State, draft: v1::DeploymentDraft)
     Change::new(schema, present.as_ref(), v1::Document { draft: Some(Draft::Deployment(draft)) })
 }
 
-fn stored(state: &State, tenant: &Name, name: &str, version: &str) -> Option<v1::Package> {
+pub(crate) fn stored(
+    state: &State,
+    tenant: &Name,
+    name: &str,
+    version: &str,
+) -> Option<v1::Package> {
     let row = state.packages.get(&(tenant.clone(), Name::new(name).ok()?, version.to_owned()))?;
     Some(convert::package::to_proto(tenant, row))
 }

@@ -3,6 +3,7 @@
 use crate::{
     Change, Kind, Present, Target,
     change::{canonical, metadata},
+    defaults::{self, ImageDefaults},
     field::{self, Field, Problem},
     merge, patch, path, read,
     text::{self, Part},
@@ -14,7 +15,7 @@ use api::{
     reason::{INVALID_MANIFEST, bad_field},
     v1,
 };
-use model::Rejection;
+use model::{Rejection, State};
 use serde_json::json;
 use std::collections::BTreeSet;
 
@@ -123,6 +124,16 @@ impl Document {
         target?.ok_or_else(Vec::new)
     }
 
+    /// Sets the defaults in its `draft` that depend on images and on stored packages. Returns warnings about them.
+    pub fn fill_defaults(
+        &self,
+        state: &State,
+        images: &ImageDefaults,
+        draft: &mut v1::Document,
+    ) -> Vec<v1::Warning> {
+        defaults::fill(state, &self.tree, images, draft)
+    }
+
     /// Merges its `draft` with the present resource.
     ///
     /// # Errors
@@ -166,13 +177,14 @@ impl Document {
     /// If the patch or the patched manifest is invalid.
     pub fn patch(
         &self,
-        schema: &Schema,
+        (schema, state): (&Schema, &State),
         tenant: &str,
         present: Option<&Present>,
     ) -> Result<Change, Errors> {
         let before = Node::from_json(present.map_or(&json!({}), |present| &present.manifest));
         let after = self.read(&self.tree, |root| patch::patched(before.clone(), root))?;
         let mut draft = self.read(&after, |root| read::draft(root, schema, tenant))?;
+        defaults::fill(state, &after, &ImageDefaults::new(), &mut draft);
         let seen = metadata(&mut draft).and_then(|(_, revision)| *revision);
         let mut change = Change::new(schema, present, draft);
         let Some(present) = present else {

@@ -1,7 +1,7 @@
 //! Converts resources to manifests for `muster apply`. The status of a resource is below `status`,
 //! which `apply` ignores.
 
-use crate::{Kind, merge::APPLIED, path::camel_case};
+use crate::{Kind, defaults::is_template, merge::APPLIED, path::camel_case};
 use serde_json::{Map, Value, json};
 
 /// Converts a resource in the JSON of the API. A simple kind has its own fields directly below `spec`.
@@ -76,6 +76,7 @@ fn deployment_spec(spec: &Value) -> Value {
         },
         "stopped": Some(true).filter(|stopped| spec["stopped"] == *stopped),
         "restarts": spec["restarts"].as_u64().filter(|restarts| *restarts > 0),
+        "restartsOf": spec["restarts_of"],
     })
 }
 
@@ -119,7 +120,55 @@ fn number(value: &Value) -> u64 {
     value.as_u64().or_else(|| value.as_str()?.parse().ok()).unwrap_or_default()
 }
 
+/// `true` if the value is.
+fn flag(value: &Value) -> Option<bool> {
+    value.as_bool().filter(|flag| *flag)
+}
+
 fn application(value: &Value) -> Value {
+    let mut fields = common_fields(value);
+    if let (Some(fields), Value::Object(more)) = (fields.as_object_mut(), container_fields(value)) {
+        fields.extend(more);
+    }
+    fields
+}
+
+fn container_fields(value: &Value) -> Value {
+    let process = &value["process"];
+    let size = |bytes: &Value| Some(number(bytes)).filter(|bytes| *bytes > 0).map(size);
+    let tmpfs = process["tmpfs"].as_object().into_iter().flatten();
+    let tmpfs = tmpfs.map(|(path, bytes)| match size(bytes) {
+        Some(size) => json!({ "path": path, "size": size }),
+        None => json!(path),
+    });
+    json!({
+        "init": Some(true).filter(|_| value["driver"] == "container" && process["without_init"] != true),
+        "capAdd": process["cap_add"], "groups": process["groups"], "privileged": flag(&process["privileged"]),
+        "tmpfs": tmpfs.collect::<Vec<_>>(), "shmSize": size(&process["shm_size_bytes"]),
+        "readOnlyRoot": flag(&process["read_only_root"]),
+    })
+}
+
+/// The files of an application. One is an object only if its text alone would be read otherwise.
+fn files(value: &Value) -> Map<String, Value> {
+    let one = |(path, text): (&String, &Value)| {
+        let options = &value["process"]["file_options"][path];
+        let looks_like_one =
+            value["driver"] == "container" && text.as_str().is_some_and(is_template);
+        let template =
+            Some(options["template"] == true).filter(|template| *template != looks_like_one);
+        match (flag(&options["executable"]), template) {
+            (None, None) => (path.clone(), text.clone()),
+            (executable, template) => (
+                path.clone(),
+                json!({ "text": text, "executable": executable, "template": template }),
+            ),
+        }
+    };
+    value["process"]["files"].as_object().into_iter().flatten().map(one).collect()
+}
+
+fn common_fields(value: &Value) -> Value {
     json!({
         "name": value["name"], "version": value["version"], "driver": value["driver"],
         "numPartitions": value["num_partitions"], "image": value["artifacts"]["main"],
@@ -130,21 +179,25 @@ fn application(value: &Value) -> Value {
         "startupProbe": probe_spec(&value["startup_probe"]),
         "readinessProbe": probe_spec(&value["readiness_probe"]),
         "livenessProbe": probe_spec(&value["liveness_probe"]),
-        "stateless": Some(true).filter(|set| value["stateless"] == *set),
+        "stateless": flag(&value["stateless"]),
         "command": value["process"]["command"], "args": value["process"]["args"],
         "user": text(&value["process"]["user"]), "workingDir": text(&value["process"]["working_dir"]),
-        "stopSignal": text(&value["process"]["stop_signal"]), "files": value["process"]["files"],
+        "stopSignal": text(&value["process"]["stop_signal"]), "files": files(value),
         "volumes": volumes(&value["process"]["volumes"]),
         "devices": value["process"]["devices"], "after": value["process"]["after"],
         "namespace": text(&value["process"]["namespace"]),
-        "correctDrift": Some(true).filter(|set| value["process"]["correct_drift"] == *set),
-        "everyHost": Some(true).filter(|set| value["every_host"] == *set),
+        "correctDrift": flag(&value["process"]["correct_drift"]),
+        "everyHost": flag(&value["every_host"]),
     })
 }
 
 fn volumes(volumes: &Value) -> Vec<Value> {
-    let read_only = |value: &Value| Some(true).filter(|set| value["read_only"] == *set);
-    let one = |value: &Value| json!({ "path": value["path"], "hostPath": text(&value["host_path"]), "readOnly": read_only(value) });
+    let one = |value: &Value| {
+        json!({
+            "name": text(&value["name"]), "path": value["path"], "hostPath": text(&value["host_path"]),
+            "readOnly": flag(&value["read_only"]),
+        })
+    };
     volumes.as_array().into_iter().flatten().map(one).collect()
 }
 
@@ -154,18 +207,24 @@ fn limits(limits: &Value) -> Value {
         return Value::Null;
     }
     let (cpu, memory) = (number(&limits["cpu_millis"]), number(&limits["memory_bytes"]));
-    // The largest unit without a remainder.
+    json!({ "cpu": format!("{cpu}m"), "memory": size(memory) })
+}
+
+/// Bytes in the largest unit without a remainder.
+fn size(bytes: u64) -> String {
     let units = [("GiB", 30), ("MiB", 20), ("KiB", 10)];
-    let whole = units.into_iter().find(|(_, shift)| memory.trailing_zeros() >= *shift);
+    let whole = units.into_iter().find(|(_, shift)| bytes > 0 && bytes.trailing_zeros() >= *shift);
     let (unit, shift) = whole.unwrap_or(("", 0));
-    json!({ "cpu": format!("{cpu}m"), "memory": format!("{}{unit}", memory >> shift) })
+    format!("{}{unit}", bytes >> shift)
 }
 
 fn env(values: &Value) -> Value {
     let one = |(name, value): (&String, &Value)| match value.get("secret_ref") {
         Some(secret) => {
             let mut secret = secret.clone();
-            let is_usual = |(name, value): (&String, &Value)| name == "file" && *value == false;
+            let is_usual = |(name, value): (&String, &Value)| {
+                name == "file" && *value == false || name == "path" && *value == ""
+            };
             if let Some(fields) = secret.as_object_mut() {
                 fields.retain(|name, value| !is_usual((name, value)));
             }

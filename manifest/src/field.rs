@@ -78,6 +78,10 @@ impl<'a> Field<'a> {
         self.node().is_some()
     }
 
+    pub(crate) fn is_object(&self) -> bool {
+        self.node().is_some_and(|node| matches!(node.content, Content::Map(_)))
+    }
+
     /// Notes an error of this field.
     pub(crate) fn reject(&self, message: String, remedy: impl Into<String>) {
         let mut problems = self.problems.borrow_mut();

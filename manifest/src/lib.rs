@@ -8,11 +8,13 @@
 //! ```
 //!
 //! Reading order: `text` (files to documents), `yaml` (a document to a tree with lines), `field` and `read`
-//! (the tree to a draft of the API, with all errors), `export` (a resource to a manifest), `change` (a draft
+//! (the tree to a draft of the API, with all errors), `defaults` (those that depend on an image),
+//! `export` (a resource to a manifest), `change` (a draft
 //! and the present resource to the next one, by `merge` or `patch`, with its `diff`), [`deploy`] (an image
 //! to a package and a deployment).
 
 mod change;
+mod defaults;
 pub mod deploy;
 mod diff;
 mod document;
@@ -29,11 +31,12 @@ pub mod units;
 pub mod yaml;
 
 pub use change::{Change, Present};
+pub use defaults::ImageDefaults;
 pub use document::{Document, Errors, documents};
 pub use export::export;
 pub use kind::{Kind, Target};
 pub use path::field_path;
-pub use read::{on_disconnect, role};
+pub use read::{default_display_name, on_disconnect, role};
 
 #[cfg(test)]
 mod tests;

@@ -100,7 +100,8 @@ pub(crate) fn draft(root: &Field<'_>, schema: &Schema, tenant: &str) -> v1::Docu
     let draft = match kind {
         Kind::Tenant => {
             let display_name = root.get("spec").object(&["displayName"]).get("displayName");
-            let display_name = display_name.optional_text().unwrap_or_else(|| own.to_owned());
+            let display_name =
+                display_name.optional_text().unwrap_or_else(|| default_display_name(own));
             Draft::Tenant(v1::TenantDraft {
                 resource,
                 labels,
@@ -153,6 +154,11 @@ pub(crate) fn draft(root: &Field<'_>, schema: &Schema, tenant: &str) -> v1::Docu
         }
     };
     v1::Document { draft: Some(draft) }
+}
+
+/// The display name of a tenant that states none. A name may be longer than a display name.
+pub fn default_display_name(name: &str) -> String {
+    name.chars().take(model::limits::DISPLAY_NAME_MAX).collect()
 }
 
 /// Parses a role.

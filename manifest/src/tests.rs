@@ -415,7 +415,8 @@ fn patched(fields: &str) -> Result<(Value, Vec<String>), Errors> {
     let text = format!(
         "apiVersion: muster/v1\nkind: Deployment\nmetadata: {{name: shop}}\nspec: {fields}"
     );
-    let change = split(&text)[0].patch(&SCHEMA, "acme", Some(&present))?;
+    let change =
+        split(&text)[0].patch((&SCHEMA, &model::State::default()), "acme", Some(&present))?;
     let fields = change.fields.into_iter().map(|change| change.field).collect();
     Ok((change::canonical(&SCHEMA, &change.document)["spec"].take(), fields))
 }

@@ -181,6 +181,7 @@ fn spec(dice: u32) -> Box<DeploymentSpec> {
         },
         stopped: (dice >> 21 & 15 == 0).into(),
         restarts: (dice >> 25 & 1).into(),
+        restarts_of: Default::default(),
     })
 }
 

@@ -12,6 +12,7 @@ mod parse;
 mod release;
 mod show;
 mod verbs;
+mod volume;
 
 use model::{
     Applied, Caller, Command, NodeId, Outcome, Reply, RequestId, Revision, Stamp, State, Timestamp,

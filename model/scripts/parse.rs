@@ -171,6 +171,11 @@ fn agent(words: &mut ScriptWords) -> Parsed<AgentOffer> {
         port_from: from.parse()?,
         port_to: to.parse()?,
         paths: words.take("paths").map(|it| vec![it]).unwrap_or_default().into(),
+        privileges: model::Added(model::Privileges {
+            capabilities: words.take("capability").into_iter().collect(),
+            groups: Default::default(),
+            privileged: words.flag("privileged"),
+        }),
     })
 }
 

@@ -30,6 +30,18 @@ pub(crate) fn show(world: &ScriptRunner, words: &mut ScriptWords) -> Parsed<Opti
                 }
             }
         }
+        "secret-values" => {
+            let (tenant, host) = words.pair()?;
+            for order in state.orders(&tenant, &host) {
+                let workload = &order.scheduled.workload;
+                for secret in model::named_secrets(workload.env.values()) {
+                    let value = state
+                        .secret_value(&tenant, secret, workload.spec_revision)
+                        .ok_or("no value")?;
+                    writeln!(out, "{}: {}", order.key, String::from_utf8_lossy(&value.sealed))?;
+                }
+            }
+        }
         "upcoming" => {
             let (tenant, deployment) = words.pair()?;
             let upcoming = state.upcoming(&tenant);
@@ -134,6 +146,11 @@ fn line(key: &Key, row: &Row) -> String {
             let alive = if row.alive { "alive" } else { "lost" };
             format!("{key}: {alive} at {} knows {}", row.peer_addr, row.feature_level_max)
         }
+        Row::Volume(row) => {
+            let left = row.left_on.as_ref().map(|host| format!(", data left on {host}"));
+            let deleting = if row.deleting { ", deleting" } else { "" };
+            format!("{key}: used at {}{}{deleting}", row.used, left.unwrap_or_default())
+        }
         Row::Tombstone(row) => format!("{key}: up to {}", row.assignment),
         Row::Image(row) => format!("{key}: {} bytes", row.size_bytes),
         Row::Package(row) => format!("{key}: {} applications", row.applications.len()),
@@ -173,6 +190,9 @@ fn job(row: &Job) -> String {
     if let Some(trouble) = &row.trouble {
         let attempt = trouble.attempt;
         write!(out, "; {} (attempt {attempt}): {}", trouble.reason, trouble.text).unwrap();
+    }
+    if let Some(held) = &*row.held {
+        write!(out, "; update held: {}", held.text).unwrap();
     }
     if let Some(host) = &row.data_on {
         write!(out, "; data on {host}").unwrap();

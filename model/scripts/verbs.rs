@@ -25,6 +25,7 @@ pub(crate) fn run(world: &mut ScriptRunner, words: &mut ScriptWords) -> Parsed<S
         "sync" | "assign" | "explain" | "evict" | "move" => {
             (control(), loops::planner(world, words)?)
         }
+        "volume" => crate::volume::command(words)?,
         "report" => loops::report(world, words)?,
         "connect" | "lose" | "advance-time" | "image" | "use-token" | "node" | "mark" | "rules"
         | "advance-rollout" => (control(), node(world, words)?),
@@ -265,7 +266,8 @@ fn waves(words: &mut ScriptWords) -> Parsed<Vec<Wave>> {
     text.split(',').filter(|it| !it.is_empty()).map(wave).collect()
 }
 
-/// `after="web:db,db:disk"` orders applications, `mount=/srv` gives them a folder of the host.
+/// `after="web:db,db:disk"` orders applications, `mount=/srv` gives them a folder of the host,
+/// `volume="data:/data"` a volume.
 fn process(application: &Name, words: &mut ScriptWords) -> Parsed<Process> {
     let mut process = Process::default();
     let after = words.take("after").unwrap_or_default();
@@ -275,8 +277,26 @@ fn process(application: &Name, words: &mut ScriptWords) -> Parsed<Process> {
         }
     }
     if let Some(host_path) = words.take("mount") {
-        process.volumes.push(Volume { path: "/data".into(), host_path, read_only: false });
+        process.volumes.push(Volume {
+            path: "/data".into(),
+            host_path,
+            read_only: false,
+            name: None.into(),
+        });
     }
+    if let Some(text) = words.take("volume") {
+        let (name, path) =
+            text.split_once(':').map_or((None, text.as_str()), |(name, path)| (Some(name), path));
+        let name = name.map(parse::name).transpose()?.into();
+        process.volumes.push(Volume {
+            path: path.into(),
+            host_path: String::new(),
+            read_only: false,
+            name,
+        });
+    }
+    process.container.cap_add.extend(words.take("capability"));
+    process.container.privileged = words.take("privileged").is_some();
     Ok(process)
 }
 
@@ -291,7 +311,10 @@ fn application(name: Name, image: &str, words: &mut ScriptWords) -> Parsed<Appli
     let secret = words.take("secret").map(|text| -> Parsed<_> {
         let (name, key) = text.split_once('/').ok_or("wants secret=NAME/KEY")?;
         let (name, key) = (parse::name(name)?, key.to_owned());
-        Ok(("SECRET".to_owned(), Value::SecretRef { name, key, file: false.into() }))
+        Ok((
+            "SECRET".to_owned(),
+            Value::SecretRef { name, key, file: false.into(), path: Default::default() },
+        ))
     });
     let env = env.into_iter().chain(secret.transpose()?);
     Ok(Application {
@@ -394,6 +417,9 @@ fn deploy(words: &mut ScriptWords) -> Parsed<Command> {
         on_clusters: sites.into_iter().collect::<Vec<_>>().into(),
         stopped: stopped.into(),
         restarts: restarts.into(),
+        restarts_of: model::Added(
+            words.take("restart").map(|part| (part, 1)).into_iter().collect(),
+        ),
     });
     Ok(Command::ApplyDeployment { tenant, draft: draft(name, words)?, spec })
 }

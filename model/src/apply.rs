@@ -217,6 +217,7 @@ impl State {
         take(&mut self.contents, &mut changes, content, Row::Content);
         take(&mut self.releases, &mut changes, Key::Release, Row::Release);
         take(&mut self.runs, &mut changes, Key::Run, Row::Run);
+        take(&mut self.volumes, &mut changes, Key::Volume, Row::Volume);
         changes
     }
 }

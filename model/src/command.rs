@@ -211,8 +211,7 @@ pub enum Command {
         /// Items.
         items: Vec<Report>,
     },
-    /// Apply the changes that are due by now, such as the end of an anti-flap time or a deadline.
-    /// At most 4,096 resources a time.
+    /// Apply the changes that are due by now, such as the end of an anti-flap time. At most 4,096 resources a time.
     AdvanceTime {
         /// Tenant.
         tenant: Name,
@@ -293,8 +292,7 @@ pub enum Command {
         /// The level.
         level: u32,
     },
-    /// Distrust a host for good. It leaves its cluster, its agent is rejected, and only
-    /// its deletion remains possible.
+    /// Distrust a host permanently. It leaves its cluster, its agent is rejected, and it can only be deleted.
     DistrustHost {
         /// Tenant.
         tenant: Name,
@@ -397,4 +395,6 @@ pub enum Command {
     },
     /// A step of the release workflow.
     Release(Box<crate::ReleaseCommand>),
+    /// A deletion, import or report of volumes.
+    Volume(Box<crate::VolumeCommand>),
 }

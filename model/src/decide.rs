@@ -32,12 +32,13 @@ mod sync;
 mod targets;
 mod tenant;
 mod unchanged;
+mod volume;
 
 use crate::{
-    Command, Context, Event, Rejection, Reply, State, TokenKind, Uid,
+    Command, Context, Event, Rejection, Reply, State, TokenKind, Uid, VolumeCommand,
     common::feature_level::{
         LEVEL_EXEC, LEVEL_RELEASES, LEVEL_REPOSITORIES, LEVEL_RETRY, LEVEL_USER_REVISION,
-        LEVEL_WAVES,
+        LEVEL_VOLUMES, LEVEL_WAVES,
     },
     evolve,
     limits::{BATCH_MAX, ITEMS_MAX},
@@ -47,6 +48,7 @@ use crate::{
 pub(crate) use deletion::waiting_on;
 pub use job::{is_evictable, is_placeable};
 pub use sync::rollout_allowance;
+pub(crate) use volume::DELETES_VOLUMES;
 
 /// An answer or a rejection.
 type Decided = Result<Reply, Rejection>;
@@ -181,6 +183,7 @@ impl<'a> Decision<'a> {
             Command::RetryDeployment { tenant, deployment, cluster } => self.retry_deployment(tenant, deployment, cluster.as_ref()),
             Command::RetryJob { key } => self.retry_job(key),
             Command::Release(command) => self.release_command(command),
+            Command::Volume(command) => self.volume_command(command),
             Command::ExecJob { key, host, command } => self.exec_job(key, host, command),
             Command::ApplyObject { tenant, draft, spec } => self.apply_object(tenant, draft, spec),
             Command::DeleteObject { tenant, kind, name } => self.delete_object(tenant, *kind, name),
@@ -213,6 +216,10 @@ pub(crate) fn items_of(command: &Command) -> usize {
         Command::ReportJobs { items, .. } => items.len(),
         Command::PutContent { items, .. } => items.len(),
         Command::RemoveContent { names, .. } => names.len(),
+        Command::Volume(command) => match &**command {
+            VolumeCommand::Report { found, deleted, .. } => found.len() + deleted.len(),
+            _ => 0,
+        },
         _ => 0,
     }
 }
@@ -228,6 +235,7 @@ impl Command {
             Self::PutContent { .. } | Self::RemoveContent { .. } => LEVEL_REPOSITORIES,
             Self::CreateToken { kind: TokenKind::Api { .. }, .. } => LEVEL_REPOSITORIES,
             Self::Release(_) => LEVEL_RELEASES,
+            Self::Volume(_) => LEVEL_VOLUMES,
             Self::ExecJob { .. } => LEVEL_EXEC,
             Self::BatchSince { .. } => LEVEL_USER_REVISION,
             Self::AdvanceRollout { .. } | Self::PauseRollout { .. } | Self::MoveJobs { .. } => {

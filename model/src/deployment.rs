@@ -100,6 +100,8 @@ pub struct DeploymentSpec {
     pub stopped: Added<604, bool>,
     /// Restarts of all jobs that an operator asked for.
     pub restarts: Added<605, u32>,
+    /// Restarts of some of its jobs, by `CLUSTER/APPLICATION`. One of the two may be `*`.
+    pub restarts_of: Added<1008, BTreeMap<String, u32>>,
 }
 
 /// An earlier spec, kept for rollback and history (the newest 20).
@@ -233,12 +235,24 @@ pub struct FrozenPartitions {
 }
 
 impl DeploymentSpec {
+    pub(crate) fn restarts_in(&self, cluster: &str, application: &str) -> u32 {
+        if self.restarts_of.is_empty() {
+            return 0;
+        }
+        self.restarts_of.get(&format!("{cluster}/{application}")).copied().unwrap_or(0)
+    }
+
+    /// Whether its workloads may differ between clusters.
+    pub(crate) fn varies_by_cluster(&self) -> bool {
+        !self.on_clusters.is_empty() || !self.restarts_of.is_empty()
+    }
+
     /// Whether another spec runs the same programs with the same settings, in any number of copies and after
     /// any number of restarts.
     pub fn runs_like(&self, other: &Self) -> bool {
         let plain = |spec: &Self| {
             let mut spec = workload_fields(spec, &[]);
-            spec.restarts = Default::default();
+            (spec.restarts, spec.restarts_of) = Default::default();
             spec.overrides.values_mut().for_each(|changes| changes.num_partitions = None);
             spec.overrides.retain(|_, changes| *changes != Override::default());
             spec

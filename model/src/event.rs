@@ -8,9 +8,10 @@ mod line;
 
 use crate::{
     Added, Application, Assignment, ClusterSpec, ContentName, ContentValue, Counts, Current,
-    DeploymentSpec, DeploymentState, Digest, HostProfile, ImageParts, Indicator, JobKey, Key,
-    Labels, MoreRoles, Name, NodeId, ObjectKind, ObjectSpec, Release, ReleaseKey, Repository, Role,
-    RolloutStep, Run, RunKey, Scope, TokenKind, Uid, Version,
+    DeploymentSpec, DeploymentState, Digest, HeldUpdate, HostProfile, ImageParts, Indicator,
+    JobKey, Key, Labels, MoreRoles, Name, NodeId, ObjectKind, ObjectSpec, PreviousValue, Release,
+    ReleaseKey, Repository, Role, RolloutStep, Run, RunKey, Scope, StoredVolume, TokenKind, Uid,
+    Version, VolumeKey,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -234,4 +235,14 @@ pub enum Event {
     RunStored { key: RunKey, run: Box<Run> },
     /// The text about a deployment's uncertified versions changed.
     DeploymentFlagged { tenant: Name, deployment: Name, text: Option<String> },
+    /// A host got a volume, or its row changed.
+    VolumeStored { key: VolumeKey, volume: StoredVolume },
+    /// An agent has deleted a volume.
+    VolumeRemoved { key: VolumeKey },
+    /// The deletion of a deployment includes its volumes.
+    DeploymentDeletesVolumes { tenant: Name, deployment: Name },
+    /// The update of a job is held, or is no longer.
+    JobHeld { key: JobKey, held: Option<Box<HeldUpdate>> },
+    /// The previous values that a secret keeps changed.
+    SecretValuesKept { tenant: Name, name: Name, previous: Vec<PreviousValue> },
 }

@@ -10,7 +10,7 @@ mod rollout;
 
 use crate::{
     Contact, Content, Context, Current, Deletion, Event, Image, Key, Meta, NodeId, Object,
-    ObjectSpec, RemovedNode, State, Token,
+    ObjectKind, ObjectSpec, RemovedNode, State, Token,
     common::feature_level::{LEVEL_REMOVED_NODES, LEVEL_WAVES},
     limits::REMOVED_NODES_MAX,
 };
@@ -172,10 +172,24 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
         }
         Event::ObjectApplied { tenant, written, spec } => {
             let at = (tenant.clone(), spec.kind(), written.name.clone());
-            let before = write.state.objects.get(&at).map(|row| &row.meta);
-            let meta = Meta::written(before, written, write.context);
-            write.state.objects.put(at, Object { meta, spec: ObjectSpec::clone(spec) });
+            let before = write.state.objects.get(&at);
+            let meta = Meta::written(before.map(|row| &row.meta), written, write.context);
+            let previous = before.map(|row| row.previous.clone()).unwrap_or_default();
+            write.state.objects.put(at, Object { meta, spec: ObjectSpec::clone(spec), previous });
         }
+        Event::SecretValuesKept { tenant, name, previous } => {
+            let at = (tenant.clone(), ObjectKind::Secret, name.clone());
+            let Some(row) = write.state.objects.get(&at).cloned() else { return };
+            write.state.objects.put(at, Object { previous: previous.clone().into(), ..row });
+        }
+        Event::VolumeStored { key, volume } => {
+            write.state.put_volume(key.clone(), Some(Arc::new(volume.clone())));
+        }
+        Event::VolumeRemoved { key } => write.state.put_volume(key.clone(), None),
+        Event::DeploymentDeletesVolumes { tenant, deployment } => {
+            write.deployment_deletes_volumes(tenant, deployment);
+        }
+        Event::JobHeld { key, held } => write.change_job(key, |job| job.held.0.clone_from(held)),
         Event::ObjectRemoved { tenant, kind, name } => {
             write.state.objects.remove(&(tenant.clone(), *kind, name.clone()));
         }

@@ -129,6 +129,10 @@ impl Violations {
             let held = tenant(of) && state.host(of, host).is_none();
             self.expect(held, "orphan", format!("tombstone {of}/{host}"));
         }
+        for (key, _) in state.volumes.iter() {
+            let held = state.host(&key.tenant, &key.host).is_some();
+            self.expect(held, "orphan", format!("volume {key} on {}", key.host));
+        }
     }
 
     /// A host is in at most one cluster, and every member exists.

@@ -5,6 +5,7 @@ pub(crate) mod counts;
 pub(crate) mod feasible;
 pub(crate) mod ports;
 pub(crate) mod resolve;
+pub(crate) mod update;
 
 use crate::{
     Added, Assignment, Digest, DriverKind, Name, OnDisconnect, PortNumbers, Process, Resources,
@@ -22,6 +23,19 @@ pub enum Slot {
     Host(Name),
     /// Run n of a job that ends by itself.
     Run(u64),
+}
+
+impl Slot {
+    /// Parses the text form.
+    pub fn parse(text: &str) -> Option<Self> {
+        if let Some(host) = text.strip_prefix("host-") {
+            return Name::new(host).ok().map(Self::Host);
+        }
+        match text.strip_prefix("run-") {
+            Some(run) => run.parse().ok().map(Self::Run),
+            None => text.parse().ok().map(Self::Partition),
+        }
+    }
 }
 
 impl fmt::Display for Slot {
@@ -125,6 +139,22 @@ pub struct Job {
     pub data_on: Option<Name>,
     /// The last command that somebody ran in it, beside its program.
     pub last_exec: Added<805, Option<Box<ExecRecord>>>,
+    /// An update that has no place. The job keeps its workload meanwhile.
+    pub held: Added<1007, Option<Box<HeldUpdate>>>,
+}
+
+/// An update that a job cannot get.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct HeldUpdate {
+    /// Revision of its spec.
+    pub spec_revision: Revision,
+    /// The reason, in one line.
+    pub text: String,
+}
+
+impl HeldUpdate {
+    /// Its reason in a job's status.
+    pub const REASON: &str = "UPDATE_HELD";
 }
 
 /// A command that somebody ran in a job. The journal has them all.

@@ -27,20 +27,26 @@ mod planted;
 pub mod rejection;
 mod release;
 mod state;
+mod volume;
 
 pub use access::{
     Caller, ControlNode, MoreRoles, RemovedNode, Role, RoleBinding, Scope, Token, TokenKind,
 };
 pub use apply::{Applied, Stamp};
+pub use catalog::container::{
+    ContainerOptions, DEFAULT_CAPABILITIES, FURTHER_CAPABILITIES, Privileges, capability_name,
+};
 pub use catalog::content::*;
-pub use catalog::package::{Application, Image, ImageParts, OnDisconnect, Package, Value, Version};
-pub use catalog::process::Process;
+pub use catalog::package::{
+    Application, Image, ImageOrigin, ImageParts, OnDisconnect, Package, Value, Version,
+};
+pub use catalog::process::{FileOptions, Process};
 pub use catalog::serving::{Copies, PortNumbers, Probe, ProbeCheck, ProbePort, Probes, Serving};
 pub use catalog::volume::Volume;
 pub use command::{Assign, Command, Context, Draft, HostProfile, Report, RequestId};
 pub use common::added::{Added, FIRST_LEVEL, added_variant, at_level};
 pub use common::digest::{BadDigest, Digest};
-pub use common::feature_level::{FEATURE_LEVEL_MAX, LEVEL_EXEC};
+pub use common::feature_level::{FEATURE_LEVEL_MAX, LEVEL_EXEC, LEVEL_VOLUMES};
 pub use common::id::{Assignment, NodeId, Revision, Uid};
 pub use common::meta::{Condition, Deletion, Indicator, Labels, Meta, OwnerRef, Status};
 pub use common::name::{BadName, Name};
@@ -69,9 +75,10 @@ pub use fleet::lease::{Heartbeats, LeaseTimes, SessionStatus, session_status};
 pub use fleet::tenant::Tenant;
 pub use job::feasible::{Obstacle, feasible, waits_for};
 pub use job::resolve::filled;
+pub use job::update::update_obstacle;
 pub use job::{
-    Current, ExecRecord, Job, JobError, JobKey, Phase, Placement, ReportNumber, Scheduled, Slot,
-    Trouble, Workload,
+    Current, ExecRecord, HeldUpdate, Job, JobError, JobKey, Phase, Placement, ReportNumber,
+    Scheduled, Slot, Trouble, Workload,
 };
 pub use object::*;
 pub use planted::PlantedBug;
@@ -82,3 +89,5 @@ pub use state::loader::{JobsHash, StateLoader};
 pub use state::read::Order;
 pub use state::table::Table;
 pub use state::{DueItem, Globals, Key, Row, RowChange, State, Tombstone};
+pub use volume::binding::{bound_hosts, hosts_with_copies, sharing_jobs};
+pub use volume::{StoredVolume, VolumeCommand, VolumeId, VolumeKey};

@@ -109,6 +109,12 @@ pub const FILES_MAX: usize = 64;
 pub const FILES_MAX_BYTES: usize = 128 << 10;
 /// Most volumes, and most devices, of an application.
 pub const VOLUMES_MAX: usize = 64;
+/// Most volumes that the agent of a host can report.
+pub const HOST_VOLUMES_MAX: usize = 65_536;
+/// Longest path in a container, in bytes.
+pub const PATH_MAX_BYTES: usize = 1_024;
+/// Most bytes of certificates of a registry.
+pub const REGISTRY_CA_MAX_BYTES: usize = 256 << 10;
 /// Most paths that a host offers to jobs.
 pub const HOST_PATHS_MAX: usize = 64;
 /// Largest layer or other content of a repository, in bytes.

@@ -11,9 +11,9 @@ mod secret;
 pub use policy::{Certifiers, PRODUCTION, Policy, PolicyMode};
 pub use product::{Gate, Product, Stage, Subscription, Validator, ValidatorState};
 pub use registry::{Registry, RegistryType};
-pub use secret::{SealedValue, Secret, SecretUsers, named_secrets};
+pub use secret::{PreviousValue, SealedValue, Secret, SecretUsers, named_secrets};
 
-use crate::{Meta, Rejection};
+use crate::{Added, Meta, Rejection};
 use serde::{Deserialize, Serialize};
 
 macro_rules! kinds {
@@ -105,4 +105,6 @@ pub struct Object {
     pub meta: Meta,
     /// The fields that the user set.
     pub spec: ObjectSpec,
+    /// The values that a secret had before, while clusters run specs from that time.
+    pub previous: Added<1009, Vec<PreviousValue>>,
 }

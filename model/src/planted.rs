@@ -69,6 +69,8 @@ bugs! {
     ReuseSession = "reuse-session",
     /// An update does not wait for partitions that are down.
     IgnoreRolloutRoom = "ignore-rollout-room",
+    /// Volumes do not keep a job on their host.
+    LeaveVolumeBehind = "leave-volume-behind",
     // planner
     /// No copy is evicted from a lost host.
     NeverEvict = "never-evict",

@@ -16,7 +16,8 @@ use crate::{
     Added, Assignment, Cluster, Content, ContentKey, ContentName, ControlNode, Deployment,
     DeploymentCluster, Digest, FrozenPartitions, Host, Image, Job, JobKey, Name, NodeId, Object,
     ObjectKind, Outcome, Package, Release, ReleaseKey, RemovedNode, Repository, RequestId,
-    Revision, RoleBinding, Run, RunKey, Scope, Table, Tenant, Timestamp, Token, Version,
+    Revision, RoleBinding, Run, RunKey, Scope, StoredVolume, Table, Tenant, Timestamp, Token,
+    Version, VolumeKey,
     state::index::{Dirty, Index},
 };
 use serde::{Deserialize, Serialize};
@@ -109,6 +110,8 @@ pub struct State {
     pub releases: Table<ReleaseKey, Release>,
     /// Runs of validators.
     pub runs: Table<RunKey, Run>,
+    /// Copies of volumes on hosts.
+    pub volumes: Table<VolumeKey, StoredVolume>,
     /// Indexes derived from the rows.
     pub(crate) index: Index,
     /// Written rows that the current command must still check; empty between commands.
@@ -167,6 +170,8 @@ pub enum Key {
     Release(ReleaseKey),
     /// A run of a validator.
     Run(RunKey),
+    /// A copy of a volume.
+    Volume(VolumeKey),
 }
 
 /// Any row. Variants are appended only.
@@ -210,6 +215,8 @@ pub enum Row {
     Release(Arc<Release>),
     /// A run of a validator.
     Run(Arc<Run>),
+    /// A copy of a volume.
+    Volume(Arc<StoredVolume>),
 }
 
 /// The change of one row by a command.

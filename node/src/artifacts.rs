@@ -10,9 +10,11 @@
 //! `finish`, `content` (what clients of the registry push), `resolve` and `describe` (images by
 //! name), `repair` (fetches missing content, removes unused content).
 
+mod architectures;
 mod config;
 mod content;
 mod describe;
+mod download;
 mod errors;
 mod finish;
 mod local_store;
@@ -131,6 +133,7 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
                 biased;
                 () = stop.cancelled() => {}
                 () = all.repair() => {}
+                () = all.follow_architectures() => {}
             }
         });
         // The repair task runs until the node stops, so the tracker is not empty before.

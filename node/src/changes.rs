@@ -52,13 +52,21 @@ struct Options {
     at_revision: u64,
     /// For `validate_only`: the images that the real request would have registered.
     registrations: Vec<Command>,
+    /// Warnings about the images.
+    warnings: Vec<v1::Warning>,
 }
 
 impl Options {
     fn new(validate_only: bool, request_id: &str, at_revision: u64) -> Result<Self, Status> {
         let request_id = api::request_id::parse(request_id).map_err(rejected)?;
         let request_id = request_id.filter(|_| !validate_only);
-        Ok(Self { validate_only, request_id, at_revision, registrations: Vec::new() })
+        Ok(Self {
+            validate_only,
+            request_id,
+            at_revision,
+            registrations: Vec::new(),
+            warnings: Vec::new(),
+        })
     }
 }
 
@@ -168,6 +176,7 @@ impl<L: Ledger> Changes<L> {
                 outcome.changes = fields;
             }
             (response.warnings, response.forecast) = (details.warnings, details.forecast);
+            response.warnings.extend(options.warnings.iter().cloned());
             return Ok(response);
         }
     }

@@ -30,6 +30,7 @@ pub(crate) mod secrets;
 pub(crate) mod tenants;
 pub(crate) mod tokens;
 pub(crate) mod validations;
+pub(crate) mod volumes;
 pub(crate) mod watch;
 
 use crate::{

@@ -232,7 +232,13 @@ impl<L: Ledger> Sessions<L> {
         asked: &v1::ReadLogsRequest,
     ) -> Result<LogStream, Status> {
         let (commands, slot, id) = self.request_to(host)?;
-        LogStream::begin(id, asked, commands, (slot, self.config().log_parts_max)).await
+        let key = api::convert::job::key_from_proto("job", asked.job.clone()).ok();
+        let has_moved = |state: &model::State| {
+            let job = key.as_ref().and_then(|key| state.jobs.get(key));
+            job.is_some_and(|job| job.placements.iter().all(|copy| copy.host != host.1))
+        };
+        let former = self.context().ledger.read(has_moved);
+        LogStream::begin(id, (asked, former), commands, (slot, self.config().log_parts_max)).await
     }
 
     /// The session of a host, a slot for an operator's request to it, and the request's id.

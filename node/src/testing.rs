@@ -267,6 +267,7 @@ pub(crate) fn registry(tenant: &str, registry: &str) -> Command {
         kind: RegistryType::Image,
         credentials: None,
         mirror: Default::default(),
+        ca: Default::default(),
     };
     let spec = Box::new(ObjectSpec::Registry(fields));
     Command::ApplyObject { tenant: name(tenant), draft: draft(registry), spec }
@@ -336,6 +337,7 @@ pub(crate) fn spec(package: &str, cluster: &str) -> DeploymentSpec {
         on_clusters: Default::default(),
         stopped: Default::default(),
         restarts: Default::default(),
+        restarts_of: Default::default(),
     }
 }
 

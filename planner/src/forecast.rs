@@ -4,6 +4,7 @@ use crate::drain::Moves;
 use model::{
     Caller, Command, Context, Event, Job, JobKey, Key, Name, Obstacle, RolloutPhase, RolloutStep,
     RowChange, Slot, Stamp, State, evolve, expected_jobs_on, expected_workload, feasible,
+    update_obstacle,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -75,8 +76,7 @@ pub fn forecast(before: &State, after: &State, changes: &[RowChange]) -> Forecas
                 let copies = before.jobs.get(&key).map(|job| &job.placements[..]);
                 let host = copies.and_then(|copies| Some(copies.last()?.host.clone()));
                 let restarts_on = host.as_ref().filter(|_| change == JobChange::Restart);
-                let trouble = restarts_on.and_then(|host| obstacle_of_restart(after, &key, host));
-                let trouble = trouble.map(|obstacle| format!("does not fit its host: {obstacle}"));
+                let trouble = restarts_on.and_then(|host| trouble_of_restart(after, &key, host));
                 forecast.jobs.push(JobForecast { key, change, host, trouble });
             }
         }
@@ -150,15 +150,16 @@ fn affected(before: &State, after: &State, changes: &[RowChange]) -> BTreeSet<(N
 }
 
 /// Why a job's host cannot run its new workload. Obstacles that pass, or that the job itself is, do not count.
-fn obstacle_of_restart(after: &State, key: &JobKey, host: &Name) -> Option<Obstacle> {
-    let own = after.jobs.get(key)?.placements.last()?.scheduled.workload.limits;
-    let mut usage = after.usage(&key.tenant, host);
-    usage.cpu_millis = usage.cpu_millis.saturating_sub(own.cpu_millis);
-    usage.memory_bytes = usage.memory_bytes.saturating_sub(own.memory_bytes);
+fn trouble_of_restart(after: &State, key: &JobKey, host: &Name) -> Option<String> {
+    let (job, workload) = (after.jobs.get(key)?, expected_workload(after, key)?);
+    let usage =
+        after.usage(&key.tenant, host).minus(job.placements.last()?.scheduled.workload.limits);
     let passing =
         [Obstacle::Waits, Obstacle::Cordoned, Obstacle::NotConnected, Obstacle::PortTaken];
-    let workload = expected_workload(after, key)?;
-    feasible(after, key, &workload, host, usage).err().filter(|found| !passing.contains(found))
+    let obstacle = feasible(after, key, &workload, host, usage).err();
+    let obstacle = obstacle.filter(|found| !passing.contains(found))?;
+    let held = update_obstacle(after, key, job, &workload).map(|text| format!("is held: {text}"));
+    Some(held.unwrap_or_else(|| format!("does not fit its host: {obstacle}")))
 }
 
 /// The job and its host, if the change drains that host. Jobs that run on every host stay there.

@@ -1,8 +1,8 @@
 //! Assigns a host to each job that has none.
 //!
 //! `model::feasible` checks all hard constraints, with the usage that this plan leads to. A job
-//! prefers the feasible host that holds its data. Otherwise it takes the host with the fewest
-//! copies of the application, then the zone with the fewest, then the least load, then a hash of
+//! that its volumes bind to a host gets that host or none. Other jobs prefer a host with data of theirs. Otherwise
+//! a job takes the host with the fewest copies of the application, then the zone with the fewest, then the least load, then a hash of
 //! the host's name. Jobs with a host keep it, so a new host moves nothing.
 //!
 //! Cost: `candidates` sorts the hosts once per cluster into classes of similar hosts. Each job
@@ -15,8 +15,8 @@ mod explain;
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
-    Assign, Command, Job, JobKey, Name, Slot, State, Workload, expected_workload, feasible,
-    is_placeable,
+    Assign, Command, Job, JobKey, Name, Slot, State, Workload, bound_hosts, expected_workload,
+    feasible, hosts_with_copies, is_placeable, sharing_jobs,
 };
 
 use crate::{
@@ -55,7 +55,8 @@ pub(crate) fn place_unchanged(
         return Plan::default();
     }
     let mut candidates = Candidates::of(state, tenant, cluster);
-    let mut assignments = Assignments { state, items: Vec::new(), unplaced: Vec::new() };
+    let mut assignments =
+        Assignments { state, items: Vec::new(), unplaced: Vec::new(), followers: BTreeSet::new() };
     for jobs in waiting.values() {
         assignments.place_application(&mut candidates, jobs);
     }
@@ -67,6 +68,8 @@ struct Assignments<'a> {
     state: &'a State,
     items: Vec<Assign>,
     unplaced: Vec<(&'a JobKey, &'a Job)>,
+    /// Jobs that share a new volume with a job of this plan. The next plan finds them bound to its host.
+    followers: BTreeSet<JobKey>,
 }
 
 impl<'a> Assignments<'a> {
@@ -81,6 +84,9 @@ impl<'a> Assignments<'a> {
         let mut spread = candidates.spread(self.state, first);
         let mut workload: Option<&Workload> = None;
         for (key, job) in jobs {
+            if self.followers.contains(key) {
+                continue;
+            }
             if workload != Some(&job.workload) {
                 workload = Some(&job.workload);
                 spread.start_new_workload();
@@ -88,6 +94,10 @@ impl<'a> Assignments<'a> {
             match self.choose(candidates, &mut spread, key, job) {
                 Some(host) => {
                     candidates.reserve(&mut spread, host, job.workload.limits);
+                    if bound_hosts(self.state, key, &job.workload).is_empty() {
+                        let sharing = sharing_jobs(self.state, key, &job.workload);
+                        self.followers.extend(sharing.into_iter().map(|(key, _)| key));
+                    }
                     let host = candidates.name(host).clone();
                     self.items.push(Assign { key: (*key).clone(), host, seen: job.revision });
                 }
@@ -115,8 +125,13 @@ impl<'a> Assignments<'a> {
             !job.placements.iter().any(|placement| placement.host == *name)
                 && feasible(self.state, key, &job.workload, name, candidates.usage(host)).is_ok()
         };
-        let data_host = job.data_on.as_ref().and_then(|name| candidates.find(name));
-        data_host.filter(|data_host| fits(*data_host)).or_else(|| {
+        if let Some(bound) = bound_hosts(self.state, key, &job.workload).first() {
+            return candidates.find(bound).filter(|host| fits(*host));
+        }
+        let with_copies = hosts_with_copies(self.state, key, &job.workload);
+        let data_hosts = with_copies.iter().chain(&job.data_on);
+        let mut data_hosts = data_hosts.filter_map(|name| candidates.find(name));
+        data_hosts.find(|host| fits(*host)).or_else(|| {
             let like = |host: usize| {
                 feasible(
                     self.state,
@@ -126,9 +141,9 @@ impl<'a> Assignments<'a> {
                     candidates.usage(host),
                 )
             };
-            // A job with a copy may not use that copy's host. Its search results therefore do not
-            // apply to the other jobs.
-            match job.placements.is_empty() {
+            // A job may not use the host of another copy, or of a volume that is being deleted. Its search
+            // results therefore do not apply to the other jobs.
+            match job.placements.is_empty() && with_copies.is_empty() {
                 true => candidates.best(spread, fits, like),
                 false => candidates.best(&mut spread.clone(), fits, like),
             }
@@ -141,8 +156,13 @@ impl<'a> Assignments<'a> {
         let mut reasons: Vec<Unplaced> = Vec::new();
         let mut before: Option<(&JobKey, &Job)> = None;
         for (key, job) in &self.unplaced {
+            let has_volumes =
+                |key, job: &Job| !hosts_with_copies(self.state, key, &job.workload).is_empty();
             let alike = before.replace((key, job)).is_some_and(|(known, last)| {
-                (&known.deployment, &known.application) == (&key.deployment, &key.application)
+                !has_volumes(key, job)
+                    && !has_volumes(known, last)
+                    && (&known.deployment, &known.application)
+                        == (&key.deployment, &key.application)
                     && last.workload == job.workload
             });
             let text = match reasons.last().filter(|_| alike) {

@@ -23,6 +23,7 @@
 //! | `rollout` | an update takes down no more partitions than its strategy allows | each entry |
 //! | `waves` | an update goes to more clusters only while those that have it run | each entry |
 //! | `certified` | nothing uncertified reaches production, and a revoked version is flagged | each entry |
+//! | `volumes` | no volume is emptied or left behind without a command that says so | each entry |
 //! | `convergence` | without faults every job runs as ordered, or has a reason | the end |
 //! | `invariants` | `model::invariants` | every 24 entries, the end |
 
@@ -48,6 +49,7 @@ mod rollout;
 mod settled;
 mod single;
 mod tombstones;
+mod volumes;
 mod waves;
 
 pub(crate) use changes::{Shadow, follow, make_the_state};
@@ -97,6 +99,7 @@ pub(crate) fn at_the_end(state: &State) -> [(&'static str, Found); 2] {
 pub(crate) struct Oracles {
     /// The images that production clusters have.
     admitted: certified::Admitted,
+    data_hosts: volumes::DataHosts,
     /// Hash and answer of each entry, from the first node that applied it.
     seen: Vec<(u128, Outcome)>,
     /// The first answer to each request id.
@@ -142,6 +145,7 @@ impl ModelSimulation {
             ("tombstones", tombstones::left(state, applied)),
             ("waves", waves::begin_over_healthy_ones(state, applied)),
             ("certified", certified::in_production(&mut oracles.admitted, state, applied)),
+            ("volumes", volumes::kept(&mut oracles.data_hosts, state, &command, applied)),
             ("clock", clock::goes_on(oracles, state)),
             ("fence", fence::reports_in_force(&command, applied)),
         ];

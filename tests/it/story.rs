@@ -4,6 +4,7 @@ mod api_changes;
 mod changes;
 mod charts;
 mod containers;
+mod database;
 mod release;
 mod secrets;
 mod upgrade;

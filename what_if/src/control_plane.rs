@@ -316,6 +316,7 @@ impl Engine {
                 | Key::Request(_)
                 | Key::RemovedNode(_)
                 | Key::Frozen(..)
+                | Key::Volume(_)
                 | Key::Object(..)
                 | Key::Content(..)
                 | Key::Release(_)

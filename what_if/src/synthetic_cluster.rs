@@ -162,6 +162,7 @@ fn deployed(policy: OnDisconnect, partitions: u32, clusters: u32) -> Vec<Command
         on_clusters: Default::default(),
         stopped: Default::default(),
         restarts: Default::default(),
+        restarts_of: Default::default(),
     };
     let draft = draft(&word);
     commands.push(Command::ApplyDeployment { tenant, draft, spec: Box::new(spec) });

@@ -1,4 +1,4 @@
-//! Commands that operators run in jobs of this host.
+//! Commands that operators run in jobs of this host, and their work on its volumes.
 //!
 //! Each has a call of its own to the control node with the session, so that a slow operator holds up nothing else.
 
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use api::network::RpcChannel;
 use api::v1::{self, agents_client::AgentsClient};
-use model::Rejection;
+use model::{Rejection, rejection::Code};
 use rustix::termios::{Winsize, tcsetwinsize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
@@ -19,7 +19,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
 use crate::control::logs::{rejection_of, unknown_job};
-use crate::driver::{Driver, DriverError, JobCommand, LogStream};
+use crate::driver::{CommandSpec, Driver, DriverError, JobCommand, LogStream};
 use crate::host::naming;
 
 /// Most bytes of output in one message.
@@ -68,11 +68,18 @@ async fn run(driver: &dyn Driver, id: u64, calls: RpcChannel) -> Result<(), Stat
     let mut input = AgentsClient::new(calls).exec(ReceiverStream::new(sent)).await?.into_inner();
     let gone = || Status::cancelled("the operator disconnected");
     let asked = input.message().await?.ok_or_else(gone)?;
-    let last = match begin(driver, &asked).await {
-        Ok(command) => {
-            let code = serve(command, &mut input, &output).await.ok_or_else(gone)?;
-            v1::ExecOutput { exit_code: Some(code), ..v1::ExecOutput::default() }
+    let ended = match (&asked.volume_task, driver.volumes()) {
+        (Some(_), Some(store)) => {
+            crate::volumes::tasks::run(store, asked, &mut input, &output).await.map(|()| 0)
         }
+        (Some(_), None) => Err(Code::UnknownVolume.reject("this host keeps no volumes").at("host")),
+        (None, _) => match begin(driver, &asked).await {
+            Ok(command) => Ok(serve(command, &mut input, &output).await.ok_or_else(gone)?),
+            Err(rejection) => Err(rejection),
+        },
+    };
+    let last = match ended {
+        Ok(code) => v1::ExecOutput { exit_code: Some(code), ..v1::ExecOutput::default() },
         Err(rejection) => {
             let rejection = Some(api::convert::rejection::to_proto(&rejection));
             v1::ExecOutput { rejection, ..v1::ExecOutput::default() }
@@ -90,7 +97,8 @@ async fn begin(driver: &dyn Driver, asked: &v1::ExecInput) -> Result<JobCommand,
     let key = api::convert::job::key_from_proto("job", asked.job.clone())?;
     let job = naming::job_id(&key).ok_or_else(unknown_job)?;
     let terminal = asked.terminal.as_ref().map(size_of);
-    let begun = driver.exec(&job, &asked.command, terminal).await;
+    let command = CommandSpec { command: asked.command.clone(), user: asked.user.clone() };
+    let begun = driver.exec(&job, &command, terminal).await;
     begun.map_err(|error: DriverError| rejection_of(&error))
 }
 

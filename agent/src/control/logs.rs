@@ -93,7 +93,9 @@ impl LogSenders {
             }
             (None, Ok(key)) => key,
         };
-        let Some(job) = naming::job_id(&key) else {
+        let Some(job) = naming::job_id(&key)
+            .and_then(|job| if asked.former { naming::former(&job) } else { Some(job) })
+        else {
             return end(&out, id, Some(&unknown_job()));
         };
         let window = SendWindow::of(&asked);

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use api::v1;
 use identity::{Entropy, SealingKey, Secret};
-use model::Name;
+use model::{Name, Revision};
 use storage::Disk;
 
 /// Maximum size of a secret that an operator put on this host, in bytes.
@@ -23,8 +23,20 @@ type Value = Secret<Vec<u8>>;
 
 /// A secret, as far as jobs here name its keys.
 struct Known {
+    /// By key. A previous value is under `KEY@UNTIL`: jobs get it if their spec is older than that revision.
     values: BTreeMap<String, Value>,
     memory_only: bool,
+}
+
+impl Known {
+    /// The entry that jobs of this spec get for a key.
+    fn entry(&self, key: &str, spec_revision: Revision) -> String {
+        let until =
+            |entry: &String| entry.strip_prefix(key)?.strip_prefix('@')?.parse::<u64>().ok();
+        let then =
+            self.values.keys().filter_map(until).filter(|until| spec_revision.0 < *until).min();
+        then.map_or_else(|| key.to_owned(), |until| format!("{key}@{until}"))
+    }
 }
 
 /// The file's content: values in hexadecimal by secret and key.
@@ -77,13 +89,15 @@ impl<D: Disk> HostSecrets<D> {
     /// Adds values that control sent. Others stay: the version before may still need them.
     pub(crate) async fn receive(&self, sent: v1::HostSecrets) {
         let mut is_file_old = false;
-        for v1::HostSecret { name, values, memory_only } in sent.secrets {
+        for v1::HostSecret { name, values, memory_only, previous } in sent.secrets {
+            let previous =
+                previous.into_iter().map(|it| (format!("{}@{}", it.key, it.until), it.value));
             let mut all = self.lock();
             let new = || Known { values: BTreeMap::new(), memory_only };
             let known = all.entry(name).or_insert_with(new);
             is_file_old |= known.memory_only != memory_only;
             known.memory_only = memory_only;
-            for (key, value) in values {
+            for (key, value) in values.into_iter().chain(previous) {
                 if known.values.get(&key).is_none_or(|before| *before.expose() != value) {
                     is_file_old |= !memory_only;
                     known.values.insert(key, Secret::new(value.to_vec()));
@@ -95,12 +109,17 @@ impl<D: Disk> HostSecrets<D> {
         }
     }
 
-    /// Forgets the values that no job names any more.
-    pub(crate) async fn retain(&self, named: &BTreeSet<(&str, &str)>) {
+    /// Forgets the values that no job needs any more. `named` has secret, key and the revision of the job's spec.
+    pub(crate) async fn retain(&self, named: &BTreeSet<(&str, &str, Revision)>) {
         let mut is_file_old = false;
         self.lock().retain(|name, known| {
             let before = known.values.len();
-            known.values.retain(|key, _| named.contains(&(name.as_str(), key.as_str())));
+            let own = named.iter().filter(|(secret, ..)| secret == name);
+            // The current value stays too: control does not send it again when the rollout arrives.
+            let needed =
+                own.flat_map(|(_, key, revision)| [known.entry(key, *revision), (*key).to_owned()]);
+            let needed: BTreeSet<String> = needed.collect();
+            known.values.retain(|entry, _| needed.contains(entry));
             is_file_old |= !known.memory_only && known.values.len() != before;
             !known.values.is_empty()
         });
@@ -128,8 +147,13 @@ impl<D: Disk> HostSecrets<D> {
         }
     }
 
-    /// The value of a key. An operator's own file on this host, `secrets/NAME/KEY`, comes first.
-    pub(crate) async fn value(&self, name: &Name, key: &str) -> Option<Value> {
+    /// The value of a key for jobs of a spec. An operator's own file on this host, `secrets/NAME/KEY`, comes first.
+    pub(crate) async fn value(
+        &self,
+        name: &Name,
+        key: &str,
+        spec_revision: Revision,
+    ) -> Option<Value> {
         let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
         if !key.is_empty() && !key.starts_with('.') && key.chars().all(plain) {
             let path = self.data.join("secrets").join(name.as_str()).join(key);
@@ -137,7 +161,9 @@ impl<D: Disk> HostSecrets<D> {
                 return Some(Secret::new(placed.to_vec()));
             }
         }
-        self.lock().get(name.as_str())?.values.get(key).cloned()
+        let all = self.lock();
+        let known = all.get(name.as_str())?;
+        known.values.get(&known.entry(key, spec_revision)).cloned()
     }
 }
 
@@ -157,12 +183,19 @@ mod tests {
     }
 
     async fn value(secrets: &HostSecrets<RealDisk>, name: &str, key: &str) -> Option<Vec<u8>> {
-        Some(secrets.value(&Name::new(name).unwrap(), key).await?.expose().clone())
+        Some(secrets.value(&Name::new(name).unwrap(), key, Revision(9)).await?.expose().clone())
     }
 
     fn sent(name: &str, memory_only: bool) -> v1::HostSecrets {
         let values = [("key".to_owned(), MARKER.into())].into();
-        v1::HostSecrets { secrets: vec![v1::HostSecret { name: name.into(), values, memory_only }] }
+        v1::HostSecrets {
+            secrets: vec![v1::HostSecret {
+                name: name.into(),
+                values,
+                memory_only,
+                previous: Vec::new(),
+            }],
+        }
     }
 
     #[tokio::test]
@@ -180,9 +213,9 @@ mod tests {
 
         let secrets = open(folder.path(), b"machine").await;
         let values = [("other-key".to_owned(), MARKER.into())].into();
-        let more = v1::HostSecret { name: "lasting".into(), values, memory_only: false };
+        let more = v1::HostSecret { name: "lasting".into(), values, ..Default::default() };
         secrets.receive(v1::HostSecrets { secrets: vec![more] }).await;
-        secrets.retain(&[("lasting", "key")].into()).await;
+        secrets.retain(&[("lasting", "key", Revision(9))].into()).await;
         assert_eq!(value(&secrets, "lasting", "other-key").await, None, "no job names it");
         assert_eq!(value(&secrets, "lasting", "key").await.as_deref(), Some(MARKER));
         assert_eq!(value(&secrets, "lasting", "other").await, None);
@@ -193,6 +226,27 @@ mod tests {
         secrets.retain(&BTreeSet::new()).await;
         let secrets = open(folder.path(), b"machine").await;
         assert_eq!(value(&secrets, "lasting", "key").await, None, "no job names it any more");
+    }
+
+    #[tokio::test]
+    async fn older_spec_gets_the_previous_value_also_after_a_reboot() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut changed = sent("db", false);
+        let previous =
+            v1::PreviousSecretValue { key: "key".into(), until: 10, value: "before".into() };
+        changed.secrets[0].previous.push(previous);
+        open(folder.path(), b"machine").await.receive(changed).await;
+        let secrets = open(folder.path(), b"machine").await;
+        secrets.retain(&[("db", "key", Revision(9))].into()).await;
+        assert_eq!(value(&secrets, "db", "key").await.as_deref(), Some(&b"before"[..]));
+        let newer = secrets.value(&Name::new("db").unwrap(), "key", Revision(10)).await;
+        assert_eq!(newer.unwrap().expose(), MARKER);
+        secrets.retain(&[("db", "key", Revision(10))].into()).await;
+        assert_eq!(
+            value(&secrets, "db", "key").await.as_deref(),
+            Some(MARKER),
+            "no job needs the other"
+        );
     }
 
     #[tokio::test]

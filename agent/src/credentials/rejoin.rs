@@ -27,8 +27,8 @@ use crate::config::Config;
 use crate::credentials::enrol::{EnrolError, enrol, load, tenant_and_host};
 use crate::credentials::renewal::CertificateRenewal;
 use crate::driver::{Driver, RecoveredJob};
-use crate::host::data_gc::detach_from_deployments;
 use crate::run::RunError;
+use crate::volumes::layout::detach_all;
 
 #[cfg(test)]
 mod tests;
@@ -276,7 +276,11 @@ pub(crate) async fn install_next_identity<D: Disk>(
     }
     if before.is_none_or(|it| it.identity() != bundle.identity()) {
         end_jobs(driver).await?;
-        detach_from_deployments(disk, &config.data).await?;
+        detach_all(&config.data).map_err(|source| storage::Fault::Io {
+            attempted: "detach the data of earlier jobs in",
+            path: config.data.clone(),
+            source: std::sync::Arc::new(source),
+        })?;
     }
     for path in outdated {
         match disk.remove(&path).await {

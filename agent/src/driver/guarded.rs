@@ -21,21 +21,23 @@ use tokio::time::Instant;
 
 use crate::config::GuardsConfig;
 use crate::driver::{
-    Capability, Cause, Containment, Driver, DriverError, DriverKind, GuardPhase, Isolation,
-    JobCommand, JobId, JobSpec, JobState, LogChunk, LogPosition, LogStream, RecoveredJob,
-    SecretVariable, Winsize,
+    Capability, Cause, CommandSpec, Containment, Driver, DriverError, DriverKind, GuardPhase,
+    Isolation, JobCommand, JobId, JobSpec, JobState, LogChunk, LogPosition, LogStream,
+    RecoveredJob, SecretVariable, Winsize,
 };
-use crate::guard::container;
+use crate::guard::container::ContainerFolder;
 use crate::guard::control::GuardRequest;
 use crate::guard::files::{self, LeaseFile, removed};
 use crate::guard::logs;
 use crate::host::cgroup::Cgroups;
+use crate::volumes::VolumeStore;
 
 use self::detect::{detect_containers, detect_isolation};
 
 mod command;
 mod data;
 mod detect;
+mod former;
 mod launch;
 mod probe;
 
@@ -60,6 +62,8 @@ pub struct GuardedConfig {
     pub log_bytes_max: usize,
     /// Paths of this host that containers may use, with everything below them.
     pub host_paths: Vec<String>,
+    /// The privileges that containers may have.
+    pub privileges: model::Privileges,
 }
 
 impl GuardedConfig {
@@ -77,6 +81,7 @@ impl GuardedConfig {
             compile_ms_max: bounds.compile_ms_max,
             log_bytes_max: bounds.log_bytes_max,
             host_paths: Vec::new(),
+            privileges: model::Privileges::default(),
         }
     }
 
@@ -117,6 +122,7 @@ pub struct GuardedDriver {
     lease: Arc<tokio::sync::Mutex<()>>,
     /// Tasks that wait for this process's guards, so that none becomes a zombie.
     reapers: Mutex<JoinSet<()>>,
+    volumes: Arc<VolumeStore>,
 }
 
 /// Folder of compiled modules inside the agent's.
@@ -147,6 +153,7 @@ impl GuardedDriver {
             boot_id: files::boot_id(),
             lease: Arc::default(),
             reapers: Mutex::default(),
+            volumes: Arc::new(VolumeStore::new(config.root.clone())),
             config,
         })
     }
@@ -197,9 +204,11 @@ impl GuardedDriver {
             return Err(running(job));
         }
         let (dir, parent, name) = (self.dir(job), self.config.cgroup_parent.clone(), job.clone());
+        let root = self.config.root.clone();
         blocking(format!("remove the files of {job}"), move || {
             Cgroups::detect().remove(&parent, name.as_str());
-            container::unlock_folder(&dir);
+            ContainerFolder::of(&dir).remove()?;
+            former::keep_logs(&root, &name, &dir);
             removed(fs::remove_dir_all(&dir))
         })
         .await
@@ -239,7 +248,7 @@ impl Driver for GuardedDriver {
     fn exec<'a>(
         &'a self,
         job: &'a JobId,
-        command: &'a [String],
+        command: &'a CommandSpec,
         terminal: Option<Winsize>,
     ) -> BoxFuture<'a, Result<JobCommand, DriverError>> {
         self.run_command(job, command, terminal).boxed()
@@ -305,8 +314,8 @@ impl Driver for GuardedDriver {
         bytes_max: usize,
     ) -> BoxFuture<'a, Result<LogChunk, DriverError>> {
         async move {
-            self.spec(job).await?;
-            let (dir, bytes_max) = (self.dir(job), bytes_max.min(self.config.log_bytes_max));
+            let (dir, bytes_max) =
+                (self.log_dir(job).await?, bytes_max.min(self.config.log_bytes_max));
             blocking(format!("read the log of {job}"), move || {
                 logs::read(&dir, stream, from, bytes_max)
             })
@@ -321,8 +330,7 @@ impl Driver for GuardedDriver {
         stream: LogStream,
     ) -> BoxFuture<'a, Result<Vec<LogPosition>, DriverError>> {
         async move {
-            self.spec(job).await?;
-            let dir = self.dir(job);
+            let dir = self.log_dir(job).await?;
             blocking(format!("list the log of {job}"), move || logs::ends(&dir, stream)).await
         }
         .boxed()
@@ -330,6 +338,10 @@ impl Driver for GuardedDriver {
 
     fn remove<'a>(&'a self, job: &'a JobId) -> BoxFuture<'a, Result<(), DriverError>> {
         self.forget(job).boxed()
+    }
+
+    fn volumes(&self) -> Option<Arc<VolumeStore>> {
+        Some(self.volumes.clone())
     }
 
     fn remove_data<'a>(&'a self, data_dir: &'a Path) -> BoxFuture<'a, Result<(), DriverError>> {

@@ -2,7 +2,8 @@
 
 use std::path::PathBuf;
 
-use model::{Assignment, Name, Value, Workload, named_secrets};
+use model::{Assignment, Copies, Name, Value, Workload, named_secrets};
+use sha2::{Digest, Sha256};
 use storage::Disk;
 
 use super::{Executor, StartError};
@@ -72,6 +73,9 @@ impl<D: Disk> Executor<D> {
             probes: workload.serving.probes.clone(),
             process: workload.process.0.clone(),
             has_secrets: named_secrets(workload.env.values()).next().is_some(),
+            secret_files: Vec::new(),
+            workload_id: workload_id(folder, workload),
+            stateless: workload.serving.copies == Copies::Stateless,
             lease: PathBuf::new(),
             cgroup: String::new(),
         })
@@ -84,12 +88,16 @@ impl<D: Disk> Executor<D> {
     ) -> Result<Vec<SecretVariable>, DriverError> {
         let mut secrets = Vec::new();
         for (variable, value) in &workload.env {
-            let Value::SecretRef { name, key, file } = value else { continue };
-            let Some(value) = self.secrets.value(name, key).await else {
+            let Value::SecretRef { name, key, file, path } = value else { continue };
+            let Some(value) = self.secrets.value(name, key, workload.spec_revision).await else {
                 return Err(missing(name, key));
             };
             if **file && workload.driver == DriverKind::Wasm {
                 let message = format!("{variable}: a wasm job gets secrets without `file: true`");
+                return Err(DriverError::transient(Cause::Spec, message));
+            }
+            if !path.is_empty() && workload.driver != DriverKind::Container {
+                let message = format!("{variable}: only a container gets a secret at a `path`");
                 return Err(DriverError::transient(Cause::Spec, message));
             }
             let value = value.expose().clone();
@@ -102,9 +110,38 @@ impl<D: Disk> Executor<D> {
                 );
                 return Err(DriverError::transient(Cause::Spec, message));
             }
-            secrets.push(SecretVariable { name: variable.clone(), value, file: **file });
+            secrets.push(SecretVariable {
+                name: variable.clone(),
+                value,
+                file: **file,
+                path: path.0.clone(),
+            });
         }
         Ok(secrets)
+    }
+}
+
+/// Differs between workloads that do not run alike, and between deployments. A restart does not change it.
+fn workload_id(folder: &DataFolder, workload: &Workload) -> String {
+    let env: Vec<_> = workload.env.iter().filter(|(name, _)| !name.starts_with(RESERVED)).collect();
+    let Workload { image, limits, serving, process, .. } = workload;
+    let mut fields = serde_json::json!([folder.deployment, image, limits, env, serving, process]);
+    // Fields that a later release adds must not cost running containers their layers.
+    drop_defaults(&mut fields);
+    hex::encode(Sha256::digest(fields.to_string()))
+}
+
+fn drop_defaults(value: &mut serde_json::Value) {
+    use serde_json::Value::{Array, Null, Object};
+    match value {
+        Array(items) => items.iter_mut().for_each(drop_defaults),
+        Object(fields) => fields.retain(|_, field| {
+            drop_defaults(field);
+            let is_empty = field.as_array().is_some_and(Vec::is_empty)
+                || field.as_object().is_some_and(|it| it.is_empty());
+            !(is_empty || *field == Null || *field == false || *field == 0 || *field == "")
+        }),
+        _ => {}
     }
 }
 

@@ -1,9 +1,12 @@
 //! Runs the program of a container image, without any other container software.
 //!
 //! The guard finds the program's user in the image and makes namespaces (`identity`). The job's init process makes the
-//! program's root folder of the image's layers (`rootfs`) and starts this program once more: `guard --enter` changes the
-//! root, gives up its rights (`restrict`) and becomes the program (`enter`). It is started before the root changes,
-//! because its libraries are missing afterwards.
+//! program's root folder of the image's layers (`rootfs`, `volumes`, `files`) and starts this program once more: `guard
+//! --enter` changes the root, gives up its rights (`restrict`) and becomes the program (`enter`). It is started before the
+//! root changes, because its libraries are missing afterwards.
+//!
+//! The program is process 1 of a PID namespace inside that of the init process, unless it asks for the init. So it dies
+//! with the guard whatever it does: a change of user would clear its own parent-death signal.
 //!
 //! A container shares the host's network. As root there is no user namespace: root in the container is root outside,
 //! held by the capabilities and system calls that it lacks, as with Docker. An agent of an ordinary user can map one
@@ -12,26 +15,33 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use artifact::container::Process;
+use model::{ContainerOptions, FileOptions};
 use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
 
-use super::files::removed;
 use super::init::Program;
+use super::secrets::SecretVariable;
 use super::spec::{JobSpec, ModuleSpec};
 
 pub(crate) mod enter;
+mod files;
+mod folder;
+mod host_files;
 mod identity;
+mod mounts;
+mod own_program;
 mod restrict;
 mod rootfs;
 mod volumes;
 
+pub(crate) use folder::{ContainerFolder, FOLDER, remove_tree};
+pub(crate) use host_files::HostFiles;
 pub(crate) use identity::{Identity, contain, keep_rights, obstacle};
+pub(crate) use own_program::OwnProgram;
 pub(crate) use restrict::restrict;
-pub(crate) use rootfs::program_for;
 pub(crate) use volumes::like;
 
 /// The file in an unpacked image's folder that describes it.
@@ -40,8 +50,6 @@ pub(crate) const DESCRIPTION: &str = "container.json";
 pub(crate) const LAYERS: &str = "layers";
 /// The job's data, as the program sees it.
 const DATA: &str = "/muster";
-/// The folder in a job's directory with the files that the program writes outside of volumes.
-const FOLDER: &str = "container";
 
 /// An unpacked container image.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,7 +66,7 @@ pub(crate) struct Container {
     /// The folder with all layers.
     pub(crate) store: PathBuf,
     pub(crate) image: ContainerImage,
-    /// Folder for its root, removed after its end.
+    /// Folder for its root and its writable layer.
     pub(crate) folder: PathBuf,
     /// The job's data folder.
     pub(crate) data: PathBuf,
@@ -75,6 +83,13 @@ pub(crate) struct Container {
     /// Further folders, and devices of the host.
     pub(crate) volumes: Vec<model::Volume>,
     pub(crate) devices: Vec<String>,
+    #[serde(default)]
+    pub(crate) file_options: BTreeMap<String, FileOptions>,
+    /// Secrets that it gets as files.
+    #[serde(default)]
+    pub(crate) secrets: Vec<SecretVariable>,
+    #[serde(default)]
+    pub(crate) options: ContainerOptions,
 }
 
 /// The image's process, with the job's changes. A command replaces the image's arguments too.
@@ -104,7 +119,7 @@ impl Container {
         let mut image: ContainerImage = serde_json::from_slice(&fs::read(&module.path)?)?;
         image.process = changed(image.process, &spec.process);
         let store = spec.lease.parent().unwrap_or(Path::new("")).join(LAYERS);
-        let identity = Identity::find(&store, &image)?;
+        let identity = Identity::find(&store, &image, &spec.process.container.groups)?;
         let command = command(&image.process, module)?;
         let env = environment(spec, module, &image.process, &identity);
         Ok(Self {
@@ -119,8 +134,31 @@ impl Container {
             files: spec.process.files.clone(),
             volumes: spec.process.volumes.0.clone(),
             devices: spec.process.devices.0.clone(),
+            file_options: spec.process.file_options.0.clone(),
+            secrets: spec.secret_files.clone(),
+            options: spec.process.container.0.clone(),
             image,
         })
+    }
+
+    /// Leaves out the files and secrets, which are written once.
+    pub(crate) fn drop_files(&mut self) {
+        self.files.clear();
+        self.secrets.clear();
+    }
+
+    /// Changes the user, for a command that runs beside the program.
+    pub(crate) fn set_user(&mut self, user: &str) -> io::Result<()> {
+        self.image.process.user = Some(user.to_owned());
+        let identity = Identity::find(&self.store, &self.image, &self.options.groups)?;
+        if self.rootless && identity.uid != self.identity.uid {
+            return Err(io::Error::other("another user needs an agent that runs as root"));
+        }
+        let home = ("HOME".to_owned(), std::mem::replace(&mut self.identity, identity).home);
+        if let Some((_, value)) = self.env.iter_mut().find(|variable| **variable == home) {
+            value.clone_from(&self.identity.home);
+        }
+        Ok(())
     }
 
     /// A program that runs like the container's, for the commands of probes.
@@ -148,19 +186,15 @@ impl Container {
         let given = self.image.process.working_dir.as_deref().filter(|dir| !dir.is_empty());
         Path::new(given.unwrap_or("/"))
     }
-
-    /// Removes the files that an earlier start wrote.
-    pub(crate) fn remove_folder(&self) -> io::Result<()> {
-        removed(fs::remove_dir_all(&self.folder))
-    }
 }
 
-/// Lets an ordinary user delete the files of a container in a job's directory: overlayfs leaves a folder there that nobody
-/// may open.
-pub(crate) fn unlock_folder(dir: &Path) {
-    let work = dir.join(FOLDER).join(rootfs::WORK).join("work");
-    // It is missing if the container ended in order.
-    drop(fs::set_permissions(work, PermissionsExt::from_mode(0o700)));
+/// The paths at which a job's container has unnamed volumes.
+pub(crate) fn unnamed_volumes(spec: &JobSpec) -> io::Result<Vec<String>> {
+    let module = spec.modules.first().ok_or(io::ErrorKind::InvalidInput)?;
+    let image: ContainerImage = serde_json::from_slice(&fs::read(&module.path)?)?;
+    let all = volumes::mounts_of(&image, &spec.process.volumes, &spec.process.container);
+    let unnamed = all.into_iter().filter(|(_, mount)| matches!(mount, volumes::Mount::Unnamed));
+    Ok(unnamed.map(|(path, _)| path).collect())
 }
 
 /// The image's entrypoint with the job's arguments, or else the image's.

@@ -9,7 +9,7 @@ use std::fs;
 use std::io::{self, Write};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command, ExitCode, Stdio};
 
 use nix::sched::{CloneFlags, unshare};
@@ -17,7 +17,7 @@ use nix::unistd::{getgid, getuid};
 use serde::{Deserialize, Serialize};
 
 use crate::guard::GUARD;
-use crate::guard::container::Container;
+use crate::guard::container::{Container, ContainerFolder, HostFiles};
 use crate::guard::fs_sandbox::FsAccess;
 use crate::guard::init::{CHECK, END_CHECK, InitPlan, KILL, Program, TERM};
 use crate::guard::init_process::InitProcess;
@@ -32,8 +32,7 @@ pub(crate) struct ExecJob {
     orders: UnixStream,
     contained: bool,
     cgroup: JobCgroup,
-    /// The files that a container wrote outside of its data.
-    written: Option<PathBuf>,
+    container: Option<(ContainerFolder, HostFiles)>,
     /// The plan of the init process as JSON.
     plan: String,
 }
@@ -145,6 +144,18 @@ pub(crate) fn contain(isolation: &mut Isolation) -> Option<OwnIds> {
     }
 }
 
+/// Starts the container of a job.
+pub(crate) fn launch_container(
+    dir: &Path,
+    spec: &JobSpec,
+    isolation: &mut Isolation,
+) -> io::Result<Launched> {
+    let mut container = Container::of(dir, spec)?;
+    container.rootless = super::container::contain(&container.identity, isolation)?;
+    ContainerFolder::of(dir).open_for(&spec.workload_id)?;
+    ExecJob::launch(dir, spec, Start::Container(Box::new(container)), isolation)
+}
+
 impl ExecJob {
     /// Starts the job's init process, which starts the programs and reports events. The caller has
     /// put this process's next child into namespaces.
@@ -187,14 +198,13 @@ impl ExecJob {
             container,
         };
         let contained = isolation.containment == Containment::PidNamespace;
-        let written = plan.container.as_ref().map(|container| container.folder.clone());
+        let container =
+            plan.container.as_ref().map(|it| (ContainerFolder::of(dir), HostFiles::of(it)));
         let line = format!("{}\n", serde_json::to_string(&plan)?);
-        if let Some(container) = &mut plan.container {
-            // They are written once.
-            container.files.clear();
-        }
+        plan.container.iter_mut().for_each(Container::drop_files);
         let plan = serde_json::to_string(&plan)?;
-        let mut job = Self { init, orders: orders.try_clone()?, contained, cgroup, written, plan };
+        let mut job =
+            Self { init, orders: orders.try_clone()?, contained, cgroup, container, plan };
         job.orders.write_all(line.as_bytes())?;
         Ok(Launched { job: Box::new(job), events: orders, stdout, stderr })
     }
@@ -254,10 +264,13 @@ impl RunningJob for ExecJob {
         // Returns when the kernel has removed the namespace, so no process of the job is left.
         drop(self.init.wait());
         self.cgroup.remove();
-        if let Some(written) = &self.written {
-            // The next start or the job's removal tries again.
-            drop(fs::remove_dir_all(written));
+        if let Some((folder, _)) = &self.container {
+            folder.release_volumes();
         }
+    }
+
+    fn follow_host(&mut self, now_ms: u64) -> Result<u64, String> {
+        self.container.as_mut().map_or(Ok(u64::MAX), |(_, files)| files.follow(now_ms))
     }
 
     fn dies_with_guard(&self) -> bool {

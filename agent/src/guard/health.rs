@@ -16,6 +16,9 @@ use crate::guard::running_job::RunningJob;
 const CONNECT_MAX: Duration = Duration::from_millis(50);
 /// The answer's first line fits into this.
 const ANSWER_BYTES_MAX: usize = 256;
+/// A readiness probe with a longer period than this is repeated after [`FIRST_CHECKS_MS`] until it has succeeded once.
+const LONG_PERIOD_SECONDS: u32 = 10;
+const FIRST_CHECKS_MS: u64 = 2_000;
 
 /// A check in progress.
 enum Running {
@@ -43,6 +46,7 @@ pub(crate) struct Health {
     readiness: Option<ProbeRun>,
     liveness: Option<ProbeRun>,
     commands: u64,
+    was_ready: bool,
 }
 
 impl Health {
@@ -59,6 +63,7 @@ impl Health {
             readiness: run(&probes.readiness),
             liveness: run(&probes.liveness),
             commands: 0,
+            was_ready: false,
         }
     }
 
@@ -121,6 +126,13 @@ impl Health {
         }
         if let Some(readiness) = &mut self.readiness {
             readiness.advance(now_ms, job, &mut self.commands);
+            // A long period, as images have it, would delay every start by that much.
+            self.was_ready |= matches!(readiness.result, Some(Ok(())));
+            let is_long = readiness.probe.period_seconds > LONG_PERIOD_SECONDS;
+            if is_long && !self.was_ready && readiness.last.is_some() {
+                readiness.next_at_ms =
+                    readiness.next_at_ms.min(now_ms.saturating_add(FIRST_CHECKS_MS));
+            }
         }
         let liveness = self.liveness.as_mut()?;
         liveness.advance(now_ms, job, &mut self.commands);

@@ -20,14 +20,17 @@ use std::process::{Command, ExitCode, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use model::ContainerOptions;
+use nix::sched::{CloneFlags, setns};
 use nix::sys::prctl;
 use nix::sys::signal::{SigSet, Signal, kill, killpg};
-use nix::sys::wait::{WaitStatus, waitpid};
 use nix::unistd::{Pid, getpid};
+use rustix::io::Errno;
+use rustix::process::{WaitOptions, wait};
 use serde::{Deserialize, Serialize};
 
 use super::checks::Checks;
-use super::container::{self, Container};
+use super::container::{self, Container, enter::Started};
 use super::exec::OwnIds;
 use super::fs_sandbox::FsAccess;
 
@@ -143,21 +146,18 @@ fn run() -> io::Result<()> {
         stop: plan.container.as_ref().map(Container::stop_signal),
     };
     if let Some(container) = &plan.container {
-        let prepared = container.prepare().and_then(|()| {
-            // Root in the container could otherwise write into this process, which keeps its rights.
-            prctl::set_dumpable(false)?;
-            container.start()
-        });
-        match prepared {
-            Ok(pid) => drop(tree.modules.insert(pid, 0)),
+        return match container.prepare().and_then(|points| Ok((container.start()?, points))) {
+            Ok((Started { pid, namespace }, _mount_points)) => {
+                tree.modules.insert(pid, 0);
+                tree.run(orders, events, Some((container.options.clone(), namespace)))
+            }
             Err(error) => {
                 let message = error.to_string();
                 tell(&mut events, &InitEvent::StartFailed { module: String::new(), message })?;
                 tree.kill();
-                return tree.reap(&mut events);
+                tree.reap(&mut events)
             }
-        }
-        return tree.run(orders, events);
+        };
     }
     for shortfall in plan.fs_access.enforce(contained, plan.own_ids) {
         tell(&mut events, &InitEvent::Shortfall(shortfall))?;
@@ -183,7 +183,7 @@ fn run() -> io::Result<()> {
         // If this fails, the job's memory limit is about 1 MB tighter.
         drop(fs::write(file, "0"));
     }
-    tree.run(orders, events)
+    tree.run(orders, events, None)
 }
 
 const BUSY_ATTEMPTS_MAX: u32 = 50;
@@ -211,6 +211,17 @@ fn tell(events: &mut UnixStream, what: &InitEvent) -> io::Result<()> {
     events.write_all(&line)
 }
 
+/// A container's settings, and its program's PID namespace if it has its own.
+type Confinement = (ContainerOptions, Option<fs::File>);
+
+/// Makes the children of this thread run like a container's program.
+fn confine((options, namespace): Confinement) -> io::Result<()> {
+    if let Some(namespace) = namespace {
+        setns(namespace, CloneFlags::CLONE_NEWPID)?;
+    }
+    container::restrict(&options)
+}
+
 /// The processes of the job, as seen by their parent.
 #[derive(Clone)]
 struct ProcessTree {
@@ -226,20 +237,28 @@ struct ProcessTree {
 
 impl ProcessTree {
     /// Reports the start, then follows orders until all processes have ended.
-    fn run(&self, orders: BufReader<UnixStream>, mut events: UnixStream) -> io::Result<()> {
+    fn run(
+        &self,
+        orders: BufReader<UnixStream>,
+        mut events: UnixStream,
+        confinement: Option<Confinement>,
+    ) -> io::Result<()> {
         tell(&mut events, &InitEvent::Started)?;
-        self.follow_orders(orders, events.try_clone()?);
+        self.follow_orders(orders, events.try_clone()?, confinement);
         self.reap(&mut events)
     }
 
     /// Follows the guard's orders on a separate thread. Kills everything when the guard has gone.
     #[expect(clippy::disallowed_methods, reason = "the main thread blocks in waitpid")]
-    fn follow_orders(&self, orders: BufReader<UnixStream>, mut events: UnixStream) {
+    fn follow_orders(
+        &self,
+        orders: BufReader<UnixStream>,
+        mut events: UnixStream,
+        confinement: Option<Confinement>,
+    ) {
         let mut tree = self.clone();
         std::thread::spawn(move || {
-            if tree.stop.is_some()
-                && let Err(error) = container::restrict()
-            {
+            if let Some(Err(error)) = confinement.map(confine) {
                 // The commands of probes must not have more rights than the program.
                 let text = format!("its health probes cannot run commands: {error}");
                 drop(tell(&mut events, &InitEvent::Shortfall(text)));
@@ -296,14 +315,16 @@ impl ProcessTree {
     /// killing again after each reaped process reaches all of them. Continues without a guard.
     fn reap(&self, events: &mut UnixStream) -> io::Result<()> {
         loop {
-            let (pid, code, signal) = match waitpid(None, None) {
-                Ok(WaitStatus::Exited(pid, code)) => (pid, Some(code), None),
-                Ok(WaitStatus::Signaled(pid, signal, _)) => (pid, None, Some(signal as i32)),
-                Ok(_) | Err(nix::errno::Errno::EINTR) => continue,
-                Err(nix::errno::Errno::ECHILD) => return tell(events, &InitEvent::Empty),
+            // Not the `waitpid` of nix, which fails for a process that a real-time signal killed.
+            let (pid, code, signal) = match wait(WaitOptions::empty()) {
+                Ok(Some((pid, status))) => {
+                    (pid.as_raw_nonzero().get(), status.exit_status(), status.terminating_signal())
+                }
+                Ok(None) | Err(Errno::INTR) => continue,
+                Err(Errno::CHILD) => return tell(events, &InitEvent::Empty),
                 Err(error) => return Err(error.into()),
             };
-            if let Some(module) = self.modules.get(&pid.as_raw()) {
+            if let Some(module) = self.modules.get(&pid) {
                 let message = String::new();
                 let ended = InitEvent::Ended { module: *module, code, signal, oom: false, message };
                 drop(tell(events, &ended));
@@ -311,7 +332,7 @@ impl ProcessTree {
                     // A container ends with its program.
                     self.kill();
                 }
-            } else if let Some(ended) = self.checks.ended(pid.as_raw(), code) {
+            } else if let Some(ended) = self.checks.ended(pid, code) {
                 drop(tell(events, &ended));
             }
             if self.dying.load(Ordering::SeqCst) {

@@ -17,12 +17,14 @@ use nix::sys::prctl;
 use nix::sys::signal::{SigSet, Signal};
 use nix::unistd::{Uid, fchown, setsid};
 
-use super::container::{self, enter};
+use super::container::{self, OwnProgram, enter};
 use super::control::GuardRequest;
 use super::init::InitPlan;
 use super::init_process::InitProcess;
+use super::spec::{DriverKind, JobSpec};
 use super::state::JobState;
-use super::{GUARD, files};
+use super::{GUARD, exec, files};
+use crate::driver::CommandSpec;
 use crate::host::local::ask;
 
 /// Argument of the first process.
@@ -34,7 +36,7 @@ pub(crate) const JOINED: &str = "--joined";
 const NOT_FOUND: u8 = 127;
 const NOT_STARTED: u8 = 126;
 
-/// Runs `command`, a JSON list, in the job of a directory. Returns its exit code.
+/// Runs `command`, a [`CommandSpec`] as JSON, in the job of a directory. Returns its exit code.
 pub(crate) fn main(dir: &Path, command: &str) -> ExitCode {
     match join(dir, command) {
         Ok(ended) => {
@@ -63,15 +65,21 @@ fn join(dir: &Path, command: &str) -> io::Result<ExitStatus> {
         setns(user, CloneFlags::CLONE_NEWUSER)?;
         container::keep_rights()?;
     }
+    let spec: JobSpec = files::read_json(&dir.join(files::SPEC))?;
+    let is_container = spec.driver == DriverKind::Container;
+    // A container's program may have a PID namespace inside that of the init process.
+    let members = if is_container { exec::children(init) } else { vec![init] };
     for (name, flag) in [("ipc", CloneFlags::CLONE_NEWIPC), ("pid", CloneFlags::CLONE_NEWPID)] {
-        if let Some(namespace) = other_namespace(init, name)? {
+        // The command of a probe is among them, and may have just ended.
+        let found = members.iter().find_map(|member| other_namespace(*member, name).ok());
+        if let Some(namespace) = found.ok_or_else(|| io::Error::other("the job has ended"))? {
             setns(namespace, flag)?;
         }
     }
     // An agent that is killed takes its operators' commands along.
     prctl::set_pdeathsig(Signal::SIGKILL)?;
-    let program = container::program_for(dir)?;
-    let mut joined = Command::new(program);
+    let program = OwnProgram::for_job(dir, is_container)?;
+    let mut joined = Command::new(&program.path);
     joined.args([GUARD, JOINED]).arg(dir).arg(command).env_clear().spawn()?.wait()
 }
 
@@ -84,12 +92,17 @@ fn other_namespace(pid: u32, name: &str) -> io::Result<Option<File>> {
 }
 
 fn become_command(dir: &Path, command: &str) -> io::Result<io::Error> {
-    let command: Vec<String> = serde_json::from_str(command)?;
+    let CommandSpec { command, user } = serde_json::from_str(command)?;
     let name = command.first().cloned().unwrap_or_default();
-    let plan: InitPlan = ask(dir, GuardRequest::Plan).map_err(|error| {
+    let mut plan: InitPlan = ask(dir, GuardRequest::Plan).map_err(|error| {
         let message = format!("the job's guard does not answer: {error}; if it is from an earlier release, restart the job");
         io::Error::other(message)
     })?;
+    match (&mut plan.container, user.as_str()) {
+        (_, "") => {}
+        (Some(container), user) => container.set_user(user)?,
+        (None, _) => return Err(io::Error::other("only a container has other users")),
+    }
     for file in &plan.join {
         fs::write(file, "0")?;
     }
@@ -119,6 +132,7 @@ fn become_command(dir: &Path, command: &str) -> io::Result<io::Error> {
         }
         container.env.splice(0..0, terminal);
         container.command = command;
+        enter::set_limits();
         enter::become_user(&container)?;
         die_with_parent()?;
         return enter::run(&container, Stdio::inherit());

@@ -30,6 +30,10 @@ pub(crate) trait RunningJob {
     fn plan(&self) -> &str {
         ""
     }
+    /// Passes changes of the host on to the job. Returns when to call again, or why the job has to restart.
+    fn follow_host(&mut self, _now_ms: u64) -> Result<u64, String> {
+        Ok(u64::MAX)
+    }
     /// Starts the command of a health probe in the job. Its end comes as an event.
     fn begin_check(&mut self, _id: u64, _command: &[String]) {}
     /// Kills the command of a health probe.

@@ -1,4 +1,4 @@
-//! Values of secrets, on their way from the agent through a pipe to a job. No file has them.
+//! Values of secrets, on their way from the agent through a pipe to a job. No disk has them.
 
 use std::fmt;
 use std::fs::File;
@@ -8,7 +8,7 @@ use std::os::fd::{AsRawFd, IntoRawFd};
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use serde::{Deserialize, Serialize};
 
-use super::spec::JobSpec;
+use super::spec::{DriverKind, JobSpec};
 use crate::host::naming;
 
 /// A variable of a job with the value of a secret.
@@ -20,6 +20,9 @@ pub struct SecretVariable {
     pub value: Vec<u8>,
     /// Whether the variable names a file in memory with the value, instead of holding it.
     pub file: bool,
+    /// The path of that file in a container; empty: the variable's name in `/run/secrets`.
+    #[serde(default)]
+    pub path: String,
 }
 
 impl fmt::Debug for SecretVariable {
@@ -39,8 +42,15 @@ impl JobSpec {
             false => serde_json::from_slice(&sent)?,
         };
         let mut env = Vec::with_capacity(secrets.len());
-        for SecretVariable { name, value, file } in secrets {
+        for SecretVariable { name, value, file, path } in secrets {
             let value = match file {
+                true if self.driver == DriverKind::Container => {
+                    let path = if path.is_empty() { format!("/run/secrets/{name}") } else { path };
+                    let secret =
+                        SecretVariable { name: name.clone(), value, file, path: path.clone() };
+                    self.secret_files.push(secret);
+                    path
+                }
                 true => in_memory(&name, &value)?,
                 false => String::from_utf8(value).map_err(io::Error::other)?,
             };

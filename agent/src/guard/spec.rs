@@ -12,6 +12,8 @@ use model::PlantedBug;
 pub use model::{DriverKind, OnDisconnect};
 use serde::{Deserialize, Serialize};
 
+use super::secrets::SecretVariable;
+
 /// Name of a job on this host and of its directory: 1 to 200 characters of `[a-z0-9._@-]`, not
 /// starting with a dot. The agent chooses it. No two live guards share a name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -156,7 +158,7 @@ pub struct JobSpec {
     /// The modules to run; at least one.
     pub modules: Vec<ModuleSpec>,
     /// The partition's data directory. It survives updates, and `prepare` creates it. If its name
-    /// ends in `@` and an owner, it takes over an older directory without that suffix.
+    /// ends in `@` and an owner, it takes over the directory of an earlier owner.
     pub data_dir: PathBuf,
     /// Resource limits.
     #[serde(default)]
@@ -184,6 +186,15 @@ pub struct JobSpec {
     /// Whether the agent sends secrets by the guard's pipe.
     #[serde(default)]
     pub has_secrets: bool,
+    /// Secrets that a container gets as files. They come by the pipe too, and are never stored.
+    #[serde(skip)]
+    pub secret_files: Vec<SecretVariable>,
+    /// Identifies the workload. A container keeps its writable layer while this stays the same.
+    #[serde(default)]
+    pub workload_id: String,
+    /// Whether the job is stateless: its data folder is no volume.
+    #[serde(default)]
+    pub stateless: bool,
     /// The host's lease file, set by `prepare`. Only `stop` jobs use it.
     #[serde(default)]
     pub lease: PathBuf,

@@ -14,7 +14,7 @@ use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::sys::timerfd::{ClockId, TimerFd, TimerFlags};
 
 use crate::driver::LogStream;
-use crate::guard::container::{self, Container};
+use crate::guard::container::ContainerFolder;
 use crate::guard::control::{ControlSocket, GuardRequest};
 use crate::guard::exec::{self, ExecJob, Start};
 use crate::guard::files::{self, LeaseFile};
@@ -103,7 +103,7 @@ impl Supervisor {
                 self.check(&isolation)?;
                 ExecJob::launch(&self.dir, &self.spec, Start::Modules(own_ids), &mut isolation)
             }
-            DriverKind::Container => self.launch_container(&mut isolation),
+            DriverKind::Container => exec::launch_container(&self.dir, &self.spec, &mut isolation),
             DriverKind::Helm => Err(io::ErrorKind::Unsupported.into()),
             #[cfg(feature = "driver-wasm")]
             DriverKind::Wasm => super::wasm::launch(&self.dir, &self.spec, &mut isolation),
@@ -114,14 +114,6 @@ impl Supervisor {
         launched.map_err(|error| {
             JobExit::because(ExitReason::StartFailed, format!("cannot start the job: {error}"))
         })
-    }
-
-    fn launch_container(&self, isolation: &mut Isolation) -> io::Result<Launched> {
-        let mut container = Container::of(&self.dir, &self.spec)?;
-        container.rootless = container::contain(&container.identity, isolation)?;
-        container.remove_folder()?;
-        let start = Start::Container(Box::new(container));
-        ExecJob::launch(&self.dir, &self.spec, start, isolation)
     }
 
     /// Rejects a `stop` job if a killed guard could leave processes behind.
@@ -177,6 +169,9 @@ impl Supervisor {
             exit.reason = ExitReason::Oom;
             exit.message = format!("{}; {cause}", exit.message);
         }
+        if exit.reason == ExitReason::Completed {
+            ContainerFolder::of(&self.dir).clear_tmp();
+        }
         self.end(exit)
     }
 
@@ -213,8 +208,10 @@ impl Supervisor {
     /// Runs the health probes, and restarts the job if one asks for it. Returns when to look again.
     fn check_health(&mut self, launched: &mut Launched) -> io::Result<u64> {
         let Some(health) = &mut self.health else { return Ok(u64::MAX) };
-        let failed = health.advance(files::boottime_ms(), &mut *launched.job);
-        let (unready, wake_at) = (health.unready(), health.wake_at_ms());
+        let followed = launched.job.follow_host(files::boottime_ms());
+        let wake_at = followed.as_ref().copied().unwrap_or(0);
+        let failed = health.advance(files::boottime_ms(), &mut *launched.job).or(followed.err());
+        let (unready, wake_at) = (health.unready(), health.wake_at_ms().min(wake_at));
         if self.state.unready != unready {
             self.state.unready = unready;
             self.publish()?;

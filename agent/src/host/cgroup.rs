@@ -300,9 +300,13 @@ impl JobCgroup {
             return None;
         }
         let prefix = if *version == CgroupVersion::V1 { "" } else { "oom " };
-        Some(match count(&read(limit_hits), prefix) {
-            0 => "the host was out of memory",
-            _ => "it was over its memory limit",
+        // Version 1 counts no failure when the limit for memory and swap together is the one that was reached.
+        let bytes = |file: &str| read(file).trim().parse::<u64>().ok();
+        let peak = bytes("memory.max_usage_in_bytes").zip(bytes("memory.limit_in_bytes"));
+        let was_full = peak.is_some_and(|(used, limit)| used >= limit - limit / 20);
+        Some(match was_full || count(&read(limit_hits), prefix) > 0 {
+            true => "it was over its memory limit",
+            false => "the host was out of memory",
         })
     }
 

@@ -1,12 +1,7 @@
-//! Deletes the data of jobs that are gone.
+//! Deletes the data folders of stateless jobs that are gone. All other data is a volume, which only control deletes.
 //!
 //! A job's data stays while the agent has a record of the job or the driver knows it. After that it
 //! is kept for `leftovers.data_keep_ms` and then deleted, at most `removed_max` folders per scan.
-//! The agent cannot tell whether a deployment was deleted or a job was moved away, so this delay
-//! protects the data: a job that returns in time finds it again.
-//!
-//! Data belongs to one deployment ([`DataFolder`]). A new deployment of the same name starts empty,
-//! while the old data waits out its delay.
 //!
 //! Time counts only while the current session has delivered orders. Without a link, or after losing
 //! its state, the agent does not know which jobs are gone. The time is measured on `CLOCK_BOOTTIME`
@@ -14,14 +9,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
-use model::{JobKey, Name, Revision, Uid};
+use model::{JobKey, Name};
 use serde::{Deserialize, Serialize};
 use storage::{Disk, Fault};
 
 use crate::config::DataGcConfig;
 use crate::host::naming::DataFolder;
+use crate::volumes::layout::{FolderInfo, JobFolders, OWN_DATA, is_detached};
 
 /// Maximum size of the file. Fits [`DataGcConfig::tracked_max`] entries with the longest keys.
 const FILE_BYTES_MAX: u64 = 16 << 20;
@@ -130,9 +125,8 @@ impl DataGc {
     }
 }
 
-/// All data folders below `root`, including those of tenants that this machine belonged to before.
-/// Skips unreadable folders and folders that do not belong to a job.
-pub(crate) async fn data_folders<D: Disk>(disk: D, root: PathBuf) -> BTreeSet<DataFolder> {
+/// The folders below `root` whose data folder is no volume. Skips unreadable and detached ones.
+pub(crate) async fn stateless_folders<D: Disk>(disk: D, root: PathBuf) -> BTreeSet<DataFolder> {
     let mut folders = BTreeSet::new();
     for (tenant, dir) in names(&disk, &root.join("data")).await {
         for (deployment, dir) in names(&disk, &dir).await {
@@ -143,7 +137,12 @@ pub(crate) async fn data_folders<D: Disk>(disk: D, root: PathBuf) -> BTreeSet<Da
                         let (tenant, deployment) = (tenant.clone(), deployment.clone());
                         let (cluster, application) = (cluster.clone(), application.clone());
                         let key = JobKey { tenant, deployment, cluster, application, slot };
-                        folders.insert(DataFolder { key, deployment: owner });
+                        let folder = DataFolder { key, deployment: owner };
+                        if !owner.is_some_and(is_detached)
+                            && is_stateless(&disk, &root, &folder).await
+                        {
+                            folders.insert(folder);
+                        }
                     }
                 }
             }
@@ -152,36 +151,14 @@ pub(crate) async fn data_folders<D: Disk>(disk: D, root: PathBuf) -> BTreeSet<Da
     folders
 }
 
-/// Detaches all data below `root` from its deployments, because another control plane may reuse
-/// their names and uids. The data then counts as unused. An interrupted call can be repeated.
-///
-/// # Errors
-/// When the disk fails.
-pub(crate) async fn detach_from_deployments<D: Disk>(disk: &D, root: &Path) -> Result<(), Fault> {
-    for folder in data_folders(disk.clone(), root.to_owned()).await {
-        // Revision 0 belongs to the empty state, so no deployment has it.
-        let revision = Revision(0);
-        if folder.deployment.is_some_and(|owner| owner.revision == revision) {
-            continue;
-        }
-        let detached = |ordinal| {
-            let deployment = Some(Uid { revision, ordinal });
-            DataFolder { deployment, ..folder.clone() }.path(root)
-        };
-        let mut ordinal = 0;
-        while disk.exists(&detached(ordinal)).await? {
-            ordinal += 1;
-        }
-        let (from, to) = (folder.path(root), detached(ordinal));
-        // `Disk::rename` works on files only.
-        std::fs::rename(&from, &to).map_err(|source| Fault::Io {
-            attempted: "rename",
-            path: from,
-            source: Arc::new(source),
-        })?;
-        disk.sync_dir(to.parent().unwrap_or(root)).await?;
-    }
-    Ok(())
+async fn is_stateless<D: Disk>(disk: &D, root: &Path, folder: &DataFolder) -> bool {
+    let path = JobFolders::new(root, folder.key.clone()).info_path();
+    let text = disk.read_file(&path, FILE_BYTES_MAX).await.unwrap_or_default();
+    let Ok(info) = serde_json::from_slice::<FolderInfo>(&text) else { return false };
+    // A container's folder stays for its volumes after its data folder is gone.
+    info.stateless
+        && (!info.container
+            || disk.exists(&folder.path(root).join(OWN_DATA)).await.unwrap_or(false))
 }
 
 async fn names<D: Disk>(disk: &D, dir: &Path) -> Vec<(Name, PathBuf)> {
@@ -192,7 +169,7 @@ async fn names<D: Disk>(disk: &D, dir: &Path) -> Vec<(Name, PathBuf)> {
 
 #[cfg(test)]
 mod tests {
-    use model::Slot;
+    use model::{Revision, Slot, Uid};
     use storage::disk::real::{RealDisk, RealDiskConfig};
 
     use super::*;
@@ -297,51 +274,30 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn data_folders_are_parsed_into_keys_and_owners() {
+    async fn only_folders_of_stateless_jobs_are_candidates() {
         let root = tempfile::tempdir().unwrap();
         let disk = RealDisk::start(&RealDiskConfig::new()).unwrap();
-        let mut made = BTreeSet::new();
-        for slot in [Slot::Partition(4), Slot::Run(2), Slot::Host(Name::new("till-1").unwrap())] {
-            let DataFolder { key, deployment } = folder(0);
-            let key = JobKey { slot, ..key };
-            for deployment in [deployment, None] {
-                let folder = DataFolder { key: key.clone(), deployment };
-                std::fs::create_dir_all(folder.path(root.path())).unwrap();
-                made.insert(folder);
-            }
-        }
-        let other = root.path().join("data/acme/shop/north/web/lost+found");
-        std::fs::create_dir_all(other).unwrap();
-        let mut folder = folder(0);
-        folder.key.tenant = Name::new("before").unwrap();
-        std::fs::create_dir_all(folder.path(root.path())).unwrap();
-        made.insert(folder);
-        assert_eq!(data_folders(disk, root.path().to_owned()).await, made);
-    }
-
-    #[tokio::test]
-    async fn detaching_keeps_all_data_and_can_be_repeated() {
-        let root = tempfile::tempdir().unwrap();
-        let disk = RealDisk::start(&RealDiskConfig::new()).unwrap();
-        let nobodys = |ordinal| {
-            let uid = Uid { revision: Revision(0), ordinal };
-            DataFolder { deployment: Some(uid), ..folder(1) }
-        };
-        let unowned = DataFolder { deployment: None, ..folder(1) };
-        // The first was detached earlier. Of the others, the one without an owner comes first.
-        let made = [nobodys(0), unowned, folder(1)];
-        for (number, folder) in made.iter().enumerate() {
+        let detached =
+            DataFolder { deployment: Some(Uid { revision: Revision(0), ordinal: 0 }), ..folder(0) };
+        // The third has no description, as folders of earlier releases.
+        let made = [
+            (folder(0), Some(true)),
+            (folder(1), Some(false)),
+            (folder(2), None),
+            (detached, None),
+        ];
+        for (folder, stateless) in made {
             std::fs::create_dir_all(folder.path(root.path())).unwrap();
-            std::fs::write(folder.path(root.path()).join("data"), [number as u8]).unwrap();
-        }
-        for _again in 0..2 {
-            detach_from_deployments(&disk, root.path()).await.unwrap();
-            let left = data_folders(disk.clone(), root.path().to_owned()).await;
-            assert_eq!(left, BTreeSet::from([0, 1, 2].map(nobodys)));
-            for (number, folder) in left.iter().enumerate() {
-                let data = std::fs::read(folder.path(root.path()).join("data")).unwrap();
-                assert_eq!(data, [number as u8]);
+            if let Some(stateless) = stateless {
+                let info =
+                    serde_json::to_vec(&FolderInfo { stateless, ..FolderInfo::default() }).unwrap();
+                std::fs::write(JobFolders::new(root.path(), folder.key).info_path(), info).unwrap();
             }
         }
+        std::fs::create_dir_all(root.path().join("data/acme/shop/north/web/lost+found")).unwrap();
+        assert_eq!(
+            stateless_folders(disk, root.path().to_owned()).await,
+            BTreeSet::from([folder(0)])
+        );
     }
 }

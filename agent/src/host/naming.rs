@@ -19,6 +19,8 @@ pub(crate) const CLUSTER: &str = "MUSTER_CLUSTER";
 pub(crate) const SLOT: &str = "MUSTER_SLOT";
 /// Environment variable with the spec's revision.
 pub(crate) const SPEC_REVISION: &str = "MUSTER_SPEC_REVISION";
+/// The end of the name of a removed job's logs.
+pub(crate) const FORMER: &str = "@former";
 
 /// Maximum length of the readable part of a job's name, in bytes.
 const READABLE_BYTES_MAX: usize = 100;
@@ -37,8 +39,8 @@ pub fn job_id(key: &JobKey) -> Option<JobId> {
     JobId::new(format!("{readable}.{hash}")).ok()
 }
 
-/// The data folder of one job of one deployment. It survives updates of the job. A later deployment
-/// of the same name gets a folder of its own.
+/// The data folder of one job of one deployment. It survives updates of the job, and a later deployment
+/// of the same name takes it over: see `volumes::layout`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct DataFolder {
     /// The job.
@@ -62,12 +64,26 @@ impl DataFolder {
             .join(format!("{}{owner}", key.slot))
     }
 
+    /// The folder that has this path below `root`.
+    pub(crate) fn of_path(root: &Path, path: &Path) -> Option<Self> {
+        let mut parts = path.strip_prefix(root.join("data")).ok()?.to_str()?.splitn(5, '/');
+        let mut name = || Name::new(parts.next()?).ok();
+        let (tenant, deployment, cluster, application) = (name()?, name()?, name()?, name()?);
+        let (slot, owner) = Self::parse_name(parts.next()?)?;
+        Some(Self {
+            key: JobKey { tenant, deployment, cluster, application, slot },
+            deployment: owner,
+        })
+    }
+
     /// Parses the last part of a path into slot and owner.
     pub(crate) fn parse_name(text: &str) -> Option<(Slot, Option<Uid>)> {
-        let Some((of, owner)) = text.split_once('@') else { return Some((slot(text)?, None)) };
+        let Some((of, owner)) = text.split_once('@') else {
+            return Some((Slot::parse(text)?, None));
+        };
         let (revision, ordinal) = owner.split_once('-')?;
         let revision = Revision(revision.parse().ok()?);
-        Some((slot(of)?, Some(Uid { revision, ordinal: ordinal.parse().ok()? })))
+        Some((Slot::parse(of)?, Some(Uid { revision, ordinal: ordinal.parse().ok()? })))
     }
 }
 
@@ -79,12 +95,6 @@ impl fmt::Display for DataFolder {
             None => write!(f, "{key}"),
         }
     }
-}
-
-/// The folder without an owner that belongs to a path with one.
-pub(crate) fn unowned(data_dir: &Path) -> Option<PathBuf> {
-    let (slot, _) = data_dir.file_name()?.to_str()?.split_once('@')?;
-    Some(data_dir.with_file_name(slot))
 }
 
 /// Variables that store the missing parts of the key in each module's environment.
@@ -116,20 +126,14 @@ pub fn key_of_spec(spec: &JobSpec) -> Option<(JobKey, Revision)> {
         deployment: name(&spec.deployment)?,
         cluster: name(variable(CLUSTER)?)?,
         application: name(&spec.app)?,
-        slot: slot(variable(SLOT)?)?,
+        slot: Slot::parse(variable(SLOT)?)?,
     };
     Some((key, Revision(variable(SPEC_REVISION)?.parse().ok()?)))
 }
 
-/// Parses a slot.
-pub(crate) fn slot(text: &str) -> Option<Slot> {
-    if let Some(host) = text.strip_prefix("host-") {
-        return Name::new(host).ok().map(Slot::Host);
-    }
-    if let Some(run) = text.strip_prefix("run-") {
-        return run.parse().ok().map(Slot::Run);
-    }
-    text.parse().ok().map(Slot::Partition)
+/// The name under which the logs of a removed job are read.
+pub(crate) fn former(job: &JobId) -> Option<JobId> {
+    JobId::new(format!("{job}{FORMER}")).ok()
 }
 
 #[cfg(test)]
@@ -167,9 +171,9 @@ mod tests {
             Slot::Host(Name::new("edge-1").unwrap()),
             Slot::Run(7),
         ] {
-            assert_eq!(slot(&kind.to_string()), Some(kind));
+            assert_eq!(Slot::parse(&kind.to_string()), Some(kind));
         }
-        assert_eq!(slot("x"), None);
+        assert_eq!(Slot::parse("x"), None);
     }
 
     #[test]
@@ -186,7 +190,6 @@ mod tests {
         let path = DataFolder { key: key("shop", Slot::Partition(4)), deployment: Some(uid) };
         let path = path.path(Path::new("/x"));
         assert_eq!(path, Path::new("/x/data/acme/shop/north/web/4@41-3"));
-        assert_eq!(unowned(&path).as_deref(), Some(Path::new("/x/data/acme/shop/north/web/4")));
         for wrong in ["4@", "4@41", "4@x-3", "lost+found", "@41-3"] {
             assert_eq!(DataFolder::parse_name(wrong), None, "{wrong}");
         }

@@ -99,7 +99,8 @@ impl<D: Disk> StoredImages<D> {
             Document::Manifest(manifest) => return Ok(manifest),
             Document::Index(index) => index,
         };
-        let own = for_architecture(&index, std::env::consts::ARCH).map_err(unusable())?;
+        let own =
+            for_architecture(&index, std::env::consts::ARCH, &machine()).map_err(unusable())?;
         let own = self.fetched(tenant, digest_of_model(&own.digest)).await?;
         match Document::read(&own).map_err(unusable())? {
             Document::Manifest(manifest) => Ok(manifest),
@@ -165,7 +166,7 @@ impl<D: Disk> StoredImages<D> {
                     layers = config.map(|it| layer_names(&it.rootfs.diff_ids)).unwrap_or_default();
                 }
                 Ok(Document::Index(index)) if parts.is_empty() => {
-                    let own = for_architecture(&index, std::env::consts::ARCH).ok();
+                    let own = for_architecture(&index, std::env::consts::ARCH, &machine()).ok();
                     next = own.map(|own| digest_of_model(&own.digest));
                     parts.extend(next);
                 }
@@ -188,6 +189,12 @@ fn layer_names(diff_ids: &[artifact::Digest]) -> Vec<String> {
         chain.trim_start_matches("sha256:").chars().take(LAYER_NAME_CHARS).collect()
     };
     diff_ids.iter().map(&mut name).collect()
+}
+
+/// The processor, such as `armv7l`.
+fn machine() -> String {
+    let system = nix::sys::utsname::uname();
+    system.map(|system| system.machine().to_string_lossy().into_owned()).unwrap_or_default()
 }
 
 fn unusable(image: Digest) -> impl FnOnce(ContainerError) -> ImageError {

@@ -2,14 +2,17 @@
 //!
 //! Each layer is unpacked alone, once, and shared by all images that have it. What a layer removes becomes a whiteout: a
 //! character device 0:0 in place of a file, an attribute at a folder that hides everything below it.
+//!
+//! The archive of a volume is unpacked by the same rules, without whiteouts and devices.
 
 use std::fs::{self, File};
-use std::io::{self, BufRead, BufReader, Read};
+use std::io::{self, BufReader, Read};
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt, lchown, symlink};
 use std::path::{Component, Path, PathBuf};
 
 use artifact::{Digest, Hasher};
 use nix::fcntl::AT_FDCWD;
+use nix::libc::{EINVAL, EOPNOTSUPP, EPERM};
 use nix::sys::stat::{Mode, SFlag, UtimensatFlags, makedev, mknod, utimensat};
 use nix::sys::time::TimeSpec;
 use nix::unistd::{geteuid, mkfifo};
@@ -24,9 +27,11 @@ const OPAQUE: &str = "user.overlay.opaque";
 const REMOVED: &str = ".wh.";
 const HIDES_ALL: &str = ".wh..wh..opq";
 /// Begins an extended attribute in an archive.
-const ATTRIBUTE: &str = "SCHILY.xattr.";
+pub(crate) const ATTRIBUTE: &str = "SCHILY.xattr.";
 const GZIP: [u8; 2] = [0x1f, 0x8b];
 const ZSTD: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
+/// Bytes 1 to 3 of a frame that zstd skips. Chunked layers have their index in such frames.
+const ZSTD_SKIPPABLE: [u8; 3] = [0x2a, 0x4d, 0x18];
 
 /// Unpacks a layer into the new folder `to`. `lower` are the layers below it, for links to their files and for folders
 /// that the layer does not describe.
@@ -39,34 +44,56 @@ pub(super) fn unpack(
     to: &Path,
     lower: &[PathBuf],
 ) -> io::Result<()> {
-    let mut packed = BufReader::with_capacity(1 << 18, File::open(blob)?);
-    let begin = packed.fill_buf()?;
-    let plain: Box<dyn Read> = match begin {
-        _ if begin.starts_with(&GZIP) => Box::new(flate2::bufread::MultiGzDecoder::new(packed)),
-        _ if begin.starts_with(&ZSTD) => {
-            let message =
-                "layers with zstd compression are not supported: push the image with gzip";
-            return Err(invalid(message));
-        }
-        _ => Box::new(packed),
-    };
-    let mut hashed = Hashed { plain, hasher: Hasher::new() };
-    fs::create_dir(to)?;
-    let mut layer = Layer::open(to, lower)?;
-    for entry in Archive::new(&mut hashed as &mut dyn Read).entries()? {
-        let mut entry = entry?;
-        let path = inner_path(&entry.path()?)?;
-        layer.add(&path, &mut entry).map_err(|error| {
-            io::Error::new(error.kind(), format!("{}: {error}", path.display()))
-        })?;
-    }
-    layer.finish_folders()?;
+    let mut hashed = Hashed::new(decompressed(File::open(blob)?)?);
+    Layer::create(to, lower, false)?.fill(&mut hashed)?;
     // An archive ends in padding, which its digest covers.
     io::copy(&mut hashed, &mut io::sink())?;
-    let found = hashed.hasher.finish();
+    let found = hashed.finish();
     match found == *diff_id {
         true => Ok(()),
         false => Err(invalid(format!("the layer has the digest {found}, not {diff_id}"))),
+    }
+}
+
+/// Unpacks the archive of a volume into the new folder `to`. Returns whether it describes that folder itself.
+///
+/// # Errors
+/// When the archive is damaged or incomplete, or names files outside of it.
+pub(crate) fn unpack_volume(archive: impl Read, to: &Path) -> io::Result<bool> {
+    let mut plain = Whole(decompressed(archive)?);
+    let mut volume = Layer::create(to, &[], true)?;
+    volume.fill(&mut plain)?;
+    // The checksum of a compressed archive comes last.
+    let mut rest = BufReader::new(plain.0).bytes();
+    match rest.find(|byte| !matches!(byte, Ok(0))).transpose()? {
+        Some(_) => Err(invalid("it has data after its end")),
+        None => Ok(volume.has_top),
+    }
+}
+
+/// The plain bytes of an archive that may be compressed.
+fn decompressed<'a>(mut archive: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
+    let mut begin = Vec::new();
+    archive.by_ref().take(4).read_to_end(&mut begin)?;
+    let is_gzip = begin.starts_with(&GZIP);
+    let is_zstd = begin == ZSTD || begin.ends_with(&ZSTD_SKIPPABLE) && begin[0] >> 4 == 5;
+    let packed = BufReader::with_capacity(1 << 18, io::Cursor::new(begin).chain(archive));
+    Ok(match (is_gzip, is_zstd) {
+        (true, _) => Box::new(flate2::bufread::MultiGzDecoder::new(packed)),
+        (_, true) => Box::new(zstd::Decoder::with_buffer(packed)?),
+        _ => Box::new(packed),
+    })
+}
+
+/// Fails at the end of its input. An archive has an end marker before that, unless it was cut off.
+struct Whole<R>(R);
+
+impl<R: Read> Read for Whole<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        match self.0.read(buffer)? {
+            0 if !buffer.is_empty() => Err(invalid("it is incomplete, or is no tar archive")),
+            count => Ok(count),
+        }
     }
 }
 
@@ -77,18 +104,28 @@ fn invalid(message: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::
 /// The path of an entry without `/` and `.` at its begin.
 fn inner_path(path: &Path) -> io::Result<PathBuf> {
     if path.components().any(|part| part == Component::ParentDir) {
-        return Err(invalid(format!("the layer names a file outside of it: {}", path.display())));
+        return Err(invalid(format!("the archive names a file outside of it: {}", path.display())));
     }
     Ok(path.components().filter(|part| matches!(part, Component::Normal(_))).collect())
 }
 
 /// Reads and hashes.
-struct Hashed {
-    plain: Box<dyn Read>,
+pub(super) struct Hashed<R> {
+    plain: R,
     hasher: Hasher,
 }
 
-impl Read for Hashed {
+impl<R> Hashed<R> {
+    pub(super) fn new(plain: R) -> Self {
+        Self { plain, hasher: Hasher::new() }
+    }
+
+    pub(super) fn finish(self) -> Digest {
+        self.hasher.finish()
+    }
+}
+
+impl<R: Read> Read for Hashed<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.plain.read(buffer)?;
         self.hasher.update(&buffer[..count]);
@@ -107,18 +144,46 @@ struct Layer<'a> {
     root: Root,
     lower: &'a [PathBuf],
     is_root: bool,
+    is_volume: bool,
+    /// Whether an entry described the top folder.
+    has_top: bool,
     folders: Vec<Folder>,
     /// The folder of the last entry: the next one is usually there too.
     last: Option<(PathBuf, Found)>,
 }
 
-type LayerEntry<'a> = Entry<'a, &'a mut dyn Read>;
+type LayerEntry<'a, 'r> = Entry<'a, &'r mut dyn Read>;
 
 impl<'a> Layer<'a> {
-    fn open(to: &Path, lower: &'a [PathBuf]) -> io::Result<Self> {
+    fn create(to: &Path, lower: &'a [PathBuf], is_volume: bool) -> io::Result<Self> {
+        fs::create_dir(to)?;
         fs::set_permissions(to, PermissionsExt::from_mode(0o755))?;
         let (root, is_root) = (Root::open(to)?, geteuid().is_root());
-        Ok(Self { root, lower, is_root, folders: Vec::new(), last: None })
+        Ok(Self {
+            root,
+            lower,
+            is_root,
+            is_volume,
+            has_top: false,
+            folders: Vec::new(),
+            last: None,
+        })
+    }
+
+    fn fill(&mut self, plain: &mut dyn Read) -> io::Result<()> {
+        let mut archive = Archive::new(plain);
+        for entry in archive.entries()? {
+            let mut entry = entry?;
+            // It describes the archive, as with the commit in one from Git.
+            if entry.header().entry_type().is_pax_global_extensions() {
+                continue;
+            }
+            let path = inner_path(&entry.path()?)?;
+            self.add(&path, &mut entry).map_err(|error| {
+                io::Error::new(error.kind(), format!("{}: {error}", path.display()))
+            })?;
+        }
+        self.finish_folders()
     }
 
     /// A path to the folder of an entry; the folder is created if no entry named it.
@@ -152,17 +217,25 @@ impl<'a> Layer<'a> {
         self.root.find(path)
     }
 
-    fn add(&mut self, path: &Path, entry: &mut LayerEntry<'_>) -> io::Result<()> {
+    fn add(&mut self, path: &Path, entry: &mut LayerEntry<'_, '_>) -> io::Result<()> {
         let (kind, mode) = (entry.header().entry_type(), entry.header().mode()? & 0o7777);
         // Some builders leave numbers empty, which means 0.
         let time = i64::try_from(entry.header().mtime().unwrap_or(0)).unwrap_or(0);
         let time = TimeSpec::new(time, 0);
         let Some(name) = path.file_name() else {
             self.folders.push(Folder { path: PathBuf::new(), mode, time });
-            return Ok(());
+            self.has_top = true;
+            let top = self.root.find(Path::new(""))?;
+            return if self.is_volume {
+                self.finish_entry(&top.path().join("."), entry, (mode, time))
+            } else {
+                Ok(())
+            };
         };
         let parent = self.parent(path)?;
-        if let Some(removed) = name.to_str().and_then(|name| name.strip_prefix(REMOVED)) {
+        if let Some(removed) =
+            name.to_str().and_then(|name| name.strip_prefix(REMOVED)).filter(|_| !self.is_volume)
+        {
             return match name.to_str() == Some(HIDES_ALL) {
                 // Through `/proc/self/fd`, so links have to be followed.
                 true => xattr::set_deref(&parent, OPAQUE, b"y"),
@@ -205,7 +278,7 @@ impl<'a> Layer<'a> {
             // It has the owner, mode and time of its target.
             EntryType::Link => return self.link(&target(entry)?, &at),
             EntryType::Fifo => mkfifo(&at, Mode::from_bits_truncate(mode))?,
-            EntryType::Char | EntryType::Block if !self.is_root => return Ok(()),
+            EntryType::Char | EntryType::Block if !self.is_root || self.is_volume => return Ok(()),
             EntryType::Char | EntryType::Block => device(&at, entry, mode)?,
             other => return Err(invalid(format!("an entry of unknown type {other:?}"))),
         }
@@ -216,7 +289,7 @@ impl<'a> Layer<'a> {
     fn finish_entry(
         &self,
         at: &Path,
-        entry: &mut LayerEntry<'_>,
+        entry: &mut LayerEntry<'_, '_>,
         (mode, time): (u32, TimeSpec),
     ) -> io::Result<()> {
         let kind = entry.header().entry_type();
@@ -232,13 +305,20 @@ impl<'a> Layer<'a> {
         }
         for extension in entry.pax_extensions()?.into_iter().flatten() {
             let extension = extension?;
-            let name = extension.key().ok().and_then(|key| key.strip_prefix(ATTRIBUTE));
+            let key = extension.key().unwrap_or_default();
+            if key.starts_with("GNU.sparse.") {
+                return Err(invalid("sparse files in the PAX format are not supported"));
+            }
             // Attributes of overlayfs would show other files than the layer has.
             let allowed = |name: &&str| {
                 !name.contains(".overlay.") && (self.is_root || name.starts_with("user."))
             };
-            if let Some(name) = name.filter(allowed) {
-                xattr::set(at, name, extension.value_bytes())?;
+            let Some(name) = key.strip_prefix(ATTRIBUTE).filter(allowed) else { continue };
+            match xattr::set(at, name, extension.value_bytes()) {
+                // Linux has no attributes of macOS, none of users on links and devices, and only its own SELinux labels.
+                Err(error)
+                    if [EOPNOTSUPP, EPERM, EINVAL].map(Some).contains(&error.raw_os_error()) => {}
+                result => result?,
             }
         }
         if !kind.is_dir() {
@@ -281,7 +361,7 @@ impl<'a> Layer<'a> {
     }
 }
 
-fn target(entry: &LayerEntry<'_>) -> io::Result<PathBuf> {
+fn target(entry: &LayerEntry<'_, '_>) -> io::Result<PathBuf> {
     Ok(entry.link_name()?.ok_or_else(|| invalid("a link without a target"))?.into_owned())
 }
 
@@ -294,7 +374,7 @@ fn is_whiteout(found: &fs::Metadata) -> bool {
     found.file_type().is_char_device() && found.rdev() == 0
 }
 
-fn device(at: &Path, entry: &LayerEntry<'_>, mode: u32) -> io::Result<()> {
+fn device(at: &Path, entry: &LayerEntry<'_, '_>, mode: u32) -> io::Result<()> {
     let header = entry.header();
     let number = |number: Option<u32>| u64::from(number.unwrap_or(0));
     let device = makedev(number(header.device_major()?), number(header.device_minor()?));

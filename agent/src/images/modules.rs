@@ -62,3 +62,10 @@ pub(super) fn spec_of<'a>(
     };
     Ok((file, spec))
 }
+
+/// The digest of a file's content.
+pub(super) fn digest_of_file(path: &Path) -> std::io::Result<artifact::Digest> {
+    let mut hashed = super::layer::Hashed::new(std::fs::File::open(path)?);
+    std::io::copy(&mut hashed, &mut std::io::sink())?;
+    Ok(hashed.finish())
+}

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use tokio::time::timeout;
 use tonic::Status;
 
 use self::download::Download;
-use super::modules::{Description, lone_module, spec_of};
+use super::modules::{Description, digest_of_file, lone_module, spec_of};
 use super::prune::prune;
 use super::{HostImages, ImageError};
 use crate::config::Config;
@@ -57,6 +57,8 @@ pub struct StoredImages<D: Disk> {
     kept: usize,
     /// One lock per image, so that two jobs share a download.
     fetching: Mutex<BTreeMap<Digest, Arc<tokio::sync::Mutex<()>>>>,
+    /// Programs whose digest this agent has checked. A power cut may leave zeros in a file of the right size.
+    verified: Mutex<BTreeSet<PathBuf>>,
 }
 
 impl<D: Disk> StoredImages<D> {
@@ -88,6 +90,7 @@ impl<D: Disk> StoredImages<D> {
             idle: Duration::from_millis(config.work.download_idle_ms),
             kept: config.work.images_kept,
             fetching: Mutex::default(),
+            verified: Mutex::default(),
         })
     }
 
@@ -147,6 +150,25 @@ impl<D: Disk> StoredImages<D> {
         let removed = self.disk.remove(&self.manifest_path(image)).await;
         removed.map_err(|fault| disk_error(&fault))?;
         Err(ImageError::transient(format!("image {image} has to be unpacked again")))
+    }
+
+    async fn is_intact(&self, path: &Path, file: &artifact::app_image::File) -> bool {
+        let verified = || self.verified.lock().unwrap_or_else(PoisonError::into_inner);
+        if fs::metadata(path).map_or(0, |found| found.len()) != file.size_bytes {
+            return false;
+        }
+        if verified().contains(path) {
+            return true;
+        }
+        let program = path.to_owned();
+        let is_intact = blocking(move || digest_of_file(&program))
+            .await
+            .is_ok_and(|found| found == file.digest);
+        if is_intact {
+            verified().retain(|other| other.exists());
+            verified().insert(path.to_owned());
+        }
+        is_intact
     }
 
     /// The lock of an image or a layer.
@@ -288,7 +310,7 @@ impl<D: Disk> HostImages for StoredImages<D> {
             let mut modules = Vec::new();
             for module in &manifest.modules {
                 let (file, spec) = spec_of(module, &manifest, &folder)?;
-                if fs::metadata(&spec.path).map_or(0, |found| found.len()) != file.size_bytes {
+                if !self.is_intact(&spec.path, file).await {
                     // Without its description the image counts as missing.
                     let removed = self.disk.remove(&self.manifest_path(image)).await;
                     removed.map_err(|fault| disk_error(&fault))?;
@@ -334,8 +356,8 @@ impl<D: Disk> HostImages for StoredImages<D> {
 }
 
 /// Runs blocking file operations on another thread.
-#[expect(clippy::disallowed_methods, reason = "only real drivers use the images' folder")]
-pub(super) async fn blocking<T: Send + 'static>(
+#[expect(clippy::disallowed_methods, reason = "only real hosts have folders of images and volumes")]
+pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?

@@ -176,7 +176,7 @@ impl<D: Disk> AgentLoop<D> {
         self.refresh_profile();
         if self.orders_received && self.folder_scans.is_empty() {
             let (disk, data) = (self.deps.disk.clone(), self.config.data.clone());
-            self.folder_scans.spawn(data_gc::data_folders(disk, data));
+            self.folder_scans.spawn(data_gc::stateless_folders(disk, data));
         }
         // The images of a running job without a record are unknown, so no image may be removed.
         let strange = self.found.keys().any(|key| self.log.state().job(key).is_none());
@@ -189,26 +189,16 @@ impl<D: Disk> AgentLoop<D> {
         }
     }
 
-    /// Whether a job uses a data folder, or might.
-    fn uses(&self, folder: &DataFolder) -> bool {
-        let DataFolder { key, deployment } = folder;
-        let job = self.log.state().job(key);
-        let order = job.and_then(|job| job.order.as_ref());
-        let ordered = order.and_then(|order| Some((order.assignment, order.deployment?)));
-        match (ordered, deployment) {
-            // The folder belongs to an earlier deployment of the same name. A copy that was started
-            // under another assignment may still use it.
-            (Some((assignment, wanted)), Some(owner)) if *owner != wanted => {
-                self.found.get(key).is_some_and(|found| found.assignment != assignment)
-            }
-            _ => job.is_some() || self.found.contains_key(key) || self.busy.contains_key(key),
-        }
+    /// Whether a job of this name exists. It takes over the folders of earlier deployments.
+    fn uses(&self, DataFolder { key, .. }: &DataFolder) -> bool {
+        self.log.state().job(key).is_some()
+            || self.found.contains_key(key)
+            || self.busy.contains_key(key)
     }
 
-    /// Deletes data that has been unused for `leftovers.data_keep_ms`. See `data_gc`.
+    /// Deletes the data of stateless jobs that has been unused for `leftovers.data_keep_ms`. See `data_gc`.
     pub(super) async fn delete_unused_data(&mut self, folders: BTreeSet<DataFolder>) {
-        while self.removals.try_join_next().is_some() {}
-        if !self.orders_received || !self.removals.is_empty() {
+        if !self.orders_received {
             return;
         }
         let left: BTreeSet<_> = folders.into_iter().filter(|folder| !self.uses(folder)).collect();
@@ -218,13 +208,7 @@ impl<D: Disk> AgentLoop<D> {
             let executor = self.executor.clone();
             let key = folder.key.clone();
             if self.busy.contains_key(&key) {
-                // Another deployment's data under this name is being deleted. The next scan retries
-                // this folder.
-                continue;
-            }
-            if self.log.state().job(&key).is_some() {
-                // The job of that name belongs to another deployment and keeps running meanwhile.
-                self.removals.spawn(async move { executor.remove_data(&folder).await });
+                // Another folder of this job is being deleted. The next scan retries this one.
                 continue;
             }
             // Marked busy, so that a new order for this job waits for the deletion.

@@ -1,12 +1,14 @@
 //! Handles messages from control, and the start and end of sessions.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use api::v1::{self, control_message::Message};
 use model::{PlantedBug, Revision, named_secrets};
 use storage::{Disk, Failpoint};
+use tokio::time::Instant;
 
-use super::{AgentLoop, RunError};
+use super::{AgentLoop, RunError, SLEEP_MS_MAX};
 use crate::agent_state::{OrderSet, Record, SavedJob, StaleOrders};
 use crate::config::Config;
 use crate::control::session::SessionEvent;
@@ -22,6 +24,7 @@ impl<D: Disk> AgentLoop<D> {
                 self.orders_received = false;
                 self.executor.start_validity.session(false);
                 self.data_gc.pause();
+                self.volumes.reset();
                 self.lease.begin_session();
                 self.reporter.reset();
                 self.learn(peers).await;
@@ -31,6 +34,7 @@ impl<D: Disk> AgentLoop<D> {
                 self.orders_received = false;
                 self.executor.start_validity.session(false);
                 self.data_gc.pause();
+                self.volumes.reset();
                 self.reporter.reset();
                 self.logs.clear();
             }
@@ -79,8 +83,23 @@ impl<D: Disk> AgentLoop<D> {
         Ok(())
     }
 
+    /// Sends due reports, after the volumes that control has to know first. Returns when the next ones are due.
+    pub(super) fn send_reports(&mut self) -> Instant {
+        let far = Instant::now() + Duration::from_millis(SLEEP_MS_MAX);
+        let Some(out) = &self.out else { return far };
+        let has_volumes = self.orders_received && self.control_level >= model::LEVEL_VOLUMES;
+        let is_behind = has_volumes && !self.volumes.advance(self.log.state(), out);
+        if is_behind || self.log.state().is_disk_full() {
+            return far;
+        }
+        self.deps.disk.failpoints().reach(Failpoint::AgentBeforeReport);
+        self.reporter.send(self.log.state(), out);
+        self.reporter.due(self.log.state()).unwrap_or(far)
+    }
+
     /// Writes and syncs new orders before the agent acts on them.
-    async fn accept_orders(&mut self, orders: v1::Orders) -> Result<(), RunError> {
+    async fn accept_orders(&mut self, mut orders: v1::Orders) -> Result<(), RunError> {
+        let deletions = std::mem::take(&mut orders.delete_volumes);
         let orders = match order_set_of(orders) {
             Ok(orders) => orders,
             Err(rejection) => {
@@ -99,6 +118,7 @@ impl<D: Disk> AgentLoop<D> {
         let set_refused =
             check.rejected.iter().any(|stale| matches!(stale, StaleOrders::Set { .. }));
         self.orders_received |= orders.full && !set_refused;
+        self.volumes.order(if set_refused { Vec::new() } else { deletions });
         self.executor.start_validity.orders(self.log.state());
         self.executor.start_validity.session(self.orders_received);
         for order in &orders.orders {
@@ -134,9 +154,11 @@ impl<D: Disk> AgentLoop<D> {
         let workloads = ordered.flat_map(|(order, job)| {
             [Some(&order.scheduled.workload), job.last_good.as_ref()].into_iter().flatten()
         });
-        let named = named_secrets(workloads.flat_map(|workload| workload.env.values()));
-        let named: BTreeSet<_> = named.map(|(name, key)| (name.as_str(), key)).collect();
-        self.executor.secrets.retain(&named).await;
+        let named = workloads.flat_map(|workload| {
+            let named = named_secrets(workload.env.values());
+            named.map(|(name, key)| (name.as_str(), key, workload.spec_revision))
+        });
+        self.executor.secrets.retain(&named.collect::<BTreeSet<_>>()).await;
     }
 
     /// Learns what a control node says about the control plane.
@@ -174,7 +196,7 @@ impl<D: Disk> AgentLoop<D> {
 }
 
 fn order_set_of(orders: v1::Orders) -> Result<OrderSet, Box<model::Rejection>> {
-    let v1::Orders { full, revision, orders, removed } = orders;
+    let v1::Orders { full, revision, orders, removed, .. } = orders;
     let orders = orders.into_iter().map(api::convert::session::order_from_proto);
     let mut gone = Vec::with_capacity(removed.len());
     for removed in removed {

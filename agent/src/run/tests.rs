@@ -76,7 +76,7 @@ impl Bench {
     async fn hears(&mut self, revision: u64, orders: &[&Order]) {
         let orders =
             orders.iter().map(|order| api::convert::session::order_to_proto(order)).collect();
-        let heard = v1::Orders { full: true, revision, orders, removed: Vec::new() };
+        let heard = v1::Orders { full: true, revision, orders, ..Default::default() };
         self.core.on_session_event(SessionEvent::Received(Message::Orders(heard))).await.unwrap();
     }
 
@@ -250,7 +250,7 @@ async fn only_data_of_gone_jobs_is_deleted() {
 }
 
 #[tokio::test]
-async fn recreated_deployment_starts_with_empty_data() {
+async fn recreated_deployment_keeps_its_data() {
     let mut bench = Bench::new(|config| config.data_gc.data_keep_ms = 0).await;
     let old = order(OnDisconnect::KeepRunning);
     bench.opens().await;
@@ -281,13 +281,11 @@ async fn recreated_deployment_starts_with_empty_data() {
     assert_eq!(paths.len(), 2, "each has its own");
     bench.hears(21, &[&new]).await;
     bench.core.delete_unused_data(both()).await;
-    assert!(bench.core.removals.is_empty(), "the old one still runs on its data");
     bench.settle().await;
     assert_eq!(data_dirs(&bench), [folder(&new).path(bench.folder.path())]);
     bench.core.delete_unused_data(both()).await;
-    while bench.core.removals.join_next().await.is_some() {}
-    assert_eq!(bench.host.data_removed(), [folder(&old).path(bench.folder.path())]);
     bench.settle().await;
+    assert!(bench.host.data_removed().is_empty(), "the driver hands the old folder over");
     assert_eq!(bench.host.running().len(), 1, "the job of the new one goes on");
 
     // A restarted agent still knows the deployment that owns the data.

@@ -105,6 +105,7 @@ pub(crate) async fn container_gets_its_secrets() {
         name: name.into(),
         value: value.into(),
         file,
+        path: String::new(),
     };
     let secrets = [secret("PASSWORD", "marker-1", false), secret("KEY", "marker-2", true)];
     let spec = job(&fixture, &["say", "PASSWORD", "@KEY"], json!({"User": "33"}));
@@ -138,6 +139,7 @@ pub(crate) async fn container_gets_its_volumes() {
         path: path.into(),
         host_path: host_path.into(),
         read_only,
+        name: None.into(),
     };
     let shared = shared.display().to_string();
     spec.process.volumes.0 = vec![volume("/data", &shared, true), volume("/kept/here", "", false)];

@@ -299,6 +299,7 @@ pub(crate) async fn job_gets_its_secrets_and_no_file_has_them() {
         name: name.into(),
         value: value.into(),
         file,
+        path: String::new(),
     };
     let secrets =
         [secret("PASSWORD", "marker-1", false), secret("KEY", "marker-2\nand more", true)];

@@ -95,6 +95,9 @@ impl GuardedFixture {
             probes: model::Probes::default(),
             process: model::Process::default(),
             has_secrets: false,
+            secret_files: Vec::new(),
+            workload_id: String::new(),
+            stateless: false,
         }
     }
 
@@ -124,7 +127,8 @@ impl GuardedFixture {
         words: &[&str],
         terminal: Option<Winsize>,
     ) -> (String, Option<i32>) {
-        let words: Vec<String> = words.iter().map(|word| (*word).to_owned()).collect();
+        let command = words.iter().map(|word| (*word).to_owned()).collect();
+        let words = agent::driver::CommandSpec { command, user: String::new() };
         let mut command = must(self.driver.exec(job, &words, terminal).await, "exec");
         drop(command.input);
         let mut said = Vec::new();

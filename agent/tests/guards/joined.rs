@@ -52,7 +52,8 @@ pub(crate) async fn command_runs_in_a_job_as_its_program_does() {
     assert!(said.starts_with("/dev/pts/") && said.ends_with(" 40x120\r\n"), "{said}");
     // It ends with its operator, and with its job.
     let mark = format!("mark-{}", state.guard_pid);
-    let words = [own, "job".into(), "member".into(), mark.clone()];
+    let command = vec![own, "job".into(), "member".into(), mark.clone()];
+    let words = agent::driver::CommandSpec { command, user: String::new() };
     let command = must(fixture.driver.exec(&job, &words, None).await, "exec");
     wait("the command", || !marked(&mark).is_empty()).await;
     drop(command);

@@ -15,6 +15,13 @@ pub fn delete(kind: v1::Kind, request: &v1::DeleteRequest) -> Read<Command> {
         return Err(resource::other_kind("resource", kind));
     }
     let force = request.force;
+    if request.volumes {
+        let Key::Deployment(tenant, deployment) = key else {
+            return Err(bad_field("volumes", "only a deployment has volumes", "omit volumes"));
+        };
+        let command = model::VolumeCommand::DeleteWithDeployment { tenant, deployment, force };
+        return Ok(Command::Volume(Box::new(command)));
+    }
     let command = match key {
         Key::Tenant(tenant) => Command::DeleteTenant { tenant },
         Key::Host(tenant, host) => return Ok(Command::DeleteHost { tenant, host, force }),
@@ -38,6 +45,7 @@ pub fn delete(kind: v1::Kind, request: &v1::DeleteRequest) -> Read<Command> {
         | Key::Request(_)
         | Key::RemovedNode(_)
         | Key::Frozen(..)
+        | Key::Volume(_)
         | Key::Content(..)
         | Key::Release(_)
         | Key::Run(_) => {

@@ -208,6 +208,7 @@ pub(crate) fn spec_to_proto(spec: &DeploymentSpec) -> v1::DeploymentSpec {
         on_clusters: rollout::on_clusters_to_proto(&spec.on_clusters),
         stopped: *spec.stopped,
         restarts: *spec.restarts,
+        restarts_of: spec.restarts_of.0.clone(),
     }
 }
 
@@ -227,6 +228,7 @@ fn read_spec(spec: v1::DeploymentSpec) -> Read<DeploymentSpec> {
         on_clusters: rollout::on_clusters_from_proto(spec.on_clusters)?.into(),
         stopped: spec.stopped.into(),
         restarts: spec.restarts.into(),
+        restarts_of: spec.restarts_of.into(),
     })
 }
 

@@ -42,6 +42,7 @@ pub fn to_proto(tenant: &Name, host: &Host) -> v1::Host {
         addresses: host.agent.addresses.clone(),
         ports: range_to_proto(&host.agent),
         paths: host.agent.paths.0.clone(),
+        privileges: privileges_to_proto(&host.agent.privileges),
     }
 }
 
@@ -76,7 +77,14 @@ pub fn from_proto(host: v1::Host) -> Read<(Name, Host)> {
         fenced: host.fenced,
         facts: Box::new(facts_from_proto(host.facts)?),
         status: meta::status_from_proto(host.status)?,
-        agent: offer(host.agent_feature_level, (host.addresses, host.paths), host.ports)?.into(),
+        agent: offer(
+            host.agent_feature_level,
+            host.addresses,
+            host.paths,
+            host.ports,
+            host.privileges,
+        )?
+        .into(),
         draining: host.draining.into(),
     };
     Ok((tenant, host))
@@ -93,6 +101,7 @@ pub fn profile_to_proto(profile: &HostProfile) -> v1::HostProfile {
         addresses: profile.agent.addresses.clone(),
         ports: range_to_proto(&profile.agent),
         paths: profile.agent.paths.0.clone(),
+        privileges: privileges_to_proto(&profile.agent.privileges),
     }
 }
 
@@ -102,17 +111,35 @@ fn range_to_proto(agent: &AgentOffer) -> Option<v1::PortRange> {
     (port_from > 0 || port_to > 0).then_some(range)
 }
 
+fn privileges_to_proto(privileges: &model::Privileges) -> Option<v1::Privileges> {
+    (*privileges != model::Privileges::default()).then(|| v1::Privileges {
+        capabilities: privileges.capabilities.iter().cloned().collect(),
+        groups: privileges.groups.iter().cloned().collect(),
+        privileged: privileges.privileged,
+    })
+}
+
 fn offer(
     feature_level: u32,
-    (addresses, paths): (Vec<String>, Vec<String>),
+    addresses: Vec<String>,
+    paths: Vec<String>,
     ports: Option<v1::PortRange>,
+    privileges: Option<v1::Privileges>,
 ) -> Read<AgentOffer> {
+    let v1::Privileges { capabilities, groups, privileged } = privileges.unwrap_or_default();
+    let (capabilities, groups) = (capabilities.into_iter().collect(), groups.into_iter().collect());
+    let privileges = model::Privileges { capabilities, groups, privileged }.into();
     let v1::PortRange { from, to } = ports.unwrap_or_default();
     let port = |number: u32| u16::try_from(number).ok();
     match (port(from), port(to)) {
-        (Some(port_from), Some(port_to)) if port_from <= port_to => {
-            Ok(AgentOffer { feature_level, addresses, port_from, port_to, paths: paths.into() })
-        }
+        (Some(port_from), Some(port_to)) if port_from <= port_to => Ok(AgentOffer {
+            feature_level,
+            addresses,
+            port_from,
+            port_to,
+            paths: paths.into(),
+            privileges,
+        }),
         _ => {
             let message = format!("{from} to {to} is not a valid port range");
             Err(bad_field("ports", message, "use two numbers from 1 to 65535, the lower one first"))
@@ -133,8 +160,14 @@ pub fn profile_from_proto(profile: v1::HostProfile) -> Read<HostProfile> {
         capacity: resources_from_proto("capacity", profile.capacity)?,
         drivers: drivers_from_proto(&known)?,
         fenced: profile.fenced,
-        agent: offer(profile.feature_level, (profile.addresses, profile.paths), profile.ports)?
-            .into(),
+        agent: offer(
+            profile.feature_level,
+            profile.addresses,
+            profile.paths,
+            profile.ports,
+            profile.privileges,
+        )?
+        .into(),
     })
 }
 

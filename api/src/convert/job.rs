@@ -9,8 +9,8 @@ use super::{
 };
 use crate::{reason::bad_field, resource, v1};
 use model::{
-    Assignment, Current, ExecRecord, Job, JobError, JobKey, Key, Name, Phase, Placement,
-    ReportNumber, Revision, Scheduled, Slot, Trouble, Workload,
+    Assignment, Current, ExecRecord, HeldUpdate, Job, JobError, JobKey, Key, Name, Phase,
+    Placement, ReportNumber, Revision, Scheduled, Slot, Trouble, Workload,
 };
 use std::sync::Arc;
 
@@ -42,6 +42,11 @@ pub fn to_proto(key: &JobKey, job: &Job) -> v1::Job {
             command: it.command.clone(),
         }),
         phase: 0,
+        held: job.held.as_deref().map(|held| v1::HeldUpdate {
+            spec_revision: held.spec_revision.0,
+            text: held.text.clone(),
+        }),
+        volumes_left_on: Vec::new(),
     };
     message.set_phase(phase_of(&message));
     message
@@ -96,8 +101,13 @@ pub fn from_proto(job: v1::Job) -> Read<(JobKey, Job)> {
         progress_since: field::read_time("progress_since", job.progress_since)?,
         data_on: field::optional_name("data_on", job.data_on.as_deref())?,
         last_exec: job.last_exec.map(|it| exec_record(it).within("last_exec")).transpose()?.into(),
+        held: job.held.map(held).into(),
     };
     Ok((key, job))
+}
+
+fn held(held: v1::HeldUpdate) -> Box<HeldUpdate> {
+    Box::new(HeldUpdate { spec_revision: Revision(held.spec_revision), text: held.text })
 }
 
 fn exec_record(record: v1::ExecRecord) -> Read<Box<ExecRecord>> {

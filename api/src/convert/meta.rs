@@ -91,6 +91,7 @@ fn own_name(key: &Key) -> Option<String> {
         | Key::Request(_)
         | Key::RemovedNode(_)
         | Key::Frozen(..)
+        | Key::Volume(_)
         | Key::Content(..)
         | Key::Release(_)
         | Key::Run(_) => return None,

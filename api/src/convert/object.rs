@@ -60,6 +60,7 @@ fn registry_to_proto(registry: &Registry) -> v1::RegistrySpec {
         r#type: kind.into(),
         credentials: registry.credentials.as_ref().map(Name::to_string),
         mirror: registry.mirror.to_string(),
+        ca: registry.ca.0.clone(),
     }
 }
 
@@ -71,7 +72,13 @@ fn registry_from_proto(registry: v1::RegistrySpec) -> Read<Registry> {
         Err(_unknown) => return field::unknown_word("type", "image, helm, object"),
     };
     let credentials = field::optional_name("credentials", registry.credentials.as_deref())?;
-    Ok(Registry { address: registry.address, kind, credentials, mirror: registry.mirror.into() })
+    Ok(Registry {
+        address: registry.address,
+        kind,
+        credentials,
+        mirror: registry.mirror.into(),
+        ca: registry.ca.into(),
+    })
 }
 
 /// The message of a tenant's resource.
@@ -86,7 +93,9 @@ pub(crate) fn from_proto(object: v1::Object) -> Read<(Key, Object)> {
     let (key, meta) = meta::from_proto(object.meta)?;
     let spec = spec_from_proto(object.spec).within("spec")?;
     match &key {
-        Key::Object(_, kind, _) if *kind == spec.kind() => Ok((key, Object { meta, spec })),
+        Key::Object(_, kind, _) if *kind == spec.kind() => {
+            Ok((key, Object { meta, spec, previous: Default::default() }))
+        }
         _ => Err(resource::other_kind("meta.resource", v1::Kind::Object)),
     }
 }

@@ -164,10 +164,11 @@ pub(crate) fn policy_from_proto(field: &str, policy: i32) -> Read<OnDisconnect> 
 pub(crate) fn env_to_proto(env: &BTreeMap<String, Value>) -> BTreeMap<String, v1::Value> {
     let value = |value: &Value| match value {
         Value::Literal(text) => v1::value::Value::Literal(text.clone()),
-        Value::SecretRef { name, key, file } => v1::value::Value::SecretRef(v1::SecretRef {
+        Value::SecretRef { name, key, file, path } => v1::value::Value::SecretRef(v1::SecretRef {
             name: name.to_string(),
             key: key.clone(),
             file: **file,
+            path: path.0.clone(),
         }),
     };
     env.iter().map(|(key, found)| (key.clone(), v1::Value { value: Some(value(found)) })).collect()
@@ -180,6 +181,7 @@ pub(crate) fn env_from_proto(env: BTreeMap<String, v1::Value>) -> Read<BTreeMap<
             name: field::name("name", &secret.name).within("secret_ref")?,
             key: secret.key,
             file: secret.file.into(),
+            path: secret.path.into(),
         }),
     };
     let item = |(key, value): (String, v1::Value)| {

@@ -129,6 +129,11 @@ fn offer() -> impl Strategy<Value = AgentOffer> {
             addresses,
             port_from: one.min(two),
             port_to: one.max(two),
+            privileges: model::Added(model::Privileges {
+                capabilities: paths.iter().map(|it| model::capability_name(it)).collect(),
+                groups: paths.iter().cloned().collect(),
+                privileged: one > two,
+            }),
             paths: paths.into(),
         },
     )
@@ -155,14 +160,34 @@ fn process() -> BoxedStrategy<Process> {
     let words = || vec("[a-z]{0,3}", 0..3);
     let texts =
         ("[a-z]{0,3}", "[a-z/]{0,3}", "[A-Z]{0,3}", btree_map("[a-z/]{1,3}", "[a-z]{0,3}", 0..3));
-    let volume = ("[a-z/]{1,3}", "[a-z/]{0,3}", any::<bool>())
-        .prop_map(|(path, host_path, read_only)| Volume { path, host_path, read_only });
+    let volume = ("[a-z/]{1,3}", "[a-z/]{0,3}", any::<bool>(), proptest::option::of(name()))
+        .prop_map(|(path, host_path, read_only, name)| Volume {
+            path,
+            host_path,
+            read_only,
+            name: name.into(),
+        });
     let more = (vec(volume, 0..3), words(), vec(name(), 0..3), any::<bool>(), "[a-z]{0,3}");
     (words(), words(), texts, more)
         .prop_map(|(command, args, texts, more)| {
             let (user, working_dir, stop_signal, files) = texts;
             let (volumes, devices, after, correct_drift, namespace) = more;
+            let container = model::ContainerOptions {
+                without_init: !correct_drift,
+                cap_add: devices.iter().map(|it| model::capability_name(it)).collect(),
+                groups: args.iter().cloned().collect(),
+                privileged: user.is_empty(),
+                tmpfs: command.iter().map(|it| (it.clone(), it.len() as u64)).collect(),
+                shm_size_bytes: namespace.len() as u64,
+                read_only_root: working_dir.is_empty(),
+            };
+            let options =
+                model::FileOptions { executable: correct_drift, template: !correct_drift };
             Process {
+                container: container.into(),
+                file_options: model::Added(
+                    files.keys().map(|path| (path.clone(), options)).collect(),
+                ),
                 command,
                 args,
                 user,
@@ -290,8 +315,8 @@ fn value() -> impl Strategy<Value = Value> {
     prop_oneof![
         text().prop_map(Value::Literal),
         (name(), text(), any::<bool>()).prop_map(|(name, key, file)| {
-            let file = file.into();
-            Value::SecretRef { name, key, file }
+            let path = model::Added(if file { key.clone() } else { String::new() });
+            Value::SecretRef { name, key, file: file.into(), path }
         }),
     ]
 }
@@ -358,6 +383,7 @@ fn deployment_spec() -> impl Strategy<Value = DeploymentSpec> {
             on_clusters: more.0.into(),
             stopped: more.1.into(),
             restarts: more.2.into(),
+            restarts_of: Default::default(),
         },
     )
 }
@@ -565,6 +591,7 @@ fn job() -> BoxedStrategy<Job> {
                 command: "sh".into(),
             };
             Job {
+                held: Default::default(),
                 uid,
                 revision,
                 created_at,

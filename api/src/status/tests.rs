@@ -74,8 +74,13 @@ fn only_an_unknown_outcome_may_have_been_done() {
     reasons.extend(of_members.map(str::to_owned));
     // These are rejections, like FIELD.
     reasons.extend(
-        [reason::IMAGE_FETCHING, reason::INVALID_MANIFEST, reason::INVALID_OPTION]
-            .map(str::to_owned),
+        [
+            reason::IMAGE_FETCHING,
+            reason::INVALID_MANIFEST,
+            reason::INVALID_OPTION,
+            reason::VOLUME_FAILED,
+        ]
+        .map(str::to_owned),
     );
     reasons.sort();
     let mut all: Vec<&str> = reason::REASONS.to_vec();

@@ -4,11 +4,14 @@
 //! stopped its jobs. So manifests are deleted from last to first, and a resource in use waits for
 //! those deleted before it.
 
+mod data;
+
 use crate::{
     client::request_id,
     command::{
         Session,
         status::{DeploymentProgress, POLL_INTERVAL},
+        volume,
     },
     failure::{Failure, exit},
     manifest_files::ManifestFiles,
@@ -17,7 +20,10 @@ use crate::{
 };
 use api::v1;
 use serde_json::{Value, json};
-use std::path::{Path, PathBuf};
+use std::{
+    path::{Path, PathBuf},
+    str::FromStr,
+};
 use tokio::time::Instant;
 
 /// Flags of `muster delete`.
@@ -25,18 +31,20 @@ use tokio::time::Instant;
 #[command(after_help = "Examples:\n  \
     muster delete deployment shop\n  \
     muster delete deployment shop --force\n  \
+    muster delete deployment shop --volumes --yes\n  \
+    muster delete volume shop/north/data --host edge-1 --yes\n  \
     muster delete -f shop.yaml\n  \
     muster delete -f shop.yaml --timeout 300\n\
     \n\
     With -f the last manifest is deleted first. A resource that is still in use\n\
     waits until its users are gone, for at most --timeout seconds. Resources that do\n\
-    not exist are skipped.\n\
+    not exist are skipped. Volumes outlive their deployment unless --volumes is given.\n\
     \n\
     Exit codes: 0 deleted, 1 rejected, 3 a resource was still in use at the timeout")]
 pub struct Arguments {
     /// Kind of the resource, such as deployment
     #[arg(required_unless_present = "file", requires = "name")]
-    kind: Option<ResourceKind>,
+    kind: Option<Subject>,
     /// Name of the resource
     name: Option<String>,
     /// Delete the resources of these manifests, the last one first
@@ -45,6 +53,32 @@ pub struct Arguments {
     /// Do not wait for hosts that are out of contact
     #[arg(long)]
     force: bool,
+    /// Delete the volumes of a deployment too
+    #[arg(long, conflicts_with = "file")]
+    volumes: bool,
+    /// Host of a volume's copy, if several have one
+    #[arg(long, conflicts_with_all = ["file", "volumes", "force"])]
+    host: Option<String>,
+}
+
+/// Things that can be deleted.
+#[derive(Clone, Copy, Debug)]
+enum Subject {
+    Volume,
+    Resource(ResourceKind),
+}
+
+impl FromStr for Subject {
+    type Err = String;
+
+    fn from_str(word: &str) -> Result<Self, String> {
+        match word {
+            "volume" | "volumes" | "vol" => Ok(Self::Volume),
+            word => {
+                word.parse().map(Self::Resource).map_err(|error: String| format!("{error}, volume"))
+            }
+        }
+    }
 }
 
 pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), Failure> {
@@ -52,7 +86,22 @@ pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), 
         return documents(session, file, arguments.force).await;
     }
     let (Some(kind), Some(name)) = (arguments.kind, &arguments.name) else { return Ok(()) };
-    remove(session, kind, name, arguments.force).await
+    match (kind, &arguments.host, arguments.volumes) {
+        (Subject::Volume, host, false) => volume::delete(session, name, host.clone()).await,
+        (Subject::Resource(ResourceKind::Deployment), None, true) => {
+            data::with_volumes(session, name, arguments.force).await
+        }
+        (Subject::Resource(kind), None, false) => {
+            remove(session, kind, name, arguments.force).await
+        }
+        (_, Some(_), _) => {
+            Err(Failure::usage("--host applies to volumes".into(), "omit --host").at("host"))
+        }
+        (_, None, true) => {
+            Err(Failure::usage("--volumes applies to deployments".into(), "omit --volumes")
+                .at("volumes"))
+        }
+    }
 }
 
 /// The kind and the resource name of a resource.
@@ -182,8 +231,11 @@ pub(super) async fn remove_resource(
     resource: &str,
     force: bool,
 ) -> Result<(), Failure> {
+    let volumes = data::before(session, kind, resource).await?;
     let outcome = ask(session, kind, resource, force).await?;
-    session.print_changed(&outcome, "deletion requested")
+    session.print_changed(&outcome, "deletion requested")?;
+    data::after(session, kind, resource, &volumes);
+    Ok(())
 }
 
 async fn ask(
@@ -197,7 +249,13 @@ async fn ask(
             session
                 .change(async |validate_only| {
                     let (resource, request_id) = (resource.to_owned(), request_id()?);
-                    let request = v1::DeleteRequest { resource, force, validate_only, request_id };
+                    let request = v1::DeleteRequest {
+                        resource,
+                        force,
+                        validate_only,
+                        request_id,
+                        volumes: false,
+                    };
                     let call = session.client.change(|channel| {
                         let request = request.clone();
                         async move { v1::$module::$client::new(channel).$method(request).await }

@@ -1,5 +1,6 @@
 //! `muster deploy`: deploys an image or a package version to clusters in one step.
 
+mod container;
 mod settings;
 
 use crate::{
@@ -19,7 +20,8 @@ use std::{collections::BTreeMap, path::Path, process::ExitCode, time::Duration};
     muster deploy web:1.0 --cluster north                 an image that was pushed to the registry\n  \
     muster deploy ./ticker/image --name ticker --cluster north\n  \
     muster deploy sha256:0123... --name ticker --selector color=blue --partitions 8 --wait\n  \
-    muster deploy web:1.0 --port 8080 --volume /data --cluster north -- --verbose\n  \
+    muster deploy web:1.0 --port 8080 --volume data:/data --cluster north -- --verbose\n  \
+    muster deploy web:1.0 --cluster north --readiness-probe http:8080/health,period=5s\n  \
     muster deploy api:1.1 --name shop --app api           one of several applications\n  \
     muster deploy ./chart --selector shop=yes --values shop.yaml     a Helm chart on this machine\n  \
     muster deploy ./resources --name shop --cluster north           Kubernetes resources\n  \
@@ -53,6 +55,9 @@ pub struct Arguments {
     /// Environment variable with a value of a secret; repeat for more
     #[arg(long, value_name = "K=SECRET/KEY", value_parser = parse::env_secret)]
     env_secret: Vec<(String, (String, String))>,
+    /// File with a value of a secret; K names the file, by default /run/secrets/K; repeat for more
+    #[arg(long, value_name = "K=SECRET/KEY[:PATH]", value_parser = parse::env_secret)]
+    secret_file: Vec<(String, (String, String))>,
     /// Policy for lost contact, for images: keep_running, stop or replace
     #[arg(long, value_name = "POLICY")]
     on_disconnect: Option<String>,
@@ -67,16 +72,24 @@ pub struct Arguments {
     max_unavailable: Option<u32>,
     #[command(flatten, next_help_heading = "Program of an image")]
     settings: SettingsFlags,
+    #[command(flatten, next_help_heading = "Probes and containers")]
+    container: container::ContainerFlags,
     /// Remove a field: env.NAME, cpu, memory, max-unavailable, label.KEY or a flag for the program, such as volume;
     /// repeat for more
-    #[arg(long, value_name = "FIELD")]
+    #[arg(long, value_name = "FIELD", help_heading = "Options")]
     unset: Vec<String>,
     /// Reject the change if the deployment, its package or its clusters changed after this revision
-    #[arg(long, value_name = "REVISION", default_value_t = 0, hide_default_value = true)]
+    #[arg(
+        long,
+        value_name = "REVISION",
+        default_value_t = 0,
+        hide_default_value = true,
+        help_heading = "Options"
+    )]
     at_revision: u64,
     /// Wait until the deployment runs, at most this long [default: 10m]
     #[arg(long, value_name = "DURATION", value_parser = parse::span, num_args = 0..=1,
-        default_missing_value = "10m", require_equals = true)]
+        default_missing_value = "10m", require_equals = true, help_heading = "Options")]
     wait: Option<Duration>,
 }
 
@@ -98,9 +111,21 @@ impl Arguments {
         };
         let literals = self.env.iter().cloned().map(|(name, text)| (name, Value::Literal(text)));
         let secrets = self.env_secret.iter().cloned().map(|(variable, (name, key))| {
-            (variable, Value::SecretRef(v1::SecretRef { name, key, file: false }))
+            (variable, Value::SecretRef(v1::SecretRef { name, key, ..Default::default() }))
         });
-        let mut settings = self.settings.to_proto()?;
+        let files = self.secret_file.iter().cloned().map(|(variable, (name, rest))| {
+            let (key, path) = rest.split_once(':').unwrap_or((&rest, ""));
+            (
+                variable,
+                Value::SecretRef(v1::SecretRef {
+                    name,
+                    key: key.to_owned(),
+                    file: true,
+                    path: path.to_owned(),
+                }),
+            )
+        });
+        let mut settings = self.container.add_to(self.settings.to_proto()?);
         if let Some(policy) = &self.on_disconnect {
             settings.set_on_disconnect(manifest::on_disconnect(policy).map_err(|remedy| {
                 let message = format!("--on-disconnect {policy} is not a policy for lost contact");
@@ -118,6 +143,7 @@ impl Arguments {
             partitions: self.partitions,
             env: literals
                 .chain(secrets)
+                .chain(files)
                 .map(|(name, value)| (name, v1::Value { value: Some(value) }))
                 .collect(),
             cpu_millis: self.cpu,

@@ -28,7 +28,7 @@ const PARTS_AHEAD: usize = 4;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
     muster exec shop -- sh                                a shell in the first running job of a deployment\n  \
-    muster exec shop/north/db/0 -- psql -U postgres\n  \
+    muster exec shop/north/db/0 --user postgres -- psql\n  \
     muster exec shop/north/db/0 --host edge-3 -- cat /etc/hostname\n  \
     muster exec shop/north/db/0 -- pg_dump shop > shop.sql\n\
     \n\
@@ -40,6 +40,9 @@ pub struct Arguments {
     /// Host of the copy
     #[arg(long)]
     host: Option<String>,
+    /// User in a container, as USER or USER:GROUP [default: that of its program]
+    #[arg(short, long)]
+    user: Option<String>,
     /// Command with its arguments, after --
     #[arg(last = true, required = true)]
     command: Vec<String>,
@@ -56,6 +59,7 @@ pub(super) async fn run(session: &Session, arguments: Arguments) -> Result<ExitC
         job: Some(selection.key(&copy)),
         host: copy.host.clone(),
         command: arguments.command,
+        user: arguments.user.unwrap_or_default(),
         terminal: size().filter(|_| has_terminal),
         ..v1::ExecInput::default()
     };

@@ -8,7 +8,7 @@ mod related;
 pub(super) use describe::{Arguments as DescribeArguments, details, run as describe};
 
 use crate::{
-    command::{Session, rollout, watch},
+    command::{Session, image, rollout, volume, watch},
     failure::Failure,
     parse,
     resource_kind::{ListFilter, ReadConsistency, ResourceKind},
@@ -24,13 +24,14 @@ use std::{str::FromStr, time::Duration};
     muster get jobs --deployment shop -o wide\n  \
     muster get hosts --cluster north\n  \
     muster get deployment shop -o yaml\n  \
+    muster get volumes\n  \
     muster get jobs -w\n  \
     muster get events --since 1h\n  \
     muster get endpoints --deployment shop\n  \
     muster get events --host till-17 -w\n  \
     muster get hosts --stale")]
 pub struct Arguments {
-    /// Kind, such as host, deployment or job, or event or endpoint; an unknown one lists all
+    /// Kind, such as host, deployment, job or volume, or event or endpoint; an unknown one lists all
     kind: Subject,
     /// Name of one resource; without it all are listed
     name: Option<String>,
@@ -62,6 +63,7 @@ enum Subject {
     Events,
     /// Ports of jobs.
     Endpoints,
+    Volumes,
     Resources(ResourceKind),
 }
 
@@ -72,9 +74,10 @@ impl FromStr for Subject {
         match word {
             "event" | "events" | "ev" => Ok(Self::Events),
             "endpoint" | "endpoints" | "ep" => Ok(Self::Endpoints),
+            "volume" | "volumes" | "vol" => Ok(Self::Volumes),
             word => {
                 let kind = word.parse().map(Self::Resources);
-                kind.map_err(|error: String| format!("{error}, event, endpoint"))
+                kind.map_err(|error: String| format!("{error}, volume, event, endpoint"))
             }
         }
     }
@@ -107,13 +110,36 @@ pub(super) async fn run(session: &Session, arguments: Arguments) -> Result<(), F
             let jobs = rows(session, ResourceKind::Job, filter).await?;
             return rollout::endpoints(session, &jobs).await;
         }
+        (Subject::Volumes, name) => {
+            if arguments.watch || arguments.since.is_some() || !selector.is_empty() {
+                let message = "volumes have no labels, and are not watched".into();
+                return Err(Failure::usage(message, "use --deployment, --cluster or --host"));
+            }
+            let filter =
+                ListFilter { consistency, deployment, cluster, host, ..ListFilter::default() };
+            return volume::print(session, filter, name.as_deref()).await;
+        }
         (Subject::Resources(kind), _) => kind,
     };
     if arguments.since.is_some() {
         let message = format!("--since applies to events, not {}", kind.plural());
         return Err(Failure::usage(message, "use it with `muster get events`").at("since"));
     }
-    if arguments.watch && kind.has_tenant() && !consistency.stale {
+    let filter =
+        ListFilter { consistency, tenant: String::new(), selector, deployment, cluster, host };
+    resources(session, (kind, name), filter, arguments.watch.then_some(request)).await
+}
+
+/// Prints one resource or a list, and then the changes of `watched`.
+async fn resources(
+    session: &Session,
+    (kind, name): (ResourceKind, Option<String>),
+    filter: ListFilter,
+    watched: Option<v1::WatchRequest>,
+) -> Result<(), Failure> {
+    let (is_watched, mut request, consistency) =
+        (watched.is_some(), watched.unwrap_or_default(), filter.consistency);
+    if is_watched && kind.has_tenant() && !consistency.stale {
         // Changes during the list follow it.
         let tenant = session.client.tenant().await?;
         request.from_revision = Some(watch::present(session, &tenant).await?);
@@ -126,11 +152,9 @@ pub(super) async fn run(session: &Session, arguments: Arguments) -> Result<(), F
             request.resources = found.map(str::to_owned).into_iter().collect();
         }
         None => {
-            let tenant = String::new();
-            let filter = ListFilter { consistency, tenant, selector, deployment, cluster, host };
             let is_related = kind != ResourceKind::Job && related::has_filter(&filter);
             let rows = rows(session, kind, filter).await?;
-            session.printer.list(kind, &rows)?;
+            print_list(session, kind, &rows).await?;
             if is_related {
                 let names = rows.iter().filter_map(|row| row["meta"]["resource"].as_str());
                 request.resources = names.map(str::to_owned).collect();
@@ -141,7 +165,7 @@ pub(super) async fn run(session: &Session, arguments: Arguments) -> Result<(), F
             }
         }
     }
-    if arguments.watch {
+    if is_watched {
         watch::follow(session, &[kind], request).await?;
     }
     Ok(())
@@ -152,11 +176,18 @@ pub(super) async fn list(
     kind: ResourceKind,
     filter: ListFilter,
 ) -> Result<(), Failure> {
-    session.printer.list(kind, &rows(session, kind, filter).await?)
+    print_list(session, kind, &rows(session, kind, filter).await?).await
+}
+
+async fn print_list(session: &Session, kind: ResourceKind, rows: &[Value]) -> Result<(), Failure> {
+    match kind {
+        ResourceKind::Image => image::print_list(session, rows).await,
+        _ => session.printer.list(kind, rows),
+    }
 }
 
 /// Reads the resources that pass a filter. If there are none, the filter must be right.
-async fn rows(
+pub(super) async fn rows(
     session: &Session,
     kind: ResourceKind,
     mut filter: ListFilter,

@@ -23,9 +23,11 @@ use std::{
 };
 
 mod init;
+mod list;
 mod resolve;
 
 pub(super) use init::run as init;
+pub(super) use list::print_list;
 pub(crate) use resolve::{is_name, local, resolve};
 
 /// Verbs of `muster image`.

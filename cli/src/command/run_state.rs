@@ -2,35 +2,49 @@
 
 use crate::{
     client::request_id,
-    command::{Session, apply, patch::Patch},
-    failure::Failure,
-    resource_kind::ResourceKind,
+    command::{Session, apply, get, patch::Patch, status},
+    failure::{Failure, exit},
+    parse,
+    resource_kind::{ListFilter, ResourceKind},
 };
 use api::v1::{self, deployments_client::DeploymentsClient};
 use serde_json::json;
+use std::{process::ExitCode, time::Duration};
+use tokio::time::Instant;
 
 /// The deployment of `muster restart`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-    muster restart shop\n\
+    muster restart shop\n  \
+    muster restart shop --cluster north --app web\n\
     \n\
     The jobs restart as in an update: one cluster first, and within the limits of\n\
     the deployment.")]
 pub struct RestartArguments {
     /// Name of the deployment
     name: String,
+    /// Restart only the jobs in this cluster
+    #[arg(long)]
+    cluster: Option<String>,
+    /// Restart only the jobs of this application
+    #[arg(long, value_name = "NAME")]
+    app: Option<String>,
 }
 
 /// The deployment of `muster stop` and `muster start`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-    muster stop shop\n  \
+    muster stop shop --wait\n  \
     muster start shop\n\
     \n\
     Stopped jobs keep their hosts and data.")]
 pub struct StopArguments {
     /// Name of the deployment
     name: String,
+    /// Wait until all jobs have stopped, or run, at most this long [default: 10m]
+    #[arg(long, value_name = "DURATION", value_parser = parse::span, num_args = 0..=1,
+        default_missing_value = "10m", require_equals = true)]
+    wait: Option<Duration>,
 }
 
 /// Flags of `muster scale`.
@@ -69,18 +83,63 @@ pub(super) async fn restart(
     arguments: &RestartArguments,
 ) -> Result<(), Failure> {
     let patch = Patch::new(ResourceKind::Deployment, &arguments.name);
-    patch.set("restarts", Some(json!({ "$increment": 1 }))).update(session).await
+    let once_more = json!({ "$increment": 1 });
+    let RestartArguments { cluster, app, name } = arguments;
+    if cluster.is_none() && app.is_none() {
+        return patch.set("restarts", Some(once_more)).update(session).await;
+    }
+    let deployment = Some(name.trim_start_matches("deployment/").to_owned());
+    let filter = ListFilter { deployment, cluster: cluster.clone(), ..ListFilter::default() };
+    let jobs = get::rows(session, ResourceKind::Job, filter).await?;
+    if !jobs.iter().any(|job| app.as_ref().is_none_or(|app| job["key"]["application"] == *app)) {
+        let remedy =
+            format!("see its clusters and applications with `muster get jobs --deployment {name}`");
+        return Err(Failure::usage(format!("{name} has no such jobs"), &remedy));
+    }
+    let part = format!("{}/{}", cluster.as_deref().unwrap_or("*"), app.as_deref().unwrap_or("*"));
+    patch.set("restartsOf", Some(json!({ part: once_more }))).update(session).await
 }
 
 pub(super) async fn stop(
     session: &Session,
     arguments: &StopArguments,
     stopped: bool,
-) -> Result<(), Failure> {
+) -> Result<ExitCode, Failure> {
     Patch::new(ResourceKind::Deployment, &arguments.name)
         .set("stopped", Some(stopped))
         .update(session)
-        .await
+        .await?;
+    match arguments.wait.filter(|_| !session.dry_run) {
+        Some(span) if stopped => until_stopped(session, &arguments.name, span).await,
+        Some(span) => status::wait(session, &arguments.name, span).await,
+        None => Ok(ExitCode::SUCCESS),
+    }
+}
+
+async fn until_stopped(session: &Session, name: &str, span: Duration) -> Result<ExitCode, Failure> {
+    let deadline = Instant::now() + span;
+    loop {
+        let deployment = Some(name.trim_start_matches("deployment/").to_owned());
+        let jobs = get::rows(
+            session,
+            ResourceKind::Job,
+            ListFilter { deployment, ..ListFilter::default() },
+        )
+        .await?;
+        let mut copies = jobs.iter().filter_map(|job| job["placements"].as_array()).flatten();
+        if copies.all(|copy| {
+            copy["scheduled"]["active"] != true && copy["current"]["phase"] == "STOPPED"
+        }) {
+            return Ok(ExitCode::SUCCESS);
+        }
+        if Instant::now() >= deadline {
+            let message = format!("deployment {name} has not stopped after {} s", span.as_secs());
+            let remedy = format!("see its jobs with `muster get jobs --deployment {name}`");
+            return Err(Failure::of(exit::NOT_REACHED, "NOT_REACHED", message, &remedy));
+        }
+        session.client.renew().await;
+        tokio::time::sleep(status::POLL_INTERVAL).await;
+    }
 }
 
 pub(super) async fn scale(session: &Session, arguments: &ScaleArguments) -> Result<(), Failure> {

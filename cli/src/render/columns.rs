@@ -263,7 +263,11 @@ pub(crate) fn reason(job: &Value) -> Option<&str> {
 /// Explains why a job does not run.
 pub(crate) fn detail(job: &Value) -> String {
     let placement = placement(job);
-    let own_detail = own_detail(job, &placement["current"]);
+    let held = job["held"]["text"].as_str().map(|text| format!("UPDATE_HELD: {text}"));
+    let left = job["volumes_left_on"].as_array().filter(|hosts| !hosts.is_empty());
+    let left = left.map(|_| format!("its data is on {}", words(&job["volumes_left_on"])));
+    let own = Some(own_detail(job, &placement["current"])).filter(|text| !text.is_empty());
+    let own_detail = [held, own, left].into_iter().flatten().collect::<Vec<_>>().join("; ");
     if placement["host_lost"] != true {
         return own_detail;
     }
@@ -301,7 +305,11 @@ fn own_detail(job: &Value, current: &Value) -> String {
                 None => format!("{reason}: {text}"),
             }
         }
-        None if current["data_left_behind"] == true && job["workload"]["stateless"] != true => {
+        // An agent of an earlier release reports no volumes.
+        None if current["data_left_behind"] == true
+            && job["workload"]["stateless"] != true
+            && job["volumes_left_on"][0].is_null() =>
+        {
             "its data is on another host".to_owned()
         }
         None => String::new(),

@@ -126,7 +126,7 @@ impl RowInterner {
         for _ in 0..count {
             placements.push(self.placement(reader)?);
         }
-        let (trouble, due_at, progress_since, data_on, last_exec) = reader.read()?;
+        let (trouble, due_at, progress_since, data_on, last_exec, held) = reader.read()?;
         Ok(Arc::new(Job {
             uid,
             revision,
@@ -139,6 +139,7 @@ impl RowInterner {
             progress_since,
             data_on,
             last_exec,
+            held,
         }))
     }
 
@@ -266,6 +267,7 @@ pub(crate) mod tests {
             host: name("edge-4"),
             command: "sh".into(),
         };
+        let held = model::HeldUpdate { spec_revision: Revision(number), text: "no room".into() };
         let job = Job {
             uid: Uid { revision: Revision(number), ordinal: 1 },
             revision: Revision(number << 30),
@@ -278,6 +280,7 @@ pub(crate) mod tests {
             progress_since: Timestamp(7),
             data_on: number.is_multiple_of(3).then(|| name("edge-4")),
             last_exec: number.is_multiple_of(4).then(|| Box::new(command)).into(),
+            held: number.is_multiple_of(6).then(|| Box::new(held)).into(),
         };
         (Key::Job(key), Row::Job(Arc::new(job)))
     }

@@ -36,6 +36,7 @@ async fn accepts_registry(cluster: &TestCluster, at: NodeId, name: &str) -> bool
         kind: RegistryType::Image,
         credentials: None,
         mirror: Default::default(),
+        ca: Default::default(),
     };
     let registry = Command::ApplyObject {
         tenant: draft.name.clone(),

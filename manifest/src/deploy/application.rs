@@ -1,10 +1,10 @@
 //! Changes one application: its image, and the settings of a request.
 
-use super::invalid;
+use super::{container, invalid};
 use api::v1::{self, value::Value};
 use model::Rejection;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The names of settings for `unset`.
 pub(super) const SETTINGS: [&str; 11] = [
@@ -43,13 +43,22 @@ pub(super) struct Given {
     /// The manifest's own values that `set` hides.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     hidden: BTreeMap<String, Hidden>,
+    /// The names of the given ones among [`container::SETTINGS`].
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    others: BTreeSet<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
 enum Hidden {
     Literal(String),
-    Secret { name: String, key: String, file: bool },
+    Secret {
+        name: String,
+        key: String,
+        file: bool,
+        #[serde(default, skip_serializing_if = "String::is_empty")]
+        path: String,
+    },
 }
 
 impl Given {
@@ -92,13 +101,31 @@ pub(super) fn follow_defaults(
         )+};
     }
     follow!(num_partitions, limits, stop_grace_ms, stateless, every_host);
-    follow!(startup_probe, readiness_probe, liveness_probe);
+    if !given.others.contains("startup-probe") {
+        follow!(startup_probe);
+    }
+    if !given.others.contains("readiness-probe") {
+        follow!(readiness_probe);
+    }
+    if !given.others.contains("liveness-probe") {
+        follow!(liveness_probe);
+    }
     if given.ports.is_empty() {
         follow!(ports);
     }
     if !given.on_disconnect {
         follow!(on_disconnect);
     }
+}
+
+/// Makes a container's program process 1, unless an init process was requested. Returns whether it was not before.
+pub(super) fn default_to_no_init(application: &mut v1::Application, given: &Given) -> bool {
+    let is_container = application.driver() == v1::DriverKind::Container;
+    if is_container && given.others.contains("init") {
+        return false;
+    }
+    !std::mem::replace(&mut application.process.get_or_insert_default().without_init, is_container)
+        && is_container
 }
 
 /// Removes the settings that `unset` names. `defaults` is the image, if the application follows it.
@@ -109,6 +136,8 @@ pub(super) fn unset(
     defaults: Option<&v1::Application>,
 ) {
     for field in unset {
+        container::unset(application, field, defaults);
+        given.others.remove(field);
         let process = application.process.get_or_insert_default();
         match field.as_str() {
             "port" => {
@@ -140,6 +169,7 @@ pub(super) fn set(
     given: &mut Given,
     settings: &v1::ApplicationSettings,
 ) {
+    container::set(application, &mut given.others, settings);
     if settings.on_disconnect != 0 {
         (application.on_disconnect, given.on_disconnect) = (settings.on_disconnect, true);
     }
@@ -217,8 +247,8 @@ fn replace_set(
     for (name, hidden) in std::mem::take(&mut given.hidden) {
         let value = match hidden {
             Hidden::Literal(text) => Value::Literal(text),
-            Hidden::Secret { name, key, file } => {
-                Value::SecretRef(v1::SecretRef { name, key, file })
+            Hidden::Secret { name, key, file, path } => {
+                Value::SecretRef(v1::SecretRef { name, key, file, path })
             }
         };
         application.env.insert(name, v1::Value { value: Some(value) });
@@ -227,8 +257,8 @@ fn replace_set(
         let value = v1::Value { value: Some(Value::Literal(text.clone())) };
         let hidden = match application.env.insert(name.clone(), value).and_then(|own| own.value) {
             Some(Value::Literal(text)) => Hidden::Literal(text),
-            Some(Value::SecretRef(v1::SecretRef { name, key, file })) => {
-                Hidden::Secret { name, key, file }
+            Some(Value::SecretRef(v1::SecretRef { name, key, file, path })) => {
+                Hidden::Secret { name, key, file, path }
             }
             None => continue,
         };
@@ -246,6 +276,11 @@ fn port_flag(name: &str, number: u32) -> String {
 }
 
 fn volume_flag(volume: &v1::Volume) -> String {
-    let parts = [volume.host_path.as_str(), &volume.path, if volume.read_only { "ro" } else { "" }];
+    let parts = [
+        volume.name.as_str(),
+        &volume.host_path,
+        &volume.path,
+        if volume.read_only { "ro" } else { "" },
+    ];
     parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(":")
 }

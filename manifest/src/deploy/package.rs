@@ -14,7 +14,7 @@ use api::{
     json::Schema,
     v1::{self, document::Draft},
 };
-use model::{Name, Rejection, State, limits::VERSION_MAX_BYTES};
+use model::{LEVEL_VOLUMES, Name, Rejection, State, limits::VERSION_MAX_BYTES};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 
@@ -30,6 +30,8 @@ pub(super) struct Built {
     pub(super) position: usize,
     /// Whether the version is not stored yet.
     is_new: bool,
+    /// Whether the application had an init process only because an earlier release generated it.
+    loses_init: bool,
 }
 
 impl Built {
@@ -50,6 +52,14 @@ impl Built {
         let v1::Meta { resource, labels, annotations, .. } = self.package.meta.clone()?;
         let (applications, if_revision) =
             (self.package.applications.clone(), self.is_new.then_some(0));
+        let difference = self
+            .loses_init
+            .then(|| "its program is process 1 (--init keeps the init process)".to_owned());
+        let warning = crate::defaults::warning(
+            &resource,
+            &applications[self.position].name,
+            difference.as_slice(),
+        );
         let draft = v1::PackageDraft { resource, labels, annotations, if_revision, applications };
         let mut change = Change::new(
             schema,
@@ -58,6 +68,7 @@ impl Built {
         );
         // The annotations repeat the settings, and the deployment shows the version.
         change.fields.retain(|change| change.field.starts_with("spec.applications"));
+        change.warnings.extend(warning);
         Some(change)
     }
 }
@@ -87,12 +98,18 @@ pub(super) fn with_image(
     let earlier = given(&package, &key, is_generated);
     let mut given = earlier.clone();
     let application = &mut package.applications[position];
-    if is_generated
-        && let Some(old) = defaults(state, tenant, application).filter(|_| current.is_some())
+    // With the same image the package stays as it is, also if an earlier release read fewer defaults of it.
+    let follows = is_generated && (current.is_none() || digest_of(application) != digest_of(image));
+    if follows && let Some(old) = defaults(state, tenant, application).filter(|_| current.is_some())
     {
         application::follow_defaults(application, &old, image, &given);
     }
     application::replace_image(application, image);
+    let has_level = state.globals.feature_level >= LEVEL_VOLUMES;
+    let loses_init = follows && has_level && application::default_to_no_init(application, &given);
+    let loses_init = loses_init
+        && current.is_some()
+        && request.settings.as_ref().is_none_or(|it| it.init.is_none());
     // Removing an override brings the package's own value back.
     let is_overridden =
         |name: &str| overrides.get(&application.name).is_some_and(|own| own.env.contains_key(name));
@@ -102,7 +119,7 @@ pub(super) fn with_image(
     application::unset(application, &mut given, &unset, is_generated.then_some(image));
     application::set(application, &mut given, &request.settings.clone().unwrap_or_default());
     if current == Some(&package) && given == earlier {
-        return Ok(Built { package, position, is_new: false });
+        return Ok(Built { package, position, is_new: false, loses_init });
     }
     let annotations = &mut package.meta.get_or_insert_default().annotations;
     annotations.remove(&key);
@@ -113,7 +130,10 @@ pub(super) fn with_image(
         annotations.insert(GENERATED.to_owned(), "true".to_owned());
     }
     let is_plain = is_generated && given == Given::default();
-    Ok(with_free_version(state, tenant, package, position, is_plain, given.on_disconnect))
+    Ok(Built {
+        loses_init,
+        ..with_free_version(state, tenant, package, position, is_plain, given.on_disconnect)
+    })
 }
 
 fn from_image(image: &v1::Application, app: &str) -> Result<v1::Package, Rejection> {
@@ -252,7 +272,7 @@ fn with_free_version(
                 meta.resource =
                     format!("tenants/{tenant}/packages/{}/versions/{version}", meta.name);
                 let package = v1::Package { meta: Some(meta), version, ..package };
-                return Built { package, position, is_new: true };
+                return Built { package, position, is_new: true, loses_init: false };
             }
             Some(taken)
                 if taken.applications == package.applications
@@ -261,7 +281,7 @@ fn with_free_version(
                         settings(&own.annotations) == settings(&meta.annotations)
                     }) =>
             {
-                return Built { package: taken, position, is_new: false };
+                return Built { package: taken, position, is_new: false, loses_init: false };
             }
             Some(_) => attempt += 1,
         }

@@ -16,6 +16,7 @@ pub(super) fn spec(field: &Field<'_>) -> v1::DeploymentSpec {
         "strategy",
         "stopped",
         "restarts",
+        "restartsOf",
     ]);
     let on_clusters = spec.get("onClusters").list(|entry| {
         let entry = entry.object(&["targets", "overrides"]);
@@ -32,6 +33,9 @@ pub(super) fn spec(field: &Field<'_>) -> v1::DeploymentSpec {
         strategy: Some(strategy(&spec.get("strategy"))),
         stopped: spec.get("stopped").flag(),
         restarts: spec.get("restarts").number().unwrap_or_default(),
+        restarts_of: spec
+            .get("restartsOf")
+            .map(|count| count.required().number().unwrap_or_default()),
     }
 }
 

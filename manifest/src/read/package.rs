@@ -18,6 +18,7 @@ const APPLICATION_FIELDS: &[&str] = &[
     "name", "version", "driver", "numPartitions", "image", "limits", "onDisconnect", "stopGrace", "env", "zones",
     "ports", "startupProbe", "readinessProbe", "livenessProbe", "stateless", "everyHost", "command", "args", "user",
     "workingDir", "stopSignal", "files", "volumes", "devices", "after", "namespace", "correctDrift",
+    "init", "capAdd", "groups", "privileged", "tmpfs", "shmSize", "readOnlyRoot",
 ];
 
 #[rustfmt::skip]
@@ -58,20 +59,39 @@ fn application(fields: &Object<'_>) -> v1::Application {
 
 fn process(fields: &Object<'_>) -> v1::Process {
     let volumes = fields.get("volumes").list(|entry| {
-        let entry = entry.object(&["path", "hostPath", "readOnly"]);
+        let entry = entry.object(&["name", "path", "hostPath", "readOnly"]);
         v1::Volume {
+            name: entry.get("name").parse(super::name).unwrap_or_default(),
             path: entry.require("path").text(),
             host_path: entry.get("hostPath").text(),
             read_only: entry.get("readOnly").flag(),
         }
     });
+    let files = fields.get("files").map(|content| file(&content.required()));
+    let options = files.iter().filter(|(_, (_, options))| *options != v1::FileOptions::default());
+    let tmpfs = fields.get("tmpfs").list(|entry| match entry.is_object() {
+        true => {
+            let entry = entry.object(&["path", "size"]);
+            (entry.require("path").text(), bytes(&entry.get("size")).unwrap_or_default())
+        }
+        false => (entry.text(), 0),
+    });
+    let init = fields.get("init");
     v1::Process {
+        without_init: init.is_set() && !init.flag(),
+        cap_add: fields.get("capAdd").texts(),
+        groups: fields.get("groups").texts(),
+        privileged: fields.get("privileged").flag(),
+        tmpfs: tmpfs.into_iter().collect(),
+        shm_size_bytes: bytes(&fields.get("shmSize")).unwrap_or_default(),
+        read_only_root: fields.get("readOnlyRoot").flag(),
+        file_options: options.map(|(path, (_, options))| (path.clone(), *options)).collect(),
         command: fields.get("command").texts(),
         args: fields.get("args").texts(),
         user: fields.get("user").text(),
         working_dir: fields.get("workingDir").text(),
         stop_signal: fields.get("stopSignal").text(),
-        files: fields.get("files").map(|content| content.required().text()),
+        files: files.into_iter().map(|(path, (text, _))| (path, text)).collect(),
         volumes,
         devices: fields.get("devices").texts(),
         after: fields.get("after").texts(),
@@ -80,12 +100,25 @@ fn process(fields: &Object<'_>) -> v1::Process {
     }
 }
 
+/// A file: its text alone, or an object.
+fn file(field: &Field<'_>) -> (String, v1::FileOptions) {
+    if !field.is_object() {
+        return (field.text(), v1::FileOptions::default());
+    }
+    let fields = field.object(&["text", "executable", "template"]);
+    let (executable, template) = (fields.get("executable").flag(), fields.get("template").flag());
+    (fields.require("text").text(), v1::FileOptions { executable, template })
+}
+
+fn bytes(field: &Field<'_>) -> Option<u64> {
+    // `muster get -o yaml` prints any number of bytes, as a string.
+    let is_string = field.node().is_some_and(|node| matches!(node.content, Content::Text(_)));
+    field.parse(if is_string { units::bytes } else { units::memory })
+}
+
 pub(super) fn limits(field: &Field<'_>) -> v1::Resources {
     let fields = field.object(&["cpu", "memory"]);
-    let memory = fields.get("memory");
-    // `muster get -o yaml` prints any number of bytes, as a string.
-    let is_string = memory.node().is_some_and(|node| matches!(node.content, Content::Text(_)));
-    let memory = memory.parse(if is_string { units::bytes } else { units::memory });
+    let memory = bytes(&fields.get("memory"));
     v1::Resources {
         cpu_millis: fields.get("cpu").parse(units::cpu_millis).unwrap_or(DEFAULT_LIMITS.cpu_millis),
         memory_bytes: memory.unwrap_or(DEFAULT_LIMITS.memory_bytes),
@@ -99,12 +132,15 @@ pub(super) fn duration_ms(field: &Field<'_>) -> Option<u64> {
 pub(super) fn env(field: &Field<'_>) -> BTreeMap<String, v1::Value> {
     use v1::value::Value;
     field.map(|variable| {
-        let is_object = variable.node().is_some_and(|node| matches!(node.content, Content::Map(_)));
-        let value = if is_object {
-            let secret =
-                variable.object(&["secret"]).require("secret").object(&["name", "key", "file"]);
+        let value = if variable.is_object() {
+            let secret = variable
+                .object(&["secret"])
+                .require("secret")
+                .object(&["name", "key", "file", "path"]);
             let (name, key) = (secret.require("name").text(), secret.require("key").text());
-            Value::SecretRef(v1::SecretRef { name, key, file: secret.get("file").flag() })
+            let path = secret.get("path").text();
+            let file = secret.get("file").flag() || !path.is_empty();
+            Value::SecretRef(v1::SecretRef { name, key, file, path })
         } else {
             Value::Literal(variable.text())
         };

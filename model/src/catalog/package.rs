@@ -2,7 +2,7 @@
 
 use crate::{Added, Blob, Digest, DriverKind, Meta, Name, Process, Resources, Serving};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A version text: 1 to 40 characters of `[a-zA-Z0-9.+-]`, starting with a letter or digit.
 pub type Version = String;
@@ -20,6 +20,9 @@ pub enum Value {
         key: String,
         /// Whether the variable names a file in memory with the value, instead of holding it.
         file: Added<615, bool>,
+        /// The path of that file in a container; empty: `/run/secrets/` and the variable's name.
+        #[serde(default)]
+        path: Added<1004, String>,
     },
 }
 
@@ -112,6 +115,19 @@ pub struct ImageParts {
     pub blobs: Vec<Blob>,
     /// The architectures that it is built for, in the words of [`Facts::arch`](crate::Facts); empty means any.
     pub architectures: Vec<String>,
+    /// The paths that it declares with `VOLUME`; `None` if an earlier release registered it.
+    pub volumes: Added<1010, Option<BTreeSet<String>>>,
+    /// Where it was copied from, if that registry has it for further architectures.
+    pub origin: Added<1011, Option<ImageOrigin>>,
+}
+
+/// An image in another registry.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct ImageOrigin {
+    /// `REGISTRY/REPOSITORY`.
+    pub repository: String,
+    /// All architectures that it has there.
+    pub architectures: BTreeSet<String>,
 }
 
 impl ImageParts {
@@ -123,6 +139,12 @@ impl ImageParts {
         self.architectures.extend(earlier.architectures.iter().cloned());
         self.architectures.sort_unstable();
         self.architectures.dedup();
+        if self.origin.is_none() {
+            self.origin.clone_from(&earlier.origin);
+        }
+        if let Some(earlier) = &*earlier.volumes {
+            self.volumes.get_or_insert_default().extend(earlier.iter().cloned());
+        }
     }
 }
 

@@ -1,7 +1,7 @@
 //! How an application's program is started, beyond what its image says.
 
 use crate::{
-    Added, DriverKind, Name, Rejection, Volume,
+    Added, ContainerOptions, DriverKind, Name, Rejection, Volume,
     decide::check::{self, Checked},
     limits::{ARGUMENT_MAX_BYTES, ARGUMENTS_MAX, FILES_MAX, FILES_MAX_BYTES},
     rejection::Code,
@@ -44,6 +44,21 @@ pub struct Process {
     /// Whether a chart is installed again when somebody changed its objects on the cluster.
     #[serde(default)]
     pub correct_drift: Added<901, bool>,
+    /// Further settings of a container.
+    #[serde(default)]
+    pub container: Added<1001, ContainerOptions>,
+    /// Settings of `files`, by path.
+    #[serde(default)]
+    pub file_options: Added<1002, BTreeMap<String, FileOptions>>,
+}
+
+/// Settings of one of an application's files.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct FileOptions {
+    /// Whether it can be executed.
+    pub executable: bool,
+    /// Whether `${cluster.name}` and the like are replaced in its text.
+    pub template: bool,
 }
 
 impl Process {
@@ -59,6 +74,13 @@ impl Process {
             ("stop_signal", !self.stop_signal.is_empty()),
             ("volumes", !self.volumes.is_empty()),
             ("devices", !self.devices.is_empty()),
+            ("init", self.container.without_init),
+            ("cap_add", !self.container.cap_add.is_empty()),
+            ("groups", !self.container.groups.is_empty()),
+            ("privileged", self.container.privileged),
+            ("tmpfs", !self.container.tmpfs.is_empty()),
+            ("shm_size", self.container.shm_size_bytes > 0),
+            ("read_only_root", self.container.read_only_root),
         ];
         if let Some((part, _)) = only_containers.iter().find(|(_, set)| *set && !is_container) {
             return Err(invalid(
@@ -79,6 +101,7 @@ impl Process {
             return Err(invalid("correct_drift", message));
         }
         self.check_volumes(at)?;
+        self.container.check(at)?;
         let signal = self.stop_signal.strip_prefix("SIG").unwrap_or(&self.stop_signal);
         let is_number = || signal.parse::<u8>().is_ok_and(|number| (1..=31).contains(&number));
         if !signal.is_empty() && !SIGNALS.contains(&signal) && !is_number() {
@@ -101,7 +124,18 @@ impl Process {
                 return Err(invalid(part, "an argument has a zero byte".to_owned()));
             }
         }
+        self.check_files(is_container, at)
+    }
+
+    fn check_files(&self, is_container: bool, at: &str) -> Checked {
         let field = format!("{at}files");
+        let invalid = |message: String| Code::ProcessInvalid.reject(message).at(&field);
+        if let Some(path) = self.file_options.keys().find(|path| !self.files.contains_key(*path)) {
+            return Err(invalid(format!(
+                "the file {} has settings but no text",
+                check::shown(path)
+            )));
+        }
         if self.files.len() > FILES_MAX {
             return Err(check::too_many(&field, self.files.len(), FILES_MAX));
         }
@@ -114,7 +148,7 @@ impl Process {
             let is_part = |part: &str| !matches!(part, "" | "." | "..") && !part.contains('\0');
             if path.starts_with('/') != is_container || !inner.split('/').all(is_part) {
                 let begin = if is_container { "with /" } else { "below the job's data, without /" };
-                return Err(invalid("files", format!("the path {path} does not begin {begin}")));
+                return Err(invalid(format!("the path {path} does not begin {begin}")));
             }
         }
         Ok(())

@@ -1,7 +1,7 @@
 //! Folders and devices that a container gets beside its own files.
 
 use crate::{
-    AgentOffer, Process, Rejection,
+    Added, AgentOffer, Application, Copies, Name, Process, Rejection,
     decide::check::{self, Checked},
     limits::{APPLICATIONS_MAX, VOLUMES_MAX},
     rejection::Code,
@@ -17,6 +17,9 @@ pub struct Volume {
     pub host_path: String,
     /// Whether the program may only read it.
     pub read_only: bool,
+    /// The name by which applications of a deployment share it; `None`: it belongs to its job and path.
+    #[serde(default)]
+    pub name: Added<1003, Option<Name>>,
 }
 
 impl Process {
@@ -52,6 +55,13 @@ impl Process {
             if ["dev", "muster", "proc", "sys"].contains(&first) {
                 return Err(invalid("volumes", format!("/{first} is no place for a volume")));
             }
+            if let (Some(name), Some(_)) = (&*volume.name, host_path) {
+                let message = format!("volume {name} has a name and a host path: give one of them");
+                return Err(invalid("volumes", message));
+            }
+            if self.container.tmpfs.contains_key(&volume.path) {
+                return Err(invalid("tmpfs", format!("{} is also a volume", volume.path)));
+            }
             if self.volumes[..position].iter().any(|other| other.path == volume.path) {
                 return Err(invalid("volumes", format!("two volumes have path {}", volume.path)));
             }
@@ -63,8 +73,29 @@ impl Process {
     }
 }
 
+/// Applications that share a named volume have to move together.
+pub(crate) fn check_shared(applications: &[Application], field: &str) -> Checked {
+    let moves = |it: &Application| (it.on_disconnect, it.serving.copies == Copies::EveryHost);
+    let mut first_users = std::collections::BTreeMap::new();
+    for (position, application) in applications.iter().enumerate() {
+        for name in application.process.volumes.iter().filter_map(|volume| volume.name.as_ref()) {
+            let first: &Application = first_users.entry(name).or_insert(application);
+            if moves(first) != moves(application) {
+                let message = format!(
+                    "applications {} and {} share volume {name}, so they need the same onDisconnect and everyHost",
+                    first.name, application.name
+                );
+                return Err(Code::ProcessInvalid
+                    .reject(message)
+                    .at(format!("{field}[{position}].volumes")));
+            }
+        }
+    }
+    Ok(())
+}
+
 /// An absolute path other than `/`, without empty parts, `.` and `..`.
-fn is_plain(path: &str) -> bool {
+pub(crate) fn is_plain(path: &str) -> bool {
     let is_part = |part: &str| !matches!(part, "" | "." | "..") && !part.contains('\0');
     path.strip_prefix('/').is_some_and(|rest| rest.split('/').all(is_part))
 }

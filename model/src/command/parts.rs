@@ -105,6 +105,9 @@ impl HostProfile {
         if self.agent.paths.level() > level {
             self.agent.paths = Added::default();
         }
+        if self.agent.privileges.level() > level {
+            self.agent.privileges = Added::default();
+        }
         self
     }
 }

@@ -43,5 +43,9 @@ pub const LEVEL_EXEC: u32 = 8;
 /// From this level on there are products and their releases.
 pub(crate) const LEVEL_RELEASES: u32 = 9;
 
+/// From this level on volumes are resources, an update that does not fit is held, and a secret keeps its previous
+/// values until a rollout has replaced them.
+pub const LEVEL_VOLUMES: u32 = 10;
+
 /// The highest feature level that this build supports.
-pub const FEATURE_LEVEL_MAX: u32 = 9;
+pub const FEATURE_LEVEL_MAX: u32 = 10;

@@ -3,6 +3,7 @@
 use super::Decision;
 use crate::{
     Application, Context, Draft, DriverKind, Labels, Meta, Name, Rejection, Resources, Value,
+    catalog::container::{MOUNT_POINT_RULE, is_mount_point},
     common::feature_level::LEVEL_USER_REVISION,
     event::WrittenMeta,
     limits::{
@@ -209,6 +210,14 @@ pub(super) fn env(env: &BTreeMap<String, Value>, field: &str) -> Checked {
                 .reject("an environment variable breaks the rules")
                 .at(format!("{field}[{}]", shown(name))));
         }
+        if let Value::SecretRef { file, path, .. } = value
+            && !path.is_empty()
+            && !(**file && is_mount_point(path))
+        {
+            let rule = if **file { MOUNT_POINT_RULE } else { "needs file: true" };
+            let message = format!("the path {} of a secret {rule}", shown(path));
+            return Err(Code::ProcessInvalid.reject(message).at(format!("{field}[{name}]")));
+        }
     }
     Ok(())
 }
@@ -225,7 +234,7 @@ pub(super) fn resources(resources: Resources, field: &str) -> Checked {
 }
 
 /// A number within bounds.
-pub(super) fn range(number: u64, min: u64, max: u64, field: &str) -> Checked {
+pub(crate) fn range(number: u64, min: u64, max: u64, field: &str) -> Checked {
     match (min..=max).contains(&number) {
         true => Ok(()),
         false => Err(Code::Range
@@ -280,6 +289,11 @@ pub(super) fn application(application: &Application, field: &str) -> Checked {
             let message = "a chart keeps running while its cluster is out of contact";
             return Err(Code::ProcessInvalid.reject(message).at(at("on_disconnect")));
         }
+    }
+    if application.process.container.privileged && application.on_disconnect == OnDisconnect::Stop {
+        let message =
+            "a privileged container can outlive its lease, so it cannot have onDisconnect: stop";
+        return Err(Code::ProcessInvalid.reject(message).at(at("privileged")));
     }
     application.serving.check(application.driver, &format!("{field}."))?;
     application.process.check(application.driver, &format!("{field}."))?;

@@ -1,7 +1,9 @@
 //! Two-phase deletion: requested first, done when nothing blocks it.
 
 use super::Decision;
-use crate::{Event, Key, Meta, Name, State, limits::WAITING_ON_MAX};
+use crate::{
+    Event, HostState, Key, Meta, Name, State, limits::WAITING_ON_MAX, state::index::in_contact,
+};
 
 impl Decision<'_> {
     /// Requests a deletion, or adds `force` to a requested one. Returns whether anything changed.
@@ -43,7 +45,17 @@ pub(crate) fn waiting_on(state: &State, key: &Key) -> Vec<String> {
         }
         Key::Host(tenant, host) => {
             let jobs = state.jobs_on(tenant, host).map(|(key, _)| format!("jobs/{key}"));
-            jobs.take(WAITING_ON_MAX).collect()
+            // Only its agent can delete a volume.
+            let row = state.host(tenant, host);
+            let is_given_up = row.is_none_or(|row| {
+                let is_forced = row.meta.deletion.as_ref().is_some_and(|deletion| deletion.force);
+                row.state == HostState::Untrusted || is_forced && !in_contact(row)
+            });
+            let volumes =
+                state.volumes_on(tenant, host).filter(|(_, it)| it.deleting && !is_given_up);
+            jobs.chain(volumes.map(|(key, _)| format!("volumes/{key}")))
+                .take(WAITING_ON_MAX)
+                .collect()
         }
         Key::Cluster(tenant, cluster) => {
             let deployments = state.deployments_on(tenant, cluster);

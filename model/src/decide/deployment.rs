@@ -5,8 +5,8 @@ use crate::{
     Copies, Deployment, DeploymentSpec, Draft, Event, Key, Name, Override, Package, Rejection,
     Strategy, Targets, WaveClusters,
     limits::{
-        CLUSTER_OVERRIDES_MAX, JOBS_MAX, OVERRIDES_MAX, SELECTOR_MAX, SOAK_MAX_MS, TARGETS_MAX,
-        WAVES_MAX,
+        CLUSTER_OVERRIDES_MAX, JOBS_MAX, MEMBERS_MAX, OVERRIDES_MAX, SELECTOR_MAX, SOAK_MAX_MS,
+        TARGETS_MAX, WAVES_MAX,
     },
     rejection::Code,
 };
@@ -30,6 +30,7 @@ impl Decision<'_> {
         check_overrides(&spec.overrides, &package, "spec.overrides")?;
         check_cluster_overrides(spec, &package)?;
         self.check_targets(tenant, &spec.targets)?;
+        self.check_restarts(tenant, before.as_ref(), spec, &package)?;
         check_strategy(&spec.strategy)?;
         let numbers = numbers(spec, &package);
         let frozen = numbers.iter().filter(|(_, _, copies)| *copies == Copies::Partitions);
@@ -65,6 +66,51 @@ impl Decision<'_> {
             return Err(check::unknown(Code::UnknownProfile, "profile", profile, "spec.profile"));
         }
         Ok(package.clone())
+    }
+
+    /// A new restart names a cluster and an application that exist. Earlier ones may outlast theirs.
+    fn check_restarts(
+        &self,
+        tenant: &Name,
+        before: Option<&Deployment>,
+        spec: &DeploymentSpec,
+        package: &Package,
+    ) -> Checked {
+        let field = "spec.restarts_of";
+        if spec.restarts_of.len() > MEMBERS_MAX {
+            return Err(check::too_many(field, spec.restarts_of.len(), MEMBERS_MAX));
+        }
+        for (scope, count) in spec.restarts_of.iter() {
+            let (cluster, application) = scope.split_once('/').unwrap_or((scope, ""));
+            let is_name = |text: &str| text == "*" || Name::new(text).is_ok();
+            if !is_name(cluster) || !is_name(application) || scope == "*/*" {
+                let message = format!("{} is not CLUSTER/APPLICATION", check::shown(scope));
+                return Err(Code::Range.reject(message).at(field));
+            }
+            let Some(row) = before.filter(|row| row.spec.restarts_of.get(scope) != Some(count))
+            else {
+                continue;
+            };
+            let is_there =
+                |name: &str| package.applications.iter().any(|it| it.name.as_str() == name);
+            if application != "*" && !is_there(application) {
+                return Err(check::unknown(
+                    Code::UnknownApplication,
+                    "application",
+                    application,
+                    field,
+                ));
+            }
+            let part = |name| (tenant.clone(), row.meta.name.clone(), name);
+            if Name::new(cluster)
+                .is_ok_and(|name| !self.state.deployment_clusters.contains(&part(name)))
+            {
+                let message =
+                    format!("deployment {} does not go to cluster {cluster}", row.meta.name);
+                return Err(Code::UnknownCluster.reject(message).at(field));
+            }
+        }
+        Ok(())
     }
 
     fn check_targets(&self, tenant: &Name, targets: &Targets) -> Checked {

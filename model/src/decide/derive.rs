@@ -86,8 +86,8 @@ impl Decision<'_> {
     fn derive_deployment(&mut self, at: Pair, change: rollup::CountsDelta) {
         if self.is_done(&Key::Deployment(at.0.clone(), at.1.clone())) {
             let (tenant, deployment) = at;
-            self.emit(Event::DeploymentRemoved { tenant, deployment });
-            return;
+            self.emit(Event::DeploymentRemoved { tenant: tenant.clone(), deployment });
+            return self.drop_previous_values(&tenant);
         }
         let Some(row) = self.state.deployments.get(&at) else { return };
         let counts = change.applied_to(row.counts);

@@ -259,8 +259,12 @@ fn check_profile(profile: &HostProfile) -> Result<(), Rejection> {
     if paths.len() > HOST_PATHS_MAX {
         return Err(check::too_many("profile.agent.paths", paths.len(), HOST_PATHS_MAX));
     }
-    match texts.into_iter().chain(parts).chain(addresses).chain(paths.iter()).map(String::len).max()
-    {
+    let (privileges, longest) = profile.agent.privileges_size();
+    if privileges > COMPONENTS_MAX {
+        return Err(check::too_many("profile.agent.privileges", privileges, COMPONENTS_MAX));
+    }
+    let texts = texts.into_iter().chain(parts).chain(addresses).chain(paths.iter());
+    match texts.map(String::len).chain([longest]).max() {
         Some(longest) if longest > FACT_MAX_BYTES => {
             Err(check::too_large("profile.facts", longest, FACT_MAX_BYTES))
         }

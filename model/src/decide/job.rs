@@ -37,6 +37,7 @@ impl Decision<'_> {
                 .with("obstacle", obstacle)
         })?;
         self.emit(Event::JobAssigned { key: key.clone(), host: host.clone() });
+        self.claim_volumes(key);
         if PlantedBug::DoubleApplyItem.is_planted() {
             self.emit(Event::JobAssigned { key: key.clone(), host: host.clone() });
         }

@@ -35,6 +35,7 @@ impl Decision<'_> {
         self.emit(Event::ObjectApplied { tenant: tenant.clone(), written, spec });
         if let Some(new_values) = new_values {
             self.restart_users(tenant, &new_values);
+            self.keep_previous_values(tenant, &draft.name, &new_values);
         }
         let after = self.state.objects.get(&(tenant.clone(), kind, draft.name.clone())).cloned();
         for row in before.iter().chain(&after) {

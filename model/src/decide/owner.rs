@@ -1,7 +1,7 @@
 //! Field ownership (specification 6.5). The API layer has checked roles before. This check is the
 //! last one: an operator can never write fields of control or of an agent.
 
-use crate::{Caller, Command, Name, Rejection, rejection::Code};
+use crate::{Caller, Command, Name, Rejection, VolumeCommand, rejection::Code};
 
 /// The owner of the fields that a command writes.
 enum Owner<'a> {
@@ -53,6 +53,10 @@ fn owner(command: &Command) -> (Owner<'_>, &'static str) {
             (Owner::Agent(tenant, host), "job.placements.current")
         }
         Command::ReportHost { tenant, host, .. } => (Owner::Agent(tenant, host), "host.facts"),
+        Command::Volume(command) => match &**command {
+            VolumeCommand::Report { tenant, host, .. } => (Owner::Agent(tenant, host), "volumes"),
+            _ => (Owner::Operators, "spec"),
+        },
         Command::Batch(_)
         | Command::BatchSince { .. }
         | Command::ApplyTenant { .. }

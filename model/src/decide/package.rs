@@ -4,6 +4,7 @@ use super::{Decided, Decision, check, done};
 use crate::{
     Added, Application, Deployment, Digest, Draft, Event, ImageParts, Name, Rejection, ReleaseKey,
     Version,
+    common::feature_level::LEVEL_VOLUMES,
     limits::{APPLICATIONS_MAX, IMAGE_MAX_BYTES},
     rejection::Code,
 };
@@ -36,13 +37,16 @@ impl Decision<'_> {
                 .reject("the artifact main of an image is the image itself")
                 .at("application.artifacts"));
         }
+        // Packages that were generated from the image are compared with the defaults that it had then.
+        let kept = known.as_ref().filter(|_| self.context.feature_level >= LEVEL_VOLUMES);
+        let application = Box::new(kept.map_or(application, |known| &known.application).clone());
         let uid = known.map_or_else(|| self.next_uid(), |known| known.meta.uid);
         self.emit(Event::ImageRegistered {
             tenant: tenant.clone(),
             uid,
             digest,
             size_bytes,
-            application: Box::new(application.clone()),
+            application,
             parts,
         });
         done(resource, true)
@@ -138,6 +142,7 @@ impl Decision<'_> {
                 }
             }
         }
+        crate::catalog::volume::check_shared(applications, field)?;
         check_order(applications, field)
     }
 

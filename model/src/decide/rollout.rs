@@ -9,11 +9,15 @@ impl Decision<'_> {
         let step = rollout_step(&self.state, tenant, deployment, self.context.time);
         let changed = step.is_some();
         if let Some(step) = step.map(Box::new) {
+            let finishes = *step == RolloutStep::Finish;
             self.emit(Event::RolloutStepped {
                 tenant: tenant.clone(),
                 deployment: deployment.clone(),
                 step,
             });
+            if finishes {
+                self.drop_previous_values(tenant);
+            }
             // Clusters may have waited for the end of the update to a certified version.
             if self.state.deployment(tenant, deployment).is_some_and(|row| row.flag().is_some()) {
                 self.retarget_deployment(tenant, deployment);

@@ -1,9 +1,9 @@
-//! A changed secret restarts the jobs that have its values, and a value in use stays.
+//! A changed secret restarts the jobs that have its values by a rollout, and a value in use stays.
 
 use super::{Decision, package::in_use};
 use crate::{
-    Deployment, DeploymentSpec, Event, Meta, Name, Rejection, Revision, RolloutPhase, RolloutStep,
-    Secret, WrittenMeta,
+    Deployment, DeploymentSpec, Event, Meta, Name, ObjectKind, PreviousValue, Rejection, Revision,
+    RolloutPhase, RolloutStep, Secret, WrittenMeta, common::feature_level::LEVEL_VOLUMES,
 };
 use std::collections::BTreeSet;
 
@@ -17,6 +17,8 @@ pub(super) struct NewValues {
     changed: Values,
     /// Under keys that had none.
     added: Values,
+    /// The values that `changed` replaced.
+    replaced: Vec<PreviousValue>,
 }
 
 impl Decision<'_> {
@@ -36,11 +38,51 @@ impl Decision<'_> {
         for (key, value) in &now.values {
             match was.values.get(key) {
                 None => drop(new.added.insert(at(key))),
-                Some(before) if before.digest != value.digest => drop(new.changed.insert(at(key))),
+                Some(before) if before.digest != value.digest => {
+                    new.changed.insert(at(key));
+                    let (key, until) = (key.clone(), self.context.revision);
+                    new.replaced.push(PreviousValue { key, until, value: before.clone() });
+                }
                 Some(_) => {}
             }
         }
         Ok(new)
+    }
+
+    /// Keeps the previous values of a secret that clusters still run with or may return to, and drops the others.
+    pub(super) fn keep_previous_values(&mut self, tenant: &Name, name: &Name, new: &NewValues) {
+        let kept = self.state.previous_values(tenant, name);
+        if self.context.feature_level < LEVEL_VOLUMES || kept.is_empty() && new.replaced.is_empty()
+        {
+            return;
+        }
+        let all: Vec<&PreviousValue> = kept.iter().chain(&new.replaced).collect();
+        let mut needed = BTreeSet::new();
+        for row in self.state.deployments_of(tenant) {
+            for (revision, ..) in row.specs() {
+                let used = self.state.secrets_at(tenant, row, revision);
+                for (_, key) in used.iter().filter(|(secret, _)| secret == name) {
+                    needed.extend(all.iter().position(|it| it.key == *key && revision < it.until));
+                }
+            }
+        }
+        let previous: Vec<_> = needed.into_iter().map(|position| all[position].clone()).collect();
+        if previous != kept {
+            let (tenant, name) = (tenant.clone(), name.clone());
+            self.emit(Event::SecretValuesKept { tenant, name, previous });
+        }
+    }
+
+    /// Drops the previous values that no spec needs after a rollout or a deployment has ended.
+    pub(super) fn drop_previous_values(&mut self, tenant: &Name) {
+        let first = (tenant.clone(), ObjectKind::Secret, Name::first());
+        let rows = self.state.objects.range(first..);
+        let rows =
+            rows.take_while(|((of, kind, _), _)| of == tenant && *kind == ObjectKind::Secret);
+        let changed = rows.filter(|(_, row)| !row.previous.is_empty()).map(|(at, _)| at.2.clone());
+        for name in changed.collect::<Vec<_>>() {
+            self.keep_previous_values(tenant, &name, &NewValues::default());
+        }
     }
 
     /// A resource that uses one of these values, and the key of that value.

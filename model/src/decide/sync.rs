@@ -2,14 +2,13 @@
 
 use super::{Decided, Decision};
 use crate::{
-    Event, Job, JobKey, OnDisconnect, Placement, PlantedBug, Rejection, Removal, Reply, Retirement,
-    State, Workload,
+    Event, HeldUpdate, Job, JobKey, OnDisconnect, PlantedBug, Rejection, Removal, Reply,
+    Retirement, State,
     common::feature_level::LEVEL_VISIBLE_DOWN,
     deployment::workload::{self, CopyEnd, SyncStep, step, superfluous},
     expected_workload,
     job::counts::{JobCounts, JobHealth, job_health},
-    job::feasible::{able, fits},
-    job::ports,
+    job::update::{stays, update_obstacle},
     rejection::Code,
 };
 
@@ -35,6 +34,7 @@ impl Decision<'_> {
                     Err(_) if pruned => return Ok(()),
                     updated => updated?,
                 },
+                SyncStep::Release => self.emit(Event::JobHeld { key: key.clone(), held: None }),
                 SyncStep::Retire => self.emit(Event::JobRetired { key: key.clone() }),
                 SyncStep::Prune => {
                     self.prune_job(key);
@@ -63,13 +63,18 @@ impl Decision<'_> {
                 .reject(format!("job {key} cannot be updated while others are not running"))
                 .at("strategy.max_unavailable"));
         }
+        if let Some(text) = update_obstacle(&self.state, key, &job, &workload) {
+            let held = HeldUpdate { spec_revision: workload.spec_revision, text };
+            self.emit(Event::JobHeld { key: key.clone(), held: Some(Box::new(held)) });
+            return Ok(());
+        }
         let active = || job.placements.iter().filter(|placement| placement.scheduled.active);
         let newest = active().next_back().map(|placement| placement.assignment);
         for placement in active() {
             // Only `replace` jobs may keep several copies.
             let alone = Some(placement.assignment) == newest;
             let shared = workload.on_disconnect == OnDisconnect::Replace;
-            if !(alone || shared) || !self.stays(key, placement, &workload) {
+            if !(alone || shared) || !stays(&self.state, key, placement, &workload) {
                 self.emit(Event::PlacementRetired {
                     key: key.clone(),
                     assignment: placement.assignment,
@@ -78,36 +83,11 @@ impl Decision<'_> {
             }
         }
         let revived = job.placements.last().filter(|_| !job.active);
-        let revived = revived.filter(|placement| self.stays(key, placement, &workload));
+        let revived = revived.filter(|placement| stays(&self.state, key, placement, &workload));
         let revived = revived.map(|placement| placement.assignment);
         self.emit(Event::JobUpdated { key: key.clone(), revived });
+        self.claim_volumes(key);
         Ok(())
-    }
-
-    /// Whether a copy keeps its host under a new workload. A copy that becomes a `stop` job does
-    /// not if its host is unreachable: the host would not learn of the new policy.
-    fn stays(&self, key: &JobKey, placement: &Placement, workload: &Workload) -> bool {
-        let before = &placement.scheduled.workload;
-        let stop = |workload: &Workload| workload.on_disconnect == OnDisconnect::Stop;
-        if stop(workload) && !stop(before) {
-            return false;
-        }
-        if able(&self.state, key, workload, &placement.host).is_err() {
-            return false;
-        }
-        let ports = (&*placement.scheduled.ports, false);
-        if ports::choose(&self.state, (key, &placement.host), workload, ports).is_none() {
-            return false;
-        }
-        let grew = workload.limits.cpu_millis > before.limits.cpu_millis
-            || workload.limits.memory_bytes > before.limits.memory_bytes;
-        let Some(host) = self.state.host(&key.tenant, &placement.host).filter(|_| grew) else {
-            return true;
-        };
-        let mut usage = self.state.usage(&key.tenant, &placement.host);
-        usage.cpu_millis = usage.cpu_millis.saturating_sub(before.limits.cpu_millis);
-        usage.memory_bytes = usage.memory_bytes.saturating_sub(before.limits.memory_bytes);
-        fits(workload.limits, usage, host.capacity).is_ok()
     }
 
     fn prune_job(&mut self, key: &JobKey) {

@@ -28,6 +28,7 @@ impl Decision<'_> {
     pub(super) fn delete_tenant(&mut self, tenant: &Name) -> Decided {
         self.need_tenant(tenant)?;
         let changed = self.request_deletion(Key::Tenant(tenant.clone()), false);
+        self.delete_volumes_of(tenant, None);
         let state = &self.state;
         let within = |(of, _): &(Name, Name)| of == tenant;
         let start = (tenant.clone(), Name::first());

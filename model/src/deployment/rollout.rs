@@ -187,7 +187,7 @@ impl Proof {
 fn is_affected(state: &State, row: &Deployment, (at, part): (&Triple, &DeploymentCluster)) -> bool {
     let runs = row.revision_on(part);
     let plain =
-        [runs, row.workload_revision].iter().all(|it| row.spec_at(*it).1.on_clusters.is_empty());
+        [runs, row.workload_revision].iter().all(|it| !row.spec_at(*it).1.varies_by_cluster());
     let workloads =
         |revision| workload::on_one_cluster(state, at, (revision, row.spec_at(revision).1));
     plain || workloads(runs) != workloads(row.workload_revision)

@@ -211,6 +211,10 @@ impl WorstJob {
         let Some((key, job)) = key.and_then(|key| Some((key, state.jobs.get(key)?))) else {
             return Self::default();
         };
+        let named = |what| format!("app {} partition {}: {what}", key.application, key.slot);
+        if let Some(held) = job.held.as_deref().filter(|_| troubled.is_some()) {
+            return Self { ends: true, text: named(held.text.clone()), ..Self::default() };
+        }
         let failed = job.placements.iter().find(|placement| failed_for_good(placement));
         let failed = failed.and_then(|it| it.current.as_ref()?.error.as_deref());
         let error = worst_error(job);
@@ -227,8 +231,7 @@ impl WorstJob {
             (None, Some(trouble)) => (true, trouble.attempt),
             (None, None) => (false, 0),
         };
-        let text = format!("app {} partition {}: {what}", key.application, key.slot);
-        Self { ends: troubled.is_some(), text, retryable, attempt }
+        Self { ends: troubled.is_some(), text: named(what), retryable, attempt }
     }
 }
 
@@ -251,7 +254,7 @@ fn is_current(state: &State, (row, key): (&Deployment, &JobKey), revision: Revis
         || state.deployment_clusters.get(&at).is_some_and(|part| row.revision_on(part) == revision)
 }
 
-/// The first job that failed or missed its progress deadline under the spec that its cluster runs.
+/// The first job that is held, failed or missed its progress deadline under the spec that its cluster runs.
 fn troubled<'a>(
     state: &'a State,
     (tenant, row): (&Name, &Deployment),
@@ -262,12 +265,13 @@ fn troubled<'a>(
     let first = JobKey { cluster: cluster_from, ..first_of(tenant, deployment) };
     revisions(state, (tenant, row), cluster).into_iter().find_map(|revision| {
         let start = (tenant.clone(), deployment.clone(), revision, first.clone());
-        let marks = state.index.troubled.range(start..);
-        let mut own = marks.take_while(|(of, named, at, key)| {
-            of == tenant
-                && named == deployment
-                && *at == revision
-                && cluster.is_none_or(|cluster| key.cluster == *cluster)
+        let mut own = [&state.index.held, &state.index.troubled].into_iter().flat_map(|marks| {
+            marks.range(start.clone()..).take_while(|(of, named, at, key)| {
+                of == tenant
+                    && named == deployment
+                    && *at == revision
+                    && cluster.is_none_or(|cluster| key.cluster == *cluster)
+            })
         });
         own.find(|(.., key)| is_current(state, (row, key), revision)).map(|(.., key)| key)
     })

@@ -3,7 +3,8 @@
 use crate::{
     Application, Cluster, Copies, Deployment, DeploymentSpec, Job, JobKey, Name, Placement,
     Revision, Slot, State, Value, Workload,
-    job::feasible,
+    common::feature_level::LEVEL_VOLUMES,
+    job::{feasible, update},
     state::index::{Triple, WorkloadKey, in_contact},
 };
 use std::{collections::BTreeMap, sync::Arc};
@@ -31,9 +32,10 @@ fn workload(application: &Application, spec: &DeploymentSpec) -> Workload {
     let changes = spec.overrides.get(&application.name);
     let mut env: BTreeMap<String, Value> = application.env.clone();
     env.extend(changes.into_iter().flat_map(|changes| changes.env.clone()));
-    if *spec.restarts > 0 {
+    let restarts = spec.restarts.saturating_add(spec.restarts_in("*", application.name.as_str()));
+    if restarts > 0 {
         // Agents restart a job whose environment changed, and do not pass this variable on.
-        env.insert("MUSTER_RESTARTS".into(), Value::Literal(spec.restarts.to_string()));
+        env.insert("MUSTER_RESTARTS".into(), Value::Literal(restarts.to_string()));
     }
     let main = application.artifacts.iter().find(|(role, _)| role.as_str() == "main");
     // The number of stateless copies is not part of the workload: a change must restart none.
@@ -211,6 +213,12 @@ pub(crate) fn overridden(
         workload.env.extend(change.env.clone());
         workload.limits = change.limits.unwrap_or(workload.limits);
     }
+    let here = |application| spec.restarts_in(name.as_str(), application);
+    let restarts = here("*").saturating_add(here(application.as_str()));
+    if restarts > 0 {
+        let env = &mut changed.get_or_insert_with(|| workload.clone()).env;
+        env.insert("MUSTER_RESTARTS_HERE".into(), Value::Literal(restarts.to_string()));
+    }
     changed
 }
 
@@ -223,6 +231,8 @@ pub(crate) enum SyncStep {
     Create,
     /// Set the current workload of its deployment, or make it active again.
     Update,
+    /// Drop the note about a held update: the job has the workload of its deployment again.
+    Release,
     /// Make the job inactive.
     Retire,
     /// End copies: those on unsuitable hosts or beside a newer copy if the job stays active, and
@@ -242,7 +252,14 @@ pub(crate) fn step(state: &State, key: &JobKey) -> SyncStep {
         // Before an update: a copy that must leave its host ends whether or not the rollout allows
         // an update.
         (Some(job), _) if !superfluous(state, key, job).is_empty() => SyncStep::Prune,
-        (Some(job), Some(workload)) if !job.active || job.workload != workload => SyncStep::Update,
+        (Some(job), Some(_)) if !job.active => SyncStep::Update,
+        (Some(job), Some(workload)) if job.workload != workload => {
+            match update::waits(state, key, job, &workload) {
+                true => SyncStep::Nothing,
+                false => SyncStep::Update,
+            }
+        }
+        (Some(job), _) if job.held.is_some() => SyncStep::Release,
         (Some(_), _) => SyncStep::Nothing,
     }
 }
@@ -280,9 +297,11 @@ pub(crate) fn superfluous(state: &State, key: &JobKey, job: &Job) -> Vec<(usize,
         let host = state.host(&key.tenant, &placement.host);
         let seen = host.is_some_and(in_contact);
         let distrusted = host.is_none_or(|host| host.state == crate::HostState::Untrusted);
+        // A job that was started again has no use for a stopped copy that could not be revived.
+        let is_passed_over = job.active && state.globals.feature_level >= LEVEL_VOLUMES;
         let left = has_stopped(placement)
             && !keeps_place(state, key, &placement.host)
-            && expected_workload(state, key).is_none();
+            && (is_passed_over || expected_workload(state, key).is_none());
         if left || !seen && (distrusted || forced(state, key, &placement.host, job.active)) {
             ends.push((position, CopyEnd::Drop));
         } else if placement.scheduled.active {
@@ -298,7 +317,7 @@ pub(crate) fn superfluous(state: &State, key: &JobKey, job: &Job) -> Vec<(usize,
 }
 
 /// Whether a copy has ended as ordered.
-fn has_stopped(copy: &Placement) -> bool {
+pub(crate) fn has_stopped(copy: &Placement) -> bool {
     let current = copy.current.as_ref().filter(|it| it.order == copy.scheduled.revision);
     !copy.scheduled.active && current.is_some_and(|it| it.phase == crate::Phase::Stopped)
 }

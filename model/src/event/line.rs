@@ -48,6 +48,7 @@ impl fmt::Display for Key {
             Self::Object(tenant, kind, name) => write!(f, "{} {tenant}/{name}", kind.word()),
             Self::Release(key) => f.write_str(&key.resource()),
             Self::Run(key) => f.write_str(&key.resource()),
+            Self::Volume(key) => write!(f, "volume {}/{key} on {}", key.tenant, key.host),
             Self::Content(tenant, repository, name) => write!(f, "{name} of {tenant}/{repository}"),
         }
     }
@@ -158,6 +159,16 @@ impl fmt::Display for Event {
             Self::RunStored { key, run } => write!(f, "run {} of {}/{} by {}: {}", key.number, key.release.tenant, key.release, run.validator, run.phase().as_str()),
             Self::DeploymentFlagged { tenant, deployment, text } => write!(f, "flag of {tenant}/{deployment}: {}", text.as_deref().unwrap_or("none")),
             Self::JobExecuted { key, host, command } => write!(f, "command run in job {key} on {host}: {command}"),
+            Self::VolumeStored { key, volume } if volume.deleting => write!(f, "deletion of volume {key} on {} requested", key.host),
+            Self::VolumeStored { key, volume } => match &volume.left_on {
+                Some(other) => write!(f, "volume {key} is on {}, without the data on {other}", key.host),
+                None => write!(f, "volume {key} is on {}", key.host),
+            },
+            Self::VolumeRemoved { key } => write!(f, "volume {key} on {} deleted", key.host),
+            Self::DeploymentDeletesVolumes { tenant, deployment } => write!(f, "deployment {tenant}/{deployment} is deleted with its volumes"),
+            Self::JobHeld { key, held: Some(held) } => write!(f, "job {key} is held: {}", held.text),
+            Self::JobHeld { key, held: None } => write!(f, "job {key} is no longer held"),
+            Self::SecretValuesKept { tenant, name, previous } => write!(f, "previous values of secret {tenant}/{name}: {}", previous.len()),
             Self::JobRetried { key } => write!(f, "job {key} is to be tried again at once"),
             Self::JobStalled { key } => write!(f, "job {key} missed its progress deadline"),
             Self::RoleBound { operator, scope, role, more_roles, .. } => {

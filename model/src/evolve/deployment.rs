@@ -81,7 +81,8 @@ impl StateWriter<'_> {
                 let mut row = before.clone();
                 if written.respecified {
                     // A restart is nothing to return to.
-                    let restarted = DeploymentSpec { restarts: spec.restarts, ..row.spec.clone() };
+                    let (restarts, restarts_of) = (spec.restarts, spec.restarts_of.clone());
+                    let restarted = DeploymentSpec { restarts, restarts_of, ..row.spec.clone() };
                     if restarted != *spec {
                         row.revisions.push(DeploymentRevision {
                             generation: row.meta.generation,
@@ -128,6 +129,17 @@ impl StateWriter<'_> {
                 since,
             }));
         });
+    }
+
+    pub(super) fn deployment_deletes_volumes(&mut self, tenant: &Name, deployment: &Name) {
+        let condition = Condition {
+            kind: crate::decide::DELETES_VOLUMES.into(),
+            holds: true,
+            reason: "Requested".into(),
+            message: "its volumes are deleted with it".into(),
+            since: self.context.time,
+        };
+        self.change_deployment(tenant, deployment, |row| row.conditions.push(condition));
     }
 
     pub(super) fn deployment_summarised(

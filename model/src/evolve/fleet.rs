@@ -177,6 +177,10 @@ impl StateWriter<'_> {
     ) {
         let at = (tenant.clone(), host.clone());
         self.leave_cluster(tenant, host);
+        // The data stays on the machine. Its agent reports it again if it joins under the same name.
+        let volumes: Vec<_> =
+            self.state.volumes_on(tenant, host).map(|(key, _)| key.clone()).collect();
+        volumes.into_iter().for_each(|key| self.state.put_volume(key, None));
         self.state.put_host(at.clone(), None);
         let forgets = PlantedBug::LoseTombstone.is_planted();
         if let Some(assignment) = tombstone.filter(|_| !forgets) {

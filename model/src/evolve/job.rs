@@ -13,7 +13,7 @@ const UNSCHEDULABLE: &str = "UNSCHEDULABLE";
 impl StateWriter<'_> {
     /// Changes a job. When it stops running its current spec, its progress deadline starts anew;
     /// while it runs it, it has no trouble.
-    fn change_job(&mut self, key: &JobKey, change: impl FnOnce(&mut Job)) {
+    pub(super) fn change_job(&mut self, key: &JobKey, change: impl FnOnce(&mut Job)) {
         let Some(mut job) = self.state.jobs.get(key).cloned() else { return };
         let ran = counts::runs_current_spec(&job);
         change(&mut job);
@@ -56,6 +56,7 @@ impl StateWriter<'_> {
             progress_since: self.context.time,
             data_on: None,
             last_exec: Added::default(),
+            held: Added::default(),
         };
         self.state.put_job(key, Some(job));
     }
@@ -73,6 +74,7 @@ impl StateWriter<'_> {
             .collect();
         self.change_job(key, |job| {
             job.active = true;
+            job.held.0 = None;
             job.trouble = None;
             job.progress_since = now;
             for (placement, ports) in job.placements.iter_mut().zip(ports) {
@@ -111,6 +113,7 @@ impl StateWriter<'_> {
         let revision = self.context.revision;
         self.change_job(key, |job| {
             job.active = false;
+            job.held.0 = None;
             job.trouble = None;
             for placement in &mut job.placements {
                 if placement.scheduled.active {

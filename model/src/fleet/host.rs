@@ -1,7 +1,7 @@
 //! Hosts: edge machines, their capabilities and contact with them.
 
 use crate::{
-    Added, Digest, HostProfile, Meta, Name, NodeId, Revision, Status, Timestamp,
+    Added, Digest, HostProfile, Meta, Name, NodeId, Privileges, Revision, Status, Timestamp,
     common::feature_level::{LEVEL_EXEC, LEVEL_REPOSITORIES},
 };
 use serde::{Deserialize, Serialize};
@@ -61,6 +61,26 @@ pub struct Resources {
     pub memory_bytes: u64,
 }
 
+impl Resources {
+    /// The sum of both.
+    #[must_use]
+    pub fn plus(self, other: Self) -> Self {
+        Self {
+            cpu_millis: self.cpu_millis.saturating_add(other.cpu_millis),
+            memory_bytes: self.memory_bytes.saturating_add(other.memory_bytes),
+        }
+    }
+
+    /// These without the other's.
+    #[must_use]
+    pub fn minus(self, other: Self) -> Self {
+        Self {
+            cpu_millis: self.cpu_millis.saturating_sub(other.cpu_millis),
+            memory_bytes: self.memory_bytes.saturating_sub(other.memory_bytes),
+        }
+    }
+}
+
 /// Facts that the agent found on the machine. A component is identified by `(kind, name)`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Facts {
@@ -117,6 +137,8 @@ pub struct AgentOffer {
     pub port_to: u16,
     /// Paths of the host that its operator lets jobs use, with everything below them.
     pub paths: Added<804, Vec<String>>,
+    /// The privileges that its operator lets containers have.
+    pub privileges: Added<1005, Privileges>,
 }
 
 /// Contact with a host. Lease renewals stay in memory; only these changes are in the log.

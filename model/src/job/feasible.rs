@@ -4,8 +4,9 @@
 use crate::{
     Added, Contact, HostState, JobKey, Name, OnDisconnect, PlantedBug, PortNumbers, Process,
     Resources, Serving, Slot, State, Value, Workload,
-    common::feature_level::{LEVEL_EXEC, LEVEL_REPOSITORIES, LEVEL_SERVING},
+    common::feature_level::{LEVEL_EXEC, LEVEL_REPOSITORIES, LEVEL_SERVING, LEVEL_VOLUMES},
     job::ports,
+    volume::binding,
 };
 use std::fmt;
 
@@ -31,10 +32,16 @@ pub enum Obstacle {
     AgentTooOld,
     /// The host does not offer a path that the job uses.
     PathNotOffered,
+    /// The host's operator does not allow a privilege that the container asks for.
+    PrivilegeNotAllowed,
     /// The job's policy is `stop` and the host cannot contain its jobs.
     NotFenced,
     /// The host is in none of the job's zones.
     WrongZone,
+    /// Another host has the job's volumes.
+    DataElsewhere,
+    /// One of the job's volumes on this host is being deleted.
+    VolumeDeleting,
     /// Another application must run on the cluster first.
     Waits,
     /// The host is cordoned.
@@ -63,6 +70,9 @@ impl Obstacle {
             Self::WrongArchitecture => "image built for another architecture",
             Self::AgentTooOld => "agent too old",
             Self::PathNotOffered => "host path not offered",
+            Self::PrivilegeNotAllowed => "capability, group or privileged mode not allowed",
+            Self::DataElsewhere => "its data is on another host",
+            Self::VolumeDeleting => "volume being deleted",
             Self::Waits => "waiting for another application",
             Self::PortTaken => "port taken",
             Self::NotFenced => "cannot contain stop jobs",
@@ -94,6 +104,7 @@ pub fn feasible(
 ) -> Result<(), Obstacle> {
     able(state, key, workload, host)?;
     let Some(row) = state.host(&key.tenant, host) else { return Err(Obstacle::UnknownHost) };
+    binding::allows(state, key, workload, host)?;
     if waits_for(state, key, workload).is_some() {
         return Err(Obstacle::Waits);
     }
@@ -107,7 +118,8 @@ pub fn feasible(
     if ports::choose(state, (key, host), workload, (&PortNumbers::None, false)).is_none() {
         return Err(Obstacle::PortTaken);
     }
-    fits(workload.limits, usage, row.capacity)
+    let followers = binding::followers(state, key, workload, host)?;
+    fits(workload.limits.plus(followers), usage, row.capacity)
 }
 
 /// Whether `host` could run the job at all, regardless of temporary facts (cordon, contact, free
@@ -141,12 +153,16 @@ pub(crate) fn able(
         (needs_new, LEVEL_SERVING),
         (needs_process, LEVEL_REPOSITORIES),
         (needs_volumes, LEVEL_EXEC),
+        (known < LEVEL_VOLUMES && needs_level_of_volumes(workload), LEVEL_VOLUMES),
     ];
     if needed.iter().any(|(needs, level)| *needs && known < *level) {
         return Err(Obstacle::AgentTooOld);
     }
     if !workload.process.host_paths().all(|path| row.agent.allows(path)) {
         return Err(Obstacle::PathNotOffered);
+    }
+    if !row.agent.privileges.cover(&workload.process.container) {
+        return Err(Obstacle::PrivilegeNotAllowed);
     }
     if workload.on_disconnect == OnDisconnect::Stop && !row.fenced {
         return Err(Obstacle::NotFenced);
@@ -156,6 +172,17 @@ pub(crate) fn able(
         return Err(Obstacle::WrongZone);
     }
     Ok(())
+}
+
+/// Whether an agent below [`LEVEL_VOLUMES`] would ignore a setting of the workload.
+fn needs_level_of_volumes(workload: &Workload) -> bool {
+    let has_path =
+        |value: &Value| matches!(value, Value::SecretRef { path, .. } if !path.is_empty());
+    let process = &workload.process;
+    process.container.needs_new_agent()
+        || process.volumes.iter().any(|volume| volume.name.is_some())
+        || process.file_options.values().any(|file| file.executable)
+        || workload.env.values().any(has_path)
 }
 
 /// The application that must run on the job's cluster before the job gets a host there, and does not run yet. Copies on

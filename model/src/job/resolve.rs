@@ -16,7 +16,10 @@ pub(crate) fn resolved(
     let names = |value: &Value| matches!(value, Value::Literal(text) if text.contains("${"));
     let fills = fills && scheduled.workload.env.values().any(names);
     let ports = scheduled.ports.as_deref();
-    if ports.is_none() && !fills {
+    let templates =
+        scheduled.workload.process.file_options.iter().filter(|(_, file)| file.template);
+    let templates: Vec<&String> = templates.map(|(path, _)| path).collect();
+    if ports.is_none() && !fills && templates.is_empty() {
         return scheduled.clone();
     }
     let mut workload = scheduled.workload.as_ref().clone();
@@ -32,6 +35,11 @@ pub(crate) fn resolved(
     };
     for value in workload.env.values_mut().filter(|_| fills) {
         if let Value::Literal(text) = value {
+            *text = filled(text, value_of);
+        }
+    }
+    for path in templates {
+        if let Some(text) = workload.process.files.get_mut(path) {
             *text = filled(text, value_of);
         }
     }

@@ -1,6 +1,10 @@
 //! Registries: where images and charts come from.
 
-use crate::{Added, Name, Rejection, limits::ADDRESS_MAX_BYTES, rejection::Code};
+use crate::{
+    Added, Name, Rejection,
+    limits::{ADDRESS_MAX_BYTES, REGISTRY_CA_MAX_BYTES},
+    rejection::Code,
+};
 use serde::{Deserialize, Serialize};
 
 /// The kind of content in a registry.
@@ -29,11 +33,20 @@ pub struct Registry {
     /// Address of a copy that is asked first; empty if there is none.
     #[serde(default)]
     pub mirror: Added<703, String>,
+    /// Certificates in PEM that are trusted for it, beside those of the system.
+    #[serde(default)]
+    pub ca: Added<1006, String>,
 }
 
 impl Registry {
     pub(super) fn check(&self) -> Result<(), Rejection> {
         check_address(&self.address, "address")?;
+        let is_pem =
+            self.ca.contains("-----BEGIN CERTIFICATE-----") && !self.ca.contains("PRIVATE KEY");
+        if !self.ca.is_empty() && (!is_pem || self.ca.len() > REGISTRY_CA_MAX_BYTES) {
+            let message = "ca is not up to 256 KiB of certificates in PEM, without a private key";
+            return Err(Code::ObjectField.reject(message).at("spec.ca"));
+        }
         match self.mirror.is_empty() {
             true => Ok(()),
             false => check_address(&self.mirror, "mirror"),

@@ -21,6 +21,17 @@ pub struct SealedValue {
     pub sealed: Vec<u8>,
 }
 
+/// A value that a secret had. Jobs get it if their spec is older than the change.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct PreviousValue {
+    /// Its key.
+    pub key: String,
+    /// Revision of the change that replaced it.
+    pub until: Revision,
+    /// The value.
+    pub value: SealedValue,
+}
+
 /// A secret.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Secret {
@@ -83,6 +94,24 @@ impl State {
             ObjectSpec::Secret(secret) => Some(secret),
             _ => None,
         }
+    }
+
+    /// The previous values of a secret, oldest first.
+    pub fn previous_values(&self, tenant: &Name, name: &Name) -> &[PreviousValue] {
+        let row = self.objects.get(&(tenant.clone(), ObjectKind::Secret, name.clone()));
+        row.map_or(&[], |row| &row.previous)
+    }
+
+    /// The value that jobs of the spec of this revision get.
+    pub fn secret_value(
+        &self,
+        tenant: &Name,
+        (name, key): (&Name, &str),
+        spec_revision: Revision,
+    ) -> Option<&SealedValue> {
+        let mut previous = self.previous_values(tenant, name).iter();
+        let then = previous.find(|it| it.key == key && spec_revision < it.until);
+        then.map(|it| &it.value).or_else(|| self.secret(tenant, name)?.values.get(key))
     }
 
     /// The keys of secrets that the jobs of a deployment get.

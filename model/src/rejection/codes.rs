@@ -135,6 +135,7 @@ codes! {
     RunFile, "RUN_FILE", InvalidArgument, "correct the upload; docs/releases.md has its limits";
     NoLogs, "NO_LOGS", FailedPrecondition, "upload a log first, or state no_logs_reason";
     Comment, "COMMENT", InvalidArgument, "write one line of 1 to 1,000 bytes";
+    UnknownVolume, "UNKNOWN_VOLUME", NotFound, "see `muster get volumes`";
 }
 
 impl Code {

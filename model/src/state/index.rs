@@ -5,11 +5,12 @@
 //! but jobs; `state_loader` counts jobs in groups, because there are many. `invariants` checks that
 //! an index rebuilt from scratch equals the updated one.
 
+mod held;
 mod workloads;
 
 use crate::{
     Cluster, Contact, Deployment, DeploymentCluster, Digest, DueItem, Host, Job, JobKey, Name,
-    Placement, PlantedBug, Resources, Revision, State, Timestamp, Workload,
+    Placement, PlantedBug, Resources, Revision, State, Timestamp, VolumeKey, Workload,
     catalog::content::BlobUse,
     job::counts::{JobCounts, JobHealth, job_health},
     state::deadlines,
@@ -48,6 +49,10 @@ pub(crate) struct Index {
     pub(crate) job_counts: OrdMap<(Name, Name, Name, Name), JobCounts>,
     /// Jobs that failed or made no progress, by (tenant, deployment, spec revision).
     pub(crate) troubled: OrdSet<(Name, Name, Revision, JobKey)>,
+    /// Jobs whose update is held, by (tenant, deployment, spec revision of the update).
+    pub(crate) held: OrdSet<(Name, Name, Revision, JobKey)>,
+    /// Volumes by (tenant, host).
+    pub(crate) volumes_by_host: OrdMap<Pair, OrdSet<VolumeKey>>,
     /// Failed jobs that are retried.
     pub(crate) retrying: OrdSet<Retrying>,
     /// Deployments on each cluster, by (tenant, cluster, deployment).
@@ -93,6 +98,7 @@ impl State {
             job
         });
         self.move_placements(&key, before.as_deref(), job.as_ref());
+        self.move_held(&key, before.as_deref(), job.as_ref());
         let due_before = before.as_ref().and_then(|job| job.due_at);
         let due_after = job.as_ref().and_then(|job| job.due_at);
         self.move_due(&key.tenant, || DueItem::Job(JobKey::clone(&key)), due_before, due_after);

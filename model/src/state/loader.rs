@@ -227,6 +227,10 @@ impl State {
             self.index.due.insert((key.tenant.clone(), at, DueItem::Job(JobKey::clone(&key))));
         }
         self.mark(&key, Some(health), true);
+        if job.held.is_some() {
+            self.move_held(&key, None, Some(&job));
+            self.dirty = Default::default();
+        }
         self.jobs.put_unhashed(key, job);
     }
 
@@ -252,6 +256,7 @@ impl State {
         self.contents.forget_touched();
         self.releases.forget_touched();
         self.runs.forget_touched();
+        self.volumes.forget_touched();
     }
 
     fn put_row(&mut self, key: Key, row: Row) {
@@ -282,6 +287,7 @@ impl State {
             (Key::Content(a, b, c), Row::Content(row)) => self.put_content((a, b, c), Some(row)),
             (Key::Release(at), Row::Release(row)) => self.releases.put_arc(at, row),
             (Key::Run(at), Row::Run(row)) => self.put_run(at, Some(row)),
+            (Key::Volume(at), Row::Volume(row)) => self.put_volume(at, Some(row)),
             // Key and row are of different kinds. This is never written; if it was read, the row is
             // missing from the state and the state hash differs.
             (_key, _row) => {}

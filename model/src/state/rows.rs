@@ -52,6 +52,7 @@ impl State {
             (self.contents.is_empty(), self.contents.hash()),
             (self.releases.is_empty(), self.releases.hash()),
             (self.runs.is_empty(), self.runs.hash()),
+            (self.volumes.is_empty(), self.volumes.hash()),
         ];
         later
             .into_iter()
@@ -81,6 +82,7 @@ impl State {
             self.contents.len(),
             self.releases.len(),
             self.runs.len(),
+            self.volumes.len(),
         ];
         counts.iter().sum()
     }
@@ -130,6 +132,7 @@ impl State {
             ))
             .chain(each(&self.releases, |key| Key::Release(key.clone()), Row::Release))
             .chain(each(&self.runs, |key| Key::Run(key.clone()), Row::Run))
+            .chain(each(&self.volumes, |key| Key::Volume(key.clone()), Row::Volume))
     }
 
     /// One row.
@@ -168,6 +171,7 @@ impl State {
             }
             Key::Release(key) => self.releases.get_arc(key).cloned().map(Row::Release),
             Key::Run(key) => self.runs.get_arc(key).cloned().map(Row::Run),
+            Key::Volume(key) => self.volumes.get_arc(key).cloned().map(Row::Volume),
             Key::Content(a, b, c) => {
                 let at = (a.clone(), b.clone(), c.clone());
                 self.contents.get_arc(&at).cloned().map(Row::Content)

@@ -135,7 +135,7 @@ const ACCESS_REASONS: [&str; 4] = [
 ];
 
 /// Methods whose valid request fails in this test, because the agent, the other nodes, the
-/// caller's key, a release or an image are missing.
+/// caller's key, a release, a volume or an image are missing.
 fn has_no_other_end(path: &str) -> bool {
     [
         "Raft/",
@@ -149,6 +149,8 @@ fn has_no_other_end(path: &str) -> bool {
         "Artifacts/Resolve",
         "Releases/",
         "Validations/",
+        "Volumes/D",
+        "Volumes/Upload",
     ]
     .iter()
     .any(|service| path.contains(&format!("muster.v1.{service}")))

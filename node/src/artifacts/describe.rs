@@ -12,7 +12,7 @@ use artifact::{
 };
 use bytes::Bytes;
 use consensus::Ledger;
-use model::{Added, Application, Blob, Command, ImageParts, Name};
+use model::{Added, Application, Blob, Command, ImageParts, LEVEL_VOLUMES, Name};
 use std::collections::BTreeSet;
 use storage::Disk;
 use tonic::Status;
@@ -79,7 +79,8 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
             }
             Document::Index(index) => self.images_of(tenant, origin, &index, &mut blobs).await?,
         };
-        let (mut process, mut architectures) = (None, BTreeSet::new());
+        let (mut process, mut architectures, mut volumes) =
+            (None, BTreeSet::new(), BTreeSet::new());
         for Manifest { config, layers } in images {
             for part in layers.iter().chain([&config]) {
                 blobs.insert(self.part(tenant, origin, part)?);
@@ -89,6 +90,7 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
             let architecture = config.platform.architecture();
             architectures.extend(architecture.map(str::to_owned));
             if architecture.is_some() || config.platform.is_unknown() {
+                volumes.extend(config.config.volume_paths());
                 process.get_or_insert(config.config);
             }
         }
@@ -101,7 +103,11 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         // In order, as the log compares them with those of an earlier registration.
         let (blobs, architectures) =
             (blobs.into_iter().collect(), architectures.into_iter().collect());
-        Ok(Described { blob, application, parts: ImageParts { blobs, architectures } })
+        let mut parts = ImageParts { blobs, architectures, ..ImageParts::default() };
+        if self.inner.context.ledger.read(|state| state.globals.feature_level) >= LEVEL_VOLUMES {
+            parts.volumes = Added(Some(volumes));
+        }
+        Ok(Described { blob, application, parts })
     }
 
     /// The manifests of an index that the tenant has, or that a pull would copy. Adds them to `blobs`.
@@ -158,7 +164,7 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         let application =
             defaults::of_chart(&chart.name, reference, digest).map_err(|bad| unusable(&bad))?;
         Ok((
-            ImageParts { blobs: blobs.into_iter().collect(), architectures: Vec::new() },
+            ImageParts { blobs: blobs.into_iter().collect(), ..ImageParts::default() },
             application,
         ))
     }
@@ -197,7 +203,7 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         match origin {
             Origin::Stored => self.whole_content(tenant, self.part(tenant, origin, config)?).await,
             Origin::Upstream(upstream) => {
-                let response = upstream.blob(&config.digest).await.map_err(of_upstream)?;
+                let response = upstream.blob(&config.digest, 0).await.map_err(of_upstream)?;
                 Ok(upstream.document(response).await.map_err(of_upstream)?.into())
             }
         }

@@ -7,11 +7,10 @@ use super::{
     upstream::{Place, Upstream, UpstreamError},
 };
 use artifact::{
-    Digest, Reference, Staging,
+    Digest, Reference,
     container::{Descriptor, Document, Platform},
 };
 use consensus::Ledger;
-use futures::StreamExt;
 use model::{
     Blob, Caller, Command, ContentDigest, ContentManifest, ContentName, ContentValue, Name,
     ObjectKind, ObjectSpec, Repository, State,
@@ -36,6 +35,8 @@ const WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// FAILED_PRECONDITION: another registry did not send an image.
 pub(crate) const REGISTRY_FAILED: &str = "REGISTRY_FAILED";
+/// The detail of such a rejection that says why there was no connection.
+pub(super) const UNREACHABLE: &str = "unreachable";
 /// The result of a pull waits this long for its caller.
 const RESULT_KEPT: Duration = Duration::from_secs(10);
 /// Most pulls at a time.
@@ -44,9 +45,15 @@ const PULLS_MAX: usize = 16;
 /// A pull that runs or has ended.
 #[derive(Clone)]
 pub(super) struct Pull {
-    /// Bytes that have arrived.
-    bytes: Arc<AtomicU64>,
+    progress: Arc<Progress>,
     ended: watch::Receiver<Option<Result<(), Status>>>,
+}
+
+/// Bytes that have arrived, and all bytes to fetch as far as they are known.
+#[derive(Default)]
+struct Progress {
+    fetched: AtomicU64,
+    total: AtomicU64,
 }
 
 /// The repository that has the copies of another registry's.
@@ -56,12 +63,12 @@ pub(super) fn copied_to(place: &Place) -> Option<Repository> {
 }
 
 impl<L: Ledger, D: Disk> Artifacts<L, D> {
-    /// Copies an image into the tenant's repositories. Returns the number of bytes so far while it runs.
+    /// Copies an image into the tenant's repositories. While it runs, returns the bytes so far and their total.
     pub(super) async fn pull(
         &self,
         (tenant, operator): (&Name, &Caller),
         reference: &Reference,
-    ) -> Result<Option<u64>, Status> {
+    ) -> Result<Option<(u64, u64)>, Status> {
         let key = format!("{tenant}/{reference}");
         let known = lock(&self.inner.pulls).get(&key).cloned();
         let mut pull = match known {
@@ -76,7 +83,10 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
             }
         };
         let ended = timeout(WAIT_MAX, pull.ended.wait_for(Option::is_some)).await;
-        let Ok(ended) = ended else { return Ok(Some(pull.bytes.load(Ordering::Relaxed))) };
+        let Ok(ended) = ended else {
+            let Progress { fetched, total } = &*pull.progress;
+            return Ok(Some((fetched.load(Ordering::Relaxed), total.load(Ordering::Relaxed))));
+        };
         let ended = ended.ok().and_then(|ended| ended.clone());
         lock(&self.inner.pulls).remove(&key);
         ended.unwrap_or_else(|| Err(api::status::stopped())).map(|()| None)
@@ -89,13 +99,13 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
     ) -> Result<Pull, Status> {
         let (upstream, repository) = self.upstream(tenant, reference)?;
         let (done, ended) = watch::channel(None);
-        let bytes = Arc::new(AtomicU64::new(0));
+        let progress = Arc::new(Progress::default());
         let copy = Copying {
             upstream,
             tenant: tenant.clone(),
             repository,
             operator: operator.clone(),
-            bytes: bytes.clone(),
+            progress: progress.clone(),
         };
         let (all, reference) = (self.clone(), reference.clone());
         drop(self.spawn(async move {
@@ -103,9 +113,9 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
             done.send_replace(Some(copied));
             // A later caller must not take this result for a new one.
             sleep(RESULT_KEPT).await;
-            lock(&all.inner.pulls).retain(|_, pull| !Arc::ptr_eq(&pull.bytes, &copy.bytes));
+            lock(&all.inner.pulls).retain(|_, pull| !Arc::ptr_eq(&pull.progress, &copy.progress));
         }));
-        Ok(Pull { bytes, ended })
+        Ok(Pull { progress, ended })
     }
 
     /// The registry of a name, and the repository that has the copies of its images.
@@ -205,11 +215,17 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         let mut uses = BTreeSet::new();
         match document {
             Document::Manifest(manifest) => {
+                let total =
+                    manifest.layers.iter().chain([&manifest.config]).map(|part| part.size_bytes);
+                copy.progress
+                    .total
+                    .fetch_add(total.fold(0, u64::saturating_add), Ordering::Relaxed);
                 for part in manifest.layers.iter().chain([&manifest.config]) {
                     let name = ContentName::Blob(named(&part.digest));
                     if uses.insert(name.clone()) {
-                        let blob =
-                            self.copy_blob(&copy.tenant, &copy.upstream, part, &copy.bytes).await?;
+                        let blob = self
+                            .copy_blob(&copy.tenant, &copy.upstream, part, &copy.progress.fetched)
+                            .await?;
                         // At once: bytes without a name are removed after a while.
                         self.name(copy, vec![(name, ContentValue::Blob(blob))]).await?;
                     }
@@ -248,31 +264,10 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         if let Some(size_bytes) = self.inner.context.ledger.read(owned)
             && self.is_available(tenant, Blob { digest, size_bytes }).await
         {
+            bytes.fetch_add(size_bytes, Ordering::Relaxed);
             return Ok(Blob { digest, size_bytes });
         }
         self.keep_content(tenant, self.download(upstream, part, bytes).await?).await
-    }
-
-    /// Downloads a blob to this node, and checks its digest.
-    pub(super) async fn download(
-        &self,
-        upstream: &Upstream,
-        part: &Descriptor,
-        bytes: &AtomicU64,
-    ) -> Result<Staging<D>, Status> {
-        let response = upstream.blob(&part.digest).await.map_err(of_upstream)?;
-        let mut staging = self.stage(self.push_id()?).await?;
-        let mut chunks = response.bytes_stream();
-        while let Some(chunk) = chunks.next().await {
-            let broken = |_| Status::unavailable("the registry interrupted a download");
-            let chunk = chunk.map_err(broken)?;
-            bytes.fetch_add(chunk.len() as u64, Ordering::Relaxed);
-            staging.append(&chunk).await.map_err(errors::of_store)?;
-        }
-        if staging.sha256().await.map_err(errors::of_store)? != part.digest {
-            return Err(Status::data_loss("the registry sent content with another digest"));
-        }
-        Ok(staging)
     }
 
     pub(crate) async fn keep_bytes(&self, tenant: &Name, bytes: &[u8]) -> Result<Blob, Status> {
@@ -300,7 +295,7 @@ struct Copying {
     tenant: Name,
     repository: Repository,
     operator: Caller,
-    bytes: Arc<AtomicU64>,
+    progress: Arc<Progress>,
 }
 
 fn named(digest: &Digest) -> ContentDigest {
@@ -308,7 +303,7 @@ fn named(digest: &Digest) -> ContentDigest {
 }
 
 /// The architectures of a tenant's hosts.
-fn architectures(state: &State, tenant: &Name) -> BTreeSet<String> {
+pub(super) fn architectures(state: &State, tenant: &Name) -> BTreeSet<String> {
     let hosts = state.hosts.iter().filter(|((of, _), _)| of == tenant);
     hosts.map(|(_, host)| host.facts.arch.clone()).filter(|arch| !arch.is_empty()).collect()
 }
@@ -321,12 +316,15 @@ pub(super) fn of_upstream(error: UpstreamError) -> Status {
             let rejection = model::Rejection { remedy: remedy.to_owned(), ..rejection };
             crate::rpc::grpc_status::of_rejection(&rejection.at("reference"))
         }
-        UpstreamError::Failed { .. } => {
+        UpstreamError::Failed { .. } | UpstreamError::Unreachable { .. } => {
             let message = format!("cannot fetch the image: {error}");
             let remedy = "correct the name, connect the control nodes with that registry, or push the image here";
             let class = model::Class::FailedPrecondition;
             let rejection =
                 crate::rpc::grpc_status::rejection(class, REGISTRY_FAILED, &message, remedy);
+            let is_unreachable = matches!(error, UpstreamError::Unreachable { .. });
+            let rejection =
+                if is_unreachable { rejection.with(UNREACHABLE, error) } else { rejection };
             crate::rpc::grpc_status::of_rejection(&rejection.at("reference"))
         }
     }

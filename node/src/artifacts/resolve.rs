@@ -7,15 +7,19 @@ use super::{
     Artifacts, Item,
     describe::{Described, Origin},
     errors,
-    pull::copied_to,
+    pull::{REGISTRY_FAILED, UNREACHABLE, copied_to},
     upstream::Place,
 };
-use api::v1;
-use artifact::{Digest, Reference};
+use crate::rpc::grpc_status::{of_rejection, rejection};
+use api::{status::ClientError, v1};
+use artifact::{
+    Digest, Reference,
+    container::{Document, Platform},
+};
 use consensus::Ledger;
 use model::{
-    Blob, Caller, Command, ContentDigest, ContentName, ContentValue, Name, Repository, State,
-    rejection::Code,
+    Added, Blob, Caller, Class, Command, ContentDigest, ContentName, ContentValue, ImageOrigin,
+    Name, Rejection, Repository, State, rejection::Code,
 };
 use storage::Disk;
 use tokio::time::Instant;
@@ -42,24 +46,32 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         let reference = read_reference(reference)?;
         // A tag may have moved a moment ago.
         self.inner.context.linearize(deadline).await?;
-        let found = match self.find(tenant, &reference) {
-            Some(found) => found,
+        let own = self.find(tenant, &reference);
+        let (found, warning) = match own.clone() {
+            Some(found) => (found, String::new()),
             None => {
                 self.check_own(tenant, &reference)?;
-                let pulled = self.pull((tenant, operator), &reference).await;
-                if let Ok(Some(fetched_bytes)) = pulled {
-                    return Ok(v1::ResolvedImage { fetched_bytes, ..v1::ResolvedImage::default() });
-                }
-                // Without a connection the copy of an earlier pull will do.
-                match (self.find_copy(tenant, &reference), pulled) {
-                    (Some(copy), _) => copy,
-                    (None, Err(status)) => return Err(status),
-                    (None, Ok(_)) => return Err(errors::unknown_upload()),
+                match self.pull((tenant, operator), &reference).await {
+                    Ok(Some((fetched_bytes, total_bytes))) => {
+                        return Ok(v1::ResolvedImage {
+                            fetched_bytes,
+                            total_bytes,
+                            ..Default::default()
+                        });
+                    }
+                    Ok(None) => (
+                        self.find_copy(tenant, &reference).ok_or_else(errors::unknown_upload)?,
+                        String::new(),
+                    ),
+                    Err(status) => self.earlier_copy(tenant, &reference, status)?,
                 }
             }
         };
         let manifest = self.whole_content(tenant, found.blob).await?;
-        let described = self.describe(tenant, &Origin::Stored, &manifest, &reference).await?;
+        let mut described = self.describe(tenant, &Origin::Stored, &manifest, &reference).await?;
+        if own.is_none() && described.parts.volumes.is_some() {
+            described.parts.origin = Added(origin_of(&reference, &manifest));
+        }
         let Blob { digest, size_bytes } = described.blob;
         let item = Item::copy(tenant, Digest::from_bytes(digest.0), size_bytes);
         let item = item.ok_or_else(errors::unknown_upload)?;
@@ -69,7 +81,41 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         image.application =
             Some(api::convert::package::application_to_proto(&described.application));
         let name = full_name(tenant, &found.repository, &reference, found.blob.digest);
-        Ok(v1::ResolvedImage { image: Some(image), name, fetched_bytes: 0 })
+        Ok(v1::ResolvedImage { image: Some(image), name, warning, ..Default::default() })
+    }
+
+    /// The copy of an earlier pull, with a warning, if the registry cannot be reached. A registry that answers with an
+    /// error may have a newer image under the tag, so that error stays.
+    fn earlier_copy(
+        &self,
+        tenant: &Name,
+        reference: &Reference,
+        status: Status,
+    ) -> Result<(Found, String), Status> {
+        let Some(copy) = self.find_copy(tenant, reference) else { return Err(status) };
+        if reference.digest.is_some() {
+            tracing::info!(%reference, error = status.message(), "using the copy of an earlier pull");
+            return Ok((copy, String::new()));
+        }
+        let error = ClientError::from(status.clone());
+        if let Some(problem) = error.metadata.get(UNREACHABLE) {
+            return Ok((
+                copy,
+                format!("cannot reach {problem}; {reference} is the copy of an earlier pull"),
+            ));
+        }
+        let name = format!("{}:{}", copy.repository, reference.tag);
+        match error.reason.as_str() {
+            code if code == REGISTRY_FAILED || code == Code::UnknownContent.as_str() => {
+                let remedy =
+                    format!("try again later, or name the copy of an earlier pull: {name}");
+                let rejection =
+                    rejection(Class::FailedPrecondition, code, status.message(), &remedy);
+                let class = if code == REGISTRY_FAILED { rejection.class } else { Class::NotFound };
+                Err(of_rejection(&Rejection { class, ..rejection.at("reference") }))
+            }
+            _ => Err(status),
+        }
     }
 
     /// Finds the image that [`Artifacts::resolve`] would register, and its full name. Registers and copies nothing.
@@ -87,7 +133,7 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
                 self.check_own(tenant, &reference)?;
                 match self.preview_upstream(tenant, &reference).await {
                     Ok(found) => return Ok(found),
-                    Err(status) => self.find_copy(tenant, &reference).ok_or(status)?,
+                    Err(status) => self.earlier_copy(tenant, &reference, status)?.0,
                 }
             }
         };
@@ -150,9 +196,7 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         };
         let message =
             format!("there is no {tenant}/{inner}:{}; the repository {has}", reference.tag);
-        Err(crate::rpc::grpc_status::of_rejection(
-            &Code::UnknownContent.reject(message).at("reference"),
-        ))
+        Err(of_rejection(&Code::UnknownContent.reject(message).at("reference")))
     }
 
     /// The copy of another registry's image.
@@ -186,6 +230,16 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         };
         self.inner.context.ledger.read(look)
     }
+}
+
+/// The place of an image with several architectures in another registry.
+fn origin_of(reference: &Reference, manifest: &[u8]) -> Option<ImageOrigin> {
+    let Ok(Document::Index(index)) = Document::read(manifest) else { return None };
+    let architectures =
+        index.iter().filter_map(|image| image.platform.as_ref().and_then(Platform::architecture));
+    let registry = reference.registry.as_deref().unwrap_or("docker.io");
+    let repository = format!("{registry}/{}", reference.repository);
+    Some(ImageOrigin { repository, architectures: architectures.map(str::to_owned).collect() })
 }
 
 fn read_reference(text: &str) -> Result<Reference, Status> {

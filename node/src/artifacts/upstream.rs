@@ -1,24 +1,29 @@
 //! A client of other registries, such as Docker Hub.
 
-use artifact::{Digest, Reference, container::DOCUMENT_BYTES_MAX};
-use model::{Name, ObjectSpec, Registry, RegistryType, State};
+mod place;
+
+pub(super) use place::Place;
+
+use artifact::{Digest, container::DOCUMENT_BYTES_MAX};
+use place::{host, repository, root, url};
 use reqwest::{
-    Client, Response, StatusCode,
-    header::{ACCEPT, CONTENT_TYPE, WWW_AUTHENTICATE},
+    Client, RequestBuilder, Response, StatusCode,
+    header::{ACCEPT, CONTENT_TYPE, RANGE, RETRY_AFTER, WWW_AUTHENTICATE},
 };
 use serde::Deserialize;
 use std::{collections::BTreeMap, error::Error, sync::Mutex, time::Duration};
 
-/// The registry of names that state none, and where it answers.
-pub(super) const DOCKER_HUB: &str = "docker.io";
-const DOCKER_HUB_ADDRESS: &str = "https://registry-1.docker.io";
-/// The folder of Docker Hub for names without one.
-const LIBRARY: &str = "library/";
 const MANIFESTS: &str = "application/vnd.oci.image.index.v1+json, \
     application/vnd.docker.distribution.manifest.list.v2+json, \
     application/vnd.oci.image.manifest.v1+json, \
     application/vnd.docker.distribution.manifest.v2+json";
 const CONNECT: Duration = Duration::from_secs(10);
+/// Attempts of a request that gets 429 or 5xx.
+pub(super) const ATTEMPTS: u32 = 5;
+/// The wait before the second attempt. It doubles each time.
+const FIRST_PAUSE: Duration = Duration::from_millis(500);
+/// A registry that asks for a longer wait is not tried again.
+const PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// Why another registry did not send something.
 #[derive(Debug, thiserror::Error)]
@@ -26,7 +31,15 @@ pub(super) enum UpstreamError {
     /// It has no such content, or hides it.
     #[error("{0} has no such image, or requires credentials for it")]
     Missing(String),
-    /// It did not answer, or answered with an error.
+    /// There is no connection to it.
+    #[error("{registry}: {problem}")]
+    Unreachable {
+        /// The registry.
+        registry: String,
+        /// The problem.
+        problem: String,
+    },
+    /// It answered with an error, or cannot be trusted.
     #[error("{registry}: {problem}")]
     Failed {
         /// The registry.
@@ -36,74 +49,18 @@ pub(super) enum UpstreamError {
     },
 }
 
-/// User name and password.
-pub(super) type Login = (String, String);
-
-/// The place of an image in another registry.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Place {
-    /// The registry as people write it, `docker.io` for names without one.
-    pub(super) registry: String,
-    pub(super) repository: String,
-    /// The URL of a copy that is asked first, without the login.
-    mirror: Option<String>,
-    /// The URL of the registry.
-    address: String,
-    /// The secret with its user name and password.
-    pub(super) credentials: Option<Name>,
-}
-
-impl Place {
-    /// Where to look for a name, by the tenant's registries.
-    pub(super) fn of(state: &State, tenant: &Name, reference: &Reference) -> Self {
-        let registry = reference.registry.clone().unwrap_or_else(|| DOCKER_HUB.to_owned());
-        let is_hub = registry == DOCKER_HUB;
-        let is_short = is_hub && !reference.repository.contains('/');
-        let repository = match is_short {
-            true => format!("{LIBRARY}{}", reference.repository),
-            false => reference.repository.clone(),
-        };
-        let known = state.objects.iter().find_map(|((of, ..), object)| match &object.spec {
-            ObjectSpec::Registry(it)
-                if of == tenant
-                    && it.kind == RegistryType::Image
-                    && host(&it.address) == registry =>
-            {
-                Some(it)
-            }
-            _ => None,
-        });
-        let usual = match (known, is_hub) {
-            (_, true) => DOCKER_HUB_ADDRESS.to_owned(),
-            // The name has the path of the address.
-            (Some(Registry { address, .. }), false) => root(&url(address)).to_owned(),
-            (None, false) => url(&registry),
-        };
-        let mirror = known.map(|it| it.mirror.as_str()).filter(|mirror| !mirror.is_empty());
-        Self {
-            mirror: mirror.map(url),
-            address: usual,
-            credentials: known.and_then(|it| it.credentials.clone()),
-            registry,
-            repository,
+impl UpstreamError {
+    /// The error of a registry that has answered before. Its tag may have moved, so no earlier copy will do.
+    pub(super) fn after_answer(self) -> Self {
+        match self {
+            Self::Unreachable { registry, problem } => Self::Failed { registry, problem },
+            other => other,
         }
     }
 }
 
-/// `host[:port]` of an address.
-fn host(address: &str) -> &str {
-    let rest = address.split_once("://").map_or(address, |(_, rest)| rest);
-    rest.split('/').next().unwrap_or_default()
-}
-
-fn url(address: &str) -> String {
-    let address = address.trim_end_matches('/');
-    match address.split_once("://") {
-        Some(("http", _)) => address.to_owned(),
-        Some((_, rest)) => format!("https://{rest}"),
-        None => format!("https://{address}"),
-    }
-}
+/// User name and password.
+pub(super) type Login = (String, String);
 
 /// One repository of another registry.
 pub(super) struct Upstream {
@@ -145,7 +102,11 @@ impl Upstream {
             );
             return Err(UpstreamError::Failed { registry: place.registry, problem });
         }
+        let tls = identity::registry_config(&place.ca).map_err(|problem| {
+            UpstreamError::Failed { registry: place.registry.clone(), problem }
+        })?;
         let client = Client::builder()
+            .use_preconfigured_tls(tls)
             .connect_timeout(CONNECT)
             .read_timeout(CONNECT * 6)
             .user_agent(concat!("muster/", env!("CARGO_PKG_VERSION")))
@@ -159,7 +120,7 @@ impl Upstream {
         &self,
         reference: &str,
     ) -> Result<(Vec<u8>, String), UpstreamError> {
-        let response = self.get(&format!("manifests/{reference}"), MANIFESTS).await?;
+        let response = self.get(&format!("manifests/{reference}"), (MANIFESTS, 0)).await?;
         let kind = response.headers().get(CONTENT_TYPE).and_then(|it| it.to_str().ok());
         let kind = kind.map(|it| it.split(';').next().unwrap_or(it).trim().to_owned());
         Ok((self.document(response).await?, kind.unwrap_or_default()))
@@ -183,13 +144,25 @@ impl Upstream {
         Ok(bytes)
     }
 
-    /// The bytes of a blob, as they arrive.
-    pub(super) async fn blob(&self, digest: &Digest) -> Result<Response, UpstreamError> {
-        self.get(&format!("blobs/{digest}"), "*/*").await
+    /// The bytes of a blob, as they arrive. They begin at `offset` if the status is 206, and otherwise at 0.
+    pub(super) async fn blob(
+        &self,
+        digest: &Digest,
+        offset: u64,
+    ) -> Result<Response, UpstreamError> {
+        self.get(&format!("blobs/{digest}"), ("*/*", offset)).await
+    }
+
+    /// The error of a download that ended early.
+    pub(super) fn interrupted(&self) -> UpstreamError {
+        UpstreamError::Failed {
+            registry: self.place.registry.clone(),
+            problem: "it interrupted a download".to_owned(),
+        }
     }
 
     /// Asks the mirror, then the registry.
-    async fn get(&self, path: &str, accept: &str) -> Result<Response, UpstreamError> {
+    async fn get(&self, path: &str, accept: (&str, u64)) -> Result<Response, UpstreamError> {
         if let Some(mirror) = &self.place.mirror {
             match self.get_at((mirror, None), path, accept).await {
                 Ok(response) => return Ok(response),
@@ -203,37 +176,35 @@ impl Upstream {
         &self,
         (address, login): (&str, Option<&Login>),
         path: &str,
-        accept: &str,
+        (accept, offset): (&str, u64),
     ) -> Result<Response, UpstreamError> {
         let registry = host(address);
         let url =
             format!("{}/v2/{}/{path}", root(address), repository(address, &self.place.repository));
-        let send = async |proof: Option<String>| {
+        let ask = async |proof: Option<String>| {
             let mut request = self.client.get(&url).header(ACCEPT, accept);
             if let Some(proof) = proof {
                 request = request.header(reqwest::header::AUTHORIZATION, proof);
             }
-            request.send().await.map_err(|error| failed(registry, &error))
+            if offset > 0 {
+                request = request.header(RANGE, format!("bytes={offset}-"));
+            }
+            send(registry, request).await
         };
         let known = self.proofs().get(address).cloned();
-        let mut response = send(known).await?;
+        let mut response = ask(known).await?;
         if response.status() == StatusCode::UNAUTHORIZED {
             let challenge = response.headers().get(WWW_AUTHENTICATE);
             let challenge =
                 challenge.and_then(|it| it.to_str().ok()).unwrap_or_default().to_owned();
             let proof = self.prove((registry, login), &challenge).await?;
             self.proofs().insert(address.to_owned(), proof.clone());
-            response = send(Some(proof)).await?;
+            response = ask(Some(proof)).await?;
         }
         match response.status() {
             status if status.is_success() => Ok(response),
             StatusCode::NOT_FOUND | StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
                 Err(UpstreamError::Missing(registry.to_owned()))
-            }
-            StatusCode::TOO_MANY_REQUESTS => {
-                let problem = "its pull rate limit has been reached: log in, or configure a mirror"
-                    .to_owned();
-                Err(UpstreamError::Failed { registry: registry.to_owned(), problem })
             }
             status => {
                 let problem = format!("it answered {status}");
@@ -274,7 +245,7 @@ impl Upstream {
         if let Some((user, password)) = login {
             request = request.basic_auth(user, Some(password));
         }
-        let answer = request.send().await.map_err(|error| failed(registry, &error))?;
+        let answer = send(registry, request).await?;
         if !answer.status().is_success() {
             return Err(missing());
         }
@@ -285,17 +256,34 @@ impl Upstream {
     }
 }
 
-/// Scheme and host of an address.
-fn root(address: &str) -> &str {
-    let begin = address.find("://").map_or(0, |at| at + 3);
-    address[begin..].find('/').map_or(address, |at| &address[..begin + at])
+/// The wait after the attempt with this number, from 1.
+pub(super) fn pause_after(attempt: u32) -> Duration {
+    FIRST_PAUSE * 2_u32.pow(attempt.clamp(1, ATTEMPTS) - 1)
 }
 
-/// The repository below the path that an address may have.
-fn repository(address: &str, repository: &str) -> String {
-    match address[root(address).len()..].trim_matches('/') {
-        "" => repository.to_owned(),
-        path => format!("{path}/{repository}"),
+/// Sends a request, and repeats it while the answer is 429 or 5xx.
+async fn send(registry: &str, request: RequestBuilder) -> Result<Response, UpstreamError> {
+    let mut attempt = 0;
+    loop {
+        attempt += 1;
+        // A request without a body can always be cloned.
+        let again =
+            request.try_clone().ok_or_else(|| UpstreamError::Missing(registry.to_owned()))?;
+        let response = again.send().await.map_err(|error| failed(registry, &error))?;
+        let problem = match response.status() {
+            StatusCode::TOO_MANY_REQUESTS => {
+                "it answered 429, its pull rate limit has been reached: log in, or configure a mirror".to_owned()
+            }
+            status if status.is_server_error() => format!("it answered {status}"),
+            _ => return Ok(response),
+        };
+        let asked =
+            response.headers().get(RETRY_AFTER).and_then(|it| it.to_str().ok()?.parse().ok());
+        let pause = pause_after(attempt).max(Duration::from_secs(asked.unwrap_or(0)));
+        if attempt == ATTEMPTS || pause > PAUSE_MAX {
+            return Err(UpstreamError::Failed { registry: registry.to_owned(), problem });
+        }
+        tokio::time::sleep(pause).await;
     }
 }
 
@@ -309,12 +297,21 @@ fn failed(registry: &str, error: &reqwest::Error) -> UpstreamError {
         Some(_) => cause.to_string(),
         None => "it did not answer".to_owned(),
     };
-    UpstreamError::Failed { registry: registry.to_owned(), problem }
+    let registry = registry.to_owned();
+    match problem.contains("certificate") {
+        true => {
+            let problem = format!("{problem}; to trust its authority, apply a Registry with `ca`");
+            UpstreamError::Failed { registry, problem }
+        }
+        false => UpstreamError::Unreachable { registry, problem },
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{place::*, *};
+    use artifact::Reference;
+    use model::{Name, State};
 
     fn place(reference: &str) -> Place {
         let tenant = Name::new("acme").unwrap();

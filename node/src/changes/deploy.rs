@@ -81,6 +81,7 @@ impl<L: Ledger> Changes<L> {
             }
         };
         options.registrations.extend(found.registration);
+        options.warnings.extend(found.warning);
         let source = Some(Source::Image(Box::new(found.application)));
         let mut response = self.commit(&call, options, Deploy { request, source }).await?;
         response.images.extend(found.full_name.map(|full_name| (name, full_name)));

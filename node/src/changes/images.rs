@@ -72,6 +72,8 @@ pub(super) struct Found {
     pub(super) full_name: Option<String>,
     /// The command that registers it, if it was only looked at.
     pub(super) registration: Option<Command>,
+    /// Says that it is a copy from an earlier time.
+    pub(super) warning: Option<v1::Warning>,
 }
 
 impl<L: Ledger> Changes<L> {
@@ -106,16 +108,20 @@ impl<L: Ledger> Changes<L> {
                 application,
                 full_name: Some(full_name),
                 registration: Some(registration),
+                warning: None,
             });
         }
         loop {
             // Each call waits for the pull for a while.
             let resolved = images.resolve(tenant, &call.caller, name, call.deadline).await?;
             if let Some(application) = resolved.image.and_then(|image| image.application) {
+                let (resource, message) = (format!("tenants/{tenant}"), resolved.warning);
+                let warning = v1::Warning { resource, code: "EARLIER_COPY".to_owned(), message };
                 return Ok(Found {
                     application,
                     full_name: Some(resolved.name),
                     registration: None,
+                    warning: Some(warning).filter(|warning| !warning.message.is_empty()),
                 });
             }
             if Instant::now() + COMMIT_TIME >= call.deadline {
@@ -152,7 +158,7 @@ impl<L: Ledger> Changes<L> {
             parts: Default::default(),
         };
         let registration = (!is_stored).then(|| described.registration(tenant));
-        Ok(Found { application, full_name: None, registration })
+        Ok(Found { application, full_name: None, registration, warning: None })
     }
 }
 

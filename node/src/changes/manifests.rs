@@ -13,7 +13,7 @@ use api::{
 };
 use consensus::Ledger;
 use futures::{StreamExt, stream};
-use manifest::{Document, Errors, Kind, Target};
+use manifest::{Document, Errors, ImageDefaults, Kind, Target};
 use model::{Class, Name, Rejection, rejection::Code};
 use std::collections::{BTreeMap, BTreeSet};
 use tonic::Status;
@@ -32,6 +32,7 @@ struct Entry {
     read: Result<(Target, v1::Document), Errors>,
     /// The rejections of its images.
     rejections: Vec<Rejection>,
+    images: ImageDefaults,
 }
 
 struct Manifests {
@@ -77,7 +78,7 @@ impl Manifests {
                     .and_then(|draft| Ok((Target::of(&draft).ok_or_else(Vec::new)?, draft))),
                 _ => document.patch_target(&tenant).map(|target| (target, v1::Document::default())),
             };
-            Entry { document, read, rejections: Vec::new() }
+            Entry { document, read, rejections: Vec::new(), images: ImageDefaults::new() }
         };
         let entries =
             manifest::documents(&files).map_err(rejected)?.into_iter().map(entry).collect();
@@ -99,14 +100,18 @@ impl Manifests {
         let present = trial.present(schema, target);
         let change = match (self.mode, &present) {
             (ApplyMode::Unspecified | ApplyMode::Merge, _) => {
-                entry.document.merge(schema, draft.clone(), present.as_ref())
+                let mut draft = draft.clone();
+                let warnings =
+                    entry.document.fill_defaults(trial.so_far(), &entry.images, &mut draft);
+                trial.warnings.extend(warnings);
+                entry.document.merge(schema, draft, present.as_ref())
             }
             (ApplyMode::Patch, None) => {
                 return Err(one(unknown(
                     &api::resource::parse("resource", &target.resource).map_err(one)?,
                 )));
             }
-            _ => entry.document.patch(schema, &self.tenant, present.as_ref()),
+            _ => entry.document.patch((schema, trial.so_far()), &self.tenant, present.as_ref()),
         };
         trial.add(change.map_err(Failure::Invalid)?).map_err(one)
     }
@@ -253,7 +258,7 @@ impl<L: Ledger> Changes<L> {
         let mut full_names = BTreeMap::new();
         for (position, entry) in entries.iter_mut().enumerate() {
             let Some((tenant, applications)) = applications(entry) else { continue };
-            let mut rejections = Vec::new();
+            let (mut rejections, mut images) = (Vec::new(), ImageDefaults::new());
             for (index, application) in applications.iter_mut().enumerate() {
                 let text = application.artifacts.get("main").cloned().unwrap_or_default();
                 let found = match given.get(&(position, index)) {
@@ -262,7 +267,9 @@ impl<L: Ledger> Changes<L> {
                 };
                 match found {
                     Some(Ok(found)) => {
-                        application.artifacts.extend(found.application.artifacts);
+                        application.artifacts.extend(found.application.artifacts.clone());
+                        images.insert(index, found.application);
+                        options.warnings.extend(found.warning);
                         options.registrations.extend(found.registration);
                         full_names.extend(found.full_name.map(|full_name| (text, full_name)));
                     }
@@ -272,7 +279,7 @@ impl<L: Ledger> Changes<L> {
                     None => {}
                 }
             }
-            entry.rejections = rejections;
+            (entry.rejections, entry.images) = (rejections, images);
         }
         Ok(full_names)
     }

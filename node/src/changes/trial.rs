@@ -34,6 +34,7 @@ pub(super) struct Trial<L: Ledger> {
     commands: Vec<Command>,
     fields: Vec<Vec<v1::FieldChange>>,
     resources: BTreeSet<String>,
+    pub(super) warnings: Vec<v1::Warning>,
 }
 
 impl<L: Ledger> Trial<L> {
@@ -52,7 +53,7 @@ impl<L: Ledger> Trial<L> {
                 .result
                 .map_err(rejected)?;
         }
-        let (commands, fields, resources) = Default::default();
+        let (commands, fields, resources, warnings) = Default::default();
         Ok(Self {
             context,
             caller,
@@ -62,12 +63,18 @@ impl<L: Ledger> Trial<L> {
             commands,
             fields,
             resources,
+            warnings,
         })
     }
 
     /// The state before the request.
     pub(super) fn state(&self) -> &State {
         &self.before
+    }
+
+    /// The state with the resources so far.
+    pub(super) fn so_far(&self) -> &State {
+        &self.after
     }
 
     /// The resource that a manifest changes: the real one, or that of an earlier manifest of the request.
@@ -90,6 +97,7 @@ impl<L: Ledger> Trial<L> {
         }
         self.commands.push(command);
         self.fields.push(change.fields);
+        self.warnings.extend(change.warnings);
         Ok(())
     }
 
@@ -102,8 +110,11 @@ impl<L: Ledger> Trial<L> {
         let warnings = self.commands.iter().filter_map(deployment_of);
         let warnings =
             warnings.flat_map(|(tenant, name)| warnings::of_deployment(&self.after, tenant, name));
-        let mut details =
-            Details { fields: self.fields, warnings: warnings.collect(), forecast: None };
+        let mut details = Details {
+            fields: self.fields,
+            warnings: self.warnings.into_iter().chain(warnings).collect(),
+            forecast: None,
+        };
         let command = match at_revision {
             0 => Command::Batch(self.commands),
             since => Command::BatchSince { since: Revision(since), commands: self.commands },

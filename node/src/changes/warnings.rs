@@ -2,8 +2,8 @@
 
 use crate::service::of_tenant;
 use api::v1;
-use model::{Labels, Name, State, Targets};
-use std::collections::BTreeMap;
+use model::{Deployment, Labels, Name, State, Targets, VolumeId};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The warnings about a deployment in the state after a change.
 pub(super) fn of_deployment(state: &State, tenant: &Name, name: &Name) -> Vec<v1::Warning> {
@@ -16,9 +16,39 @@ pub(super) fn of_deployment(state: &State, tenant: &Name, name: &Name) -> Vec<v1
         let resource = format!("tenants/{tenant}/deployments/{name}");
         Some(v1::Warning { resource, code: code.to_owned(), message: message? })
     };
-    let all =
-        [("UNCERTIFIED", deployment.flag().map(str::to_owned)), ("NO_MATCHING_CLUSTER", unmatched)];
+    let all = [
+        ("UNCERTIFIED", deployment.flag().map(str::to_owned)),
+        ("NO_MATCHING_CLUSTER", unmatched),
+        ("VOLUME_UNUSED", dropped_volumes(state, tenant, deployment)),
+    ];
     all.into_iter().filter_map(warning).collect()
+}
+
+/// Names the volumes that jobs use now, and that the deployment's newest spec does not mount.
+fn dropped_volumes(state: &State, tenant: &Name, row: &Deployment) -> Option<String> {
+    let name = &row.meta.name;
+    let workloads: Vec<_> = state.workloads_of(tenant, name, row.workload_revision).collect();
+    let (mut seen, mut dropped) = (BTreeSet::new(), BTreeSet::new());
+    for (key, _) in state.volumes_of(tenant, Some(name)).filter(|(key, _)| !key.id.is_data_folder())
+    {
+        let Some(user) = state.users_of_volume(key).next().filter(|_| seen.insert(&key.id)) else {
+            continue;
+        };
+        let is_mounted = workloads.iter().any(|((.., application), workload)| {
+            let job = model::JobKey { application: application.clone(), ..user.clone() };
+            state.declared_volumes(&job, workload).contains(&key.id)
+        });
+        if !is_mounted {
+            dropped.insert(match &key.id {
+                VolumeId::Named(name) => name.to_string(),
+                VolumeId::OfJob { application, path, .. } => format!("{path} of {application}"),
+            });
+        }
+    }
+    let names = dropped.into_iter().collect::<Vec<_>>().join(", ");
+    (!names.is_empty()).then(|| {
+        format!("this version no longer mounts the volume {names}; its data stays, see `muster get volumes`")
+    })
 }
 
 /// Says that no cluster has the labels of a selector, with the nearest label that clusters have.

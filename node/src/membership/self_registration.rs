@@ -131,6 +131,12 @@ impl<L: Ledger> SelfRegistration<L> {
             _ => apply,
         };
         self.context.decided(Caller::Node(me), None, command, deadline).await?;
+        let raft = &self.context.config.raft;
+        // The leader would raise it with its next periodic work, and reject most commands until then.
+        if self.node.bootstrap && is_new && raft.raise_rules {
+            let raise = Command::RaiseFeatureLevel { level: raft.feature_level_max };
+            drop(self.context.propose(Caller::Node(me), None, raise, deadline).await);
+        }
         Ok(())
     }
 

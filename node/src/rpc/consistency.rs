@@ -48,6 +48,7 @@ reads!(
     ListObjectsRequest,
     ListReleasesRequest,
     ListJobsRequest,
+    ListVolumesRequest,
     ListDeploymentClustersRequest
 );
 

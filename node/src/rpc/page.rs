@@ -10,7 +10,7 @@
 
 use crate::{PagesConfig, rpc::grpc_status};
 use api::page::{Page as ParsedPage, PageCursor, encode};
-use model::{Key, Revision, State};
+use model::{Key, Name, Rejection, Revision, State, VolumeKey};
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, PoisonError},
@@ -86,8 +86,7 @@ impl PageCache {
     ) -> Result<Option<PageStart>, Status> {
         let ParsedPage { size: rows, after } = read(wanted)?;
         let Some(PageCursor { revision, resource }) = after else { return Ok(None) };
-        let after = api::resource::parse("page_token", &resource)
-            .map_err(|rejection| grpc_status::of_rejection(&rejection))?;
+        let after = key_of(&resource).map_err(|rejection| grpc_status::of_rejection(&rejection))?;
         let state = match self.cached(revision) {
             Some(state) => state,
             None => {
@@ -131,7 +130,7 @@ impl PageCache {
         let mut rows = rows.fuse();
         let page: Vec<(Key, T)> = rows.by_ref().take(start.rows).collect();
         let revision = start.state.globals.revision;
-        let last = page.last().and_then(|(key, _)| api::resource::format(key));
+        let last = page.last().and_then(|(key, _)| cursor_of(key));
         let next = match (rows.next(), last) {
             (Some(_more), Some(resource)) => {
                 encode(&PageCursor { revision, resource }, &start.filter)
@@ -158,6 +157,22 @@ impl PageCache {
     }
 }
 
+/// The text of a row's key in a page token. The name of a volume lacks the host of its copy.
+fn cursor_of(key: &Key) -> Option<String> {
+    match key {
+        Key::Volume(key) => Some(format!("{}@tenants/{}/volumes/{key}", key.host, key.tenant)),
+        _ => api::resource::format(key),
+    }
+}
+
+fn key_of(cursor: &str) -> Result<Key, Rejection> {
+    let volume = cursor.split_once('@').and_then(|(host, resource)| {
+        let key = api::convert::volume::key_of_resource(resource).ok()?;
+        Some(Key::Volume(VolumeKey { host: Name::new(host).ok()?, ..key }))
+    });
+    volume.map_or_else(|| api::resource::parse("page_token", cursor), Ok)
+}
+
 fn read(wanted: &PageRequest<'_>) -> Result<ParsedPage, Status> {
     ParsedPage::read(wanted.size, wanted.token, &wanted.filter)
         .map_err(|rejection| grpc_status::of_rejection(&rejection))
@@ -166,7 +181,6 @@ fn read(wanted: &PageRequest<'_>) -> Result<ParsedPage, Status> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use model::Name;
     use tonic::Code;
 
     fn key(name: &str) -> Key {

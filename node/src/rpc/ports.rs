@@ -94,6 +94,10 @@ pub(crate) fn client_routes<L: Ledger>(
         nodes_server::NodesServer(Nodes(resources.clone())),
         apply_server::ApplyServer(Apply(resources.clone(), changes)),
         logs_server::LogsServer(Logs(sessions.clone())),
+        volumes_server::VolumesServer(service::volumes::Volumes(
+            resources.clone(),
+            sessions.clone()
+        )),
         exec_server::ExecServer(service::exec::Exec(sessions.clone())),
         watch_server::WatchServer(Watch::new(context.clone())),
         enrol_server::EnrolServer(Enrol(context.clone())),

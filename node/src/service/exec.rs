@@ -3,7 +3,7 @@
 use super::logs::locate;
 use crate::{
     rpc::grpc_status,
-    sessions::{ExecInputs, Sessions},
+    sessions::{ExecInputs, HostKey, Sessions},
 };
 use api::{
     BoxStream,
@@ -12,7 +12,7 @@ use api::{
 };
 use consensus::Ledger;
 use futures::{StreamExt, future, stream};
-use model::Command;
+use model::{Command, LEVEL_VOLUMES, NodeId, State};
 use std::convert::Infallible;
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
@@ -42,20 +42,30 @@ impl<L: Ledger> Service for Exec<L> {
             return Err(rejected(bad));
         }
         let (host, node) = locate(context, &key, asked.host.as_deref(), call.deadline).await?;
+        let level =
+            |state: &State| state.host(&host.0, &host.1).map_or(0, |row| row.agent.feature_level);
+        // An older agent would run the command as another user than the requested one.
+        if !asked.user.is_empty() && context.ledger.read(level) < LEVEL_VOLUMES {
+            let message = format!("the agent of host {} cannot choose the user", host.1);
+            return Err(rejected(bad_field(
+                "user",
+                message,
+                "upgrade the agent, or leave out the user",
+            )));
+        }
+        asked.volume_task = None;
         // Recorded first: no command runs that nobody knows about.
-        let command = recorded(&asked.command);
+        let user = ["--user".to_owned(), asked.user.clone()]
+            .into_iter()
+            .filter(|_| !asked.user.is_empty());
+        let command = recorded(&user.chain(asked.command.iter().cloned()).collect::<Vec<_>>());
         let command = Command::ExecJob { key, host: host.1.clone(), command };
         context.decided(call.caller.clone(), None, command, call.deadline).await?;
         asked.host = Some(host.1.to_string());
         // The input ends with the output, so that nobody types on who may not any more.
         let (over, ended) = oneshot::channel::<Infallible>();
         let input = stream::once(future::ready(Ok(asked))).chain(further).take_until(ended);
-        let input: ExecInputs = Box::pin(input);
-        let output = if node == context.node_id {
-            self.0.exec(&host, input).await?
-        } else {
-            relay(context.peers.channel(node)?, input).await?
-        };
+        let output = run_on(&self.0, (&host, node), Box::pin(input)).await?;
         let output = output.map(move |message| {
             let _over = &over;
             message
@@ -81,6 +91,18 @@ fn recorded(command: &[String]) -> String {
 }
 
 type Output = BoxStream<'static, Result<v1::ExecOutput, Status>>;
+
+/// Connects `input` with the agent of a host, whose session is on `node`.
+pub(super) async fn run_on<L: Ledger>(
+    sessions: &Sessions<L>,
+    (host, node): (&HostKey, NodeId),
+    input: ExecInputs,
+) -> Result<Output, Status> {
+    match node == sessions.context().node_id {
+        true => sessions.exec(host, input).await,
+        false => relay(sessions.context().peers.channel(node)?, input).await,
+    }
+}
 
 /// Runs a command through the node that has the host's session.
 async fn relay(node: Channel, mut input: ExecInputs) -> Result<Output, Status> {

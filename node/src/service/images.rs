@@ -3,7 +3,7 @@
 use crate::{
     rpc::consistency::ReadRequest,
     rpc::page::Page,
-    service::{ResourceApi, page_request, tenant_of},
+    service::{ResourceApi, page_request, rejected, tenant_of},
 };
 use api::{
     convert,
@@ -11,9 +11,12 @@ use api::{
     v1::{self, images_server::Images as Service, resource::Resource},
 };
 use consensus::Ledger;
-use model::{Digest, Key};
+use model::{ContentName, ContentValue, Digest, Key, Name, State};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use tonic::{Request, Response, Status};
+
+/// Most tags in the answer of `ListPushed`.
+const PUSHED_MAX: usize = 100;
 
 /// The service.
 pub(crate) struct Images<L: Ledger>(pub(crate) ResourceApi<L>);
@@ -58,6 +61,20 @@ impl<L: Ledger> Service for Images<L> {
         Ok(Response::new(v1::ListImagesResponse { images, next_page_token, revision }))
     }
 
+    async fn list_pushed(
+        &self,
+        request: Request<v1::ListPushedRequest>,
+    ) -> Result<Response<v1::PushedImages>, Status> {
+        let context = &self.0.context;
+        let call = context.granted_in_tenant(request).await?;
+        context.linearize(call.deadline).await?;
+        let state = context.ledger.read(State::clone);
+        let tenant = tenant_of(&state, &call.request.tenant).map_err(rejected)?;
+        let mut names = pushed(&state, &tenant);
+        let first = names.by_ref().take(PUSHED_MAX).collect();
+        Ok(Response::new(v1::PushedImages { names: first, more: names.next().is_some() }))
+    }
+
     async fn delete(
         &self,
         request: Request<v1::DeleteRequest>,
@@ -65,4 +82,28 @@ impl<L: Ledger> Service for Images<L> {
         let call = self.0.context.granted_in_tenant(request).await?;
         self.0.deleted(&call, v1::Kind::Image).await
     }
+}
+
+/// The tags of a tenant's repositories whose manifest is no registered image.
+fn pushed<'a>(state: &'a State, tenant: &'a Name) -> impl Iterator<Item = String> + 'a {
+    let all = std::iter::successors(state.repository_after(None), |last| {
+        state.repository_after(Some(last))
+    });
+    let own = all.skip_while(move |(of, _)| of < tenant).take_while(move |(of, _)| of == tenant);
+    own.flat_map(move |(_, repository)| {
+        state.tags_after(tenant, &repository, "").filter_map(move |tag| {
+            let value = |name| {
+                Some(&state.contents.get(&(tenant.clone(), repository.clone(), name))?.value)
+            };
+            let ContentValue::Tag(digest) = value(ContentName::Tag(tag.to_owned()))? else {
+                return None;
+            };
+            let ContentValue::Manifest(manifest) = value(ContentName::Manifest(digest.clone()))?
+            else {
+                return None;
+            };
+            let is_image = state.images.contains(&(tenant.clone(), manifest.blob.digest));
+            (!is_image).then(|| format!("{repository}:{tag}"))
+        })
+    })
 }

@@ -13,8 +13,11 @@ use api::{
     v1::{self, jobs_server::Jobs as Service, resource::Resource},
 };
 use consensus::Ledger;
-use model::{Contact, Job, JobKey, Key, Name, Rejection, Slot, State};
-use std::ops::Bound::{Excluded, Included, Unbounded};
+use model::{Contact, Job, JobKey, Key, Name, Rejection, Slot, State, VolumeKey};
+use std::{
+    collections::BTreeSet,
+    ops::Bound::{Excluded, Included, Unbounded},
+};
 use tonic::{Request, Response, Status};
 
 /// The service.
@@ -155,6 +158,20 @@ fn add_host_facts(state: &State, tenant: Option<&Name>, job: &mut v1::Job) {
         placement.endpoints = ports.map(endpoint).collect();
     }
     job.set_phase(convert::job::phase_of(job));
+    let key = convert::job::key_from_proto("job", job.key.clone()).ok();
+    job.volumes_left_on = key.map(|key| volumes_left_on(state, &key)).unwrap_or_default();
+}
+
+/// The hosts that have data which the job's newest copy did not get.
+fn volumes_left_on(state: &State, key: &JobKey) -> Vec<String> {
+    let Some(copy) = state.jobs.get(key).and_then(|job| job.placements.last()) else {
+        return Vec::new();
+    };
+    let hosts = state.volumes_of_job(key, &copy.scheduled.workload).into_iter().filter_map(|id| {
+        let volume = VolumeKey::of(key, id, &copy.host);
+        state.data_left_on(&volume, state.volumes.get(&volume)?).map(Name::to_string)
+    });
+    hosts.collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 /// Address and port, as programs take them.

@@ -12,7 +12,9 @@ use api::{
     v1::{self, logs_server::Logs as Service, peer_relay_client::PeerRelayClient},
 };
 use consensus::Ledger;
-use model::{Contact, Job, JobKey, Key, Name, NodeId, Phase, Placement, Rejection, State};
+use model::{
+    Contact, Job, JobKey, Key, LEVEL_VOLUMES, Name, NodeId, Phase, Placement, Rejection, State,
+};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
@@ -32,7 +34,13 @@ impl<L: Ledger> Service for Logs<L> {
         let mut asked = call.request.clone();
         let key = api::convert::job::key_from_proto("job", asked.job.clone());
         let key = key.map_err(|rejection| grpc_status::of_rejection(&rejection))?;
-        let (host, node) = locate(context, &key, asked.host.as_deref(), call.deadline).await?;
+        let (host, node) = match locate(context, &key, asked.host.as_deref(), call.deadline).await {
+            Ok(found) => found,
+            Err(status) => context
+                .ledger
+                .read(|state| former_host(state, &key, asked.host.as_deref()))
+                .ok_or(status)?,
+        };
         if node == context.node_id {
             let chunks = Box::pin(self.0.read_logs(&host, &asked).await?);
             return Ok(Response::new(context.while_granted(&call, chunks)));
@@ -60,6 +68,15 @@ pub(super) async fn locate<L: Ledger>(
             find()
         }
     }
+}
+
+/// A host that has no copy of a job, but may have the log of an earlier one.
+fn former_host(state: &State, key: &JobKey, host: Option<&str>) -> Option<(HostKey, NodeId)> {
+    let name = Name::new(host?).ok()?;
+    let row =
+        state.host(&key.tenant, &name).filter(|row| row.agent.feature_level >= LEVEL_VOLUMES)?;
+    let Contact::Connected { node, .. } = row.contact else { return None };
+    state.jobs.contains(key).then(|| ((key.tenant.clone(), name), node))
 }
 
 fn find(state: &State, key: &JobKey, host: Option<&str>) -> Result<(HostKey, NodeId), Status> {

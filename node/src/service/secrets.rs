@@ -74,7 +74,7 @@ impl<L: Ledger> Secrets<L> {
         let found = |state: &State| (state.objects.get(&at).cloned(), newest_key(state, tenant));
         let (row, newest) = context.ledger.read(found);
         let (meta, before) = match row {
-            Some(Object { meta, spec: ObjectSpec::Secret(secret) }) => (Some(meta), secret),
+            Some(Object { meta, spec: ObjectSpec::Secret(secret), .. }) => (Some(meta), secret),
             _ => (None, Secret::default()),
         };
         let secret = change(before, newest)?;

@@ -63,7 +63,7 @@ pub(crate) struct LogStream {
 impl LogStream {
     pub(super) async fn begin(
         id: u64,
-        asked: &v1::ReadLogsRequest,
+        (asked, former): (&v1::ReadLogsRequest, bool),
         commands: mpsc::Sender<SessionCommand>,
         (slot, parts_max): (OwnedSemaphorePermit, usize),
     ) -> Result<Self, Status> {
@@ -80,6 +80,7 @@ impl LogStream {
             timestamps: asked.timestamps,
             parts_ahead,
             since_ms: asked.since_ms,
+            former,
         };
         let reader = LogReader { chunks: sender, end_slot };
         let begun = commands.send(SessionCommand::Start(request, reader)).await;
@@ -188,7 +189,7 @@ mod tests {
         let slot = Arc::new(Semaphore::new(1)).acquire_owned().await.unwrap();
         let (commands, mut asked) = mpsc::channel(1);
         let request = v1::ReadLogsRequest::default();
-        let mut stream = LogStream::begin(7, &request, commands, (slot, 4)).await.unwrap();
+        let mut stream = LogStream::begin(7, (&request, false), commands, (slot, 4)).await.unwrap();
         let Some(SessionCommand::Start(request, reader)) = asked.recv().await else {
             panic!("no start")
         };

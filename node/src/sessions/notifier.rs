@@ -60,6 +60,7 @@ impl<L: Ledger> Sessions<L> {
                     self.check_status(&host);
                     self.wake(&host);
                 }
+                Key::Volume(key) => self.wake(&(key.tenant.clone(), key.host.clone())),
                 Key::Object(tenant, ObjectKind::Secret, _) => self.wake_tenant(tenant),
                 _ => {}
             }

@@ -8,6 +8,7 @@ mod begin;
 mod orders;
 mod propose;
 mod secrets;
+mod volumes;
 
 use super::{
     AgentSender, EndReason, HostKey, Sessions,
@@ -17,10 +18,8 @@ use crate::service::enrol::peers_of;
 use api::v1::{self, agent_message, control_message};
 use consensus::Ledger;
 use model::{
-    Assignment, Caller, Command, Digest, HostProfile, JobKey, LeaseTimes, Name, Rejection, Report,
-    ReportNumber, Revision, State,
+    Assignment, Digest, JobKey, LeaseTimes, Name, Rejection, Report, ReportNumber, Revision, State,
 };
-use propose::{persist, propose_reports};
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::Arc,
@@ -36,11 +35,9 @@ use tonic::Streaming;
 
 /// Version of the agent protocol.
 const PROTOCOL: u32 = 1;
-/// Most reports in one proposal, which keeps the command below 1 MiB.
-const REPORTS_AT_ONCE: usize = 256;
 
-/// Results of reports, with the sequence number of their message.
-type ReportAnswers = (u64, Vec<Result<(), Rejection>>);
+/// Results of reports about jobs, with the sequence number of their message; `None` for volumes.
+type ReportAnswers = Option<(u64, Vec<Result<(), Rejection>>)>;
 
 /// The reason why an agent is disconnected.
 enum Disconnect {
@@ -69,6 +66,9 @@ pub(super) struct Session<L: Ledger> {
     sent: BTreeMap<JobKey, (Assignment, Revision, bool)>,
     /// The secrets last sent to the agent.
     secrets_sent: BTreeMap<Name, secrets::Mark>,
+    /// The deletions of volumes last sent to the agent.
+    deletions_sent: Vec<v1::VolumeDeletion>,
+    volumes: volumes::ReportedVolumes,
     readers: LogReaders,
     /// Reports not proposed yet, by message.
     waiting: VecDeque<(u64, Vec<Report>)>,
@@ -78,10 +78,6 @@ pub(super) struct Session<L: Ledger> {
     proposing: JoinSet<ReportAnswers>,
     /// The proposal of the machine's new profile.
     profile: JoinSet<()>,
-}
-
-fn count(items: &[Report]) -> u32 {
-    u32::try_from(items.len()).unwrap_or(u32::MAX)
 }
 
 /// The receiving ends of a session's channels.
@@ -109,6 +105,8 @@ impl<L: Ledger> Session<L> {
             told: v1::Peers::default(),
             sent: BTreeMap::new(),
             secrets_sent: BTreeMap::new(),
+            deletions_sent: Vec::new(),
+            volumes: volumes::ReportedVolumes::default(),
             readers: LogReaders::default(),
             waiting: VecDeque::new(),
             next: ReportNumber::default(),
@@ -228,6 +226,11 @@ impl<L: Ledger> Session<L> {
                 self.readers.end(end);
                 Ok(())
             }
+            agent_message::Message::VolumeReport(report) => {
+                self.volumes.add(&self.host, &report);
+                self.propose_next();
+                Ok(())
+            }
             agent_message::Message::Hello(_) => Err(AgentGone),
         }
     }
@@ -269,53 +272,6 @@ impl<L: Ledger> Session<L> {
         let may = |state: &State| state.may_renew(context.node_id, (tenant, host), session);
         let times = LeaseTimes { ttl: support.ttl, ..self.sessions.times() };
         times.grant(Some(support.age(context.clock.now()))).filter(|_| context.ledger.read(may))
-    }
-
-    fn accept_reports(&mut self, reports: v1::Reports) -> Result<(), AgentGone> {
-        if self.waiting.len() >= self.sessions.config().reports_waiting_max {
-            return Err(AgentGone);
-        }
-        let sequence = reports.sequence;
-        let items = api::convert::session::reports_from_proto(reports).map_err(|_| AgentGone)?;
-        self.waiting.push_back((sequence, items));
-        self.propose_next();
-        Ok(())
-    }
-
-    fn propose_next(&mut self) {
-        if self.proposing.is_empty()
-            && let Some((sequence, items)) = self.waiting.pop_front()
-        {
-            let (sessions, host) = (self.sessions.clone(), self.host.clone());
-            let mut next = self.next;
-            self.next.item = next.item.saturating_add(count(&items));
-            self.proposing.spawn(async move {
-                let mut results = Vec::with_capacity(items.len());
-                for items in items.chunks(REPORTS_AT_ONCE) {
-                    let first = next;
-                    next.item = next.item.saturating_add(count(items));
-                    results.extend(propose_reports(&sessions, &host, first, items.to_vec()).await);
-                }
-                (sequence, results)
-            });
-        }
-    }
-
-    async fn answer(&mut self, (sequence, results): ReportAnswers) -> Result<(), AgentGone> {
-        self.propose_next();
-        let taken = api::convert::session::taken_to_proto(sequence, &results);
-        self.send(control_message::Message::ReportsTaken(taken)).await
-    }
-
-    /// Proposes the machine's new profile and drops a pending older one.
-    fn report_host(&mut self, profile: HostProfile) {
-        let (sessions, (tenant, host)) = (self.sessions.clone(), self.host.clone());
-        self.profile = JoinSet::new();
-        self.profile.spawn(async move {
-            let caller = Caller::Agent { tenant: tenant.clone(), host: host.clone() };
-            let command = Command::ReportHost { tenant, host, profile: Box::new(profile) };
-            drop(persist(&sessions, caller, command).await);
-        });
     }
 
     async fn handle_command(&mut self, ask: SessionCommand) -> Result<(), AgentGone> {

@@ -11,7 +11,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::{Contact, DriverKind, Host, HostState, JobKey, Name, Obstacle, Resources, State};
+use model::{
+    Contact, DriverKind, Host, HostState, JobKey, Name, Obstacle, Privileges, Resources, State,
+};
 
 use crate::retry::stable_hash;
 
@@ -27,6 +29,7 @@ struct HostClass {
     fenced: bool,
     feature_level: u32,
     paths: Vec<String>,
+    privileges: (BTreeSet<String>, BTreeSet<String>, bool),
     open: bool,
     /// Logarithms of the capacity, so that small hosts do not come before hosts with free capacity.
     magnitude: (u32, u32),
@@ -39,6 +42,7 @@ impl HostClass {
             HostState::Untrusted => false,
         };
         let connected = matches!(host.contact, Contact::Connected { .. });
+        let Privileges { capabilities, groups, privileged } = host.agent.privileges.0.clone();
         Self {
             zone: host.zone.clone(),
             drivers: host.drivers.clone(),
@@ -46,6 +50,7 @@ impl HostClass {
             fenced: host.fenced,
             feature_level: host.agent.feature_level,
             paths: host.agent.paths.0.clone(),
+            privileges: (capabilities, groups, privileged),
             open: trusted && connected && !host.cordoned && host.meta.deletion.is_none(),
             magnitude: (
                 host.capacity.cpu_millis.checked_ilog2().map_or(0, |log| log + 1),
@@ -304,7 +309,10 @@ impl<'a> Candidates<'a> {
 /// Returns whether a host is rejected only because of its other jobs.
 pub(super) fn is_about_capacity(obstacle: Obstacle) -> bool {
     match obstacle {
-        Obstacle::CpuShort | Obstacle::MemoryShort | Obstacle::PortTaken => true,
+        Obstacle::CpuShort
+        | Obstacle::MemoryShort
+        | Obstacle::PortTaken
+        | Obstacle::VolumeDeleting => true,
         Obstacle::UnknownHost
         | Obstacle::NotMember
         | Obstacle::Deleting
@@ -315,6 +323,8 @@ pub(super) fn is_about_capacity(obstacle: Obstacle) -> bool {
         | Obstacle::WrongArchitecture
         | Obstacle::AgentTooOld
         | Obstacle::PathNotOffered
+        | Obstacle::PrivilegeNotAllowed
+        | Obstacle::DataElsewhere
         | Obstacle::Waits
         | Obstacle::NotFenced
         | Obstacle::WrongZone

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use model::{Job, JobKey, Obstacle, Slot, State, feasible, waits_for};
+use model::{Job, JobKey, Obstacle, Slot, State, bound_hosts, feasible, waits_for};
 
 use super::candidates::Candidates;
 
@@ -17,6 +17,18 @@ const NAMES_MAX: usize = 3;
 pub(super) fn text(state: &State, candidates: &Candidates<'_>, key: &JobKey, job: &Job) -> String {
     if let Some(first) = waits_for(state, key, &job.workload) {
         return format!("application {first} has to run on the cluster first");
+    }
+    let bound = bound_hosts(state, key, &job.workload);
+    if let (Some(first), Some(last)) = (bound.first(), bound.last()) {
+        if first != last {
+            return format!(
+                "its volumes are on hosts {first} and {last}: import them all on one host, or delete some"
+            );
+        }
+        let usage = candidates.find(first).map(|host| candidates.usage(host)).unwrap_or_default();
+        if let Err(obstacle) = feasible(state, key, &job.workload, first, usage) {
+            return format!("host {first} has its data and cannot take it: {obstacle}");
+        }
     }
     let mut failing: BTreeMap<Option<Obstacle>, (usize, Vec<&str>)> = BTreeMap::new();
     for host in candidates.numbers() {

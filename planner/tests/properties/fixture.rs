@@ -254,6 +254,7 @@ impl TestState {
                 on_clusters: Default::default(),
                 stopped: Default::default(),
                 restarts: Default::default(),
+                restarts_of: Default::default(),
             }),
         });
     }

@@ -211,6 +211,7 @@ fn large(hosts: usize, apps: usize, partitions: u32) -> TestState {
                 on_clusters: Default::default(),
                 stopped: Default::default(),
                 restarts: Default::default(),
+                restarts_of: Default::default(),
             }),
         });
     }

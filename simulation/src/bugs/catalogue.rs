@@ -98,6 +98,11 @@ pub const CATALOGUE: &[BugEntry] = {
         row(EvictInContact, MODEL, "a copy may be evicted only from a lost host"),
         row(ReuseSession, MODEL, "the end of an old session ends the new one"),
         row(IgnoreRolloutRoom, MODEL, "partitions that an update takes down are counted"),
+        row(
+            LeaveVolumeBehind,
+            MODEL,
+            "a deployment is deleted and applied again, and its job gets another host",
+        ),
         row(NeverEvict, MODEL, "some hosts never come back: their jobs have to go on elsewhere"),
         row(SkipOrderFence, MODEL, "nodes lag, and messages overtake each other"),
         row(ForgetFence, MODEL, "memories are written anew, and agents start again"),

@@ -37,8 +37,12 @@ impl FullSimulation {
             return;
         };
         draft.name = name("sealed");
-        let value =
-            Value::SecretRef { name: name("sealed"), key: "value".into(), file: false.into() };
+        let value = Value::SecretRef {
+            path: Default::default(),
+            name: name("sealed"),
+            key: "value".into(),
+            file: false.into(),
+        };
         let env = [("VALUE".to_owned(), value)].into();
         spec.overrides.insert(name("web"), Override { env, ..Override::default() });
         let asked = self.ask(Command::ApplyDeployment { tenant, draft, spec }).await;

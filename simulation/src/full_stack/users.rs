@@ -337,6 +337,7 @@ pub(super) fn deployment(number: u64, version: u64, targets: Targets) -> Command
             on_clusters: Default::default(),
             stopped: Default::default(),
             restarts: Default::default(),
+            restarts_of: Default::default(),
         }),
     }
 }

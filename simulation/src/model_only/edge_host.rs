@@ -48,7 +48,11 @@ impl EdgeHost {
             capacity: self.machine.capacity,
             drivers: self.drivers.clone(),
             fenced: self.fenced,
-            agent: Default::default(),
+            agent: model::AgentOffer {
+                feature_level: model::FEATURE_LEVEL_MAX,
+                ..Default::default()
+            }
+            .into(),
         }
     }
 }

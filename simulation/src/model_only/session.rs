@@ -142,6 +142,7 @@ impl ModelSimulation {
         if let Some(granted) = Settings::TIMES.grant(ago).filter(|_| may || blind) {
             let ttl_ms = granted.as_millis() as u64;
             self.tell(connection, NodeMessage::Granted { sequence, ttl_ms });
+            self.confirm_volume_deletions(node, host);
         }
     }
 

@@ -226,7 +226,7 @@ fn host_of(number: usize, settings: &Settings, rng: &mut Rng) -> EdgeHost {
     };
     let mut machine = SimulatedMachine::new(rate, capacity_of(number));
     machine.ignores_lease_end = settings.plant == Some(EnvironmentBug::GuardIgnoresDeadline);
-    let mut drivers = BTreeSet::from([DriverKind::Exec, DriverKind::Wasm]);
+    let mut drivers = BTreeSet::from([DriverKind::Exec, DriverKind::Wasm, DriverKind::Container]);
     if number % 10 == 5 {
         drivers.remove(&DriverKind::Wasm);
     }

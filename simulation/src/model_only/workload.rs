@@ -2,9 +2,11 @@
 //! without an answer is repeated with the same request id through another node.
 
 mod acts;
+mod catalog;
 mod releases;
+mod volumes;
 
-pub(crate) use acts::{cluster_of, package_of};
+pub(crate) use catalog::{cluster_of, package_of};
 
 use super::{event::SimEvent, ledger::EPOCH_MS, ledger::Origin, simulation::ModelSimulation};
 use crate::names::operator;

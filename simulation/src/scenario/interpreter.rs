@@ -290,6 +290,7 @@ fn deploy(deployment: Name, (package, version): (Name, String), on: DeploymentTa
             on_clusters: Default::default(),
             stopped: Default::default(),
             restarts: Default::default(),
+            restarts_of: Default::default(),
         }),
     }
 }

@@ -15,7 +15,7 @@ pub(super) fn documents(bytes: &[u8]) -> bool {
     let files = [api::v1::ManifestFile { name: "file.yaml".to_owned(), text }];
     let Ok(sources) = manifest::documents(&files) else { return false };
     for source in &sources {
-        if let Err(errors) = source.patch(&SCHEMA, "acme", None) {
+        if let Err(errors) = source.patch((&SCHEMA, &model::State::default()), "acme", None) {
             assert!(!errors.is_empty(), "a rejected patch has an error");
         }
     }

@@ -196,6 +196,7 @@ fn deployment() -> DeploymentSpec {
         on_clusters: Default::default(),
         stopped: Default::default(),
         restarts: Default::default(),
+        restarts_of: Default::default(),
     }
 }
 

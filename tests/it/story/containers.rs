@@ -31,7 +31,6 @@ pub(super) fn output(program: &str, arguments: &[&str]) -> String {
 pub(super) fn layout(folder: &Path, version: &str, is_healthy: bool) -> PathBuf {
     let (root, layout) = (folder.join(format!("root-{version}")), folder.join(version));
     fs::create_dir_all(root.join("www")).unwrap();
-    fs::create_dir_all(layout.join("blobs/sha256")).unwrap();
     let busybox = output("sh", &["-c", "command -v busybox"]);
     fs::copy(busybox.trim(), root.join("busybox")).unwrap();
     fs::write(root.join("www/index.html"), version).unwrap();
@@ -40,27 +39,35 @@ pub(super) fn layout(folder: &Path, version: &str, is_healthy: bool) -> PathBuf 
     }
     let tar = folder.join("layer.tar");
     output("tar", &["-C", root.to_str().unwrap(), "-cf", tar.to_str().unwrap(), "."]);
+    let serve =
+        "exec /busybox httpd -f -p 127.0.0.1:${PORT_HTTP:-$((PORT+MUSTER_PARTITION))} -h /www";
+    let config = json!({ "Entrypoint": ["/busybox", "sh", "-c"], "Cmd": [serve], "User": "1000" });
+    oci_layout(&layout, &[tar], &config)
+}
+
+/// Writes an image of these tar archives by the OCI layout.
+pub(super) fn oci_layout(layout: &Path, layers: &[PathBuf], config: &Value) -> PathBuf {
+    fs::create_dir_all(layout.join("blobs/sha256")).unwrap();
     let blob = |bytes: Vec<u8>, kind: &str| {
         let digest = Digest::of(&bytes);
         fs::write(layout.join("blobs/sha256").join(digest.to_hex()), &bytes).unwrap();
         json!({ "mediaType": kind, "digest": digest.to_string(), "size": bytes.len() })
     };
-    let layer = blob(fs::read(&tar).unwrap(), "application/vnd.oci.image.layer.v1.tar");
+    let layer = |tar| blob(fs::read(tar).unwrap(), "application/vnd.oci.image.layer.v1.tar");
+    let layers: Vec<Value> = layers.iter().map(layer).collect();
+    let diff_ids: Vec<&Value> = layers.iter().map(|layer| &layer["digest"]).collect();
     let architecture = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
-    let serve =
-        "exec /busybox httpd -f -p 127.0.0.1:${PORT_HTTP:-$((PORT+MUSTER_PARTITION))} -h /www";
     let config = json!({
-        "architecture": architecture, "os": "linux",
-        "config": { "Entrypoint": ["/busybox", "sh", "-c"], "Cmd": [serve], "User": "1000" },
-        "rootfs": { "type": "layers", "diff_ids": [layer["digest"]] },
+        "architecture": architecture, "os": "linux", "config": config,
+        "rootfs": { "type": "layers", "diff_ids": diff_ids },
     });
     let config = blob(config.to_string().into(), "application/vnd.oci.image.config.v1+json");
-    let manifest = json!({ "schemaVersion": 2, "config": config, "layers": [layer] });
+    let manifest = json!({ "schemaVersion": 2, "config": config, "layers": layers });
     let manifest = blob(manifest.to_string().into(), "application/vnd.oci.image.manifest.v1+json");
     fs::write(layout.join("oci-layout"), "{\"imageLayoutVersion\":\"1.0.0\"}").unwrap();
     let index = json!({ "schemaVersion": 2, "manifests": [manifest] });
     fs::write(layout.join("index.json"), index.to_string()).unwrap();
-    layout
+    layout.to_owned()
 }
 
 /// Facts that clients outside of muster know: the registry's certificate and a password.

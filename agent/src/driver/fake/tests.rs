@@ -41,6 +41,9 @@ pub(crate) fn spec(app: &str, assignment: u64) -> JobSpec {
         probes: model::Probes::default(),
         process: model::Process::default(),
         has_secrets: false,
+        secret_files: Vec::new(),
+        workload_id: String::new(),
+        stateless: false,
     }
 }
 

@@ -12,7 +12,9 @@ use tokio::net::unix::pipe;
 use tokio::process::Command;
 
 use super::{GuardedDriver, guard_error};
-use crate::driver::{Cause, DriverError, DriverKind, GuardPhase, JobCommand, JobId, LogStream};
+use crate::driver::{
+    Cause, CommandSpec, DriverError, DriverKind, GuardPhase, JobCommand, JobId, LogStream,
+};
 use crate::guard::init_process::InitProcess;
 use crate::guard::{GUARD, join::JOIN};
 use crate::images::in_root::Root;
@@ -21,7 +23,7 @@ impl GuardedDriver {
     pub(super) async fn run_command(
         &self,
         job: &JobId,
-        command: &[String],
+        command: &CommandSpec,
         size: Option<Winsize>,
     ) -> Result<JobCommand, DriverError> {
         if self.spec(job).await?.driver == DriverKind::Wasm {

@@ -4,11 +4,27 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use tokio::process::Command;
-use tokio::time::timeout;
+use tokio::time::{error::Elapsed, timeout};
 
 use super::{GuardedConfig, guard_error};
 use crate::driver::{Cause, DriverError, Isolation};
 use crate::guard::GUARD;
+
+/// A check may take this many times as long as a start: a host that has just booted may be very busy.
+const PATIENCE: u64 = 30;
+
+/// Waits for a check, and says so if it takes long.
+async fn patiently<T>(
+    config: &GuardedConfig,
+    check: impl Future<Output = T>,
+) -> Result<T, Elapsed> {
+    tokio::pin!(check);
+    if let Ok(result) = timeout(Duration::from_millis(config.start_ms_max), &mut check).await {
+        return Ok(result);
+    }
+    tracing::warn!("still checking what this host supports: it is busy");
+    timeout(Duration::from_millis(config.start_ms_max.saturating_mul(PATIENCE)), check).await
+}
 
 /// Tests the isolation of exec jobs in a child process, which can unshare namespaces.
 pub(super) async fn detect_isolation(config: &GuardedConfig) -> Result<Isolation, DriverError> {
@@ -20,8 +36,10 @@ pub(super) async fn detect_isolation(config: &GuardedConfig) -> Result<Isolation
         .kill_on_drop(false)
         .output();
     let message = "cannot detect which isolation this host supports";
-    match timeout(Duration::from_millis(config.start_ms_max), output).await {
-        Err(_) => Err(DriverError::transient(Cause::Guard, message)),
+    match patiently(config, output).await {
+        Err(_) => {
+            Err(DriverError::transient(Cause::Guard, format!("{message}: the host is too busy")))
+        }
         Ok(Err(error)) => Err(guard_error(message.to_owned(), error)),
         Ok(Ok(output)) => serde_json::from_slice(&output.stdout)
             .map_err(|error| guard_error(message.to_owned(), error.into())),
@@ -37,7 +55,7 @@ pub(super) async fn detect_containers(config: &GuardedConfig) -> Result<(), Stri
         .kill_on_drop(true)
         .output();
     let failed = |why: String| Err(format!("container images do not run here: {why}"));
-    match timeout(Duration::from_millis(config.start_ms_max), output).await {
+    match patiently(config, output).await {
         Ok(Ok(output)) if output.status.success() => Ok(()),
         Ok(Ok(output)) => failed(String::from_utf8_lossy(&output.stdout).into_owned()),
         Ok(Err(error)) => failed(error.to_string()),

@@ -1,8 +1,10 @@
 //! Prepares a job's files and starts its guard.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::net::{Ipv4Addr, TcpListener};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::PoisonError;
@@ -21,8 +23,9 @@ use crate::driver::{
 use crate::guard::GUARD;
 use crate::guard::files::{self, LeaseFile, removed};
 use crate::guard::spec::OnDisconnect;
-use crate::host::naming;
+use crate::host::naming::DataFolder;
 use crate::images::in_root::Root;
+use crate::volumes::layout::JobFolders;
 
 impl GuardedDriver {
     pub(super) async fn put_in_place(
@@ -48,14 +51,15 @@ impl GuardedDriver {
             }
             Ok(_) | Err(_) => {}
         }
-        let (dir, named) = (self.dir(job), job.clone());
+        let (dir, named, root) = (self.dir(job), job.clone(), self.config.root.clone());
+        let _volumes_stay = self.volumes.starts.read().await;
         blocking(format!("write the specification of {named}"), move || {
             private_dir(&dir)?;
-            adopt(&spec.data_dir)?;
+            let folders = DataFolder::of_path(&root, &spec.data_dir)
+                .map(|own| JobFolders::new(&root, own.key));
+            let earlier_files = folders.map(|folders| folders.adopt(&spec)).transpose()?;
             fs::create_dir_all(&spec.data_dir)?;
-            if spec.driver != DriverKind::Container {
-                write_files(&spec)?;
-            }
+            remove_files(&spec, &earlier_files.unwrap_or_default());
             // The old state does not apply to the new specification.
             removed(fs::remove_file(dir.join(files::STATE)))?;
             files::write_json(&dir.join(files::SPEC), &spec)
@@ -159,7 +163,18 @@ impl GuardedDriver {
         self.check_lease(job, &spec)?;
         check_ports(&spec.ports)?;
         check_host_paths(&self.config.host_paths, &spec.process)?;
+        if !self.config.privileges.cover(&spec.process.container) {
+            let message = format!(
+                "this host does not allow the capabilities, groups or privileged mode of {job}"
+            );
+            return Err(DriverError::transient(Cause::Spec, message));
+        }
+        let volumes_stay = self.volumes.starts.read().await;
+        if spec.driver != DriverKind::Container && !spec.process.files.is_empty() {
+            blocking(format!("write the files of {job}"), move || write_files(&spec)).await?;
+        }
         self.spawn(job, secrets).await?;
+        drop(volumes_stay);
         let state = self.state(job).await?;
         let Some(exit) = &state.exit else { return Ok(state) };
         let message = format!("{job}: {}", exit.message);
@@ -259,16 +274,25 @@ fn write_files(spec: &JobSpec) -> io::Result<()> {
         let folder = root.folder(Path::new(folder))?;
         let (part, at) = (folder.path().join(format!(".{name}.partial")), folder.path().join(name));
         removed(fs::remove_file(&part))?;
-        File::create_new(&part)?.write_all(text.as_bytes())?;
+        let is_program = spec.process.file_options.get(path).is_some_and(|file| file.executable);
+        let mode = if is_program { 0o777 } else { 0o666 };
+        File::options()
+            .write(true)
+            .create_new(true)
+            .mode(mode)
+            .open(&part)?
+            .write_all(text.as_bytes())?;
         fs::rename(&part, &at)?;
     }
     Ok(())
 }
 
-/// Gives data without an owner to the first job that starts in its place.
-fn adopt(data_dir: &Path) -> io::Result<()> {
-    match naming::unowned(data_dir) {
-        Some(unowned) if !data_dir.exists() && unowned.is_dir() => fs::rename(unowned, data_dir),
-        Some(_) | None => Ok(()),
+/// Removes the files of the workload before that this one does not have.
+fn remove_files(spec: &JobSpec, earlier: &BTreeSet<String>) {
+    for path in earlier.iter().filter(|path| !spec.process.files.contains_key(*path)) {
+        let (folder, name) = path.rsplit_once('/').unwrap_or(("", path));
+        let folder = Root::open(&spec.data_dir).and_then(|root| root.find(Path::new(folder)));
+        // The job may have removed it.
+        drop(folder.and_then(|folder| fs::remove_file(folder.path().join(name))));
     }
 }

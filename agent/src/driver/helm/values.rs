@@ -80,8 +80,12 @@ mod tests {
         let env =
             [("image__tag", "1.0"), ("replicas", "3"), ("tls__on", "true"), ("MUSTER_APP", "x")];
         let env = env.map(|(name, text)| (name.to_owned(), text.to_owned()));
-        let secret =
-            SecretVariable { name: "auth__password".into(), value: b"123".to_vec(), file: false };
+        let secret = SecretVariable {
+            name: "auth__password".into(),
+            value: b"123".to_vec(),
+            file: false,
+            path: String::new(),
+        };
         let texts = serde_json::json!({"image": {"tag": "1.0"}, "auth": {"password": "123"}});
         let others = ["replicas=3", "tls.on=true"].map(str::to_owned).to_vec();
         assert_eq!(values_of(&env, &[secret]).unwrap(), (texts, others));

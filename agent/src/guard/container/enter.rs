@@ -3,7 +3,7 @@
 //! Standard input is a socket to the init process. The first line has the container; an error is sent back as text. The
 //! end of the socket without an error means that the program runs.
 
-use std::fs;
+use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Write};
 use std::os::fd::AsFd;
 use std::os::unix::fs::PermissionsExt;
@@ -13,15 +13,20 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
-use nix::sched::{CloneFlags, unshare};
+use nix::sched::{CloneFlags, setns, unshare};
+use nix::sys::prctl;
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::signal::SigSet;
+use nix::sys::stat::{Mode, umask};
 use nix::unistd::{Gid, Uid, pivot_root, setgid, setgroups, setsid, setuid};
 
-use super::{Container, restrict};
+use super::{Container, OwnProgram, restrict};
 use crate::guard::GUARD;
 
 /// Argument of this process.
 pub(crate) const ENTER: &str = "--enter";
+/// Docker's limit of open files.
+const OPEN_FILES_MAX: u64 = 1 << 20;
 
 /// Becomes the program. Returns after a failure only.
 pub(crate) fn main() -> ExitCode {
@@ -41,6 +46,7 @@ fn enter(socket: &UnixStream) -> io::Error {
         for file in &container.join {
             fs::write(file, "0")?;
         }
+        container.mount_proc()?;
         show_limits(&container.root());
         change_root(&container.root())?;
         SigSet::all().thread_unblock()?;
@@ -58,7 +64,7 @@ pub(crate) fn run(container: &Container, stdin: Stdio) -> io::Result<io::Error> 
     let env = container.env.iter().map(|(name, value)| (name, value));
     command.arg0(name).args(&container.command[1..]);
     command.env_clear().envs(env).stdin(stdin);
-    restrict::filter_calls()?;
+    restrict::filter_calls(&container.options)?;
     let error = command.exec();
     Ok(io::Error::new(error.kind(), format!("cannot run {name}: {error}")))
 }
@@ -81,23 +87,38 @@ fn change_root(root: &Path) -> io::Result<()> {
     std::env::set_current_dir("/")
 }
 
+/// Sets Docker's umask and limit of open files, whatever the agent was started with.
+pub(crate) fn set_limits() {
+    umask(Mode::from_bits_truncate(0o022));
+    if setrlimit(Resource::RLIMIT_NOFILE, OPEN_FILES_MAX, OPEN_FILES_MAX).is_err()
+        && let Ok((_, hard)) = getrlimit(Resource::RLIMIT_NOFILE)
+    {
+        // This process may not raise its hard limit.
+        let _ = setrlimit(Resource::RLIMIT_NOFILE, hard, hard);
+    }
+}
+
+fn take_groups(container: &Container) -> io::Result<()> {
+    let groups: Vec<Gid> = container.identity.groups.iter().copied().map(Gid::from_raw).collect();
+    Ok(setgroups(&groups)?)
+}
+
 /// Takes the container's user, and gives up all rights that its program does not have.
 pub(crate) fn become_user(container: &Container) -> io::Result<()> {
     let identity = &container.identity;
     fs::create_dir_all(container.directory())?;
-    let is_root = identity.uid == 0;
     if !container.rootless {
-        let groups: Vec<Gid> = identity.groups.iter().copied().map(Gid::from_raw).collect();
-        setgroups(&groups)?;
+        take_groups(container)?;
         setgid(Gid::from_raw(identity.gid))?;
     }
     // The bounding set can only be changed with the rights of root.
-    restrict::drop_bounding();
+    restrict::drop_bounding(&container.options);
     if !container.rootless {
+        prctl::set_keepcaps(true)?;
         setuid(Uid::from_raw(identity.uid))?;
     }
     std::env::set_current_dir(container.directory())?;
-    restrict::drop_capabilities(is_root)
+    restrict::drop_capabilities(&container.options, identity.uid == 0)
 }
 
 /// The program's path: as it stands, or in a folder of its `PATH`.
@@ -119,22 +140,45 @@ fn found(container: &Container, name: &str) -> io::Result<PathBuf> {
     })
 }
 
+/// A container's running program.
+pub(crate) struct Started {
+    /// Its process id, as the init process sees it.
+    pub(crate) pid: i32,
+    /// Its PID namespace, if it is process 1 of one.
+    pub(crate) namespace: Option<File>,
+}
+
 impl Container {
-    /// Starts the program from the init process, whose root changes with it. Returns its process id.
-    pub(crate) fn start(&self) -> io::Result<i32> {
+    /// Starts the program from the init process, whose root changes with it.
+    pub(crate) fn start(&self) -> io::Result<Started> {
+        let program = OwnProgram::protected(&self.folder)?;
+        let outer = File::open("/proc/self/ns/pid")?;
+        if self.options.without_init {
+            unshare(CloneFlags::CLONE_NEWPID)?;
+        }
         let (mut here, there) = UnixStream::pair()?;
-        let mut command = Command::new(self.own_program());
+        let mut command = Command::new(&program.path);
         let command = command.args([GUARD, ENTER]).env_clear();
         let child = command.stdin(Stdio::from(std::os::fd::OwnedFd::from(there))).spawn()?;
         // `Command` keeps the other end of the socket until it is dropped.
         let _ = command.stdin(Stdio::null());
-        let mut line = serde_json::to_vec(self)?;
+        let mut namespace = None;
+        if self.options.without_init {
+            namespace = Some(File::open("/proc/self/ns/pid_for_children")?);
+            // A process whose children get another namespace cannot have threads.
+            setns(outer, CloneFlags::CLONE_NEWPID)?;
+        }
+        // Root in the container could otherwise write into this process, which keeps its rights.
+        prctl::set_dumpable(false)?;
+        let mut plan = self.clone();
+        plan.drop_files();
+        let mut line = serde_json::to_vec(&plan)?;
         line.push(b'\n');
         here.write_all(&line)?;
         let failure = io::read_to_string(here)?;
-        match failure.is_empty() {
-            true => i32::try_from(child.id()).map_err(io::Error::other),
-            false => Err(io::Error::other(failure)),
+        if !failure.is_empty() {
+            return Err(io::Error::other(failure));
         }
+        Ok(Started { pid: i32::try_from(child.id()).map_err(io::Error::other)?, namespace })
     }
 }

@@ -1,5 +1,6 @@
 //! The user as which a container's program runs, and its namespaces.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::path::Path;
@@ -24,8 +25,12 @@ pub(crate) struct Identity {
 }
 
 impl Identity {
-    /// The user that an image names, by the topmost `/etc/passwd` and `/etc/group` of its layers.
-    pub(super) fn find(store: &Path, image: &ContainerImage) -> io::Result<Self> {
+    /// The user that an image names, by the topmost `/etc/passwd` and `/etc/group` of its layers, with further groups.
+    pub(super) fn find(
+        store: &Path,
+        image: &ContainerImage,
+        further: &BTreeSet<String>,
+    ) -> io::Result<Self> {
         let read = |path: &str| {
             let layers = image.layers.iter().rev();
             let found = layers.map(|layer| Root::open(&store.join(layer))?.read(Path::new(path)));
@@ -33,7 +38,28 @@ impl Identity {
         };
         let (passwd, group) = (read("etc/passwd")?, read("etc/group")?);
         let user = image.process.user.as_deref().unwrap_or_default();
-        Self::of(user, &passwd, &group).map_err(io::Error::other)
+        let mut identity = Self::of(user, &passwd, &group).map_err(io::Error::other)?;
+        for name in further {
+            let of_host = fs::read_to_string("/etc/group").unwrap_or_default();
+            identity.join(name, [&group, &of_host]).map_err(io::Error::other)?;
+        }
+        Ok(identity)
+    }
+
+    /// Adds a group. A name stands for its numbers in the image and on the host, whose devices have the host's.
+    fn join(&mut self, name: &str, files: [&str; 2]) -> Result<(), String> {
+        let named = files.into_iter().flat_map(rows).filter(|row| row[0] == name);
+        let numbers = named.filter_map(|row| row.get(2).copied()).chain([name]);
+        let numbers: Vec<u32> = numbers.filter_map(|text| text.parse().ok()).collect();
+        if numbers.is_empty() {
+            return Err(format!("neither the image nor the host has a group {name}"));
+        }
+        for number in numbers {
+            if !self.groups.contains(&number) {
+                self.groups.push(number);
+            }
+        }
+        Ok(())
     }
 
     /// Reads `user` or `user:group`, names or numbers. An empty one is root.
@@ -149,5 +175,15 @@ mod tests {
         assert_eq!(of("ann").unwrap_err(), "the image has no user ann");
         assert_eq!(of("web:x").unwrap_err(), "the image has no group x");
         assert_eq!(Identity::of("7", "", "").unwrap().gid, 0);
+    }
+
+    #[test]
+    fn further_groups_have_the_numbers_of_image_and_host() {
+        let mut web = Identity::of("web", PASSWD, GROUP).unwrap();
+        for name in ["ssl", "dialout", "44"] {
+            web.join(name, [GROUP, "ssl:x:105:\ndialout:x:20:\n"]).unwrap();
+        }
+        assert_eq!(web.groups, [33, 101, 105, 20, 44]);
+        assert!(web.join("video", [GROUP, ""]).unwrap_err().contains("group video"));
     }
 }

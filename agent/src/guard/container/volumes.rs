@@ -1,73 +1,125 @@
-//! Folders and devices that a container gets beside its image: the job's data, and what the host offers.
+//! The volumes of a container: folders of the job's data, named volumes, paths of the host, and memory.
 
 use std::collections::BTreeMap;
-use std::fs;
+use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{MetadataExt, chown, lchown, symlink};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use model::Volume;
+use model::{ContainerOptions, Name, Volume};
+use nix::fcntl::{Flock, FlockArg};
 use nix::mount::MsFlags;
+use nix::unistd::syncfs;
 
-use super::rootfs::{Mounts, trying};
-use super::{Container, DATA};
+use super::files::MountPoints;
+use super::mounts::{Mounts, quiet, trying};
+use super::{Container, ContainerImage, DATA, remove_tree};
 use crate::images::in_root::Root;
+use crate::volumes::layout::{self, OWN_DATA, PARTIAL, UNNAMED};
 
-/// The folder in a job's data that the program sees at [`DATA`].
-const OWN_DATA: &str = "data";
-/// The folder in a job's data with its volumes.
-const VOLUMES: &str = "volumes";
+/// The source of a mount.
+pub(super) enum Mount<'a> {
+    Unnamed,
+    Named(&'a Name),
+    Host(&'a str),
+    /// Memory, with its size in bytes.
+    Tmpfs(u64),
+}
+
+/// The mounts of a container in order of their paths, so that none covers another that lies below it. Those of the
+/// package replace those of the image.
+pub(super) fn mounts_of<'a>(
+    image: &ContainerImage,
+    volumes: &'a [Volume],
+    options: &ContainerOptions,
+) -> BTreeMap<String, Mount<'a>> {
+    let of_image = image.process.volume_paths().into_iter().map(|path| (path, Mount::Unnamed));
+    let of_job = volumes.iter().map(|volume| {
+        let mount = match (&*volume.name, volume.host_path.as_str()) {
+            (Some(name), _) => Mount::Named(name),
+            (None, "") => Mount::Unnamed,
+            (None, host_path) => Mount::Host(host_path),
+        };
+        (volume.path.clone(), mount)
+    });
+    let in_memory = options.tmpfs.iter().map(|(path, size)| (path.clone(), Mount::Tmpfs(*size)));
+    of_image.chain(of_job).chain(in_memory).collect()
+}
 
 impl Container {
-    /// Mounts the job's data: a folder for all at [`DATA`], and one at each volume without a path of the host. The program
-    /// cannot rename any of them, and no link that an earlier program left leads out of the job's data.
-    pub(super) fn mount_data(&self, root: &Mounts) -> io::Result<()> {
+    /// Mounts the volumes, and the job's data folder at [`DATA`]. The program cannot rename any of them, and no link that
+    /// an earlier program left leads out of the job's data.
+    pub(super) fn mount_data(&self, root: &Mounts) -> io::Result<MountPoints> {
         let data = Root::open(&self.data)?;
-        let own = data.folder(Path::new(OWN_DATA))?;
-        if !self.rootless {
-            chown(own.path(), Some(self.identity.uid), Some(self.identity.gid))?;
-        }
-        let of_image = self.image.process.volumes.iter().flat_map(BTreeMap::keys);
-        let of_image = of_image.map(|path| (path.trim_end_matches('/'), None));
-        let of_job = self.volumes.iter().map(|volume| (volume.path.as_str(), Some(volume)));
-        // In order of their paths, so that none covers another that lies below it.
-        let all: BTreeMap<&str, Option<&Volume>> = of_image.chain(of_job).collect();
-        for (path, volume) in all {
-            match volume.map(|volume| volume.host_path.as_str()).filter(|path| !path.is_empty()) {
-                Some(host_path) => root.bind_host(host_path, path)?,
-                None => self.mount_own(&data, root, path)?,
+        let mut points = MountPoints::default();
+        let plain = MsFlags::MS_NODEV | MsFlags::MS_NOSUID;
+        for (path, mount) in mounts_of(&self.image, &self.volumes, &self.options) {
+            let on_host = match mount {
+                Mount::Tmpfs(size) => {
+                    let size = if size > 0 { format!(",size={size}") } else { String::new() };
+                    root.add(&path, "tmpfs", quiet(), &format!("mode=1777{size}"))?;
+                    None
+                }
+                Mount::Host(host_path) => Some(PathBuf::from(host_path)),
+                Mount::Unnamed => {
+                    let all = fs::read_link(data.folder(Path::new(UNNAMED))?.path())?;
+                    Some(self.own_volume(root, &path, &all, &layout::folder_of_path(&path))?)
+                }
+                Mount::Named(name) => {
+                    let all = layout::named_beside(&self.data);
+                    fs::create_dir_all(&all)?;
+                    Some(self.own_volume(root, &path, &all, name.as_str())?)
+                }
+            };
+            if let Some(on_host) = &on_host {
+                root.bind_host(on_host, &path)?;
+                let read_only = self.volumes.iter().any(|it| it.path == path && it.read_only);
+                let mut flags = if self.options.privileged { MsFlags::empty() } else { plain };
+                flags.set(MsFlags::MS_RDONLY, read_only);
+                root.restrict(Path::new(&path), flags)?;
             }
-            let read_only = volume.is_some_and(|volume| volume.read_only);
-            let more = if read_only { MsFlags::MS_RDONLY } else { MsFlags::empty() };
-            root.restrict(Path::new(path), more | MsFlags::MS_NODEV | MsFlags::MS_NOSUID)?;
+            points.add_volume(root.real_path(Path::new(&path))?, on_host);
         }
-        root.0.folder(Path::new(DATA))?;
-        root.bind(&own.path(), Path::new(DATA))?;
-        root.restrict(Path::new(DATA), MsFlags::MS_NODEV | MsFlags::MS_NOSUID)?;
-        self.devices.iter().try_for_each(|device| root.bind_host(device, device))
+        let own = fs::read_link(data.folder(Path::new(OWN_DATA))?.path())?;
+        if !self.rootless {
+            chown(&own, Some(self.identity.uid), Some(self.identity.gid))?;
+        }
+        root.bind_host(&own, DATA)?;
+        root.restrict(Path::new(DATA), plain)?;
+        points.add_volume(root.real_path(Path::new(DATA))?, Some(own));
+        Ok(points)
     }
 
-    /// Mounts a folder of the job's data. The first time it gets what the image has there.
-    fn mount_own(&self, data: &Root, root: &Mounts, path: &str) -> io::Result<()> {
-        let name = path.trim_matches('/').replace('/', "+");
-        let kept = Path::new(VOLUMES).join(&name);
+    /// The folder `name` among `all` volumes. The first time it gets what the image has at `path`.
+    fn own_volume(&self, root: &Mounts, path: &str, all: &Path, name: &str) -> io::Result<PathBuf> {
         let is_new = root.0.find(Path::new(path)).is_err();
         let here = root.0.folder(Path::new(path))?;
         if is_new && !self.rootless {
             // The image says nothing about this folder, so it is the program's.
             chown(here.path(), Some(self.identity.uid), Some(self.identity.gid))?;
         }
-        if data.find(&kept).is_err() {
-            // Renamed when complete, so that an interrupted copy is made again.
-            let all = data.folder(Path::new(VOLUMES))?;
-            let part = all.path().join(format!("{name}.partial"));
-            let _ = fs::remove_dir_all(&part);
-            fs::create_dir(&part)?;
-            copy_folder(&here.path(), &part, !self.rootless)
-                .map_err(trying(format_args!("fill the volume {path}")))?;
-            fs::rename(&part, all.path().join(&name))?;
+        // Containers that share a volume may start at once.
+        let lock = Flock::lock(File::open(all)?, FlockArg::LockExclusive);
+        let lock = lock.map_err(|(_, error)| error)?;
+        let volume = all.join(name);
+        match fs::symlink_metadata(&volume) {
+            Ok(found) if found.is_dir() => return Ok(volume),
+            Ok(_) => return Err(io::Error::other(format!("the volume {path} is not a folder"))),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => return Err(error),
         }
-        root.bind(&data.find(&kept)?.path(), Path::new(path))
+        // Renamed when complete, so that an interrupted copy is made again.
+        let part = all.join(PARTIAL);
+        remove_tree(&part)?;
+        fs::create_dir(&part)?;
+        copy_folder(&here.path(), &part, !self.rootless)
+            .map_err(trying(format_args!("fill the volume {path}")))?;
+        if fs::read_dir(&part)?.next().is_some() {
+            syncfs(&*lock)?;
+        }
+        fs::rename(&part, &volume)?;
+        lock.sync_all()?;
+        Ok(volume)
     }
 }
 

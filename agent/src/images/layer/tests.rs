@@ -104,11 +104,39 @@ fn no_archive_writes_outside_of_its_folder() {
 }
 
 #[test]
-fn other_content_and_other_compression_are_rejected() {
+fn other_content_is_rejected() {
     let test = Test { folder: tempfile::tempdir().unwrap() };
     let (bytes, digest) = packed(|it| add(it, "file", EntryType::Regular, "x"));
     let other = test.unpack("other", &bytes, &Digest::of(b""), &[]).unwrap_err();
     assert!(other.to_string().contains(&digest.to_string()));
-    let zstd = test.unpack("zstd", &ZSTD, &digest, &[]).unwrap_err();
-    assert!(zstd.to_string().contains("zstd"));
+}
+
+#[test]
+fn zstd_layer_may_have_several_frames_and_skippable_ones() {
+    let test = Test { folder: tempfile::tempdir().unwrap() };
+    let (bytes, digest) = packed(|it| add(it, "file", EntryType::Regular, "content"));
+    let skipped = [0x50, 0x2a, 0x4d, 0x18, 2, 0, 0, 0, 7, 7].to_vec();
+    let frames = bytes.chunks(515).map(|part| zstd::encode_all(part, 1).unwrap());
+    let chunked: Vec<u8> =
+        frames.flat_map(|frame| [skipped.clone(), frame].concat()).chain(skipped.clone()).collect();
+    for (name, layer) in [("plain", zstd::encode_all(&bytes[..], 1).unwrap()), ("chunked", chunked)]
+    {
+        let folder = test.unpack(name, &layer, &digest, &[]).unwrap();
+        assert_eq!(fs::read_to_string(folder.join("file")).unwrap(), "content");
+    }
+}
+
+#[test]
+fn global_headers_and_foreign_attributes_are_ignored() {
+    let test = Test { folder: tempfile::tempdir().unwrap() };
+    let (bytes, digest) = packed(|it| {
+        add(it, "pax_global_header", EntryType::XGlobalHeader, "13 comment=x\n");
+        it.append_pax_extensions([("SCHILY.xattr.com.apple.provenance", &b"1"[..])]).unwrap();
+        add(it, "file", EntryType::Regular, "x");
+        it.append_pax_extensions([("SCHILY.xattr.user.note", &b"1"[..])]).unwrap();
+        add(it, "link", EntryType::Symlink, "file");
+    });
+    let folder = test.unpack("mac", &bytes, &digest, &[]).unwrap();
+    assert_eq!(fs::read_dir(&folder).unwrap().count(), 2);
+    assert_eq!(fs::read_to_string(folder.join("link")).unwrap(), "x");
 }

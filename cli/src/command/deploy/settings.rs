@@ -10,8 +10,8 @@ pub(super) struct SettingsFlags {
     /// Port instead of those that the image exposes, such as 8080, http=8080 or http=auto; repeat for more
     #[arg(long = "port", value_name = "[NAME=]PORT")]
     ports: Vec<String>,
-    /// Folder of the job's data, or of the host, for a container; repeat for more
-    #[arg(long = "volume", value_name = "[HOST_PATH:]PATH[:ro]")]
+    /// Volume, with or without a name, or folder of the host, for a container; repeat for more
+    #[arg(long = "volume", value_name = "[NAME:|HOST_PATH:]PATH[:ro]")]
     volumes: Vec<String>,
     /// Device of the host for a container, such as /dev/ttyUSB0; repeat for more
     #[arg(long = "device", value_name = "PATH")]
@@ -65,6 +65,7 @@ impl SettingsFlags {
             set: self.set.iter().cloned().collect(),
             namespace: self.namespace.clone(),
             correct_drift: self.correct_drift,
+            ..Default::default()
         })
     }
 }
@@ -94,7 +95,7 @@ fn port(text: &str) -> Result<(String, u32), Failure> {
     })
 }
 
-/// Reads `[HOST_PATH:]PATH[:ro]`. The cluster checks the paths.
+/// Reads `[NAME:|HOST_PATH:]PATH[:ro]`. The cluster checks the paths.
 fn volume(text: &str) -> Result<v1::Volume, Failure> {
     let mut parts: Vec<&str> = text.split(':').collect();
     let read_only = parts.last() == Some(&"ro");
@@ -105,12 +106,19 @@ fn volume(text: &str) -> Result<v1::Volume, Failure> {
         [path] => ("", path),
         [host_path, path] => (host_path, path),
         _ => {
-            let remedy = "write PATH, HOST_PATH:PATH or HOST_PATH:PATH:ro";
+            let remedy = "write PATH, NAME:PATH, HOST_PATH:PATH or HOST_PATH:PATH:ro";
             let message = format!("--volume {text} is not a valid volume");
             return Err(Failure::usage(message, remedy).at("volume"));
         }
     };
-    Ok(v1::Volume { path: path.to_owned(), host_path: host_path.to_owned(), read_only })
+    let is_name = !host_path.contains('/') && !host_path.starts_with(['.', '~']);
+    let (name, host_path) = if is_name { (host_path, "") } else { ("", host_path) };
+    Ok(v1::Volume {
+        name: name.to_owned(),
+        path: path.to_owned(),
+        host_path: host_path.to_owned(),
+        read_only,
+    })
 }
 
 #[cfg(test)]
@@ -132,6 +140,7 @@ mod tests {
             path: path.to_owned(),
             host_path: host_path.to_owned(),
             read_only,
+            name: String::new(),
         };
         assert_eq!(
             settings.volumes,
@@ -141,6 +150,7 @@ mod tests {
             assert!(port(bad).is_err(), "{bad}");
         }
         assert_eq!(super::volume("/srv:/data:Z").unwrap().path, "/data");
+        assert_eq!(super::volume("pgdata:/data").unwrap().name, "pgdata");
         assert!(super::volume("/a:/b:/c").is_err());
     }
 }

@@ -1,6 +1,12 @@
 //! Turns names and paths of images into stored images, or into descriptors for a dry run.
 
-use crate::{chart::Chart, command::Session, failure::Failure, registry::Registry};
+use crate::{
+    chart::Chart,
+    command::Session,
+    failure::Failure,
+    registry::Registry,
+    render::{bytes, say},
+};
 use api::v1;
 use std::path::Path;
 
@@ -26,11 +32,22 @@ pub(crate) async fn resolve(
         match found.image {
             Some(image) => {
                 session.printer.say(&format!("{reference} is {}", found.name));
+                if !found.warning.is_empty() {
+                    // Also with output for programs, which has no place for it.
+                    say(&format!("warning: {}", found.warning));
+                }
                 return Ok(image);
             }
-            None => session
-                .printer
-                .say(&format!("fetching {reference}: {} MB", found.fetched_bytes / 1_000_000)),
+            None => {
+                let total = if found.total_bytes > 0 {
+                    format!(" of {}", bytes(found.total_bytes))
+                } else {
+                    String::new()
+                };
+                session
+                    .printer
+                    .say(&format!("fetching {reference}: {}{total}", bytes(found.fetched_bytes)));
+            }
         }
     }
 }

@@ -60,7 +60,7 @@ impl State {
         let Some(((row, part), here)) = rows.zip(self.cluster(tenant, cluster)) else { return };
         let revision = row.revision_on(part);
         let spec = row.spec_at(revision).1;
-        if spec.on_clusters.is_empty() {
+        if !spec.varies_by_cluster() {
             return;
         }
         let workloads = self.workloads_of(tenant, deployment, revision);

@@ -189,6 +189,7 @@ fn tenant_of(key: &Key) -> Option<&Name> {
         | Key::Object(tenant, ..)
         | Key::Content(tenant, ..) => Some(tenant),
         Key::Job(key) => Some(&key.tenant),
+        Key::Volume(key) => Some(&key.tenant),
         Key::Release(key) => Some(&key.tenant),
         Key::Run(key) => Some(&key.release.tenant),
         Key::Binding(..)

@@ -201,7 +201,7 @@ impl<L: Ledger> Session<L> {
         tracing::info!(%tenant, %host, code, "rejected a session");
         let welcome = control_message::Message::Welcome(self.welcome(0));
         let (full, revision) = (true, revision.0);
-        let orders = v1::Orders { full, revision, orders: Vec::new(), removed: Vec::new() };
+        let orders = v1::Orders { full, revision, ..Default::default() };
         let keeps_nothing = [
             "HOST_DELETED",
             "HOST_REPLACED",

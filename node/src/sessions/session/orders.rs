@@ -1,6 +1,6 @@
 //! Sends orders to the agent.
 
-use super::{AgentGone, Session, secrets};
+use super::{AgentGone, Session, secrets, volumes};
 use api::v1::{self, control_message};
 use consensus::Ledger;
 use model::{Order, PlantedBug};
@@ -12,10 +12,10 @@ impl<L: Ledger> Session<L> {
     pub(super) async fn send_orders(&mut self, full: bool) -> Result<(), AgentGone> {
         let (tenant, host) = &self.host;
         let ledger = &self.sessions.context().ledger;
-        let (revision, orders, secrets) = ledger.read(|state| {
+        let (revision, orders, secrets, delete_volumes) = ledger.read(|state| {
             let orders = state.orders(tenant, host);
-            let secrets = secrets::named_by(state, tenant, &orders);
-            (state.globals.revision, orders, secrets)
+            let secrets = secrets::named_by(state, &self.host, &orders);
+            (state.globals.revision, orders, secrets, volumes::deletions(state, &self.host))
         });
         let mark =
             |order: &Order| (order.assignment, order.scheduled.revision, order.data_elsewhere);
@@ -37,12 +37,18 @@ impl<L: Ledger> Session<L> {
         }
         // Before the orders, so that the jobs can start at once.
         self.send_secrets(secrets).await?;
-        if !full && changed.is_empty() && removed.is_empty() {
+        if !full
+            && changed.is_empty()
+            && removed.is_empty()
+            && delete_volumes == self.deletions_sent
+        {
             return Ok(());
         }
+        self.deletions_sent.clone_from(&delete_volumes);
         let failpoints = self.sessions.context().ledger.failpoints();
         failpoints.pass(Failpoint::OrdersBeforeSend).await;
-        let orders = v1::Orders { full, revision: revision.0, orders: changed, removed };
+        let orders =
+            v1::Orders { full, revision: revision.0, orders: changed, removed, delete_volumes };
         self.send(control_message::Message::Orders(orders)).await
     }
 }

@@ -1,13 +1,84 @@
 //! Proposes the reports of agents.
 
+use super::{AgentGone, ReportAnswers, Session};
 use crate::sessions::{HostKey, Sessions};
+use api::v1::{self, control_message};
 use consensus::Ledger;
 use model::{
-    Caller, Command, Outcome, PlantedBug, Rejection, Reply, Report, ReportNumber, Revision,
+    Caller, Command, HostProfile, Outcome, PlantedBug, Rejection, Reply, Report, ReportNumber,
+    Revision,
 };
 use std::time::Duration;
 use storage::Failpoint;
-use tokio::time::{Instant, sleep};
+use tokio::{
+    task::JoinSet,
+    time::{Instant, sleep},
+};
+
+/// Most reports in one proposal, which keeps the command below 1 MiB.
+const REPORTS_AT_ONCE: usize = 256;
+
+impl<L: Ledger> Session<L> {
+    pub(super) fn accept_reports(&mut self, reports: v1::Reports) -> Result<(), AgentGone> {
+        if self.waiting.len() >= self.sessions.config().reports_waiting_max {
+            return Err(AgentGone);
+        }
+        let sequence = reports.sequence;
+        let items = api::convert::session::reports_from_proto(reports).map_err(|_| AgentGone)?;
+        self.waiting.push_back((sequence, items));
+        self.propose_next();
+        Ok(())
+    }
+
+    pub(super) fn propose_next(&mut self) {
+        if !self.proposing.is_empty() {
+            return;
+        }
+        let (sessions, host) = (self.sessions.clone(), self.host.clone());
+        // Volumes come first: a stopped job must not get another host before its data is known.
+        if !self.volumes.is_empty() {
+            let volumes = std::mem::take(&mut self.volumes);
+            self.proposing.spawn(async move {
+                volumes.propose(&sessions, &host).await;
+                None
+            });
+        } else if let Some((sequence, items)) = self.waiting.pop_front() {
+            let mut next = self.next;
+            self.next.item = next.item.saturating_add(count(&items));
+            self.proposing.spawn(async move {
+                let mut results = Vec::with_capacity(items.len());
+                for items in items.chunks(REPORTS_AT_ONCE) {
+                    let first = next;
+                    next.item = next.item.saturating_add(count(items));
+                    results.extend(propose_reports(&sessions, &host, first, items.to_vec()).await);
+                }
+                Some((sequence, results))
+            });
+        }
+    }
+
+    pub(super) async fn answer(&mut self, answers: ReportAnswers) -> Result<(), AgentGone> {
+        self.propose_next();
+        let Some((sequence, results)) = answers else { return Ok(()) };
+        let taken = api::convert::session::taken_to_proto(sequence, &results);
+        self.send(control_message::Message::ReportsTaken(taken)).await
+    }
+
+    /// Proposes the machine's new profile and drops a pending older one.
+    pub(super) fn report_host(&mut self, profile: HostProfile) {
+        let (sessions, (tenant, host)) = (self.sessions.clone(), self.host.clone());
+        self.profile = JoinSet::new();
+        self.profile.spawn(async move {
+            let caller = Caller::Agent { tenant: tenant.clone(), host: host.clone() };
+            let command = Command::ReportHost { tenant, host, profile: Box::new(profile) };
+            drop(persist(&sessions, caller, command).await);
+        });
+    }
+}
+
+fn count(items: &[Report]) -> u32 {
+    u32::try_from(items.len()).unwrap_or(u32::MAX)
+}
 
 /// Proposes until there is an outcome. Reports are safe to repeat.
 pub(super) async fn persist<L: Ledger>(
@@ -37,7 +108,7 @@ pub(super) async fn persist<L: Ledger>(
 }
 
 /// Proposes reports, numbered from `first`, and returns the result of each.
-pub(super) async fn propose_reports<L: Ledger>(
+async fn propose_reports<L: Ledger>(
     sessions: &Sessions<L>,
     (tenant, host): &HostKey,
     first: ReportNumber,

@@ -1,28 +1,50 @@
 //! Sends the agent the secrets that its host's jobs name.
 
 use super::{AgentGone, Session};
+use crate::sessions::HostKey;
 use api::v1::{self, control_message};
 use consensus::Ledger;
-use model::{Digest, Name, Order, SealedValue, State, named_secrets};
+use model::{Digest, LEVEL_VOLUMES, Name, Order, Revision, SealedValue, State, named_secrets};
 use std::collections::BTreeMap;
 
+/// A key of a secret, and for a previous value the revision that replaced it.
+type Entry = (String, Option<Revision>);
 /// The values of a secret that jobs name, and whether the agent keeps them in memory only.
-type Named = (BTreeMap<String, SealedValue>, bool);
-/// Digests by key. They differ when a secret changed.
-pub(super) type Mark = (BTreeMap<String, Digest>, bool);
+type Named = (BTreeMap<Entry, SealedValue>, bool);
+/// Digests of the values. They differ when a secret changed.
+pub(super) type Mark = (BTreeMap<Entry, Digest>, bool);
 
 /// The secrets that the orders name, as far as they exist.
-pub(super) fn named_by(state: &State, tenant: &Name, orders: &[Order]) -> BTreeMap<Name, Named> {
+pub(super) fn named_by(
+    state: &State,
+    (tenant, host): &HostKey,
+    orders: &[Order],
+) -> BTreeMap<Name, Named> {
+    let knows_previous =
+        state.host(tenant, host).is_some_and(|row| row.agent.feature_level >= LEVEL_VOLUMES);
+    let mut active: Vec<_> =
+        orders.iter().map(|order| &order.scheduled).filter(|it| it.active).collect();
+    // An older agent has one value for each key. It gets that of the newest spec among its jobs.
+    active.sort_by_key(|scheduled| scheduled.workload.spec_revision);
     let mut found: BTreeMap<Name, Named> = BTreeMap::new();
-    let active = orders.iter().filter(|order| order.scheduled.active);
-    for (name, key) in active.flat_map(|order| named_secrets(order.scheduled.workload.env.values()))
-    {
-        let Some(secret) = state.secret(tenant, name) else { continue };
-        let Some(value) = secret.values.get(key) else { continue };
-        let (values, memory_only) = found.entry(name.clone()).or_default();
-        *memory_only = secret.memory_only;
-        values.entry(key.to_owned()).or_insert_with(|| value.clone());
+    for workload in active.into_iter().map(|scheduled| &scheduled.workload) {
+        for (name, key) in named_secrets(workload.env.values()) {
+            let Some(secret) = state.secret(tenant, name) else { continue };
+            let (values, memory_only) = found.entry(name.clone()).or_default();
+            *memory_only = secret.memory_only;
+            let current = match knows_previous {
+                true => secret.values.get(key),
+                false => state.secret_value(tenant, (name, key), workload.spec_revision),
+            };
+            values.extend(current.map(|value| ((key.to_owned(), None), value.clone())));
+            let previous = state
+                .previous_values(tenant, name)
+                .iter()
+                .filter(|it| knows_previous && it.key == key);
+            values.extend(previous.map(|it| ((key.to_owned(), Some(it.until)), it.value.clone())));
+        }
     }
+    found.retain(|_, (values, _)| !values.is_empty());
     found
 }
 
@@ -43,10 +65,18 @@ impl<L: Ledger> Session<L> {
             if before.get(&name) == Some(&mark(&named)) {
                 continue;
             }
-            let mut values = BTreeMap::new();
-            for (key, value) in named.0 {
+            let (mut values, mut previous) = (BTreeMap::new(), Vec::new());
+            for ((key, until), value) in named.0 {
                 match self.sessions.context().open((&self.host.0, &name, &key), &value) {
-                    Some(plain) => drop(values.insert(key, plain.expose().clone().into())),
+                    Some(plain) => {
+                        let value = plain.expose().clone().into();
+                        match until {
+                            Some(Revision(until)) => {
+                                previous.push(v1::PreviousSecretValue { key, until, value })
+                            }
+                            None => drop(values.insert(key, value)),
+                        }
+                    }
                     None => tracing::error!(
                         tenant = %self.host.0,
                         secret = %name,
@@ -56,7 +86,8 @@ impl<L: Ledger> Session<L> {
                     ),
                 }
             }
-            let secret = v1::HostSecret { name: name.to_string(), values, memory_only: named.1 };
+            let secret =
+                v1::HostSecret { name: name.to_string(), values, memory_only: named.1, previous };
             // One in each message: a secret may be large.
             let secrets = v1::HostSecrets { secrets: vec![secret] };
             self.send(control_message::Message::Secrets(secrets)).await?;

@@ -105,9 +105,23 @@ impl Parts {
             (None, Some(own)) => own.clone(),
             (None, None) => return Err(invalid("the manifest has no media type".to_owned())),
         };
+        if !is_manifest_type(&media_type) {
+            return Err(invalid(format!(
+                "{media_type:?} is not the media type of a manifest or an index"
+            )));
+        }
         let subject = manifest.subject.as_ref().map(|subject| subject.digest()).transpose()?;
         Ok(Self { media_type, uses: manifest.uses()?.into_iter().collect(), subject })
     }
+}
+
+/// Whether it is a vendor's JSON type, as those of manifests are. A browser shows none of these as a page.
+fn is_manifest_type(media_type: &str) -> bool {
+    let name =
+        media_type.strip_prefix("application/vnd.").and_then(|rest| rest.strip_suffix("+json"));
+    name.is_some_and(|name| {
+        name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_'))
+    })
 }
 
 /// A manifest with its tags.
@@ -142,7 +156,9 @@ impl<L: Ledger, D: Disk> Registry<L, D> {
         let headers = response.headers_mut();
         headers.insert(CONTENT_LENGTH, HeaderValue::from(bytes.len()));
         headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-        add(headers, CONTENT_TYPE, &manifest.media_type);
+        // Earlier releases and other registries accept any type.
+        let media_type = Some(manifest.media_type.as_str()).filter(|it| is_manifest_type(it));
+        add(headers, CONTENT_TYPE, media_type.unwrap_or("application/json"));
         add(headers, CONTENT_DIGEST, digest.as_str());
         Ok(response)
     }

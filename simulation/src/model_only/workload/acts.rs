@@ -1,17 +1,11 @@
 //! Users' requests.
 
-use crate::model_only::{
-    edge_host::capacity_of,
-    event::SimEvent,
-    ledger::Origin,
-    simulation::ModelSimulation,
-    steps::{NO_IMAGE, NO_START},
-};
+use super::{cluster_of, package_of};
+use crate::model_only::{event::SimEvent, ledger::Origin, simulation::ModelSimulation};
 use crate::names::{draft, name};
 use model::{
-    Application, Caller, ClusterSpec, Command, DeploymentSpec, Digest, Draft, DriverKind,
-    FEATURE_LEVEL_MAX, JobKey, Name, OnDisconnect, Override, ReportNumber, Resources, Revision,
-    Slot, Strategy, Targets, Value,
+    Caller, Command, DeploymentSpec, Draft, FEATURE_LEVEL_MAX, JobKey, Name, Override,
+    ReportNumber, Resources, Revision, Slot, Strategy, Targets, Value,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -52,6 +46,11 @@ impl ModelSimulation {
             for package in 0..PACKAGES {
                 for version in 1..4 {
                     for command in package_of(tenant, package, version) {
+                        let command = if package % 2 == 1 {
+                            super::volumes::with_volume(command)
+                        } else {
+                            command
+                        };
                         self.found_one(Caller::System, command);
                     }
                 }
@@ -118,6 +117,7 @@ impl ModelSimulation {
             if world.settings.only_acts.as_ref().is_none_or(|only| only.has(number)) {
                 world.user_act(number);
                 world.release_act(number);
+                world.volume_act(number);
             }
         });
     }
@@ -203,6 +203,7 @@ impl ModelSimulation {
                 on_clusters: Default::default(),
                 stopped: Default::default(),
                 restarts: Default::default(),
+                restarts_of: Default::default(),
             }),
         }
     }
@@ -336,63 +337,4 @@ impl ModelSimulation {
         };
         self.ask(command, false);
     }
-}
-
-pub(crate) fn cluster_of(cluster: &str, members: BTreeSet<Name>) -> Command {
-    let environment = (cluster != "south").then(|| name("production"));
-    Command::ApplyCluster {
-        tenant: name(if cluster == "east" { "beta" } else { "acme" }),
-        draft: draft(cluster),
-        spec: ClusterSpec { environment, members },
-    }
-}
-
-/// One version of a package, with its image. Package 3 has another disconnect policy in each version.
-pub(crate) fn package_of(tenant: &str, package: u64, version: u64) -> [Command; 2] {
-    use OnDisconnect::{KeepRunning, Replace, Stop};
-    let policy = match (package, version) {
-        (0 | 2, _) => Stop,
-        (1, _) | (3, 1) => KeepRunning,
-        (3, 2) => Stop,
-        _ => Replace,
-    };
-    let mut bytes = [(16 * (package + 1) + version) as u8; 32];
-    bytes[31] = match (package, version) {
-        (2, 3) => NO_IMAGE,
-        (1, 3) => NO_START,
-        _ => 0,
-    };
-    let image = Digest(bytes);
-    let application = Application {
-        name: name("web"),
-        version: format!("{version}.0.0"),
-        driver: if package == 0 { DriverKind::Wasm } else { DriverKind::Exec },
-        num_partitions: 2 + (package % 2) as u32,
-        artifacts: BTreeMap::from([(name("main"), image)]),
-        limits: Resources {
-            cpu_millis: capacity_of(0).cpu_millis / 8 + 50 * version,
-            memory_bytes: 64 << 20,
-        },
-        on_disconnect: policy,
-        stop_grace_ms: 500 + 2_000 * package,
-        env: BTreeMap::new(),
-        zones: if package == 2 { vec![name("zone-0"), name("zone-1")] } else { Vec::new() },
-        serving: Default::default(),
-        process: Default::default(),
-    };
-    [
-        Command::RegisterImage {
-            tenant: name(tenant),
-            digest: image,
-            size_bytes: 1_000,
-            application: Box::new(application.clone()),
-            parts: Default::default(),
-        },
-        Command::ApplyPackage {
-            tenant: name(tenant),
-            draft: draft(&format!("package-{package}")),
-            version: format!("{version}.0.0"),
-            applications: vec![application],
-        },
-    ]
 }

@@ -16,6 +16,10 @@ pub(super) async fn content(
             ask!(channel, images_client::ImagesClient.get(get(&resource)))
         }
         "/muster.v1.Images/List" => ask!(channel, images_client::ImagesClient.list(list("acme"))),
+        "/muster.v1.Images/ListPushed" => {
+            let asked = v1::ListPushedRequest { tenant: "acme".to_owned() };
+            ask!(channel, images_client::ImagesClient.list_pushed(asked))
+        }
         "/muster.v1.Images/Delete" => {
             node.decide(image("acme", digest(2))).await;
             let asked = delete(format!("tenants/acme/images/{}", digest(2)));
@@ -178,5 +182,27 @@ pub(super) async fn artifacts(
             ask!(by, artifacts_client::ArtifactsClient.download(asked))
         }
         _ => panic!("{path} has no request in this test"),
+    }
+}
+
+pub(super) async fn volumes(path: &str, channel: Channel) -> Result<(), Status> {
+    let resource = "tenants/acme/volumes/d1/c1/data".to_owned();
+    match path {
+        "/muster.v1.Volumes/List" => {
+            let asked = v1::ListVolumesRequest { tenant: "acme".to_owned(), ..Default::default() };
+            ask!(channel, volumes_client::VolumesClient.list(asked))
+        }
+        "/muster.v1.Volumes/Delete" => {
+            let asked = v1::DeleteVolumeRequest { resource, ..Default::default() };
+            ask!(channel, volumes_client::VolumesClient.delete(asked))
+        }
+        "/muster.v1.Volumes/Download" => {
+            let asked = v1::DownloadVolumeRequest { resource, ..Default::default() };
+            ask!(channel, volumes_client::VolumesClient.download(asked))
+        }
+        _ => {
+            let asked = v1::UploadVolumeRequest { resource, ..Default::default() };
+            ask!(channel, volumes_client::VolumesClient.upload(tokio_stream::once(asked)))
+        }
     }
 }

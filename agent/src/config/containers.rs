@@ -1,0 +1,45 @@
+//! The parts of its host that an agent lets containers use.
+
+use model::{DEFAULT_CAPABILITIES, FURTHER_CAPABILITIES, Privileges, capability_name, limits};
+use serde::{Deserialize, Serialize};
+
+/// Parts of this host that containers may use.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct ContainersConfig {
+    /// Paths of this host that containers may name as volumes and devices, with everything below them.
+    pub host_paths: Vec<String>,
+    /// Capabilities that containers may add, such as `NET_ADMIN`.
+    pub capabilities: Vec<String>,
+    /// Further groups that containers may have, such as `dialout`.
+    pub groups: Vec<String>,
+    /// Whether containers may be privileged, which gives them the whole host.
+    pub privileged: bool,
+}
+
+impl ContainersConfig {
+    pub(crate) fn privileges(&self) -> Privileges {
+        Privileges {
+            capabilities: self.capabilities.iter().map(|name| capability_name(name)).collect(),
+            groups: self.groups.iter().cloned().collect(),
+            privileged: self.privileged,
+        }
+    }
+
+    pub(super) fn validate(&self) -> Result<(), (&'static str, &'static str)> {
+        let is_known = |name: &String| {
+            DEFAULT_CAPABILITIES.iter().chain(&FURTHER_CAPABILITIES).any(|known| known == name)
+        };
+        if !self.privileges().capabilities.iter().all(is_known) {
+            return Err((
+                "containers.capabilities",
+                "name capabilities of Linux, such as NET_ADMIN",
+            ));
+        }
+        let is_long = |name: &String| name.len() > limits::FACT_MAX_BYTES;
+        if self.groups.len() > limits::HOST_PATHS_MAX || self.groups.iter().any(is_long) {
+            return Err(("containers.groups", "name at most 64 groups"));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,168 @@
+//! The `files` and secret files of a container.
+//!
+//! Their content never enters a volume or a host path: it is mounted over them. A mount needs a file to cover, so a
+//! missing one is created, empty and with mode 0, and removed after the container has ended. Containers that share a
+//! volume hold a lock on it meanwhile, because its removal would end their mounts.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+
+use nix::fcntl::{Flock, FlockArg};
+use nix::mount::MsFlags;
+use serde::{Deserialize, Serialize};
+
+use super::Container;
+use super::mounts::{Mounts, mount_memory, quiet, remount, trying};
+use crate::guard::files::{read_json, write_json};
+use crate::images::in_root::Root;
+
+/// The list of mount points in volumes, in the container's folder.
+const MOUNT_POINTS: &str = "mount-points.json";
+/// The file system in memory with the mounted files, in the container's folder.
+const FILES: &str = "files";
+/// Attempts to lock a mount point that other containers remove.
+const LOCK_ATTEMPTS_MAX: u32 = 10;
+
+/// An empty file in a volume.
+#[derive(Debug, Serialize, Deserialize)]
+struct MountPoint {
+    /// The volume's folder on the host.
+    volume: PathBuf,
+    /// The file in it.
+    path: PathBuf,
+    /// Number of the folders above the file that were created for it.
+    new_folders: usize,
+}
+
+/// The volumes of a container, and its mount points in them.
+#[derive(Default)]
+pub(crate) struct MountPoints {
+    /// Each volume's path in this process, with its folder on the host; `None` for a file system in memory.
+    volumes: Vec<(PathBuf, Option<PathBuf>)>,
+    created: Vec<MountPoint>,
+    locks: Vec<Flock<File>>,
+}
+
+impl MountPoints {
+    /// Notes a mount. Later ones lie on top of earlier ones.
+    pub(super) fn add_volume(&mut self, at: PathBuf, on_host: Option<PathBuf>) {
+        self.volumes.push((at, on_host));
+    }
+
+    /// The place in a volume to which a path of the container leads; `None` if it leads to no volume.
+    fn place_of(&self, root: &Mounts, path: &Path) -> io::Result<Option<MountPoint>> {
+        let mut above = path.ancestors().skip(1).enumerate();
+        let found = above.find_map(|(new, above)| Some((new, above, root.real_path(above).ok()?)));
+        let (new_folders, above, real) = found.ok_or(io::ErrorKind::NotFound)?;
+        let real = real.join(path.strip_prefix(above).map_err(io::Error::other)?);
+        let mut volumes = self.volumes.iter().rev();
+        let place = volumes.find_map(|(at, on_host)| Some((real.strip_prefix(at).ok()?, on_host)));
+        Ok(place.and_then(|(path, on_host)| {
+            Some(MountPoint { volume: on_host.clone()?, path: path.to_owned(), new_folders })
+        }))
+    }
+
+    /// Makes sure that a volume has a file to cover. It goes by the host's path, because the mount may be read-only.
+    fn provide(&mut self, place: MountPoint, folder: &Path) -> io::Result<()> {
+        let Some(name) = place.path.file_name().map(ToOwned::to_owned) else { return Ok(()) };
+        let (volume, parent) = (Root::open(&place.volume)?, parent_of(&place.path).to_owned());
+        let found = volume.find(&parent).and_then(|at| fs::symlink_metadata(at.path().join(&name)));
+        if found.is_ok_and(|found| !is_mount_point(&found)) {
+            return Ok(());
+        }
+        self.created.push(place);
+        write_json(&folder.join(MOUNT_POINTS), &self.created)?;
+        for _ in 0..LOCK_ATTEMPTS_MAX {
+            let parent = volume.folder(&parent)?;
+            let file = open(File::options().write(true).create(true), &parent.path().join(&name))?;
+            let lock = Flock::lock(file, FlockArg::LockShared).map_err(|(_, error)| error)?;
+            if lock.metadata()?.nlink() > 0 {
+                self.locks.push(lock);
+                return Ok(());
+            }
+        }
+        Err(io::ErrorKind::ResourceBusy.into())
+    }
+}
+
+fn parent_of(path: &Path) -> &Path {
+    path.parent().unwrap_or(Path::new(""))
+}
+
+fn open(options: &mut fs::OpenOptions, path: &Path) -> io::Result<File> {
+    options.mode(0).custom_flags(nix::libc::O_NOFOLLOW | nix::libc::O_NONBLOCK).open(path)
+}
+
+fn is_mount_point(found: &fs::Metadata) -> bool {
+    found.is_file() && found.len() == 0 && found.mode() & 0o7777 == 0
+}
+
+/// Removes the mount points that a container's last start created, unless another container uses them.
+pub(super) fn remove_mount_points(folder: &Path) {
+    let list = folder.join(MOUNT_POINTS);
+    let Ok(created) = read_json::<Vec<MountPoint>>(&list) else { return };
+    for point in created.iter().rev() {
+        // Fails if the volume is gone, or the file is still needed.
+        drop(remove(point));
+    }
+    drop(fs::remove_file(list));
+}
+
+fn remove(point: &MountPoint) -> io::Result<()> {
+    let volume = Root::open(&point.volume)?;
+    for (level, path) in point.path.ancestors().take(point.new_folders + 1).enumerate() {
+        let parent = volume.find(parent_of(path))?;
+        let at = parent.path().join(path.file_name().ok_or(io::ErrorKind::NotFound)?);
+        if level > 0 {
+            fs::remove_dir(at)?;
+        } else if is_mount_point(&fs::symlink_metadata(&at)?) {
+            let file = open(File::options().read(true), &at)?;
+            let lock = Flock::lock(file, FlockArg::LockExclusiveNonblock);
+            let _lock = lock.map_err(|(_, error)| error)?;
+            fs::remove_file(at)?;
+        }
+    }
+    Ok(())
+}
+
+impl Container {
+    /// Puts files and secrets in place. Secrets stay in memory, and every user of the container can read them.
+    pub(super) fn mount_files(&self, root: &Mounts, points: &mut MountPoints) -> io::Result<()> {
+        if self.files.is_empty() && self.secrets.is_empty() {
+            return Ok(());
+        }
+        let memory = self.folder.join(FILES);
+        mount_memory(&memory, MsFlags::MS_NOSUID | MsFlags::MS_NODEV)?;
+        let files = self.files.iter().map(|(path, text)| (path, text.as_bytes(), Some(text)));
+        let secrets = self.secrets.iter().map(|secret| (&secret.path, &secret.value[..], None));
+        for (number, (path, content, text)) in files.chain(secrets).enumerate() {
+            let mode = match self.file_options.get(path) {
+                _ if text.is_none() => 0o444,
+                Some(options) if options.executable => 0o755,
+                _ => 0o644,
+            };
+            let mut place = || {
+                match (points.place_of(root, Path::new(path))?, text) {
+                    (Some(place), _) => points.provide(place, &self.folder)?,
+                    (None, Some(text)) => return root.write(path, text, mode),
+                    (None, None) => root.write(path, "", mode)?,
+                }
+                let source = memory.join(number.to_string());
+                fs::write(&source, content)?;
+                fs::set_permissions(&source, PermissionsExt::from_mode(mode))?;
+                root.bind(&source, Path::new(path))?;
+                match text {
+                    // Programs may change the owner of their configuration.
+                    Some(_) => Ok(()),
+                    None => {
+                        remount(&root.0.find(Path::new(path))?.path(), quiet() | MsFlags::MS_RDONLY)
+                    }
+                }
+            };
+            place().map_err(trying(format_args!("provide {path}")))?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,217 @@
+//! Keeps control's list of this host's volumes complete, and deletes the volumes that control names.
+//!
+//! Nothing of this is persisted: each session begins with all volumes on the disk, and control repeats a deletion until
+//! it is confirmed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::v1::{self, agent_message};
+use model::{Copies, DriverKind, JobKey, Name, VolumeKey};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use crate::agent_state::AgentState;
+use crate::control::session::{Outbound, message};
+use crate::images::stored::blocking;
+use crate::volumes::{VolumeStore, layout::FolderInfo};
+
+/// Interval between scans, and between attempts to delete a volume.
+const SCAN_EVERY: Duration = Duration::from_secs(5);
+/// Most names in one message.
+const NAMES_MAX: usize = 512;
+
+/// A volume's name with the revision at which its deletion was requested.
+type Deletion = (String, u64);
+
+/// The result of work in the background.
+pub(super) enum Finished {
+    Scan(BTreeSet<String>),
+    Deletions(Vec<Deletion>),
+}
+
+/// The exchange about volumes in the current session.
+pub(super) struct VolumeSync {
+    store: Option<Arc<VolumeStore>>,
+    tenant: Name,
+    ordered: BTreeSet<Deletion>,
+    /// Ordered deletions that are done. They are not repeated: the volume may exist again before its order ends.
+    deleted: BTreeSet<Deletion>,
+    unconfirmed: Vec<String>,
+    /// Volumes that control was told of, and those that it has yet to learn.
+    sent: BTreeSet<String>,
+    unsent: Vec<String>,
+    scan: JoinSet<Finished>,
+    deletions: JoinSet<Finished>,
+    scan_at: Instant,
+    delete_at: Instant,
+    /// Whether a job has stopped since the last scan began, and whether one had when that scan began.
+    stopped: (bool, bool),
+}
+
+impl VolumeSync {
+    pub(super) fn new(store: Option<Arc<VolumeStore>>, tenant: Name) -> Self {
+        let mut deletions = JoinSet::new();
+        if let Some(store) = store.clone() {
+            deletions.spawn(async move {
+                drop(blocking(move || Ok(store.remove_remains())).await);
+                Finished::Deletions(Vec::new())
+            });
+        }
+        let (ordered, deleted, unconfirmed, sent, unsent) = Default::default();
+        let (scan, now, stopped) = (JoinSet::new(), Instant::now(), (false, false));
+        Self {
+            store,
+            tenant,
+            ordered,
+            deleted,
+            unconfirmed,
+            sent,
+            unsent,
+            scan,
+            deletions,
+            scan_at: now,
+            delete_at: now,
+            stopped,
+        }
+    }
+
+    /// Starts anew, because a session began or ended.
+    pub(super) fn reset(&mut self) {
+        (self.ordered, self.unconfirmed, self.sent, self.unsent) = Default::default();
+        self.scan_at = Instant::now();
+    }
+
+    /// Takes the deletions of current orders.
+    pub(super) fn order(&mut self, deletions: Vec<v1::VolumeDeletion>) {
+        let ordered: BTreeSet<Deletion> =
+            deletions.into_iter().map(|it| (it.name, it.revision)).collect();
+        self.deleted.retain(|deletion| ordered.contains(deletion));
+        for deletion in ordered.difference(&self.ordered) {
+            self.delete_at = Instant::now();
+            if self.deleted.contains(deletion) {
+                self.unconfirmed.push(deletion.0.clone());
+            }
+        }
+        self.ordered = ordered;
+    }
+
+    /// Notes that a job has stopped. Control must learn of its files before it gives the job another host.
+    pub(super) fn job_stopped(&mut self) {
+        (self.stopped.0, self.scan_at) = (true, Instant::now());
+    }
+
+    /// Begins due work and sends what control has to learn. Returns whether reports about jobs may follow.
+    pub(super) fn advance(&mut self, state: &AgentState, out: &Outbound) -> bool {
+        let Some(store) = self.store.clone() else { return true };
+        let now = Instant::now();
+        if self.deletions.is_empty()
+            && now >= self.delete_at
+            && self.ordered.len() > self.deleted.len()
+        {
+            self.delete_at = now + SCAN_EVERY;
+            let (due, tenant) =
+                (self.ordered.difference(&self.deleted).cloned().collect(), self.tenant.clone());
+            let store = store.clone();
+            self.deletions.spawn(async move {
+                Finished::Deletions(
+                    blocking(move || Ok(delete(&store, &tenant, due))).await.unwrap_or_default(),
+                )
+            });
+        }
+        if self.scan.is_empty() && now >= self.scan_at {
+            (self.scan_at, self.stopped) =
+                (now + SCAN_EVERY, (false, self.stopped.0 || self.stopped.1));
+            let (known, tenant) = (known_folders(state), self.tenant.clone());
+            self.scan.spawn(async move {
+                Finished::Scan(
+                    blocking(move || Ok(store.list(&tenant, &known))).await.unwrap_or_default(),
+                )
+            });
+        }
+        while !(self.unsent.is_empty() && self.unconfirmed.is_empty()) {
+            let Ok(place) = out.urgent.try_reserve() else { return false };
+            let take =
+                |names: &mut Vec<String>| names.split_off(names.len().saturating_sub(NAMES_MAX));
+            let report = v1::VolumeReport {
+                found: take(&mut self.unsent),
+                deleted: take(&mut self.unconfirmed),
+            };
+            place.send(message(agent_message::Message::VolumeReport(report)));
+        }
+        self.stopped == (false, false)
+    }
+
+    /// Waits for work in the background, if there is any.
+    pub(super) async fn finished(&mut self) -> Option<Finished> {
+        tokio::select! {
+            biased;
+            Some(done) = self.deletions.join_next() => done.ok(),
+            Some(done) = self.scan.join_next() => done.ok(),
+            else => None,
+        }
+    }
+
+    pub(super) fn take(&mut self, finished: Finished) {
+        match finished {
+            Finished::Scan(found) => {
+                let is_ordered =
+                    |name: &&String| self.ordered.iter().any(|(ordered, _)| ordered == *name);
+                let new: Vec<String> = found
+                    .difference(&self.sent)
+                    .filter(|name| !is_ordered(name))
+                    .cloned()
+                    .collect();
+                self.sent.retain(|name| found.contains(name));
+                self.sent.extend(new.iter().cloned());
+                self.unsent.extend(new);
+                self.stopped.1 = false;
+            }
+            Finished::Deletions(done) => {
+                for deletion in done {
+                    // A scan in progress may have seen the volume.
+                    (self.scan, self.scan_at) = (JoinSet::new(), Instant::now());
+                    self.sent.remove(&deletion.0);
+                    if self.ordered.contains(&deletion) {
+                        self.unconfirmed.push(deletion.0.clone());
+                        self.deleted.insert(deletion);
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Deletes volumes, and returns those that are gone.
+fn delete(store: &VolumeStore, tenant: &Name, mut due: Vec<Deletion>) -> Vec<Deletion> {
+    due.retain(|(name, _)| {
+        let Some(key) = VolumeKey::parse(tenant, name, tenant) else { return false };
+        let deleted = store.delete(&key);
+        match &deleted {
+            Ok(()) => tracing::info!(volume = name, "deleted a volume"),
+            Err(error) => tracing::warn!(volume = name, %error, "could not delete a volume"),
+        }
+        deleted.is_ok()
+    });
+    due
+}
+
+/// The descriptions of the folders of started jobs.
+fn known_folders(state: &AgentState) -> BTreeMap<JobKey, FolderInfo> {
+    let launched =
+        state.jobs().filter_map(|(key, job)| Some((key, &job.launch.as_ref()?.workload)));
+    let described = launched.map(|(key, workload)| {
+        let container = workload.driver == DriverKind::Container;
+        let files = workload.process.files.keys().filter(|_| !container).cloned().collect();
+        (
+            key.clone(),
+            FolderInfo {
+                container,
+                stateless: workload.serving.copies == Copies::Stateless,
+                files,
+            },
+        )
+    });
+    described.collect()
+}

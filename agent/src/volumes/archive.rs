@@ -1,0 +1,159 @@
+//! A volume as a tar archive, with owners, modes, links and extended attributes.
+//!
+//! A job may change its volume while it is read. So every file is opened through its folder's descriptor, and no link
+//! is followed: the agent would read the host's files otherwise.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File, Metadata};
+use std::io::{self, ErrorKind, Read, Write};
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+use nix::libc::{O_DIRECTORY, O_NOFOLLOW, O_NONBLOCK};
+use tar::{Builder, EntryType, Header, HeaderMode};
+use xattr::FileExt;
+
+use crate::guard::container::like;
+use crate::images::layer;
+
+/// Most folders within each other.
+const DEPTH_MAX: usize = 256;
+
+/// An entry of a volume. `at` leads to it through its folder's descriptor.
+struct Entry<'a> {
+    path: &'a Path,
+    at: &'a Path,
+    found: &'a Metadata,
+}
+
+fn open(at: &Path, flags: i32) -> io::Result<File> {
+    File::options().read(true).custom_flags(O_NOFOLLOW | O_NONBLOCK | flags).open(at)
+}
+
+/// Visits a file, or a folder and everything below it. Entries that disappear meanwhile are left out.
+fn walk(
+    path: &Path,
+    at: &Path,
+    visit: &mut impl FnMut(&Entry<'_>) -> io::Result<()>,
+) -> io::Result<()> {
+    if path.components().count() > DEPTH_MAX {
+        return Err(io::Error::other(format!(
+            "the volume has more than {DEPTH_MAX} folders within each other"
+        )));
+    }
+    let opened = fs::symlink_metadata(at).and_then(|found| {
+        visit(&Entry { path, at, found: &found })?;
+        found.is_dir().then(|| open(at, O_DIRECTORY)).transpose()
+    });
+    let folder = match opened {
+        Ok(Some(folder)) => folder,
+        Ok(None) => return Ok(()),
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+        Err(error) => {
+            return Err(io::Error::new(error.kind(), format!("{}: {error}", path.display())));
+        }
+    };
+    let inside = PathBuf::from(format!("/proc/self/fd/{}", folder.as_raw_fd()));
+    let names: io::Result<Vec<_>> =
+        fs::read_dir(&inside)?.map(|entry| Ok(entry?.file_name())).collect();
+    let mut names = names?;
+    names.sort_unstable();
+    names.iter().try_for_each(|name| walk(&path.join(name), &inside.join(name), visit))
+}
+
+/// The bytes that a folder takes on the disk.
+pub(super) fn disk_usage(folder: &Path) -> io::Result<u64> {
+    let mut bytes = 0;
+    walk(Path::new("."), folder, &mut |entry| {
+        let links = if entry.found.is_dir() { 1 } else { entry.found.nlink().max(1) };
+        bytes += entry.found.blocks() * 512 / links;
+        Ok(())
+    })?;
+    Ok(bytes)
+}
+
+/// Writes a folder as an archive. After an error the archive lacks its end, so that no reader takes it for complete.
+pub(super) fn pack(folder: &Path, to: impl Write) -> io::Result<()> {
+    let mut archive = Builder::new(Closable(Some(to)));
+    let mut linked = BTreeMap::new();
+    let packed = walk(Path::new("."), folder, &mut |entry| add(&mut archive, &mut linked, entry));
+    if packed.is_err() {
+        archive.get_mut().0 = None;
+    }
+    packed.and_then(|()| archive.into_inner()?.flush())
+}
+
+/// A writer that can be closed: `Builder` ends its archive when it is dropped.
+struct Closable<W>(Option<W>);
+
+impl<W: Write> Write for Closable<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.as_mut().ok_or(ErrorKind::BrokenPipe)?.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.as_mut().ok_or(ErrorKind::BrokenPipe)?.flush()
+    }
+}
+
+/// Adds an entry. `linked` has the first path of each file with several names.
+fn add(
+    archive: &mut Builder<impl Write>,
+    linked: &mut BTreeMap<(u64, u64), PathBuf>,
+    Entry { path, at, found }: &Entry<'_>,
+) -> io::Result<()> {
+    let mut header = Header::new_gnu();
+    header.set_metadata_in_mode(found, HeaderMode::Complete);
+    header.set_size(0);
+    let (kind, inode) = (found.file_type(), (found.dev(), found.ino()));
+    if kind.is_symlink() {
+        return archive.append_link(&mut header, path, fs::read_link(at)?);
+    } else if kind.is_fifo() {
+        return archive.append_data(&mut header, path, io::empty());
+    } else if !kind.is_file() && !kind.is_dir() {
+        // Sockets and devices hold no data.
+        return Ok(());
+    } else if let Some(first) = linked.get(&inode) {
+        header.set_entry_type(EntryType::Link);
+        return archive.append_link(&mut header, path, first);
+    }
+    let file = open(at, 0)?;
+    let mut attributes = Vec::new();
+    for name in file.list_xattr().into_iter().flatten() {
+        if let (Some(text), Some(value)) = (name.to_str(), file.get_xattr(&name)?) {
+            attributes.push((format!("{}{text}", layer::ATTRIBUTE), value));
+        }
+    }
+    archive.append_pax_extensions(
+        attributes.iter().map(|(name, value)| (name.as_str(), &value[..])),
+    )?;
+    if kind.is_dir() {
+        return archive.append_data(&mut header, path, io::empty());
+    }
+    if found.nlink() > 1 {
+        linked.insert(inode, path.to_path_buf());
+    }
+    // The entry has exactly the size of its header, also if the file changes meanwhile.
+    header.set_size(found.len());
+    archive.append_data(&mut header, path, file.chain(io::repeat(0)).take(found.len()))
+}
+
+/// Unpacks an archive into the new folder `to`. If the archive does not describe its top folder, that gets the owner
+/// and mode of `before`, or else the owner of the first entry.
+pub(super) fn unpack(from: impl Read, to: &Path, before: Option<&Path>) -> io::Result<()> {
+    if layer::unpack_volume(from, to)? {
+        return Ok(());
+    }
+    let is_root = nix::unistd::geteuid().is_root();
+    if let Some(before) = before.filter(|before| before.exists()) {
+        return like(before, to, is_root);
+    }
+    match fs::read_dir(to)?.next().filter(|_| is_root) {
+        Some(first) => {
+            let first = first?.metadata()?;
+            std::os::unix::fs::chown(to, Some(first.uid()), Some(first.gid()))
+        }
+        None => Ok(()),
+    }
+}

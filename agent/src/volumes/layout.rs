@@ -1,0 +1,261 @@
+//! Where the data of jobs lies below the agent's folder.
+//!
+//! ```text
+//! data/TENANT/DEPLOYMENT/CLUSTER/+named/NAME                      a named volume
+//! data/TENANT/DEPLOYMENT/CLUSTER/APPLICATION/SLOT.json            the description of the job's folder
+//! data/TENANT/DEPLOYMENT/CLUSTER/APPLICATION/SLOT@UID             the data folder of a program or module
+//! data/TENANT/DEPLOYMENT/CLUSTER/APPLICATION/SLOT@UID/data        the data folder of a container
+//! data/TENANT/DEPLOYMENT/CLUSTER/APPLICATION/SLOT@UID/volumes/A+B its unnamed volume at /A/B
+//! data/+tmp                                                       imports and deletions in progress
+//! ```
+//!
+//! UID is that of the deployment that used the folder last. A later deployment of the same name renames the folder.
+//! Folders with a UID of `0-N` are detached: they belong to another control plane, and are neither used nor deleted.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use model::{DriverKind, JobKey, Revision, Uid, VolumeId, VolumeKey};
+use serde::{Deserialize, Serialize};
+
+use crate::driver::JobSpec;
+use crate::guard::container::remove_tree;
+use crate::guard::files::{read_json, removed, write_json};
+use crate::host::naming::DataFolder;
+
+/// The folder in a container's data that it sees as its data folder.
+pub(crate) const OWN_DATA: &str = "data";
+/// The folder in a container's data with its unnamed volumes.
+pub(crate) const UNNAMED: &str = "volumes";
+/// The folder of a cluster's named volumes. No application can have this name.
+pub(crate) const NAMED: &str = "+named";
+/// The end of the name of a volume that is being filled from its image.
+pub(crate) const PARTIAL: &str = ".partial";
+
+/// The name of an unnamed volume's folder.
+pub(crate) fn folder_of_path(path: &str) -> String {
+    path.trim_matches('/').replace('/', "+")
+}
+
+/// The folder with the named volumes that the job of this data folder can use.
+pub(crate) fn named_beside(data_dir: &Path) -> PathBuf {
+    data_dir.ancestors().nth(2).unwrap_or(data_dir).join(NAMED)
+}
+
+pub(super) fn temporaries(root: &Path) -> PathBuf {
+    root.join("data").join("+tmp")
+}
+
+/// The folder of a volume, which may not exist. `None` for a data folder about which nothing is known.
+pub(super) fn folder_of(root: &Path, key: &VolumeKey) -> Option<PathBuf> {
+    let path = match &key.id {
+        VolumeId::Named(name) => {
+            let parts = [
+                "data",
+                key.tenant.as_str(),
+                key.deployment.as_str(),
+                key.cluster.as_str(),
+                NAMED,
+                name.as_str(),
+            ];
+            return Some(root.join(parts.iter().collect::<PathBuf>()));
+        }
+        VolumeId::OfJob { path, .. } => path,
+    };
+    let job = JobFolders::of_volume(root, key)?;
+    let folder = job.current().unwrap_or_else(|| job.path(None));
+    if !path.is_empty() {
+        return Some(folder.join(UNNAMED).join(folder_of_path(path)));
+    }
+    let info = job.info().or_else(|| folder.exists().then(|| FolderInfo::guessed(&folder)))?;
+    Some(if info.container { folder.join(OWN_DATA) } else { folder })
+}
+
+/// Removes the empty folders between a removed one and the agent's `data`.
+pub(crate) fn remove_empty_above(gone: &Path, root: &Path) {
+    let top = root.join("data");
+    let above =
+        gone.ancestors().skip(1).take_while(|folder| folder.starts_with(&top) && **folder != top);
+    for folder in above {
+        if fs::remove_dir(folder).is_err() {
+            break;
+        }
+    }
+}
+
+/// The description of a job's folder. It lies beside the folder, where the job cannot change it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct FolderInfo {
+    /// Whether the folder has a container's layout.
+    pub(crate) container: bool,
+    /// Whether the data folder is no volume, because only stateless jobs wrote to it.
+    pub(crate) stateless: bool,
+    /// The application's `files` in the data folder of a program or module.
+    pub(crate) files: BTreeSet<String>,
+}
+
+impl FolderInfo {
+    /// The description of a folder whose job was gone before the agent kept descriptions.
+    pub(super) fn guessed(folder: &Path) -> Self {
+        let container = [OWN_DATA, UNNAMED].iter().all(|part| folder.join(part).is_dir())
+            && fs::read_dir(folder).is_ok_and(|entries| entries.count() == 2);
+        Self { container, ..Self::default() }
+    }
+}
+
+/// The folders of one job, of whichever deployment of its name.
+pub(crate) struct JobFolders {
+    root: PathBuf,
+    pub(super) key: JobKey,
+}
+
+impl JobFolders {
+    pub(crate) fn new(root: &Path, key: JobKey) -> Self {
+        Self { root: root.to_owned(), key }
+    }
+
+    pub(super) fn of_volume(root: &Path, key: &VolumeKey) -> Option<Self> {
+        let VolumeId::OfJob { application, slot, .. } = key.id.clone() else { return None };
+        let VolumeKey { tenant, deployment, cluster, .. } = key.clone();
+        Some(Self::new(root, JobKey { tenant, deployment, cluster, application, slot }))
+    }
+
+    fn path(&self, deployment: Option<Uid>) -> PathBuf {
+        DataFolder { key: self.key.clone(), deployment }.path(&self.root)
+    }
+
+    /// The description's file.
+    pub(crate) fn info_path(&self) -> PathBuf {
+        self.path(None).with_extension("json")
+    }
+
+    pub(super) fn info(&self) -> Option<FolderInfo> {
+        read_json(&self.info_path()).ok()
+    }
+
+    pub(super) fn write_info(&self, info: &FolderInfo) -> io::Result<()> {
+        if self.info().as_ref() == Some(info) {
+            return Ok(());
+        }
+        let path = self.info_path();
+        fs::create_dir_all(path.parent().unwrap_or(&self.root))?;
+        write_json(&path, info)
+    }
+
+    /// Describes the folder unless a start has just done so.
+    pub(super) fn add_info(&self, info: &FolderInfo) -> io::Result<()> {
+        let (path, new) = (self.info_path(), self.info_path().with_extension("new"));
+        write_json(&new, info)?;
+        let added = fs::hard_link(&new, path);
+        fs::remove_file(new).and(added)
+    }
+
+    /// The folders that are not detached, the oldest first.
+    fn all(&self) -> Vec<PathBuf> {
+        let unowned = self.path(None);
+        let entries =
+            fs::read_dir(unowned.parent().unwrap_or(&self.root)).into_iter().flatten().flatten();
+        let named = entries.filter_map(|entry| DataFolder::parse_name(entry.file_name().to_str()?));
+        let own =
+            named.filter(|(slot, owner)| *slot == self.key.slot && !owner.is_some_and(is_detached));
+        let owners: BTreeSet<Option<Uid>> = own.map(|(_, owner)| owner).collect();
+        owners.into_iter().map(|owner| self.path(owner)).collect()
+    }
+
+    /// The folder that the job used last.
+    pub(super) fn current(&self) -> Option<PathBuf> {
+        self.all().pop()
+    }
+
+    /// Detaches a folder. Its data stays on the disk.
+    pub(crate) fn detach(&self, folder: &Path) -> io::Result<()> {
+        let mut detached =
+            (0..).map(|ordinal| self.path(Some(Uid { revision: Revision(0), ordinal })));
+        fs::rename(
+            folder,
+            detached.find(|path| !path.exists()).ok_or(io::ErrorKind::AlreadyExists)?,
+        )
+    }
+
+    /// Detaches all folders but the current one. Earlier releases gave each deployment a folder of its own.
+    pub(super) fn detach_superseded(&self) -> io::Result<()> {
+        self.all().iter().rev().skip(1).try_for_each(|folder| self.detach(folder))
+    }
+
+    /// Gives the job's data to the deployment of a specification, and describes the folder. Returns the `files` that
+    /// the workload before wrote into it.
+    pub(crate) fn adopt(&self, spec: &JobSpec) -> io::Result<BTreeSet<String>> {
+        let mut all = self.all();
+        if !all.contains(&spec.data_dir)
+            && let Some(current) = all.pop()
+        {
+            fs::rename(current, &spec.data_dir)?;
+        }
+        all.iter()
+            .filter(|other| **other != spec.data_dir)
+            .try_for_each(|other| self.detach(other))?;
+        let before = self.info();
+        let is_volume = |info: &FolderInfo| super::inventory::is_data_volume(&spec.data_dir, info);
+        let container = spec.driver == DriverKind::Container;
+        self.write_info(&FolderInfo {
+            container,
+            stateless: spec.stateless && !before.as_ref().is_some_and(is_volume),
+            files: spec.process.files.keys().filter(|_| !container).cloned().collect(),
+        })?;
+        Ok(before.unwrap_or_default().files)
+    }
+
+    /// Deletes the data folder of a stateless job that is gone. Volumes beside it stay.
+    pub(crate) fn remove_stateless(&self, folder: &Path) -> io::Result<()> {
+        if self.info().is_some_and(|info| info.stateless) {
+            match folder.join(UNNAMED).is_dir() && self.info().is_some_and(|info| info.container) {
+                true => remove_tree(&folder.join(OWN_DATA))?,
+                false => remove_tree(folder)?,
+            }
+            self.remove_if_empty();
+        }
+        Ok(())
+    }
+
+    /// Removes the job's folder and its description, unless the folder has data.
+    pub(super) fn remove_if_empty(&self) {
+        for folder in self.all() {
+            for part in [folder.join(OWN_DATA), folder.join(UNNAMED), folder] {
+                // Fails unless it is empty.
+                drop(fs::remove_dir(part));
+            }
+        }
+        if self.all().is_empty() && removed(fs::remove_file(self.info_path())).is_ok() {
+            remove_empty_above(&self.path(None), &self.root);
+        }
+    }
+}
+
+/// Revision 0 belongs to the empty state, so no deployment has it.
+pub(crate) fn is_detached(owner: Uid) -> bool {
+    owner.revision == Revision(0)
+}
+
+/// Detaches all data below `root`, because another control plane may reuse the names of its deployments. An interrupted
+/// call can be repeated.
+pub(crate) fn detach_all(root: &Path) -> io::Result<()> {
+    for (tenant, _) in super::inventory::named_folders(&root.join("data")) {
+        for cluster in super::inventory::clusters(root, &tenant) {
+            let named = cluster.folder.join(NAMED);
+            let mut detached =
+                (0..).map(|number| cluster.folder.join(format!("{NAMED}@0-{number}")));
+            if let Some(free) = detached.find(|path| !path.exists()).filter(|_| named.exists()) {
+                fs::rename(named, free)?;
+            }
+            for (key, _) in cluster.jobs() {
+                let job = JobFolders::new(root, key);
+                job.all().iter().try_for_each(|folder| job.detach(folder))?;
+                removed(fs::remove_file(job.info_path()))?;
+            }
+        }
+    }
+    Ok(nix::unistd::syncfs(fs::File::open(root)?)?)
+}

@@ -1,0 +1,137 @@
+//! Measures, exports and imports volumes for an operator, on the call that commands in jobs use.
+
+use std::io::{self, BufWriter, Read, Write};
+use std::sync::Arc;
+
+use api::v1::{self, volume_task::Action};
+use bytes::{Buf, Bytes};
+use model::{Class, DriverKind, Name, Rejection, VolumeKey, rejection::Code};
+use tokio::sync::mpsc;
+use tonic::Streaming;
+
+use super::{VolumeError, VolumeStore};
+use crate::images::stored::blocking;
+
+/// Most bytes of an archive in one message.
+const PART_BYTES: usize = 128 << 10;
+
+type Output = mpsc::Sender<v1::ExecOutput>;
+
+/// Carries out the task of the first message. The work ends when the operator has gone.
+pub(crate) async fn run(
+    store: Arc<VolumeStore>,
+    first: v1::ExecInput,
+    input: &mut Streaming<v1::ExecInput>,
+    output: &Output,
+) -> Result<(), Rejection> {
+    let tenant = first.job.as_ref().and_then(|job| Name::new(&job.tenant).ok());
+    let task = first.volume_task.unwrap_or_default();
+    let key = |name: &String| VolumeKey::parse(tenant.as_ref()?, name, tenant.as_ref()?);
+    let keys: Vec<VolumeKey> = task.volumes.iter().filter_map(key).collect();
+    let (parts, received) = mpsc::channel(2);
+    let output = output.clone();
+    let work = blocking(move || {
+        Ok(carry_out(&store, &task, &keys, Received(received, Bytes::new()), output))
+    });
+    let feed = async move {
+        while let Ok(Some(message)) = input.message().await {
+            if parts.send(message.data).await.is_err() || message.end {
+                break;
+            }
+        }
+        drop(parts);
+        std::future::pending().await
+    };
+    let done = tokio::select! {
+        biased;
+        done = work => done,
+        never = feed => never,
+    };
+    done.unwrap_or_else(|error| Err(error.into())).map_err(|error| rejection_of(&error))
+}
+
+fn carry_out(
+    store: &VolumeStore,
+    task: &v1::VolumeTask,
+    keys: &[VolumeKey],
+    archive: Received,
+    output: Output,
+) -> Result<(), VolumeError> {
+    let first = keys.first().ok_or(VolumeError::Missing)?;
+    let driver = match task.driver() {
+        v1::DriverKind::Unspecified => None,
+        v1::DriverKind::Container => Some(DriverKind::Container),
+        _ => Some(DriverKind::Exec),
+    };
+    match task.action() {
+        Action::Export => store.export(first, BufWriter::with_capacity(PART_BYTES, Sent(output))),
+        Action::Import | Action::Replace => {
+            store.import(first, driver, task.action() == Action::Replace, archive)
+        }
+        Action::Measure | Action::Unspecified => {
+            for key in keys {
+                // One at a time, because control waits only briefly.
+                let volume_sizes =
+                    store.size(key).map(|bytes| (key.to_string(), bytes)).into_iter().collect();
+                send(&output, v1::ExecOutput { volume_sizes, ..Default::default() })?;
+            }
+            Ok(())
+        }
+    }
+}
+
+fn send(output: &Output, message: v1::ExecOutput) -> io::Result<()> {
+    output.blocking_send(message).map_err(|_| io::ErrorKind::BrokenPipe.into())
+}
+
+/// The bytes that the operator sends, with the rest of the last message.
+struct Received(mpsc::Receiver<Bytes>, Bytes);
+
+impl Read for Received {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.1.is_empty() {
+            let Some(next) = self.0.blocking_recv() else { return Ok(0) };
+            self.1 = next;
+        }
+        let count = buffer.len().min(self.1.len());
+        self.1.copy_to_slice(&mut buffer[..count]);
+        Ok(count)
+    }
+}
+
+/// The bytes for the operator.
+struct Sent(Output);
+
+impl Write for Sent {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let part = &bytes[..bytes.len().min(PART_BYTES)];
+        send(&self.0, v1::ExecOutput { data: Bytes::copy_from_slice(part), ..Default::default() })?;
+        Ok(part.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+fn rejection_of(error: &VolumeError) -> Rejection {
+    let (code, remedy) = match error {
+        VolumeError::InUse(_) => {
+            (Code::InUse, "stop the deployment with `muster stop`, and wait until it has stopped")
+        }
+        VolumeError::NotEmpty => (Code::Exists, "add --replace to delete them"),
+        VolumeError::Missing => {
+            (Code::UnknownVolume, "its job has not started on this host: see `muster get jobs`")
+        }
+        VolumeError::UnknownDriver => {
+            (Code::UnknownDeployment, "apply the deployment with `stopped: true` first")
+        }
+        VolumeError::Archive(_) | VolumeError::Disk(_) => {
+            let remedy = "check the archive and the host's disk; the volume is unchanged";
+            let (code, remedy) = (api::reason::VOLUME_FAILED.to_owned(), remedy.to_owned());
+            let rejection = Code::InUse.reject(error.to_string()).at("volume");
+            return Rejection { class: Class::FailedPrecondition, code, remedy, ..rejection };
+        }
+    };
+    Rejection { remedy: remedy.to_owned(), ..code.reject(error.to_string()).at("volume") }
+}

@@ -1,0 +1,134 @@
+//! Volumes on a real disk: folders of earlier releases, archives, and deletions.
+
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
+
+use super::*;
+
+const DB: &str = "db/north/pg/0/var/lib/data";
+const DB_FOLDER: &str = "data/acme/db/north/pg/0@7-0/volumes/var+lib+data";
+
+struct Host {
+    root: tempfile::TempDir,
+    store: VolumeStore,
+}
+
+fn key(name: &str) -> VolumeKey {
+    let tenant = Name::new("acme").unwrap();
+    VolumeKey::parse(&tenant, name, &tenant).unwrap()
+}
+
+impl Host {
+    /// A host with these files; a path that ends in `/` is a folder.
+    fn with(paths: &[&str]) -> Self {
+        let root = tempfile::tempdir().unwrap();
+        for path in paths.iter().chain(&["jobs/"]) {
+            let (folder, name) = path.rsplit_once('/').unwrap();
+            fs::create_dir_all(root.path().join(folder)).unwrap();
+            if !name.is_empty() {
+                fs::write(root.path().join(path), path).unwrap();
+            }
+        }
+        Self { store: VolumeStore::new(root.path().to_owned()), root }
+    }
+
+    fn with_database() -> Self {
+        Self::with(&[&format!("{DB_FOLDER}/rows"), "data/acme/db/north/pg/0@7-0/data/"])
+    }
+
+    fn names(&self) -> Vec<String> {
+        self.store.list(&Name::new("acme").unwrap(), &BTreeMap::new()).into_iter().collect()
+    }
+
+    fn export(&self, name: &str) -> Vec<u8> {
+        let mut archive = Vec::new();
+        self.store.export(&key(name), &mut archive).unwrap();
+        archive
+    }
+
+    fn folder(&self, name: &str) -> PathBuf {
+        layout::folder_of(self.root.path(), &key(name)).unwrap()
+    }
+}
+
+#[test]
+fn folders_of_earlier_releases_are_volumes_once_they_have_files() {
+    let host = Host::with(&[
+        &format!("{DB_FOLDER}/rows"),
+        "data/acme/db/north/pg/0@7-0/volumes/c++/",
+        "data/acme/db/north/pg/0@7-0/volumes/half.partial/",
+        "data/acme/db/north/pg/0@7-0/data/",
+        "data/acme/db/north/+named/shared/",
+        "data/acme/till/north/app/0@9-0/sub/sales",
+        "data/acme/till/north/app/1@9-0/sub/",
+        "data/acme/till/north/app/2@0-0/detached",
+        "data/other/till/north/app/0@9-0/sales",
+    ]);
+    assert_eq!(host.names(), ["db/north/pg/0/c++", DB, "db/north/shared", "till/north/app/0"]);
+    assert!(host.folder("db/north/pg/0/c++").is_dir());
+    layout::detach_all(host.root.path()).unwrap();
+    assert_eq!(host.names(), [""; 0]);
+    assert!(host.root.path().join(DB_FOLDER.replace("@7-", "@0-")).join("rows").exists());
+}
+
+#[test]
+fn archive_restores_owners_modes_and_links_on_another_host() {
+    let (from, to) = (Host::with_database(), Host::with(&[]));
+    let (folder, long) = (from.folder(DB), "n".repeat(200));
+    fs::write(folder.join(&long), "long").unwrap();
+    fs::write(folder.join(".wh.rows"), "no whiteout").unwrap();
+    fs::hard_link(folder.join("rows"), folder.join("same")).unwrap();
+    symlink("/etc/passwd", folder.join("outside")).unwrap();
+    fs::set_permissions(&folder, PermissionsExt::from_mode(0o700)).unwrap();
+    if nix::unistd::geteuid().is_root() {
+        chown(&folder, Some(999), Some(3_000_000)).unwrap();
+    }
+    to.store.import(&key(DB), None, false, &from.export(DB)[..]).unwrap();
+
+    assert_eq!(to.names(), [DB]);
+    let (new, found) = (to.folder(DB), |path: &Path| fs::metadata(path).unwrap());
+    let identity = |path: &Path| (found(path).uid(), found(path).gid(), found(path).mode());
+    assert_eq!(identity(&new), identity(&folder));
+    assert_eq!(found(&new.join("rows")).ino(), found(&new.join("same")).ino());
+    assert_eq!(fs::read_link(new.join("outside")).unwrap(), Path::new("/etc/passwd"));
+    assert_eq!(to.export(DB), from.export(DB));
+    assert!(to.store.size(&key(DB)).unwrap() > 0);
+}
+
+#[test]
+fn failed_import_leaves_the_volume_as_it_was() {
+    let host = Host::with_database();
+    let archive = host.export(DB);
+    fs::write(host.folder(DB).join("newer"), "").unwrap();
+    let before = host.export(DB);
+    let import = |replace, bytes: &[u8]| host.store.import(&key(DB), None, replace, bytes);
+    assert!(matches!(import(false, &archive), Err(VolumeError::NotEmpty)));
+    // Cut before the first entry, between entries, within a file and before the end marker.
+    for end in [0, 512, 1_030, archive.len() - 1_024] {
+        assert!(
+            matches!(import(true, &archive[..end]), Err(VolumeError::Archive(_))),
+            "{end} bytes"
+        );
+    }
+    assert!(import(true, "no archive\n".repeat(500).as_bytes()).is_err());
+    assert_eq!(host.export(DB), before);
+    import(true, &zstd::encode_all(&archive[..], 1).unwrap()).unwrap();
+    assert!(!host.folder(DB).join("newer").exists());
+    assert_eq!(fs::read_dir(layout::temporaries(host.root.path())).unwrap().count(), 0);
+}
+
+#[test]
+fn deletion_removes_one_volume_and_revives_no_older_one() {
+    let older = DB_FOLDER.replace("@7-", "@3-");
+    let host = Host::with(&[
+        &format!("{DB_FOLDER}/rows"),
+        "data/acme/db/north/pg/0@7-0/data/",
+        &format!("{older}/rows"),
+        "data/acme/db/north/+named/shared/file",
+    ]);
+    for _again in 0..2 {
+        host.store.delete(&key(DB)).unwrap();
+        assert_eq!(host.names(), ["db/north/shared"]);
+    }
+    host.store.delete(&key("db/north/shared")).unwrap();
+    assert_eq!(host.names(), [""; 0]);
+}

@@ -1,0 +1,96 @@
+//! The effect of a deletion on volumes.
+
+use crate::{
+    client::request_id,
+    command::{Session, change::confirm, volume},
+    failure::Failure,
+    render::count,
+    resource_kind::{ListFilter, ResourceKind},
+};
+use api::v1::{self, deployments_client::DeploymentsClient};
+use serde_json::Value;
+use std::io::{IsTerminal, stderr, stdin};
+
+/// The volumes that the deletion of a resource concerns. Says which of them it deletes.
+pub(super) async fn before(
+    session: &Session,
+    kind: ResourceKind,
+    resource: &str,
+) -> Result<Vec<Value>, Failure> {
+    let tenant = resource.split('/').nth(1).unwrap_or_default().to_owned();
+    let (name, all) =
+        (Some(last_part(resource).to_owned()), ListFilter { tenant, ..ListFilter::default() });
+    let filter = match kind {
+        ResourceKind::Tenant => all,
+        ResourceKind::Deployment => ListFilter { deployment: name, ..all },
+        ResourceKind::Cluster => ListFilter { cluster: name, ..all },
+        ResourceKind::Host => ListFilter { host: name, ..all },
+        _ => return Ok(Vec::new()),
+    };
+    // The deletion itself reports what is wrong, and control nodes of earlier releases have no such list.
+    let mut rows = volume::list(session, &filter, false).await.unwrap_or_default();
+    rows.retain(|row| row["state"] != "deleting");
+    if kind == ResourceKind::Tenant && !rows.is_empty() {
+        let what = format!("this deletes {} for good", count(rows.len() as u64, "volume"));
+        volume::say_list(session, &what, &rows);
+        if !session.yes && !session.dry_run && stdin().is_terminal() && stderr().is_terminal() {
+            confirm(&what)?;
+        }
+    }
+    Ok(rows)
+}
+
+/// Says which volumes stay.
+pub(super) fn after(session: &Session, kind: ResourceKind, resource: &str, rows: &[Value]) {
+    let name = last_part(resource);
+    let heading = match kind {
+        ResourceKind::Deployment => {
+            format!("its volumes stay, until `muster delete deployment {name} --volumes`")
+        }
+        ResourceKind::Cluster => {
+            "its volumes stay on their hosts, until `muster delete volume`".to_owned()
+        }
+        ResourceKind::Host => {
+            "these volumes stay on its disk, and are listed again if it joins again".to_owned()
+        }
+        _ => return,
+    };
+    volume::say_list(session, &heading, rows);
+}
+
+fn last_part(resource: &str) -> &str {
+    resource.rsplit('/').next().unwrap_or_default()
+}
+
+/// `muster delete deployment --volumes`.
+pub(super) async fn with_volumes(
+    session: &Session,
+    name: &str,
+    force: bool,
+) -> Result<(), Failure> {
+    let kind = ResourceKind::Deployment;
+    let resource = kind.resource(&session.client.tenant().await?, name)?;
+    let send = async |validate_only| {
+        let (resource, request_id) = (resource.clone(), request_id()?);
+        let request =
+            v1::DeleteRequest { resource, force, validate_only, request_id, volumes: true };
+        let call = session.client.change(|channel| {
+            let request = request.clone();
+            async move { DeploymentsClient::new(channel).delete(request).await }
+        });
+        call.await
+    };
+    // First, because a control node of an earlier release fails here, and would ignore `volumes`.
+    let filter =
+        ListFilter { deployment: Some(last_part(&resource).to_owned()), ..ListFilter::default() };
+    let rows = volume::list(session, &filter, true).await?;
+    let mut outcome = match send(true).await {
+        Ok(outcome) => outcome,
+        Err(failure) => return Err(kind.with_suggestion(&session.client, name, failure).await),
+    };
+    volume::confirm_loss(session, &rows)?;
+    if !session.dry_run {
+        outcome = send(false).await?;
+    }
+    session.print_changed(&outcome, "deletion requested")
+}

@@ -1,0 +1,250 @@
+//! Volumes: `muster get volumes`, `muster delete volume`, and `muster volume export` and `import`.
+
+mod transfer;
+
+use crate::{
+    client::request_id,
+    command::Session,
+    failure::{Failure, exit},
+    global::Output,
+    pages::all_pages,
+    render::{Column, age, bytes, column, count, number, say, word},
+    resource_kind::ListFilter,
+};
+use api::v1::{self, volumes_client::VolumesClient};
+use serde_json::{Value, json};
+use std::io::{IsTerminal, stderr, stdin};
+
+/// Volumes that a message lists.
+const SHOWN: usize = 20;
+
+const COLUMNS: [Column; 7] = [
+    column("NAME", |row| word(&row["name"])),
+    column("DEPLOYMENT", |row| word(&row["deployment"])),
+    column("CLUSTER", |row| word(&row["cluster"])),
+    column("HOST", |row| word(&row["host"])),
+    column("SIZE", size),
+    column("STATE", state),
+    column("AGE", |row| age(&row["created_at"])),
+];
+
+/// Verbs of `muster volume`.
+#[derive(Debug, clap::Subcommand)]
+pub enum Verb {
+    /// List volumes, with their sizes
+    #[command(
+        alias = "ls",
+        after_help = "Examples:\n  \
+        muster volume list\n  \
+        muster get volumes --deployment shop"
+    )]
+    List,
+    /// Write the files of a volume as a tar archive
+    Export(transfer::ExportArguments),
+    /// Fill a volume from a tar archive
+    Import(transfer::ImportArguments),
+    /// Delete a volume that no job uses
+    #[command(
+        alias = "rm",
+        after_help = "Examples:\n  \
+        muster volume delete shop/north/data --host edge-1 --yes"
+    )]
+    Delete {
+        /// Name of the volume, or a beginning that only it has
+        name: String,
+        /// Host of the copy, if several have one
+        #[arg(long)]
+        host: Option<String>,
+    },
+}
+
+pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
+    match verb {
+        Verb::List => print(session, ListFilter::default(), None).await,
+        Verb::Export(arguments) => transfer::export(session, &arguments).await,
+        Verb::Import(arguments) => transfer::import(session, &arguments).await,
+        Verb::Delete { name, host } => delete(session, &name, host).await,
+    }
+}
+
+fn size(row: &Value) -> String {
+    if row["size_bytes"].is_null() { "-".to_owned() } else { bytes(number(&row["size_bytes"])) }
+}
+
+fn state(row: &Value) -> String {
+    word(&row["state"]).replace('_', " ")
+}
+
+/// Reads the volumes that pass a filter. A control plane of an earlier release has none.
+pub(super) async fn list(
+    session: &Session,
+    filter: &ListFilter,
+    sizes: bool,
+) -> Result<Vec<Value>, Failure> {
+    let ListFilter { consistency, mut tenant, deployment, cluster, host, .. } = filter.clone();
+    if tenant.is_empty() {
+        tenant = session.client.tenant_as(consistency).await?;
+    }
+    let (stale, at_least) = (consistency.stale, consistency.at_least);
+    let request = v1::ListVolumesRequest {
+        tenant,
+        stale,
+        at_least,
+        deployment,
+        cluster,
+        host,
+        sizes,
+        page_size: 500,
+        ..Default::default()
+    };
+    let page = async |page_token| {
+        let request = v1::ListVolumesRequest { page_token, ..request.clone() };
+        let call = |channel| {
+            let request = request.clone();
+            async move { VolumesClient::new(channel).list(request).await }
+        };
+        // Sizes take longer than the usual try.
+        let page = match sizes {
+            true => session.client.call_as(crate::retry::Effect::Read, call).await?,
+            false => session.client.call(call).await?,
+        };
+        let rows = page.volumes.iter().map(|volume| session.client.json(volume));
+        Ok((rows.collect::<Result<_, _>>()?, page.next_page_token))
+    };
+    all_pages(page).await
+}
+
+/// The copies of the volumes whose name is `name`, or else begins with it.
+async fn named(
+    session: &Session,
+    mut filter: ListFilter,
+    name: &str,
+    sizes: bool,
+) -> Result<Vec<Value>, Failure> {
+    let name = plain_name(name);
+    filter.deployment = filter.deployment.or_else(|| name.split('/').next().map(str::to_owned));
+    let mut rows = list(session, &filter, sizes).await?;
+    let is_exact = rows.iter().any(|row| row["name"] == name);
+    let below = format!("{name}/");
+    rows.retain(|row| {
+        if is_exact { row["name"] == name } else { word(&row["name"]).starts_with(&below) }
+    });
+    Ok(rows)
+}
+
+/// A name without the kind that answers put before it.
+fn plain_name(name: &str) -> &str {
+    let name = name.trim_end_matches('/');
+    name.strip_prefix("volume/").filter(|rest| rest.split('/').count() >= 3).unwrap_or(name)
+}
+
+/// The resource name for `name` with the known copies. Control rejects an unknown one.
+async fn find(session: &Session, name: &str, sizes: bool) -> Result<(String, Vec<Value>), Failure> {
+    let rows = named(session, ListFilter::default(), name, sizes).await?;
+    let mut names: Vec<String> = rows.iter().map(|row| word(&row["name"])).collect();
+    names.dedup();
+    let whole = match &names[..] {
+        [] if plain_name(name).split('/').count() < 3 => return Err(unknown(name)),
+        [] => plain_name(name),
+        [only] => only,
+        several => {
+            let message = format!("{} begin with {name}", count(several.len() as u64, "volume"));
+            let remedy = format!("name one: {}", several[..several.len().min(SHOWN)].join(", "));
+            return Err(Failure::usage(message, &remedy).at("name"));
+        }
+    };
+    Ok((format!("tenants/{}/volumes/{whole}", session.client.tenant().await?), rows))
+}
+
+fn unknown(name: &str) -> Failure {
+    let failure = Failure::of(
+        exit::ERROR,
+        "UNKNOWN_VOLUME",
+        format!("there is no volume {name}"),
+        "list them with `muster get volumes`",
+    );
+    Failure { code: "NOT_FOUND".into(), ..failure.at("name") }
+}
+
+/// `muster get volumes`.
+pub(super) async fn print(
+    session: &Session,
+    filter: ListFilter,
+    name: Option<&str>,
+) -> Result<(), Failure> {
+    let sizes = session.printer.output != Output::Name;
+    let rows = match name {
+        Some(name) => Some(named(session, filter, name, sizes).await?)
+            .filter(|rows| !rows.is_empty())
+            .ok_or_else(|| unknown(name))?,
+        None => list(session, &filter, sizes).await?,
+    };
+    match session.printer.output {
+        Output::Json | Output::Yaml => session.printer.document(&json!({ "items": rows })),
+        Output::Name => rows
+            .iter()
+            .try_for_each(|row| session.printer.text(&format!("{}\n", word(&row["resource"])))),
+        Output::Table | Output::Wide if rows.is_empty() => {
+            say("no volumes");
+            Ok(())
+        }
+        Output::Table | Output::Wide => session.printer.table(&COLUMNS, &rows),
+    }
+}
+
+/// Lists volumes below a heading, for a person.
+pub(super) fn say_list(session: &Session, heading: &str, rows: &[Value]) {
+    if rows.is_empty() {
+        return;
+    }
+    session.printer.say(&format!("{heading}:"));
+    for row in rows.iter().take(SHOWN) {
+        let size =
+            if row["size_bytes"].is_null() { String::new() } else { format!(", {}", size(row)) };
+        session.printer.say(&format!("  {} on {}{size}", word(&row["name"]), word(&row["host"])));
+    }
+    if rows.len() > SHOWN {
+        session.printer.say(&format!("  and {} more", rows.len() - SHOWN));
+    }
+}
+
+/// Lists the volumes that a command deletes, and asks. Without a terminal it needs `--yes`.
+pub(super) fn confirm_loss(session: &Session, rows: &[Value]) -> Result<(), Failure> {
+    let what = format!("this deletes {} for good", count(rows.len() as u64, "volume"));
+    say_list(session, &what, rows);
+    if session.yes || session.dry_run {
+        return Ok(());
+    }
+    if stdin().is_terminal() && stderr().is_terminal() {
+        return super::change::confirm(&what);
+    }
+    let message = format!("{what}, and there is no terminal to confirm it: nothing changed");
+    Err(Failure::of(exit::ERROR, "NOT_CONFIRMED", message, "add --yes"))
+}
+
+/// `muster delete volume`.
+pub(super) async fn delete(
+    session: &Session,
+    name: &str,
+    host: Option<String>,
+) -> Result<(), Failure> {
+    let (resource, mut rows) = find(session, name, true).await?;
+    rows.retain(|row| host.as_ref().is_none_or(|host| row["host"] == *host));
+    let send = async |validate_only| {
+        let (resource, host) = (resource.clone(), host.clone().unwrap_or_default());
+        let request =
+            v1::DeleteVolumeRequest { resource, host, validate_only, request_id: request_id()? };
+        let call = session.client.change(|channel| {
+            let request = request.clone();
+            async move { VolumesClient::new(channel).delete(request).await }
+        });
+        call.await
+    };
+    // A rejection comes before the question.
+    let mut outcome = send(true).await?;
+    confirm_loss(session, &rows)?;
+    if !session.dry_run {
+        outcome = send(false).await?;
+    }
+    session.print_changed(&outcome, "deletion requested")
+}

@@ -1,0 +1,224 @@
+//! `muster volume export` and `import`: the files of a volume as a tar archive.
+
+use super::find;
+use crate::{
+    command::Session,
+    failure::{Failure, exit},
+    render::{bytes, word},
+    retry::Effect,
+};
+use api::v1::{self, volumes_client::VolumesClient};
+use std::{
+    fs::File,
+    io::{self, IsTerminal, Read, Write},
+    path::{Path, PathBuf},
+};
+use tokio::sync::{mpsc, oneshot};
+use tokio_stream::wrappers::ReceiverStream;
+
+/// Most bytes of an archive in one message.
+const PART_BYTES: usize = 128 << 10;
+
+/// Flags of `muster volume export`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:\n  \
+    muster volume export shop/north/data data.tar\n  \
+    muster volume export shop/north/data --host edge-1 | zstd > data.tar.zst\n\
+    \n\
+    Stop a database first: files that change during an export may not fit together.\n\
+    FILE gets its name only when the archive is complete, and only its owner may read it.")]
+pub struct ExportArguments {
+    /// Name of the volume, or a beginning that only it has
+    name: String,
+    /// File to write [default: standard output]
+    file: Option<PathBuf>,
+    /// Host of the copy, if several have one
+    #[arg(long)]
+    host: Option<String>,
+}
+
+/// Flags of `muster volume import`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:\n  \
+    muster volume import shop/north/data data.tar --host edge-2\n  \
+    muster volume import shop/north/data --replace < data.tar.zst\n\
+    \n\
+    No job may use the volume. Its job then runs on the host of the imported copy.\n\
+    An incomplete archive changes nothing.")]
+pub struct ImportArguments {
+    /// Name of the volume, or a beginning that only it has
+    name: String,
+    /// Tar archive, plain or compressed with gzip or zstd [default: standard input]
+    file: Option<PathBuf>,
+    /// Host for the data [default: that of the current copy]
+    #[arg(long)]
+    host: Option<String>,
+    /// Delete the files that the copy has
+    #[arg(long)]
+    replace: bool,
+}
+
+/// The path, unless it stands for a standard stream.
+fn path_of(file: Option<&PathBuf>) -> Option<&Path> {
+    file.map(PathBuf::as_path).filter(|path| *path != Path::new("-"))
+}
+
+fn file_failure(path: &Path, error: &io::Error) -> Failure {
+    Failure::of(
+        exit::ERROR,
+        "ARCHIVE_FILE",
+        format!("{}: {error}", path.display()),
+        "check the path and the disk",
+    )
+    .at("file")
+}
+
+fn progress(verb: &str) -> indicatif::ProgressBar {
+    // The bar is drawn on terminals only.
+    let bar = indicatif::ProgressBar::no_length();
+    if let Ok(style) = indicatif::ProgressStyle::with_template(&format!("{verb}: {{bytes}}")) {
+        bar.set_style(style);
+    }
+    bar
+}
+
+pub(super) async fn export(session: &Session, arguments: &ExportArguments) -> Result<(), Failure> {
+    let path = path_of(arguments.file.as_ref());
+    if path.is_none() && io::stdout().is_terminal() {
+        return Err(Failure::usage(
+            "an archive is not written to a terminal".into(),
+            "name a file",
+        )
+        .at("file"));
+    }
+    let (resource, rows) = find(session, &arguments.name, false).await?;
+    let mut file = path
+        .map(|path| Target::create(path).map_err(|error| file_failure(path, &error)))
+        .transpose()?;
+    let request =
+        v1::DownloadVolumeRequest { resource, host: arguments.host.clone().unwrap_or_default() };
+    let call = session.client.call_as(Effect::Read, |channel| {
+        let request = request.clone();
+        async move { VolumesClient::new(channel).download(request).await }
+    });
+    let mut chunks = call.await?;
+    let copy = rows.iter().find(|row| request.host.is_empty() || row["host"] == request.host);
+    if let Some(copy) = copy.filter(|row| row["state"] == "in_use") {
+        let name = word(&copy["name"]);
+        session.printer.say(&format!(
+            "warning: {name} is in use; files that change during the export may not fit together"
+        ));
+    }
+    let bar = progress("exporting");
+    while let Some(chunk) =
+        chunks.message().await.map_err(|status| Failure::from_status(&status))?
+    {
+        match (&mut file, path) {
+            (Some(file), Some(path)) => {
+                file.write(&chunk.data).map_err(|error| file_failure(path, &error))?
+            }
+            _ => session.printer.bytes(&chunk.data)?,
+        }
+        bar.inc(chunk.data.len() as u64);
+    }
+    bar.finish_and_clear();
+    let (Some(file), Some(path)) = (file, path) else { return Ok(()) };
+    file.finish(path).map_err(|error| file_failure(path, &error))?;
+    session.printer.say(&format!("{}: {}", path.display(), bytes(bar.position())));
+    Ok(())
+}
+
+/// The file of an export.
+enum Target {
+    /// Replaces the named file when it is complete.
+    New(tempfile::NamedTempFile),
+    /// A pipe or a device.
+    Stream(File),
+}
+
+impl Target {
+    fn create(path: &Path) -> io::Result<Self> {
+        if path.metadata().is_ok_and(|found| !found.is_file()) {
+            return File::options().write(true).open(path).map(Self::Stream);
+        }
+        let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
+        tempfile::Builder::new()
+            .prefix(".volume-")
+            .tempfile_in(folder.unwrap_or(Path::new(".")))
+            .map(Self::New)
+    }
+
+    fn write(&mut self, data: &[u8]) -> io::Result<()> {
+        match self {
+            Self::New(file) => file.write_all(data),
+            Self::Stream(file) => file.write_all(data),
+        }
+    }
+
+    fn finish(self, path: &Path) -> io::Result<()> {
+        let Self::New(file) = self else { return Ok(()) };
+        file.as_file().sync_all()?;
+        file.persist(path).map(drop).map_err(|failed| failed.error)
+    }
+}
+
+pub(super) async fn import(session: &Session, arguments: &ImportArguments) -> Result<(), Failure> {
+    let path = path_of(arguments.file.as_ref());
+    let archive: Box<dyn Read + Send> = match path {
+        Some(path) => Box::new(File::open(path).map_err(|error| file_failure(path, &error))?),
+        None if io::stdin().is_terminal() => {
+            return Err(Failure::usage(
+                "an archive is not read from a terminal".into(),
+                "name a file",
+            )
+            .at("file"));
+        }
+        None => Box::new(io::stdin()),
+    };
+    let (resource, _) = find(session, &arguments.name, false).await?;
+    let (host, replace) = (arguments.host.clone().unwrap_or_default(), arguments.replace);
+    let first = v1::UploadVolumeRequest { resource, host, replace, ..Default::default() };
+    let (parts, to_send) = mpsc::channel(2);
+    // Cannot fail: the queue is new.
+    drop(parts.try_send(first));
+    let bar = progress("importing");
+    let mut read_error = read_parts(archive, parts, bar.clone());
+    // Without a deadline, because it takes as long as the archive needs. The node has just answered.
+    let answer =
+        VolumesClient::new(session.client.server().1).upload(ReceiverStream::new(to_send)).await;
+    bar.finish_and_clear();
+    match (answer, read_error.try_recv()) {
+        (Ok(outcome), _) => session.print_changed(outcome.get_ref(), "imported"),
+        (Err(_), Ok(error)) => {
+            Err(file_failure(path.unwrap_or(Path::new("standard input")), &error))
+        }
+        (Err(status), Err(_)) => Err(Failure::from_status(&status)),
+    }
+}
+
+/// Sends an archive from a thread of its own, and returns the place of its error.
+#[expect(clippy::disallowed_methods, reason = "reading standard input blocks")]
+fn read_parts(
+    mut archive: Box<dyn Read + Send>,
+    parts: mpsc::Sender<v1::UploadVolumeRequest>,
+    bar: indicatif::ProgressBar,
+) -> oneshot::Receiver<io::Error> {
+    let (failed, error) = oneshot::channel();
+    std::thread::spawn(move || {
+        loop {
+            let mut data = Vec::with_capacity(PART_BYTES);
+            match archive.by_ref().take(PART_BYTES as u64).read_to_end(&mut data) {
+                Ok(0) => return,
+                Ok(count) => bar.inc(count as u64),
+                Err(error) => return drop(failed.send(error)),
+            }
+            if parts
+                .blocking_send(v1::UploadVolumeRequest { data: data.into(), ..Default::default() })
+                .is_err()
+            {
+                return;
+            }
+        }
+    });
+    error
+}

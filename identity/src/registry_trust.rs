@@ -1,0 +1,133 @@
+//! TLS to a registry that has its own certificate authority, or a self-signed certificate.
+
+use std::sync::Arc;
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{WebPkiServerVerifier, verify_server_name};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject};
+use rustls::server::ParsedCertificate;
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
+};
+
+use crate::tls::provider;
+
+/// A configuration that trusts the certificates of the system and those in `pem`.
+///
+/// # Errors
+/// A text for people, if `pem` cannot be read or no certificate is trusted.
+pub fn registry_config(pem: &str) -> Result<ClientConfig, String> {
+    let own: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
+    let mut trusted = own.map_err(|error| format!("its ca is not PEM: {error}"))?;
+    let mut roots = RootCertStore::empty();
+    for certificate in &trusted {
+        roots
+            .add(certificate.clone())
+            .map_err(|error| format!("its ca is not a certificate: {error}"))?;
+    }
+    let system = rustls_native_certs::load_native_certs().certs;
+    roots.add_parsable_certificates(system.iter().cloned());
+    trusted.extend(system);
+    let builder =
+        ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
+    let builder = builder.map_err(|error| error.to_string())?;
+    if roots.is_empty() {
+        // Plain HTTP works without them.
+        return Ok(builder.with_root_certificates(roots).with_no_client_auth());
+    }
+    let chains = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider()).build();
+    let verifier = Verifier { chains: chains.map_err(|error| error.to_string())?, trusted };
+    Ok(builder
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier))
+        .with_no_client_auth())
+}
+
+/// Also accepts a server that presents a trusted certificate itself. `openssl req -x509` marks a certificate as an
+/// authority, and webpki rejects those for servers.
+#[derive(Debug)]
+struct Verifier {
+    chains: Arc<WebPkiServerVerifier>,
+    trusted: Vec<CertificateDer<'static>>,
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        own: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        if !self.trusted.iter().any(|trusted| trusted == own) {
+            return self.chains.verify_server_cert(own, intermediates, name, ocsp, now);
+        }
+        verify_server_name(&ParsedCertificate::try_from(own)?, name)?;
+        let (_, parsed) =
+            x509_parser::parse_x509_certificate(own).map_err(|_| CertificateError::BadEncoding)?;
+        match u64::try_from(parsed.validity().not_after.timestamp())
+            .is_ok_and(|end| now.as_secs() <= end)
+        {
+            true => Ok(ServerCertVerified::assertion()),
+            false => Err(CertificateError::Expired.into()),
+        }
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.chains.verify_tls12_signature(message, certificate, signature)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.chains.verify_tls13_signature(message, certificate, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.chains.supported_verify_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
+    use std::time::Duration;
+
+    fn self_signed(name: &str) -> CertificateDer<'static> {
+        let mut params = CertificateParams::new([name.to_owned()]).unwrap();
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.not_after = rcgen::date_time_ymd(2040, 1, 1);
+        params.self_signed(&KeyPair::generate().unwrap()).unwrap().der().clone()
+    }
+
+    #[test]
+    fn self_signed_certificate_is_accepted_only_if_trusted_valid_and_of_that_name() {
+        let (own, other) = (self_signed("reg.example.com"), self_signed("reg.example.com"));
+        let mut roots = RootCertStore::empty();
+        roots.add(own.clone()).unwrap();
+        let chains = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider())
+            .build()
+            .unwrap();
+        let verifier = Verifier { chains, trusted: vec![own.clone()] };
+        let accepts = |certificate, name: &'static str, year: u64| {
+            let now = UnixTime::since_unix_epoch(Duration::from_secs((year - 1970) * 365 * 86_400));
+            verifier
+                .verify_server_cert(certificate, &[], &name.try_into().unwrap(), &[], now)
+                .is_ok()
+        };
+        assert!(accepts(&own, "reg.example.com", 2030));
+        assert!(!accepts(&other, "reg.example.com", 2030));
+        assert!(!accepts(&own, "other.example.com", 2030));
+        assert!(!accepts(&own, "reg.example.com", 2041));
+    }
+}

@@ -1,0 +1,228 @@
+//! The defaults of a container that follow Docker and its image.
+//!
+//! `read` gives an omitted field the default of releases before feature level 10. A stored package never changes, so
+//! it keeps such a value, and its manifest stays `unchanged`. Every other package gets the defaults here.
+
+use crate::{deploy::stored, yaml::Node};
+use api::{
+    convert::package::{application_to_proto, to_proto},
+    v1::{self, document::Draft},
+};
+use model::{Key, LEVEL_VOLUMES, Name, State};
+use std::collections::BTreeMap;
+
+/// The applications that the images of a package describe, by the position of the application that runs each.
+pub type ImageDefaults = BTreeMap<usize, v1::Application>;
+
+/// Whether a container's file is a template unless its manifest says otherwise.
+pub(crate) fn is_template(text: &str) -> bool {
+    text.contains("${cluster.") || text.contains("${host.")
+}
+
+/// The warning about defaults that an earlier version of a package did not have.
+pub(crate) fn warning(
+    resource: &str,
+    application: &str,
+    differences: &[String],
+) -> Option<v1::Warning> {
+    let message =
+        format!("application {application} gets new defaults: {}", differences.join("; "));
+    let (resource, code) = (resource.to_owned(), "NEW_DEFAULTS".to_owned());
+    (!differences.is_empty()).then_some(v1::Warning { resource, code, message })
+}
+
+/// Sets the defaults in the draft of the manifest `tree`. Returns the warnings.
+pub(crate) fn fill(
+    state: &State,
+    tree: &Node,
+    images: &ImageDefaults,
+    draft: &mut v1::Document,
+) -> Vec<v1::Warning> {
+    let (Some(spec), true) = (tree.get("spec"), state.globals.feature_level >= LEVEL_VOLUMES)
+    else {
+        return Vec::new();
+    };
+    match &mut draft.draft {
+        Some(Draft::Package(package)) => return fill_package(state, spec, images, package),
+        Some(Draft::Deployment(deployment)) => _ = fill_overrides(state, spec, deployment),
+        _ => {}
+    }
+    Vec::new()
+}
+
+fn fill_package(
+    state: &State,
+    spec: &Node,
+    images: &ImageDefaults,
+    draft: &mut v1::PackageDraft,
+) -> Vec<v1::Warning> {
+    let Ok(Key::Package(tenant, name, version)) = api::resource::parse("resource", &draft.resource)
+    else {
+        return Vec::new();
+    };
+    let own = stored(state, &tenant, name.as_str(), &version);
+    let versions = state.packages.range((tenant.clone(), name.clone(), String::new())..);
+    let versions = versions.take_while(|((of, package, _), _)| (of, package) == (&tenant, &name));
+    let newest =
+        versions.max_by_key(|(_, row)| row.meta.uid).map(|(_, row)| to_proto(&tenant, row));
+    let written = spec.get("applications").map_or(&[][..], Node::items);
+    let mut warnings = Vec::new();
+    for (position, (application, written)) in draft.applications.iter_mut().zip(written).enumerate()
+    {
+        if application.driver() != v1::DriverKind::Container {
+            continue;
+        }
+        let image =
+            images.get(&position).cloned().or_else(|| registered(state, &tenant, application));
+        let before = own.as_ref().or(newest.as_ref());
+        let before = before
+            .and_then(|package| package.applications.iter().find(|it| it.name == application.name));
+        let mut filler =
+            Filler { application, before, is_stored: own.is_some(), differences: Vec::new() };
+        filler.fill(written, &image.unwrap_or_default());
+        let differences = filler.differences;
+        warnings.extend(warning(&draft.resource, &application.name, &differences));
+    }
+    warnings
+}
+
+fn registered(
+    state: &State,
+    tenant: &Name,
+    application: &v1::Application,
+) -> Option<v1::Application> {
+    let digest = application.artifacts.get("main")?.parse().ok()?;
+    Some(application_to_proto(&state.images.get(&(tenant.clone(), digest))?.application))
+}
+
+/// Whether a field has a value.
+fn is_set(node: Option<&Node>) -> bool {
+    node.is_some_and(|node| !node.to_json().is_null())
+}
+
+/// Sets the defaults of one application.
+struct Filler<'a> {
+    application: &'a mut v1::Application,
+    /// The application in the stored version, or else in the newest one.
+    before: Option<&'a v1::Application>,
+    is_stored: bool,
+    differences: Vec<String>,
+}
+
+impl Filler<'_> {
+    fn fill(&mut self, written: &Node, image: &v1::Application) {
+        if !is_set(written.get("init")) {
+            let difference = "its program is process 1 (`init: true` keeps the init process)";
+            self.set(|it| &mut it.process.get_or_insert_default().without_init, true, difference);
+        }
+        let limit = |name| is_set(written.get("limits").and_then(|limits| limits.get(name)));
+        if !limit("cpu") {
+            self.set(
+                |it| &mut it.limits.get_or_insert_default().cpu_millis,
+                0,
+                "no CPU limit (was 100m)",
+            );
+        }
+        if !limit("memory") {
+            self.set(
+                |it| &mut it.limits.get_or_insert_default().memory_bytes,
+                0,
+                "no memory limit (was 64MiB)",
+            );
+        }
+        // Here an empty value turns the default off.
+        if written.get("ports").is_none() {
+            self.set(
+                |it| &mut it.ports,
+                image.ports.clone(),
+                "the ports of EXPOSE (`ports: {}` keeps none)",
+            );
+        }
+        if written.get("readinessProbe").is_none() {
+            let difference =
+                "HEALTHCHECK as its readiness probe (`readinessProbe: null` keeps none)";
+            self.set(|it| &mut it.readiness_probe, image.readiness_probe.clone(), difference);
+        }
+        // A job that stops without contact has less time.
+        let may_wait =
+            self.application.on_disconnect() != v1::OnDisconnect::Stop && image.stop_grace_ms > 0;
+        if !is_set(written.get("stopGrace")) && may_wait {
+            self.set(|it| &mut it.stop_grace_ms, image.stop_grace_ms, "10s to stop (was 5s)");
+        }
+        let files = self.application.process.iter().flat_map(|process| &process.files);
+        let templates: Vec<String> =
+            files.filter(|(_, text)| is_template(text)).map(|(path, _)| path.clone()).collect();
+        for path in templates {
+            if !is_set(written.get("files").and_then(|files| files.get(&path)?.get("template"))) {
+                let difference = format!(
+                    "${{cluster.…}} and ${{host.…}} are replaced in {path} (`template: false` keeps them)"
+                );
+                self.set(
+                    |it| {
+                        &mut it
+                            .process
+                            .get_or_insert_default()
+                            .file_options
+                            .entry(path.clone())
+                            .or_default()
+                            .template
+                    },
+                    true,
+                    &difference,
+                );
+            }
+        }
+        if let Some(process) = &mut self.application.process {
+            process.file_options.retain(|_, options| *options != v1::FileOptions::default());
+        }
+        self.application.process.take_if(|process| *process == v1::Process::default());
+    }
+
+    /// Sets an omitted field, which has its earlier default so far.
+    fn set<T: PartialEq>(
+        &mut self,
+        field: impl Fn(&mut v1::Application) -> &mut T,
+        default: T,
+        difference: &str,
+    ) {
+        let own = field(self.application);
+        let had_earlier_default =
+            self.before.is_some_and(|before| *field(&mut before.clone()) == *own);
+        if *own == default || had_earlier_default && self.is_stored {
+            return;
+        }
+        *own = default;
+        if had_earlier_default {
+            self.differences.push(difference.to_owned());
+        }
+    }
+}
+
+/// An override that states one limit of a container keeps the package's other one. With the init process of earlier
+/// packages it keeps their default too.
+fn fill_overrides(state: &State, written: &Node, draft: &mut v1::DeploymentDraft) -> Option<()> {
+    let spec = draft.spec.as_mut()?;
+    let package =
+        stored(state, &api::resource::tenant(&draft.resource)?, &spec.package, &spec.version)?;
+    let on_clusters = written.get("onClusters").map_or(&[][..], Node::items);
+    let on_clusters =
+        spec.on_clusters.iter_mut().map(|entry| &mut entry.overrides).zip(on_clusters);
+    for (overrides, written) in on_clusters.chain([(&mut spec.overrides, written)]) {
+        for application in &package.applications {
+            let is_new = application.process.as_ref().is_some_and(|process| process.without_init);
+            let limits = overrides.get_mut(&application.name).and_then(|it| it.limits.as_mut());
+            let (Some(limits), Some(own), true) = (limits, application.limits, is_new) else {
+                continue;
+            };
+            let written =
+                written.get("overrides").and_then(|all| all.get(&application.name)?.get("limits"));
+            if !is_set(written.and_then(|limits| limits.get("cpu"))) {
+                limits.cpu_millis = own.cpu_millis;
+            }
+            if !is_set(written.and_then(|limits| limits.get("memory"))) {
+                limits.memory_bytes = own.memory_bytes;
+            }
+        }
+    }
+    Some(())
+}

@@ -1,0 +1,86 @@
+//! The settings of a request for probes and for the environment of a container.
+
+use api::v1;
+use std::collections::BTreeSet;
+
+/// Their names, for `unset` and for the list of given settings.
+pub(super) const SETTINGS: [&str; 10] = [
+    "startup-probe",
+    "readiness-probe",
+    "liveness-probe",
+    "init",
+    "cap-add",
+    "group-add",
+    "privileged",
+    "tmpfs",
+    "shm-size",
+    "read-only",
+];
+
+/// Removes a setting. `defaults` is the image, if the application follows it.
+pub(super) fn unset(
+    application: &mut v1::Application,
+    name: &str,
+    defaults: Option<&v1::Application>,
+) {
+    let is_container = application.driver() == v1::DriverKind::Container;
+    let (process, image) =
+        (application.process.get_or_insert_default(), defaults.cloned().unwrap_or_default());
+    match name {
+        "startup-probe" => application.startup_probe = image.startup_probe,
+        "readiness-probe" => application.readiness_probe = image.readiness_probe,
+        "liveness-probe" => application.liveness_probe = image.liveness_probe,
+        "init" => process.without_init = is_container,
+        "cap-add" => process.cap_add.clear(),
+        "group-add" => process.groups.clear(),
+        "privileged" => process.privileged = false,
+        "tmpfs" => process.tmpfs.clear(),
+        "shm-size" => process.shm_size_bytes = 0,
+        "read-only" => process.read_only_root = false,
+        _ => {}
+    }
+}
+
+/// Sets the settings that are not empty, and adds their names to `given`.
+pub(super) fn set(
+    application: &mut v1::Application,
+    given: &mut BTreeSet<String>,
+    settings: &v1::ApplicationSettings,
+) {
+    let mut give = |name: &str, is_set: bool| {
+        given.extend(is_set.then(|| name.to_owned()));
+        is_set
+    };
+    for (name, wanted, probe) in [
+        ("startup-probe", &settings.startup_probe, &mut application.startup_probe),
+        ("readiness-probe", &settings.readiness_probe, &mut application.readiness_probe),
+        ("liveness-probe", &settings.liveness_probe, &mut application.liveness_probe),
+    ] {
+        if give(name, wanted.is_some()) {
+            *probe = wanted.clone().filter(|probe| probe.check.is_some());
+        }
+    }
+    let process = application.process.get_or_insert_default();
+    if give("init", settings.init.is_some()) {
+        process.without_init = !settings.init();
+    }
+    // In the order of a stored package, with which the result is compared.
+    let sorted = |names: &mut dyn Iterator<Item = String>| {
+        names.collect::<BTreeSet<_>>().into_iter().collect()
+    };
+    if give("cap-add", !settings.cap_add.is_empty()) {
+        process.cap_add =
+            sorted(&mut settings.cap_add.iter().map(|name| model::capability_name(name)));
+    }
+    if give("group-add", !settings.groups.is_empty()) {
+        process.groups = sorted(&mut settings.groups.iter().cloned());
+    }
+    if give("tmpfs", !settings.tmpfs.is_empty()) {
+        process.tmpfs.clone_from(&settings.tmpfs);
+    }
+    if give("shm-size", settings.shm_size_bytes > 0) {
+        process.shm_size_bytes = settings.shm_size_bytes;
+    }
+    process.privileged |= give("privileged", settings.privileged);
+    process.read_only_root |= give("read-only", settings.read_only_root);
+}

@@ -1,0 +1,167 @@
+//! Settings of a container beyond its program: process 1, privileges and file systems.
+
+use super::volume::is_plain;
+use crate::{
+    AgentOffer, Rejection,
+    decide::check::{self, Checked},
+    limits::{MEMORY_MAX_BYTES, PATH_MAX_BYTES, VOLUMES_MAX},
+    rejection::Code,
+};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The capabilities that every container has, as under Docker.
+pub const DEFAULT_CAPABILITIES: [&str; 14] = [
+    "AUDIT_WRITE",
+    "CHOWN",
+    "DAC_OVERRIDE",
+    "FOWNER",
+    "FSETID",
+    "KILL",
+    "MKNOD",
+    "NET_BIND_SERVICE",
+    "NET_RAW",
+    "SETFCAP",
+    "SETGID",
+    "SETPCAP",
+    "SETUID",
+    "SYS_CHROOT",
+];
+
+/// The other capabilities of Linux, which a host's operator has to allow.
+pub const FURTHER_CAPABILITIES: [&str; 27] = [
+    "AUDIT_CONTROL",
+    "AUDIT_READ",
+    "BLOCK_SUSPEND",
+    "BPF",
+    "CHECKPOINT_RESTORE",
+    "DAC_READ_SEARCH",
+    "IPC_LOCK",
+    "IPC_OWNER",
+    "LEASE",
+    "LINUX_IMMUTABLE",
+    "MAC_ADMIN",
+    "MAC_OVERRIDE",
+    "NET_ADMIN",
+    "NET_BROADCAST",
+    "PERFMON",
+    "SYSLOG",
+    "SYS_ADMIN",
+    "SYS_BOOT",
+    "SYS_MODULE",
+    "SYS_NICE",
+    "SYS_PACCT",
+    "SYS_PTRACE",
+    "SYS_RAWIO",
+    "SYS_RESOURCE",
+    "SYS_TIME",
+    "SYS_TTY_CONFIG",
+    "WAKE_ALARM",
+];
+
+/// The name of a capability as it is stored: `NET_ADMIN` for `cap_net_admin`.
+pub fn capability_name(text: &str) -> String {
+    let name = text.to_ascii_uppercase();
+    name.strip_prefix("CAP_").unwrap_or(&name).to_owned()
+}
+
+/// Settings of a container. The defaults are those of packages that were stored without them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ContainerOptions {
+    /// Whether the program is process 1. Otherwise an init process of muster starts it.
+    pub without_init: bool,
+    /// Further capabilities, without the prefix `CAP_`.
+    pub cap_add: BTreeSet<String>,
+    /// Further groups of the user: names of the image, or numbers.
+    pub groups: BTreeSet<String>,
+    /// Whether it has all capabilities and all devices of the host.
+    pub privileged: bool,
+    /// File systems in memory by path, with their size in bytes; 0: half of the host's memory.
+    pub tmpfs: BTreeMap<String, u64>,
+    /// Size of `/dev/shm` in bytes; 0: 64 MiB.
+    pub shm_size_bytes: u64,
+    /// Whether the image's own files are read-only.
+    pub read_only_root: bool,
+}
+
+/// The privileges that a host's operator lets containers have.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Privileges {
+    /// Capabilities for `capAdd`.
+    pub capabilities: BTreeSet<String>,
+    /// Groups for `groups`.
+    pub groups: BTreeSet<String>,
+    /// Whether containers may be privileged. That includes all capabilities and groups.
+    pub privileged: bool,
+}
+
+impl Privileges {
+    /// Whether they cover those that a container asks for.
+    pub fn cover(&self, options: &ContainerOptions) -> bool {
+        let is_allowed = |name: &String| {
+            DEFAULT_CAPABILITIES.contains(&name.as_str()) || self.capabilities.contains(name)
+        };
+        self.privileged
+            || !options.privileged
+                && options.cap_add.iter().all(is_allowed)
+                && options.groups.is_subset(&self.groups)
+    }
+}
+
+impl AgentOffer {
+    /// Number of the allowed capabilities and groups, with the length of the longest.
+    pub(crate) fn privileges_size(&self) -> (usize, usize) {
+        let names = || self.privileges.capabilities.iter().chain(&self.privileges.groups);
+        (names().count(), names().map(String::len).max().unwrap_or(0))
+    }
+}
+
+impl ContainerOptions {
+    /// Whether an agent that does not know these settings would run the container wrongly. It may add its init.
+    pub(crate) fn needs_new_agent(&self) -> bool {
+        *self != Self { without_init: self.without_init, ..Self::default() }
+    }
+
+    pub(super) fn check(&self, at: &str) -> Checked {
+        let invalid = |part: &str, message: String| -> Rejection {
+            Code::ProcessInvalid.reject(message).at(format!("{at}{part}"))
+        };
+        let is_known = |name: &&String| {
+            DEFAULT_CAPABILITIES.iter().chain(&FURTHER_CAPABILITIES).any(|known| known == name)
+        };
+        if let Some(name) = self.cap_add.iter().find(|name| !is_known(name)) {
+            let name = check::shown(name);
+            let message = format!("{name} is not a capability of Linux, such as NET_ADMIN");
+            return Err(invalid("cap_add", message));
+        }
+        for (part, number) in [("groups", self.groups.len()), ("tmpfs", self.tmpfs.len())] {
+            if number > VOLUMES_MAX {
+                return Err(check::too_many(&format!("{at}{part}"), number, VOLUMES_MAX));
+            }
+        }
+        if let Some(name) = self.groups.iter().find(|name| !check::label_word(name)) {
+            let message = format!("{} is not the name or number of a group", check::shown(name));
+            return Err(invalid("groups", message));
+        }
+        for (path, size_bytes) in &self.tmpfs {
+            if !is_mount_point(path) {
+                return Err(invalid("tmpfs", format!("{} {MOUNT_POINT_RULE}", check::shown(path))));
+            }
+            check::range(*size_bytes, 0, MEMORY_MAX_BYTES, &format!("{at}tmpfs"))?;
+        }
+        check::range(self.shm_size_bytes, 0, MEMORY_MAX_BYTES, &format!("{at}shm_size"))
+    }
+}
+
+/// The rule of [`is_mount_point`], for messages.
+pub(crate) const MOUNT_POINT_RULE: &str =
+    "is not an absolute path without .. outside /dev, /muster, /proc and /sys";
+
+/// Whether a package may mount something at this path of a container.
+pub(crate) fn is_mount_point(path: &str) -> bool {
+    let first = path.split('/').nth(1).unwrap_or_default();
+    is_plain(path)
+        && path.len() <= PATH_MAX_BYTES
+        && !["dev", "muster", "proc", "sys"].contains(&first)
+}

@@ -1,0 +1,182 @@
+//! Volumes: rows for the volumes that jobs get, reports of agents, imports and deletions.
+
+use super::{Decided, Decision, done, package::in_use};
+use crate::{
+    Event, JobKey, Key, Name, Revision, Slot, StoredVolume, VolumeCommand, VolumeId, VolumeKey,
+    catalog::volume::is_plain,
+    common::feature_level::LEVEL_VOLUMES,
+    limits::{HOST_VOLUMES_MAX, PATH_MAX_BYTES},
+    rejection::Code,
+};
+
+/// Kind of the condition of a deployment whose volumes are deleted with it.
+pub(crate) const DELETES_VOLUMES: &str = "DeletesVolumes";
+
+impl Decision<'_> {
+    pub(super) fn volume_command(&mut self, command: &VolumeCommand) -> Decided {
+        match command {
+            VolumeCommand::Delete(key) => self.delete_volume(key),
+            VolumeCommand::DeleteWithDeployment { tenant, deployment, force } => {
+                self.delete_with_deployment(tenant, deployment, *force)
+            }
+            VolumeCommand::Imported(key) => self.volume_imported(key),
+            VolumeCommand::Report { tenant, host, found, deleted } => {
+                self.report_volumes((tenant, host), found, deleted)
+            }
+        }
+    }
+
+    /// Makes the copies on the host of a job's newest placement the current ones of its volumes.
+    pub(super) fn claim_volumes(&mut self, job: &JobKey) {
+        let Some(row) = self.state.jobs.get(job) else { return };
+        let Some(copy) = row.placements.iter().rfind(|copy| copy.scheduled.active) else { return };
+        let (host, workload) = (copy.host.clone(), copy.scheduled.workload.clone());
+        // An older agent would never confirm a deletion. It reports its volumes after its upgrade.
+        let agent = self.state.host(&job.tenant, &host).map_or(0, |row| row.agent.feature_level);
+        if self.context.feature_level.min(agent) < LEVEL_VOLUMES {
+            return;
+        }
+        for id in self.state.volumes_of_job(job, &workload) {
+            let key = VolumeKey::of(job, id, &host);
+            let current = self.state.current_copy(key.clone()).map(|(at, _)| at.host.clone());
+            // A data folder becomes a volume when an agent finds files in it.
+            let is_unused = key.id.is_data_folder() && current.is_none();
+            let is_per_host = matches!(job.slot, Slot::Host(_));
+            let is_current = match is_per_host {
+                true => self.state.volumes.contains(&key),
+                false => current.as_ref() == Some(&host),
+            };
+            if !is_unused && !is_current {
+                let (used, left_on) = (self.context.revision, current.filter(|_| !is_per_host));
+                self.store_volume(key, |copy| (copy.used, copy.left_on) = (used, left_on));
+            }
+        }
+    }
+
+    /// Creates or changes a row.
+    fn store_volume(&mut self, key: VolumeKey, change: impl FnOnce(&mut StoredVolume)) {
+        let mut volume = self.state.volumes.get(&key).cloned().unwrap_or(StoredVolume {
+            created_at: self.context.time,
+            revision: Revision(0),
+            used: Revision(0),
+            left_on: None,
+            deleting: false,
+        });
+        change(&mut volume);
+        volume.revision = self.context.revision;
+        self.emit(Event::VolumeStored { key, volume });
+    }
+
+    /// Requests the deletion of a tenant's volumes, or of those of one deployment name. Returns whether there were
+    /// any.
+    pub(super) fn delete_volumes_of(&mut self, tenant: &Name, deployment: Option<&Name>) -> bool {
+        let kept = self.state.volumes_of(tenant, deployment).filter(|(_, copy)| !copy.deleting);
+        let keys: Vec<VolumeKey> = kept.map(|(key, _)| key.clone()).collect();
+        let changed = !keys.is_empty();
+        keys.into_iter().for_each(|key| self.store_volume(key, |copy| copy.deleting = true));
+        changed
+    }
+
+    fn delete_volume(&mut self, key: &VolumeKey) -> Decided {
+        self.need_tenant(&key.tenant)?;
+        let Some(copy) = self.state.volumes.get(key) else {
+            let message = format!("host {} has no volume {key}", key.host);
+            return Err(Code::UnknownVolume.reject(message).at("volume"));
+        };
+        let changed = !copy.deleting;
+        if changed {
+            if let Some(job) = self.state.users_of_volume(key).next() {
+                return Err(in_use(&format!("volume {key}"), &format!("jobs/{job}")).at("volume"));
+            }
+            self.store_volume(key.clone(), |copy| copy.deleting = true);
+        }
+        done(resource(key), changed)
+    }
+
+    fn delete_with_deployment(&mut self, tenant: &Name, deployment: &Name, force: bool) -> Decided {
+        let row = self.state.deployment(tenant, deployment);
+        let is_marked = row.map(|row| row.conditions.iter().any(|it| it.kind == DELETES_VOLUMES));
+        let has_volumes = self.state.volumes_of(tenant, Some(deployment)).next().is_some();
+        let mut changed = false;
+        if is_marked.is_some() || !has_volumes {
+            // Rejects an unknown deployment.
+            self.delete_deployment(tenant, deployment, force)?;
+        }
+        if is_marked == Some(false) {
+            let (tenant, deployment) = (tenant.clone(), deployment.clone());
+            self.emit(Event::DeploymentDeletesVolumes { tenant, deployment });
+            changed = true;
+        }
+        changed |= self.delete_volumes_of(tenant, Some(deployment));
+        done(format!("tenants/{tenant}/deployments/{deployment}"), changed)
+    }
+
+    fn volume_imported(&mut self, key: &VolumeKey) -> Decided {
+        self.need_live_tenant(&key.tenant)?;
+        self.need_trusted_host(&key.tenant, &key.host)?;
+        if self.state.volumes.get(key).is_some_and(|copy| copy.deleting) {
+            let message = format!("volume {key} on host {} is being deleted", key.host);
+            return Err(Code::Deleting.reject(message).at("volume"));
+        }
+        for (copy, _) in self.state.copies_of(key.clone()).filter(|(copy, _)| copy.host != key.host)
+        {
+            let is_single = |job: &&JobKey| !matches!(job.slot, Slot::Host(_));
+            if let Some(job) = self.state.users_of_volume(copy).find(is_single) {
+                return Err(in_use(&format!("volume {key}"), &format!("jobs/{job}")).at("volume"));
+            }
+        }
+        let used = self.context.revision;
+        self.store_volume(key.clone(), |copy| (copy.used, copy.left_on) = (used, None));
+        done(resource(key), true)
+    }
+
+    fn report_volumes(
+        &mut self,
+        (tenant, host): (&Name, &Name),
+        found: &[VolumeKey],
+        deleted: &[VolumeKey],
+    ) -> Decided {
+        self.need_trusted_host(tenant, host)?;
+        let is_own = |key: &&VolumeKey| key.tenant == *tenant && key.host == *host;
+        let mut changed = false;
+        for key in deleted.iter().filter(is_own) {
+            if self.state.volumes.get(key).is_some_and(|copy| copy.deleting) {
+                self.emit(Event::VolumeRemoved { key: key.clone() });
+                changed = true;
+            }
+        }
+        let mut room = HOST_VOLUMES_MAX.saturating_sub(self.state.volumes_on(tenant, host).count());
+        for key in found.iter().filter(is_own) {
+            if room == 0 || self.state.volumes.contains(key) || !has_valid_path(key) {
+                continue;
+            }
+            let is_used = self.state.users_of_volume(key).next().is_some();
+            let used = if is_used { self.context.revision } else { Revision(0) };
+            let deleting = self.is_deleted_with_owner(key);
+            self.store_volume(key.clone(), |copy| (copy.used, copy.deleting) = (used, deleting));
+            (room, changed) = (room - 1, true);
+        }
+        done(format!("tenants/{tenant}/hosts/{host}"), changed)
+    }
+
+    /// Whether a deletion that is under way includes a volume that was found after its request.
+    fn is_deleted_with_owner(&self, key: &VolumeKey) -> bool {
+        let tenant = super::deletion::meta(&self.state, &Key::Tenant(key.tenant.clone()));
+        let row = self.state.deployment(&key.tenant, &key.deployment);
+        tenant.is_some_and(|meta| meta.deletion.is_some())
+            || row.is_some_and(|row| row.conditions.iter().any(|it| it.kind == DELETES_VOLUMES))
+    }
+}
+
+fn has_valid_path(key: &VolumeKey) -> bool {
+    match &key.id {
+        VolumeId::Named(_) => true,
+        VolumeId::OfJob { path, .. } => {
+            path.is_empty() || is_plain(path) && path.len() <= PATH_MAX_BYTES
+        }
+    }
+}
+
+fn resource(key: &VolumeKey) -> String {
+    format!("tenants/{}/volumes/{key}", key.tenant)
+}

@@ -1,0 +1,133 @@
+//! Decides whether an update may replace a job's copy. The copy runs on until the new workload has a place.
+
+use crate::{
+    Job, JobKey, Name, Obstacle, OnDisconnect, Placement, Resources, State, Workload,
+    common::feature_level::LEVEL_VOLUMES,
+    deployment::workload::{expected_workload, has_stopped},
+    feasible,
+    job::feasible::{able, fits},
+    job::ports,
+    named_secrets,
+    volume::binding,
+};
+
+/// Whether a copy's host can run another workload in its place. The copy's own resources and ports count as free.
+pub(crate) fn fits_in_place(
+    state: &State,
+    key: &JobKey,
+    copy: &Placement,
+    workload: &Workload,
+) -> Result<(), Obstacle> {
+    able(state, key, workload, &copy.host)?;
+    binding::allows(state, key, workload, &copy.host)?;
+    let ports = (&*copy.scheduled.ports, false);
+    if ports::choose(state, (key, &copy.host), workload, ports).is_none() {
+        return Err(Obstacle::PortTaken);
+    }
+    let before = copy.scheduled.workload.limits;
+    let grew = workload.limits.cpu_millis > before.cpu_millis
+        || workload.limits.memory_bytes > before.memory_bytes;
+    match state.host(&key.tenant, &copy.host).filter(|_| grew) {
+        Some(host) => fits(workload.limits, usage_without(state, key, copy), host.capacity),
+        None => Ok(()),
+    }
+}
+
+/// Whether a copy keeps its assignment under a new workload. A copy that becomes a `stop` job does not: an
+/// unreachable host would not learn of the new policy.
+pub(crate) fn stays(state: &State, key: &JobKey, copy: &Placement, workload: &Workload) -> bool {
+    let stop = |workload: &Workload| workload.on_disconnect == OnDisconnect::Stop;
+    (stop(&copy.scheduled.workload) || !stop(workload))
+        && fits_in_place(state, key, copy, workload).is_ok()
+}
+
+fn usage_without(state: &State, key: &JobKey, copy: &Placement) -> Resources {
+    state.usage(&key.tenant, &copy.host).minus(copy.scheduled.workload.limits)
+}
+
+/// The newest copy of an active job, if the new workload would end it.
+fn displaced<'a>(
+    state: &State,
+    key: &JobKey,
+    job: &'a Job,
+    workload: &Workload,
+) -> Option<&'a Placement> {
+    let newest = job.placements.iter().rfind(|copy| copy.scheduled.active);
+    let leaves = |copy: &&Placement| !stays(state, key, copy, workload);
+    newest.filter(|_| state.globals.feature_level >= LEVEL_VOLUMES).filter(leaves)
+}
+
+/// Why the job has to keep its present workload; `None` if the new one has a place.
+pub fn update_obstacle(
+    state: &State,
+    key: &JobKey,
+    job: &Job,
+    workload: &Workload,
+) -> Option<String> {
+    let copy = displaced(state, key, job, workload)?;
+    let (host, before) = (&copy.host, &copy.scheduled.workload);
+    let obstacle = feasible(state, key, workload, host, usage_without(state, key, copy)).err()?;
+    // Agents of earlier releases report no volumes, so declared ones count without a row.
+    let had = state.declared_volumes(key, before);
+    let has_data = state.declared_volumes(key, workload).iter().any(|id| had.contains(id))
+        || binding::bound_hosts(state, key, workload).contains(host);
+    if has_data {
+        return Some(format!(
+            "the update does not fit on host {host}, which has its data: {obstacle}"
+        ));
+    }
+    let members = state.cluster(&key.tenant, &key.cluster).map(|row| &row.spec.members);
+    let can_take = |other: &Name| {
+        other != host
+            && feasible(state, key, workload, other, state.usage(&key.tenant, other)).is_ok()
+    };
+    if !members.into_iter().flatten().any(can_take) {
+        return Some(format!(
+            "the update fits neither on host {host} ({obstacle}) nor on another host"
+        ));
+    }
+    // On its own host the agent checks this before it stops the copy.
+    let is_missing = |secret: &(&Name, &str)| {
+        !named_secrets(before.env.values()).any(|had| had == *secret)
+            && !state
+                .secret(&key.tenant, secret.0)
+                .is_some_and(|row| row.values.contains_key(secret.1))
+    };
+    let (name, value) = named_secrets(workload.env.values()).find(is_missing)?;
+    Some(format!("the update needs the value {value} of secret {name}, which is not set"))
+}
+
+/// Whether an update has nothing to do now: it is held for a reason that still applies, the update of another copy
+/// is held, or other jobs of the deployment are about to make room.
+pub(crate) fn waits(state: &State, key: &JobKey, job: &Job, workload: &Workload) -> bool {
+    match job.held.as_deref().filter(|held| held.spec_revision == workload.spec_revision) {
+        Some(held) => {
+            update_obstacle(state, key, job, workload).is_some_and(|now| now == held.text)
+        }
+        None => displaced(state, key, job, workload).is_some_and(|copy| {
+            state.held_job(key, workload.spec_revision).is_some()
+                || is_room_coming(state, key, &copy.host)
+        }),
+    }
+}
+
+/// Whether another job of the deployment is leaving the host, or will give up resources or ports there.
+fn is_room_coming(state: &State, key: &JobKey, host: &Name) -> bool {
+    let jobs = state.jobs_on(&key.tenant, host);
+    let mut others = jobs.filter(|(other, _)| other.deployment == key.deployment && *other != key);
+    others.any(|(other, job)| {
+        let Some(copy) = job.placements.iter().find(|copy| copy.host == *host) else {
+            return false;
+        };
+        let before = &copy.scheduled.workload;
+        match expected_workload(state, other).filter(|_| copy.scheduled.active) {
+            None => !has_stopped(copy),
+            Some(next) => {
+                let frees = next.limits.cpu_millis < before.limits.cpu_millis
+                    || next.limits.memory_bytes < before.limits.memory_bytes
+                    || next.serving.ports != before.serving.ports;
+                frees && stays(state, other, copy, &next)
+            }
+        }
+    })
+}

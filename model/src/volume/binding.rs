@@ -1,0 +1,138 @@
+//! Finds the host to which a job's volumes bind it.
+//!
+//! The current copy of a volume binds its job until an operator gives the host up, or until the host is lost and the
+//! job's policy asks for another one. Jobs that share a named volume are bound together.
+
+use super::{StoredVolume, VolumeId, VolumeKey};
+use crate::{
+    JobKey, Name, Obstacle, OnDisconnect, PlantedBug, Resources, Slot, State, Workload,
+    deployment::workload::{copies, expected_workload},
+    job::feasible::{able, belongs},
+    state::index::{in_contact, is_replaceable},
+};
+use std::{collections::BTreeSet, sync::Arc};
+
+/// The current copies of a job's volumes.
+fn current_copies<'a>(
+    state: &'a State,
+    key: &JobKey,
+    workload: &Workload,
+) -> Vec<(&'a VolumeKey, &'a StoredVolume)> {
+    if state.volumes.is_empty() || matches!(key.slot, Slot::Host(_)) {
+        return Vec::new();
+    }
+    let current = |id| state.current_copy(VolumeKey::of(key, id, &Name::first()));
+    state.volumes_of_job(key, workload).into_iter().filter_map(current).collect()
+}
+
+/// Whether data on `host` keeps the job there.
+fn binds(state: &State, key: &JobKey, workload: &Workload, host: &Name) -> bool {
+    let Some(row) = state.host(&key.tenant, host) else { return false };
+    let is_given_up = match workload.on_disconnect {
+        OnDisconnect::KeepRunning => row.declared_lost,
+        OnDisconnect::Stop => !in_contact(row),
+        OnDisconnect::Replace => is_replaceable(Some(row)),
+    };
+    !is_given_up && !*row.draining && belongs(state, key, host).is_ok()
+}
+
+/// The names of a workload's named volumes.
+fn names(workload: &Workload) -> impl Iterator<Item = &Name> {
+    workload.process.volumes.iter().filter_map(|volume| volume.name.as_ref())
+}
+
+/// The other jobs that have to run on the same host, because named volumes link them to this one.
+pub fn sharing_jobs(
+    state: &State,
+    key: &JobKey,
+    workload: &Workload,
+) -> Vec<(JobKey, Arc<Workload>)> {
+    let mut shared: BTreeSet<&Name> = names(workload).collect();
+    if shared.is_empty() || matches!(key.slot, Slot::Host(_)) {
+        return Vec::new();
+    }
+    let Some(row) = state.deployment(&key.tenant, &key.deployment) else { return Vec::new() };
+    let all = state.workloads_of(&key.tenant, &key.deployment, workload.spec_revision);
+    let mut others: Vec<_> = all.map(|((.., application), other)| (application, other)).collect();
+    let mut jobs = Vec::new();
+    while let Some(position) =
+        others.iter().position(|(_, other)| names(other).any(|name| shared.contains(name)))
+    {
+        let (application, other) = others.swap_remove(position);
+        shared.extend(names(other));
+        let number = copies(state, (&key.tenant, row), (&key.cluster, application), other);
+        for slot in (0..number as u32).map(Slot::Partition) {
+            let job = JobKey { application: application.clone(), slot, ..key.clone() };
+            if let Some(expected) = expected_workload(state, &job).filter(|_| job != *key) {
+                jobs.push((job, expected));
+            }
+        }
+    }
+    jobs
+}
+
+/// The hosts to which volumes bind the job. With more than one, no host can take it.
+pub fn bound_hosts(state: &State, key: &JobKey, workload: &Workload) -> BTreeSet<Name> {
+    if PlantedBug::LeaveVolumeBehind.is_planted() {
+        return BTreeSet::new();
+    }
+    let mut found = current_copies(state, key, workload);
+    for (other, its_workload) in sharing_jobs(state, key, workload) {
+        found.extend(current_copies(state, &other, &its_workload));
+    }
+    let hosts = found.into_iter().map(|(copy, _)| &copy.host);
+    hosts.filter(|host| binds(state, key, workload, host)).cloned().collect()
+}
+
+/// The hosts with a copy of one of the job's volumes, the one that was used last first.
+pub fn hosts_with_copies(state: &State, key: &JobKey, workload: &Workload) -> Vec<Name> {
+    if state.volumes.is_empty() || PlantedBug::LeaveVolumeBehind.is_planted() {
+        return Vec::new();
+    }
+    let of = |id| state.copies_of(VolumeKey::of(key, id, &Name::first()));
+    let mut all: Vec<_> = state.volumes_of_job(key, workload).into_iter().flat_map(of).collect();
+    all.sort_by_key(|(_, copy)| std::cmp::Reverse(copy.used));
+    all.into_iter().map(|(copy, _)| copy.host.clone()).collect()
+}
+
+/// Whether the job's volumes let it run on `host`.
+pub(crate) fn allows(
+    state: &State,
+    key: &JobKey,
+    workload: &Workload,
+    host: &Name,
+) -> Result<(), Obstacle> {
+    if bound_hosts(state, key, workload).iter().any(|bound| bound != host) {
+        return Err(Obstacle::DataElsewhere);
+    }
+    let is_deleted = |id: VolumeId| {
+        state.volumes.get(&VolumeKey::of(key, id, host)).is_some_and(|copy| copy.deleting)
+    };
+    match !state.volumes.is_empty()
+        && state.volumes_of_job(key, workload).into_iter().any(is_deleted)
+    {
+        true => Err(Obstacle::VolumeDeleting),
+        false => Ok(()),
+    }
+}
+
+/// The resources of the jobs that will follow this one to `host`. The first job of a group chooses for all.
+pub(crate) fn followers(
+    state: &State,
+    key: &JobKey,
+    workload: &Workload,
+    host: &Name,
+) -> Result<Resources, Obstacle> {
+    let (mut sum, others) = (Resources::default(), sharing_jobs(state, key, workload));
+    if others.is_empty() || !bound_hosts(state, key, workload).is_empty() {
+        return Ok(sum);
+    }
+    for (other, its_workload) in others {
+        able(state, &other, &its_workload, host)?;
+        let job = state.jobs.get(&other);
+        if !job.is_some_and(|job| job.placements.iter().any(|copy| copy.host == *host)) {
+            sum = sum.plus(its_workload.limits);
+        }
+    }
+    Ok(sum)
+}

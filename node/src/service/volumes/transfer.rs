@@ -1,0 +1,155 @@
+//! Exports and imports volumes. The archive passes through the control nodes, which store nothing of it.
+
+use super::{Volumes, end_of_input, named_copy};
+use crate::{
+    access::Granted,
+    rpc::grpc_status,
+    service::{name_in, rejected},
+};
+use api::{
+    BoxStream,
+    convert::volume::key_of_resource,
+    reason::{VOLUME_FAILED, bad_field},
+    v1::{self, volume_task::Action},
+};
+use consensus::Ledger;
+use futures::{StreamExt, TryStreamExt, future, stream};
+use model::{
+    Class, Command, DriverKind, JobKey, Name, Rejection, State, VolumeCommand, VolumeId, VolumeKey,
+    rejection::Code,
+};
+use std::time::Duration;
+use tokio::time::Instant;
+use tonic::{Status, Streaming};
+
+type Chunks = BoxStream<'static, Result<v1::VolumeChunk, Status>>;
+
+impl<L: Ledger> Volumes<L> {
+    pub(super) async fn export(
+        &self,
+        call: Granted<v1::DownloadVolumeRequest>,
+    ) -> Result<Chunks, Status> {
+        let (context, asked) = (&self.0.context, &call.request);
+        context.linearize(call.deadline).await?;
+        let key = context.ledger.read(|state| named_copy(state, &asked.resource, &asked.host));
+        let key = key.map_err(rejected)?;
+        tracing::info!(caller = ?call.caller, tenant = %key.tenant, volume = %key, host = %key.host, "exporting a volume");
+        let task = v1::VolumeTask {
+            action: Action::Export.into(),
+            volumes: vec![key.to_string()],
+            ..Default::default()
+        };
+        let output = self.task((&key.tenant, &key.host), task, end_of_input()).await?;
+        Ok(context.while_granted(&call, until_done(output)))
+    }
+
+    pub(super) async fn import(
+        &self,
+        call: Granted<v1::UploadVolumeRequest>,
+        further: Streaming<v1::UploadVolumeRequest>,
+    ) -> Result<v1::Outcome, Status> {
+        let (context, asked) = (&self.0.context, &call.request);
+        let host = Some(asked.host.as_str()).filter(|host| !host.is_empty());
+        let host = host.map(|host| name_in("host", host)).transpose()?;
+        context.linearize(call.deadline).await?;
+        let (key, driver) =
+            context.ledger.read(|state| target(state, &asked.resource, host)).map_err(rejected)?;
+        let command = Command::Volume(Box::new(VolumeCommand::Imported(key.clone())));
+        context.dry_run(call.caller.clone(), &command).result.map_err(rejected)?;
+
+        let action = if asked.replace { Action::Replace } else { Action::Import };
+        let task = v1::VolumeTask {
+            action: action.into(),
+            volumes: vec![key.to_string()],
+            driver: driver.into(),
+        };
+        let parts = stream::once(future::ready(Ok(asked.clone()))).chain(further);
+        let parts = parts.map_ok(|part| v1::ExecInput { data: part.data, ..Default::default() });
+        let output = self
+            .task((&key.tenant, &key.host), task, Box::pin(parts.chain(end_of_input())))
+            .await?;
+        context
+            .while_granted(&call, until_done(output))
+            .try_for_each(|_| future::ready(Ok(())))
+            .await?;
+
+        let deadline =
+            Instant::now() + Duration::from_millis(context.config.server.call_timeout_ms);
+        let outcome = context.propose(call.caller.clone(), None, command, deadline).await?;
+        api::convert::outcome::outcome(&outcome)
+            .map_err(|rejection| grpc_status::of_decision(&rejection))
+    }
+}
+
+/// The data of a task. It ends with an error unless the agent said that the task succeeded.
+fn until_done(output: BoxStream<'static, Result<v1::ExecOutput, Status>>) -> Chunks {
+    Box::pin(stream::try_unfold(output, async |mut output: BoxStream<'static, _>| {
+        match output.try_next().await? {
+            Some(v1::ExecOutput { exit_code: Some(0), .. }) => Ok(None),
+            Some(v1::ExecOutput { exit_code: None, data, .. }) => {
+                Ok(Some((v1::VolumeChunk { data }, output)))
+            }
+            Some(_) | None => {
+                let (message, remedy) =
+                    ("the agent ended the transfer before it was complete", "repeat it");
+                Err(rejected(grpc_status::rejection(
+                    Class::FailedPrecondition,
+                    VOLUME_FAILED,
+                    message,
+                    remedy,
+                )))
+            }
+        }
+    }))
+}
+
+/// The copy that an import fills, and the driver of its job.
+fn target(
+    state: &State,
+    resource: &str,
+    host: Option<Name>,
+) -> Result<(VolumeKey, v1::DriverKind), Rejection> {
+    let volume = key_of_resource(resource)?;
+    let driver = driver_of(state, &volume);
+    if driver.is_none() && state.copies_of(volume.clone()).next().is_none() {
+        let rejection = Code::UnknownVolume
+            .reject(format!("there is no volume {volume}, and no deployment declares it"));
+        let remedy =
+            "correct the name, or first apply the deployment with `stopped: true`".to_owned();
+        return Err(Rejection { remedy, ..rejection.at("resource") });
+    }
+    let host = host.or_else(|| state.current_copy(volume.clone()).map(|(key, _)| key.host.clone()));
+    let host = host.ok_or_else(|| {
+        bad_field("host", format!("no host has volume {volume} yet"), "name one with --host")
+    })?;
+    let key = VolumeKey { host, ..volume };
+    if let Some(job) = state.users_of_volume(&key).next() {
+        let rejection =
+            Code::InUse.reject(format!("volume {key} on host {} is in use by job {job}", key.host));
+        let remedy = format!("stop the deployment with `muster stop {} --wait`", key.deployment);
+        return Err(Rejection { remedy, ..rejection.at("resource") });
+    }
+    let driver = match driver {
+        None => v1::DriverKind::Unspecified,
+        Some(DriverKind::Container) => v1::DriverKind::Container,
+        Some(_) => v1::DriverKind::Exec,
+    };
+    Ok((key, driver))
+}
+
+/// The driver of an application that declares the volume.
+fn driver_of(state: &State, volume: &VolumeKey) -> Option<DriverKind> {
+    let VolumeKey { tenant, deployment, cluster, id, .. } = volume;
+    let row = state.deployment(tenant, deployment)?;
+    state.cluster(tenant, cluster)?;
+    let mut workloads = state.workloads_of(tenant, deployment, row.workload_revision);
+    workloads.find_map(|((.., application), workload)| {
+        let slot = match id {
+            VolumeId::OfJob { slot, .. } => slot.clone(),
+            VolumeId::Named(_) => model::Slot::Partition(0),
+        };
+        let (tenant, deployment, cluster) = (tenant.clone(), deployment.clone(), cluster.clone());
+        let job = JobKey { tenant, deployment, cluster, application: application.clone(), slot };
+        state.volumes_of_job(&job, workload).contains(id).then_some(workload.driver)
+    })
+}

@@ -1,0 +1,128 @@
+//! No volume is emptied or left behind without a command that says so.
+//!
+//! The check keeps its own record of where each job last had its data, and does not use the functions by which the
+//! model binds jobs to hosts.
+
+use super::Found;
+use model::{
+    Applied, Command, Contact, HostState, JobKey, Key, Name, OnDisconnect, Placement, Row, State,
+    VolumeCommand, VolumeId, VolumeKey,
+};
+use std::collections::BTreeMap;
+
+/// The host with the newest data of each volume. The keys have the tenant in place of a host.
+pub(super) type DataHosts = BTreeMap<VolumeKey, Name>;
+
+fn anywhere(key: &VolumeKey) -> VolumeKey {
+    VolumeKey { host: key.tenant.clone(), ..key.clone() }
+}
+
+/// Checks an entry.
+pub(super) fn kept(
+    data: &mut DataHosts,
+    state: &State,
+    command: &Command,
+    applied: &Applied,
+) -> Found {
+    if let (Command::Volume(command), Ok(_)) = (command, &applied.outcome.result)
+        && let VolumeCommand::Imported(key) = &**command
+        && applied.changes.iter().any(|change| change.key == Key::Volume(key.clone()))
+    {
+        data.insert(anywhere(key), key.host.clone());
+    }
+    for change in applied.changes.iter() {
+        let Key::Volume(key) = &change.key else { continue };
+        let is_deleting =
+            |row: &Option<Row>| matches!(row, Some(Row::Volume(copy)) if copy.deleting);
+        let is_gone = change.after.is_none();
+        if is_gone && !is_deleting(&change.before) && state.host(&key.tenant, &key.host).is_some() {
+            return Err(format!("volume {key} on {} is gone, and nobody deleted it", key.host));
+        }
+        if is_deleting(&change.after)
+            && !is_deleting(&change.before)
+            && !deletes(command, state, key)
+        {
+            return Err(format!("volume {key} on {} is deleted by {command:?}", key.host));
+        }
+        if (is_gone || is_deleting(&change.after)) && data.get(&anywhere(key)) == Some(&key.host) {
+            data.remove(&anywhere(key));
+        }
+    }
+    for change in applied.changes.iter() {
+        let (Key::Job(job), Some(Row::Job(row))) = (&change.key, &change.after) else { continue };
+        let Some(copy) = row.placements.iter().rfind(|copy| copy.scheduled.active) else {
+            continue;
+        };
+        let before = match &change.before {
+            Some(Row::Job(before)) => {
+                before.placements.iter().find(|it| it.assignment == copy.assignment)
+            }
+            _ => None,
+        };
+        if before.is_none_or(|before| before.scheduled.workload != copy.scheduled.workload) {
+            stays_with_data(data, state, job, copy)?;
+        }
+    }
+    Ok(())
+}
+
+/// Whether a command asks for the deletion of a volume, or continues such a request.
+fn deletes(command: &Command, state: &State, key: &VolumeKey) -> bool {
+    let Command::Volume(command) = command else {
+        return state.tenants.get(&key.tenant).is_none_or(|tenant| tenant.meta.deletion.is_some());
+    };
+    match &**command {
+        VolumeCommand::Delete(named) => named == key,
+        VolumeCommand::DeleteWithDeployment { tenant, deployment, .. } => {
+            (tenant, deployment) == (&key.tenant, &key.deployment)
+        }
+        VolumeCommand::Imported(_) | VolumeCommand::Report { .. } => false,
+    }
+}
+
+/// Checks a new order against the hosts that have the job's data.
+fn stays_with_data(data: &mut DataHosts, state: &State, job: &JobKey, copy: &Placement) -> Found {
+    let workload = &copy.scheduled.workload;
+    for volume in workload.process.volumes.iter().filter(|volume| volume.host_path.is_empty()) {
+        let id = volume
+            .name
+            .0
+            .clone()
+            .map_or_else(|| VolumeId::of_job(job, &volume.path), VolumeId::Named);
+        let key = VolumeKey::of(job, id, &copy.host);
+        let row = state
+            .volumes
+            .get(&key)
+            .ok_or_else(|| format!("{job} uses {key}, which is not listed"))?;
+        let Some(old) =
+            data.insert(anywhere(&key), copy.host.clone()).filter(|old| *old != copy.host)
+        else {
+            continue;
+        };
+        if !is_given_up(state, job, &old, workload.on_disconnect) {
+            return Err(format!("{job} goes to {}, and leaves its data on {old}", copy.host));
+        }
+        if row.left_on.as_ref() != Some(&old) {
+            return Err(format!(
+                "{job} left its data on {old}, and its volume says {:?}",
+                row.left_on
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Whether an operator, or the job's policy, lets a job leave a host.
+fn is_given_up(state: &State, job: &JobKey, host: &Name, policy: OnDisconnect) -> bool {
+    let Some(row) = state.host(&job.tenant, host) else { return true };
+    let is_member = state
+        .cluster(&job.tenant, &job.cluster)
+        .is_some_and(|cluster| cluster.spec.members.contains(host));
+    let is_lost = !matches!(row.contact, Contact::Connected { .. });
+    !is_member
+        || *row.draining
+        || row.declared_lost
+        || row.meta.deletion.is_some()
+        || row.state == HostState::Untrusted
+        || is_lost && policy != OnDisconnect::KeepRunning
+}
