@@ -197,11 +197,17 @@ mod tests {
     }
 
     #[test]
-    fn five_requests_are_streams() {
+    fn six_requests_are_streams() {
         let streams = |(_, requirement): &&(&str, Requirement)| requirement.streams;
         let streams: Vec<&str> = TABLE.iter().filter(streams).map(|(path, _)| *path).collect();
-        let wanted =
-            ["Agents/Exec", "Agents/Session", "Exec/Run", "PeerRelay/Exec", "Raft/Snapshot"];
+        let wanted = [
+            "Agents/Exec",
+            "Agents/Session",
+            "Exec/Run",
+            "PeerRelay/Exec",
+            "Raft/Snapshot",
+            "Volumes/Upload",
+        ];
         assert_eq!(streams, wanted.map(|method| format!("/muster.v1.{method}")));
     }
 

@@ -29,6 +29,7 @@ pub const ALL: &[(&str, &str)] = &[
     ("PORT_TAKEN", "another program on the host is using a port of the job"),
     ("NO_SECRET", "a secret that the job names is not set"),
     ("UNSCHEDULABLE", "no host of the cluster can take the job now"),
+    ("UPDATE_HELD", "the job keeps its version, because the new one has no place"),
     ("PROGRESS_DEADLINE", "the job did not reach its desired state within ten minutes"),
 ];
 

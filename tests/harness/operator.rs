@@ -52,7 +52,40 @@ impl Operator {
     /// # Panics
     /// The operator's certificate cannot be read.
     pub fn open_for(cluster: &Cluster, nodes: usize) -> Self {
-        let bundle = CertificateBundle::load(&cluster.nodes[0].folder.join("admin")).unwrap();
+        Self::with_identity(cluster, nodes, &cluster.nodes[0].folder.join("admin"))
+    }
+
+    /// Opens a session in place of a stopped agent, as a machine of another architecture. Returns whether it opened.
+    ///
+    /// # Panics
+    /// The agent's certificate cannot be read.
+    pub async fn connect_as_agent(cluster: &Cluster, agent: usize, arch: &str) -> bool {
+        let own = Self::with_identity(cluster, 1, &cluster.agents[agent].folder.join("identity"));
+        let facts = Some(v1::Facts { arch: arch.to_owned(), ..Default::default() });
+        let profile = Some(v1::HostProfile {
+            facts,
+            capacity: Some(Default::default()),
+            ..Default::default()
+        });
+        let hello = v1::agent_message::Message::Hello(v1::Hello {
+            profile,
+            protocol: 1,
+            ..Default::default()
+        });
+        let messages =
+            tonic::codegen::tokio_stream::once(v1::AgentMessage { message: Some(hello) });
+        let Ok(answers) =
+            v1::agents_client::AgentsClient::new(own.nodes[0].clone()).session(messages).await
+        else {
+            return false;
+        };
+        let first =
+            answers.into_inner().message().await.ok().flatten().and_then(|first| first.message);
+        matches!(first, Some(v1::control_message::Message::Welcome(welcome)) if welcome.session > 0)
+    }
+
+    fn with_identity(cluster: &Cluster, nodes: usize, folder: &std::path::Path) -> Self {
+        let bundle = CertificateBundle::load(folder).unwrap();
         let tls = identity::client_config(bundle.trust(), Some(&bundle), Arc::new(now_ms)).unwrap();
         let dial = |index: usize| {
             let tls = tls.clone();

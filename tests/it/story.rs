@@ -5,6 +5,7 @@ mod changes;
 mod charts;
 mod containers;
 mod database;
+mod docker;
 mod release;
 mod secrets;
 mod upgrade;

@@ -14,6 +14,7 @@ mod outages;
 mod overload;
 mod planted_bugs;
 mod power_cut;
+mod pulls;
 mod recovery;
 mod rejections;
 mod rejoin;

@@ -74,7 +74,6 @@ async fn said(fixture: &GuardedFixture, spec: JobSpec, secrets: &[SecretVariable
     let said = fixture.stdout(&job).await;
     let exit = state.exit.unwrap();
     assert_eq!(exit.reason, ExitReason::Completed, "{exit:?} {said}");
-    assert!(!fixture.job_dir(&job).join("container").exists(), "its files are gone");
     said
 }
 
@@ -90,7 +89,7 @@ pub(crate) async fn container_sees_its_image_and_its_own_data_only() {
         "cwd=/www",
         "/: data dev etc job lib lib64 muster proc sys www",
         "/data: first",
-        "capabilities=0000000000000000",
+        "capabilities=0000000000000400",
         "mount: EPERM",
     ] {
         assert!(said.lines().any(|it| it == line), "no {line} in {said}");

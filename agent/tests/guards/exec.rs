@@ -315,11 +315,12 @@ pub(crate) async fn job_gets_its_secrets_and_no_file_has_them() {
     assert!(found.lines().all(|path| Path::new(path) == log), "{found}");
 }
 
-pub(crate) async fn remove_data_deletes_only_the_given_folder() {
+pub(crate) async fn remove_data_deletes_only_the_folder_of_a_stateless_job() {
     let (fixture, job) = (GuardedFixture::open(DriverKind::Exec).await, name("gone"));
     let mut spec = fixture.exec(&["run"]);
     let data = fixture.path("data");
     spec.data_dir = data.join("acme/shop/north/web/0");
+    spec.stateless = true;
     let other = data.join("acme/shop/north/web/1");
     std::fs::create_dir_all(&other).unwrap();
     fixture.up(&job, spec.clone()).await;
@@ -339,20 +340,20 @@ pub(crate) async fn remove_data_deletes_only_the_given_folder() {
     must(fixture.driver.remove_data(&spec.data_dir).await, "delete the data");
     must(fixture.driver.remove_data(&spec.data_dir).await, "delete the data again");
     assert!(!spec.data_dir.exists() && other.is_dir() && outside.join("file").is_file());
-    must(fixture.driver.remove_data(&other).await, "delete the last of it");
-    assert!(!data.join("acme").exists() && data.is_dir(), "no empty folders are left");
+    must(fixture.driver.remove_data(&other).await, "delete a folder that may be a volume");
+    assert!(other.is_dir(), "only control deletes a volume");
 }
 
-pub(crate) async fn data_without_an_owner_goes_to_the_first_job() {
+pub(crate) async fn data_goes_to_the_next_deployment_of_its_name() {
     let (fixture, job) = (GuardedFixture::open(DriverKind::Exec).await, name("kept"));
     let data = fixture.path("data/acme/shop/north/web");
     std::fs::create_dir_all(data.join("0")).unwrap();
     std::fs::write(data.join("0/file"), "kept").unwrap();
     let mut spec = fixture.exec(&["run"]);
-    for (owner, file) in [("0@41-0", true), ("0@77-0", false), ("0@41-0", true)] {
+    for owner in ["0@41-0", "0@77-0", "0@41-0"] {
         spec.data_dir = data.join(owner);
         fixture.up(&job, spec.clone()).await;
-        assert_eq!(spec.data_dir.join("file").is_file(), file, "{owner}");
+        assert!(spec.data_dir.join("file").is_file(), "{owner}");
         assert!(!data.join("0").exists());
         must(fixture.driver.stop(&job, 200).await, "stop");
     }

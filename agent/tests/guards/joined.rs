@@ -21,7 +21,7 @@ pub(crate) async fn command_runs_in_a_container_as_its_program_does() {
         "HOME=/www",
         "cwd=/www",
         "/: data dev etc job lib lib64 muster proc sys www",
-        "capabilities=0000000000000000",
+        "capabilities=0000000000000400",
         "mount: EPERM",
     ] {
         assert!(said.lines().any(|it| it == line), "no {line} in {said}");

@@ -257,3 +257,111 @@ fn overrides_that_are_left_out_change_nothing() {
     assert_eq!(third["strategy"]["waves"], first["strategy"]["waves"]);
     assert_eq!(shop.deploy(&image, json!({ "unset": ["memroy"] })).unwrap_err().field, "unset");
 }
+
+/// A package of the image `a`, whose application has these further fields.
+fn package_text(version: &str, more: &str) -> String {
+    format!(
+        "{{apiVersion: muster/v1, kind: Package, metadata: {{name: shop}}, spec: {{version: '{version}', applications: \
+         [{{name: web, version: '1', driver: container, numPartitions: 1, image: '{}', {more}}}]}}}}",
+        digest('a')
+    )
+}
+
+impl Shop {
+    /// Applies one manifest with the defaults of images. Returns its draft and its warnings.
+    fn apply_filled(&mut self, text: &str) -> (v1::Document, Vec<v1::Warning>) {
+        let files = [v1::ManifestFile { name: String::new(), text: text.to_owned() }];
+        let document = crate::documents(&files).unwrap().remove(0);
+        let mut draft = document.draft(&SCHEMA, "acme").unwrap();
+        let warnings = document.fill_defaults(&self.0, &Default::default(), &mut draft);
+        self.decide(&convert::draft::command(draft.clone()).unwrap());
+        (draft, warnings)
+    }
+
+    fn stored(&self, version: &str) -> v1::Application {
+        stored(&self.0, &Name::new("acme").unwrap(), "shop", version)
+            .unwrap()
+            .applications
+            .remove(0)
+    }
+}
+
+#[test]
+fn stored_package_keeps_earlier_defaults_and_a_new_version_gets_those_of_docker() {
+    let mut shop = Shop::new();
+    let probe = json!({ "exec": { "command": ["true"] }, "period_seconds": 30 });
+    shop.image(
+        'a',
+        "web",
+        &json!({ "ports": { "tcp-80": 80 }, "readiness_probe": probe, "stop_grace_ms": 10_000 }),
+    );
+    let files = "files: {/etc/site: '${cluster.name}'}";
+    shop.apply(&package_text("1", files));
+    let earlier = shop.stored("1");
+    // Other content would be rejected.
+    assert_eq!(shop.apply_filled(&package_text("1", files)).1, []);
+
+    let (_, warnings) = shop.apply_filled(&package_text("2", files));
+    for word in [
+        "process 1",
+        "no CPU limit",
+        "no memory limit",
+        "EXPOSE",
+        "HEALTHCHECK",
+        "10s",
+        "/etc/site",
+    ] {
+        assert!(warnings[0].message.contains(word), "{word} in {warnings:?}");
+    }
+    let new = shop.stored("2");
+    assert!(
+        new.process.unwrap().without_init && new.readiness_probe.is_some() && new.ports.len() == 1
+    );
+    assert_eq!(new.limits, Some(v1::Resources::default()));
+    for version in ["2", "3"] {
+        assert_eq!(
+            shop.apply_filled(&package_text(version, files)).1,
+            [],
+            "nothing differs from version 2"
+        );
+    }
+
+    let kept = "init: true, limits: {cpu: 100m, memory: 64MiB}, ports: {}, readinessProbe: null, stopGrace: 5s, \
+                files: {/etc/site: {text: '${cluster.name}', template: false}}";
+    shop.apply_filled(&package_text("4", kept));
+    assert_eq!(shop.stored("4"), earlier);
+}
+
+#[test]
+fn settings_of_a_container_survive_an_export() {
+    let mut shop = Shop::new();
+    shop.image('a', "web", &json!({}));
+    let all = "capAdd: [NET_ADMIN], groups: [dialout], privileged: true, tmpfs: [/run, {path: /tmp, size: 1MiB}], \
+               shmSize: 1GiB, readOnlyRoot: true, volumes: [{name: data, path: /data}], \
+               files: {/start: {text: x, executable: true}}, env: {KEY: {secret: {name: tls, key: key, path: /key}}}";
+    for (version, more) in [("1", all), ("2", "init: true")] {
+        let (draft, _) = shop.apply_filled(&package_text(version, more));
+        let mut exported = crate::change::canonical(&SCHEMA, &draft);
+        exported["spec"]["version"] = "9".repeat(version.parse().unwrap()).into();
+        shop.apply_filled(&exported.to_string());
+        assert_eq!(
+            shop.stored(exported["spec"]["version"].as_str().unwrap()),
+            shop.stored(version)
+        );
+    }
+}
+
+#[test]
+fn override_of_one_limit_of_a_container_keeps_the_other() {
+    let mut shop = Shop::new();
+    shop.image('a', "web", &json!({}));
+    shop.apply_filled(&package_text("1", ""));
+    shop.apply_filled(
+        "{apiVersion: muster/v1, kind: Deployment, metadata: {name: shop}, spec: {package: shop, version: '1', \
+         targets: {clusters: [north]}, overrides: {web: {limits: {memory: 1GiB}}}}}",
+    );
+    assert_eq!(
+        shop.spec().overrides["web"].limits,
+        Some(v1::Resources { cpu_millis: 0, memory_bytes: 1 << 30 })
+    );
+}

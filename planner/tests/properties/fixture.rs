@@ -104,13 +104,15 @@ pub fn event() -> impl Generate<Value = TestEvent> {
 
 pub struct TestState {
     pub state: State,
-    time: u64,
+    pub time: u64,
+    pub feature_level: u32,
 }
 
 impl TestState {
     /// Two clusters with three different hosts each, and three packages with three versions each.
     pub fn new() -> Self {
-        let mut test = Self { state: State::default(), time: 1_000_000 };
+        let mut test =
+            Self { state: State::default(), time: 1_000_000, feature_level: FEATURE_LEVEL_MAX };
         test.must(Command::ApplyTenant { draft: draft("acme"), display_name: "Acme".to_owned() });
         for host in 0..HOSTS {
             let (cluster, zone) = if host < 3 { ("north", "z1") } else { ("south", "z2") };
@@ -134,12 +136,12 @@ impl TestState {
         self.time += 1;
         // Up to feature level 3, machines may connect hosts without having joined.
         let feature_level =
-            if matches!(command, Command::ConnectHost { .. }) { 3 } else { FEATURE_LEVEL_MAX };
+            if matches!(command, Command::ConnectHost { .. }) { 3 } else { self.feature_level };
         let stamp =
             Stamp { time: self.now(), feature_level, caller: Caller::System, request_id: None };
         self.state.globals.feature_level = feature_level;
         let applied = self.state.apply(&stamp, &command);
-        self.state.globals.feature_level = FEATURE_LEVEL_MAX;
+        self.state.globals.feature_level = self.feature_level;
         applied
     }
 

@@ -161,7 +161,11 @@ proptest! {
                 }
                 let plan = sync_jobs(&test.state, &tenant());
                 carry_out(&mut test, &plan)?;
-                prop_assert!(sync_jobs(&test.state, &tenant()).is_empty());
+                // One update may have made room for another.
+                for command in sync_jobs(&test.state, &tenant()).commands {
+                    let model::Command::SyncJobs { keys } = command else { unreachable!("only SyncJobs") };
+                    prop_assert!(keys.iter().all(|key| model::is_update(&test.state, key)), "{keys:?}");
+                }
                 come_to_rest(&mut test)?;
             }
             within_capacity(&test.state)?;

@@ -128,7 +128,8 @@ fn unplaced_job_gets_its_reason_once() {
 #[test]
 fn reasons_are_computed_after_all_jobs_are_placed() {
     use TestEvent::{Connect, Deploy, Lose, Plan};
-    let mut test = TestState::new();
+    // At this level an update stops copies that then have no host.
+    let mut test = TestState { feature_level: model::LEVEL_VOLUMES - 1, ..TestState::new() };
     for event in [
         Deploy { deployment: 1, version: 1 },
         Deploy { deployment: 2, version: 1 },

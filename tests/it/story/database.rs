@@ -150,8 +150,15 @@ impl Story {
         self.has_rows("another image");
 
         self.set_secret("settings", "shared_buffers = plenty");
-        let has_failed = || self.job()["phase"] == "ROLLED_BACK";
-        until("the update of the secret has failed", 120, has_failed);
+        let waited = run(&self.cluster, &["rollout", "status", "shop", "--wait=100s"]);
+        assert_eq!(
+            waited.code,
+            4,
+            "{}{}{}",
+            waited.stdout,
+            waited.stderr,
+            self.run(&["describe", "deployment", "shop"])
+        );
         assert_eq!(until_some("the database answers", 60, || query("show shared_buffers")), "16MB");
         self.has_rows("a bad secret fails, and the database starts with the previous value");
 
