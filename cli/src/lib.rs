@@ -90,7 +90,9 @@ pub fn take_backup(file: &Path, global: &Global) -> Result<BackupInfo, Failure> 
 }
 
 fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    // Connections have a thread of their own, so they stay alive while a slow reader blocks the output.
+    let runtime =
+        tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
     runtime.map_err(|error| {
         let message = format!("the async runtime cannot start: {error}");
         Failure::usage(message, "check the process limits of this user (`ulimit -a`)")

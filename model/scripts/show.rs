@@ -12,8 +12,7 @@ pub(crate) fn show(world: &ScriptRunner, words: &mut ScriptWords) -> Parsed<Opti
     if words.verb() != "show" {
         return Ok(None);
     }
-    let state = &world.state;
-    let mut out = String::new();
+    let (state, mut out) = (&world.state, String::new());
     match words.next()?.as_str() {
         "orders" => {
             let (tenant, host) = words.pair()?;
@@ -30,18 +29,7 @@ pub(crate) fn show(world: &ScriptRunner, words: &mut ScriptWords) -> Parsed<Opti
                 }
             }
         }
-        "secret-values" => {
-            let (tenant, host) = words.pair()?;
-            for order in state.orders(&tenant, &host) {
-                let workload = &order.scheduled.workload;
-                for secret in model::named_secrets(workload.env.values()) {
-                    let value = state
-                        .secret_value(&tenant, secret, workload.spec_revision)
-                        .ok_or("no value")?;
-                    writeln!(out, "{}: {}", order.key, String::from_utf8_lossy(&value.sealed))?;
-                }
-            }
-        }
+        "secret-values" => out = secret_values(state, words)?,
         "upcoming" => {
             let (tenant, deployment) = words.pair()?;
             let upcoming = state.upcoming(&tenant);
@@ -92,6 +80,21 @@ pub(crate) fn show(world: &ScriptRunner, words: &mut ScriptWords) -> Parsed<Opti
         }
     }
     Ok(Some(out))
+}
+
+/// The values that the jobs of a host get.
+fn secret_values(state: &model::State, words: &mut ScriptWords) -> Parsed<String> {
+    let mut out = String::new();
+    let (tenant, host) = words.pair()?;
+    for order in state.orders(&tenant, &host) {
+        let workload = &order.scheduled.workload;
+        for secret in model::named_secrets(workload.env.values()) {
+            let value =
+                state.secret_value(&tenant, secret, workload.spec_revision).ok_or("no value")?;
+            writeln!(out, "{}: {}", order.key, String::from_utf8_lossy(&value.sealed))?;
+        }
+    }
+    Ok(out)
 }
 
 /// Attempts that failed, if any.

@@ -19,6 +19,7 @@ const GIVE_REASONS: &[&str] = &[
     "agent/src/reconcile/failure.rs",
     "agent/src/reconcile/report.rs",
     "agent/src/executor.rs",
+    "model/src/job.rs",
     "model/src/state/deadlines.rs",
     "model/src/evolve/job.rs",
 ];

@@ -36,7 +36,7 @@ pub(super) enum Action {
     /// A fault.
     Fault(Fault),
     /// A change by a user, and its outcome.
-    Change(Command, Option<Outcome>),
+    Change(Box<Command>, Option<Outcome>),
 }
 
 impl PlannedAction {
@@ -95,7 +95,7 @@ impl Engine {
         let fault = match &self.planned[number].action {
             Action::Fault(fault) => fault.clone(),
             Action::Change(command, _) => {
-                let command = command.clone();
+                let command = Command::clone(command);
                 let caller = Caller::Operator(name("rehearsal"));
                 return self.propose(caller, command, ProposalOrigin::Change(number));
             }

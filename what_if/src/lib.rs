@@ -131,7 +131,9 @@ impl WhatIf {
             faults.map(|it| PlannedAction::new(it.at, Action::Fault(it.fault))).collect();
         let changes = self.changes.into_iter();
         planned.extend(
-            changes.map(|(at, command)| PlannedAction::new(at, Action::Change(command, None))),
+            changes.map(|(at, command)| {
+                PlannedAction::new(at, Action::Change(Box::new(command), None))
+            }),
         );
         planned.sort_by_key(|planned| planned.at_ms);
         let seeded = (self.seed, until_ms);

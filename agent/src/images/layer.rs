@@ -67,6 +67,10 @@ pub(crate) fn unpack_volume(archive: impl Read, to: &Path) -> io::Result<bool> {
     let mut rest = BufReader::new(plain.0).bytes();
     match rest.find(|byte| !matches!(byte, Ok(0))).transpose()? {
         Some(_) => Err(invalid("it has data after its end")),
+        // Nothing but zeros is a valid archive, too.
+        None if !volume.has_top && fs::read_dir(to)?.next().is_none() => {
+            Err(invalid("it has no entries"))
+        }
         None => Ok(volume.has_top),
     }
 }
@@ -75,6 +79,11 @@ pub(crate) fn unpack_volume(archive: impl Read, to: &Path) -> io::Result<bool> {
 fn decompressed<'a>(mut archive: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
     let mut begin = Vec::new();
     archive.by_ref().take(4).read_to_end(&mut begin)?;
+    if begin == *b"\xfd7zX"
+        || begin.starts_with(b"BZh") && begin.last().is_some_and(u8::is_ascii_digit)
+    {
+        return Err(invalid("it is compressed with xz or bzip2, and only gzip and zstd are read"));
+    }
     let is_gzip = begin.starts_with(&GZIP);
     let is_zstd = begin == ZSTD || begin.ends_with(&ZSTD_SKIPPABLE) && begin[0] >> 4 == 5;
     let packed = BufReader::with_capacity(1 << 18, io::Cursor::new(begin).chain(archive));

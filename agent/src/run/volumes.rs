@@ -55,7 +55,11 @@ impl VolumeSync {
         let mut deletions = JoinSet::new();
         if let Some(store) = store.clone() {
             deletions.spawn(async move {
-                drop(blocking(move || Ok(store.remove_remains())).await);
+                let remove = move || {
+                    store.remove_remains();
+                    Ok(())
+                };
+                drop(blocking(remove).await);
                 Finished::Deletions(Vec::new())
             });
         }

@@ -50,7 +50,7 @@ pub struct Arguments {
     #[arg(long, value_name = "NUMBER", value_parser = parse::whole)]
     partitions: Option<u32>,
     /// Environment variable of every partition; repeat for more
-    #[arg(long = "env", value_name = "K=V", value_parser = parse::pair)]
+    #[arg(short = 'e', long = "env", value_name = "K=V", value_parser = parse::pair)]
     env: Vec<(String, String)>,
     /// Environment variable with a value of a secret; repeat for more
     #[arg(long, value_name = "K=SECRET/KEY", value_parser = parse::env_secret)]
@@ -184,7 +184,7 @@ pub(super) async fn run(session: &Session, arguments: Arguments) -> Result<ExitC
         });
         call.await
     });
-    let mut response = match sent.await {
+    let mut response = match Box::pin(sent).await {
         Ok(response) => response,
         Err(failure) => return Err(with_suggestion(session, &arguments, failure).await),
     };

@@ -40,7 +40,7 @@ pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), 
         let jobs = count(with_data.len() as u64, "job");
         session.printer.say(&format!("the data of {jobs} stays on {name}:"));
         list(session, &with_data, |_| String::new());
-        session.printer.say("they start empty elsewhere; `muster volume export` and `import` move data: docs/volumes.md");
+        session.printer.say("elsewhere they start empty, or with an older copy; `muster volume export` and `import` move data");
     }
     host::cordon(session, name, host::Cordon::Drained).await?;
     if session.dry_run || arguments.wait.is_zero() {

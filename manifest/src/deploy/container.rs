@@ -64,16 +64,11 @@ pub(super) fn set(
     if give("init", settings.init.is_some()) {
         process.without_init = !settings.init();
     }
-    // In the order of a stored package, with which the result is compared.
-    let sorted = |names: &mut dyn Iterator<Item = String>| {
-        names.collect::<BTreeSet<_>>().into_iter().collect()
-    };
     if give("cap-add", !settings.cap_add.is_empty()) {
-        process.cap_add =
-            sorted(&mut settings.cap_add.iter().map(|name| model::capability_name(name)));
+        process.cap_add.clone_from(&settings.cap_add);
     }
     if give("group-add", !settings.groups.is_empty()) {
-        process.groups = sorted(&mut settings.groups.iter().cloned());
+        process.groups.clone_from(&settings.groups);
     }
     if give("tmpfs", !settings.tmpfs.is_empty()) {
         process.tmpfs.clone_from(&settings.tmpfs);

@@ -118,6 +118,10 @@ pub(super) fn with_image(
     let unset: Vec<String> = unset.cloned().collect();
     application::unset(application, &mut given, &unset, is_generated.then_some(image));
     application::set(application, &mut given, &request.settings.clone().unwrap_or_default());
+    // In the form of a stored one, with which it is compared. The log reports what is invalid.
+    if let Ok(read) = convert::package::application_from_proto(application.clone()) {
+        *application = convert::package::application_to_proto(&read);
+    }
     if current == Some(&package) && given == earlier {
         return Ok(Built { package, position, is_new: false, loses_init });
     }

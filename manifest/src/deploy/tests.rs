@@ -270,6 +270,7 @@ fn package_text(version: &str, more: &str) -> String {
 impl Shop {
     /// Applies one manifest with the defaults of images. Returns its draft and its warnings.
     fn apply_filled(&mut self, text: &str) -> (v1::Document, Vec<v1::Warning>) {
+        self.0.globals.feature_level = FEATURE_LEVEL_MAX;
         let files = [v1::ManifestFile { name: String::new(), text: text.to_owned() }];
         let document = crate::documents(&files).unwrap().remove(0);
         let mut draft = document.draft(&SCHEMA, "acme").unwrap();
@@ -364,4 +365,32 @@ fn override_of_one_limit_of_a_container_keeps_the_other() {
         shop.spec().overrides["web"].limits,
         Some(v1::Resources { cpu_millis: 0, memory_bytes: 1 << 30 })
     );
+}
+
+#[test]
+fn generated_package_gets_process_1_with_its_next_image() {
+    let mut shop = Shop::new();
+    let images = ['a', 'b', 'c'].map(|digit| shop.image(digit, "web", &json!({})));
+    let is_first =
+        |shop: &Shop| shop.applications().remove(0).process.is_some_and(|it| it.without_init);
+    shop.deploy(&images[0], json!({})).unwrap();
+    shop.0.globals.feature_level = FEATURE_LEVEL_MAX;
+    assert_eq!((shop.deploy(&images[0], json!({})), is_first(&shop)), (Ok(0), false));
+    shop.deploy(&images[1], json!({})).unwrap();
+    assert!(is_first(&shop));
+    shop.deploy(&images[1], json!({ "settings": { "init": true } })).unwrap();
+    shop.deploy(&images[2], json!({})).unwrap();
+    assert!(!is_first(&shop), "a flag lasts");
+    shop.deploy(&images[2], json!({ "unset": ["init"] })).unwrap();
+    assert!(is_first(&shop));
+}
+
+#[test]
+fn same_probe_and_privileges_change_nothing() {
+    let mut shop = Shop::new();
+    let image = shop.image('a', "web", &json!({}));
+    let probe = json!({ "http_get": { "port": "80" } });
+    let request = json!({ "settings": { "liveness_probe": probe, "cap_add": ["sys_time", "CAP_NET_ADMIN"] } });
+    shop.deploy(&image, request.clone()).unwrap();
+    assert_eq!(shop.deploy(&image, request), Ok(0));
 }

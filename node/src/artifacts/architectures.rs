@@ -6,7 +6,7 @@ use super::{Artifacts, pull::architectures};
 use consensus::Ledger;
 use model::{Caller, Digest, Name, State};
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, btree_map::Entry},
     time::Duration,
 };
 use storage::Disk;
@@ -29,9 +29,9 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
             }
             tried.retain(|_, at| at.elapsed() < RETRY_AFTER);
             for wanted in incomplete(&context.ledger.read(State::clone)) {
-                if !tried.contains_key(&wanted) {
-                    self.complete(&wanted.0, &wanted.1).await;
-                    tried.insert(wanted, Instant::now());
+                if let Entry::Vacant(untried) = tried.entry(wanted) {
+                    self.complete(&untried.key().0, &untried.key().1).await;
+                    untried.insert(Instant::now());
                 }
             }
         }

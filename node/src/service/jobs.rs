@@ -13,7 +13,7 @@ use api::{
     v1::{self, jobs_server::Jobs as Service, resource::Resource},
 };
 use consensus::Ledger;
-use model::{Contact, Job, JobKey, Key, Name, Rejection, Slot, State, VolumeKey};
+use model::{Contact, Job, JobKey, Key, LEVEL_VOLUMES, Name, Rejection, Slot, State, VolumeKey};
 use std::{
     collections::BTreeSet,
     ops::Bound::{Excluded, Included, Unbounded},
@@ -147,19 +147,25 @@ fn row(state: &State, (key, job): (&JobKey, &Job)) -> (Key, v1::Job) {
 
 /// Notes which copies of a job are on hosts out of contact, and the addresses of their ports.
 fn add_host_facts(state: &State, tenant: Option<&Name>, job: &mut v1::Job) {
+    let key = convert::job::key_from_proto("job", job.key.clone()).ok();
+    job.volumes_left_on = key.map(|key| volumes_left_on(state, &key)).unwrap_or_default();
     for placement in &mut job.placements {
         let host = Name::new(&placement.host).ok();
         let host = tenant.zip(host).and_then(|(tenant, host)| state.host(tenant, &host));
         let Some(host) = host else { continue };
         placement.host_lost = matches!(host.contact, Contact::Lost { .. });
+        // An agent knows only that the job has moved. The volumes say whether data is missing.
+        let has_volumes =
+            host.agent.feature_level.min(state.globals.feature_level) >= LEVEL_VOLUMES;
+        if let Some(current) = placement.current.as_mut().filter(|_| has_volumes) {
+            current.data_left_behind &= !job.volumes_left_on.is_empty();
+        }
         let address = host.agent.addresses.first().map(String::as_str).unwrap_or_default();
         let ports = placement.scheduled.iter().flat_map(|scheduled| &scheduled.ports);
         let endpoint = |(name, port): (&String, &u32)| (name.clone(), endpoint(address, *port));
         placement.endpoints = ports.map(endpoint).collect();
     }
     job.set_phase(convert::job::phase_of(job));
-    let key = convert::job::key_from_proto("job", job.key.clone()).ok();
-    job.volumes_left_on = key.map(|key| volumes_left_on(state, &key)).unwrap_or_default();
 }
 
 /// The hosts that have data which the job's newest copy did not get.

@@ -202,6 +202,11 @@ impl Story {
         let import = ["volume", "import", "shop/north/data", archive, "--host", "h2", "--replace"];
         assert!(run(&self.cluster, &import).stderr.contains("IN_USE"));
         self.run(&["stop", "shop", "--wait=60s"]);
+        assert!(
+            run(&self.cluster, &import[..5].iter().chain(&["h1"]).copied().collect::<Vec<_>>())
+                .stderr
+                .contains("is drained")
+        );
         self.run(&import);
         self.run(&["start", "shop", "--wait=90s"]);
         assert_eq!((self.host().as_str(), &self.job()["volumes_left_on"]), ("h2", &json!([])));

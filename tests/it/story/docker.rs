@@ -71,11 +71,7 @@ fn check_settings(cluster: &Cluster) {
     );
     assert_eq!(a("cat $TOKEN /etc/key; /data/site"), "hushhushnorth");
     assert_eq!(a("echo $TOKEN; echo shared >/data/note"), "/run/secrets/TOKEN");
-    assert_eq!(
-        b("cat /other/note; wc -c </other/site"),
-        "shared\n0",
-        "a file is mounted over the volume"
-    );
+    assert_eq!(b("cat /other/note /other/site"), "shared", "a file is mounted over the volume");
     assert_eq!(
         b("grep -c ' / overlay ro' /proc/mounts; df -k /dev/shm /tmp | awk 'NR>1 {print $2}'"),
         "1\n8192\n1024"

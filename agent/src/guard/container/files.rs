@@ -92,7 +92,7 @@ fn parent_of(path: &Path) -> &Path {
 }
 
 fn open(options: &mut fs::OpenOptions, path: &Path) -> io::Result<File> {
-    options.mode(0).custom_flags(nix::libc::O_NOFOLLOW | nix::libc::O_NONBLOCK).open(path)
+    options.mode(0o0).custom_flags(nix::libc::O_NOFOLLOW | nix::libc::O_NONBLOCK).open(path)
 }
 
 fn is_mount_point(found: &fs::Metadata) -> bool {

@@ -8,16 +8,16 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(super) struct SettingsFlags {
     /// Port instead of those that the image exposes, such as 8080, http=8080 or http=auto; repeat for more
-    #[arg(long = "port", value_name = "[NAME=]PORT")]
+    #[arg(short = 'p', long = "port", value_name = "[NAME=]PORT")]
     ports: Vec<String>,
     /// Volume, with or without a name, or folder of the host, for a container; repeat for more
-    #[arg(long = "volume", value_name = "[NAME:|HOST_PATH:]PATH[:ro]")]
+    #[arg(short = 'v', long = "volume", value_name = "[NAME:|HOST_PATH:]PATH[:ro]")]
     volumes: Vec<String>,
     /// Device of the host for a container, such as /dev/ttyUSB0; repeat for more
     #[arg(long = "device", value_name = "PATH")]
     devices: Vec<String>,
     /// Program to run in a container instead of the image's
-    #[arg(long, value_name = "PROGRAM")]
+    #[arg(long, visible_alias = "entrypoint", value_name = "PROGRAM")]
     command: Option<String>,
     /// User in a container, as USER or USER:GROUP
     #[arg(long)]
@@ -90,7 +90,8 @@ fn port(text: &str) -> Result<(String, u32), Failure> {
         number => number.parse::<u16>().ok().filter(|number| *number > 0).map(u32::from),
     };
     number.map(|number| (name, number)).ok_or_else(|| {
-        let remedy = "write a number from 1 to 65535, NAME=NUMBER or NAME=auto";
+        let remedy = "write a number from 1 to 65535, NAME=NUMBER or NAME=auto; containers use the host's network, \
+                      so ports are not mapped";
         Failure::usage(format!("--port {text} is not a valid port"), remedy).at("port")
     })
 }
@@ -111,6 +112,7 @@ fn volume(text: &str) -> Result<v1::Volume, Failure> {
             return Err(Failure::usage(message, remedy).at("volume"));
         }
     };
+    let path = if path.len() > 1 { path.trim_end_matches('/') } else { path };
     let is_name = !host_path.contains('/') && !host_path.starts_with(['.', '~']);
     let (name, host_path) = if is_name { (host_path, "") } else { ("", host_path) };
     Ok(v1::Volume {

@@ -4,19 +4,20 @@ use super::{Volumes, end_of_input, named_copy};
 use crate::{
     access::Granted,
     rpc::grpc_status,
-    service::{name_in, rejected},
+    service::{name_in, rejected, unknown},
 };
 use api::{
     BoxStream,
     convert::volume::key_of_resource,
     reason::{VOLUME_FAILED, bad_field},
+    status::ClientError,
     v1::{self, volume_task::Action},
 };
 use consensus::Ledger;
 use futures::{StreamExt, TryStreamExt, future, stream};
 use model::{
-    Class, Command, DriverKind, JobKey, Name, Rejection, State, VolumeCommand, VolumeId, VolumeKey,
-    rejection::Code,
+    Class, Command, DriverKind, JobKey, Key, Name, Rejection, State, VolumeCommand, VolumeId,
+    VolumeKey, rejection::Code,
 };
 use std::time::Duration;
 use tokio::time::Instant;
@@ -84,14 +85,21 @@ impl<L: Ledger> Volumes<L> {
 /// The data of a task. It ends with an error unless the agent said that the task succeeded.
 fn until_done(output: BoxStream<'static, Result<v1::ExecOutput, Status>>) -> Chunks {
     Box::pin(stream::try_unfold(output, async |mut output: BoxStream<'static, _>| {
-        match output.try_next().await? {
+        let next = match output.try_next().await {
+            // Without a reason it is an error of the connection.
+            Err(status) if ClientError::from(status.clone()).reason.is_empty() => None,
+            next => next?,
+        };
+        match next {
             Some(v1::ExecOutput { exit_code: Some(0), .. }) => Ok(None),
             Some(v1::ExecOutput { exit_code: None, data, .. }) => {
                 Ok(Some((v1::VolumeChunk { data }, output)))
             }
             Some(_) | None => {
-                let (message, remedy) =
-                    ("the agent ended the transfer before it was complete", "repeat it");
+                let (message, remedy) = (
+                    "the connection to the agent ended before the transfer",
+                    "repeat it once the host is in contact",
+                );
                 Err(rejected(grpc_status::rejection(
                     Class::FailedPrecondition,
                     VOLUME_FAILED,
@@ -123,6 +131,7 @@ fn target(
         bad_field("host", format!("no host has volume {volume} yet"), "name one with --host")
     })?;
     let key = VolumeKey { host, ..volume };
+    check_host(state, &key)?;
     if let Some(job) = state.users_of_volume(&key).next() {
         let rejection =
             Code::InUse.reject(format!("volume {key} on host {} is in use by job {job}", key.host));
@@ -135,6 +144,26 @@ fn target(
         Some(_) => v1::DriverKind::Exec,
     };
     Ok((key, driver))
+}
+
+/// Rejects a host on which the volume's job would not run.
+fn check_host(state: &State, key: &VolumeKey) -> Result<(), Rejection> {
+    let VolumeKey { tenant, cluster, host, .. } = key;
+    let row = state
+        .host(tenant, host)
+        .ok_or_else(|| unknown(&Key::Host(tenant.clone(), host.clone())).at("host"))?;
+    let (why, remedy) = if state.cluster_of(tenant, host) != Some(cluster) {
+        (
+            format!("is not a member of cluster {cluster}"),
+            format!("`muster cluster add-host {cluster} {host}`"),
+        )
+    } else if *row.draining {
+        ("is drained".to_owned(), format!("`muster uncordon {host}`"))
+    } else {
+        return Ok(());
+    };
+    let message = format!("host {host} {why}, so no job would use the imported data");
+    Err(bad_field("host", message, format!("name another one with --host, or first run {remedy}")))
 }
 
 /// The driver of an application that declares the volume.
