@@ -8,7 +8,7 @@
 pub(crate) mod binding;
 
 use crate::{
-    DriverKind, JobKey, Name, Placement, Revision, Slot, State, Timestamp, Workload,
+    DriverKind, Job, JobKey, Name, Placement, Revision, Slot, State, Timestamp, Workload,
     deployment::workload::has_stopped,
 };
 use serde::{Deserialize, Serialize};
@@ -149,6 +149,13 @@ impl VolumeKey {
         let (tenant, id) = (tenant.clone(), Name::first());
         let (cluster, host) = (Name::first(), Name::first());
         Self { tenant, deployment, cluster, id: VolumeId::Named(id), host }
+    }
+}
+
+impl Job {
+    /// The host that has its newest copy, or had its last one.
+    pub(crate) fn last_host(&self) -> Option<&Name> {
+        self.placements.last().map(|copy| &copy.host).or(self.data_on.as_ref())
     }
 }
 

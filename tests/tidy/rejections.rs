@@ -19,7 +19,6 @@ const GIVE_REASONS: &[&str] = &[
     "agent/src/reconcile/failure.rs",
     "agent/src/reconcile/report.rs",
     "agent/src/executor.rs",
-    "model/src/job.rs",
     "model/src/state/deadlines.rs",
     "model/src/evolve/job.rs",
 ];
@@ -43,6 +42,7 @@ fn every_reason_of_a_job_is_documented_and_no_other() {
             }
         }
     }
+    given.insert(model::HeldUpdate::REASON.to_owned());
     assert!(given.len() >= 15, "the walk must find the reasons: {given:?}");
     for code in &given {
         assert!(known.contains(&code.as_str()), "docs/job-reasons.md lacks {code}");

@@ -200,9 +200,17 @@ impl JobFolders {
         let before = self.info();
         let is_volume = |info: &FolderInfo| super::inventory::is_data_volume(&spec.data_dir, info);
         let container = spec.driver == DriverKind::Container;
+        // The whole folder becomes the data folder of a program, with the volumes of the container before it.
+        let was_container =
+            before.clone().unwrap_or_else(|| FolderInfo::guessed(&spec.data_dir)).container;
+        let has_volumes =
+            fs::read_dir(spec.data_dir.join(UNNAMED)).is_ok_and(|mut all| all.next().is_some());
+        let inherits_volumes = was_container && !container && has_volumes;
         self.write_info(&FolderInfo {
             container,
-            stateless: spec.stateless && !before.as_ref().is_some_and(is_volume),
+            stateless: spec.stateless
+                && !inherits_volumes
+                && !before.as_ref().is_some_and(is_volume),
             files: spec.process.files.keys().filter(|_| !container).cloned().collect(),
         })?;
         Ok(before.unwrap_or_default().files)

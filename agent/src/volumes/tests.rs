@@ -109,6 +109,7 @@ fn failed_import_leaves_the_volume_as_it_was() {
             "{end} bytes"
         );
     }
+    assert!(import(true, &[0; 10_240]).is_err(), "nothing but an end marker");
     assert!(import(true, "no archive\n".repeat(500).as_bytes()).is_err());
     assert_eq!(host.export(DB), before);
     import(true, &zstd::encode_all(&archive[..], 1).unwrap()).unwrap();

@@ -382,3 +382,18 @@ pub(crate) async fn guards_are_small() {
     assert!(guard < 3 << 10 && init < 3 << 10, "guard {guard} KiB, init {init} KiB");
     must(fixture.driver.stop(&job, Duration::from_secs(5).as_millis() as u64).await, "stop");
 }
+
+pub(crate) async fn stateless_program_leaves_the_volumes_of_a_container_before_it() {
+    let (fixture, job) = (GuardedFixture::open(DriverKind::Exec).await, name("after"));
+    let mut spec = fixture.exec(&["run"]);
+    (spec.data_dir, spec.stateless) = (fixture.path("data/acme/shop/north/web/0@41-0"), true);
+    let rows = spec.data_dir.join("volumes/data/rows");
+    std::fs::create_dir_all(rows.parent().unwrap()).unwrap();
+    std::fs::create_dir(spec.data_dir.join("data")).unwrap();
+    std::fs::write(&rows, "kept").unwrap();
+    fixture.up(&job, spec.clone()).await;
+    must(fixture.driver.stop(&job, 200).await, "stop");
+    must(fixture.driver.remove(&job).await, "remove");
+    must(fixture.driver.remove_data(&spec.data_dir).await, "clean up");
+    assert!(rows.is_file());
+}

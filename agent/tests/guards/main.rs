@@ -55,6 +55,7 @@ const TESTS: &[Test] = &tests![
     exec::job_gets_its_environment,
     exec::job_gets_its_secrets_and_no_file_has_them,
     exec::remove_data_deletes_only_the_folder_of_a_stateless_job,
+    exec::stateless_program_leaves_the_volumes_of_a_container_before_it,
     exec::data_goes_to_the_next_deployment_of_its_name,
     exec::first_failed_module_ends_the_job,
     exec::guards_are_small,

@@ -114,6 +114,10 @@ async fn documents(session: &Session, file: &Path, force: bool) -> Result<(), Fa
     let resources = targets
         .filter_map(|target| Some((ResourceKind::of_manifest(target.kind)?, target.resource)));
     let resources: Vec<Resource> = resources.collect();
+    let mut volumes = Vec::new();
+    for (kind, resource) in &resources {
+        volumes.push(data::before(session, *kind, resource).await?);
+    }
     let deadline = Instant::now() + session.client.timeout;
     let mut outcomes = Vec::new();
     let deleted = in_order(
@@ -135,6 +139,11 @@ async fn documents(session: &Session, file: &Path, force: bool) -> Result<(), Fa
         },
     );
     let deleted = deleted.await;
+    if deleted.is_ok() && resources.iter().all(|(kind, _)| *kind != ResourceKind::Tenant) {
+        for ((kind, resource), volumes) in resources.iter().zip(&volumes) {
+            data::after(session, *kind, resource, volumes);
+        }
+    }
     if !outcomes.is_empty() {
         session.printer.document(&json!({ "outcomes": outcomes }))?;
     }

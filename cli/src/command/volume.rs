@@ -50,7 +50,7 @@ pub enum Verb {
         muster volume delete shop/north/data --host edge-1 --yes"
     )]
     Delete {
-        /// Name of the volume, or a beginning that only it has
+        /// Name of the volume, or DEPLOYMENT[/CLUSTER] if that has only one
         name: String,
         /// Host of the copy, if several have one
         #[arg(long)]
@@ -140,7 +140,11 @@ fn plain_name(name: &str) -> &str {
 
 /// The resource name for `name` with the known copies. Control rejects an unknown one.
 async fn find(session: &Session, name: &str, sizes: bool) -> Result<(String, Vec<Value>), Failure> {
-    let rows = named(session, ListFilter::default(), name, sizes).await?;
+    let mut rows = named(session, ListFilter::default(), name, sizes).await?;
+    // A name of three parts is never completed: `shop/north/db` may be a volume that has no copy yet.
+    if plain_name(name).split('/').count() >= 3 {
+        rows.retain(|row| row["name"] == plain_name(name));
+    }
     let mut names: Vec<String> = rows.iter().map(|row| word(&row["name"])).collect();
     names.dedup();
     let whole = match &names[..] {
@@ -229,7 +233,8 @@ pub(super) async fn delete(
     host: Option<String>,
 ) -> Result<(), Failure> {
     let (resource, mut rows) = find(session, name, true).await?;
-    rows.retain(|row| host.as_ref().is_none_or(|host| row["host"] == *host));
+    let others: Vec<Value> =
+        rows.extract_if(.., |row| host.as_ref().is_some_and(|host| row["host"] != *host)).collect();
     let send = async |validate_only| {
         let (resource, host) = (resource.clone(), host.clone().unwrap_or_default());
         let request =
@@ -242,6 +247,11 @@ pub(super) async fn delete(
     };
     // A rejection comes before the question.
     let mut outcome = send(true).await?;
+    if rows.iter().any(|row| row["state"] == "unused") {
+        let older: Vec<Value> =
+            others.into_iter().filter(|row| row["state"] == "left_behind").collect();
+        say_list(session, "its job then returns to the newest of these older copies", &older);
+    }
     confirm_loss(session, &rows)?;
     if !session.dry_run {
         outcome = send(false).await?;

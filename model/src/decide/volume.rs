@@ -150,13 +150,31 @@ impl Decision<'_> {
             if room == 0 || self.state.volumes.contains(key) || !has_valid_path(key) {
                 continue;
             }
-            let is_used = self.state.users_of_volume(key).next().is_some();
+            let is_used =
+                self.state.users_of_volume(key).next().is_some() || self.was_used_last(key);
             let used = if is_used { self.context.revision } else { Revision(0) };
             let deleting = self.is_deleted_with_owner(key);
             self.store_volume(key.clone(), |copy| (copy.used, copy.deleting) = (used, deleting));
             (room, changed) = (room - 1, true);
         }
         done(format!("tenants/{tenant}/hosts/{host}"), changed)
+    }
+
+    /// Whether the job of a found copy is stopped on its host, or ran there last, and no copy is known as used.
+    fn was_used_last(&self, key: &VolumeKey) -> bool {
+        let VolumeKey {
+            tenant,
+            deployment,
+            cluster,
+            id: VolumeId::OfJob { application, slot, .. },
+            ..
+        } = key.clone()
+        else {
+            return false;
+        };
+        let job = self.state.jobs.get(&JobKey { tenant, deployment, cluster, application, slot });
+        job.and_then(|job| job.last_host()) == Some(&key.host)
+            && self.state.copies_of(key.clone()).all(|(_, copy)| copy.used == Revision(0))
     }
 
     /// Whether a deletion that is under way includes a volume that was found after its request.

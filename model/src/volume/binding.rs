@@ -5,7 +5,8 @@
 
 use super::{StoredVolume, VolumeId, VolumeKey};
 use crate::{
-    JobKey, Name, Obstacle, OnDisconnect, PlantedBug, Resources, Slot, State, Workload,
+    Job, JobKey, Name, Obstacle, OnDisconnect, PlantedBug, Resources, Revision, Slot, State,
+    Workload,
     deployment::workload::{copies, expected_workload},
     job::feasible::{able, belongs},
     state::index::{in_contact, is_replaceable},
@@ -22,7 +23,15 @@ fn current_copies<'a>(
         return Vec::new();
     }
     let current = |id| state.current_copy(VolumeKey::of(key, id, &Name::first()));
-    state.volumes_of_job(key, workload).into_iter().filter_map(current).collect()
+    let copies = state.volumes_of_job(key, workload).into_iter().filter_map(current);
+    copies.filter(|copy| !is_outdated(state, key, *copy)).collect()
+}
+
+/// Whether an agent found this copy after the job had moved on. The job's newer data may have no row, because the
+/// agent there is of an earlier release.
+fn is_outdated(state: &State, job: &JobKey, (key, copy): (&VolumeKey, &StoredVolume)) -> bool {
+    copy.used == Revision(0)
+        && state.jobs.get(job).and_then(Job::last_host).is_some_and(|host| *host != key.host)
 }
 
 /// Whether data on `host` keeps the job there.
@@ -91,6 +100,7 @@ pub fn hosts_with_copies(state: &State, key: &JobKey, workload: &Workload) -> Ve
     }
     let of = |id| state.copies_of(VolumeKey::of(key, id, &Name::first()));
     let mut all: Vec<_> = state.volumes_of_job(key, workload).into_iter().flat_map(of).collect();
+    all.retain(|copy| !is_outdated(state, key, *copy));
     all.sort_by_key(|(_, copy)| std::cmp::Reverse(copy.used));
     all.into_iter().map(|(copy, _)| copy.host.clone()).collect()
 }

@@ -252,7 +252,7 @@ fn curl_and_the_cli_get_equal_results() {
         "{plan}"
     );
     let plan = twins.cli("deploy web:1.1 --name shop --memory 900GiB --dry-run").ok();
-    assert!(plan.contains("but does not fit its host: not enough memory"), "{plan}");
+    assert!(plan.contains("but is held: the update fits neither on host h1"), "{plan}");
     assert_eq!(twins.resources("acme"), before);
     assert_eq!(
         twins.cli("get images -o name").ok().lines().count(),

@@ -1,5 +1,5 @@
-//! Running jobs when their deployment changes. An update keeps the job's data, and a new deployment with the
-//! same name starts without data. A failed job is retried on request.
+//! Running jobs when their deployment changes. An update keeps the job's data, and so does a new deployment
+//! with the same name. A failed job is retried on request.
 
 use crate::acme;
 use serde_json::{Value, json};
@@ -8,7 +8,7 @@ use std::{
     fs,
     path::{Path, PathBuf},
 };
-use tests::{Cluster, until, until_some};
+use tests::{Cluster, until};
 
 /// The current counts in the data directories of the example's partitions.
 fn counts(cluster: &Cluster) -> BTreeMap<PathBuf, u64> {
@@ -29,7 +29,7 @@ fn counts(cluster: &Cluster) -> BTreeMap<PathBuf, u64> {
 }
 
 #[test]
-fn job_data_survives_an_update_and_not_a_new_deployment() {
+fn job_data_survives_an_update_and_a_new_deployment() {
     let cluster = acme(1, 1);
     let image = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/ticker-wasm/image");
     let words = ["-t", "acme", "deploy", image.to_str().unwrap(), "--name", "count"];
@@ -52,13 +52,9 @@ fn job_data_survives_an_update_and_not_a_new_deployment() {
     until("it is gone", 30, || cluster.guard_pids(0).is_empty());
     let old = counts(&cluster);
     cluster.cli(&[&words[..], &flags[..]].concat()).ok();
-    let all = until_some("the new ones count", 30, || {
-        let all = counts(&cluster);
-        (all.len() == 4).then_some(all)
-    });
-    for (path, count) in &old {
-        assert_eq!(all[path], *count, "the data of the deployment before is left alone");
-    }
+    let new = counts(&cluster);
+    let goes_on = |(new, old): (&u64, &u64)| new > old;
+    assert!(new.len() == 2 && new.values().zip(old.values()).all(goes_on), "{old:?} {new:?}");
 }
 
 /// An image whose program fails until a file exists.

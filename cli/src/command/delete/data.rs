@@ -27,8 +27,14 @@ pub(super) async fn before(
         ResourceKind::Host => ListFilter { host: name, ..all },
         _ => return Ok(Vec::new()),
     };
-    // The deletion itself reports what is wrong, and control nodes of earlier releases have no such list.
-    let mut rows = volume::list(session, &filter, false).await.unwrap_or_default();
+    let mut rows = match volume::list(session, &filter, false).await {
+        // No volume may go unmentioned because one call was lost.
+        Err(failure) if kind == ResourceKind::Tenant && failure.reason == "UNREACHABLE" => {
+            return Err(failure);
+        }
+        // The deletion itself reports what else is wrong, and control nodes of earlier releases have no such list.
+        rows => rows.unwrap_or_default(),
+    };
     rows.retain(|row| row["state"] != "deleting");
     if kind == ResourceKind::Tenant && !rows.is_empty() {
         let what = format!("this deletes {} for good", count(rows.len() as u64, "volume"));

@@ -1,10 +1,11 @@
 //! `muster volume export` and `import`: the files of a volume as a tar archive.
 
-use super::find;
+use super::{find, list, say_list};
 use crate::{
     command::Session,
     failure::{Failure, exit},
     render::{bytes, word},
+    resource_kind::ListFilter,
     retry::Effect,
 };
 use api::v1::{self, volumes_client::VolumesClient};
@@ -28,7 +29,7 @@ const PART_BYTES: usize = 128 << 10;
     Stop a database first: files that change during an export may not fit together.\n\
     FILE gets its name only when the archive is complete, and only its owner may read it.")]
 pub struct ExportArguments {
-    /// Name of the volume, or a beginning that only it has
+    /// Name of the volume, or DEPLOYMENT[/CLUSTER] if that has only one
     name: String,
     /// File to write [default: standard output]
     file: Option<PathBuf>,
@@ -46,7 +47,7 @@ pub struct ExportArguments {
     No job may use the volume. Its job then runs on the host of the imported copy.\n\
     An incomplete archive changes nothing.")]
 pub struct ImportArguments {
-    /// Name of the volume, or a beginning that only it has
+    /// Name of the volume, or DEPLOYMENT[/CLUSTER] if that has only one
     name: String,
     /// Tar archive, plain or compressed with gzip or zstd [default: standard input]
     file: Option<PathBuf>,
@@ -188,12 +189,38 @@ pub(super) async fn import(session: &Session, arguments: &ImportArguments) -> Re
         VolumesClient::new(session.client.server().1).upload(ReceiverStream::new(to_send)).await;
     bar.finish_and_clear();
     match (answer, read_error.try_recv()) {
-        (Ok(outcome), _) => session.print_changed(outcome.get_ref(), "imported"),
+        (Ok(outcome), _) => {
+            session.print_changed(outcome.get_ref(), "imported")?;
+            if let Some(host) = &arguments.host {
+                warn_of_others(session, &outcome.get_ref().resource, host).await;
+            }
+            Ok(())
+        }
         (Err(_), Ok(error)) => {
             Err(file_failure(path.unwrap_or(Path::new("standard input")), &error))
         }
         (Err(status), Err(_)) => Err(Failure::from_status(&status)),
     }
+}
+
+/// Lists the volumes that may keep the job of an imported one from starting on its host.
+async fn warn_of_others(session: &Session, resource: &str, host: &str) {
+    let parts: Vec<&str> = resource.split('/').skip(3).collect();
+    let [deployment, cluster] = [0, 1].map(|at| parts.get(at).map(|part| (*part).to_owned()));
+    let filter = ListFilter { deployment, cluster, ..ListFilter::default() };
+    // The import has succeeded in any case.
+    let mut rows = list(session, &filter, false).await.unwrap_or_default();
+    rows.retain(|row| {
+        let name = word(&row["name"]);
+        let own: Vec<&str> = name.split('/').collect();
+        let may_share_a_job = own.len() == 3 || parts.len() == 3 || own.get(..4) == parts.get(..4);
+        may_share_a_job && row["state"] == "unused" && row["host"] != host
+    });
+    say_list(
+        session,
+        "warning: a job needs all its volumes on one host, and these are on others",
+        &rows,
+    );
 }
 
 /// Sends an archive from a thread of its own, and returns the place of its error.
