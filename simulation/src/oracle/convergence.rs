@@ -142,6 +142,10 @@ fn hosts(world: &ModelSimulation, state: &State) -> Found {
         if trusted && agent.memory.unsent().next().is_some() {
             return Err(format!("host {number} has something to report"));
         }
+        let mut deleting = state.volumes_on(tenant, name).filter(|(_, copy)| copy.deleting);
+        if trusted && deleting.any(|(key, _)| state.users_of_volume(key).next().is_none()) {
+            return Err(format!("host {number} has a volume to delete"));
+        }
         if !agent.busy.is_empty() {
             return Err(format!("host {number} is busy with {:?}", agent.busy));
         }
