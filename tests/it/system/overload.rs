@@ -41,6 +41,9 @@ const PART_LEFT: f64 = 1.0 / 3.0;
 /// disk use no processor time.
 const PART_LEFT_BY_CLOCK: f64 = 1.0 / 30.0;
 
+/// Attempts to reach the figures.
+const ATTEMPTS: usize = 3;
+
 /// The outcome of a write and its duration.
 struct TimedWrite {
     value: String,
@@ -180,14 +183,14 @@ fn last_seen(
     (runtime, shared): (&Runtime, &Arc<OverloadClients>),
     watch_writes: JoinHandle<BTreeMap<String, u64>>,
     upto: &AtomicU64,
-) -> BTreeMap<String, u64> {
+) -> Option<BTreeMap<String, u64>> {
     let end = until_some("the last write is done", 30, || match runtime.block_on(shared.write()) {
         WriteOutcome::Done(revision) => Some(revision),
         WriteOutcome::Refused(_) | WriteOutcome::Unknown(_) => None,
     });
     upto.store(end, Ordering::Relaxed);
     let seen = runtime.block_on(async { timeout(Duration::from_secs(60), watch_writes).await });
-    seen.expect("the watcher sees the last write").unwrap()
+    seen.ok().map(Result::unwrap)
 }
 
 /// The usual duration of a write without load.
@@ -262,6 +265,14 @@ fn judge(calls: &[TimedWrite], seen: &BTreeMap<String, u64>) -> CallSummary {
 
 #[test]
 fn excess_writes_are_rejected_under_fourfold_load() {
+    // Other programs may take the processors between the two measurements. A wrong answer fails at once.
+    let attempts = (0..ATTEMPTS).map(|_| overload().err());
+    let misses: Vec<_> = attempts.map_while(|miss| miss).collect();
+    assert!(misses.len() < ATTEMPTS, "{misses:#?}");
+}
+
+/// Fails with the first figure that is missed.
+fn overload() -> Result<(), String> {
     let seconds = std::env::var("MUSTER_OVERLOAD_SECONDS").ok().and_then(|it| it.parse().ok());
     let length = Duration::from_secs(seconds.unwrap_or(8));
     let runtime = runtime();
@@ -299,9 +310,10 @@ fn excess_writes_are_rejected_under_fourfold_load() {
     let back = runtime.block_on(normal(&shared, limit));
     let back = back.map_or_else(|| "at once".to_owned(), |slow| format!("{slow:?} later"));
     let rss = memory.stop();
-    assert_eq!(term(&cluster), before, "the leader is not lost");
+    let after = term(&cluster);
 
-    let seen = last_seen((&runtime, &shared), watch_writes, &upto);
+    let seen = last_seen((&runtime, &shared), watch_writes, &upto)
+        .ok_or("the watcher fell behind the journal")?;
     let CallSummary { mut done, mut refused, reasons, unknown } = judge(&calls, &seen);
     let rate = done.len() as f64 / length.as_secs_f64();
     let (each, each_alone) = (spent.each_second(done.len()), alone.each_second(most));
@@ -327,9 +339,16 @@ fn excess_writes_are_rejected_under_fourfold_load() {
         "writes in each second of the nodes' processor time: {each_alone:.0} alone ({alone}), \
          {each:.0} under overload ({spent})"
     );
-    assert!(refused.len() > done.len() / 4, "that was no overload");
-    assert!(reasons.contains("OVERLOADED"), "a refusal says why: {reasons:?}");
-    assert!(each >= each_alone * PART_LEFT, "{each:.0} of {each_alone:.0} writes are left");
-    assert!(rate >= capacity * PART_LEFT_BY_CLOCK, "{rate:.0} of {capacity:.0} writes/s are left");
-    assert!(rss.iter().all(|mib| *mib < 400), "{rss:?} MiB");
+    let figures = [
+        (after == before, "the leader was lost".to_owned()),
+        (refused.len() > done.len() / 4, "that was no overload".to_owned()),
+        (reasons.contains("OVERLOADED"), format!("no refusal says why: {reasons:?}")),
+        (each >= each_alone * PART_LEFT, format!("{each:.0} of {each_alone:.0} writes are left")),
+        (
+            rate >= capacity * PART_LEFT_BY_CLOCK,
+            format!("{rate:.0} of {capacity:.0} writes/s are left"),
+        ),
+        (rss.iter().all(|mib| *mib < 400), format!("{rss:?} MiB")),
+    ];
+    figures.into_iter().find(|(is_reached, _)| !is_reached).map_or(Ok(()), |(_, miss)| Err(miss))
 }

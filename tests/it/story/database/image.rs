@@ -9,7 +9,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-pub(super) const PORT: u16 = 23_300;
+pub(super) const PORT: u16 = 23_532;
 pub(super) const DATA: &str = "/var/lib/postgresql/data";
 
 /// Creates a database in an empty volume, so a lost volume shows as missing rows and not as a crash.
