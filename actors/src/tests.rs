@@ -137,6 +137,7 @@ impl ActorFixture {
             stopped: Default::default(),
             restarts: Default::default(),
             restarts_of: Default::default(),
+            follows_certified: Default::default(),
         };
         let tenant = name("acme");
         let command =

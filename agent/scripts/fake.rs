@@ -128,7 +128,9 @@ impl ScriptedHost {
                 self.end(&key, ExitReason::Stopped);
                 self.start(&key, assignment, &workload, failure);
             }
-            Step::Stop { .. } | Step::Kill { .. } => self.end(&key, ExitReason::Stopped),
+            Step::Stop { .. } | Step::EndRelease { .. } | Step::Kill { .. } => {
+                self.end(&key, ExitReason::Stopped)
+            }
             Step::Forget { .. } => {
                 assert!(!self.found[&key].is_up(), "{key} is forgotten while it runs");
                 self.found.remove(&key);
@@ -181,6 +183,7 @@ impl ScriptedHost {
                 exit: None,
                 unready: None,
                 drift: None,
+                release: None,
             },
         );
     }
@@ -307,6 +310,7 @@ pub fn order(spec: OrderSpec) -> Order {
         key: key(spec.partition),
         assignment: Assignment(spec.assignment),
         scheduled: Scheduled {
+            ending: Default::default(),
             active: spec.active,
             revision: Revision(spec.revision),
             workload: Arc::new(Workload {

@@ -233,6 +233,7 @@ fn describe_step(step: &Step) -> String {
             data_of(*deployment)
         ),
         Step::Stop { key, grace_ms } => format!("stop {} grace={grace_ms}", slot(key)),
+        Step::EndRelease { key, ending } => format!("end release of {} {ending:?}", slot(key)),
         Step::Kill { key } => format!("kill {}", slot(key)),
         Step::Forget { key } => format!("forget {}", slot(key)),
     }

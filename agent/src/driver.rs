@@ -27,7 +27,9 @@ pub mod wasm;
 
 pub use crate::guard::secrets::SecretVariable;
 pub use crate::guard::spec::{DriverKind, JobId, JobSpec};
-pub use crate::guard::state::{Containment, ExitReason, GuardPhase, Isolation, JobExit, JobState};
+pub use crate::guard::state::{
+    Containment, ExitReason, GuardPhase, Isolation, JobExit, JobState, ReleaseState,
+};
 
 /// A driver's error, classified by how the caller should react.
 #[derive(Debug, thiserror::Error)]
@@ -262,6 +264,18 @@ pub trait Driver: Send + Sync + 'static {
         job: &'a JobId,
         grace_ms: u64,
     ) -> BoxFuture<'a, Result<JobState, DriverError>>;
+
+    /// Ends the Helm release of a job, whether the job runs or not. `probe` says whether it has ended.
+    fn end_release<'a>(
+        &'a self,
+        job: &'a JobId,
+        _ending: model::ChartEnding,
+    ) -> BoxFuture<'a, Result<(), DriverError>> {
+        Box::pin(async move { self.stop(job, 0).await.map(drop) })
+    }
+
+    /// Learns values of secrets that must not appear in its messages and logs.
+    fn hide(&self, _values: &mut dyn Iterator<Item = &[u8]>) {}
 
     /// Runs a command in a running job, with a terminal of this size if one is given. Errors: `Guard` if the job does not
     /// run; `NoDriver` permanent if this driver runs no commands.

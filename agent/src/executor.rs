@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{Assignment, Digest, DriverKind, JobKey, Name, Revision, Workload};
+use model::{Assignment, ChartEnding, Digest, DriverKind, JobKey, Name, Revision, Workload};
 use storage::{Disk, Failpoint, with_causes};
 use tokio::sync::Semaphore;
 
@@ -107,6 +107,7 @@ impl<D: Disk> Executor<D> {
         config: WorkConfig,
     ) -> Self {
         let permits = |max: usize| Semaphore::new(max.clamp(1, Semaphore::MAX_PERMITS));
+        driver.hide(&mut secrets.values().iter().map(|value| &value.expose()[..]));
         Self {
             driver,
             images,
@@ -122,6 +123,12 @@ impl<D: Disk> Executor<D> {
             probes: permits(config.probes_max),
             config,
         }
+    }
+
+    /// Takes values that control sent.
+    pub(crate) async fn receive_secrets(&self, sent: api::v1::HostSecrets) {
+        self.secrets.receive(sent).await;
+        self.driver.hide(&mut self.secrets.values().iter().map(|value| &value.expose()[..]));
     }
 
     /// Carries out one step to its end or failure.
@@ -151,6 +158,7 @@ impl<D: Disk> Executor<D> {
                 }
             }
             Step::Stop { grace_ms, .. } => self.stop(&key, *grace_ms).await,
+            Step::EndRelease { ending, .. } => self.end_release(&key, *ending).await,
             Step::Kill { .. } => self.stop(&key, 0).await,
             Step::Forget { .. } => self.forget(&key).await,
         };
@@ -250,6 +258,12 @@ impl<D: Disk> Executor<D> {
         }
     }
 
+    async fn end_release(&self, key: &JobKey, ending: ChartEnding) -> Result<(), Failure> {
+        let _turn = self.stops.acquire().await;
+        let ended = self.driver.end_release(&id_of(key)?, ending).await;
+        ended.map_err(|error| failure_of_driver(FailureStage::Start, &error))
+    }
+
     async fn forget(&self, key: &JobKey) -> Result<(), Failure> {
         let _turn = self.kills.acquire().await;
         let removed = self.driver.remove(&id_of(key)?).await;
@@ -331,5 +345,6 @@ pub(crate) fn observed_job(placed: (Assignment, Revision), state: &JobState) -> 
         exit: state.exit.clone(),
         unready: state.unready.clone(),
         drift: state.drift.clone(),
+        release: state.release.clone(),
     }
 }

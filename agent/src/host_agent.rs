@@ -69,9 +69,10 @@ async fn run(
     let _lock = disk.lock(&config.data.join("lock")).await?;
     let tcp = ProxiedTcp::from_env();
     tokio::pin!(until);
-    let kubernetes = config.kubernetes.as_ref();
-    let kubernetes = kubernetes.map(|it| Kubernetes::new(&config.data, &it.kubeconfig));
-    let kubernetes = kubernetes.transpose()?;
+    let kubernetes = match &config.kubernetes {
+        Some(cluster) => Some(Kubernetes::open(&config.data, &cluster.kubeconfig).await?),
+        None => None,
+    };
     let kept = kubernetes.as_ref().and_then(|cluster| Kept::of(&config, cluster));
     if let Some(kept) = &kept {
         kept.restore().await?;

@@ -61,6 +61,18 @@ pub trait HostImages: Send + Sync + 'static {
     /// The modules of a present image in their start order, with paths, arguments and environment.
     fn modules(&self, image: Digest) -> BoxFuture<'_, Result<Vec<ModuleSpec>, ImageError>>;
 
+    /// Stored values of a chart. They are downloaded unless they are here.
+    fn values<'a>(
+        &'a self,
+        _tenant: &'a Name,
+        digest: Digest,
+    ) -> BoxFuture<'a, Result<String, ImageError>> {
+        futures::future::ready(Err(ImageError::permanent(format!(
+            "{digest} cannot be fetched here"
+        ))))
+        .boxed()
+    }
+
     /// Removes unused images, except the newest of each application, and unfinished downloads of
     /// unused images. Returns the remaining images. Do not fetch images meanwhile.
     fn retain(

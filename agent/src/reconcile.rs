@@ -25,11 +25,11 @@ mod report;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use model::{Assignment, Digest, JobKey, Revision, Uid, Workload};
+use model::{Assignment, ChartEnding, Digest, JobKey, Revision, Uid, Workload};
 use serde::{Deserialize, Serialize};
 
 use crate::agent_state::{AgentState, Record};
-use crate::guard::state::{GuardPhase, JobExit};
+use crate::guard::state::{GuardPhase, JobExit, ReleaseState};
 
 pub(crate) use failure::reason;
 pub use failure::{Failure, FailureStage, failed};
@@ -94,6 +94,8 @@ pub struct ObservedJob {
     pub unready: Option<String>,
     /// How its objects on a Kubernetes cluster differ from its chart.
     pub drift: Option<String>,
+    /// Its Helm release; `None` if it is no chart.
+    pub release: Option<ReleaseState>,
 }
 
 impl ObservedJob {
@@ -172,6 +174,13 @@ pub enum Step {
         /// Grace period in ms.
         grace_ms: u64,
     },
+    /// End the Helm release of a job.
+    EndRelease {
+        /// The job.
+        key: JobKey,
+        /// The way to end it.
+        ending: ChartEnding,
+    },
     /// Kill a job at once, because the lease has expired.
     Kill {
         /// The job.
@@ -192,6 +201,7 @@ impl Step {
             | Self::Start { key, .. }
             | Self::Replace { key, .. }
             | Self::Stop { key, .. }
+            | Self::EndRelease { key, .. }
             | Self::Kill { key }
             | Self::Forget { key } => key,
         }
@@ -202,7 +212,10 @@ impl Step {
         match self {
             Self::FetchImage { image, .. } => Busy::Fetching(*image),
             Self::Start { .. } | Self::Replace { .. } => Busy::Starting,
-            Self::Stop { .. } | Self::Kill { .. } | Self::Forget { .. } => Busy::Stopping,
+            Self::Stop { .. }
+            | Self::EndRelease { .. }
+            | Self::Kill { .. }
+            | Self::Forget { .. } => Busy::Stopping,
         }
     }
 }

@@ -13,6 +13,7 @@ pub const ALL: &[(&str, &str)] = &[
     ("UNHEALTHY", "a health probe failed, so the program was terminated and is restarted"),
     ("UNREADY", "it runs, but its health probes do not succeed"),
     ("DRIFT", "it is running, but its Kubernetes objects were modified externally"),
+    ("CHART_NOT_ENDED", "its Helm release could not be uninstalled or scaled to zero"),
     ("LEASE_EXPIRED", "the host's lease ended, so a `stop` job was terminated"),
     ("STOPPED", "it was told to stop"),
     ("DRIVER", "the program could not be started"),

@@ -36,7 +36,7 @@ fn read(text: &str) -> Option<RequestId> {
         return None;
     }
     let at = Timestamp(crate::resource::number(at)?);
-    Some(RequestId { at, unique: u128::from_str_radix(unique, 16).ok()? })
+    Some(RequestId::new(at, u128::from_str_radix(unique, 16).ok()?))
 }
 
 #[cfg(test)]
@@ -48,7 +48,7 @@ mod tests {
     proptest! {
         #[test]
         fn a_request_id_survives_its_text(at: u64, unique: u128) {
-            let id = RequestId { at: Timestamp(at), unique };
+            let id = RequestId::new(Timestamp(at), unique);
             prop_assert_eq!(parse(&format(&id)), Ok(Some(id)));
         }
 

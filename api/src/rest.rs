@@ -183,11 +183,17 @@ impl Call {
     }
 }
 
+/// The detail of an error about a body that is too large.
+pub const BODY_BYTES_MAX: &str = "body_bytes_max";
+
 /// The HTTP status of an error, and its line of JSON.
 pub fn error(status: Status) -> (StatusCode, Bytes) {
     let list = manifest_errors::read(&status);
     let error = ClientError::from(status);
     let http = match error.code {
+        Code::InvalidArgument if error.metadata.contains_key(BODY_BYTES_MAX) => {
+            StatusCode::PAYLOAD_TOO_LARGE
+        }
         Code::InvalidArgument | Code::OutOfRange => StatusCode::BAD_REQUEST,
         Code::Unauthenticated => StatusCode::UNAUTHORIZED,
         Code::PermissionDenied => StatusCode::FORBIDDEN,

@@ -44,16 +44,11 @@ pub struct Manifest {
     pub layers: Vec<Descriptor>,
 }
 
-/// Media type of a chart's configuration, which is its `Chart.yaml` as JSON.
-const CHART_CONFIG: &str = "application/vnd.cncf.helm.config.v1+json";
-/// Media type of a chart's archive.
-const CHART_CONTENT: &str = "application/vnd.cncf.helm.chart.content.v1.tar+gzip";
-
 impl Manifest {
     /// The archive of a Helm chart; `None` if the manifest is of something else.
     pub fn chart(&self) -> Option<&Descriptor> {
-        let archive = self.layers.iter().find(|layer| layer.media_type == CHART_CONTENT);
-        archive.filter(|_| self.config.media_type == CHART_CONFIG)
+        let archive = self.layers.iter().find(|layer| layer.media_type == crate::chart::CONTENT);
+        archive.filter(|_| self.config.media_type == crate::chart::CONFIG)
     }
 }
 

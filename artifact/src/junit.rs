@@ -1,7 +1,7 @@
 //! Test results in JUnit XML, and their changes between two runs.
 //!
-//! The format has no standard. Only `testcase` elements count, however they are nested; the numbers that suites
-//! state are ignored.
+//! The format has no standard. `testcase` elements count, however they are nested, and so does the error of a whole
+//! suite. The numbers that suites state are ignored.
 
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
 use quick_xml::{
@@ -78,7 +78,7 @@ pub fn read(bytes: &[u8]) -> Result<Vec<TestCase>, JunitError> {
 
 fn cases(reader: &mut Reader<&[u8]>) -> Result<Vec<TestCase>, String> {
     let (mut all, mut suites, mut depth) = (Vec::new(), Vec::new(), 0_usize);
-    let mut open: Option<TestCase> = None;
+    let (mut open, mut is_of_suite) = (None::<TestCase>, false);
     // The text of a result without the attribute `message`.
     let mut text: Option<String> = None;
     loop {
@@ -92,6 +92,16 @@ fn cases(reader: &mut Reader<&[u8]>) -> Result<Vec<TestCase>, String> {
                     ("skipped", Some(case)) if attribute(&tag, "type") == "todo" => {
                         case.status = TestStatus::Skipped;
                         all.extend(open.take());
+                    }
+                    // Ant writes this for a class that cannot be loaded.
+                    (name @ ("error" | "failure"), None) if !suites.is_empty() => {
+                        let (status, message) = (status_of(name), attribute(&tag, "message"));
+                        text = message.is_empty().then(String::new);
+                        let name = suites[suites.len().saturating_sub(SUITES_MAX)..].join(" / ");
+                        (open, is_of_suite) = (
+                            Some(TestCase { name, status, change: TestChange::Added, message }),
+                            true,
+                        );
                     }
                     (name, Some(case)) if status_of(name) > case.status => {
                         (case.status, case.message) = (status_of(name), attribute(&tag, "message"));
@@ -107,8 +117,9 @@ fn cases(reader: &mut Reader<&[u8]>) -> Result<Vec<TestCase>, String> {
                 }
                 match tag.local_name().into_inner() {
                     "testsuite" => drop(suites.pop()),
-                    "testcase" => {
-                        all.extend(open.take());
+                    "testcase" => all.extend(open.take()),
+                    "error" | "failure" if std::mem::take(&mut is_of_suite) => {
+                        all.extend(open.take())
                     }
                     _ => {}
                 }

@@ -12,7 +12,7 @@ use storage::codec;
 type QueuedCommand = (Caller, Option<RequestId>, Command);
 
 fn queued(command: Command) -> QueuedCommand {
-    let id = RequestId { at: Timestamp(1_700_000_000_000), unique: u128::MAX / 3 };
+    let id = RequestId::new(Timestamp(1_700_000_000_000), u128::MAX / 3);
     (Caller::Operator(bench::must_name("alice")), Some(id), command)
 }
 

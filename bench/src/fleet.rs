@@ -137,6 +137,7 @@ impl Fleet {
                 stopped: Default::default(),
                 restarts: Default::default(),
                 restarts_of: Default::default(),
+                follows_certified: Default::default(),
             }),
         }
     }

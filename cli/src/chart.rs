@@ -6,7 +6,11 @@ use crate::{
     registry::{self, Part, Registry},
 };
 use api::{convert::package::application_to_proto, v1};
-use artifact::{Digest, Reference, container::CHART_PREREQUISITES};
+use artifact::{
+    Digest, Reference,
+    chart::{CONFIG, CONTENT},
+    container::CHART_PREREQUISITES,
+};
 use flate2::{Compression, read::GzDecoder, write::GzEncoder};
 use manifest::{text, yaml};
 use serde_json::{Value, json};
@@ -18,9 +22,6 @@ use std::{
     path::{Path, PathBuf},
     process::{self, Command},
 };
-
-const CONFIG: &str = "application/vnd.cncf.helm.config.v1+json";
-const CONTENT: &str = "application/vnd.cncf.helm.chart.content.v1.tar+gzip";
 
 /// The files of a chart by their paths, of which the first part is its name.
 type Files = BTreeMap<PathBuf, Vec<u8>>;
@@ -229,7 +230,7 @@ fn resources(path: &Path) -> Result<Vec<(String, String)>, Failure> {
 }
 
 /// Renders each resource file, with values in place of `${NAME}`. It replaces within JSON texts, so a value stays
-/// a text whatever it contains.
+/// a text whatever it contains. Only fields that Kubernetes knows as numbers or booleans become such.
 const TEMPLATE: &str = r#"{{- define "flatten" }}
 {{- range $name, $value := .from }}
 {{- $_ := set $.to (print $.prefix $name) $value }}
@@ -243,9 +244,18 @@ const TEMPLATE: &str = r#"{{- define "flatten" }}
 {{- $values := dict }}
 {{- include "flatten" (dict "from" .Values "to" $values "prefix" "") }}
 {{- range $path, $_ := .Files.Glob "resources/*" }}
-{{- $text := $.Files.Get $path | fromYaml | toJson }}
+{{- $object := $.Files.Get $path | fromYaml }}
+{{- $text := toJson $object }}
+{{- $typed := "replicas|instances" }}
+{{- if regexMatch "^([a-z]+/|.*[.]k8s[.]io/)?v[^/]*$" (toString $object.apiVersion) }}
+{{- $typed = "replicas|m(?:in|ax)Replicas|parallelism|completions|backoffLimit|port|[a-z]+Port|number|runAs(?:User|Group|NonRoot)|fsGroup|[a-zA-Z]+(?:Seconds|Threshold|HistoryLimit)|max(?:Surge|Unavailable)|minAvailable|averageUtilization|suspend|hostNetwork|privileged|readOnly" }}
+{{- end }}
 {{- range $name, $value := $values }}
 {{- $plain := kindIs "string" $value | ternary $value (toJson $value) }}
+{{- if and (regexMatch "^(0|-?[1-9][0-9]*|true|false)$" $plain) (not (has $object.kind (list "ConfigMap" "Secret"))) }}
+{{- $field := printf "\"(%s)\":\"%s\"" $typed (printf "${%s}" $name | regexQuoteMeta) }}
+{{- $text = regexReplaceAll $field $text (print "\"${1}\":" $plain) }}
+{{- end }}
 {{- $json := toJson $plain | trimPrefix "\"" | trimSuffix "\"" | replace "$" "\\u0024" }}
 {{- $text = replace (printf "${%s}" $name) $json $text }}
 {{- end }}
@@ -343,7 +353,8 @@ mod tests {
         let path = |name: &str| folder.path().join(name);
         let data = "{password: '${db.password}', rest: '${LEVEL} ${HOME} {{ raw }}'}";
         let map = format!("apiVersion: v1\nkind: ConfigMap\nmetadata: {{name: a}}\ndata: {data}\n");
-        fs::write(path("map.yaml"), map).unwrap();
+        let set = "apiVersion: apps/v1\nkind: StatefulSet\nmetadata: {name: a}\nspec:\n  replicas: ${LEVEL}\n  serviceName: ${LEVEL}\n";
+        fs::write(path("map.yaml"), format!("{map}---\n{set}")).unwrap();
         fs::write(
             path("chart.tgz"),
             Chart::read(&path("map.yaml"), None).unwrap().unwrap().archive,
@@ -362,5 +373,9 @@ mod tests {
         let parts = text::split(&String::from_utf8(rendered.unwrap()).unwrap());
         let expected = json!({ "password": password, "rest": "3 ${HOME} {{ raw }}" });
         assert_eq!(yaml::to_json(&parts[0]).unwrap()["data"], expected);
+        assert_eq!(
+            yaml::to_json(&parts[1]).unwrap()["spec"],
+            json!({ "replicas": 3, "serviceName": "3" })
+        );
     }
 }

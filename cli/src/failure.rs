@@ -152,7 +152,7 @@ impl Failure {
         let _ = if output.is_structured() {
             writeln!(err, "{}", self.to_json())
         } else {
-            write!(err, "{}", self.to_text())
+            write!(err, "{}", crate::render::visible(&self.to_text()))
         };
         ExitCode::from(self.exit)
     }

@@ -5,10 +5,10 @@ use crate::{
     failure::{Failure, exit},
 };
 use api::v1::{self, nodes_client::NodesClient};
-use artifact::Digest;
+use artifact::{Digest, chart::MANIFEST};
 use identity::Secret;
 use reqwest::{Certificate, Method, RequestBuilder, Response, StatusCode, header::CONTENT_TYPE};
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::time::Duration;
 
 /// Time for a connection, and for an answer.
@@ -19,7 +19,6 @@ const UPLOAD_RATE_MIN: u64 = 50_000;
 const PASS_MS: u64 = 24 * 60 * 60 * 1_000;
 /// The repository of the agents' images.
 pub(crate) const AGENT_REPOSITORY: &str = "muster-agent";
-const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 
 /// The registry of one control node, as the operator sees it.
 pub(crate) struct Registry {
@@ -39,18 +38,12 @@ pub(crate) struct Part {
     pub(crate) bytes: Vec<u8>,
 }
 
-impl Part {
-    fn described(&self) -> Value {
-        let digest = Digest::of(&self.bytes).to_string();
-        json!({ "mediaType": self.media_type, "digest": digest, "size": self.bytes.len() })
-    }
-}
-
 /// The OCI manifest of an image or a chart with one layer.
 pub(crate) fn manifest_of(config: &Part, layer: &Part) -> String {
-    let (config, layers) = (config.described(), [layer.described()]);
-    json!({ "schemaVersion": 2, "mediaType": MANIFEST, "config": config, "layers": layers })
-        .to_string()
+    artifact::chart::manifest_of(
+        (config.media_type, &config.bytes),
+        (layer.media_type, &layer.bytes),
+    )
 }
 
 impl Registry {

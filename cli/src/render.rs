@@ -32,7 +32,19 @@ const LINE_MAX: usize = 120;
 /// Prints a message to standard error.
 pub(crate) fn say(line: &str) {
     // Standard error may be closed.
-    let _ = writeln!(io::stderr().lock(), "{line}");
+    let _ = writeln!(io::stderr().lock(), "{}", visible(line));
+}
+
+/// Escapes control characters as JSON does, so that the text of one user cannot steer the terminal of another.
+pub(crate) fn visible(text: &str) -> String {
+    let mut shown = String::with_capacity(text.len());
+    for letter in text.chars() {
+        match letter.is_control() && !['\n', '\t'].contains(&letter) {
+            true => shown.push_str(&format!("\\u{:04x}", u32::from(letter))),
+            false => shown.push(letter),
+        }
+    }
+    shown
 }
 
 /// Prints data in the format of the flags.
@@ -146,9 +158,9 @@ impl Printer {
         self.text(&format!("{} {}\n", short(resource), if changed { done } else { "unchanged" }))
     }
 
-    /// Prints text unchanged.
+    /// Prints text, with its control characters escaped.
     pub(crate) fn text(self, text: &str) -> Result<(), Failure> {
-        self.bytes(text.as_bytes())
+        self.bytes(visible(text).as_bytes())
     }
 
     /// Prints bytes as they are.

@@ -37,13 +37,19 @@ pub(crate) const SIMPLE_KINDS: &[SimpleKind] = &[
         columns: &[
             NAME,
             column("SUBSCRIBERS", |it| words(&it["spec"]["subscribers"])),
+            column("AUTO-CERTIFY", |it| word(&it["spec"]["auto_certify"])),
             column("DESCRIPTION", |it| word(&it["spec"]["description"])),
             AGE,
         ],
     },
     SimpleKind {
         words: &["subscription", "subscriptions"],
-        columns: &[NAME, column("OWNER", |it| word(&it["spec"]["owner"])), AGE],
+        columns: &[
+            NAME,
+            column("OWNER", |it| word(&it["spec"]["owner"])),
+            column("SHARES FAILURES", |it| word(&it["spec"]["share_failures"])),
+            AGE,
+        ],
     },
     SimpleKind {
         words: &["validator", "validators"],

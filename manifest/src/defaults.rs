@@ -44,7 +44,11 @@ pub(crate) fn fill(
     };
     match &mut draft.draft {
         Some(Draft::Package(package)) => return fill_package(state, spec, images, package),
-        Some(Draft::Deployment(deployment)) => _ = fill_overrides(state, spec, deployment),
+        Some(Draft::Deployment(deployment)) => {
+            let warning = keep_followed_version(state, deployment);
+            fill_overrides(state, spec, deployment);
+            return warning.into_iter().collect();
+        }
         _ => {}
     }
     Vec::new()
@@ -196,6 +200,35 @@ impl Filler<'_> {
             self.differences.push(difference.to_owned());
         }
     }
+}
+
+/// The manifest of a deployment that follows its product names only the first version: applying it again is no rollback.
+fn keep_followed_version(state: &State, draft: &mut v1::DeploymentDraft) -> Option<v1::Warning> {
+    let Ok(Key::Deployment(tenant, name)) = api::resource::parse("resource", &draft.resource)
+    else {
+        return None;
+    };
+    let (spec, present) = (draft.spec.as_mut()?, &state.deployment(&tenant, &name)?.spec);
+    let follows = spec.follows_certified
+        && *present.follows_certified
+        && spec.package == present.package.as_str();
+    let submitted = |version: &str| {
+        let spec = model::DeploymentSpec { version: version.to_owned(), ..present.clone() };
+        state.releases.get(&spec.release(&tenant)).map(|release| release.submitted)
+    };
+    if !follows || submitted(&spec.version)? >= submitted(&present.version)? {
+        return None;
+    }
+    let written = std::mem::replace(&mut spec.version, present.version.clone());
+    let message = format!(
+        "it follows the certified versions, and stays at {}; to return, run `muster deploy {}@{written} --name {name}`",
+        spec.version, spec.package
+    );
+    Some(v1::Warning {
+        resource: draft.resource.clone(),
+        code: "VERSION_FOLLOWS".to_owned(),
+        message,
+    })
 }
 
 /// An override that states one limit of a container keeps the package's other one. With the init process of earlier

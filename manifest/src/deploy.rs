@@ -1,8 +1,11 @@
 //! `Deployments.Deploy` and `Scale`: the changes that turn the present deployment into the requested one.
 
 mod application;
+mod chart;
 mod container;
 mod package;
+
+pub use chart::make_typed;
 
 use crate::{Change, Kind, Present, Target};
 use api::{
@@ -58,6 +61,7 @@ pub fn check(request: &v1::DeployRequest) -> Result<(), Rejection> {
     let is_setting = |field: &String| {
         application::SETTINGS.contains(&field.as_str())
             || container::SETTINGS.contains(&field.as_str())
+            || chart::SETTINGS.contains(&field.as_str())
     };
     let is_known = |field: &&String| {
         field.starts_with("env.")
@@ -68,10 +72,11 @@ pub fn check(request: &v1::DeployRequest) -> Result<(), Rejection> {
     if let Some(field) = request.unset.iter().find(|field| !is_known(field)) {
         let message = format!("{} is not a field that can be removed", crate::path::quoted(field));
         let remedy = format!(
-            "write env.NAME, label.KEY, {}, {}, {}",
+            "write env.NAME, label.KEY, {}, {}, {}, {}",
             UNSETTABLE.join(", "),
             application::SETTINGS.join(", "),
-            container::SETTINGS.join(", ")
+            container::SETTINGS.join(", "),
+            chart::SETTINGS.join(", ")
         );
         return Err(invalid("unset", message, remedy));
     }
@@ -83,7 +88,7 @@ pub fn check(request: &v1::DeployRequest) -> Result<(), Rejection> {
         let remedy = "apply another version of the package with these settings: docs/manifests.md";
         return Err(invalid("settings", message, remedy));
     }
-    application::check(&settings)
+    chart::check(&settings)
 }
 
 /// The changes of a `Deploy`: a package version if one is generated, then the deployment.
@@ -139,6 +144,7 @@ pub fn deploy(
             change_override(&mut spec.overrides, application, request);
         }
     }
+    spec.follows_certified = request.follows_certified.unwrap_or(spec.follows_certified);
     spec.targets = request.targets.clone().or(spec.targets);
     if spec.targets.is_none() {
         let remedy = "name clusters with --cluster NAME, or their labels with --selector K=V; \

@@ -77,6 +77,7 @@ fn deployment_spec(spec: &Value) -> Value {
         "stopped": Some(true).filter(|stopped| spec["stopped"] == *stopped),
         "restarts": spec["restarts"].as_u64().filter(|restarts| *restarts > 0),
         "restartsOf": spec["restarts_of"],
+        "follow": flag(&spec["follows_certified"]).map(|_| "certified"),
     })
 }
 
@@ -127,10 +128,45 @@ fn flag(value: &Value) -> Option<bool> {
 
 fn application(value: &Value) -> Value {
     let mut fields = common_fields(value);
-    if let (Some(fields), Value::Object(more)) = (fields.as_object_mut(), container_fields(value)) {
-        fields.extend(more);
+    for more in [container_fields(value), chart_fields(&value["process"]["chart"])] {
+        if let (Some(fields), Value::Object(more)) = (fields.as_object_mut(), more) {
+            fields.extend(more);
+        }
     }
     fields
+}
+
+fn chart_fields(chart: &Value) -> Value {
+    // The digest of stored values is no JSON.
+    let parsed = |text: &Value| text.as_str()?.parse::<Value>().ok();
+    let mut values: Vec<Value> = chart["values"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .map(|text| parsed(text).unwrap_or_else(|| text.clone()))
+        .collect();
+    let values = if values.len() == 1 { values.remove(0) } else { values.into() };
+    let (mut set, mut stored) = (Map::new(), Map::new());
+    for (path, text) in chart["set"].as_object().into_iter().flatten() {
+        match parsed(text) {
+            Some(value) => set.insert(path.clone(), value),
+            None => stored.insert(path.clone(), text.clone()),
+        };
+    }
+    let secrets = chart["secrets"].as_object().into_iter().flatten();
+    let secrets =
+        secrets.map(|(path, it)| (path.clone(), json!({ "name": it["name"], "key": it["key"] })));
+    let ignored = chart["ignored_resources"].as_array().into_iter().flatten();
+    let ignored = ignored.map(
+        |it| json!({ "kind": it["kind"], "name": it["name"], "namespace": text(&it["namespace"]) }),
+    );
+    json!({
+        "values": values, "set": set, "setStored": stored, "secretValues": secrets.collect::<Map<_, _>>(),
+        "releaseName": text(&chart["release"]), "namespaceLabels": chart["namespace_labels"],
+        "namespaceAnnotations": chart["namespace_annotations"],
+        "timeout": Some(number(&chart["timeout_ms"])).filter(|ms| *ms > 0).map(|ms| format!("{ms}ms")),
+        "ignoredResources": ignored.collect::<Vec<_>>(),
+    })
 }
 
 fn container_fields(value: &Value) -> Value {
@@ -240,7 +276,12 @@ pub(crate) fn remove_empty(value: &mut Value) {
     match value {
         Value::Object(map) => {
             map.retain(|_, value| !is_empty_value(value));
-            map.values_mut().for_each(remove_empty);
+            // In the values of a chart, null and empty ones replace its defaults.
+            let is_chart = map.get("driver").is_some_and(|driver| driver == "helm");
+            let fields = map
+                .iter_mut()
+                .filter(|(name, _)| !is_chart || !["values", "set"].contains(&name.as_str()));
+            fields.for_each(|(_, value)| remove_empty(value));
         }
         Value::Array(items) => items.iter_mut().for_each(remove_empty),
         _ => {}

@@ -1,9 +1,11 @@
 //! The fields of each kind of manifest, and their conversion to drafts of the API.
 
+mod chart;
 mod deployment;
 mod package;
 mod simple;
 
+pub use deployment::follow;
 pub use package::on_disconnect;
 
 use crate::{Kind, Target, field::Field, path::quoted};

@@ -3,7 +3,7 @@
 use crate::text::Part;
 use serde::{
     Deserialize, Deserializer,
-    de::{DeserializeOwned, IgnoredAny, MapAccess, SeqAccess, Visitor},
+    de::{DeserializeOwned, MapAccess, SeqAccess, Visitor},
 };
 use serde_json::Value;
 use serde_saphyr::{
@@ -174,22 +174,7 @@ pub fn to_json(part: &Part) -> Result<Value, SyntaxError> {
     read(part, options)
 }
 
-/// Checks a values file of Helm, which takes the last of repeated keys.
-///
-/// # Errors
-/// If it is not valid YAML.
-pub fn check_values(text: &str) -> Result<(), SyntaxError> {
-    crate::text::split(text).iter().try_for_each(|part| {
-        let options = serde_saphyr::options! {
-            with_snippet: false,
-            non_finite_float_policy: NonFiniteFloatPolicy::PassThrough,
-            duplicate_keys: DuplicateKeyPolicy::LastWins,
-        };
-        read::<IgnoredAny>(part, options).map(drop)
-    })
-}
-
-fn read<T: DeserializeOwned>(part: &Part, options: Options) -> Result<T, SyntaxError> {
+pub(crate) fn read<T: DeserializeOwned>(part: &Part, options: Options) -> Result<T, SyntaxError> {
     serde_saphyr::from_str_with_options(&part.text, options).map_err(|error| explain(part, &error))
 }
 

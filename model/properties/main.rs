@@ -247,7 +247,7 @@ fn a_repeat_is_answered_as_before_and_changes_nothing() {
         let dice = [seed.wrapping_mul(2_654_435_761), seed, seed >> 3, seed ^ 7, 11, seed % 13];
         let Throw { mut stamp, command } = throw::throw(&state, &mut time, dice);
         let unique = u128::from(seed) + 1_000_000;
-        stamp.request_id = Some(model::RequestId { at: stamp.time, unique });
+        stamp.request_id = Some(model::RequestId::new(stamp.time, unique));
         let first = state.apply(&stamp, &command);
         let was = rows(&state);
         let second = state.apply(&stamp, &command);

@@ -182,6 +182,7 @@ fn spec(dice: u32) -> Box<DeploymentSpec> {
         stopped: (dice >> 21 & 15 == 0).into(),
         restarts: (dice >> 25 & 1).into(),
         restarts_of: Default::default(),
+        follows_certified: Default::default(),
     })
 }
 
@@ -218,10 +219,8 @@ pub(crate) fn throw(state: &State, time: &mut Timestamp, dice: Dice) -> Throw {
         1 => Caller::Agent { tenant: name("acme"), host: host(d >> 20) },
         _ => Caller::System,
     };
-    let request_id = (d >> 24 & 7 == 0).then(|| RequestId {
-        at: Timestamp(at.0 - u64::from(d >> 27)),
-        unique: u128::from(d >> 27),
-    });
+    let request_id = (d >> 24 & 7 == 0)
+        .then(|| RequestId::new(Timestamp(at.0 - u64::from(d >> 27)), u128::from(d >> 27)));
     Throw {
         stamp: Stamp { time: at, feature_level: FEATURE_LEVEL_MAX, caller, request_id },
         command,
@@ -270,7 +269,12 @@ fn people(state: &State, [what, a, b, c, d, _]: Dice) -> Command {
     match what % 64 {
         50 if c % 3 == 0 => Command::DeleteDeployment { tenant, deployment: deployment(a), force },
         51 if c % 3 == 0 => Command::DeleteHost { tenant, host: host(a), force },
-        52 if c % 3 == 0 => Command::DeleteCluster { tenant, cluster: cluster(a), force },
+        52 if c % 3 == 0 => Command::DeleteCluster {
+            tenant,
+            cluster: cluster(a),
+            force,
+            keep_releases: false.into(),
+        },
         53 => Command::DeclareHostLost { tenant, host: host(a), lost: c % 4 != 0 },
         54 => {
             let drain = (force && d % 2 == 0).into();

@@ -86,7 +86,9 @@ impl ScriptWords {
         let text = self.take("id")?;
         let (unique, at) = text.split_once('@').unwrap();
         let at = Timestamp(at.parse().unwrap());
-        Some(RequestId { at, unique: unique.parse().unwrap() })
+        let (unique, request) = unique.split_once('/').unwrap_or((unique, "0"));
+        let request = request.parse::<u64>().unwrap().into();
+        Some(RequestId { request, ..RequestId::new(at, unique.parse().unwrap()) })
     }
 }
 

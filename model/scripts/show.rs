@@ -17,7 +17,11 @@ pub(crate) fn show(world: &ScriptRunner, words: &mut ScriptWords) -> Parsed<Opti
         "orders" => {
             let (tenant, host) = words.pair()?;
             for order in state.orders(&tenant, &host) {
-                let what = if order.scheduled.active { "run" } else { "stop" };
+                let what = match (order.scheduled.active, order.scheduled.workload.driver) {
+                    (true, _) => "run".to_owned(),
+                    (false, model::DriverKind::Helm) => format!("{:?}", *order.scheduled.ending),
+                    (false, _) => "stop".to_owned(),
+                };
                 let of = order.deployment.map(|uid| format!(" of {uid}")).unwrap_or_default();
                 let data = if order.data_elsewhere { ", data elsewhere" } else { "" };
                 let (key, since) = (order.key, order.scheduled.revision);

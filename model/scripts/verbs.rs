@@ -207,7 +207,12 @@ fn delete(words: &mut ScriptWords) -> Parsed<Command> {
             let (tenant, name) = words.pair()?;
             match kind {
                 "host" => Command::DeleteHost { tenant, host: name, force },
-                "cluster" => Command::DeleteCluster { tenant, cluster: name, force },
+                "cluster" => Command::DeleteCluster {
+                    tenant,
+                    cluster: name,
+                    force,
+                    keep_releases: words.flag("keep-releases").into(),
+                },
                 "deployment" => Command::DeleteDeployment { tenant, deployment: name, force },
                 "image" => Command::DeleteImage { tenant, digest: parse::digest(name.as_str()) },
                 "package" => {
@@ -270,6 +275,7 @@ fn waves(words: &mut ScriptWords) -> Parsed<Vec<Wave>> {
 /// `volume="data:/data"` a volume.
 fn process(application: &Name, words: &mut ScriptWords) -> Parsed<Process> {
     let mut process = Process::default();
+    process.namespace.0 = words.take("namespace").unwrap_or_default();
     let after = words.take("after").unwrap_or_default();
     for (later, first) in after.split(',').filter_map(|it| it.split_once(':')) {
         if later == application.as_str() {
@@ -350,6 +356,15 @@ fn package(words: &mut ScriptWords) -> Parsed<Command> {
     Ok(Command::ApplyPackage { tenant, draft: draft(name, words)?, version, applications })
 }
 
+fn strategy(words: &mut ScriptWords) -> Parsed<Strategy> {
+    let mut strategy = Strategy::new(u32::try_from(words.number("max")?.unwrap_or(1))?);
+    strategy.waves.0 = waves(words)?;
+    if words.take("on-failure").is_some_and(|it| it == "pause") {
+        strategy.on_failure.0 = OnFailure::Pause;
+    }
+    Ok(strategy)
+}
+
 /// `deploy acme/shop package version to=north,south select=color:blue max=1 partitions.web=3`.
 fn deploy(words: &mut ScriptWords) -> Parsed<Command> {
     let (tenant, name) = words.pair()?;
@@ -386,11 +401,7 @@ fn deploy(words: &mut ScriptWords) -> Parsed<Command> {
             what => return Err(format!("unknown override {what}").into()),
         }
     }
-    let mut strategy = Strategy::new(u32::try_from(words.number("max")?.unwrap_or(1))?);
-    strategy.waves.0 = waves(words)?;
-    if words.take("on-failure").is_some_and(|it| it == "pause") {
-        strategy.on_failure.0 = OnFailure::Pause;
-    }
+    let strategy = strategy(words)?;
     let changes = Override {
         env: words
             .take("site-env")
@@ -405,7 +416,7 @@ fn deploy(words: &mut ScriptWords) -> Parsed<Command> {
             overrides: [(Name::new("web").unwrap(), changes)].into(),
         });
     let restarts = u32::try_from(words.number("restarts")?.unwrap_or(0))?;
-    let stopped = words.flag("stopped");
+    let (stopped, follows) = (words.flag("stopped"), words.flag("follow"));
     let profile = words.take("profile").map(|it| parse::name(&it)).transpose()?;
     let spec = Box::new(DeploymentSpec {
         package,
@@ -417,6 +428,7 @@ fn deploy(words: &mut ScriptWords) -> Parsed<Command> {
         on_clusters: sites.into_iter().collect::<Vec<_>>().into(),
         stopped: stopped.into(),
         restarts: restarts.into(),
+        follows_certified: follows.into(),
         restarts_of: model::Added(
             words.take("restart").map(|part| (part, 1)).into_iter().collect(),
         ),

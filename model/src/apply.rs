@@ -93,8 +93,8 @@ impl State {
     fn answer(&mut self, context: &Context, command: &Command) -> (Outcome, Vec<Event>) {
         let revision = context.revision;
         if let Some(id) = &context.request_id {
-            if let Some(first) = self.requests.get(id) {
-                return (first.clone(), Vec::new());
+            if let Some(first) = self.answer_to(id) {
+                return (first, Vec::new());
             }
             if let Err(rejection) = self.admit(context, id, command) {
                 return (Outcome { revision, result: Err(rejection) }, Vec::new());
@@ -114,6 +114,19 @@ impl State {
             self.requests.put(id.clone(), outcome.clone());
         }
         (outcome, events)
+    }
+
+    /// The remembered answer to a request, or a rejection if another request had its id.
+    pub fn answer_to(&self, id: &RequestId) -> Option<Outcome> {
+        let (first, outcome) = self.requests.range(RequestId::new(id.at, id.unique)..).next()?;
+        if (first.at, first.unique) != (id.at, id.unique) {
+            return None;
+        }
+        if *first.request == 0 || *id.request == 0 || first.request == id.request {
+            return Some(outcome.clone());
+        }
+        let reused = Code::RequestReused.reject("another request had this request id");
+        Some(Outcome { revision: self.globals.revision, result: Err(reused.at("request_id")) })
     }
 
     /// Rejects a new request id that is too old or too far ahead.
@@ -255,7 +268,7 @@ mod tests {
     fn beside_a_fast_clock(feature_level: u32) -> Result<(), String> {
         let mut state = State::default();
         let mut ask = |time: Timestamp, ahead_ms: u64, unique: usize| {
-            let id = RequestId { at: time.plus_ms(ahead_ms), unique: unique as u128 };
+            let id = RequestId::new(time.plus_ms(ahead_ms), unique as u128);
             let stamp = Stamp { time, feature_level, caller: Caller::System, request_id: Some(id) };
             let tenant = Name::new("nobody").unwrap();
             let refused = state.apply(&stamp, &Command::DeleteTenant { tenant }).outcome.result;
@@ -288,7 +301,7 @@ mod tests {
         let mut state = State::default();
         let mut ask = |clock: u64, feature_level: u32| {
             let (time, caller) = (Timestamp(clock), Caller::System);
-            let request_id = Some(RequestId { at: time, unique: u128::from(clock) });
+            let request_id = Some(RequestId::new(time, u128::from(clock)));
             let stamp = Stamp { time, feature_level, caller, request_id };
             let name = Name::new("nobody").unwrap();
             let outcome = state.apply(&stamp, &Command::DeleteTenant { tenant: name }).outcome;

@@ -1,5 +1,6 @@
 //! The catalog: packages, their applications, and the content of repositories.
 
+pub(crate) mod chart;
 pub(crate) mod container;
 pub(crate) mod content;
 pub(crate) mod package;

@@ -120,6 +120,8 @@ pub enum Command {
         cluster: Name,
         /// Do not wait for unreachable hosts.
         force: bool,
+        /// Leave its Helm releases installed.
+        keep_releases: Added<1014, bool>,
     },
     /// A majority of control nodes has stored an image.
     RegisterImage {

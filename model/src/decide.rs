@@ -7,12 +7,14 @@
 
 mod access;
 mod advance_time;
+mod chart;
 pub(crate) mod check;
 mod cluster;
 mod content;
 mod deletion;
 mod deployment;
 mod derive;
+mod follow;
 mod gate;
 mod host;
 mod job;
@@ -151,7 +153,7 @@ impl<'a> Decision<'a> {
             Command::LoseHost { tenant, host, session } => self.require_session_holder((tenant, host), *session).and_then(|()| self.lose_host(tenant, host, *session)),
             Command::ReportHost { tenant, host, profile } => self.report_host(tenant, host, profile),
             Command::ApplyCluster { tenant, draft, spec } => self.apply_cluster(tenant, draft, spec),
-            Command::DeleteCluster { tenant, cluster, force } => self.delete_cluster(tenant, cluster, *force),
+            Command::DeleteCluster { tenant, cluster, force, keep_releases } => self.delete_cluster(tenant, cluster, *force, **keep_releases),
             Command::RegisterImage { tenant, digest, size_bytes, application, parts } => self.register_image(tenant, (*digest, *size_bytes), application, parts),
             Command::PutContent { tenant, repository, items } => self.put_content(tenant, repository, items),
             Command::RemoveContent { tenant, repository, names, unused_since } => self.remove_content(tenant, repository, (names, *unused_since)),

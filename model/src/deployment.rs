@@ -8,8 +8,8 @@ pub(crate) mod workload;
 
 use crate::evolve::workload_fields;
 use crate::{
-    Added, Cluster, Condition, Labels, Meta, Name, OnFailure, Resources, Revision, Rollout, Status,
-    Timestamp, Value, Version, Wave,
+    Added, Cluster, Condition, Labels, Meta, Name, OnFailure, ProductHistory, Resources, Revision,
+    Rollout, Status, Timestamp, Value, Version, Wave,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -102,6 +102,8 @@ pub struct DeploymentSpec {
     pub restarts: Added<605, u32>,
     /// Restarts of some of its jobs, by `CLUSTER/APPLICATION`. One of the two may be `*`.
     pub restarts_of: Added<1008, BTreeMap<String, u32>>,
+    /// Whether it takes each newly certified version of its product.
+    pub follows_certified: Added<1019, bool>,
 }
 
 /// An earlier spec, kept for rollback and history (the newest 20).
@@ -204,6 +206,8 @@ pub struct Deployment {
     pub conditions: Vec<Condition>,
     /// The update on its way over the clusters.
     pub rollout: Added<606, Option<Box<Rollout>>>,
+    /// The product that it belongs to, with the versions that it ran.
+    pub history: Added<1020, Option<Box<ProductHistory>>>,
 }
 
 /// A deployment on one cluster. Derived. The row exists while the cluster is a target or still has

@@ -245,4 +245,8 @@ pub enum Event {
     JobHeld { key: JobKey, held: Option<Box<HeldUpdate>> },
     /// The previous values that a secret keeps changed.
     SecretValuesKept { tenant: Name, name: Name, previous: Vec<PreviousValue> },
+    /// An inactive copy got an order with another end of its Helm release.
+    ChartEnds { key: JobKey, assignment: Assignment, ending: crate::ChartEnding },
+    /// The deletion of a cluster leaves its Helm releases installed.
+    ClusterKeepsReleases { tenant: Name, cluster: Name },
 }

@@ -9,8 +9,8 @@ mod job;
 mod rollout;
 
 use crate::{
-    Contact, Content, Context, Current, Deletion, Event, Image, Key, Meta, NodeId, Object,
-    ObjectKind, ObjectSpec, RemovedNode, State, Token,
+    Contact, Content, Context, Deletion, Event, Image, Key, Meta, NodeId, Object, ObjectKind,
+    ObjectSpec, RemovedNode, State, Token,
     common::feature_level::{LEVEL_REMOVED_NODES, LEVEL_WAVES},
     limits::REMOVED_NODES_MAX,
 };
@@ -152,10 +152,10 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
         Event::JobAssigned { key, host } => write.job_assigned(key, host),
         Event::JobExplained { key, text } => write.job_explained(key, text),
         Event::JobReported { key, assignment, current } => {
-            write.change_placement(key, *assignment, |placement| {
-                placement.current = Some(Current::clone(current));
-            });
+            write.job_reported(key, *assignment, current)
         }
+        Event::ChartEnds { key, assignment, ending } => write.chart_ends(key, *assignment, *ending),
+        Event::ClusterKeepsReleases { tenant, cluster } => write.keep_releases(tenant, cluster),
         Event::JobStable { key, assignment } => {
             write.change_placement(key, *assignment, |placement| {
                 if let Some(current) = &mut placement.current {
@@ -284,13 +284,20 @@ impl StateWriter<'_> {
         self.change_meta(key, |meta| match &mut meta.deletion {
             Some(deletion) => deletion.force |= force,
             None => {
-                let deletion = Deletion { requested_at, force, waiting_on: Vec::new() };
+                let (waiting_on, keep_releases) = Default::default();
+                let deletion = Deletion { requested_at, force, waiting_on, keep_releases };
                 meta.deletion = Some(Box::new(deletion));
             }
         });
         if let Key::Deployment(tenant, deployment) = key {
             self.mark_deployment_clusters(tenant, deployment);
         }
+    }
+
+    fn keep_releases(&mut self, tenant: &crate::Name, cluster: &crate::Name) {
+        self.change_meta(&Key::Cluster(tenant.clone(), cluster.clone()), |meta| {
+            meta.deletion.iter_mut().for_each(|deletion| deletion.keep_releases.0 = true);
+        });
     }
 
     fn deletion_waits(&mut self, key: &Key, waiting_on: &[String]) {

@@ -2,14 +2,15 @@
 //! state.
 
 pub(crate) mod counts;
+pub(crate) mod ending;
 pub(crate) mod feasible;
 pub(crate) mod ports;
 pub(crate) mod resolve;
 pub(crate) mod update;
 
 use crate::{
-    Added, Assignment, Digest, DriverKind, Name, OnDisconnect, PortNumbers, Process, Resources,
-    Revision, Serving, Timestamp, Uid, Value, Version,
+    Added, Assignment, ChartEnding, Digest, DriverKind, Name, OnDisconnect, PortNumbers, Process,
+    Resources, Revision, Serving, Timestamp, Uid, Value, Version,
 };
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fmt, sync::Arc};
@@ -100,6 +101,12 @@ pub struct Workload {
 }
 
 impl Workload {
+    /// Whether the fields that no deployment can override are equal.
+    pub(crate) fn is_version_of(&self, other: &Self) -> bool {
+        (self.image, &self.version, &self.serving, &self.process)
+            == (other.image, &other.version, &other.serving, &other.process)
+    }
+
     /// Whether it can replace another one without a restart.
     pub fn runs_like(&self, other: &Self) -> bool {
         let of = |it: &Self| {
@@ -181,6 +188,8 @@ pub struct Placement {
     pub scheduled: Scheduled,
     /// The host's last report; `None` before the first.
     pub current: Option<Current>,
+    /// The order before an update to another version of a product, until the host reports on that update.
+    pub previous: Added<1017, Option<Box<Scheduled>>>,
 }
 
 /// The half of a placement that control writes.
@@ -195,6 +204,8 @@ pub struct Scheduled {
     pub revision: Revision,
     /// The numbers of its ports on this host.
     pub ports: Added<610, PortNumbers>,
+    /// The end of its Helm release, if it is not active.
+    pub ending: Added<1013, ChartEnding>,
 }
 
 /// Phase of a copy on its host.

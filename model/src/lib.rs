@@ -33,6 +33,10 @@ pub use access::{
     Caller, ControlNode, MoreRoles, RemovedNode, Role, RoleBinding, Scope, Token, TokenKind,
 };
 pub use apply::{Applied, Stamp};
+pub use catalog::chart::{
+    CHART_PLACEHOLDER, CHART_SECRET, ChartEnding, ChartSpec, IgnoredResource, PathStep, SecretKey,
+    value_path,
+};
 pub use catalog::container::{
     ContainerOptions, DEFAULT_CAPABILITIES, FURTHER_CAPABILITIES, Privileges, capability_name,
 };
@@ -46,7 +50,9 @@ pub use catalog::volume::Volume;
 pub use command::{Assign, Command, Context, Draft, HostProfile, Report, RequestId};
 pub use common::added::{Added, FIRST_LEVEL, added_variant, at_level};
 pub use common::digest::{BadDigest, Digest};
-pub use common::feature_level::{FEATURE_LEVEL_MAX, LEVEL_EXEC, LEVEL_VOLUMES};
+pub use common::feature_level::{
+    FEATURE_LEVEL_MAX, LEVEL_CHARTS, LEVEL_EXEC, LEVEL_GATE, LEVEL_REQUEST_HASH, LEVEL_VOLUMES,
+};
 pub use common::id::{Assignment, NodeId, Revision, Uid};
 pub use common::meta::{Condition, Deletion, Indicator, Labels, Meta, OwnerRef, Status};
 pub use common::name::{BadName, Name};

@@ -107,6 +107,12 @@ pub const ARGUMENT_MAX_BYTES: usize = 64 << 10;
 pub const FILES_MAX: usize = 64;
 /// Bytes of an application's files together, with their paths.
 pub const FILES_MAX_BYTES: usize = 128 << 10;
+/// Bytes of a chart's values that the state holds. Larger ones are in the content store.
+pub const CHART_VALUES_MAX_BYTES: usize = 128 << 10;
+/// Most objects of values, single values, secrets and ignored resources of a chart, each.
+pub const CHART_ITEMS_MAX: usize = 1_024;
+/// Longest wait for a hook of a chart, in ms.
+pub const CHART_TIMEOUT_MAX_MS: u64 = 6 * 3_600_000;
 /// Most volumes, and most devices, of an application.
 pub const VOLUMES_MAX: usize = 64;
 /// Most volumes that the agent of a host can report.
@@ -150,6 +156,8 @@ pub const ADDRESS_MAX_BYTES: usize = 255;
 pub const COMMENT_MAX_BYTES: usize = 1_000;
 /// Most versions that a release names as those which it updates.
 pub const FROM_VERSIONS_MAX: usize = 100;
+/// Most versions that a deployment remembers as those which it ran.
+pub const RAN_VERSIONS_MAX: usize = 200;
 /// With this many entries in the history of a release, a new one replaces the oldest that no operator made.
 pub const RELEASE_NOTES_MAX: usize = 500;
 /// After this many lab faults and expired leases a version is not offered to that validator again.

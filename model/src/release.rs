@@ -3,20 +3,23 @@
 //! Each tenant has its own row of a release, with its own runs and statement. A subscriber gets that row together
 //! with copies of the package and its images. So deployments, agents and watches never read another tenant's rows.
 //!
-//! Reading order: `run`, `command`, `stages` (validators and their gates), `gate` (production).
+//! Reading order: `run`, `command`, `stages` (validators and their gates), `gate` (production), `history`, `revoked`.
 
 mod command;
 mod gate;
+mod history;
+mod revoked;
 mod run;
 mod stages;
 
 pub use command::{ReleaseCommand, RunReport};
 pub(crate) use gate::CERTIFIED;
+pub use history::ProductHistory;
 pub use run::{Run, RunFile, RunKey, RunPhase, RunStep, TestCounts, TestResults};
 pub use stages::{StageProgress, Validation};
 
 use crate::{
-    Caller, Digest, Meta, Name, ObjectKind, ObjectSpec, Product, Revision, State, Timestamp,
+    Added, Caller, Digest, Meta, Name, ObjectKind, ObjectSpec, Product, Revision, State, Timestamp,
     Validator, Version,
 };
 use serde::{Deserialize, Serialize};
@@ -85,6 +88,38 @@ pub struct Release {
     pub statement: String,
     /// Its history, oldest first.
     pub timeline: Vec<ReleaseNote>,
+    /// Revision of its last certification, by the owner or by this tenant.
+    pub certified_at: Added<1016, Revision>,
+    /// Validators whose verdict is a failure after a certification, as `TENANT/NAME`.
+    pub failed_later: Added<1021, BTreeSet<String>>,
+}
+
+/// The words with which a release's history notes an override.
+pub(crate) const BY_OVERRIDE: &str = "certified by override";
+
+impl Release {
+    /// The entries of its history about certifications by override: those of this tenant, and of the owner.
+    pub fn overrides<'a>(
+        &'a self,
+        tenant: &'a Name,
+    ) -> impl Iterator<Item = (&'a Name, &'a ReleaseNote)> {
+        self.timeline.iter().filter_map(move |note| {
+            let of_owner =
+                note.text.strip_prefix(self.owner.as_str()).and_then(|rest| rest.strip_prefix(' '));
+            let (by, text) = match of_owner.filter(|_| note.by == Caller::System) {
+                Some(rest) => (&self.owner, rest),
+                None => (tenant, note.text.as_str()),
+            };
+            text.starts_with(BY_OVERRIDE).then_some((by, note))
+        })
+    }
+
+    /// Names the failures after its certification, as the end of a sentence about it.
+    pub fn late_failure(&self) -> Option<String> {
+        let (first, more) = (self.failed_later.first()?, self.failed_later.len() - 1);
+        let more = if more > 0 { format!(" and {more} more") } else { String::new() };
+        Some(format!("failed at {first}{more} after its certification"))
+    }
 }
 
 /// A release manager's decision.

@@ -11,7 +11,7 @@ mod serve_verb;
 mod storage_verb;
 mod what_if_verb;
 
-use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, error::ErrorKind};
 use std::process::ExitCode;
 
 /// Deploy and run applications on fleets of edge machines
@@ -82,10 +82,21 @@ fn parsed() -> Result<Muster, clap::Error> {
         names.fold(cluster, |cluster, name| cluster.mut_subcommand(name, |verb| verb.hide(true)))
     };
     let mut command = Muster::command().mut_subcommand("cluster", hidden);
-    let muster = Muster::from_arg_matches(&command.try_get_matches_from_mut(std::env::args_os())?)?;
+    let matches = command.try_get_matches_from_mut(std::env::args_os()).map_err(|error| {
+        // With a value it is meant for something else, and exit code 0 would say that this was done.
+        let mut after = std::env::args_os().skip_while(|word| word != "--version").skip(1);
+        let has_value = after.next().is_some_and(|word| !word.as_encoded_bytes().starts_with(b"-"));
+        match error.kind() == ErrorKind::DisplayVersion && has_value {
+            true => command
+                .error(ErrorKind::TooManyValues, "--version takes a value only in `muster deploy`"),
+            false => error,
+        }
+    });
+    let muster = Muster::from_arg_matches(&matches?)?;
     if muster.global.dry_run && !matches!(muster.verb, Verb::Cli(_)) {
-        let kind = clap::error::ErrorKind::ArgumentConflict;
-        return Err(command.error(kind, "this command does not support --dry-run"));
+        return Err(
+            command.error(ErrorKind::ArgumentConflict, "this command does not support --dry-run")
+        );
     }
     Ok(muster)
 }

@@ -33,7 +33,7 @@ use crate::{NodeContext, rpc::grpc_status};
 use api::access::{RequiredScope, Requirement, TenantNamed};
 use consensus::Ledger;
 use identity::Principal;
-use model::{Caller, Digest, Name, NodeId, Role, State, Timestamp};
+use model::{Caller, Digest, LEVEL_REQUEST_HASH, Name, NodeId, RequestId, Role, State, Timestamp};
 use std::sync::{
     Arc,
     atomic::{AtomicBool, Ordering},
@@ -60,6 +60,7 @@ struct Authenticated {
     key: Option<Digest>,
     caller: Caller,
     requirement: &'static Requirement,
+    method: String,
     /// Expiry of the caller's certificate, in Unix ms.
     not_after_ms: Option<u64>,
     granted: Arc<AtomicBool>,
@@ -78,6 +79,8 @@ pub struct Granted<T> {
     /// SHA-256 of the caller's public key, proved by the TLS handshake; `None` without a
     /// certificate.
     pub key: Option<Digest>,
+    /// The path of the method.
+    method: String,
     auth: CallAuth,
 }
 
@@ -145,9 +148,10 @@ impl<L: Ledger> NodeContext<L> {
     ) -> Granted<T> {
         authenticated.granted.store(true, Ordering::Relaxed);
         let deadline = self.deadline(request.metadata().as_ref());
-        let Authenticated { principal, key, caller, requirement, not_after_ms, .. } = authenticated;
+        let Authenticated { principal, key, caller, requirement, method, not_after_ms, .. } =
+            authenticated;
         let auth = CallAuth { principal, requirement, tenant, not_after_ms };
-        Granted { caller, request: request.into_inner(), deadline, key, auth }
+        Granted { caller, request: request.into_inner(), deadline, key, method, auth }
     }
 
     /// Checks a caller that proved itself with a password, not with a certificate: it may do what `path`, a call,
@@ -201,7 +205,32 @@ impl<T> Granted<T> {
         let deadline = Instant::now() + std::time::Duration::from_secs(10);
         let requirement = &api::access::TABLE[0].1;
         let auth = CallAuth { principal: None, requirement, tenant: None, not_after_ms: None };
-        Self { caller, request, deadline, key: None, auth }
+        Self { caller, request, deadline, key: None, method: String::new(), auth }
+    }
+
+    /// Reads the request's id, and binds it to this caller, method and request.
+    ///
+    /// # Errors
+    /// INVALID_ARGUMENT for an id that is not valid.
+    pub(crate) fn request_id<L: Ledger>(
+        &self,
+        context: &NodeContext<L>,
+        text: &str,
+    ) -> Result<Option<RequestId>, Status>
+    where
+        T: api::json::Message,
+    {
+        let mut id = api::request_id::parse(text).map_err(|bad| grpc_status::of_rejection(&bad))?;
+        let has_level =
+            || context.ledger.read(|state| state.globals.feature_level) >= LEVEL_REQUEST_HASH;
+        if let Some(id) = id.as_mut().filter(|_| has_level()) {
+            // With a key, because a request may contain a secret that could be guessed from a plain hash.
+            let name = ["request", &self.caller.to_string(), &self.method];
+            let hash =
+                context.authority.sealing_keys().digest(&name, &self.request.encode_to_vec());
+            id.request.0 = hash.first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes));
+        }
+        Ok(id)
     }
 
     /// Checks a further `requirement`, in `tenant` if it has scope TENANT.

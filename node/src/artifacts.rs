@@ -8,9 +8,10 @@
 //!
 //! Reading order: `local_store` (this node's disk), `peers` (copies on other nodes), `upload`,
 //! `finish`, `content` (what clients of the registry push), `resolve` and `describe` (images by
-//! name), `repair` (fetches missing content, removes unused content).
+//! name), `charts` (of classic repositories), `repair` (fetches missing content, removes unused content).
 
 mod architectures;
+mod charts;
 mod config;
 mod content;
 mod describe;
@@ -302,6 +303,15 @@ impl<K: Ord + Clone, V: Default> KeyedLocks<K, V> {
         locks.retain(|_, key_lock| Arc::strong_count(key_lock) > 1);
         locks.entry(key.clone()).or_default().clone()
     }
+}
+
+/// Computes on another thread, because this one also serves Raft.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "pure functions of files, which no simulated cluster has"
+)]
+async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {
+    tokio::task::spawn_blocking(work).await.map_err(|error| Status::internal(error.to_string()))
 }
 
 /// Takes a lock. No critical section can leave the value inconsistent, so poisoning is ignored.

@@ -15,7 +15,7 @@ mod warnings;
 
 pub(crate) use images::ImageSource;
 
-use crate::{NodeContext, access::Granted, rpc::grpc_status, service::rejected};
+use crate::{NodeContext, access::Granted, rpc::grpc_status};
 use api::{json::Schema, v1};
 use consensus::Ledger;
 use model::{Command, Outcome, Rejection, RequestId, State, rejection::Code};
@@ -56,20 +56,6 @@ struct Options {
     warnings: Vec<v1::Warning>,
 }
 
-impl Options {
-    fn new(validate_only: bool, request_id: &str, at_revision: u64) -> Result<Self, Status> {
-        let request_id = api::request_id::parse(request_id).map_err(rejected)?;
-        let request_id = request_id.filter(|_| !validate_only);
-        Ok(Self {
-            validate_only,
-            request_id,
-            at_revision,
-            registrations: Vec::new(),
-            warnings: Vec::new(),
-        })
-    }
-}
-
 /// One kind of request.
 trait Plan: Send + Sync + 'static {
     /// Adds the changed resources to a trial.
@@ -87,6 +73,23 @@ impl<L: Ledger> Changes<L> {
             schema: Arc::default(),
             threads: Arc::new(Semaphore::new(THREADS_MAX)),
         }
+    }
+
+    fn options<T: api::json::Message>(
+        &self,
+        call: &Granted<T>,
+        validate_only: bool,
+        request_id: &str,
+        at_revision: u64,
+    ) -> Result<Options, Status> {
+        let request_id = call.request_id(&self.context, request_id)?.filter(|_| !validate_only);
+        Ok(Options {
+            validate_only,
+            request_id,
+            at_revision,
+            registrations: Vec::new(),
+            warnings: Vec::new(),
+        })
     }
 
     fn schema(&self) -> Result<&Schema, Status> {
@@ -205,7 +208,7 @@ fn attempt_id(options: &Options, attempt: u32) -> Option<RequestId> {
 }
 
 fn answer_in(state: &State, options: &Options, attempt: u32) -> Option<Outcome> {
-    state.requests.get(&attempt_id(options, attempt)?).cloned()
+    state.answer_to(&attempt_id(options, attempt)?)
 }
 
 /// Takes `documents[N]` from the field of a batch's rejection.

@@ -127,6 +127,7 @@ async fn run(
     }
     let (web_addr, web_port) = node.open_web(tcp).await.unzip();
     write_addresses(&disk, &folders, (&addresses, web_addr.as_deref(), &named)).await?;
+    tokio::spawn(crate::service::releases::automatic::certify_when_due(node.context.clone()));
     tracing::info!(client = addresses.0, peer = addresses.1, web = web_addr, "serving");
     let ended = tokio::select! {
         biased;

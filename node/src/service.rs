@@ -9,6 +9,7 @@ pub(crate) mod artifacts;
 pub(crate) mod bindings;
 pub(crate) mod clusters;
 pub(crate) mod control_plane;
+mod deleted_releases;
 pub(crate) mod deployments;
 pub(crate) mod enrol;
 pub(crate) mod exec;
@@ -40,7 +41,7 @@ use crate::{
     rpc::grpc_status,
     rpc::page::{Page, PageCache, PageRequest},
 };
-use api::{reason::bad_field, v1};
+use api::{json::Message, reason::bad_field, v1};
 use consensus::Ledger;
 use model::{Class, Command, Key, Name, Outcome, Rejection, State, Table};
 use std::{
@@ -75,15 +76,14 @@ impl<L: Ledger> ResourceApi<L> {
 
     /// Proposes a change, or applies it to a fork of the state for `validate_only`; then the effect on jobs
     /// comes with the outcome.
-    pub(crate) async fn change<T>(
+    pub(crate) async fn change<T: Message>(
         &self,
         call: &Granted<T>,
         command: Result<Command, Rejection>,
         options: WriteOptions<'_>,
     ) -> Result<(Outcome, Option<v1::Forecast>), Status> {
         let command = command.map_err(|bad| grpc_status::of_rejection(&bad))?;
-        let request_id = api::request_id::parse(options.request_id)
-            .map_err(|bad| grpc_status::of_rejection(&bad))?;
+        let request_id = call.request_id(&self.context, options.request_id)?;
         if !options.validate_only {
             let caller = call.caller.clone();
             let outcome = self.context.propose(caller, request_id, command, call.deadline).await;
@@ -95,7 +95,7 @@ impl<L: Ledger> ResourceApi<L> {
     }
 
     /// [`ResourceApi::change`] for one resource, with the outcome as a message.
-    pub(crate) async fn changed<T>(
+    pub(crate) async fn changed<T: Message>(
         &self,
         call: &Granted<T>,
         command: Result<Command, Rejection>,
@@ -115,8 +115,11 @@ impl<L: Ledger> ResourceApi<L> {
     ) -> Result<Response<v1::Outcome>, Status> {
         let command = api::convert::command::delete(kind, &call.request);
         let v1::DeleteRequest { validate_only, request_id, .. } = &call.request;
-        self.changed(call, command, WriteOptions { validate_only: *validate_only, request_id })
-            .await
+        let warnings =
+            self.context.ledger.read(|state| deleted_releases::warnings(state, &call.request));
+        let changed =
+            self.changed(call, command, WriteOptions { validate_only: *validate_only, request_id });
+        changed.await.map(|response| response.map(|outcome| v1::Outcome { warnings, ..outcome }))
     }
 
     /// Reads one resource of `kind`.

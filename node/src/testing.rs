@@ -338,6 +338,7 @@ pub(crate) fn spec(package: &str, cluster: &str) -> DeploymentSpec {
         stopped: Default::default(),
         restarts: Default::default(),
         restarts_of: Default::default(),
+        follows_certified: Default::default(),
     }
 }
 

@@ -1,6 +1,7 @@
 //! Tests of one property of whole clusters each.
 
 mod certificates;
+pub(crate) mod chart_repositories;
 mod dev;
 mod failover;
 mod faults;

@@ -63,7 +63,9 @@ impl Engine {
                 let machine = &mut self.hosts[host].machine;
                 let (ends, result) = match &step {
                     Step::Stop { key, grace_ms } => (machine.stop(now, key, *grace_ms), Ok(true)),
-                    Step::Kill { key } => (machine.stop(now, key, 0), Ok(true)),
+                    Step::Kill { key } | Step::EndRelease { key, .. } => {
+                        (machine.stop(now, key, 0), Ok(true))
+                    }
                     step => (now, machine.forget(now, step.key()).map(|()| true)),
                 };
                 later(ends.max(now + 1), step, StepProgress::Done(result))

@@ -163,6 +163,7 @@ fn deployed(policy: OnDisconnect, partitions: u32, clusters: u32) -> Vec<Command
         stopped: Default::default(),
         restarts: Default::default(),
         restarts_of: Default::default(),
+        follows_certified: Default::default(),
     };
     let draft = draft(&word);
     commands.push(Command::ApplyDeployment { tenant, draft, spec: Box::new(spec) });

@@ -174,7 +174,7 @@ pub(crate) async fn enrol<F: Network>(
     }
     let mut unique = [0; 16];
     entropy.fill(&mut unique)?;
-    let id = RequestId { at: clock.now(), unique: u128::from_be_bytes(unique) };
+    let id = RequestId::new(clock.now(), u128::from_be_bytes(unique));
     let asked = v1::EnrolRequest {
         token: join.token.to_string(),
         csr_pem: request.request_pem().to_owned(),

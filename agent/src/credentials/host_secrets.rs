@@ -147,6 +147,11 @@ impl<D: Disk> HostSecrets<D> {
         }
     }
 
+    /// All values.
+    pub(crate) fn values(&self) -> Vec<Value> {
+        self.lock().values().flat_map(|known| known.values.values().cloned()).collect()
+    }
+
     /// The value of a key for jobs of a spec. An operator's own file on this host, `secrets/NAME/KEY`, comes first.
     pub(crate) async fn value(
         &self,

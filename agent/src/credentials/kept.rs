@@ -16,8 +16,8 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use crate::config::Config;
-use crate::driver::DriverError;
-use crate::driver::helm::{AT_WORK, Kubernetes, PullSecrets, REVISION};
+use crate::driver::helm::{Kubernetes, NOTES, PullSecrets, REVISION};
+use crate::driver::{Cause, DriverError};
 use crate::guard::files::{SPEC, STATE};
 
 /// Time between two looks at the files.
@@ -54,14 +54,24 @@ impl Kept {
         let place = ["-n", &self.namespace, &self.name, "--ignore-not-found", "-o", template];
         let arguments = [&["get", "secret"], &place[..]].concat();
         let text = self.kubernetes.read("kubectl", &arguments, "").await?;
-        let mut files: Files = serde_json::from_slice(&text).unwrap_or_default();
-        // Helm may have ended with the earlier pod, and left its operation open.
-        let jobs = files.keys().filter_map(|path| path.strip_suffix(SPEC));
-        let interrupted: Files =
-            jobs.map(|job| (format!("{job}{AT_WORK}"), "0".to_owned())).collect();
-        files.extend(interrupted);
+        let files = self.parsed(&text)?;
         let written = files.iter().try_for_each(|(path, text)| write(&self.data, path, text));
         written.map_err(|error| DriverError::disk("cannot restore the agent's files", error))
+    }
+
+    /// Without its files the agent would join as a new host, overwrite the Secret, and forget its releases.
+    fn parsed(&self, text: &[u8]) -> Result<Files, DriverError> {
+        if text.is_empty() {
+            return Ok(Files::new());
+        }
+        serde_json::from_slice(text).map_err(|_| {
+            let Self { namespace, name, .. } = self;
+            let remedy = "restore it; or delete it, and repeat `muster cluster import`";
+            DriverError::permanent(
+                Cause::Disk,
+                format!("Secret {name} in namespace {namespace} is damaged: {remedy}"),
+            )
+        })
     }
 
     /// Stores the files whenever they change, until dropped.
@@ -110,7 +120,9 @@ fn read(data: &Path) -> Files {
         add(format!("identity/{name}"));
     }
     for job in names("jobs") {
-        [SPEC, STATE, REVISION].into_iter().for_each(|name| add(format!("jobs/{job}/{name}")));
+        [SPEC, STATE, REVISION, NOTES]
+            .into_iter()
+            .for_each(|name| add(format!("jobs/{job}/{name}")));
     }
     for (path, text) in &mut files {
         if path.ends_with(SPEC)

@@ -3,33 +3,48 @@
 //! The cluster runs the programs and keeps them running. This driver calls `helm` and `kubectl`, reads how the workloads
 //! of its releases are, and keeps a job's specification, state and log in the same files as a guard. A job is running
 //! while its release is installed; an update upgrades the release in place.
+//!
+//! Reading order: `install`, `end`, `look`. `claims` keeps data, and `hidden` keeps secrets out of messages.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use model::ChartEnding;
+use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 
 use super::{
-    Capability, Cause, Driver, DriverError, DriverKind, ExitReason, GuardPhase, Isolation, JobExit,
-    JobId, JobSpec, JobState, LogChunk, LogPosition, LogStream, RecoveredJob, SecretVariable,
+    Capability, Cause, Driver, DriverError, DriverKind, GuardPhase, Isolation, JobId, JobSpec,
+    JobState, LogChunk, LogPosition, LogStream, RecoveredJob, ReleaseState, SecretVariable,
 };
 use crate::guard::files::{self, removed};
 use crate::guard::logs::{self, RotatedLog};
 use look::{Known, LookedAt};
-use programs::{HELM_MAX, finish, spawn};
-use values::{release_of, values_of, write_values};
+use programs::{finish, spawn};
+use release::{OWN, Release};
 
 mod changes;
+mod claims;
 mod drift;
+mod end;
+mod expected;
+mod hidden;
+mod install;
 mod look;
+mod manifest;
+mod pods;
 mod prerequisites;
 mod programs;
 mod pull_secrets;
+mod release;
+#[cfg(test)]
+mod tests;
 mod values;
 mod workloads;
 
@@ -39,9 +54,26 @@ pub(crate) use pull_secrets::PullSecrets;
 /// The folder in a job's folder with the files of its values.
 const VALUES: &str = "values";
 /// The file in a job's folder with the process id of Helm, while it works for the job.
-pub(crate) const AT_WORK: &str = "helm.pid";
+const AT_WORK: &str = "helm.pid";
 /// The file in a job's folder with the revision of the release that this driver installed.
 pub(crate) const REVISION: &str = "revision";
+/// The file in a job's folder with its [`Notes`].
+pub(crate) const NOTES: &str = "notes.json";
+/// The variable of a specification that changes with each restart.
+pub(crate) const RESTART: &str = "MUSTER_RESTART";
+/// Helm's own limit for each hook.
+const HOOK_MAX: Duration = Duration::from_secs(300);
+
+/// Facts about the last installation.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Notes {
+    /// Its value of [`RESTART`].
+    restart: Option<String>,
+    /// Whether it gave the namespace labels or annotations.
+    has_namespace_fields: bool,
+    expected: Vec<expected::Expected>,
+}
 
 /// Installs charts on one cluster.
 pub struct HelmDriver {
@@ -52,6 +84,7 @@ pub struct HelmDriver {
     known: Mutex<Known>,
     /// When the objects of each release were last compared with its chart; `None` right after its installation.
     compared: Mutex<BTreeMap<JobId, Option<LookedAt>>>,
+    pauses: Mutex<BTreeMap<JobId, end::Pause>>,
 }
 
 fn disk(attempt: &str) -> impl FnOnce(io::Error) -> DriverError + use<'_> {
@@ -62,7 +95,7 @@ impl HelmDriver {
     /// Opens the driver in the agent's folder.
     ///
     /// # Errors
-    /// When `helm` or `kubectl` is missing.
+    /// When Helm 4 is missing.
     pub(crate) async fn open(
         data: &Path,
         kubernetes: Kubernetes,
@@ -70,10 +103,11 @@ impl HelmDriver {
     ) -> Result<Self, DriverError> {
         let jobs = data.join("jobs");
         fs::create_dir_all(&jobs).map_err(disk("create the driver's folder"))?;
-        kubernetes.read("helm", &["version", "--short"], "").await?;
-        kubernetes.read("kubectl", &["version", "--client"], "").await?;
-        let (known, compared) = (Mutex::default(), Mutex::default());
-        Ok(Self { jobs, kubernetes, pull_secrets, known, compared })
+        let version = kubernetes.read("helm", &["version", "--short"], "").await?;
+        artifact::chart::check_helm(&String::from_utf8_lossy(&version))
+            .map_err(|why| DriverError::permanent(Cause::NoDriver, why))?;
+        let (known, compared, pauses) = Default::default();
+        Ok(Self { jobs, kubernetes, pull_secrets, known, compared, pauses })
     }
 
     fn dir(&self, job: &JobId) -> PathBuf {
@@ -88,7 +122,23 @@ impl HelmDriver {
 
     fn state(&self, job: &JobId) -> JobState {
         let state = files::read_json(&self.dir(job).join(files::STATE));
-        state.unwrap_or_else(|_| JobState::prepared())
+        let mut state = state.unwrap_or_else(|_| JobState::prepared());
+        // Earlier releases knew only one end.
+        let is_gone = state.phase == GuardPhase::Exited;
+        state.release.get_or_insert(if is_gone {
+            ReleaseState::Ended(ChartEnding::default())
+        } else {
+            ReleaseState::Present
+        });
+        state
+    }
+
+    fn notes(&self, job: &JobId) -> Notes {
+        files::read_json(&self.dir(job).join(NOTES)).unwrap_or_default()
+    }
+
+    fn keep_notes(&self, job: &JobId, notes: &Notes) -> Result<(), DriverError> {
+        files::write_json(&self.dir(job).join(NOTES), notes).map_err(disk("write the job's notes"))
     }
 
     fn keep(&self, job: &JobId, state: &JobState) -> Result<(), DriverError> {
@@ -103,144 +153,97 @@ impl HelmDriver {
         arguments: &[&str],
         input: &str,
     ) -> Result<String, DriverError> {
-        self.end_earlier((job, spec)).await?;
         let at_work = self.dir(job).join(AT_WORK);
-        let process = spawn("helm", self.kubernetes.command("helm", arguments))?;
+        let hook_max = Some(spec.process.chart.timeout_ms)
+            .filter(|ms| *ms > 0)
+            .map_or(HOOK_MAX, Duration::from_millis);
+        let timeout = format!("--timeout={}ms", hook_max.as_millis());
+        let process =
+            spawn("helm", self.kubernetes.command("helm", &[arguments, &[&timeout]].concat()))?;
         let pid = process.id().unwrap_or_default().to_string();
         fs::write(&at_work, pid).map_err(disk("write the id of Helm"))?;
-        let output = finish("helm", process, (input, HELM_MAX)).await?;
+        // A chart may have several hooks.
+        let output = finish("helm", process, (input, HOOK_MAX + hook_max * 3)).await;
         removed(fs::remove_file(&at_work)).map_err(disk("remove the id of Helm"))?;
-        for (stream, text) in
-            [(LogStream::Stdout, &output.stdout), (LogStream::Stderr, &output.stderr)]
-        {
+        self.forget_answers(job).await;
+        let output = output?;
+        let [out, err] = [&output.stdout, &output.stderr]
+            .map(|text| self.kubernetes.hidden.remove(&String::from_utf8_lossy(text)));
+        for (stream, text) in [(LogStream::Stdout, &out), (LogStream::Stderr, &err)] {
             if let Ok(mut log) = RotatedLog::open(&self.dir(job), stream, &spec.logs) {
-                log.append(text, files::wall_ms());
+                log.append(text.as_bytes(), files::wall_ms());
             }
         }
-        *self.known.lock().await = Known::default();
-        self.compared.lock().await.insert(job.clone(), None);
         if output.status.success() {
             return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
         }
-        let text = String::from_utf8_lossy(&output.stderr);
         // Warnings come before the error, and its details in the lines after it.
-        let reason = text.split_once("Error:").map_or(&*text, |(_, reason)| reason);
+        let reason = err.split_once("Error:").map_or(&*err, |(_, reason)| reason);
         let mut reason = reason.split_whitespace().collect::<Vec<_>>().join(" ");
-        if let Some(pod) = self.hook_trouble(&release_of(spec).1, &reason).await {
-            reason = format!("{reason}; {pod}");
+        if let Some(pod) = self.hook_trouble(&Release::of(spec).namespace, &reason).await {
+            reason = format!("{reason}; {}", self.kubernetes.hidden.remove(&pod));
         }
         Err(DriverError::transient(Cause::Program, format!("helm: {reason}")))
     }
 
-    /// Helm goes on when its agent is killed, and leaves its operation open when it is killed itself.
-    async fn end_earlier(&self, (job, spec): (&JobId, &JobSpec)) -> Result<(), DriverError> {
+    /// Helm goes on when its agent is killed.
+    fn check_idle(&self, job: &JobId) -> Result<(), DriverError> {
         let Ok(pid) = fs::read_to_string(self.dir(job).join(AT_WORK)) else { return Ok(()) };
-        if fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|name| name.trim() == "helm") {
-            let message = format!("helm is still running for {job}, as process {pid}");
-            return Err(DriverError::transient(Cause::Program, message));
+        // A process that has ended has no command line.
+        let line = fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+        match line.split('\0').next().is_some_and(|program| program.ends_with("helm")) {
+            true => Err(DriverError::transient(
+                Cause::Program,
+                format!("helm is still running for {job}, as process {pid}"),
+            )),
+            false => Ok(()),
         }
-        let (release, namespace) = release_of(spec);
-        let pending = "status in (pending-install, pending-upgrade, pending-rollback)";
-        let selector = format!("owner=helm,name={release},{pending}");
-        let arguments = ["delete", "secrets", "-n", &namespace, "-l", &selector];
-        self.kubernetes.read("kubectl", &arguments, "").await.map(drop)
     }
 
-    /// Installs the release, or upgrades it.
-    async fn install(
-        &self,
-        job: &JobId,
-        secrets: &[SecretVariable],
-    ) -> Result<JobState, DriverError> {
-        let spec = self.spec(job)?;
-        let module = spec
-            .modules
-            .first()
-            .ok_or_else(|| DriverError::permanent(Cause::Spec, format!("{job} has no chart")))?;
-        let (release, namespace) = release_of(&spec);
-        let values = self.dir(job).join(VALUES);
-        let written = write_values(&values, &spec).map_err(disk("write the chart's values"))?;
-        let (texts, others) = values_of(&module.env, secrets)?;
-        let chart = module.path.display().to_string();
-        let mut arguments = vec!["upgrade", "--install", &release, &chart];
-        arguments.extend(["--namespace", &namespace, "--create-namespace", "--history-max", "10"]);
-        // Notes may tell passwords, and without values Helm would take those of the release.
-        arguments.extend(["--hide-notes", "--reset-values"]);
-        arguments.extend(["--labels", "managed-by=muster"]);
-        // An update ends changes by others.
-        arguments.extend(["--server-side=true", "--force-conflicts"]);
-        for file in &written {
-            arguments.extend(["--values", file]);
-        }
-        arguments.extend(["--values", "-"]);
-        for other in &others {
-            arguments.extend(["--set", other]);
-        }
-        prerequisites::apply(&self.kubernetes, &release, &module.path).await?;
-        if self.dir(job).join(REVISION).exists() {
-            self.pull_secrets.expire(&namespace).await;
-        }
-        self.pull_secrets.renew(&namespace).await?;
-        let said = self.helm((job, &spec), &arguments, &texts.to_string()).await?;
-        let revision = said.lines().find_map(|line| line.strip_prefix("REVISION: "));
-        fs::write(self.dir(job).join(REVISION), revision.unwrap_or_default().trim())
-            .map_err(disk("write the release's revision"))?;
-        let state = JobState {
-            phase: GuardPhase::Running,
-            started_at_boot_ms: files::boottime_ms(),
-            boot_id: files::boot_id(),
-            ..JobState::prepared()
+    /// The deployment of another job that has this release.
+    fn other_owner(&self, job: &JobId, release: &Release) -> Result<Option<String>, DriverError> {
+        let is_owner = |it: &RecoveredJob| {
+            it.job != *job && Release::of(&it.spec) == *release && has_release(&it.state)
         };
-        self.keep(job, &state)?;
-        Ok(state)
+        Ok(self.jobs()?.into_iter().find(is_owner).map(|other| other.spec.deployment))
     }
 
     /// Keeps the specification of a job, whose release has to be its own.
-    async fn take(&self, job: &JobId, spec: JobSpec) -> Result<(), DriverError> {
-        let release = release_of(&spec);
+    async fn take(&self, job: &JobId, mut spec: JobSpec) -> Result<(), DriverError> {
+        let release = Release::of(&spec);
+        let named = format!("release {} in namespace {}", release.name, release.namespace);
         let refused = |why: String| Err(DriverError::transient(Cause::Spec, why));
         if spec.num_partitions > 1 {
             return refused("a chart has one copy on each cluster, so use 1 partition".to_owned());
         }
-        let is_same = |it: &RecoveredJob| it.job != *job && release_of(&it.spec) == release;
-        let has_release = |it: &RecoveredJob| it.state.phase != GuardPhase::Exited;
-        if let Some(other) = self.jobs()?.iter().find(|it| is_same(it) && has_release(it)) {
-            let (name, namespace) = release;
-            let of = &other.spec.deployment;
+        if let Some(other) = self.other_owner(job, &release)? {
             return refused(format!(
-                "release {name} in namespace {namespace} belongs to deployment {of}: use another \
-                 namespace"
+                "{named} belongs to deployment {other}: use another namespace"
             ));
         }
-        if !self.spec(job).is_ok_and(|earlier| release_of(&earlier) == release)
-            && self.is_foreign(&release).await?
-        {
-            let (name, namespace) = release;
-            return refused(format!(
-                "release {name} in namespace {namespace} was not installed by muster: use another name, or hand it over (docs/charts.md)"
-            ));
+        let earlier = self
+            .spec(job)
+            .ok()
+            .filter(|_| has_release(&self.state(job)))
+            .map(|earlier| Release::of(&earlier));
+        if earlier.as_ref() != Some(&release) {
+            let history = release.history(&self.kubernetes).await?;
+            if !history.is_empty() && history.iter().all(|revision| revision.managed_by != OWN) {
+                return refused(format!(
+                    "{named} was not installed by muster: use another name, or hand it over (docs/charts.md)"
+                ));
+            }
+            if earlier.is_some() {
+                self.abandon(job).await?;
+            }
         }
-        if self.spec(job).is_ok_and(|earlier| release_of(&earlier) != release) {
-            self.uninstall(job).await?;
-        }
+        self.pauses.lock().await.remove(job);
         let dir = self.dir(job);
         // The state of an earlier specification says nothing about this one.
-        fs::create_dir_all(&dir)
+        values::write_values(&dir.join(VALUES), &mut spec)
             .and_then(|()| removed(fs::remove_file(dir.join(files::STATE))))
             .and_then(|()| files::write_json(&dir.join(files::SPEC), &spec))
             .map_err(disk("write the job's specification"))
-    }
-
-    /// Whether a release exists of which muster has installed no revision.
-    async fn is_foreign(
-        &self,
-        (release, namespace): &(String, String),
-    ) -> Result<bool, DriverError> {
-        let selector = format!("owner=helm,name={release}");
-        let labels = "jsonpath={range .items[*]}<{.metadata.labels.managed-by}>{end}";
-        let arguments = ["get", "secrets", "-n", namespace, "-l", &selector, "-o", labels];
-        let found = self.kubernetes.read("kubectl", &arguments, "").await?;
-        Ok(!found.is_empty() && !String::from_utf8_lossy(&found).contains("<muster>"))
     }
 
     /// All jobs that were prepared here.
@@ -256,20 +259,14 @@ impl HelmDriver {
         }
         Ok(found)
     }
+}
 
-    async fn uninstall(&self, job: &JobId) -> Result<JobState, DriverError> {
-        let (spec, state) = (self.spec(job)?, self.state(job));
-        if state.phase == GuardPhase::Exited {
-            return Ok(state);
-        }
-        let (release, namespace) = release_of(&spec);
-        let arguments = ["uninstall", &release, "--namespace", &namespace, "--ignore-not-found"];
-        self.helm((job, &spec), &arguments, "").await?;
-        let exit = JobExit::because(ExitReason::Stopped, "the release was uninstalled");
-        let state = JobState { phase: GuardPhase::Exited, exit: Some(exit), ..state };
-        self.keep(job, &state)?;
-        Ok(state)
-    }
+/// Whether the release of a job may still be installed as its own.
+fn has_release(state: &JobState) -> bool {
+    !matches!(
+        state.release,
+        Some(ReleaseState::Ended(ChartEnding::Keep | ChartEnding::Uninstall { .. }))
+    )
 }
 
 impl Driver for HelmDriver {
@@ -312,7 +309,19 @@ impl Driver for HelmDriver {
         job: &'a JobId,
         _grace_ms: u64,
     ) -> BoxFuture<'a, Result<JobState, DriverError>> {
-        self.uninstall(job).boxed()
+        self.abandon(job).boxed()
+    }
+
+    fn end_release<'a>(
+        &'a self,
+        job: &'a JobId,
+        ending: ChartEnding,
+    ) -> BoxFuture<'a, Result<(), DriverError>> {
+        self.end_when_due(job, ending).boxed()
+    }
+
+    fn hide(&self, values: &mut dyn Iterator<Item = &[u8]>) {
+        values.for_each(|value| self.kubernetes.hidden.add(value));
     }
 
     fn logs<'a>(
@@ -338,11 +347,12 @@ impl Driver for HelmDriver {
     fn remove<'a>(&'a self, job: &'a JobId) -> BoxFuture<'a, Result<(), DriverError>> {
         async move {
             // A failed update may have left the version before it.
-            match self.uninstall(job).await {
+            match self.abandon(job).await {
                 Err(error) if error.cause() != Cause::Unknown => return Err(error),
                 Ok(_) | Err(_) => {}
             }
             self.compared.lock().await.remove(job);
+            self.pauses.lock().await.remove(job);
             removed(fs::remove_dir_all(self.dir(job))).map_err(disk("remove the job's files"))
         }
         .boxed()

@@ -2,11 +2,12 @@
 
 use std::path::PathBuf;
 
-use model::{Assignment, Copies, Name, Value, Workload, named_secrets};
+use model::{Assignment, CHART_PLACEHOLDER, Copies, Name, Process, Value, Workload, named_secrets};
 use sha2::{Digest, Sha256};
 use storage::Disk;
 
 use super::{Executor, StartError};
+use crate::driver::helm::RESTART;
 use crate::driver::{Cause, DriverError, DriverKind, JobSpec, SecretVariable};
 use crate::guard::spec::{JobLimits, LogLimits};
 use crate::host::naming::{self, DataFolder};
@@ -33,6 +34,11 @@ impl<D: Disk> Executor<D> {
             })
             .collect();
         env.extend(naming::environment(key, workload.spec_revision));
+        if workload.driver == DriverKind::Helm {
+            let restarts = ["MUSTER_RESTARTS", "MUSTER_RESTARTS_HERE"]
+                .map(|name| literal(workload, name).unwrap_or("0"));
+            env.push((RESTART.to_owned(), restarts.join(".")));
+        }
         if let Some(first) = modules.first_mut()
             && !workload.process.args.is_empty()
         {
@@ -71,7 +77,7 @@ impl<D: Disk> Executor<D> {
             },
             ports: workload.serving.ports.values().copied().flatten().collect(),
             probes: workload.serving.probes.clone(),
-            process: workload.process.0.clone(),
+            process: self.process(workload).await?,
             has_secrets: named_secrets(workload.env.values()).next().is_some(),
             secret_files: Vec::new(),
             workload_id: workload_id(folder, workload),
@@ -79,6 +85,20 @@ impl<D: Disk> Executor<D> {
             lease: PathBuf::new(),
             cgroup: String::new(),
         })
+    }
+
+    /// The settings of a workload, with the stored values of its chart.
+    async fn process(&self, workload: &Workload) -> Result<Process, StartError> {
+        let mut process = workload.process.0.clone();
+        for text in process.chart.documents_mut() {
+            let Ok(digest) = text.parse() else { continue };
+            *text = model::filled(&self.images.values(&self.tenant, digest).await?, |name| {
+                let is_label =
+                    name.starts_with("cluster.labels.") || name.starts_with("host.labels.");
+                literal(workload, &format!("{CHART_PLACEHOLDER}{name}")).or(is_label.then_some(""))
+            });
+        }
+        Ok(process)
     }
 
     /// The secrets of a job. The guard gets them by a pipe.
@@ -102,7 +122,8 @@ impl<D: Disk> Executor<D> {
             }
             let value = value.expose().clone();
             let is_text = std::str::from_utf8(&value).is_ok_and(|text| !text.contains('\0'));
-            let is_long = variable.len() + value.len() > VARIABLE_BYTES_MAX;
+            let is_long = workload.driver != DriverKind::Helm
+                && variable.len() + value.len() > VARIABLE_BYTES_MAX;
             if !**file && (!is_text || is_long) {
                 let why = if is_long { "too long for a variable" } else { "no text" };
                 let message = format!(
@@ -118,6 +139,13 @@ impl<D: Disk> Executor<D> {
             });
         }
         Ok(secrets)
+    }
+}
+
+fn literal<'a>(workload: &'a Workload, name: &str) -> Option<&'a str> {
+    match workload.env.get(name)? {
+        Value::Literal(text) => Some(text),
+        Value::SecretRef { .. } => None,
     }
 }
 

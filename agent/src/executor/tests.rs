@@ -85,6 +85,7 @@ fn order(app: &str, partition: u32) -> Order {
         },
         assignment: Assignment(5),
         scheduled: Scheduled {
+            ending: Default::default(),
             active: true,
             revision: Revision(7),
             workload: Arc::new(Workload {

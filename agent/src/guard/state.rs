@@ -159,6 +159,20 @@ pub struct JobState {
     /// How its objects on a Kubernetes cluster differ from its chart.
     #[serde(default)]
     pub drift: Option<String>,
+    /// Its Helm release; `None` if it is no chart.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub release: Option<ReleaseState>,
+}
+
+/// The Helm release of a job. It may exist while the job does not run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ReleaseState {
+    /// It may be installed.
+    Present,
+    /// Ending it failed for this reason.
+    NotEnded(String),
+    /// It has ended this way.
+    Ended(model::ChartEnding),
 }
 
 impl JobState {
@@ -175,6 +189,7 @@ impl JobState {
             exit: None,
             unready: None,
             drift: None,
+            release: None,
         }
     }
 

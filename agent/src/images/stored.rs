@@ -33,6 +33,7 @@ use crate::guard::spec::ModuleSpec;
 mod download;
 #[cfg(test)]
 mod tests;
+mod values;
 
 /// Maximum size of an image's description, in bytes.
 const MANIFEST_BYTES_MAX: u64 = 16 << 20;
@@ -321,6 +322,14 @@ impl<D: Disk> HostImages for StoredImages<D> {
             Ok(modules)
         }
         .boxed()
+    }
+
+    fn values<'a>(
+        &'a self,
+        tenant: &'a Name,
+        digest: Digest,
+    ) -> BoxFuture<'a, Result<String, ImageError>> {
+        self.read_values(tenant, digest).boxed()
     }
 
     fn retain(

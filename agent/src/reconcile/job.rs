@@ -8,7 +8,7 @@ use super::failure::{count, failure_of_exit};
 use super::report::{report, running};
 use super::{Busy, LeaseState, ObservedJob, ReconcileInput, ReconcilePlan, Step};
 use crate::agent_state::{AcceptedOrder, Launch, Record, RetryState, SavedJob};
-use crate::guard::state::{ExitReason, GuardPhase};
+use crate::guard::state::{ExitReason, GuardPhase, ReleaseState};
 
 /// Adds the records and steps of one job to `plan`.
 pub(super) fn reconcile(input: &ReconcileInput<'_>, key: &JobKey, plan: &mut ReconcilePlan) {
@@ -90,10 +90,21 @@ impl JobReconciler<'_> {
         }
         let running = running(self, order);
         report(self, order, running);
-        if up && !self.is_starting_or_stopping() {
+        if self.is_starting_or_stopping() {
+            return;
+        }
+        if self.must_end_release(order) {
+            self.step(Step::EndRelease { key: self.key.clone(), ending: *order.scheduled.ending });
+        } else if up {
             let grace_ms = self.grace_ms();
             self.step(Step::Stop { key: self.key.clone(), grace_ms });
         }
+    }
+
+    /// Whether the job has a Helm release that has not ended as its inactive order says.
+    pub(super) fn must_end_release(&self, order: &AcceptedOrder) -> bool {
+        let release = self.found.and_then(|found| found.release.as_ref());
+        release.is_some_and(|release| *release != ReleaseState::Ended(*order.scheduled.ending))
     }
 
     /// Runs a job whose order is active.

@@ -6,7 +6,7 @@ use super::failure::reason;
 use super::job::JobReconciler;
 use super::{Busy, ObservedJob};
 use crate::agent_state::{AcceptedOrder, Record};
-use crate::guard::state::{ExitReason, GuardPhase};
+use crate::guard::state::{ExitReason, GuardPhase, ReleaseState};
 
 /// Records a new report, if anything changed. `running` is the spec and image that ran before this
 /// plan.
@@ -37,7 +37,10 @@ pub(super) fn report(
 fn phase(reconciler: &JobReconciler<'_>, order: &AcceptedOrder) -> Phase {
     let up = reconciler.found.filter(|found| found.is_up());
     if !order.scheduled.active {
-        return if up.is_some() || reconciler.is_starting_or_stopping() {
+        return if up.is_some()
+            || reconciler.is_starting_or_stopping()
+            || reconciler.must_end_release(order)
+        {
             Phase::Stopping
         } else {
             Phase::Stopped
@@ -92,7 +95,15 @@ pub(super) fn running(reconciler: &JobReconciler<'_>, order: &AcceptedOrder) -> 
 /// The last error, until the program has run for `tuning.settle_ms`.
 fn error(reconciler: &JobReconciler<'_>, order: &AcceptedOrder) -> Option<JobError> {
     if !order.scheduled.active {
-        return None;
+        let Some(ReleaseState::NotEnded(text)) = reconciler.found?.release.clone() else {
+            return None;
+        };
+        return Some(JobError {
+            reason: "CHART_NOT_ENDED".to_owned(),
+            text,
+            retryable: true,
+            attempt: 0,
+        });
     }
     let settled = |found: &ObservedJob| {
         let age = reconciler.input.now_boot_ms.saturating_sub(found.started_at_boot_ms);

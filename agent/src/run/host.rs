@@ -78,6 +78,7 @@ impl<D: Disk> AgentLoop<D> {
                     exit: None,
                     unready: None,
                     drift: None,
+                    release: None,
                 },
             };
             self.found.insert(key, known);
@@ -226,9 +227,12 @@ impl<D: Disk> AgentLoop<D> {
 fn in_use(agent_state: &AgentState) -> BTreeSet<Digest> {
     let mut images = BTreeSet::new();
     for (_, job) in agent_state.jobs() {
-        images.extend(job.order.iter().map(|order| order.scheduled.workload.image));
-        images.extend(job.launch.iter().map(|launch| launch.workload.image));
-        images.extend(job.last_good.iter().map(|good| good.image));
+        let ordered = job.order.iter().map(|order| &order.scheduled.workload);
+        for workload in
+            ordered.chain(job.launch.iter().map(|launch| &launch.workload)).chain(&job.last_good)
+        {
+            images.extend([workload.image].into_iter().chain(workload.process.chart.stored()));
+        }
     }
     images
 }

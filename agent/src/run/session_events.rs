@@ -43,7 +43,7 @@ impl<D: Disk> AgentLoop<D> {
             }
             SessionEvent::Received(Message::Orders(orders)) => self.accept_orders(orders).await?,
             SessionEvent::Received(Message::Secrets(secrets)) => {
-                self.executor.secrets.receive(secrets).await;
+                self.executor.receive_secrets(secrets).await;
                 self.retry_without_secret().await?;
             }
             SessionEvent::Received(Message::LeaseGranted(grant)) => {

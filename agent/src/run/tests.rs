@@ -129,6 +129,7 @@ fn order(policy: OnDisconnect) -> Order {
         },
         assignment: Assignment(5),
         scheduled: Scheduled {
+            ending: Default::default(),
             active: true,
             revision: Revision(7),
             workload: Arc::new(Workload {

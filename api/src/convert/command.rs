@@ -15,6 +15,13 @@ pub fn delete(kind: v1::Kind, request: &v1::DeleteRequest) -> Read<Command> {
         return Err(resource::other_kind("resource", kind));
     }
     let force = request.force;
+    if request.keep_releases && kind != v1::Kind::Cluster {
+        return Err(bad_field(
+            "keep_releases",
+            "only a cluster keeps releases",
+            "omit keep_releases",
+        ));
+    }
     if request.volumes {
         let Key::Deployment(tenant, deployment) = key else {
             return Err(bad_field("volumes", "only a deployment has volumes", "omit volumes"));
@@ -26,7 +33,8 @@ pub fn delete(kind: v1::Kind, request: &v1::DeleteRequest) -> Read<Command> {
         Key::Tenant(tenant) => Command::DeleteTenant { tenant },
         Key::Host(tenant, host) => return Ok(Command::DeleteHost { tenant, host, force }),
         Key::Cluster(tenant, cluster) => {
-            return Ok(Command::DeleteCluster { tenant, cluster, force });
+            let keep_releases = request.keep_releases.into();
+            return Ok(Command::DeleteCluster { tenant, cluster, force, keep_releases });
         }
         Key::Image(tenant, digest) => Command::DeleteImage { tenant, digest },
         Key::Package(tenant, package, version) => {

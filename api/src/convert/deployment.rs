@@ -35,6 +35,11 @@ pub fn to_proto(tenant: &Name, deployment: &Deployment) -> v1::Deployment {
         conditions: deployment.conditions.iter().map(meta::condition_to_proto).collect(),
         workload_revision: deployment.workload_revision.0,
         rollout: deployment.rollout.as_deref().map(rollout::to_proto),
+        history: deployment.history.as_deref().map(|history| v1::ProductHistory {
+            product: history.product.to_string(),
+            versions: history.versions.clone(),
+            returned_at: history.returned_at.0,
+        }),
     }
 }
 
@@ -52,8 +57,19 @@ pub fn from_proto(deployment: v1::Deployment) -> Read<(Name, Deployment)> {
     let conditions = deployment.conditions.into_iter().enumerate().map(|(at, condition)| {
         meta::condition_from_proto(condition).within(format_args!("conditions[{at}]"))
     });
+    let history =
+        deployment.history.map(|v1::ProductHistory { product, versions, returned_at }| {
+            let product = field::name("history.product", &product)?;
+            Ok(Box::new(model::ProductHistory {
+                product,
+                versions,
+                returned_at: Revision(returned_at),
+            }))
+        });
+    let history: Read<_> = history.transpose();
     let deployment = Deployment {
         meta,
+        history: history?.into(),
         spec: spec_from_proto(deployment.spec)?,
         revisions: revisions.collect::<Read<_>>()?,
         workload_revision: Revision(deployment.workload_revision),
@@ -209,6 +225,7 @@ pub(crate) fn spec_to_proto(spec: &DeploymentSpec) -> v1::DeploymentSpec {
         stopped: *spec.stopped,
         restarts: *spec.restarts,
         restarts_of: spec.restarts_of.0.clone(),
+        follows_certified: *spec.follows_certified,
     }
 }
 
@@ -229,6 +246,7 @@ fn read_spec(spec: v1::DeploymentSpec) -> Read<DeploymentSpec> {
         stopped: spec.stopped.into(),
         restarts: spec.restarts.into(),
         restarts_of: spec.restarts_of.into(),
+        follows_certified: spec.follows_certified.into(),
     })
 }
 

@@ -231,6 +231,7 @@ fn placement_from_proto(placement: v1::Placement) -> Read<Placement> {
         assignment: Assignment(placement.assignment),
         host: field::name("host", &placement.host)?,
         scheduled: scheduled_from_proto(placement.scheduled)?,
+        previous: Default::default(),
         current: placement
             .current
             .map(|current| current_from_proto(current).within("current"))
@@ -244,6 +245,7 @@ pub(crate) fn scheduled_to_proto(scheduled: &Scheduled) -> v1::Scheduled {
         workload: Some(workload_to_proto(&scheduled.workload)),
         revision: scheduled.revision.0,
         ports: serving::numbers_to_proto(&scheduled.ports),
+        ending: super::chart::ending_to_proto(*scheduled.ending),
     }
 }
 
@@ -254,6 +256,7 @@ pub(crate) fn scheduled_from_proto(scheduled: Option<v1::Scheduled>) -> Read<Sch
         workload: workload_from_proto(scheduled.workload).within("scheduled")?,
         revision: Revision(scheduled.revision),
         ports: serving::numbers_from_proto(scheduled.ports)?.into(),
+        ending: super::chart::ending_from_proto(scheduled.ending).into(),
     })
 }
 

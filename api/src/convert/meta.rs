@@ -22,6 +22,7 @@ pub(crate) fn to_proto(key: &Key, meta: &Meta) -> v1::Meta {
         deletion: meta.deletion.as_deref().map(|deletion| v1::Deletion {
             requested_at: Some(field::time(deletion.requested_at)),
             waiting_on: deletion.waiting_on.clone(),
+            keep_releases: *deletion.keep_releases,
             force: deletion.force,
         }),
         owners: meta
@@ -103,6 +104,7 @@ fn deletion(deletion: v1::Deletion) -> Read<Box<Deletion>> {
         requested_at: field::read_time("requested_at", deletion.requested_at)?,
         force: deletion.force,
         waiting_on: deletion.waiting_on,
+        keep_releases: deletion.keep_releases.into(),
     }))
 }
 

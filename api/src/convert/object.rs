@@ -19,9 +19,10 @@ fn spec_to_proto(spec: &ObjectSpec) -> v1::ObjectSpec {
     let spec = match spec {
         ObjectSpec::Registry(registry) => Spec::Registry(registry_to_proto(registry)),
         ObjectSpec::Product(it) => Spec::Product(product::to_proto(it)),
-        ObjectSpec::Subscription(it) => {
-            Spec::Subscription(v1::SubscriptionSpec { owner: it.owner.to_string() })
-        }
+        ObjectSpec::Subscription(it) => Spec::Subscription(v1::SubscriptionSpec {
+            owner: it.owner.to_string(),
+            share_failures: *it.share_failures,
+        }),
         ObjectSpec::Validator(it) => Spec::Validator(product::validator_to_proto(it)),
         ObjectSpec::Policy(it) => Spec::Policy(product::policy_to_proto(it)),
         ObjectSpec::Secret(secret) => Spec::Secret(v1::SecretSpec {
@@ -37,9 +38,10 @@ fn spec_from_proto(spec: Option<v1::ObjectSpec>) -> Read<ObjectSpec> {
     match field::required("spec", spec.and_then(|spec| spec.spec))? {
         Spec::Registry(registry) => registry_from_proto(registry).map(ObjectSpec::Registry),
         Spec::Product(it) => product::from_proto(it).map(ObjectSpec::Product),
-        Spec::Subscription(it) => {
-            Ok(ObjectSpec::Subscription(Subscription { owner: field::name("owner", &it.owner)? }))
-        }
+        Spec::Subscription(it) => Ok(ObjectSpec::Subscription(Subscription {
+            owner: field::name("owner", &it.owner)?,
+            share_failures: it.share_failures.into(),
+        })),
         Spec::Validator(it) => product::validator_from_proto(&it).map(ObjectSpec::Validator),
         Spec::Policy(it) => product::policy_from_proto(it).map(ObjectSpec::Policy),
         Spec::Secret(v1::SecretSpec { keys, memory_only, .. }) => {

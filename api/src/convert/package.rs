@@ -107,7 +107,7 @@ pub fn application_from_proto(application: v1::Application) -> Read<Application>
         0 => OnDisconnect::default(),
         stated => policy_from_proto("on_disconnect", stated)?,
     };
-    Ok(Application {
+    Ok(super::chart::with_stored_values(Application {
         name: field::name("name", &application.name)?,
         version: field::version("version", application.version)?,
         driver: driver_from_proto("driver", application.driver)?,
@@ -130,7 +130,7 @@ pub fn application_from_proto(application: v1::Application) -> Read<Application>
         })?
         .into(),
         process: process::from_proto(application.process).within("process")?.into(),
-    })
+    }))
 }
 
 pub(crate) fn applications_from_proto(

@@ -37,6 +37,7 @@ pub(crate) fn to_proto(process: &Process) -> Option<v1::Process> {
         shm_size_bytes: container.shm_size_bytes,
         read_only_root: container.read_only_root,
         file_options: process.file_options.iter().map(file).collect(),
+        chart: super::chart::to_proto(&process.chart),
     })
 }
 
@@ -75,5 +76,6 @@ pub(crate) fn from_proto(process: Option<v1::Process>) -> Read<Process> {
         correct_drift: process.correct_drift.into(),
         container: container.into(),
         file_options: model::Added(file_options.collect()),
+        chart: super::chart::from_proto(process.chart).within("chart")?.into(),
     })
 }

@@ -11,6 +11,7 @@ pub(super) fn to_proto(product: &Product) -> v1::ProductSpec {
         description: product.description.clone(),
         subscribers: product.subscribers.iter().map(Name::to_string).collect(),
         stages: product.stages.iter().map(stage_to_proto).collect(),
+        auto_certify: *product.auto_certify,
     }
 }
 
@@ -20,6 +21,7 @@ pub(super) fn from_proto(product: v1::ProductSpec) -> Read<Product> {
         description: product.description,
         subscribers: field::names("subscribers", &product.subscribers)?,
         stages: product.stages.into_iter().enumerate().map(stage).collect::<Read<_>>()?,
+        auto_certify: product.auto_certify.into(),
     })
 }
 

@@ -116,6 +116,7 @@ pub(super) fn to_proto(key: &ReleaseKey, release: &Release) -> v1::Release {
         by_owner: decision(release.by_owner).into(),
         by_tenant: decision(release.by_tenant).into(),
         timeline: timeline.collect(),
+        failed_later: release.failed_later.iter().cloned().collect(),
         ..v1::Release::default()
     }
 }
@@ -182,7 +183,10 @@ fn validations(
         let own = state.same_release(key, &it.tenant);
         let subscribes = state.owner_of(&it.tenant, &key.product).as_ref() == Some(&release.owner);
         let received = own.and_then(|own| own.timeline.first()).map(|note| note.at);
-        let (word, since) = match it.run {
+        // A validator that was offered the version again may never take it.
+        let is_idle = || !state.is_testing(&it.tenant, &it.validator, &key.product);
+        let run = it.run.or(it.verdict.filter(|_| is_idle()));
+        let (word, since) = match run {
             Some((_, run)) => (run.phase_at(now).as_str(), Some(run.since())),
             None if release.retired || !subscribes => ("closed", None),
             None if stage.is_some_and(|stage| !stage.open) => ("later", None),
@@ -195,10 +199,9 @@ fn validations(
             stage: stage.map(|it| it.stage.name.to_string()).unwrap_or_default(),
             state: word.to_owned(),
             since: since.map(field::time),
-            run: it.run.map(|(key, _)| key.resource()).unwrap_or_default(),
-            tests: it.run.and_then(|(_, run)| counts(run)),
-            comment: it
-                .run
+            run: run.map(|(key, _)| key.resource()).unwrap_or_default(),
+            tests: run.and_then(|(_, run)| counts(run)),
+            comment: run
                 .and_then(|(_, run)| run.steps.last())
                 .map(|it| it.comment.clone())
                 .unwrap_or_default(),

@@ -55,7 +55,12 @@ fn pairs() -> impl Strategy<Value = BTreeMap<String, String>> {
 fn meta(name: impl Strategy<Value = Name>) -> impl Strategy<Value = Meta> {
     let deletion =
         (time(), any::<bool>(), vec(text(), 0..3)).prop_map(|(at, force, waiting_on)| {
-            Box::new(Deletion { requested_at: at, force, waiting_on })
+            Box::new(Deletion {
+                requested_at: at,
+                force,
+                waiting_on,
+                keep_releases: (!force).into(),
+            })
         });
     let owner = (text(), uid()).prop_map(|(resource, uid)| OwnerRef { resource, uid });
     let numbers = (any::<u64>(), revision(), revision(), time(), time());
@@ -183,7 +188,23 @@ fn process() -> BoxedStrategy<Process> {
             };
             let options =
                 model::FileOptions { executable: correct_drift, template: !correct_drift };
+            let secret = |name: &Name| {
+                (user.clone(), model::SecretKey { name: name.clone(), key: stop_signal.clone() })
+            };
+            let chart = model::ChartSpec {
+                values: args
+                    .iter()
+                    .map(|text| serde_json::json!({ "text": text }).to_string())
+                    .collect(),
+                set: files.keys().map(|path| (path.clone(), "1".to_owned())).collect(),
+                secrets: after.iter().map(secret).collect(),
+                release: working_dir.clone(),
+                namespace_labels: files.clone(),
+                timeout_ms: command.len() as u64,
+                ..Default::default()
+            };
             Process {
+                chart: chart.into(),
                 container: container.into(),
                 file_options: model::Added(
                     files.keys().map(|path| (path.clone(), options)).collect(),
@@ -384,6 +405,7 @@ fn deployment_spec() -> impl Strategy<Value = DeploymentSpec> {
             stopped: more.1.into(),
             restarts: more.2.into(),
             restarts_of: Default::default(),
+            follows_certified: Default::default(),
         },
     )
 }
@@ -438,6 +460,7 @@ fn deployment() -> BoxedStrategy<Deployment> {
                 counts,
                 status,
                 conditions,
+                history: Default::default(),
                 rollout: rollout.into(),
             }
         })
@@ -521,6 +544,7 @@ fn scheduled() -> impl Strategy<Value = Scheduled> {
             active,
             workload,
             revision,
+            ending: if active { Default::default() } else { model::ChartEnding::Suspend.into() },
             ports: ports.into(),
         },
     )
@@ -567,6 +591,7 @@ fn placement() -> impl Strategy<Value = Placement> {
             assignment: Assignment(assignment),
             host,
             scheduled,
+            previous: Default::default(),
             current,
         },
     )

@@ -193,14 +193,6 @@ pub(super) async fn send(session: &Session, draft: Draft) -> Result<v1::ApplyRes
     sent.await
 }
 
-/// Applies one complete resource and prints its outcome.
-pub(super) async fn one(session: &Session, draft: Draft, done: &str) -> Result<(), Failure> {
-    for outcome in &send(session, draft).await?.outcomes {
-        session.printer.outcome(&session.client.json(outcome)?, &session.done(done))?;
-    }
-    Ok(())
-}
-
 /// Prints the outcome of each resource; after a dry run also the changed fields and the effect on jobs.
 pub(super) fn print(session: &Session, response: &v1::ApplyResponse) -> Result<(), Failure> {
     print_notes(session, response);
@@ -218,9 +210,7 @@ pub(super) fn print_notes(session: &Session, response: &v1::ApplyResponse) {
     for (name, full_name) in &response.images {
         session.printer.say(&format!("{name} is {full_name}"));
     }
-    for warning in &response.warnings {
-        session.printer.say(&format!("warning: {}", warning.message));
-    }
+    session.warn(&response.warnings);
 }
 
 fn change_line(change: &v1::FieldChange) -> String {

@@ -6,7 +6,11 @@ use crate::{
     render::{count, short},
 };
 use api::v1;
-use std::io::{self, BufRead, IsTerminal, Write};
+use std::{
+    collections::BTreeSet,
+    io::{self, BufRead, IsTerminal, Write},
+    sync::Mutex,
+};
 
 /// Jobs that are listed after a dry run.
 const JOBS_SHOWN: usize = 20;
@@ -15,17 +19,28 @@ const JOBS_SHOWN: usize = 20;
 pub(super) trait Answer {
     /// The effect on jobs, if the change was only tried.
     fn forecast(&self) -> Option<&v1::Forecast>;
+
+    /// Results that the caller may not expect.
+    fn warnings(&self) -> &[v1::Warning];
 }
 
 impl Answer for v1::Outcome {
     fn forecast(&self) -> Option<&v1::Forecast> {
         self.forecast.as_ref()
     }
+
+    fn warnings(&self) -> &[v1::Warning] {
+        &self.warnings
+    }
 }
 
 impl Answer for v1::ApplyResponse {
     fn forecast(&self) -> Option<&v1::Forecast> {
         self.forecast.as_ref()
+    }
+
+    fn warnings(&self) -> &[v1::Warning] {
+        &self.warnings
     }
 }
 
@@ -42,10 +57,21 @@ impl Session {
         if !self.yes && io::stdin().is_terminal() && io::stderr().is_terminal() {
             let tried = send(true).await?;
             if let Some(question) = tried.forecast().and_then(question) {
+                self.warn(tried.warnings());
                 confirm(&question)?;
             }
         }
         send(false).await
+    }
+
+    /// Prints the warnings that were not printed before.
+    pub(super) fn warn(&self, warnings: &[v1::Warning]) {
+        static SAID: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+        for warning in warnings {
+            if SAID.lock().is_ok_and(|mut said| said.insert(warning.message.clone())) {
+                self.printer.say(&format!("warning: {}", warning.message));
+            }
+        }
     }
 
     /// The words for a change that was made, or only tried.
@@ -59,6 +85,7 @@ impl Session {
 
     /// Prints the outcome of a change of one resource.
     pub(super) fn print_changed(&self, outcome: &v1::Outcome, done: &str) -> Result<(), Failure> {
+        self.warn(&outcome.warnings);
         self.printer.outcome(&self.client.json(outcome)?, &self.done(done))?;
         match &outcome.forecast {
             Some(forecast) if forecast.clusters_total > 0 => {

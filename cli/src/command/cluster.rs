@@ -3,7 +3,12 @@
 mod import;
 
 use crate::{
-    command::{Session, delete::remove, get, members, patch::Patch},
+    command::{
+        Session,
+        delete::{keeping_releases, remove},
+        get, members,
+        patch::Patch,
+    },
     failure::Failure,
     parse,
     resource_kind::{ListFilter, ResourceKind},
@@ -81,13 +86,17 @@ pub enum Verb {
     },
     /// Delete a cluster of hosts, but not the hosts
     #[command(after_help = "Examples:\n  \
-        muster cluster delete north")]
+        muster cluster delete north\n  \
+        muster cluster delete north --keep-releases")]
     Delete {
         /// Name of the cluster
         name: String,
-        /// Do not wait for hosts that are out of contact
+        /// Do not wait for hosts that are out of contact, and skip the delete hooks of charts
         #[arg(long)]
         force: bool,
+        /// Leave its Helm releases installed
+        #[arg(long, conflicts_with = "force")]
+        keep_releases: bool,
     },
     /// The verbs of `muster control`, under their earlier name.
     #[command(flatten)]
@@ -153,7 +162,10 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             .await
         }
         Verb::Get { name } => get::one(session, ResourceKind::Cluster, &name).await,
-        Verb::Delete { name, force } => remove(session, ResourceKind::Cluster, &name, force).await,
+        Verb::Delete { name, keep_releases: true, .. } => keeping_releases(session, &name).await,
+        Verb::Delete { name, force, .. } => {
+            remove(session, ResourceKind::Cluster, &name, force).await
+        }
         Verb::Nodes(verb) => members::run(session, verb).await,
     }
 }

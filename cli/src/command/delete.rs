@@ -6,6 +6,8 @@
 
 mod data;
 
+pub(super) use data::keeping_releases;
+
 use crate::{
     client::request_id,
     command::{
@@ -50,7 +52,7 @@ pub struct Arguments {
     /// Delete the resources of these manifests, the last one first
     #[arg(short, long, value_name = "FILE", conflicts_with = "kind")]
     file: Option<PathBuf>,
-    /// Do not wait for hosts that are out of contact
+    /// Do not wait for hosts that are out of contact, and skip the delete hooks of charts
     #[arg(long)]
     force: bool,
     /// Delete the volumes of a deployment too
@@ -127,7 +129,7 @@ async fn documents(session: &Session, file: &Path, force: bool) -> Result<(), Fa
             Err(used) if session.dry_run && is_user_among(&used, &resources) => {
                 Ok(json!({ "resource": resource, "changed": true }))
             }
-            outcome => session.client.json(&outcome?),
+            outcome => session.client.json(&outcome.inspect(|it| session.warn(&it.warnings))?),
         },
         async |user| until_gone(session, user, deadline).await,
         |outcome, done| match session.printer.is_structured() {
@@ -263,7 +265,7 @@ async fn ask(
                         force,
                         validate_only,
                         request_id,
-                        volumes: false,
+                        ..Default::default()
                     };
                     let call = session.client.change(|channel| {
                         let request = request.clone();

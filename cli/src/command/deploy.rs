@@ -1,5 +1,6 @@
 //! `muster deploy`: deploys an image or a package version to clusters in one step.
 
+mod chart;
 mod container;
 mod settings;
 
@@ -16,6 +17,7 @@ use std::{collections::BTreeMap, path::Path, process::ExitCode, time::Duration};
 
 /// Flags of `muster deploy`.
 #[derive(Debug, clap::Args)]
+#[command(disable_version_flag = true)]
 #[command(after_help = "Examples:\n  \
     muster deploy web:1.0 --cluster north                 an image that was pushed to the registry\n  \
     muster deploy ./ticker/image --name ticker --cluster north\n  \
@@ -24,16 +26,21 @@ use std::{collections::BTreeMap, path::Path, process::ExitCode, time::Duration};
     muster deploy web:1.0 --cluster north --readiness-probe http:8080/health,period=5s\n  \
     muster deploy api:1.1 --name shop --app api           one of several applications\n  \
     muster deploy ./chart --selector shop=yes --values shop.yaml     a Helm chart on this machine\n  \
+    muster deploy db postgresql --repo https://charts.example.com --version 16.2 -n db --cluster north\n  \
     muster deploy ./resources --name shop --cluster north           Kubernetes resources\n  \
     muster deploy shop@1.2 --name shop --cluster north --cluster south --wait=5m\n  \
+    muster deploy shop@1.2 --cluster north --follow certified\n  \
     muster deploy shop@1.3 --name shop --env LEVEL=debug --unset env.REGION\n\
     \n\
     Of an existing deployment only the image and the settings that flags name are changed.\n\
     --port, --volume, --device, --values and --set replace the previous list.")]
 pub struct Arguments {
-    /// Image or Helm chart (NAME[:TAG] in the registry, a digest, or a path to push), Kubernetes resources (a file or folder),
-    /// or PACKAGE@VERSION
+    /// Image or Helm chart (NAME[:TAG] in the registry, a digest, a URL, or a path to push), Kubernetes resources (a file or
+    /// folder), or PACKAGE@VERSION
     what: String,
+    /// A chart, as in `helm install RELEASE CHART`; WHAT is then the name of the release and the deployment
+    #[arg(id = "second", value_name = "CHART", conflicts_with = "release")]
+    second: Option<String>,
     /// Name of the deployment [default: the name of the application or package]
     #[arg(long)]
     name: Option<String>,
@@ -70,6 +77,11 @@ pub struct Arguments {
     /// Number of partitions that an update may stop at once [default: 1]
     #[arg(long, value_name = "NUMBER", value_parser = parse::whole)]
     max_unavailable: Option<u32>,
+    /// Take each newly certified version of the product: certified or none
+    #[arg(long, value_name = "VERSIONS", value_parser = manifest::follow)]
+    follow: Option<bool>,
+    #[command(flatten, next_help_heading = "Helm charts")]
+    chart: chart::ChartFlags,
     #[command(flatten, next_help_heading = "Program of an image")]
     settings: SettingsFlags,
     #[command(flatten, next_help_heading = "Probes and containers")]
@@ -96,8 +108,8 @@ pub struct Arguments {
 impl Arguments {
     /// Whether `what` is `PACKAGE@VERSION`.
     fn names_package(&self) -> bool {
-        let has_version =
-            self.what.split_once('@').is_some_and(|(_, version)| !version.contains(':'));
+        let has_version = !self.what.contains("://")
+            && self.what.split_once('@').is_some_and(|(_, version)| !version.contains(':'));
         has_version && !Path::new(&self.what).exists()
     }
 
@@ -125,7 +137,7 @@ impl Arguments {
                 }),
             )
         });
-        let mut settings = self.container.add_to(self.settings.to_proto()?);
+        let mut settings = self.container.add_to(self.chart.add_to(self.settings.to_proto()?)?);
         if let Some(policy) = &self.on_disconnect {
             settings.set_on_disconnect(manifest::on_disconnect(policy).map_err(|remedy| {
                 let message = format!("--on-disconnect {policy} is not a policy for lost contact");
@@ -152,13 +164,28 @@ impl Arguments {
             settings: Some(settings),
             unset: self.unset.clone(),
             at_revision: self.at_revision,
+            follows_certified: self.follow,
             ..Default::default()
         })
     }
 }
 
-pub(super) async fn run(session: &Session, arguments: Arguments) -> Result<ExitCode, Failure> {
+pub(super) async fn run(session: &Session, mut arguments: Arguments) -> Result<ExitCode, Failure> {
+    if let Some(chart) = arguments.second.take() {
+        let release = std::mem::replace(&mut arguments.what, chart);
+        arguments.name.get_or_insert_with(|| release.clone());
+        arguments.chart.release = Some(release);
+    }
+    if arguments.names_package() && arguments.chart.has_place() {
+        let message = format!("{} is a package, not a chart", arguments.what);
+        return Err(Failure::usage(message, "omit --version and --repo").at("version"));
+    }
     let mut request = arguments.request()?;
+    arguments
+        .chart
+        .warnings()
+        .iter()
+        .for_each(|text| session.printer.say(&format!("warning: {text}")));
     // Invalid flags must not push an image first.
     manifest::deploy::check(&request).map_err(|rejection| {
         let flag = match rejection.field.as_str() {
@@ -170,8 +197,7 @@ pub(super) async fn run(session: &Session, arguments: Arguments) -> Result<ExitC
     })?;
     request.tenant = session.client.tenant().await?;
     if request.source.is_none() {
-        let source =
-            source_of(session, &request.tenant, &arguments.what, arguments.name.as_deref());
+        let source = source_of(session, &request.tenant, &arguments);
         request.source =
             Some(source.await.map_err(|failure| not_a_file(&arguments.what, failure))?);
     }
@@ -182,7 +208,7 @@ pub(super) async fn run(session: &Session, arguments: Arguments) -> Result<ExitC
             let request = request.clone();
             async move { DeploymentsClient::new(channel).deploy(request).await }
         });
-        call.await
+        Box::pin(call).await
     });
     let mut response = match Box::pin(sent).await {
         Ok(response) => response,
@@ -201,18 +227,23 @@ pub(super) async fn run(session: &Session, arguments: Arguments) -> Result<ExitC
     Ok(ExitCode::SUCCESS)
 }
 
-/// The image for a digest, a name or a path. It is pushed or fetched, except in a dry run. `name` is for Kubernetes
-/// resources, which have none.
+/// The image for a digest, a name or a path. It is pushed or fetched, except in a dry run.
 async fn source_of(
     session: &Session,
     tenant: &str,
-    what: &str,
-    name: Option<&str>,
+    arguments: &Arguments,
 ) -> Result<Source, Failure> {
-    if session.dry_run && is_name(what) {
-        return Ok(Source::Image(what.to_owned()));
+    let Arguments { what, chart, name, .. } = arguments;
+    let is_remote = is_name(what) || chart.has_repository();
+    let reference = if is_remote { chart.reference(what)? } else { what.clone() };
+    if session.dry_run && is_remote {
+        return Ok(Source::Image(reference));
     }
-    image_of(session, tenant, what, name).await.map(Source::Descriptor)
+    let image = image_of(session, tenant, &reference, name.as_deref()).await?;
+    if reference == *what {
+        chart.check_version(what, &image)?;
+    }
+    Ok(Source::Descriptor(image))
 }
 
 fn is_name(what: &str) -> bool {
@@ -238,7 +269,10 @@ pub(super) async fn image_of(
 
 /// An unknown name may be a misspelled path.
 fn not_a_file(what: &str, mut failure: Failure) -> Failure {
-    if failure.reason == "UNKNOWN_CONTENT" {
+    if failure.reason == "UNKNOWN_CONTENT"
+        && !what.contains("://")
+        && !failure.message.contains("chart ")
+    {
         failure.message = format!("{}; there is no file {what} either", failure.message);
     }
     failure

@@ -23,6 +23,9 @@ pub enum Verb {
         /// All tenants that may subscribe
         #[arg(long, value_name = "TENANT,..", value_delimiter = ',', num_args = 0..=1)]
         subscribers: Option<Vec<String>>,
+        /// Certify each version as soon as all its gates are passed
+        #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+        auto_certify: Option<bool>,
     },
     /// List the tenant's own products
     #[command(after_help = "Examples:\n  \
@@ -35,6 +38,9 @@ pub enum Verb {
         /// The product
         #[arg(value_name = "OWNER/PRODUCT")]
         product: String,
+        /// Let the owner read the reasons and last log lines of failed production jobs
+        #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+        share_failures: Option<bool>,
     },
     /// Set the rules for the tenant's production clusters
     #[command(after_help = "Examples:\n  \
@@ -55,19 +61,27 @@ pub enum Verb {
 
 pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
     match verb {
-        Verb::Create { name, description, subscribers } => {
+        Verb::Create { name, description, subscribers, auto_certify } => {
             let patch = Patch::new(PRODUCT, &name).set("description", description);
-            patch.set("subscribers", subscribers).create_or_update(session).await
+            patch
+                .set("subscribers", subscribers)
+                .set("autoCertify", auto_certify)
+                .create_or_update(session)
+                .await
         }
         Verb::List => get::list(session, PRODUCT, ListFilter::default()).await,
-        Verb::Subscribe { product } => {
+        Verb::Subscribe { product, share_failures } => {
             let missing = || {
                 Failure::usage("the owner of the product is missing".into(), "write OWNER/PRODUCT")
                     .at("product")
             };
             let (owner, name) = product.split_once('/').ok_or_else(missing)?;
             let patch = Patch::new(ResourceKind::Simple("subscription"), name);
-            patch.set("owner", Some(owner)).create_or_update(session).await
+            patch
+                .set("owner", Some(owner))
+                .set("shareFailures", share_failures)
+                .create_or_update(session)
+                .await
         }
         Verb::Policy { mode, certified_by, all_packages } => {
             let patch = Patch::new(ResourceKind::Simple("policy"), "production")

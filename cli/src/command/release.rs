@@ -77,6 +77,10 @@ pub enum Verb {
     #[command(after_help = "Examples:\n  \
         muster release show shop@1.0")]
     Show(Named),
+    /// Show the failed production jobs of a version: the tenant's own, and those that subscribers share
+    #[command(after_help = "Examples:\n  \
+        muster release failures shop@1.0")]
+    Failures(Named),
     /// Print submissions, verdicts and decisions as they happen
     #[command(after_help = "Examples:\n  \
         muster release watch --from 41 -o json")]
@@ -171,6 +175,7 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
     let (outcome, done) = match verb {
         Verb::List { product } => return show::list(session, tenant, product).await,
         Verb::Show(named) => return show::one(session, &named.read(session, tenant).await?),
+        Verb::Failures(named) => return show::failures(session, named.resource(tenant)).await,
         Verb::Results(chosen) => return runs::results(session, tenant, &chosen).await,
         Verb::Logs { chosen, file, follow } => {
             return runs::logs(session, tenant, &chosen, &file, follow).await;

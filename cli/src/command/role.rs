@@ -1,29 +1,25 @@
 //! `muster role`: grants and revokes roles of operators.
 
 use crate::{
-    command::{Session, apply, delete, get},
+    client::request_id,
+    command::{Session, delete, get},
     failure::Failure,
     resource_kind::{ListFilter, ResourceKind},
 };
-use api::v1;
+use api::v1::{self, role_bindings_client::RoleBindingsClient};
 
 /// Verbs of `muster role`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Verb {
-    /// Grant an operator a role in a tenant, or in all tenants, in place of its present one there
+    /// Set the roles of an operator in a tenant, or in all tenants, in place of its present ones there
     #[command(after_help = "Examples:\n  \
         muster role bind ann operator --tenant acme\n  \
         muster role bind bob viewer --everywhere")]
-    Bind {
-        /// Name of the operator
-        operator: String,
-        /// viewer, secrets, exec, release-manager, operator or admin; one or more
-        #[arg(required = true, value_name = "ROLE")]
-        roles: Vec<String>,
-        /// Grant the role in all tenants and for the control nodes
-        #[arg(long)]
-        everywhere: bool,
-    },
+    Bind(Roles),
+    /// Add a role to those that an operator has in a tenant, or in all tenants
+    #[command(after_help = "Examples:\n  \
+        muster role grant ann release-manager --tenant acme")]
+    Grant(Roles),
     /// Revoke an operator's role in a tenant, or in all tenants
     #[command(after_help = "Examples:\n  \
         muster role unbind ann --tenant acme")]
@@ -40,25 +36,52 @@ pub enum Verb {
     List,
 }
 
+/// Roles for an operator.
+#[derive(Debug, clap::Args)]
+pub struct Roles {
+    /// Name of the operator
+    operator: String,
+    /// viewer, secrets, exec, release-manager, operator or admin; one or more
+    #[arg(required = true, value_name = "ROLE")]
+    roles: Vec<String>,
+    /// Grant the role in all tenants and for the control nodes
+    #[arg(long)]
+    everywhere: bool,
+}
+
+async fn give(
+    session: &Session,
+    Roles { operator, roles, everywhere }: Roles,
+    adds: bool,
+) -> Result<(), Failure> {
+    let resource = resource(session, &operator, everywhere).await?;
+    // A role in a tenant differs from a role everywhere, so the output names the scope.
+    let tenant = resource.strip_prefix("tenants/").and_then(|it| it.split('/').next());
+    let place = tenant.map_or("everywhere".to_owned(), |it| format!("in tenant {it}"));
+    let invalid = |remedy: String| Failure::usage("role is not valid".into(), &remedy).at("role");
+    let mut more = roles.iter().map(|role| manifest::role(role).map(Into::into).map_err(invalid));
+    let role_binding = Some(v1::RoleBindingDraft {
+        resource: resource.clone(),
+        role: more.next().transpose()?.unwrap_or_default(),
+        more_roles: more.collect::<Result<_, _>>()?,
+    });
+    let request = v1::ApplyRoleBindingRequest {
+        role_binding,
+        validate_only: session.dry_run,
+        request_id: request_id()?,
+    };
+    let call = session.client.change(|channel| {
+        let (mut client, request) = (RoleBindingsClient::new(channel), request.clone());
+        async move { if adds { client.grant(request).await } else { client.apply(request).await } }
+    });
+    let done = if adds { "granted" } else { "bound as" };
+    session.print_changed(&call.await?, &format!("{done} {} {place}", roles.join(" and ")))
+}
+
 pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
     match verb {
-        Verb::Bind { operator, roles, everywhere } => {
-            let resource = resource(session, &operator, everywhere).await?;
-            // A role in a tenant differs from a role everywhere, so the output names the scope.
-            let tenant = resource.strip_prefix("tenants/").and_then(|it| it.split('/').next());
-            let place = tenant.map_or("everywhere".to_owned(), |it| format!("in tenant {it}"));
-            let invalid =
-                |remedy: String| Failure::usage("role is not valid".into(), &remedy).at("role");
-            let mut more =
-                roles.iter().map(|role| manifest::role(role).map(Into::into).map_err(invalid));
-            let draft = v1::RoleBindingDraft {
-                resource: resource.clone(),
-                role: more.next().transpose()?.unwrap_or_default(),
-                more_roles: more.collect::<Result<_, _>>()?,
-            };
-            let done = format!("bound as {} {place}", roles.join(" and "));
-            apply::one(session, v1::document::Draft::RoleBinding(draft), &done).await
-        }
+        Verb::Bind(roles) => give(session, roles, false).await,
+        Verb::Grant(roles) => give(session, roles, true).await,
         Verb::Unbind { operator, everywhere } => {
             let resource = resource(session, &operator, everywhere).await?;
             delete::remove_resource(session, ResourceKind::RoleBinding, &resource, false).await

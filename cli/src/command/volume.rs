@@ -216,11 +216,16 @@ pub(super) fn say_list(session: &Session, heading: &str, rows: &[Value]) {
 pub(super) fn confirm_loss(session: &Session, rows: &[Value]) -> Result<(), Failure> {
     let what = format!("this deletes {} for good", count(rows.len() as u64, "volume"));
     say_list(session, &what, rows);
+    need_consent(session, &what)
+}
+
+/// Goes on only with `--yes`, or after a confirmation on the terminal.
+pub(super) fn need_consent(session: &Session, what: &str) -> Result<(), Failure> {
     if session.yes || session.dry_run {
         return Ok(());
     }
     if stdin().is_terminal() && stderr().is_terminal() {
-        return super::change::confirm(&what);
+        return super::change::confirm(what);
     }
     let message = format!("{what}, and there is no terminal to confirm it: nothing changed");
     Err(Failure::of(exit::ERROR, "NOT_CONFIRMED", message, "add --yes"))

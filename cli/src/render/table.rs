@@ -58,7 +58,7 @@ pub(crate) fn cells(
         table.set_header(headings);
     }
     for row in rows {
-        table.add_row(row);
+        table.add_row(row.iter().map(|cell| super::visible(cell)));
     }
     let last = table.column_count().saturating_sub(1);
     for (index, column) in table.column_iter_mut().enumerate() {

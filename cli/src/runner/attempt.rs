@@ -241,7 +241,8 @@ fn verdict(status: ExitStatus) -> Verdict {
     let phase = match status.code() {
         Some(0) => "success",
         Some(77) => "skipped",
-        Some(75 | 126 | 127) => "error",
+        // A shell passes these signals on as 128 plus their number.
+        Some(75 | 126 | 127 | 129 | 130 | 137 | 143) => "error",
         None if outside.contains(&status.signal()) => "error",
         _ => "failure",
     };

@@ -180,7 +180,7 @@ mod tests {
     fn golden_bytes_of_an_entry_stay_as_they_were_written() {
         let queued = QueuedCommand {
             caller: Caller::Node(NodeId(7)),
-            request_id: Some(RequestId { at: Timestamp(5), unique: 9 }),
+            request_id: Some(RequestId::new(Timestamp(5), 9)),
             command: Command::RaiseFeatureLevel { level: 1 },
         };
         let blob = encode(&queued).unwrap();

@@ -148,9 +148,9 @@ impl RowInterner {
         let host = self.host(reader)?;
         let active = reader.read()?;
         let workload = self.workload(reader)?;
-        let (revision, ports, current) = reader.read()?;
-        let scheduled = Scheduled { active, workload, revision, ports };
-        Ok(Placement { assignment, host, scheduled, current })
+        let (revision, ports, ending, current, previous) = reader.read()?;
+        let scheduled = Scheduled { active, workload, revision, ports, ending };
+        Ok(Placement { assignment, host, scheduled, current, previous })
     }
 
     fn host(&mut self, reader: &mut Reader<'_>) -> Result<Name, Fault> {
@@ -235,7 +235,9 @@ pub(crate) mod tests {
                 workload: Arc::new(workload(number / 3)),
                 revision: Revision(number),
                 ports: Default::default(),
+                ending: Default::default(),
             },
+            previous: Default::default(),
             current: (!number.is_multiple_of(4)).then_some(current),
         }
     }

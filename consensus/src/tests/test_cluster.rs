@@ -346,7 +346,7 @@ pub(super) fn proposal(command: Command) -> Proposal {
 }
 
 pub(super) fn with_id(command: Command, at: Timestamp, unique: u128) -> Proposal {
-    let request_id = Some(RequestId { at, unique });
+    let request_id = Some(RequestId::new(at, unique));
     Proposal { command, caller: Caller::System, request_id, deadline: soon() }
 }
 

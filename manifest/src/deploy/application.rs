@@ -1,8 +1,10 @@
 //! Changes one application: its image, and the settings of a request.
 
-use super::{container, invalid};
+use super::{
+    chart::{self, GivenValues},
+    container,
+};
 use api::v1::{self, value::Value};
-use model::Rejection;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -46,6 +48,8 @@ pub(super) struct Given {
     /// The names of the given ones among [`container::SETTINGS`].
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     others: BTreeSet<String>,
+    #[serde(skip_serializing_if = "GivenValues::is_empty")]
+    typed: GivenValues,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,16 +71,6 @@ impl Given {
         self.ports.sort();
         self.set.sort_by(|(one, _), (other, _)| one.cmp(other));
     }
-}
-
-pub(super) fn check(settings: &v1::ApplicationSettings) -> Result<(), Rejection> {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '.';
-    if let Some(path) = settings.set.keys().find(|path| !path.chars().all(is_plain)) {
-        let message = format!("{} is not a valid path of a value", crate::path::quoted(path));
-        let remedy = "use letters, digits, '_' and dots; write other paths into a values file";
-        return Err(invalid("settings.set", message, remedy));
-    }
-    Ok(())
 }
 
 /// Gives an application another image. All its settings stay.
@@ -139,6 +133,7 @@ pub(super) fn unset(
         container::unset(application, field, defaults);
         given.others.remove(field);
         let process = application.process.get_or_insert_default();
+        chart::unset(process, field);
         match field.as_str() {
             "port" => {
                 application.ports = defaults.map(|image| image.ports.clone()).unwrap_or_default();
@@ -156,8 +151,8 @@ pub(super) fn unset(
             "workdir" => (process.working_dir, given.workdir) = Default::default(),
             "namespace" => (process.namespace, given.namespace) = Default::default(),
             "correct-drift" => (process.correct_drift, given.correct_drift) = Default::default(),
-            "values" => replace_values(process, given, &[]),
-            "set" => replace_set(application, given, Vec::new()),
+            "values" => replace_values(process, given, &[], &[]),
+            "set" => replace_set(application, given, Vec::new(), &BTreeMap::new()),
             other => _ = other.strip_prefix("env.").and_then(|name| application.env.remove(name)),
         }
     }
@@ -178,11 +173,12 @@ pub(super) fn set(
         given.ports =
             settings.ports.iter().map(|(name, number)| port_flag(name, *number)).collect();
     }
-    if !settings.set.is_empty() {
+    let typed = settings.chart.clone().unwrap_or_default();
+    if !settings.set.is_empty() || !typed.set.is_empty() {
         // In the environment `__` stands for the dot.
         let values =
             settings.set.iter().map(|(path, value)| (path.replace('.', "__"), value.clone()));
-        replace_set(application, given, values.collect());
+        replace_set(application, given, values.collect(), &typed.set);
     }
     let process = application.process.get_or_insert_default();
     if !settings.volumes.is_empty() {
@@ -193,9 +189,10 @@ pub(super) fn set(
         // Replicas with data of their own are told apart.
         application.stateless &= process.volumes.iter().all(|volume| !volume.host_path.is_empty());
     }
-    if !settings.values.is_empty() {
-        replace_values(process, given, &settings.values);
+    if !settings.values.is_empty() || !typed.values.is_empty() {
+        replace_values(process, given, &settings.values, &typed.values);
     }
+    chart::set(process, &typed);
     for (wanted, field, remembered) in [
         (&settings.devices, &mut process.devices, &mut given.devices),
         (&settings.args, &mut process.args, &mut given.args),
@@ -223,7 +220,13 @@ pub(super) fn set(
 }
 
 /// Replaces the values files of earlier requests. Those of a manifest stay.
-fn replace_values(process: &mut v1::Process, given: &mut Given, values: &[String]) {
+fn replace_values(
+    process: &mut v1::Process,
+    given: &mut Given,
+    values: &[String],
+    typed: &[String],
+) {
+    given.typed.replace_values(process, typed);
     process
         .files
         .retain(|name, text| !(name.ends_with("-values.yaml") && given.values.contains(text)));
@@ -240,7 +243,9 @@ fn replace_set(
     application: &mut v1::Application,
     given: &mut Given,
     values: Vec<(String, String)>,
+    typed: &BTreeMap<String, String>,
 ) {
+    given.typed.replace_set(application.process.get_or_insert_default(), typed);
     for (name, _) in &given.set {
         application.env.remove(name);
     }
@@ -253,17 +258,23 @@ fn replace_set(
         };
         application.env.insert(name, v1::Value { value: Some(value) });
     }
-    for (name, text) in &values {
-        let value = v1::Value { value: Some(Value::Literal(text.clone())) };
-        let hidden = match application.env.insert(name.clone(), value).and_then(|own| own.value) {
+    // A variable would win over a typed value.
+    for name in values
+        .iter()
+        .map(|(name, _)| name.clone())
+        .chain(typed.keys().filter_map(|path| chart::variable(path)))
+    {
+        let hidden = match application.env.remove(&name).and_then(|own| own.value) {
             Some(Value::Literal(text)) => Hidden::Literal(text),
             Some(Value::SecretRef(v1::SecretRef { name, key, file, path })) => {
                 Hidden::Secret { name, key, file, path }
             }
             None => continue,
         };
-        given.hidden.insert(name.clone(), hidden);
+        given.hidden.insert(name, hidden);
     }
+    let literal = |text: &String| v1::Value { value: Some(Value::Literal(text.clone())) };
+    application.env.extend(values.iter().map(|(name, text)| (name.clone(), literal(text))));
     given.set = values;
 }
 

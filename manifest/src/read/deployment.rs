@@ -17,6 +17,7 @@ pub(super) fn spec(field: &Field<'_>) -> v1::DeploymentSpec {
         "stopped",
         "restarts",
         "restartsOf",
+        "follow",
     ]);
     let on_clusters = spec.get("onClusters").list(|entry| {
         let entry = entry.object(&["targets", "overrides"]);
@@ -32,10 +33,23 @@ pub(super) fn spec(field: &Field<'_>) -> v1::DeploymentSpec {
         targets: Some(targets(&spec.require("targets"))),
         strategy: Some(strategy(&spec.get("strategy"))),
         stopped: spec.get("stopped").flag(),
+        follows_certified: spec.get("follow").parse(follow).unwrap_or_default(),
         restarts: spec.get("restarts").number().unwrap_or_default(),
         restarts_of: spec
             .get("restartsOf")
             .map(|count| count.required().number().unwrap_or_default()),
+    }
+}
+
+/// Parses the versions that a deployment follows. Returns whether those are the certified ones.
+///
+/// # Errors
+/// The valid words.
+pub fn follow(word: &str) -> Result<bool, String> {
+    match word {
+        "certified" => Ok(true),
+        "none" => Ok(false),
+        _ => Err("write certified or none".to_owned()),
     }
 }
 

@@ -19,6 +19,8 @@ const APPLICATION_FIELDS: &[&str] = &[
     "ports", "startupProbe", "readinessProbe", "livenessProbe", "stateless", "everyHost", "command", "args", "user",
     "workingDir", "stopSignal", "files", "volumes", "devices", "after", "namespace", "correctDrift",
     "init", "capAdd", "groups", "privileged", "tmpfs", "shmSize", "readOnlyRoot",
+    "values", "set", "setStored", "secretValues", "releaseName", "namespaceLabels", "namespaceAnnotations", "timeout",
+    "ignoredResources",
 ];
 
 #[rustfmt::skip]
@@ -97,6 +99,7 @@ fn process(fields: &Object<'_>) -> v1::Process {
         after: fields.get("after").texts(),
         namespace: fields.get("namespace").text(),
         correct_drift: fields.get("correctDrift").flag(),
+        chart: super::chart::chart(fields),
     }
 }
 

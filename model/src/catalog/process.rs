@@ -1,7 +1,7 @@
 //! How an application's program is started, beyond what its image says.
 
 use crate::{
-    Added, ContainerOptions, DriverKind, Name, Rejection, Volume,
+    Added, ChartSpec, ContainerOptions, DriverKind, Name, Rejection, Volume,
     decide::check::{self, Checked},
     limits::{ARGUMENT_MAX_BYTES, ARGUMENTS_MAX, FILES_MAX, FILES_MAX_BYTES},
     rejection::Code,
@@ -50,6 +50,9 @@ pub struct Process {
     /// Settings of `files`, by path.
     #[serde(default)]
     pub file_options: Added<1002, BTreeMap<String, FileOptions>>,
+    /// Further settings of a chart.
+    #[serde(default)]
+    pub chart: Added<1012, ChartSpec>,
 }
 
 /// Settings of one of an application's files.

@@ -30,6 +30,15 @@ pub struct RequestId {
     pub at: Timestamp,
     /// 128 random bits.
     pub unique: u128,
+    /// A hash of caller and request, which tells a repetition from another use of the id; 0 if it is unknown.
+    pub request: Added<1018, u64>,
+}
+
+impl RequestId {
+    /// An id whose request is unknown.
+    pub fn new(at: Timestamp, unique: u128) -> Self {
+        Self { at, unique, request: Added::default() }
+    }
 }
 
 /// Name, labels and annotations from a user, with a guard against lost updates.

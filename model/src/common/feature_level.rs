@@ -47,5 +47,14 @@ pub(crate) const LEVEL_RELEASES: u32 = 9;
 /// values until a rollout has replaced them.
 pub const LEVEL_VOLUMES: u32 = 10;
 
+/// From this level on charts have typed values, and their releases survive a stop.
+pub const LEVEL_CHARTS: u32 = 10;
+
+/// From this level on the gate follows deployments and images, and no longer only the names of packages.
+pub const LEVEL_GATE: u32 = 10;
+
+/// From this level on a request id carries a hash of its request.
+pub const LEVEL_REQUEST_HASH: u32 = 10;
+
 /// The highest feature level that this build supports.
 pub const FEATURE_LEVEL_MAX: u32 = 10;

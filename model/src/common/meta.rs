@@ -51,6 +51,8 @@ pub struct Deletion {
     /// Resources that must be deleted first, by names such as `clusters/north`. Derived; at most
     /// 20.
     pub waiting_on: Vec<String>,
+    /// Whether the Helm releases of a cluster stay installed.
+    pub keep_releases: Added<1015, bool>,
 }
 
 /// A reference to an owner.

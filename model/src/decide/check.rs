@@ -127,7 +127,7 @@ pub(super) fn conflict(what: &str, name: &Name, meta: &Meta) -> Rejection {
 }
 
 /// Labels: number, keys and values.
-pub(super) fn labels(labels: &Labels, field: &str, max: usize) -> Checked {
+pub(crate) fn labels(labels: &Labels, field: &str, max: usize) -> Checked {
     if labels.len() > max {
         return Err(too_many(field, labels.len(), max));
     }
@@ -142,7 +142,7 @@ pub(super) fn labels(labels: &Labels, field: &str, max: usize) -> Checked {
     Ok(())
 }
 
-fn label_key(key: &str, field: &str) -> Checked {
+pub(crate) fn label_key(key: &str, field: &str) -> Checked {
     let fits = match key.split_once('/') {
         None => label_word(key),
         Some((prefix, name)) => {
@@ -297,6 +297,7 @@ pub(super) fn application(application: &Application, field: &str) -> Checked {
     }
     application.serving.check(application.driver, &format!("{field}."))?;
     application.process.check(application.driver, &format!("{field}."))?;
+    crate::catalog::chart::check(application, &format!("{field}."))?;
     if application.zones.len() > limits::ZONES_MAX {
         return Err(too_many(&at("zones"), application.zones.len(), limits::ZONES_MAX));
     }

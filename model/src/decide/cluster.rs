@@ -62,12 +62,25 @@ impl Decision<'_> {
         }
     }
 
-    pub(super) fn delete_cluster(&mut self, tenant: &Name, cluster: &Name, force: bool) -> Decided {
+    pub(super) fn delete_cluster(
+        &mut self,
+        tenant: &Name,
+        cluster: &Name,
+        force: bool,
+        keep_releases: bool,
+    ) -> Decided {
         self.need_tenant(tenant)?;
         if self.state.cluster(tenant, cluster).is_none() {
             return Err(check::unknown(Code::UnknownCluster, "cluster", cluster, "cluster"));
         }
+        let begins_to_keep = self.check_kept_releases(tenant, cluster, force, keep_releases)?;
         let changed = self.request_deletion(Key::Cluster(tenant.clone(), cluster.clone()), force);
+        if begins_to_keep {
+            self.emit(Event::ClusterKeepsReleases {
+                tenant: tenant.clone(),
+                cluster: cluster.clone(),
+            });
+        }
         self.retarget_cluster(tenant, cluster);
         self.flag_on(tenant, &[self.state.cluster(tenant, cluster).cloned()]);
         done(resource(tenant, cluster), changed)

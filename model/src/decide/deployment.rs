@@ -43,6 +43,8 @@ impl Decision<'_> {
         };
         self.check_certified(tenant, before.as_ref(), spec)?;
         self.check_update_path(tenant, before.as_ref(), spec)?;
+        self.check_follows(tenant, spec)?;
+        self.check_releases(tenant, before.as_ref(), spec, &package)?;
         let starts = before.is_some_and(|row| *row.spec.stopped && !*spec.stopped);
         let spec = Box::new(spec.clone());
         self.emit(Event::DeploymentApplied { tenant: tenant.clone(), written, spec });
@@ -53,6 +55,7 @@ impl Decision<'_> {
         self.flag(tenant, name);
         self.step_rollout(tenant, name);
         self.check_size(tenant, name, &numbers)?;
+        self.follow(tenant, name);
         done(resource, true)
     }
 

@@ -2,8 +2,8 @@
 
 use super::Decision;
 use crate::{
-    Cluster, Deployment, DeploymentSpec, Digest, Event, Name, PolicyMode, Rejection, RolloutPhase,
-    RolloutStep, rejection::Code,
+    Cluster, Deployment, DeploymentSpec, Digest, Event, LEVEL_GATE, Name, PolicyMode, Rejection,
+    RolloutPhase, RolloutStep, rejection::Code,
 };
 use std::collections::BTreeSet;
 
@@ -36,9 +36,10 @@ impl Decision<'_> {
         before: Option<&Deployment>,
         spec: &DeploymentSpec,
     ) -> Checked {
-        if !self.state.is_barred(tenant, spec) {
+        if !self.state.is_barred(tenant, before, spec) {
             return Ok(());
         }
+        let row = before;
         // A start counts as a new installation.
         let before = before.filter(|row| !*row.spec.stopped || *spec.stopped);
         let is_new = |cluster: &&Cluster| {
@@ -58,7 +59,7 @@ impl Decision<'_> {
         match self.production(tenant, spec).find(is_new) {
             Some(cluster) => {
                 let fact = format!("cluster {} is production", cluster.meta.name);
-                Err(self.not_certified(tenant, spec, &fact).at("spec.version"))
+                Err(self.not_certified(tenant, row, spec, &fact).at("spec.version"))
             }
             None => Ok(()),
         }
@@ -86,10 +87,12 @@ impl Decision<'_> {
             let left = known.filter(|spec| !self.images_of(tenant, spec).is_disjoint(&others));
             if let Some(spec) = left
                 .chain([row.spec_on(part), row.stable_spec()])
-                .find(|it| self.state.is_barred(tenant, it))
+                .find(|it| self.state.is_barred(tenant, Some(row), it))
             {
                 let fact = format!("deployment {deployment} runs on cluster {cluster}");
-                return Err(self.not_certified(tenant, spec, &fact).at("spec.environment"));
+                return Err(self
+                    .not_certified(tenant, Some(row), spec, &fact)
+                    .at("spec.environment"));
             }
         }
         Ok(())
@@ -108,7 +111,7 @@ impl Decision<'_> {
         let Some(row) = self.state.deployment(tenant, deployment) else { return Ok(()) };
         let barred = self.production(tenant, &row.spec).filter_map(|cluster| {
             let spec = row.spec_on(self.state.target(tenant, row, &cluster.meta.name)?);
-            self.state.is_barred(tenant, spec).then(|| (cluster.meta.name.clone(), spec))
+            self.state.is_barred(tenant, Some(row), spec).then(|| (cluster.meta.name.clone(), spec))
         });
         let (clusters, specs): (Vec<_>, Vec<_>) = barred.unzip();
         let (Some(rollout), Some(spec)) = (row.rollout.as_deref(), specs.first()) else {
@@ -116,7 +119,7 @@ impl Decision<'_> {
         };
         if matches!(rollout.phase, RolloutPhase::Paused | RolloutPhase::Held) {
             return Err(self
-                .not_certified(tenant, spec, "the update is paused or held")
+                .not_certified(tenant, Some(row), spec, "the update is paused or held")
                 .at("spec.stopped"));
         }
         let step = Box::new(RolloutStep::Begin { wave: rollout.wave.max(1), clusters });
@@ -128,14 +131,20 @@ impl Decision<'_> {
         Ok(())
     }
 
-    fn not_certified(&self, tenant: &Name, spec: &DeploymentSpec, fact: &str) -> Rejection {
+    fn not_certified(
+        &self,
+        tenant: &Name,
+        row: Option<&Deployment>,
+        spec: &DeploymentSpec,
+        fact: &str,
+    ) -> Rejection {
         let key = spec.release(tenant);
-        let why = self.state.uncertified(&key).unwrap_or_default();
+        let why = self.state.uncertified_in(tenant, row, spec).unwrap_or_default();
         let more = self.state.unvalidated(&key).map(|it| format!("; {it}")).unwrap_or_default();
         Code::NotCertified.reject(format!("{fact}, and {key} {why}{more}"))
     }
 
-    /// Rejects an update from a version that the release does not name.
+    /// Rejects an update from a version that the release does not name. A certified version that ran before is open.
     pub(super) fn check_update_path(
         &self,
         tenant: &Name,
@@ -148,6 +157,12 @@ impl Decision<'_> {
         };
         let allowed = &release.from_versions;
         if allowed.is_empty() || row.stable_spec().has_version_of(spec) {
+            return Ok(());
+        }
+        let history = self.state.history_of(tenant, row).filter(|it| it.product == spec.package);
+        if history.is_some_and(|it| it.versions.contains(&spec.version))
+            && self.state.uncertified(&key).is_none()
+        {
             return Ok(());
         }
         let parts = self.state.deployment_clusters_of(tenant, &row.meta.name);
@@ -173,12 +188,22 @@ impl Decision<'_> {
     /// product only its deployments are looked at.
     pub(super) fn review_deployments(&mut self, tenant: &Name, product: Option<&Name>) {
         let uses = |row: &&Deployment| {
+            // A revocation also concerns other packages with the same images.
+            let is_concerned = || {
+                self.context.feature_level >= LEVEL_GATE
+                    && (row.flag().is_some()
+                        || row.specs().any(|(.., spec)| {
+                            self.state.uncertified_in(tenant, Some(row), spec).is_some()
+                        }))
+            };
             product.is_none_or(|it| row.specs().any(|(.., spec)| spec.package == *it))
+                || is_concerned()
         };
         let live = self.state.deployments_of(tenant).filter(|row| row.meta.deletion.is_none());
         for deployment in live.filter(uses).map(|row| row.meta.name.clone()).collect::<Vec<_>>() {
             self.retarget_deployment(tenant, &deployment);
             self.flag(tenant, &deployment);
+            self.follow(tenant, &deployment);
         }
     }
 
@@ -199,12 +224,31 @@ impl Decision<'_> {
     pub(super) fn flag(&mut self, tenant: &Name, deployment: &Name) {
         let Some(row) = self.state.deployment(tenant, deployment) else { return };
         let text = self.flag_text(tenant, row);
-        if row.flag() != text.as_deref() {
-            self.emit(Event::DeploymentFlagged {
-                tenant: tenant.clone(),
-                deployment: deployment.clone(),
-                text,
-            });
+        if row.flag() == text.as_deref() {
+            return;
+        }
+        let was_flagged = row.flag().is_some();
+        self.emit(Event::DeploymentFlagged {
+            tenant: tenant.clone(),
+            deployment: deployment.clone(),
+            text,
+        });
+        if was_flagged && self.context.feature_level >= LEVEL_GATE {
+            self.release_orders(tenant, deployment);
+        }
+    }
+
+    /// Renews the orders that a revocation may have kept from hosts. A session looks only when a job changes.
+    fn release_orders(&mut self, tenant: &Name, deployment: &Name) {
+        let jobs = self.state.jobs_of(tenant, deployment).filter(|(key, job)| {
+            job.placements.iter().any(|copy| {
+                copy.is_unconfirmed()
+                    && copy.scheduled.revision < self.context.revision
+                    && self.state.order_in_force(key, copy) == Some(&copy.scheduled)
+            })
+        });
+        for key in jobs.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+            self.emit(Event::JobRetried { key });
         }
     }
 
@@ -215,19 +259,23 @@ impl Decision<'_> {
         let mut texts = Vec::new();
         for (.., spec) in row.specs() {
             let key = spec.release(tenant);
-            let Some(why) = self.state.uncertified(&key) else { continue };
+            let why = self.state.uncertified_in(tenant, Some(row), spec);
+            let word = if why.is_some() { "UNCERTIFIED" } else { "FAILED_VALIDATION" };
+            let Some(why) = why.or_else(|| self.state.releases.get(&key)?.late_failure()) else {
+                continue;
+            };
+            let is_barred = self.state.is_barred(tenant, Some(row), spec);
             let on = |cluster: &Cluster| {
                 self.state.target(tenant, row, &cluster.meta.name).map(|it| row.spec_on(it))
             };
             let runs = |cluster: &&Cluster| on(cluster).is_some_and(|it| it.has_version_of(spec));
             let waits = |cluster: &&Cluster| {
                 let next = if on(cluster).is_some() { &row.spec } else { row.stable_spec() };
-                next.has_version_of(spec) && !runs(cluster) && self.state.is_barred(tenant, spec)
+                next.has_version_of(spec) && !runs(cluster) && is_barred
             };
             let clusters = || self.production(tenant, &row.spec);
             texts.extend(
-                named(clusters().filter(runs))
-                    .map(|it| format!("UNCERTIFIED on {it}: {key} {why}")),
+                named(clusters().filter(runs)).map(|it| format!("{word} on {it}: {key} {why}")),
             );
             texts.extend(
                 named(clusters().filter(waits)).map(|it| format!("HELD for {it}: {key} {why}")),

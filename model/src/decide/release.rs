@@ -2,10 +2,11 @@
 
 use super::{Decided, Decision, check, done, package::in_use};
 use crate::{
-    Caller, Certification, Draft, Event, Name, Rejection, Release, ReleaseCommand, ReleaseKey,
-    ReleaseNote, Revision, Version,
+    Caller, Certification, Draft, Event, LEVEL_GATE, Name, Rejection, Release, ReleaseCommand,
+    ReleaseKey, ReleaseNote, Revision, Version,
     limits::{COMMENT_MAX_BYTES, FROM_VERSIONS_MAX, RELEASE_NOTES_MAX},
     rejection::Code,
+    release::BY_OVERRIDE,
 };
 
 impl Decision<'_> {
@@ -82,6 +83,8 @@ impl Decision<'_> {
             by_tenant: Certification::Open,
             statement: String::new(),
             timeline: Vec::new(),
+            certified_at: Default::default(),
+            failed_later: Default::default(),
         };
         self.publish(key, release, "submitted", "")
     }
@@ -119,7 +122,7 @@ impl Decision<'_> {
             Some(why) if !overrides => {
                 return Err(Code::NotValidated.reject(format!("{key}: {why}")).at("resource"));
             }
-            Some(_) => "certified by override",
+            Some(_) => BY_OVERRIDE,
             None => "certified",
         };
         if release.revision != seen {
@@ -127,11 +130,14 @@ impl Decision<'_> {
                 .reject(format!("{key} changed while its statement was made"))
                 .at("resource"));
         }
-        let release = Release {
+        let mut release = Release {
             by_tenant: Certification::Certified,
             statement: statement.to_owned(),
             ..release
         };
+        if self.context.feature_level >= LEVEL_GATE {
+            release.certified_at.0 = self.context.revision;
+        }
         self.publish(key, release, verb, reason)
     }
 
@@ -162,7 +168,7 @@ impl Decision<'_> {
         if is_owner {
             release.by_owner = release.by_tenant;
         }
-        let Release { by_owner, retired, .. } = release;
+        let Release { by_owner, retired, certified_at, .. } = release;
         self.note(key, release, self.context.caller.clone(), text.clone());
         self.review_deployments(&key.tenant, Some(&key.product));
         if !is_owner {
@@ -176,7 +182,12 @@ impl Decision<'_> {
         for (at, copy) in copies.collect::<Vec<_>>() {
             self.note(
                 &at,
-                Release { by_owner, retired, ..copy },
+                Release {
+                    by_owner,
+                    retired,
+                    certified_at: certified_at.max(copy.certified_at),
+                    ..copy
+                },
                 Caller::System,
                 format!("{} {text}", key.tenant),
             );
@@ -184,6 +195,36 @@ impl Decision<'_> {
         }
         self.deliver(key);
         done(key.resource(), true)
+    }
+
+    /// Flags a certified version that a validator has failed, or takes that back after its next verdict. A subscriber's
+    /// verdict concerns itself and the owner, and the owner's concerns all.
+    pub(super) fn note_verdict(&mut self, key: &ReleaseKey, validator: &Name, is_failure: bool) {
+        let Some(own) =
+            self.state.releases.get(key).filter(|_| self.context.feature_level >= LEVEL_GATE)
+        else {
+            return;
+        };
+        let (name, owner) = (format!("{}/{validator}", key.tenant), own.owner.clone());
+        let tenants = self.state.tenants.iter().map(|(tenant, _)| tenant);
+        let tenants =
+            tenants.filter(|tenant| owner == key.tenant || [&owner, &key.tenant].contains(tenant));
+        let rows = tenants
+            .filter_map(|it| Some((key.within(it), self.state.same_release(key, it)?.clone())));
+        for (at, mut release) in rows.collect::<Vec<_>>() {
+            let is_certified = release.by_tenant == Certification::Certified
+                || release.by_owner == Certification::Certified
+                    && (owner == key.tenant || self.state.uncertified(&at).is_none());
+            let text = if is_failure && is_certified && release.failed_later.insert(name.clone()) {
+                format!("flagged: {name} failed after the certification")
+            } else if !is_failure && release.failed_later.remove(&name) {
+                format!("no longer flagged by {name}")
+            } else {
+                continue;
+            };
+            self.note(&at, release, Caller::System, text);
+            self.review_deployments(&at.tenant, Some(&at.product));
+        }
     }
 
     /// Adds a subscriber's news to the owner's history.
@@ -205,28 +246,20 @@ impl Decision<'_> {
 
     /// Gives the owner's release to each subscriber whose stage is open, and to all after the last stage.
     pub(super) fn deliver(&mut self, key: &ReleaseKey) {
-        let is_offered = |it: &&Release| {
-            it.owner == key.tenant && !it.retired && it.by_owner != Certification::Revoked
-        };
-        let Some(release) = self.state.releases.get(key).filter(is_offered) else { return };
         let mut due = self.state.subscribers(&key.tenant, &key.product);
         due.retain(|tenant| !self.state.releases.contains(&key.within(tenant)));
-        if due.is_empty() {
+        let due = self.state.due_among(key, due);
+        let Some(release) = self.state.releases.get(key).filter(|_| !due.is_empty()) else {
             return;
-        }
-        let stages = self.state.stages(key);
-        if release.by_owner != Certification::Certified && !stages.iter().all(|it| it.passed) {
-            let open = || stages.iter().filter(|it| it.open).flat_map(|it| &it.stage.validators);
-            due.retain(|tenant| {
-                open().any(|it| it.split_once('/').is_none_or(|(of, _)| of == tenant.as_str()))
-            });
-        }
-        let copy = Release {
+        };
+        let mut copy = Release {
             by_tenant: Certification::Open,
             statement: String::new(),
             timeline: Vec::new(),
             ..release.clone()
         };
+        // A subscriber learns of no other.
+        copy.failed_later.retain(|name| name.split('/').next() == Some(key.tenant.as_str()));
         for tenant in due {
             if self.copy_package(key, &tenant).is_some() {
                 self.note(

@@ -2,9 +2,13 @@
 
 use super::{Decided, Decision, check};
 use crate::{
-    Current, Event, JobError, JobKey, Name, Phase, Placement, PlantedBug, Rejection, Removal,
-    Reply, Report, ReportNumber, common::feature_level::LEVEL_WAVES,
-    deployment::workload::keeps_place, job::ports, limits::TEXT_MAX_BYTES, rejection::Code,
+    ChartEnding, Current, Event, JobError, JobKey, Name, Phase, Placement, PlantedBug, Rejection,
+    Removal, Reply, Report, ReportNumber,
+    common::feature_level::LEVEL_WAVES,
+    deployment::workload::keeps_place,
+    job::{ending, ports},
+    limits::TEXT_MAX_BYTES,
+    rejection::Code,
 };
 
 /// Reason of an agent that found another program at a port of the job.
@@ -76,7 +80,9 @@ impl Decision<'_> {
         let gone = item.phase == Phase::Stopped
             && !placement.scheduled.active
             && item.order == placement.scheduled.revision
-            && !keeps_place(&self.state, key, host);
+            && !keeps_place(&self.state, key, host)
+            && *placement.scheduled.ending != ChartEnding::Suspend
+            && ending::due(&self.state, key, placement).is_none();
         let port_taken = self.context.feature_level >= LEVEL_WAVES
             && placement.scheduled.active
             && placement.scheduled.ports.is_some()

@@ -23,6 +23,9 @@ impl Decision<'_> {
                 self.retarget_deployment(tenant, deployment);
             }
             self.flag(tenant, deployment);
+            if finishes {
+                self.follow(tenant, deployment);
+            }
         }
         changed
     }
@@ -58,8 +61,12 @@ impl Decision<'_> {
         let changed = is_paused != paused;
         if changed {
             let step = Box::new(if paused { RolloutStep::Pause } else { RolloutStep::Resume });
-            let (tenant, deployment) = (tenant.clone(), deployment.clone());
-            self.emit(Event::RolloutStepped { tenant, deployment, step });
+            self.emit(Event::RolloutStepped {
+                tenant: tenant.clone(),
+                deployment: deployment.clone(),
+                step,
+            });
+            self.follow(tenant, deployment);
         }
         done(resource(tenant, deployment), changed)
     }

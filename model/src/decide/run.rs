@@ -170,7 +170,12 @@ impl Decision<'_> {
         }
         run.tests.clone_from(&report.tests);
         self.note_end(key, &run);
+        let validator = run.validator.clone();
         let reply = self.renew_run(key, run);
+        // A skipped run says nothing about an earlier failure.
+        if matches!(phase, RunPhase::Success | RunPhase::Failure) {
+            self.note_verdict(&key.release, &validator, phase == RunPhase::Failure);
+        }
         if let Some(owner) = self.state.owner_of(&key.release.tenant, &key.release.product) {
             self.deliver(&key.release.within(&owner));
         }

@@ -151,9 +151,16 @@ impl Decision<'_> {
             return specs.any(|(at, ..)| has(at, &new.changed)).then(|| row.spec.clone());
         };
         if has(rollout.stable, &new.changed) {
-            let DeploymentSpec { targets, strategy, stopped, .. } = row.spec.clone();
+            let DeploymentSpec { targets, strategy, stopped, follows_certified, .. } =
+                row.spec.clone();
             let serving = row.spec_at(rollout.stable).1.clone();
-            return Some(DeploymentSpec { targets, strategy, stopped, ..serving });
+            return Some(DeploymentSpec {
+                targets,
+                strategy,
+                stopped,
+                follows_certified,
+                ..serving
+            });
         }
         let newest = row.workload_revision;
         (has(newest, &new.changed) || has(newest, &new.added)).then(|| row.spec.clone())

@@ -8,6 +8,7 @@ use crate::{
     deployment::workload::{self, CopyEnd, SyncStep, step, superfluous},
     expected_workload,
     job::counts::{JobCounts, JobHealth, job_health},
+    job::ending,
     job::update::{stays, update_obstacle},
     rejection::Code,
 };
@@ -36,6 +37,7 @@ impl Decision<'_> {
                 },
                 SyncStep::Release => self.emit(Event::JobHeld { key: key.clone(), held: None }),
                 SyncStep::Retire => self.emit(Event::JobRetired { key: key.clone() }),
+                SyncStep::EndReleases => self.end_releases(key),
                 SyncStep::Prune => {
                     self.prune_job(key);
                     pruned = true;
@@ -88,6 +90,13 @@ impl Decision<'_> {
         self.emit(Event::JobUpdated { key: key.clone(), revived });
         self.claim_volumes(key);
         Ok(())
+    }
+
+    fn end_releases(&mut self, key: &JobKey) {
+        let Some(job) = self.state.jobs.get(key) else { return };
+        for (assignment, ending) in ending::all_due(&self.state, key, job) {
+            self.emit(Event::ChartEnds { key: key.clone(), assignment, ending });
+        }
     }
 
     fn prune_job(&mut self, key: &JobKey) {

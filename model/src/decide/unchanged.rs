@@ -35,6 +35,12 @@ impl Decision<'_> {
                 let row = state.cluster(tenant, &draft.name);
                 seen("cluster", &draft.name, row.map(|row| &row.meta))
             }
+            Command::BindRole { operator, scope, .. }
+                if self.context.feature_level >= crate::LEVEL_GATE =>
+            {
+                let row = state.bindings.get(&(operator.clone(), scope.clone()));
+                seen("role binding", operator, row.map(|row| &row.meta))
+            }
             Command::ApplyObject { tenant, draft, spec } => {
                 let at = (tenant.clone(), spec.kind(), draft.name.clone());
                 let row = state.objects.get(&at);

@@ -42,10 +42,16 @@ impl State {
         };
         // By host: whether it is out of contact, and the number of jobs.
         let mut hosts: BTreeMap<&Name, (bool, u64)> = BTreeMap::new();
+        let mut error = None;
         for placement in jobs.take(LOOKED_AT_MAX).flat_map(|(_, job)| &job.placements) {
             if matches!(key, Key::Host(_, host) if placement.host != *host) {
                 continue;
             }
+            let answer =
+                placement.current.as_ref().filter(|it| it.order == placement.scheduled.revision);
+            error = error.or(answer
+                .filter(|_| !placement.scheduled.active)
+                .and_then(|it| it.error.as_ref()));
             let lost = || match self.host(tenant, &placement.host).map(|host| host.contact) {
                 Some(Contact::Connected { .. }) => false,
                 Some(Contact::Never | Contact::Lost { .. }) | None => true,
@@ -62,6 +68,10 @@ impl State {
             (false, _) => format!("waits for {}, out of contact", listed(&lost)),
             (true, false) if jobs == 1 => format!("1 job stops on {}", listed(&seen)),
             (true, false) => format!("{jobs} jobs stop on {}", listed(&seen)),
+        };
+        let text = match error {
+            Some(error) => format!("{text}; {}: {}", error.reason, error.text),
+            None => text,
         };
         Some(RemainingJobs { text, has_lost_hosts: !lost.is_empty() })
     }

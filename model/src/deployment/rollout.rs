@@ -257,7 +257,7 @@ pub fn rollout_step(
     let parts = state.deployment_clusters_of(tenant, deployment).filter(|(_, part)| part.targeted);
     let (updated, rest): (Vec<_>, Vec<_>) = parts.partition(|(_, part)| has_update(row, part));
     // All waves wait, so that none of those for production is skipped.
-    let is_barred = state.is_barred(tenant, &row.spec)
+    let is_barred = state.is_barred(tenant, Some(row), &row.spec)
         && rest.iter().any(|it| state.updates_production(row, *it));
     let awaited: Vec<_> = updated.iter().copied().filter(|(_, part)| *part.awaited).collect();
     let failed = |part: &DeploymentCluster| part.state == DeploymentState::Error;

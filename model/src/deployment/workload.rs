@@ -4,7 +4,7 @@ use crate::{
     Application, Cluster, Copies, Deployment, DeploymentSpec, Job, JobKey, Name, Placement,
     Revision, Slot, State, Value, Workload,
     common::feature_level::LEVEL_VOLUMES,
-    job::{feasible, update},
+    job::{ending, feasible, update},
     state::index::{Triple, WorkloadKey, in_contact},
 };
 use std::{collections::BTreeMap, sync::Arc};
@@ -32,6 +32,7 @@ fn workload(application: &Application, spec: &DeploymentSpec) -> Workload {
     let changes = spec.overrides.get(&application.name);
     let mut env: BTreeMap<String, Value> = application.env.clone();
     env.extend(changes.into_iter().flat_map(|changes| changes.env.clone()));
+    env.extend(application.process.chart.secret_variables());
     let restarts = spec.restarts.saturating_add(spec.restarts_in("*", application.name.as_str()));
     if restarts > 0 {
         // Agents restart a job whose environment changed, and do not pass this variable on.
@@ -235,6 +236,8 @@ pub(crate) enum SyncStep {
     Release,
     /// Make the job inactive.
     Retire,
+    /// Tell hosts how the Helm releases of inactive copies end.
+    EndReleases,
     /// End copies: those on unsuitable hosts or beside a newer copy if the job stays active, and
     /// those on unreachable hosts that need not confirm.
     Prune,
@@ -249,6 +252,13 @@ pub(crate) fn step(state: &State, key: &JobKey) -> SyncStep {
         (None, Some(_)) => SyncStep::Create,
         (Some(job), None) if job.active => SyncStep::Retire,
         (Some(job), None) if job.placements.is_empty() => SyncStep::Remove,
+        // A copy that is about to be started again keeps its release.
+        (Some(job), expected)
+            if (job.active || expected.is_none())
+                && !ending::all_due(state, key, job).is_empty() =>
+        {
+            SyncStep::EndReleases
+        }
         // Before an update: a copy that must leave its host ends whether or not the rollout allows
         // an update.
         (Some(job), _) if !superfluous(state, key, job).is_empty() => SyncStep::Prune,

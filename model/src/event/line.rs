@@ -169,6 +169,8 @@ impl fmt::Display for Event {
             Self::JobHeld { key, held: Some(held) } => write!(f, "job {key} is held: {}", held.text),
             Self::JobHeld { key, held: None } => write!(f, "job {key} is no longer held"),
             Self::SecretValuesKept { tenant, name, previous } => write!(f, "previous values of secret {tenant}/{name}: {}", previous.len()),
+            Self::ChartEnds { key, ending, .. } => write!(f, "Helm release of job {key} ends: {ending:?}"),
+            Self::ClusterKeepsReleases { tenant, cluster } => write!(f, "cluster {tenant}/{cluster} keeps its Helm releases"),
             Self::JobRetried { key } => write!(f, "job {key} is to be tried again at once"),
             Self::JobStalled { key } => write!(f, "job {key} missed its progress deadline"),
             Self::RoleBound { operator, scope, role, more_roles, .. } => {

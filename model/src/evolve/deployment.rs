@@ -63,6 +63,7 @@ impl StateWriter<'_> {
         let at = (tenant.clone(), written.name.clone());
         let before = self.state.deployments.get(&at);
         let meta = Meta::written(before.map(|row| &row.meta), written, self.context);
+        let history = Added(self.state.history_after(tenant, before, spec, self.context.revision));
         let row = match before {
             None => Deployment {
                 meta,
@@ -76,6 +77,7 @@ impl StateWriter<'_> {
                 status: Status::default(),
                 conditions: Vec::new(),
                 rollout: Added::default(),
+                history,
             },
             Some(before) => {
                 let mut row = before.clone();
@@ -96,7 +98,7 @@ impl StateWriter<'_> {
                     // A new generation without targets gets a new grace.
                     row.targetless_since = row.targetless_since.map(|_| self.context.time);
                 }
-                row.meta = meta;
+                (row.meta, row.history) = (meta, history);
                 row.spec = spec.clone();
                 if runs_otherwise(self.state, (tenant, before), spec) {
                     row.workload_revision = self.context.revision;
@@ -231,6 +233,7 @@ pub(crate) fn workload_fields(spec: &DeploymentSpec, stateless: &[&Name]) -> Dep
         targets: crate::Targets::Selector(crate::Labels::new()),
         strategy: crate::Strategy::new(1),
         stopped: Added::default(),
+        follows_certified: Added::default(),
         ..spec.clone()
     };
     for application in stateless {

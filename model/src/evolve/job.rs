@@ -2,9 +2,9 @@
 
 use super::StateWriter;
 use crate::{
-    Added, Assignment, ExecRecord, Job, JobKey, Name, Phase, Placement, PortNumbers, Scheduled,
-    State, Trouble, Uid, Workload, common::feature_level::LEVEL_WAVES, expected_workload,
-    job::counts, job::ports, state::deadlines::PROGRESS_DEADLINE,
+    Added, Assignment, ChartEnding, Current, ExecRecord, Job, JobKey, Name, Phase, Placement,
+    PortNumbers, Scheduled, State, Trouble, Uid, Workload, common::feature_level::LEVEL_WAVES,
+    expected_workload, job::counts, job::ports, state::deadlines::PROGRESS_DEADLINE,
 };
 
 /// `Trouble::reason` of a job that fits on no host.
@@ -65,6 +65,8 @@ impl StateWriter<'_> {
         let Some(workload) = expected_workload(self.state, key) else { return };
         let (revision, now) = (self.context.revision, self.context.time);
         let waves = self.context.feature_level >= LEVEL_WAVES;
+        let row = self.state.deployment(&key.tenant, &key.deployment);
+        let is_of_product = row.is_some_and(|row| row.history.is_some());
         let copies = self.state.jobs.get(key).map_or(&[][..], |job| &job.placements);
         let ports: Vec<PortNumbers> = copies
             .iter()
@@ -79,8 +81,11 @@ impl StateWriter<'_> {
             job.progress_since = now;
             for (placement, ports) in job.placements.iter_mut().zip(ports) {
                 let scheduled = &mut placement.scheduled;
-                scheduled.active |= revived == Some(placement.assignment);
-                if scheduled.active {
+                if scheduled.active || revived == Some(placement.assignment) {
+                    if is_of_product && !workload.is_version_of(&scheduled.workload) {
+                        placement.previous.get_or_insert_with(|| Box::new(scheduled.clone()));
+                    }
+                    (scheduled.active, scheduled.ending) = (true, Added::default());
                     let before = std::mem::replace(&mut scheduled.workload, workload.clone());
                     scheduled.revision = revision;
                     scheduled.ports.0 = ports;
@@ -99,6 +104,22 @@ impl StateWriter<'_> {
                 }
             }
             job.workload = workload;
+        });
+    }
+
+    pub(super) fn job_reported(&mut self, key: &JobKey, assignment: Assignment, current: &Current) {
+        self.change_placement(key, assignment, |placement| {
+            if current.order == placement.scheduled.revision {
+                placement.previous.0 = None;
+            }
+            placement.current = Some(current.clone());
+        });
+    }
+
+    pub(super) fn chart_ends(&mut self, key: &JobKey, assignment: Assignment, ending: ChartEnding) {
+        let revision = self.context.revision;
+        self.change_placement(key, assignment, |placement| {
+            (placement.scheduled.ending.0, placement.scheduled.revision) = (ending, revision);
         });
     }
 
@@ -164,8 +185,15 @@ impl StateWriter<'_> {
             job.placements.push(Placement {
                 assignment: Assignment(revision.0),
                 host,
-                scheduled: Scheduled { active: true, workload, revision, ports: Added(ports) },
+                scheduled: Scheduled {
+                    active: true,
+                    workload,
+                    revision,
+                    ports: Added(ports),
+                    ending: Added::default(),
+                },
                 current: None,
+                previous: Added::default(),
             });
         });
     }

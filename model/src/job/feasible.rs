@@ -180,6 +180,7 @@ fn needs_level_of_volumes(workload: &Workload) -> bool {
         |value: &Value| matches!(value, Value::SecretRef { path, .. } if !path.is_empty());
     let process = &workload.process;
     process.container.needs_new_agent()
+        || *process.chart != crate::ChartSpec::default()
         || process.volumes.iter().any(|volume| volume.name.is_some())
         || process.file_options.values().any(|file| file.executable)
         || workload.env.values().any(has_path)

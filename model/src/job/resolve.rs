@@ -1,6 +1,9 @@
 //! The workload as a host gets it: with the numbers of its ports, and with the values of its cluster and host.
 
-use crate::{JobKey, Labels, Name, Scheduled, State, Value, common::feature_level::LEVEL_WAVES};
+use crate::{
+    CHART_PLACEHOLDER, DriverKind, JobKey, LEVEL_CHARTS, Labels, Name, Scheduled, State, Value,
+    common::feature_level::LEVEL_WAVES,
+};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// The order with all values filled in. Changed labels take effect with the next order.
@@ -19,7 +22,9 @@ pub(crate) fn resolved(
     let templates =
         scheduled.workload.process.file_options.iter().filter(|(_, file)| file.template);
     let templates: Vec<&String> = templates.map(|(path, _)| path).collect();
-    if ports.is_none() && !fills && templates.is_empty() {
+    let is_chart =
+        scheduled.workload.driver == DriverKind::Helm && globals.feature_level >= LEVEL_CHARTS;
+    if ports.is_none() && !fills && templates.is_empty() && !is_chart {
         return scheduled.clone();
     }
     let mut workload = scheduled.workload.as_ref().clone();
@@ -41,6 +46,29 @@ pub(crate) fn resolved(
     for path in templates {
         if let Some(text) = workload.process.files.get_mut(path) {
             *text = filled(text, value_of);
+        }
+    }
+    if is_chart {
+        // Names and labels have no characters that JSON or YAML would need escaped.
+        let process = &mut workload.process.0;
+        let files =
+            process.files.iter_mut().filter(|(path, _)| !process.file_options.contains_key(*path));
+        for text in process.chart.documents_mut().chain(files.map(|(_, text)| text)) {
+            *text = filled(text, value_of);
+        }
+        // The agent fills the values that it fetches.
+        if process.chart.stored().next().is_some() {
+            for (of, name, labels) in
+                [("cluster", &key.cluster, of_cluster), ("host", host, of_host)]
+            {
+                let labels =
+                    labels.iter().map(|(key, text)| (format!("labels.{key}"), text.clone()));
+                for (field, text) in labels.chain([("name".to_owned(), name.to_string())]) {
+                    workload
+                        .env
+                        .insert(format!("{CHART_PLACEHOLDER}{of}.{field}"), Value::Literal(text));
+                }
+            }
         }
     }
     if let Some(numbers) = ports {

@@ -1,6 +1,6 @@
 //! Products with their stages, subscriptions to them, and their validators.
 
-use crate::{Name, Rejection, decide::check, rejection::Code};
+use crate::{Added, Name, Rejection, decide::check, rejection::Code};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -17,6 +17,8 @@ pub struct Product {
     pub subscribers: BTreeSet<Name>,
     /// Stages in order; empty: the owner's validators, then those of all subscribers.
     pub stages: Vec<Stage>,
+    /// Whether a version is certified as soon as all its gates are passed.
+    pub auto_certify: Added<1022, bool>,
 }
 
 /// Validators that get a version at the same time.
@@ -52,6 +54,9 @@ pub enum Gate {
 pub struct Subscription {
     /// The tenant of the product.
     pub owner: Name,
+    /// Whether the owner may read the reasons and the last log lines of failed production jobs.
+    #[serde(default)]
+    pub share_failures: Added<1023, bool>,
 }
 
 /// A CI that tests versions of products.

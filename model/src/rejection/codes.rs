@@ -136,6 +136,11 @@ codes! {
     NoLogs, "NO_LOGS", FailedPrecondition, "upload a log first, or state no_logs_reason";
     Comment, "COMMENT", InvalidArgument, "write one line of 1 to 1,000 bytes";
     UnknownVolume, "UNKNOWN_VOLUME", NotFound, "see `muster get volumes`";
+    ReleaseMoved, "RELEASE_MOVED", FailedPrecondition,
+        "keep release name and namespace; or deploy under another name, copy the data, and delete this deployment";
+    KeepReleases, "KEEP_RELEASES", FailedPrecondition, "ask to keep the releases in the first request, and without force";
+    AgentTooOld, "AGENT_TOO_OLD", FailedPrecondition, "upgrade that agent first: repeat `muster cluster import`";
+    RequestReused, "REQUEST_REUSED", InvalidArgument, "send each request with a request id of its own";
 }
 
 impl Code {

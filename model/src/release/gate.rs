@@ -5,8 +5,9 @@
 
 use super::{Certification, Release, ReleaseKey};
 use crate::{
-    Certifiers, Cluster, Deployment, DeploymentCluster, DeploymentSpec, Name, ObjectKind,
-    ObjectSpec, PRODUCTION, PlantedBug, Policy, PolicyMode, State, state::index::Triple,
+    Certifiers, Cluster, Deployment, DeploymentCluster, DeploymentSpec, LEVEL_GATE, Name,
+    ObjectKind, ObjectSpec, PRODUCTION, PlantedBug, Policy, PolicyMode, State,
+    state::index::Triple,
 };
 
 /// The kind of the condition with which a deployment is flagged.
@@ -100,10 +101,41 @@ impl State {
             .collect()
     }
 
+    /// Why a spec counts as uncertified in a deployment, which may be a new one, as the end of a sentence about its
+    /// version.
+    pub fn uncertified_in(
+        &self,
+        tenant: &Name,
+        row: Option<&Deployment>,
+        spec: &DeploymentSpec,
+    ) -> Option<String> {
+        let key = spec.release(tenant);
+        let own = self.uncertified(&key);
+        if own.is_some() || self.globals.feature_level < LEVEL_GATE || self.releases.is_empty() {
+            return own;
+        }
+        let product = row.and_then(|row| self.product_of(tenant, row));
+        if let Some(product) = product.filter(|product| **product != spec.package) {
+            return Some(format!(
+                "is not a version of product {product}, which the deployment has run"
+            ));
+        }
+        let applications =
+            self.packages.get(&key.package()).filter(|_| !self.releases.contains(&key))?;
+        let mut images = applications.applications.iter().flat_map(|it| it.artifacts.values());
+        let revoked = images.find_map(|image| self.revoked_with(tenant, *image))?;
+        Some(format!("has an image of {revoked}, which was revoked"))
+    }
+
     /// Whether the tenant's policy keeps a spec's version from production.
-    pub(crate) fn is_barred(&self, tenant: &Name, spec: &DeploymentSpec) -> bool {
+    pub(crate) fn is_barred(
+        &self,
+        tenant: &Name,
+        row: Option<&Deployment>,
+        spec: &DeploymentSpec,
+    ) -> bool {
         self.policy(tenant).mode == PolicyMode::Enforce
-            && self.uncertified(&spec.release(tenant)).is_some()
+            && self.uncertified_in(tenant, row, spec).is_some()
     }
 
     /// A deployment on a cluster that is its target.
@@ -120,8 +152,8 @@ impl State {
     /// Whether a cluster may not become a target of a deployment yet.
     pub(crate) fn is_held(&self, tenant: &Name, row: &Deployment, cluster: &Cluster) -> bool {
         cluster.is_production()
-            && self.is_barred(tenant, row.stable_spec())
             && self.target(tenant, row, &cluster.meta.name).is_none()
+            && self.is_barred(tenant, Some(row), row.stable_spec())
             && !PlantedBug::AdmitUncertified.is_planted()
     }
 

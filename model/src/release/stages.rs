@@ -2,7 +2,7 @@
 
 use super::{Certification, ReleaseKey, Run, RunKey, RunPhase, operator_of};
 use crate::{
-    Caller, Gate, Name, Rejection, Stage, State, Timestamp, Validator, ValidatorState,
+    Caller, Gate, LEVEL_GATE, Name, Rejection, Stage, State, Timestamp, Validator, ValidatorState,
     limits::{RUN_ATTEMPTS_MAX, RUN_ERROR_PAUSE_MS},
     rejection::Code,
 };
@@ -20,6 +20,8 @@ pub struct Validation<'a> {
     pub validator: Name,
     /// Its newest run that counts.
     pub run: Option<(&'a RunKey, &'a Run)>,
+    /// Its last verdict. It counts until the next one, also after a retry.
+    pub verdict: Option<(&'a RunKey, &'a Run)>,
     /// Whether it counts as passed.
     pub passed: bool,
 }
@@ -57,7 +59,7 @@ impl State {
         let Some(product) = self.product(&release.owner, &key.product) else { return Vec::new() };
         let mut reached = true;
         let progress = |stage: Stage| {
-            let members = self.members(&stage, &release.owner, &key.product);
+            let members = self.members(&stage, &release.owner, key);
             let validations: Vec<_> =
                 members.into_iter().map(|it| self.validation(key, it, stage.skippable)).collect();
             let needed = match stage.gate {
@@ -76,7 +78,8 @@ impl State {
     }
 
     /// The validators of a stage, each after its tenant.
-    fn members(&self, stage: &Stage, owner: &Name, product: &Name) -> BTreeSet<(Name, Name)> {
+    fn members(&self, stage: &Stage, owner: &Name, key: &ReleaseKey) -> BTreeSet<(Name, Name)> {
+        let product = &key.product;
         let mut members = BTreeSet::new();
         for text in &stage.validators {
             match text.split_once('/').map(|(tenant, name)| (Name::new(tenant), Name::new(name))) {
@@ -84,22 +87,68 @@ impl State {
                 Some((Ok(tenant), Err(_all)))
                     if self.owner_of(&tenant, product).as_ref() == Some(owner) =>
                 {
-                    members.extend(self.testers(&tenant, product));
+                    members.extend(self.testers(&tenant, key));
                 }
                 Some(_) => {}
                 None => members.extend(
-                    self.subscribers(owner, product)
-                        .iter()
-                        .flat_map(|it| self.testers(it, product)),
+                    self.subscribers(owner, product).iter().flat_map(|it| self.testers(it, key)),
                 ),
             }
         }
         members
     }
 
-    fn testers(&self, tenant: &Name, product: &Name) -> Vec<(Name, Name)> {
-        let testers = self.validators(tenant).filter(|(_, it)| it.tests(product));
-        testers.map(|(meta, _)| (tenant.clone(), meta.name.clone())).collect()
+    /// A tenant's active validators of a release, and all that have given a verdict on it.
+    fn testers(&self, tenant: &Name, key: &ReleaseKey) -> BTreeSet<(Name, Name)> {
+        let active = self.validators(tenant).filter(|(_, it)| it.tests(&key.product));
+        let judges = self.verdicts(key, tenant).map(|(_, run)| &run.validator);
+        let all = active.map(|(meta, _)| &meta.name).chain(judges);
+        all.map(|name| (tenant.clone(), name.clone())).collect()
+    }
+
+    /// Whether a validator gets the versions of a product.
+    pub fn is_testing(&self, tenant: &Name, validator: &Name, product: &Name) -> bool {
+        self.validators(tenant).any(|(meta, it)| meta.name == *validator && it.tests(product))
+    }
+
+    /// A tenant's runs with a verdict on a release, oldest first, replaced ones included.
+    pub fn verdicts(
+        &self,
+        key: &ReleaseKey,
+        tenant: &Name,
+    ) -> impl DoubleEndedIterator<Item = (&RunKey, &Run)> + use<'_> {
+        let counts =
+            self.globals.feature_level >= LEVEL_GATE && self.same_release(key, tenant).is_some();
+        self.runs_of(&key.within(tenant)).filter(move |(_, run)| counts && run.phase().is_verdict())
+    }
+
+    /// The subscribers among `tenants` that are to get the owner's release now.
+    pub fn due_among(&self, key: &ReleaseKey, mut tenants: Vec<Name>) -> Vec<Name> {
+        let release = self.releases.get(key).filter(|it| {
+            !tenants.is_empty()
+                && it.owner == key.tenant
+                && !it.retired
+                && it.by_owner != Certification::Revoked
+        });
+        let Some(release) = release else { return Vec::new() };
+        let stages = self.stages(key);
+        if release.by_owner != Certification::Certified && !stages.iter().all(|it| it.passed) {
+            let open = || stages.iter().filter(|it| it.open).flat_map(|it| &it.stage.validators);
+            tenants.retain(|tenant| {
+                open().any(|it| it.split_once('/').is_none_or(|(of, _)| of == tenant.as_str()))
+            });
+        }
+        tenants
+    }
+
+    /// Whether a release waits only for the certification that its product asks muster to make.
+    pub fn awaits_auto_certification(&self, key: &ReleaseKey) -> bool {
+        let is_open = |it: &super::Release| {
+            it.owner == key.tenant && !it.retired && it.by_tenant == Certification::Open
+        };
+        self.releases.get(key).is_some_and(is_open)
+            && self.product(&key.tenant, &key.product).is_some_and(|product| *product.auto_certify)
+            && self.unvalidated(key).is_none()
     }
 
     fn validation(
@@ -110,10 +159,11 @@ impl State {
     ) -> Validation<'_> {
         let run = self.attempts(&key.within(&tenant), &validator).pop();
         let run = run.filter(|_| self.same_release(key, &tenant).is_some());
-        let phase = run.map(|(_, run)| run.phase());
+        let verdict = self.verdicts(key, &tenant).rfind(|(_, run)| run.validator == validator);
+        let phase = verdict.or(run).map(|(_, run)| run.phase());
         let passed =
             phase == Some(RunPhase::Success) || skippable && phase == Some(RunPhase::Skipped);
-        Validation { tenant, validator, run, passed }
+        Validation { tenant, validator, run, verdict, passed }
     }
 
     /// A validator's runs that count, oldest first.
@@ -127,10 +177,8 @@ impl State {
     pub fn validations(&self, key: &ReleaseKey) -> Vec<Validation<'_>> {
         let is_owner = self.releases.get(key).is_some_and(|it| it.owner == key.tenant);
         let staged = self.stages(key).into_iter().flat_map(|stage| stage.validations);
-        let own = self
-            .testers(&key.tenant, &key.product)
-            .into_iter()
-            .map(|it| self.validation(key, it, false));
+        let own =
+            self.testers(&key.tenant, key).into_iter().map(|it| self.validation(key, it, false));
         let mut seen = BTreeSet::new();
         let visible = staged.filter(|it| is_owner || it.tenant == key.tenant).chain(own);
         visible.filter(|it| seen.insert((it.tenant.clone(), it.validator.clone()))).collect()
@@ -218,7 +266,7 @@ impl State {
 fn not_passed(validations: &[Validation<'_>]) -> Option<String> {
     let mut open = validations.iter().filter(|it| !it.passed);
     let named = open.by_ref().take(NAMED_MAX).map(|it| {
-        let phase = it.run.map_or("no run", |(_, run)| run.phase().as_str());
+        let phase = it.verdict.or(it.run).map_or("no run", |(_, run)| run.phase().as_str());
         format!("{}/{} ({phase})", it.tenant, it.validator)
     });
     let named = named.collect::<Vec<_>>().join(", ");

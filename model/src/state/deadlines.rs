@@ -23,7 +23,8 @@ pub(crate) fn of_placement(placement: &Placement) -> Option<Timestamp> {
 pub(crate) fn of_progress(job: &Job) -> Option<Timestamp> {
     let stalled =
         counts::is_stalled(job) || counts::has_failed(job) || counts::runs_current_spec(job);
-    (job.active && !stalled).then(|| job.progress_since.plus_ms(PROGRESS_DEADLINE_MS))
+    let limit_ms = PROGRESS_DEADLINE_MS.saturating_add(job.workload.process.chart.timeout_ms);
+    (job.active && !stalled).then(|| job.progress_since.plus_ms(limit_ms))
 }
 
 /// The next deadline of the job.

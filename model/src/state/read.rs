@@ -230,7 +230,7 @@ impl State {
             Some(Order {
                 key: key.clone(),
                 assignment: placement.assignment,
-                scheduled: resolved(self, key, host, &placement.scheduled),
+                scheduled: resolved(self, key, host, self.order_in_force(key, placement)?),
                 data_elsewhere: job.data_on.as_ref().is_some_and(|other| other != host),
                 deployment: self.deployment(tenant, &key.deployment).map(|row| row.meta.uid),
             })

@@ -170,6 +170,7 @@ where
 
 /// Facts about a call before its request is read.
 struct CallInfo {
+    method: String,
     requirement: Option<&'static Requirement>,
     connection: Option<Connection>,
     deadline: Instant,
@@ -178,6 +179,7 @@ struct CallInfo {
 impl CallInfo {
     fn of<L: Ledger>(request: &Request<Body>, context: &NodeContext<L>) -> Self {
         Self {
+            method: request.uri().path().to_owned(),
             requirement: api::access::requirement(request.uri().path()),
             connection: request.extensions().get::<Connection>().cloned(),
             deadline: context.deadline(request.headers()),
@@ -220,7 +222,16 @@ impl<L: Ledger> AccessLayer<L> {
         }
         let not_after_ms = peer.map(|peer| peer.not_after_ms);
         let granted = Arc::new(AtomicBool::new(false));
-        Ok(Authenticated { principal, key, caller, requirement, not_after_ms, granted, quota })
+        Ok(Authenticated {
+            principal,
+            key,
+            caller,
+            requirement,
+            method: info.method,
+            not_after_ms,
+            granted,
+            quota,
+        })
     }
 }
 

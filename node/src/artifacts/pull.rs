@@ -46,14 +46,22 @@ const PULLS_MAX: usize = 16;
 #[derive(Clone)]
 pub(super) struct Pull {
     progress: Arc<Progress>,
-    ended: watch::Receiver<Option<Result<(), Status>>>,
+    ended: watch::Receiver<Option<Result<Reference, Status>>>,
+}
+
+/// The state of a pull.
+pub(super) enum Pulled {
+    /// The bytes so far, and their total.
+    Running(u64, u64),
+    /// The name of its result.
+    Done(Reference),
 }
 
 /// Bytes that have arrived, and all bytes to fetch as far as they are known.
 #[derive(Default)]
-struct Progress {
-    fetched: AtomicU64,
-    total: AtomicU64,
+pub(super) struct Progress {
+    pub(super) fetched: AtomicU64,
+    pub(super) total: AtomicU64,
 }
 
 /// The repository that has the copies of another registry's.
@@ -63,13 +71,28 @@ pub(super) fn copied_to(place: &Place) -> Option<Repository> {
 }
 
 impl<L: Ledger, D: Disk> Artifacts<L, D> {
-    /// Copies an image into the tenant's repositories. While it runs, returns the bytes so far and their total.
+    /// Copies an image into the tenant's repositories.
     pub(super) async fn pull(
         &self,
         (tenant, operator): (&Name, &Caller),
         reference: &Reference,
-    ) -> Result<Option<(u64, u64)>, Status> {
-        let key = format!("{tenant}/{reference}");
+    ) -> Result<Pulled, Status> {
+        let (all, tenant, operator, reference) =
+            (self.clone(), tenant.clone(), operator.clone(), reference.clone());
+        let pulled = self.pull_with(format!("{tenant}/{reference}"), |progress| async move {
+            all.copy_image((&tenant, &operator), &reference, progress).await.map(|()| reference)
+        });
+        pulled.await
+    }
+
+    /// Starts a pull unless it runs, and waits for it for a while.
+    pub(super) async fn pull_with<
+        F: Future<Output = Result<Reference, Status>> + Send + 'static,
+    >(
+        &self,
+        key: String,
+        work: impl FnOnce(Arc<Progress>) -> F,
+    ) -> Result<Pulled, Status> {
         let known = lock(&self.inner.pulls).get(&key).cloned();
         let mut pull = match known {
             Some(pull) => pull,
@@ -77,7 +100,7 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
                 return Err(api::status::overloaded());
             }
             None => {
-                let pull = self.begin_pull((tenant, operator), reference)?;
+                let pull = self.begin_pull(work);
                 lock(&self.inner.pulls).insert(key.clone(), pull.clone());
                 pull
             }
@@ -85,37 +108,30 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         let ended = timeout(WAIT_MAX, pull.ended.wait_for(Option::is_some)).await;
         let Ok(ended) = ended else {
             let Progress { fetched, total } = &*pull.progress;
-            return Ok(Some((fetched.load(Ordering::Relaxed), total.load(Ordering::Relaxed))));
+            return Ok(Pulled::Running(
+                fetched.load(Ordering::Relaxed),
+                total.load(Ordering::Relaxed),
+            ));
         };
         let ended = ended.ok().and_then(|ended| ended.clone());
         lock(&self.inner.pulls).remove(&key);
-        ended.unwrap_or_else(|| Err(api::status::stopped())).map(|()| None)
+        ended.unwrap_or_else(|| Err(api::status::stopped())).map(Pulled::Done)
     }
 
-    fn begin_pull(
+    fn begin_pull<F: Future<Output = Result<Reference, Status>> + Send + 'static>(
         &self,
-        (tenant, operator): (&Name, &Caller),
-        reference: &Reference,
-    ) -> Result<Pull, Status> {
-        let (upstream, repository) = self.upstream(tenant, reference)?;
+        work: impl FnOnce(Arc<Progress>) -> F,
+    ) -> Pull {
         let (done, ended) = watch::channel(None);
         let progress = Arc::new(Progress::default());
-        let copy = Copying {
-            upstream,
-            tenant: tenant.clone(),
-            repository,
-            operator: operator.clone(),
-            progress: progress.clone(),
-        };
-        let (all, reference) = (self.clone(), reference.clone());
+        let (all, own, work) = (self.clone(), progress.clone(), Box::pin(work(progress.clone())));
         drop(self.spawn(async move {
-            let copied = all.copy_image(&copy, &reference).await;
-            done.send_replace(Some(copied));
+            done.send_replace(Some(work.await));
             // A later caller must not take this result for a new one.
             sleep(RESULT_KEPT).await;
-            lock(&all.inner.pulls).retain(|_, pull| !Arc::ptr_eq(&pull.progress, &copy.progress));
+            lock(&all.inner.pulls).retain(|_, pull| !Arc::ptr_eq(&pull.progress, &own));
         }));
-        Ok(Pull { progress, ended })
+        Pull { progress, ended }
     }
 
     /// The registry of a name, and the repository that has the copies of its images.
@@ -151,7 +167,7 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
     }
 
     /// User name and password in a secret.
-    fn login(&self, tenant: &Name, secret: &Name) -> Result<(String, String), Status> {
+    pub(super) fn login(&self, tenant: &Name, secret: &Name) -> Result<(String, String), Status> {
         let context = &self.inner.context;
         let value = |key: &str| {
             let sealed = context.ledger.read(|state| {
@@ -170,7 +186,20 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         })
     }
 
-    async fn copy_image(&self, copy: &Copying, reference: &Reference) -> Result<(), Status> {
+    pub(super) async fn copy_image(
+        &self,
+        (tenant, operator): (&Name, &Caller),
+        reference: &Reference,
+        progress: Arc<Progress>,
+    ) -> Result<(), Status> {
+        let (upstream, repository) = self.upstream(tenant, reference)?;
+        let copy = &Copying {
+            upstream,
+            tenant: tenant.clone(),
+            repository,
+            operator: operator.clone(),
+            progress,
+        };
         let wanted = reference.digest.as_deref().unwrap_or(&reference.tag);
         let mut items = Vec::new();
         let digest = self.copy_manifest(copy, wanted, (&mut items, true)).await?;
@@ -178,23 +207,21 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
             let tag = ContentName::Tag(reference.tag.clone());
             items.push((tag, ContentValue::Tag(named(&digest))));
         }
-        self.name(copy, items).await
+        self.name((tenant, operator), &copy.repository, items).await
     }
 
-    /// Names content in the repository of the copy.
-    async fn name(
+    /// Names content in a repository.
+    pub(super) async fn name(
         &self,
-        copy: &Copying,
+        (tenant, operator): (&Name, &Caller),
+        repository: &Repository,
         items: Vec<(ContentName, ContentValue)>,
     ) -> Result<(), Status> {
-        let command = Command::PutContent {
-            tenant: copy.tenant.clone(),
-            repository: copy.repository.clone(),
-            items,
-        };
+        let command =
+            Command::PutContent { tenant: tenant.clone(), repository: repository.clone(), items };
         let deadline = Instant::now() + Duration::from_millis(self.inner.config.finish_ms);
         let context = &self.inner.context;
-        let decided = context.decided(copy.operator.clone(), None, command, deadline).await?;
+        let decided = context.decided(operator.clone(), None, command, deadline).await?;
         let applied = context.ledger.wait_for(decided.0, deadline).await;
         applied.map(drop).map_err(|error| crate::rpc::grpc_status::of_ledger(&error))
     }
@@ -227,7 +254,12 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
                             .copy_blob(&copy.tenant, &copy.upstream, part, &copy.progress.fetched)
                             .await?;
                         // At once: bytes without a name are removed after a while.
-                        self.name(copy, vec![(name, ContentValue::Blob(blob))]).await?;
+                        self.name(
+                            (&copy.tenant, &copy.operator),
+                            &copy.repository,
+                            vec![(name, ContentValue::Blob(blob))],
+                        )
+                        .await?;
                     }
                 }
             }

@@ -5,9 +5,10 @@
 
 use super::{
     Artifacts, Item,
+    charts::{Fetched, Located},
     describe::{Described, Origin},
     errors,
-    pull::{REGISTRY_FAILED, UNREACHABLE, copied_to},
+    pull::{Pulled, REGISTRY_FAILED, UNREACHABLE, copied_to},
     upstream::Place,
 };
 use crate::rpc::grpc_status::{of_rejection, rejection};
@@ -30,7 +31,7 @@ const TAGS_SHOWN: usize = 10;
 
 /// A manifest of a repository.
 #[derive(Clone, Debug)]
-struct Found {
+pub(super) struct Found {
     repository: Repository,
     blob: Blob,
 }
@@ -43,23 +44,26 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         reference: &str,
         deadline: Instant,
     ) -> Result<v1::ResolvedImage, Status> {
-        let reference = read_reference(reference)?;
         // A tag may have moved a moment ago.
         self.inner.context.linearize(deadline).await?;
+        let running = |fetched_bytes, total_bytes| {
+            Ok(v1::ResolvedImage { fetched_bytes, total_bytes, ..Default::default() })
+        };
+        let (reference, warning) = match self.locate(tenant, reference).await? {
+            Located::Image(reference) => (reference, String::new()),
+            Located::Classic(chart) => match self.pull_chart((tenant, operator), chart).await? {
+                (Pulled::Running(fetched, total), _) => return running(fetched, total),
+                (Pulled::Done(reference), warning) => (reference, warning),
+            },
+        };
         let own = self.find(tenant, &reference);
         let (found, warning) = match own.clone() {
-            Some(found) => (found, String::new()),
+            Some(found) => (found, warning),
             None => {
                 self.check_own(tenant, &reference)?;
                 match self.pull((tenant, operator), &reference).await {
-                    Ok(Some((fetched_bytes, total_bytes))) => {
-                        return Ok(v1::ResolvedImage {
-                            fetched_bytes,
-                            total_bytes,
-                            ..Default::default()
-                        });
-                    }
-                    Ok(None) => (
+                    Ok(Pulled::Running(fetched, total)) => return running(fetched, total),
+                    Ok(Pulled::Done(_)) => (
                         self.find_copy(tenant, &reference).ok_or_else(errors::unknown_upload)?,
                         String::new(),
                     ),
@@ -125,8 +129,16 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         reference: &str,
         deadline: Instant,
     ) -> Result<(Described, String), Status> {
-        let reference = read_reference(reference)?;
         self.inner.context.linearize(deadline).await?;
+        let reference = match self.locate(tenant, reference).await? {
+            Located::Image(reference) => reference,
+            Located::Classic(chart) => {
+                match self.fetch_chart(tenant, &chart, &Default::default()).await? {
+                    Fetched::Image(reference) => reference,
+                    Fetched::Archive(archive) => return archive.describe(tenant),
+                }
+            }
+        };
         let found = match self.find(tenant, &reference) {
             Some(found) => found,
             None => {
@@ -156,9 +168,13 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         Ok((described, full_name(tenant, &repository, reference, digest)))
     }
 
-    /// The manifest that a name stands for in the tenant's own repositories. A registry on the host of a control node is
-    /// the cluster's own.
-    fn find(&self, tenant: &Name, reference: &Reference) -> Option<Found> {
+    /// The manifest that a name stands for in the tenant's own repositories.
+    pub(super) fn find(&self, tenant: &Name, reference: &Reference) -> Option<Found> {
+        self.find_in(tenant, &self.own_repositories(tenant, reference), reference)
+    }
+
+    /// The tenant's repositories that a name may mean. A registry on the host of a control node is the cluster's own.
+    pub(super) fn own_repositories(&self, tenant: &Name, reference: &Reference) -> Vec<Repository> {
         let host = |address: &str| address.rsplit_once(':').map_or(address, |it| it.0).to_owned();
         let registry = reference.registry.as_deref().map(host);
         let is_own = |state: &State| {
@@ -167,15 +183,14 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
             registry.is_none_or(own)
         };
         if !self.inner.context.ledger.read(is_own) {
-            return None;
+            return Vec::new();
         }
         // A pushed name begins with the tenant.
         let own = reference.repository.strip_prefix(tenant.as_str());
         let inner = own.and_then(|rest| rest.strip_prefix('/'));
         let whole = Some(reference.repository.as_str()).filter(|_| reference.registry.is_none());
         let names = [whole, inner].into_iter().flatten();
-        let names: Vec<_> = names.filter_map(|name| Repository::new(name).ok()).collect();
-        self.find_in(tenant, &names, reference)
+        names.filter_map(|name| Repository::new(name).ok()).collect()
     }
 
     /// Rejects a name that can only mean the cluster's own registry: another registry might have something else under it.
@@ -242,14 +257,14 @@ fn origin_of(reference: &Reference, manifest: &[u8]) -> Option<ImageOrigin> {
     Some(ImageOrigin { repository, architectures: architectures.map(str::to_owned).collect() })
 }
 
-fn read_reference(text: &str) -> Result<Reference, Status> {
+pub(super) fn read_reference(text: &str) -> Result<Reference, Status> {
     Reference::read(text).map_err(|bad| {
         errors::field("reference", &bad.to_string(), "write it like web:1.0 or shop/web:1.0")
     })
 }
 
 /// The full name of an image, with the digest that it has now.
-fn full_name(
+pub(super) fn full_name(
     tenant: &Name,
     repository: &Repository,
     reference: &Reference,

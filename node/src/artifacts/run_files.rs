@@ -1,6 +1,6 @@
 //! Files of validators' runs in the content store, and the test results in them.
 
-use super::{Artifacts, errors};
+use super::{Artifacts, aside, errors};
 use api::{BoxStream, v1};
 use artifact::junit::{self, TestCase, TestChange, TestStatus};
 use consensus::Ledger;
@@ -80,14 +80,17 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
                 continue;
             }
             let text = self.read_parts(tenant, &file.parts).await?;
-            match aside(move || junit::read(&text)).await? {
-                Ok(found) => cases.extend(found),
-                Err(error) => {
-                    let longer = format!("{} ({name} is unreadable: {error})", report.comment);
-                    if longer.len() <= COMMENT_MAX_BYTES {
-                        report.comment = longer.trim_start().to_owned();
-                    }
+            let note = match aside(move || junit::read(&text)).await? {
+                Ok(found) if found.is_empty() => format!("{name} has no JUnit tests"),
+                Ok(found) => {
+                    cases.extend(found);
+                    continue;
                 }
+                Err(error) => format!("{name} is unreadable: {error}"),
+            };
+            let longer = format!("{} ({note})", report.comment);
+            if longer.len() <= COMMENT_MAX_BYTES {
+                report.comment = longer.trim_start().to_owned();
             }
         }
         if cases.is_empty() {
@@ -119,15 +122,6 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         }
         self.keep_content(tenant, staging).await
     }
-}
-
-/// Computes on another thread, because this one also serves Raft.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "pure functions of files, which no simulated cluster has"
-)]
-async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| Status::internal(error.to_string()))
 }
 
 fn counts(cases: &[TestCase]) -> TestCounts {

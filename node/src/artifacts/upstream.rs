@@ -1,6 +1,6 @@
 //! A client of other registries, such as Docker Hub.
 
-mod place;
+pub(super) mod place;
 
 pub(super) use place::Place;
 
@@ -8,7 +8,8 @@ use artifact::{Digest, container::DOCUMENT_BYTES_MAX};
 use place::{host, repository, root, url};
 use reqwest::{
     Client, RequestBuilder, Response, StatusCode,
-    header::{ACCEPT, CONTENT_TYPE, RANGE, RETRY_AFTER, WWW_AUTHENTICATE},
+    header::{ACCEPT, CONTENT_TYPE, LINK, RANGE, RETRY_AFTER, WWW_AUTHENTICATE},
+    redirect::Policy,
 };
 use serde::Deserialize;
 use std::{collections::BTreeMap, error::Error, sync::Mutex, time::Duration};
@@ -18,6 +19,8 @@ const MANIFESTS: &str = "application/vnd.oci.image.index.v1+json, \
     application/vnd.oci.image.manifest.v1+json, \
     application/vnd.docker.distribution.manifest.v2+json";
 const CONNECT: Duration = Duration::from_secs(10);
+/// Most pages of a list of tags.
+const TAG_PAGES_MAX: usize = 200;
 /// Attempts of a request that gets 429 or 5xx.
 pub(super) const ATTEMPTS: u32 = 5;
 /// The wait before the second attempt. It doubles each time.
@@ -102,16 +105,7 @@ impl Upstream {
             );
             return Err(UpstreamError::Failed { registry: place.registry, problem });
         }
-        let tls = identity::registry_config(&place.ca).map_err(|problem| {
-            UpstreamError::Failed { registry: place.registry.clone(), problem }
-        })?;
-        let client = Client::builder()
-            .use_preconfigured_tls(tls)
-            .connect_timeout(CONNECT)
-            .read_timeout(CONNECT * 6)
-            .user_agent(concat!("muster/", env!("CARGO_PKG_VERSION")))
-            .build()
-            .map_err(|error| failed(&place.registry, &error))?;
+        let client = client(&place.registry, &place.ca, Policy::default())?;
         Ok(Self { client, place, login, proof: Mutex::default() })
     }
 
@@ -124,6 +118,30 @@ impl Upstream {
         let kind = response.headers().get(CONTENT_TYPE).and_then(|it| it.to_str().ok());
         let kind = kind.map(|it| it.split(';').next().unwrap_or(it).trim().to_owned());
         Ok((self.document(response).await?, kind.unwrap_or_default()))
+    }
+
+    /// The tags of the repository.
+    pub(super) async fn tags(&self) -> Result<Vec<String>, UpstreamError> {
+        let (mut tags, mut query) = (Vec::new(), "n=1000".to_owned());
+        for _ in 0..TAG_PAGES_MAX {
+            let response = self.get(&format!("tags/list?{query}"), ("application/json", 0)).await?;
+            let link = response.headers().get(LINK).and_then(|it| it.to_str().ok());
+            let next =
+                link.and_then(|link| Some(link.split_once('?')?.1.split_once('>')?.0.to_owned()));
+            let page: serde_json::Value =
+                serde_json::from_slice(&self.document(response).await?).unwrap_or_default();
+            tags.extend(
+                page["tags"]
+                    .as_array()
+                    .into_iter()
+                    .flatten()
+                    .filter_map(|it| it.as_str().map(str::to_owned)),
+            );
+            let Some(next) = next else { return Ok(tags) };
+            query = next;
+        }
+        let problem = "the repository has too many tags to choose a version".to_owned();
+        Err(UpstreamError::Failed { registry: self.place.registry.clone(), problem })
     }
 
     /// Reads a document to its end.
@@ -256,13 +274,30 @@ impl Upstream {
     }
 }
 
+/// A client that trusts the certificates `ca` too.
+pub(super) fn client(registry: &str, ca: &str, redirects: Policy) -> Result<Client, UpstreamError> {
+    let tls = identity::registry_config(ca)
+        .map_err(|problem| UpstreamError::Failed { registry: registry.to_owned(), problem })?;
+    Client::builder()
+        .use_preconfigured_tls(tls)
+        .redirect(redirects)
+        .connect_timeout(CONNECT)
+        .read_timeout(CONNECT * 6)
+        .user_agent(concat!("muster/", env!("CARGO_PKG_VERSION")))
+        .build()
+        .map_err(|error| failed(registry, &error))
+}
+
 /// The wait after the attempt with this number, from 1.
 pub(super) fn pause_after(attempt: u32) -> Duration {
     FIRST_PAUSE * 2_u32.pow(attempt.clamp(1, ATTEMPTS) - 1)
 }
 
 /// Sends a request, and repeats it while the answer is 429 or 5xx.
-async fn send(registry: &str, request: RequestBuilder) -> Result<Response, UpstreamError> {
+pub(super) async fn send(
+    registry: &str,
+    request: RequestBuilder,
+) -> Result<Response, UpstreamError> {
     let mut attempt = 0;
     loop {
         attempt += 1;
@@ -288,7 +323,7 @@ async fn send(registry: &str, request: RequestBuilder) -> Result<Response, Upstr
 }
 
 /// The innermost cause: the outer ones name the URL, which may have a token.
-fn failed(registry: &str, error: &reqwest::Error) -> UpstreamError {
+pub(super) fn failed(registry: &str, error: &reqwest::Error) -> UpstreamError {
     let mut cause: &dyn Error = error;
     while let Some(next) = cause.source() {
         cause = next;

@@ -1,6 +1,6 @@
 //! `Deployments.Deploy` and `Deployments.Scale`.
 
-use super::{Changes, Options, Plan, trial::Trial};
+use super::{Changes, Plan, trial::Trial};
 use crate::{
     access::Granted,
     service::{name_in, rejected},
@@ -12,7 +12,7 @@ use api::{
 };
 use consensus::Ledger;
 use manifest::deploy::{self, Source};
-use model::Rejection;
+use model::{Rejection, State};
 use tonic::Status;
 
 struct Deploy {
@@ -53,9 +53,9 @@ impl<L: Ledger> Changes<L> {
         &self,
         call: Granted<v1::DeployRequest>,
     ) -> Result<v1::ApplyResponse, Status> {
-        let request = call.request.clone();
+        let mut request = call.request.clone();
         let mut options =
-            Options::new(request.validate_only, &request.request_id, request.at_revision)?;
+            self.options(&call, request.validate_only, &request.request_id, request.at_revision)?;
         let tenant = name_in("tenant", &request.tenant)?;
         deploy::check(&request).map_err(rejected)?;
         self.context.linearize(call.deadline).await?;
@@ -80,6 +80,20 @@ impl<L: Ledger> Changes<L> {
                 return Err(rejected(Rejection { code: INVALID_OPTION.to_owned(), ..missing }));
             }
         };
+        if let Some(mut settings) = request.settings.take() {
+            if found.application.driver() == v1::DriverKind::Helm {
+                let (state, tenant) = (self.context.ledger.read(State::clone), tenant.clone());
+                let typed = move |_: &Self| {
+                    deploy::make_typed(&state, &tenant, &mut settings).map(|()| settings)
+                };
+                settings =
+                    self.compute(call.deadline, |changes| typed(changes).map_err(rejected)).await?;
+            }
+            let stored =
+                self.store_values(&tenant, settings.chart.as_mut(), (preview, call.deadline));
+            options.registrations.extend(stored.await?);
+            request.settings = Some(settings);
+        }
         options.registrations.extend(found.registration);
         options.warnings.extend(found.warning);
         let source = Some(Source::Image(Box::new(found.application)));
@@ -92,7 +106,8 @@ impl<L: Ledger> Changes<L> {
         &self,
         call: Granted<v1::ScaleRequest>,
     ) -> Result<v1::ApplyResponse, Status> {
-        let options = Options::new(call.request.validate_only, &call.request.request_id, 0)?;
+        let options =
+            self.options(&call, call.request.validate_only, &call.request.request_id, 0)?;
         self.commit(&call, options, call.request.clone()).await
     }
 }

@@ -22,6 +22,9 @@ use tonic::Status;
 /// The end of a call's time that a pull leaves for the change itself.
 const COMMIT_TIME: Duration = Duration::from_secs(3);
 
+/// Most bytes of a chart's values that stay in the state, where each job has a copy.
+const INLINE_VALUES_MAX: usize = 32 << 10;
+
 /// The registry of a node: see [`Artifacts::resolve`] and [`Artifacts::preview`].
 #[tonic::async_trait]
 pub(crate) trait ImageSource: Send + Sync {
@@ -39,6 +42,9 @@ pub(crate) trait ImageSource: Send + Sync {
         name: &str,
         deadline: Instant,
     ) -> Result<(Described, String), Status>;
+
+    async fn keep_values(&self, tenant: &Name, json: &str, deadline: Instant)
+    -> Result<(), Status>;
 }
 
 #[tonic::async_trait]
@@ -60,6 +66,15 @@ impl<L: Ledger, D: Disk> ImageSource for Artifacts<L, D> {
         deadline: Instant,
     ) -> Result<(Described, String), Status> {
         Self::preview(self, tenant, name, deadline).await
+    }
+
+    async fn keep_values(
+        &self,
+        tenant: &Name,
+        json: &str,
+        deadline: Instant,
+    ) -> Result<(), Status> {
+        Self::keep_values(self, tenant, json, deadline).await
     }
 }
 
@@ -128,6 +143,40 @@ impl<L: Ledger> Changes<L> {
                 return Err(fetching(name, resolved.fetched_bytes));
             }
         }
+    }
+
+    /// Replaces the largest values of a chart by the digests of stored ones. With `preview` nothing is stored, and the
+    /// commands that would register them are returned.
+    pub(super) async fn store_values(
+        &self,
+        tenant: &Name,
+        chart: Option<&mut v1::Chart>,
+        (preview, deadline): (bool, Instant),
+    ) -> Result<Vec<Command>, Status> {
+        let (Some(chart), Some(images)) = (chart, &self.images) else { return Ok(Vec::new()) };
+        let documents = chart.values.iter_mut().map(|text| (text, true));
+        let mut all: Vec<_> =
+            documents.chain(chart.set.values_mut().map(|text| (text, false))).collect();
+        all.sort_by_key(|(text, _)| std::cmp::Reverse(text.len()));
+        let (mut inline, mut registrations) =
+            (all.iter().map(|(text, _)| text.len()).sum::<usize>(), Vec::new());
+        for (text, is_object) in all {
+            // The conversion rejects values that are not valid.
+            let is_valid = || {
+                text.parse().is_ok_and(|value: serde_json::Value| value.is_object() || !is_object)
+            };
+            if inline <= INLINE_VALUES_MAX || text.len() < INLINE_VALUES_MAX / 8 || !is_valid() {
+                break;
+            }
+            let described = Described::of_values(text)?;
+            match preview {
+                true => registrations.push(described.registration(tenant)),
+                false => images.keep_values(tenant, text, deadline).await?,
+            }
+            inline -= text.len();
+            *text = described.blob.digest.to_string();
+        }
+        Ok(registrations)
     }
 
     /// The image of a descriptor. It must be registered, unless `preview` is set.

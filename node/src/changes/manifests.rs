@@ -190,10 +190,11 @@ impl<L: Ledger> Changes<L> {
         &self,
         mut call: Call,
     ) -> Result<v1::ApplyResponse, Status> {
+        let v1::ApplyManifestsRequest { validate_only, request_id, at_revision, .. } =
+            &call.request;
+        let mut options = self.options(&call, *validate_only, request_id, *at_revision)?;
         let files = std::mem::take(&mut call.request.files);
         let request = call.request.clone();
-        let mut options =
-            Options::new(request.validate_only, &request.request_id, request.at_revision)?;
         let mut manifests = self
             .compute(call.deadline, move |changes| {
                 Manifests::read(changes.schema()?, &request, files)
@@ -260,6 +261,10 @@ impl<L: Ledger> Changes<L> {
             let Some((tenant, applications)) = applications(entry) else { continue };
             let (mut rejections, mut images) = (Vec::new(), ImageDefaults::new());
             for (index, application) in applications.iter_mut().enumerate() {
+                let chart = application.process.as_mut().and_then(|process| process.chart.as_mut());
+                options
+                    .registrations
+                    .extend(self.store_values(&tenant, chart, (preview, call.deadline)).await?);
                 let text = application.artifacts.get("main").cloned().unwrap_or_default();
                 let found = match given.get(&(position, index)) {
                     Some(image) => Some(self.described_image(&tenant, image, preview)),

@@ -110,9 +110,15 @@ impl<L: Ledger> Trial<L> {
         let warnings = self.commands.iter().filter_map(deployment_of);
         let warnings =
             warnings.flat_map(|(tenant, name)| warnings::of_deployment(&self.after, tenant, name));
+        let of_clusters = self.commands.iter().filter_map(|command| match command {
+            Command::ApplyCluster { tenant, draft, .. } => {
+                warnings::of_cluster(&self.after, tenant, &draft.name)
+            }
+            _ => None,
+        });
         let mut details = Details {
             fields: self.fields,
-            warnings: self.warnings.into_iter().chain(warnings).collect(),
+            warnings: self.warnings.into_iter().chain(warnings).chain(of_clusters).collect(),
             forecast: None,
         };
         let command = match at_revision {

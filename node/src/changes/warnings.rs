@@ -24,6 +24,30 @@ pub(super) fn of_deployment(state: &State, tenant: &Name, name: &Name) -> Vec<v1
     all.into_iter().filter_map(warning).collect()
 }
 
+/// Says that the gate does not cover an environment whose name looks like production.
+pub(super) fn of_cluster(state: &State, tenant: &Name, name: &Name) -> Option<v1::Warning> {
+    let cluster = state.cluster(tenant, name).filter(|cluster| !cluster.is_production())?;
+    let labels = ["environment", "env"].into_iter().filter_map(|key| cluster.meta.labels.get(key));
+    let mut all =
+        cluster.spec.environment.iter().map(Name::as_str).chain(labels.map(String::as_str));
+    let similar = all.find(|text| {
+        let text = text.to_lowercase();
+        let has = |words: &[&str]| {
+            text.split(|c: char| !c.is_ascii_alphabetic()).any(|word| words.contains(&word))
+        };
+        has(&["prod", "prd", "production", "live"]) && !has(&["non", "pre"])
+    })?;
+    let message = format!(
+        "cluster {name} ({similar}) takes versions that are not certified: only the environment `{}` is gated",
+        model::PRODUCTION
+    );
+    Some(v1::Warning {
+        resource: format!("tenants/{tenant}/clusters/{name}"),
+        code: "NOT_GATED".to_owned(),
+        message,
+    })
+}
+
 /// Names the volumes that jobs use now, and that the deployment's newest spec does not mount.
 fn dropped_volumes(state: &State, tenant: &Name, row: &Deployment) -> Option<String> {
     let name = &row.meta.name;

@@ -49,7 +49,12 @@ fn read(path: &Path) -> Result<toml::Table, ConfigError> {
     let file = std::fs::File::open(path).map_err(failed)?;
     file.take(FILE_BYTES_MAX).read_to_string(&mut text).map_err(failed)?;
     text.parse::<toml::Table>().map_err(|bad| ConfigError::Malformed {
-        place: path.display().to_string(),
+        place: match bad.span().and_then(|span| text.get(..span.start)) {
+            Some(before) => {
+                format!("{}, line {}", path.display(), before.matches('\n').count() + 1)
+            }
+            None => path.display().to_string(),
+        },
         problem: bad.message().to_owned(),
     })
 }
@@ -57,7 +62,8 @@ fn read(path: &Path) -> Result<toml::Table, ConfigError> {
 fn check<C: DeserializeOwned>(table: &toml::Table, place: &str) -> Result<C, ConfigError> {
     C::deserialize(table.clone()).map_err(|bad| ConfigError::Malformed {
         place: place.to_owned(),
-        problem: bad.message().to_owned(),
+        // The second line names the key.
+        problem: bad.to_string().lines().collect::<Vec<_>>().join(", "),
     })
 }
 

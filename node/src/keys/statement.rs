@@ -6,13 +6,16 @@
 use api::convert::release::run_to_proto;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use identity::Authority;
-use model::{Caller, PRODUCTION, ReleaseKey, State, Timestamp, Validation};
+use model::{Caller, PRODUCTION, ReleaseKey, RunPhase, State, Timestamp, Validation};
 use serde_json::{Value, json};
 use tonic::Status;
 
 /// The media type of a statement.
 pub(crate) const PAYLOAD_TYPE: &str = "application/vnd.in-toto+json";
 const PREDICATE_TYPE: &str = "urn:muster:certification:v1";
+
+/// Most earlier overrides in a statement, which has to fit into a command.
+const OVERRIDES_MAX: usize = 20;
 
 /// A release manager's decision.
 pub(crate) struct Statement<'a> {
@@ -36,6 +39,12 @@ impl Statement<'_> {
         let validations =
             if self.decision == "certified" { state.validations(key) } else { Vec::new() };
         let results: Vec<_> = validations.iter().map(|it| self.result(it)).collect();
+        let failures: Vec<_> =
+            validations.iter().filter_map(|it| self.failures(state, it)).collect();
+        let overrides = release.iter().flat_map(|it| it.overrides(&key.tenant)).map(|(tenant, note)| {
+            json!({ "tenant": tenant, "at": api::convert::time_to_proto(note.at).map(|it| it.to_string()), "text": note.text })
+        });
+        let overrides: Vec<_> = overrides.collect();
         let payload = json!({
             "_type": "https://in-toto.io/Statement/v1",
             "subject": subject.collect::<Vec<_>>(),
@@ -46,6 +55,7 @@ impl Statement<'_> {
                 "tenant": key.tenant, "by": self.by.to_string(),
                 "at": api::convert::time_to_proto(self.at).map(|it| it.to_string()),
                 "gatesPassed": state.unvalidated(key).is_none(), "results": results,
+                "failures": failures, "earlierOverrides": overrides[overrides.len().saturating_sub(OVERRIDES_MAX)..],
             },
         })
         .to_string();
@@ -59,13 +69,26 @@ impl Statement<'_> {
     }
 
     /// Every subscriber reads the owner's statement, so it names none of them.
-    fn result(&self, validation: &Validation<'_>) -> Value {
-        let Validation { tenant, validator, run, .. } = validation;
-        let name = if *tenant == self.key.tenant {
+    fn name(&self, Validation { tenant, validator, .. }: &Validation<'_>) -> String {
+        if *tenant == self.key.tenant {
             format!("{tenant}/{validator}")
         } else {
             "subscriber".to_owned()
-        };
+        }
+    }
+
+    /// All failed runs of a validator, also those that a later verdict replaced.
+    fn failures(&self, state: &State, validation: &Validation<'_>) -> Option<Value> {
+        let runs = state.verdicts(self.key, &validation.tenant).filter(|(_, run)| {
+            run.validator == validation.validator && run.phase() == RunPhase::Failure
+        });
+        let runs: Vec<_> = runs.map(|(key, _)| key.number).collect();
+        (!runs.is_empty()).then(|| json!({ "validator": self.name(validation), "runs": runs, "replaced": validation.passed }))
+    }
+
+    fn result(&self, validation: &Validation<'_>) -> Value {
+        let (name, tenant, run) =
+            (self.name(validation), &validation.tenant, validation.verdict.or(validation.run));
         let files: Vec<_> =
             run.iter().flat_map(|(key, run)| run_to_proto(key, run).files).collect();
         let list: String = files.iter().map(|it| format!("{} {}\n", it.digest, it.name)).collect();

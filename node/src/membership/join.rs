@@ -224,7 +224,7 @@ impl<F: Network, D: Disk> Joiner<'_, F, D> {
     fn request_id(&self) -> Result<String, JoinError> {
         let mut unique = [0; 16];
         self.entropy.fill(&mut unique).map_err(NodeIdentityError::from)?;
-        let id = RequestId { at: self.clock.now(), unique: u128::from_be_bytes(unique) };
+        let id = RequestId::new(self.clock.now(), u128::from_be_bytes(unique));
         Ok(api::request_id::format(&id))
     }
 }

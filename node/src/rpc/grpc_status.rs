@@ -117,7 +117,7 @@ pub fn of_denied_in(denied: Denied, tenant: Option<&Name>) -> Status {
         Some(tenant) => (format!("in tenant {tenant}"), format!("--tenant {tenant}")),
         None => ("of the whole cluster".to_owned(), "--everywhere".to_owned()),
     };
-    let remedy = format!("ask an admin of the cluster for `muster role bind YOU {needed} {flag}`");
+    let remedy = format!("ask an admin of the cluster for `muster role grant YOU {needed} {flag}`");
     let message = format!("{denied} {place}");
     let refused = rejection(Class::PermissionDenied, ROLE, &message, &remedy);
     of_rejection(&refused.with("needed", needed))
@@ -174,7 +174,7 @@ pub fn page_expired(revision: Revision) -> Status {
 fn not_visible() -> Rejection {
     let message = "the tenant does not exist, or you have no role in it";
     let remedy = "see those you have with `muster tenant list`, name one with --tenant, or ask \
-                  an admin for `muster role bind YOU ROLE --tenant TENANT`";
+                  an admin for `muster role grant YOU ROLE --tenant TENANT`";
     let field = "tenant".to_owned();
     Rejection { field, ..rejection(Class::NotFound, UNKNOWN_TENANT, message, remedy) }
 }

@@ -93,8 +93,7 @@ impl<L: Ledger, D: Disk> Service for Artifacts<L, D> {
         let (tenant, digest) = named(tenant, digest)?;
         let item = Images::<L, D>::item(&tenant, digest, 0)?;
         check_id(item.id.as_str(), upload_id)?;
-        let request_id = api::request_id::parse(request_id)
-            .map_err(|bad| crate::rpc::grpc_status::of_rejection(&bad))?;
+        let request_id = call.request_id(self.0.context(), request_id)?;
         let finished = self.0.finish_upload(item, request_id, call.deadline).await?;
         Ok(Response::new(finished))
     }

@@ -2,6 +2,7 @@
 
 use crate::{
     rpc::consistency::ReadRequest,
+    rpc::grpc_status,
     rpc::page::Page,
     service::{ResourceApi, WriteOptions, no_tenant, page_request},
 };
@@ -12,7 +13,7 @@ use api::{
     },
 };
 use consensus::Ledger;
-use model::{Key, Scope};
+use model::{Command, Key, Role, Scope, State};
 use std::ops::Bound::{Excluded, Unbounded};
 use tonic::{Request, Response, Status};
 
@@ -69,9 +70,49 @@ impl<L: Ledger> Service for RoleBindings<L> {
         let call = self.0.context.granted(request)?;
         let v1::ApplyRoleBindingRequest { role_binding, validate_only, request_id } = &call.request;
         let command = draft::apply(role_binding.clone().map(Draft::RoleBinding));
-        self.0
-            .changed(&call, command, WriteOptions { validate_only: *validate_only, request_id })
-            .await
+        self.0.context.linearize(call.deadline).await?;
+        let removed = self
+            .0
+            .context
+            .ledger
+            .read(|state| command.as_ref().map_or(Vec::new(), |it| other_roles(state, it)));
+        let changed = self.0.changed(
+            &call,
+            command,
+            WriteOptions { validate_only: *validate_only, request_id },
+        );
+        let mut outcome = changed.await?.into_inner();
+        if !removed.is_empty() {
+            let roles = removed.iter().map(Role::to_string).collect::<Vec<_>>().join(" and ");
+            let message = format!(
+                "this removes the role {roles}; `muster role grant` adds a role and keeps the others"
+            );
+            outcome.warnings.push(v1::Warning {
+                resource: outcome.resource.clone(),
+                code: "ROLE_REMOVED".to_owned(),
+                message,
+            });
+        }
+        Ok(Response::new(outcome))
+    }
+
+    async fn grant(
+        &self,
+        request: Request<v1::ApplyRoleBindingRequest>,
+    ) -> Result<Response<v1::Outcome>, Status> {
+        let call = self.0.context.granted(request)?;
+        let v1::ApplyRoleBindingRequest { role_binding, validate_only, request_id } = &call.request;
+        let command = draft::apply(role_binding.clone().map(Draft::RoleBinding));
+        self.0.context.linearize(call.deadline).await?;
+        let command =
+            command.map(|command| self.0.context.ledger.read(|state| adding(state, command)));
+        let (outcome, _) = self
+            .0
+            .change(&call, command, WriteOptions { validate_only: *validate_only, request_id })
+            .await?;
+        let mut response = convert::outcome::apply_response(&outcome)
+            .map_err(|it| grpc_status::of_decision(&it))?;
+        Ok(Response::new(response.outcomes.pop().unwrap_or_default()))
     }
 
     async fn delete(
@@ -81,4 +122,31 @@ impl<L: Ledger> Service for RoleBindings<L> {
         let call = self.0.context.granted(request)?;
         self.0.deleted(&call, v1::Kind::RoleBinding).await
     }
+}
+
+/// The present roles of a binding that a command does not name.
+fn other_roles(state: &State, command: &Command) -> Vec<Role> {
+    let Command::BindRole { operator, scope, role, more_roles } = command else {
+        return Vec::new();
+    };
+    let present = state
+        .bindings
+        .get(&(operator.clone(), scope.clone()))
+        .into_iter()
+        .flat_map(|row| row.roles());
+    present
+        .filter(|own| !role.includes(*own) && !more_roles.iter().any(|it| it.includes(*own)))
+        .collect()
+}
+
+/// The command that keeps the present roles too. It is rejected if those change meanwhile.
+fn adding(state: &State, mut command: Command) -> Command {
+    if let Command::BindRole { operator, scope, role, more_roles } = &mut command
+        && let Some(present) = state.bindings.get(&(operator.clone(), scope.clone()))
+    {
+        more_roles.0 =
+            present.more_roles.iter().chain([&*role]).chain(more_roles.iter()).copied().collect();
+        *role = present.role;
+    }
+    Command::BatchSince { since: state.globals.revision, commands: vec![command] }
 }

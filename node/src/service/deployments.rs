@@ -208,8 +208,13 @@ fn earlier(state: &State, asked: &v1::RollbackDeploymentRequest) -> Result<Comma
         // The update that is under way or held is the one to take back.
         (0, Some(stable)) if differs(stable) => Some(stable.clone()),
         (0, _) => {
-            let before = found.revisions.iter().rfind(|it| differs(&it.spec));
-            before.or(found.revisions.last()).map(of)
+            let mut others = found.revisions.iter().filter(|it| differs(&it.spec));
+            // From a flagged version the way back leads to a certified one.
+            let certified = others.clone().rfind(|it| {
+                found.flag().is_some()
+                    && state.uncertified_in(&tenant, Some(found), &it.spec).is_none()
+            });
+            certified.or(others.next_back()).or(found.revisions.last()).map(of)
         }
         (generation, _) => {
             found.revisions.iter().find(|before| before.generation == generation).map(of)
@@ -219,13 +224,19 @@ fn earlier(state: &State, asked: &v1::RollbackDeploymentRequest) -> Result<Comma
         let message = "the deployment has no such earlier generation";
         bad_field("generation", message, "choose one of the generations that the deployment lists")
     })?;
+    let follows_certified =
+        (*found.spec.follows_certified && wanted.package == found.spec.package).into();
     let draft = model::Draft {
         name,
         labels: found.meta.labels.clone(),
         annotations: found.meta.annotations.clone(),
         if_revision: asked.if_revision.map(Revision),
     };
-    Ok(Command::ApplyDeployment { tenant, draft, spec: Box::new(wanted) })
+    Ok(Command::ApplyDeployment {
+        tenant,
+        draft,
+        spec: Box::new(DeploymentSpec { follows_certified, ..wanted }),
+    })
 }
 
 /// Tenant and name of an existing deployment.

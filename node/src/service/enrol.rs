@@ -268,7 +268,7 @@ fn bind_request_id(id: RequestId, asked: &v1::EnrolRequest) -> RequestId {
     }
     let hash: [u8; 32] = hash.finalize().into();
     let unique = hash.iter().take(16).fold(0, |number: u128, byte| number << 8 | u128::from(*byte));
-    RequestId { at: id.at, unique }
+    RequestId::new(id.at, unique)
 }
 
 fn refused(rejection: Rejection) -> Status {

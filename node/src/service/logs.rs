@@ -1,5 +1,7 @@
 //! Streams job output from the node that has the host's session, while the reader is authorized.
 
+mod failures;
+
 use super::unknown;
 use crate::{
     NodeContext,
@@ -31,10 +33,30 @@ impl<L: Ledger> Service for Logs<L> {
     ) -> Result<Response<Self::ReadStream>, Status> {
         let context = self.0.context();
         let call = context.granted_in_tenant(request).await?;
-        let mut asked = call.request.clone();
+        let chunks = self.open(call.request.clone(), call.deadline).await?;
+        Ok(Response::new(context.while_granted(&call, chunks)))
+    }
+
+    async fn read_failures(
+        &self,
+        request: Request<v1::ReadFailuresRequest>,
+    ) -> Result<Response<v1::ReleaseFailures>, Status> {
+        let call = self.0.context().granted_in_tenant(request).await?;
+        self.failures(&call.request.resource, call.deadline).await.map(Response::new)
+    }
+}
+
+impl<L: Ledger> Logs<L> {
+    /// Opens a log, without a check of access.
+    async fn open(
+        &self,
+        mut asked: v1::ReadLogsRequest,
+        deadline: Instant,
+    ) -> Result<BoxStream<'static, Result<v1::LogsChunk, Status>>, Status> {
+        let context = self.0.context();
         let key = api::convert::job::key_from_proto("job", asked.job.clone());
         let key = key.map_err(|rejection| grpc_status::of_rejection(&rejection))?;
-        let (host, node) = match locate(context, &key, asked.host.as_deref(), call.deadline).await {
+        let (host, node) = match locate(context, &key, asked.host.as_deref(), deadline).await {
             Ok(found) => found,
             Err(status) => context
                 .ledger
@@ -42,13 +64,11 @@ impl<L: Ledger> Service for Logs<L> {
                 .ok_or(status)?,
         };
         if node == context.node_id {
-            let chunks = Box::pin(self.0.read_logs(&host, &asked).await?);
-            return Ok(Response::new(context.while_granted(&call, chunks)));
+            return Ok(Box::pin(self.0.read_logs(&host, &asked).await?));
         }
         asked.host = Some(host.1.to_string());
         let mut relay = PeerRelayClient::new(context.peers.channel(node)?);
-        let chunks = relay.read_logs(asked).await?.into_inner();
-        Ok(Response::new(context.while_granted(&call, Box::pin(chunks))))
+        Ok(Box::pin(relay.read_logs(asked).await?.into_inner()))
     }
 }
 

@@ -1,5 +1,8 @@
 //! Releases: their submission, the decisions about them, and their runs.
 
+pub(crate) mod automatic;
+mod warnings;
+
 use crate::{
     access::Granted,
     artifacts::Artifacts,
@@ -17,7 +20,8 @@ use api::{
 use consensus::Ledger;
 use identity::ApiToken;
 use model::{
-    Command, Key, ObjectKind, ReleaseCommand, ReleaseKey, Revision, Run, RunKey, Timestamp,
+    Command, Key, ObjectKind, Rejection, ReleaseCommand, ReleaseKey, Revision, Run, RunKey,
+    Timestamp,
 };
 use storage::Disk;
 use tonic::{Request, Response, Status};
@@ -31,7 +35,7 @@ pub(crate) struct Releases<L: Ledger, D: Disk>(
 );
 
 impl<L: Ledger, D: Disk> Releases<L, D> {
-    async fn change<T>(
+    async fn change<T: api::json::Message>(
         &self,
         call: &Granted<T>,
         command: ReleaseCommand,
@@ -91,7 +95,13 @@ impl<L: Ledger, D: Disk> Service for Releases<L, D> {
         context.ensure_consistency(call.request.consistency()?, call.deadline).await?;
         let (state, now) = context.fork();
         let Some(row) = state.releases.get(&key) else {
-            return Err(rejected(unknown(&Key::Release(key))));
+            let blocked = warnings::not_received(&state, &key.tenant, Some(&key.product));
+            let blocked = blocked.into_iter().find(|it| it.resource == key.resource());
+            let missing = unknown(&Key::Release(key));
+            return Err(rejected(Rejection {
+                remedy: blocked.map_or(missing.remedy.clone(), |it| it.message),
+                ..missing
+            }));
         };
         let statements = [&row.owner, &key.tenant].into_iter().filter_map(|tenant| {
             let statement = &state.same_release(&key, tenant)?.statement;
@@ -128,7 +138,17 @@ impl<L: Ledger, D: Disk> Service for Releases<L, D> {
             })))
         });
         let Page { rows: releases, next: next_page_token, revision } = page.await?;
-        Ok(Response::new(v1::ListReleasesResponse { releases, next_page_token, revision }))
+        let tenant = name_in("tenant", tenant)?;
+        let warnings = self.0.context.ledger.read(|state| match page_token.is_empty() {
+            true => warnings::not_received(state, &tenant, product.as_ref()),
+            false => Vec::new(),
+        });
+        Ok(Response::new(v1::ListReleasesResponse {
+            releases,
+            next_page_token,
+            revision,
+            warnings,
+        }))
     }
 
     async fn submit(&self, request: Request<v1::SubmitReleaseRequest>) -> Answer<v1::Outcome> {
@@ -159,8 +179,10 @@ impl<L: Ledger, D: Disk> Service for Releases<L, D> {
         let v1::DecideReleaseRequest { reason, overrides, validate_only, request_id, .. } =
             call.request.clone();
         let (key, seen, statement) = self.sign(&call, "certified").await?;
+        let warnings = self.0.context.ledger.read(|state| warnings::failed_tests(state, &key));
         let command = ReleaseCommand::Certify { key, reason, overrides, seen, statement };
-        self.change(&call, command, validate_only, &request_id).await
+        let response = self.change(&call, command, validate_only, &request_id).await?;
+        Ok(response.map(|outcome| v1::Outcome { warnings, ..outcome }))
     }
 
     async fn revoke(&self, request: Request<v1::DecideReleaseRequest>) -> Answer<v1::Outcome> {

@@ -211,7 +211,7 @@ impl<L: Ledger, D: Disk> Service for Validations<L, D> {
         request: Request<v1::NextValidationRequest>,
     ) -> Answer<v1::ValidationTask> {
         let call = self.0.context().granted_in_tenant(request).await?;
-        let request_id = api::request_id::parse(&call.request.request_id).map_err(rejected)?;
+        let request_id = call.request_id(self.0.context(), &call.request.request_id)?;
         TaskRequest::of(self.0.context(), &call)
             .await?
             .take(request_id, true)

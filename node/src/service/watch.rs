@@ -123,7 +123,7 @@ impl<L: Ledger> Service for Watch<L> {
         call.require(context, requirement, tenant).await?;
         let slot = self.quota.acquire(&call.caller, tenant)?;
         let after = match call.request.from_revision {
-            Some(revision) => Revision(revision),
+            Some(revision) => existing(context, Revision(revision), call.deadline).await?,
             None => {
                 context.linearize(call.deadline).await?;
                 context.ledger.read(|state| state.globals.revision)
@@ -237,12 +237,10 @@ impl<L: Ledger> Watcher<L> {
         }
     }
 
-    /// Sends a bookmark for `position`, if the client asked for bookmarks. A watch may begin after
-    /// a revision that this node does not have yet; then there is no bookmark until it does.
+    /// Sends a bookmark for `position`, if the client asked for bookmarks.
     async fn send_bookmark(&self, position: Revision) -> Result<(), Status> {
         self.call.check_not_expired(self.context.clock.now())?;
-        let reached = self.context.ledger.read(|state| state.globals.revision >= position);
-        if !self.call.request.bookmarks || !reached {
+        if !self.call.request.bookmarks {
             return Ok(());
         }
         self.context.ledger.failpoints().pass(Failpoint::WatchBeforeBookmark).await;
@@ -268,6 +266,28 @@ impl<L: Ledger> Watcher<L> {
             false => Err(grpc_status::of_denied(crate::access::Denied::NotVisible)),
         }
     }
+}
+
+/// Rejects a revision that the cluster has not reached: a watch from there would miss changes without a word.
+async fn existing<L: Ledger>(
+    context: &NodeContext<L>,
+    wanted: Revision,
+    deadline: Instant,
+) -> Result<Revision, Status> {
+    let newest = || context.ledger.read(|state| state.globals.revision);
+    if wanted > newest() {
+        context.linearize(deadline).await?;
+    }
+    if wanted > newest() {
+        let message = format!("revision {wanted} does not exist: the newest is {}", newest());
+        let bad = api::reason::bad_field(
+            "from_revision",
+            message,
+            "list again, and watch from the revision of that list",
+        );
+        return Err(grpc_status::of_rejection(&bad));
+    }
+    Ok(wanted)
 }
 
 /// The status for the end of a watch.

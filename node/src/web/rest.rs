@@ -19,7 +19,7 @@ use api::{
 use bytes::{Buf, Bytes, BytesMut};
 use consensus::Ledger;
 use futures::{StreamExt, stream};
-use http_body_util::{BodyExt, Limited, StreamBody};
+use http_body_util::{BodyExt, StreamBody};
 use hyper::{
     HeaderMap, Request, Response,
     body::Frame,
@@ -142,18 +142,37 @@ impl<L: Ledger> Rest<L> {
         }
     }
 
-    async fn read(&self, body: Body) -> Result<Bytes, Status> {
-        let limited: Body = Limited::new(body, REQUEST_BYTES_MAX).boxed_unsync();
-        let read = timeout_at(self.context.longest(), limited.collect()).await;
-        let read =
-            read.map_err(|_| Status::deadline_exceeded("the request did not arrive in time"))?;
-        read.map(|it| it.to_bytes()).map_err(|error| {
-            rejected(bad_field(
+    async fn read(&self, mut body: Body) -> Result<Bytes, Status> {
+        let (mut bytes, mut total) = (BytesMut::new(), 0_usize);
+        let invalid = |message: String| {
+            bad_field(
                 "body",
-                format!("the body cannot be read: {error}"),
+                message,
                 format!("send at most {} MiB at a time", REQUEST_BYTES_MAX >> 20),
-            ))
-        })
+            )
+        };
+        // A body that is too large is read to its end too: a client reads the answer only after it has sent all.
+        let read = timeout_at(self.context.longest(), async {
+            while let Some(frame) = body.frame().await {
+                let data = frame
+                    .map_err(|error| invalid(format!("the body cannot be read: {error}")))?
+                    .into_data()
+                    .unwrap_or_default();
+                total = total.saturating_add(data.len());
+                bytes.extend((total <= REQUEST_BYTES_MAX).then_some(data));
+            }
+            Ok(())
+        });
+        let read = read.await;
+        if total > REQUEST_BYTES_MAX {
+            return Err(rejected(
+                invalid("the body is too large".to_owned())
+                    .with(rest::BODY_BYTES_MAX, REQUEST_BYTES_MAX),
+            ));
+        }
+        read.map_err(|_| Status::deadline_exceeded("the request did not arrive in time"))?
+            .map_err(rejected)?;
+        Ok(bytes.freeze())
     }
 }
 

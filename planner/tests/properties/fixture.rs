@@ -257,6 +257,7 @@ impl TestState {
                 stopped: Default::default(),
                 restarts: Default::default(),
                 restarts_of: Default::default(),
+                follows_certified: Default::default(),
             }),
         });
     }

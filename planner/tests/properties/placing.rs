@@ -213,6 +213,7 @@ fn large(hosts: usize, apps: usize, partitions: u32) -> TestState {
                 stopped: Default::default(),
                 restarts: Default::default(),
                 restarts_of: Default::default(),
+                follows_certified: Default::default(),
             }),
         });
     }

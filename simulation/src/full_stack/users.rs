@@ -211,7 +211,7 @@ impl Users {
     fn new_id(&self, rng: &mut Rng) -> RequestId {
         let unique = u128::from(rng.next_u64());
         let at = Timestamp(EPOCH_MS + self.recorder.age().as_millis() as u64);
-        RequestId { at, unique }
+        RequestId::new(at, unique)
     }
 
     fn told(&self, floor: Revision, id: RequestId, outcome: &Outcome) {
@@ -338,6 +338,7 @@ pub(super) fn deployment(number: u64, version: u64, targets: Targets) -> Command
             stopped: Default::default(),
             restarts: Default::default(),
             restarts_of: Default::default(),
+            follows_certified: Default::default(),
         }),
     }
 }

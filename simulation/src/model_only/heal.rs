@@ -86,7 +86,12 @@ impl ModelSimulation {
         for ((tenant, name), row) in state.clusters.iter() {
             if waits(row.meta.deletion.as_deref()) {
                 let (tenant, cluster) = (tenant.clone(), name.clone());
-                commands.push(Command::DeleteCluster { tenant, cluster, force: true });
+                commands.push(Command::DeleteCluster {
+                    tenant,
+                    cluster,
+                    force: true,
+                    keep_releases: false.into(),
+                });
             }
         }
         for ((tenant, name), row) in state.hosts.iter() {

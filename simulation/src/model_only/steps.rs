@@ -65,7 +65,10 @@ impl ModelSimulation {
                     StepProgress::Done(Ok(true)),
                 );
             }
-            (StepProgress::Begin | StepProgress::Second, Step::Kill { key }) => {
+            (
+                StepProgress::Begin | StepProgress::Second,
+                Step::Kill { key } | Step::EndRelease { key, .. },
+            ) => {
                 let ends = self.hosts[host].machine.stop(now, key, 0);
                 self.later(
                     ends.max(now + 1),

@@ -39,7 +39,7 @@ impl ModelSimulation {
     /// Sends a request and returns its number.
     pub(crate) fn ask(&mut self, command: Command, keeps_trying: bool) -> usize {
         let unique = u128::from(self.rng.next_u64() >> 1);
-        let id = RequestId { at: Timestamp(EPOCH_MS + self.now), unique };
+        let id = RequestId::new(Timestamp(EPOCH_MS + self.now), unique);
         let request = self.users.requests.len();
         self.users.requests.push(Request { id, command, tries: 0, answer: None, keeps_trying });
         self.send_request(request);

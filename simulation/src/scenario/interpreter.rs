@@ -248,7 +248,7 @@ impl<S: Simulation> Interpreter<'_, S> {
                 Command::DeleteDeployment { tenant, deployment, force }
             }
             UserCommand::DeleteCluster(cluster, force) => {
-                Command::DeleteCluster { tenant, cluster, force }
+                Command::DeleteCluster { tenant, cluster, force, keep_releases: false.into() }
             }
             UserCommand::DeleteTenant(tenant) => Command::DeleteTenant { tenant },
             UserCommand::DeleteHost(HostSelector::Named(host), force) => {
@@ -291,6 +291,7 @@ fn deploy(deployment: Name, (package, version): (Name, String), on: DeploymentTa
             stopped: Default::default(),
             restarts: Default::default(),
             restarts_of: Default::default(),
+            follows_certified: Default::default(),
         }),
     }
 }

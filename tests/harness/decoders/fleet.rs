@@ -197,6 +197,7 @@ fn deployment() -> DeploymentSpec {
         stopped: Default::default(),
         restarts: Default::default(),
         restarts_of: Default::default(),
+        follows_certified: Default::default(),
     }
 }
 

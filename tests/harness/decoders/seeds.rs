@@ -194,7 +194,7 @@ const RESOURCES: &[(&str, &str)] = &[
 ];
 
 fn request_id() -> RequestId {
-    RequestId { at: Timestamp(fleet::NOW_MS), unique: 7 }
+    RequestId::new(Timestamp(fleet::NOW_MS), 7)
 }
 
 fn token() -> String {

@@ -1,6 +1,7 @@
 //! A Helm chart and a container in one package, on Kubernetes clusters and plain hosts: deployed by label, updated in
 //! waves, broken, changed by others, and uninstalled.
 
+mod classic;
 mod kubernetes;
 
 use super::{
@@ -8,7 +9,7 @@ use super::{
     containers::{Registry, layout, output},
     web::{add_host, fetch, run},
 };
-use crate::BINARY;
+use crate::{BINARY, system::chart_repositories::WebServer};
 use kubernetes::Kubernetes;
 use serde_json::{Value, json};
 use std::{fs, path::Path, process::Command};
@@ -22,16 +23,23 @@ struct Shop {
     registry: Registry,
     /// `host:port`.
     address: String,
+    /// A classic repository.
+    repository: WebServer,
 }
 
 impl Shop {
     fn start() -> Self {
-        let cluster = Cluster::start(BINARY, Settings::new(1));
+        let (repository, mut settings) = (WebServer::start(), Settings::new(1));
+        settings.env.insert(
+            "MUSTER_ARTIFACTS__HTTP_REGISTRIES".into(),
+            format!("{:?}", [&repository.address]),
+        );
+        let cluster = Cluster::start(BINARY, settings);
         cluster.cli(&["tenant", "create", "acme"]).ok();
         let registry = Registry::of(&cluster);
         let info = cluster.cli(&["control", "info", "1", "-o", "json"]).json();
         let address = info["web"].as_str().unwrap().to_owned();
-        Self { cluster, registry, address }
+        Self { cluster, registry, address, repository }
     }
 
     /// Pushes the image with docker where its daemon runs, else with skopeo. Returns the client's name.
@@ -181,6 +189,8 @@ fn charts_reach_clusters_by_label() {
 
     drift(&shop, &north);
     steps.done("changes by others are shown, and corrected where the package says so");
+
+    classic::chart_with_data(&shop, &north, &mut steps);
 
     foreign_release(&shop, &south);
     steps.done("a release that muster did not install is neither replaced nor removed");

@@ -235,6 +235,7 @@ fn only_a_certified_version_reaches_production() {
     );
 
     production(&market, &log, &mut steps);
+    following(&market, &mut steps);
 }
 
 fn production(market: &Market, log: &str, steps: &mut Steps) {
@@ -277,4 +278,41 @@ fn production(market: &Market, log: &str, steps: &mut Steps) {
     assert_eq!(market.statement()["decision"], "revoked");
     assert_eq!(pages(), ["1.1", "1.1"]);
     steps.done("a revocation blocks new installations, and flags those that run");
+}
+
+/// East leaves its production to the vendor's certificates.
+fn following(market: &Market, steps: &mut Steps) {
+    let serves = |version: &str| {
+        let page = |at| fetch(&format!("127.0.0.1:{}", PORT + at), "/").map(|(_, page)| page);
+        until(&format!("production serves {version}"), 90, || {
+            (0..2).all(|at| page(at).is_some_and(|it| it == version))
+        });
+        market.run("east rollout status shop --wait=60s").ok();
+    };
+    let _west = market.runner("west");
+    market.run("acme product create shop --auto-certify").ok();
+    market.run("east product policy enforce --certified-by owner").ok();
+    market.run("east deploy shop@1.1 --follow certified").ok();
+    market.rejected("east deploy shop@1.0", "there is no package");
+    market.submit("1.2", true);
+    serves("1.2");
+    steps.done("east follows the certified versions: 1.2 passes all CIs, is certified, and replaces the revoked one");
+
+    market.submit("1.3", true);
+    serves("1.3");
+    market.run("acme release revoke shop@1.3 --reason slow").ok();
+    serves("1.2");
+    steps.done("it takes 1.3, and leaves it after its revocation");
+
+    market.run("acme release certify shop@1.3 --reason measured").ok();
+    serves("1.3");
+    steps.done("it returns to 1.3 when that is certified again");
+
+    market.run("east deploy shop@1.3 --name broken --cluster store-0 --env PORT=99999").ok();
+    market.until_shown("east release failures shop@1.3", "east web: ");
+    assert_eq!(market.run("acme release failures shop@1.3").ok(), "");
+    market.run("east product subscribe acme/shop --share-failures").ok();
+    market.until_shown("acme release failures shop@1.3", "  | ");
+    assert_eq!(market.run("west release failures shop@1.3").ok(), "");
+    steps.done("the vendor reads the log of a failed job once east allows it, and west never does");
 }

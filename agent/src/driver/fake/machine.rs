@@ -160,6 +160,7 @@ impl FakeMachine {
             exit: None,
             unready: None,
             drift: None,
+            release: None,
         };
         job.ends = None;
         job.output.extend(&script.output);

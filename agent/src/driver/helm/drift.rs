@@ -1,17 +1,22 @@
 //! Differences between a release's objects on the cluster and its chart.
 //!
-//! The cluster itself tells what an installation would change: it knows the defaults, and the fields that others own.
+//! The cluster itself tells what an installation would change: it knows the defaults, and which program wrote each
+//! field. A field that a controller owns, such as the replicas of an autoscaled workload, is no drift.
 
+use model::ChartSpec;
 use serde_json::Value;
 
 use super::Kubernetes;
+use super::expected::is_ignored;
+use super::release::Release;
+use super::workloads::identity;
 use crate::driver::DriverError;
 
 /// The first field that an installation of the release's present revision would change.
 pub(super) async fn difference(
     kubernetes: &Kubernetes,
-    release: &str,
-    namespace: &str,
+    Release { name: release, namespace }: &Release,
+    chart: &ChartSpec,
 ) -> Result<Option<String>, DriverError> {
     let manifest = ["get", "manifest", release, "--namespace", namespace];
     let manifest = kubernetes.read("helm", &manifest, "").await?;
@@ -21,12 +26,14 @@ pub(super) async fn difference(
     }
     let kubernetes = kubernetes.within(namespace).await?;
     let place = ["-f", "-", "-o", "json"];
-    let present = [&["get", "--ignore-not-found"], &place[..]].concat();
+    let present = [&["get", "--ignore-not-found", "--show-managed-fields"], &place[..]].concat();
     let present = kubernetes.read("kubectl", &present, &manifest).await?;
     let install = ["apply", "--server-side", "--force-conflicts", "--field-manager=helm"];
     let install = [&install[..], &["--dry-run=server"], &place[..]].concat();
     let installed = kubernetes.read("kubectl", &install, &manifest).await?;
-    Ok(first(&objects(&installed), &objects(&present)))
+    let mut installed = objects(&installed);
+    installed.retain(|object| !is_ignored(chart, identity(object)));
+    Ok(first(&installed, &objects(&present)))
 }
 
 /// The objects that `kubectl` prints: a list, or a single one.
@@ -54,7 +61,7 @@ fn first(installed: &[Value], present: &[Value]) -> Option<String> {
             None if kind == "job" => None,
             None => Some(format!("{kind} {name} is missing")),
             Some(found) => {
-                let difference = changed(wanted, found, "")?;
+                let difference = changed(wanted, found, "", &of_controllers(found))?;
                 Some(format!("{kind} {name}: {difference}"))
             }
         }
@@ -70,22 +77,61 @@ const OWN_FIELDS: [&str; 5] = [
     ".metadata.uid",
 ];
 
+/// The names with which the tools of people begin.
+const TOOLS: [&str; 7] = ["kubectl", "helm", "muster", "k9s", "dashboard", "Mozilla", "curl"];
+
+/// The fields of an object that controllers own, in the format of `managedFields`.
+fn of_controllers(object: &Value) -> Vec<&Value> {
+    let all = object["metadata"]["managedFields"].as_array().into_iter().flatten();
+    let is_tool = |it: &Value| {
+        TOOLS.iter().any(|tool| it["manager"].as_str().unwrap_or_default().starts_with(tool))
+    };
+    all.filter(|it| !is_tool(it))
+        .map(|it| &it["fieldsV1"])
+        .filter(|it| it.as_object().is_some_and(|it| !it.is_empty()))
+        .collect()
+}
+
+/// The owned fields of an item in a list.
+fn of_item<'a>(owned: &[&'a Value], item: &Value) -> Vec<&'a Value> {
+    let is_its = |name: &str| {
+        let key = name.strip_prefix("k:").and_then(|key| key.parse::<Value>().ok());
+        key.as_ref()
+            .and_then(Value::as_object)
+            .is_some_and(|key| key.iter().all(|(field, value)| item[field] == *value))
+    };
+    owned
+        .iter()
+        .filter_map(|it| it.as_object())
+        .flatten()
+        .filter(|(name, _)| is_its(name))
+        .map(|(_, fields)| fields)
+        .collect()
+}
+
 /// Names the first field whose value would change. Helm's own labels are only in the present object. Texts may be
 /// secret, so only numbers are told.
-fn changed(wanted: &Value, found: &Value, path: &str) -> Option<String> {
+fn changed(wanted: &Value, found: &Value, path: &str, owned: &[&Value]) -> Option<String> {
+    // Without fields below it, a controller owns the whole value.
+    if owned.iter().any(|it| it.as_object().is_some_and(|fields| fields.is_empty())) {
+        return None;
+    }
     match (wanted, found) {
-        (Value::Object(wanted), Value::Object(found)) => wanted.iter().find_map(|(key, value)| {
+        (Value::Object(fields), Value::Object(found)) => fields.iter().find_map(|(key, value)| {
             let path = format!("{path}.{key}");
-            let is_own = OWN_FIELDS.contains(&path.as_str());
-            if is_own {
-                None
-            } else {
-                changed(value, found.get(key).unwrap_or(&Value::Null), &path)
+            if OWN_FIELDS.contains(&path.as_str())
+                || path == ".rules" && fields.contains_key("aggregationRule")
+            {
+                return None;
             }
+            let owned: Vec<_> = owned.iter().filter_map(|it| it.get(format!("f:{key}"))).collect();
+            changed(value, found.get(key).unwrap_or(&Value::Null), &path, &owned)
         }),
         (Value::Array(wanted), Value::Array(found)) if wanted.len() == found.len() => {
             let mut pairs = wanted.iter().zip(found).enumerate();
-            pairs.find_map(|(at, (wanted, found))| changed(wanted, found, &format!("{path}.{at}")))
+            pairs.find_map(|(at, (wanted, found))| {
+                changed(wanted, found, &format!("{path}.{at}"), &of_item(owned, found))
+            })
         }
         _ if wanted == found => None,
         (Value::Number(wanted), Value::Number(found)) => {
@@ -99,6 +145,23 @@ fn changed(wanted: &Value, found: &Value, path: &str) -> Option<String> {
 mod tests {
     use super::*;
     use serde_json::json;
+
+    #[test]
+    fn fields_of_controllers_are_no_drift() {
+        let object = |replicas: u32, image: &str, manager: &str, fields: Value| {
+            json!({"kind": "Deployment", "metadata": {"name": "web", "managedFields": [{"manager": manager, "fieldsV1": fields}]},
+                "spec": {"replicas": replicas, "containers": [{"name": "main", "image": image}]}})
+        };
+        let look = |found| first(&[object(1, "a", "helm", json!({}))], &[found]);
+        let replicas = || json!({"f:spec": {"f:replicas": {}}});
+        let image = json!({"f:spec": {"f:containers": {r#"k:{"name":"main"}"#: {"f:image": {}}}}});
+        assert_eq!(look(object(2, "a", "kube-controller-manager", replicas())), None);
+        assert_eq!(look(object(1, "b", "image-updater", image)), None);
+        assert!(look(object(2, "a", "kubectl", replicas())).is_some());
+        assert!(
+            look(object(2, "b", "kube-controller-manager", replicas())).unwrap().contains("image")
+        );
+    }
 
     #[test]
     fn first_changed_field_is_named() {

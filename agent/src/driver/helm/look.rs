@@ -1,13 +1,15 @@
 //! Looks how the releases of jobs are on the cluster.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::time::Duration;
 
+use model::ChartSpec;
 use tokio::time::Instant;
 
 use super::changes::Changes;
 use super::drift;
-use super::values::release_of;
+use super::release::Release;
 use super::workloads::Workloads;
 use super::{HelmDriver, REVISION};
 use crate::driver::{DriverError, ExitReason, GuardPhase, JobExit, JobId, JobState};
@@ -30,6 +32,8 @@ pub(super) struct Known {
     workloads: Option<(Instant, Workloads)>,
     /// Changes of its pods.
     changes: Option<Changes>,
+    /// The problem of each job, with the time of the answer that it comes from.
+    problems: BTreeMap<JobId, (Instant, Option<String>)>,
 }
 
 /// The last comparison of a release with its chart.
@@ -47,7 +51,7 @@ impl HelmDriver {
         if state.phase != GuardPhase::Running {
             return Ok(state);
         }
-        let (release, namespace) = release_of(&spec);
+        let release = Release::of(&spec);
         let ended = |state: JobState, why: String| JobState {
             phase: GuardPhase::Exited,
             exit: Some(JobExit::because(ExitReason::GuardLost, why)),
@@ -59,15 +63,20 @@ impl HelmDriver {
             known.workloads = None;
             state.unready = Some(error.to_string());
         }
-        let Some((_, all)) = &known.workloads else { return Ok(state) };
-        let Some(revision) = all.revision(&namespace, &release) else {
-            let why = format!("release {release} is gone: another program removed it");
+        let Known { workloads: Some((asked_at, all)), problems, .. } = &mut *known else {
+            return Ok(state);
+        };
+        let Some(revision) = all.revision(&release) else {
+            let why = format!("release {} is gone: another program removed it", release.name);
             return Ok(ended(state, why));
         };
-        state.unready = all.unready(&namespace, &release);
-        let generations = all.generations(&namespace, &release);
+        if problems.get(job).is_none_or(|(at, _)| at != asked_at) {
+            problems.insert(job.clone(), (*asked_at, self.problem(job, &release, all).await?));
+        }
+        state.unready = problems.get(job).and_then(|(_, problem)| problem.clone());
+        let generations = all.generations(&release);
         drop(known);
-        self.pull_secrets.renew(&namespace).await?;
+        self.pull_secrets.renew(&release.namespace).await?;
         let own = fs::read_to_string(self.dir(job).join(REVISION)).ok();
         if let Some(own) = own.and_then(|own| own.parse::<u64>().ok()).filter(|own| revision > *own)
         {
@@ -75,7 +84,7 @@ impl HelmDriver {
                 format!("modified externally with helm: revision {revision}, not {own}");
             state.drift = Some(difference);
         } else {
-            state.drift = self.difference(job, (&release, &namespace), generations).await;
+            state.drift = self.difference(job, (&release, &spec.process.chart), generations).await;
             if let Some(difference) = state.drift.clone().filter(|_| *spec.process.correct_drift) {
                 return Ok(ended(state, format!("modified externally: {difference}")));
             }
@@ -84,6 +93,40 @@ impl HelmDriver {
             *unready = format!("{unready}; DRIFT: {drift}");
         }
         Ok(state)
+    }
+
+    /// Why a release does not run. Replaces a pod that holds up an update.
+    async fn problem(
+        &self,
+        job: &JobId,
+        release: &Release,
+        all: &Workloads,
+    ) -> Result<Option<String>, DriverError> {
+        if let Some(pod) = all.stuck_pod(release)
+            && let Err(error) =
+                self.kubernetes.on(pod, "delete", &["--ignore-not-found", "--wait=false"]).await
+        {
+            tracing::warn!(%job, %error, "could not replace a pod of an earlier version");
+        }
+        let (mut notes, mut problem) = (self.notes(job), all.unready(release));
+        let before = notes.expected.clone();
+        for expected in &mut notes.expected {
+            problem = problem.or(expected.check(&self.kubernetes, all).await);
+        }
+        // An installation may have ended meanwhile.
+        if notes.expected != before
+            && self.notes(job).expected == before
+            && self.state(job).phase == GuardPhase::Running
+        {
+            self.keep_notes(job, &notes)?;
+        }
+        Ok(problem.map(|text| self.kubernetes.hidden.remove(&text)))
+    }
+
+    /// Forgets the answers from before a change of a job's release.
+    pub(super) async fn forget_answers(&self, job: &JobId) {
+        *self.known.lock().await = Known::default();
+        self.compared.lock().await.insert(job.clone(), None);
     }
 
     /// The reason of the pod of a hook that an error of Helm names.
@@ -110,11 +153,11 @@ impl HelmDriver {
             let watch = ["get", "pods", "-A", "--watch-only", "-o", "name"];
             known.changes = Changes::follow(cluster.command("kubectl", &watch)).ok();
         }
-        let kinds = "deployments,statefulsets,daemonsets,jobs,pods";
-        let objects = cluster.read("kubectl", &["get", kinds, "-A", "-o", "json"], "").await?;
+        let objects =
+            cluster.list("deployments,statefulsets,daemonsets,replicasets,jobs,pods").await?;
         let list = ["list", "-A", "--max", "10000", "-o", "json"];
         let releases = cluster.read("helm", &list, "").await?;
-        known.workloads = Some((asked_at, Workloads::read(&objects, &releases)));
+        known.workloads = Some((asked_at, Workloads::new(objects, &releases)));
         Ok(())
     }
 
@@ -122,7 +165,7 @@ impl HelmDriver {
     async fn difference(
         &self,
         job: &JobId,
-        (release, namespace): (&str, &str),
+        (release, chart): (&Release, &ChartSpec),
         generations: i64,
     ) -> Option<String> {
         let mut compared = self.compared.lock().await;
@@ -142,11 +185,11 @@ impl HelmDriver {
         }
         drop(compared);
         let at = Instant::now();
-        let found = drift::difference(&self.kubernetes, release, namespace).await;
+        let found = drift::difference(&self.kubernetes, release, chart).await;
         let difference = found.inspect_err(|error| {
-            tracing::debug!(release, %error, "could not compare a release with its chart");
+            tracing::debug!(%job, %error, "could not compare a release with its chart");
         });
-        let difference = difference.ok().flatten();
+        let difference = difference.ok().flatten().map(|text| self.kubernetes.hidden.remove(&text));
         let looked_at = LookedAt { at, generations, difference: difference.clone() };
         self.compared.lock().await.insert(job.clone(), Some(looked_at));
         difference

@@ -4,6 +4,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -11,31 +12,131 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
+use super::hidden::Hidden;
 use crate::driver::{Cause, DriverError};
-use crate::guard::files::write_json;
+use crate::guard::files::{read_json, write_json};
 
-/// Longest run of Helm for a job. A chart's hooks may take five minutes.
-pub(super) const HELM_MAX: Duration = Duration::from_secs(600);
 /// Longest wait for an answer of the cluster.
 const ANSWER_MAX: Duration = Duration::from_secs(20);
 
 /// A cluster, to which `helm` and `kubectl` speak.
 #[derive(Clone)]
 pub(crate) struct Kubernetes {
+    /// One file, or several with `:` between them.
     kubeconfig: PathBuf,
     /// The folder of Helm's own files.
     helm: PathBuf,
+    /// Secrets, which programs may quote.
+    pub(super) hidden: Arc<Hidden>,
+    /// Longest wait for an answer.
+    limit: Duration,
+    /// A folder with programs that come before those in `PATH`.
+    programs: Option<PathBuf>,
 }
 
 impl Kubernetes {
-    /// The cluster of a kubeconfig, for an agent with this folder.
+    /// The cluster of a kubeconfig, for an agent with this folder. The agent keeps the context that it finds first:
+    /// `kubectl config use-context` must not move releases to another cluster.
     ///
     /// # Errors
-    /// When the kubeconfig cannot be read.
-    pub(crate) fn new(data: &Path, kubeconfig: &Path) -> Result<Self, DriverError> {
-        let path = fs::canonicalize(kubeconfig);
-        let kubeconfig = path.map_err(super::disk("read the kubeconfig"))?;
-        Ok(Self { kubeconfig, helm: data.join("helm") })
+    /// When the kubeconfig cannot be read, or no longer has that context.
+    pub(crate) async fn open(data: &Path, kubeconfig: &Path) -> Result<Self, DriverError> {
+        let kubeconfig =
+            fs::canonicalize(kubeconfig).map_err(super::disk("read the kubeconfig"))?;
+        let any = Self {
+            kubeconfig,
+            helm: data.join("helm"),
+            hidden: Arc::default(),
+            limit: ANSWER_MAX,
+            programs: None,
+        };
+        let view = any.json(&["config", "view", "-o", "json"]).await?;
+        let path = any.helm.join("context.json");
+        let earlier = read_json::<Value>(&path).ok();
+        let context = &earlier.as_ref().unwrap_or(&view)["current-context"];
+        if !view["contexts"].as_array().into_iter().flatten().any(|it| it["name"] == *context) {
+            let message = format!(
+                "the kubeconfig has no context {context}; to take its current one, delete {}",
+                path.display()
+            );
+            return if earlier.is_some() {
+                Err(DriverError::permanent(Cause::Spec, message))
+            } else {
+                Ok(any)
+            };
+        }
+        any.after(
+            &path,
+            &json!({ "apiVersion": "v1", "kind": "Config", "current-context": context }),
+        )
+    }
+
+    /// A cluster whose programs are scripts in a folder.
+    #[cfg(test)]
+    pub(super) fn scripted(folder: &Path) -> Self {
+        let (kubeconfig, helm) = (folder.join("kubeconfig"), folder.join("helm-home"));
+        Self {
+            kubeconfig,
+            helm,
+            hidden: Arc::default(),
+            limit: ANSWER_MAX,
+            programs: Some(folder.to_owned()),
+        }
+    }
+
+    /// The same cluster with a kubeconfig that comes first.
+    fn after(&self, path: &Path, first: &Value) -> Result<Self, DriverError> {
+        let written = fs::create_dir_all(&self.helm).and_then(|()| write_json(path, first));
+        written.map_err(super::disk("write a kubeconfig"))?;
+        let kubeconfig = format!("{}:{}", path.display(), self.kubeconfig.display()).into();
+        Ok(Self { kubeconfig, ..self.clone() })
+    }
+
+    /// The same cluster for requests that may take long.
+    pub(super) fn patient(&self) -> Self {
+        Self { limit: ANSWER_MAX * 15, ..self.clone() }
+    }
+
+    /// The JSON that `kubectl` prints.
+    pub(super) async fn json(&self, arguments: &[&str]) -> Result<Value, DriverError> {
+        serde_json::from_slice(&self.read("kubectl", arguments, "").await?)
+            .map_err(|_| DriverError::transient(Cause::Guard, "kubectl printed no JSON"))
+    }
+
+    /// The objects of some kinds in all namespaces.
+    pub(super) async fn list(&self, kinds: &str) -> Result<Vec<Value>, DriverError> {
+        match self.json(&["get", kinds, "-A", "-o", "json"]).await?["items"].take() {
+            Value::Array(items) => Ok(items),
+            _ => Ok(Vec::new()),
+        }
+    }
+
+    /// Runs a verb of `kubectl` on an object.
+    pub(super) async fn on(
+        &self,
+        object: &Value,
+        verb: &str,
+        flags: &[&str],
+    ) -> Result<(), DriverError> {
+        let text = |path| object.pointer(path).and_then(Value::as_str).unwrap_or_default();
+        let mut arguments = vec![verb, text("/kind"), text("/metadata/name")];
+        arguments.extend(
+            Some(text("/metadata/namespace"))
+                .filter(|it| !it.is_empty())
+                .into_iter()
+                .flat_map(|it| ["-n", it]),
+        );
+        self.read("kubectl", &[&arguments, flags].concat(), "").await.map(drop)
+    }
+
+    /// Changes fields of an object.
+    pub(super) async fn patch(&self, object: &Value, patch: &Value) -> Result<(), DriverError> {
+        self.on(
+            object,
+            "patch",
+            &["--type=merge", "--field-manager=muster", "-p", &patch.to_string()],
+        )
+        .await
     }
 
     /// The same cluster with another default namespace. With `--namespace`, `kubectl` rejects objects of all others.
@@ -49,17 +150,17 @@ impl Kubernetes {
             "apiVersion": "v1", "kind": "Config", "current-context": "muster",
             "contexts": [{ "name": "muster", "context": context }],
         });
-        let path = self.helm.join(format!("{namespace}.kubeconfig"));
-        let written = fs::create_dir_all(&self.helm).and_then(|()| write_json(&path, &first));
-        written.map_err(super::disk("write a kubeconfig"))?;
-        let kubeconfig = format!("{}:{}", path.display(), self.kubeconfig.display()).into();
-        Ok(Self { kubeconfig, ..self.clone() })
+        self.after(&self.helm.join(format!("{namespace}.kubeconfig")), &first)
     }
 
     /// A program that speaks to the cluster.
     pub(super) fn command(&self, program: &str, arguments: &[&str]) -> Command {
-        let mut command = Command::new(program);
+        let mut command = Command::new(
+            self.programs.as_ref().map_or_else(|| program.into(), |it| it.join(program)),
+        );
         command.args(arguments).env("KUBECONFIG", &self.kubeconfig).kill_on_drop(true);
+        // The driver reads the releases from Secrets.
+        command.env_remove("HELM_KUBECONTEXT").env_remove("HELM_DRIVER");
         for (variable, folder) in [
             ("HELM_CACHE_HOME", "cache"),
             ("HELM_CONFIG_HOME", "config"),
@@ -81,11 +182,11 @@ impl Kubernetes {
         input: &str,
     ) -> Result<Vec<u8>, DriverError> {
         let process = spawn(program, self.command(program, arguments))?;
-        let output = finish(program, process, (input, ANSWER_MAX)).await?;
+        let output = finish(program, process, (input, self.limit)).await?;
         if output.status.success() {
             return Ok(output.stdout);
         }
-        let text = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+        let text = self.hidden.remove(String::from_utf8_lossy(&output.stderr).trim());
         Err(DriverError::transient(Cause::Guard, format!("{program}: {text}")))
     }
 

@@ -20,7 +20,7 @@ pub(crate) struct PullSecrets {
     kubernetes: Kubernetes,
     /// `host:port` of each registry.
     registries: Vec<String>,
-    certificate: RotatingCertificate,
+    certificate: Option<RotatingCertificate>,
     /// When the secret of each namespace is due, in Unix ms.
     due: Mutex<BTreeMap<String, u64>>,
 }
@@ -31,7 +31,12 @@ impl PullSecrets {
         registries: Vec<String>,
         certificate: RotatingCertificate,
     ) -> Self {
-        Self { kubernetes, registries, certificate, due: Mutex::default() }
+        Self { kubernetes, registries, certificate: Some(certificate), due: Mutex::default() }
+    }
+
+    #[cfg(test)]
+    pub(super) fn none(kubernetes: Kubernetes) -> Self {
+        Self { kubernetes, registries: Vec::new(), certificate: None, due: Mutex::default() }
     }
 
     /// Makes the secret of a namespace due: the namespace may have been deleted.
@@ -46,10 +51,13 @@ impl PullSecrets {
     pub(crate) async fn renew(&self, namespace: &str) -> Result<(), DriverError> {
         let now = files::wall_ms();
         let mut due = self.due.lock().await;
-        if self.registries.is_empty() || due.get(namespace).is_some_and(|due| now < *due) {
+        let is_due =
+            !self.registries.is_empty() && due.get(namespace).is_none_or(|due| now >= *due);
+        let Some(bundle) =
+            self.certificate.as_ref().filter(|_| is_due).map(RotatingCertificate::current)
+        else {
             return Ok(());
-        }
-        let bundle = self.certificate.current();
+        };
         let until = bundle.not_after_ms().min(now + VALID_MS);
         let pass = bundle.pass(until, None).map_err(|error| {
             DriverError::transient(Cause::Secret, format!("cannot create a pull secret: {error}"))

@@ -1,93 +1,167 @@
-//! The name of a release, and the values of its chart.
+//! The values of a chart, as Helm gets them.
 
 use std::fs;
 use std::io;
 use std::path::Path;
 
+use model::{CHART_SECRET, PathStep, value_path};
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::driver::{Cause, DriverError, JobSpec, SecretVariable};
-use crate::guard::files::removed;
+use crate::guard::files::{read_json, removed, write_json};
 
-/// Longest name of a release.
-const RELEASE_BYTES_MAX: usize = 53;
+/// The file with the typed values.
+const TYPED: &str = "typed.json";
 
-/// Name and namespace of a job's release.
-pub(super) fn release_of(spec: &JobSpec) -> (String, String) {
-    let mut name = match spec.deployment == spec.app {
-        true => spec.app.clone(),
-        false => format!("{}-{}", spec.deployment, spec.app),
-    };
-    name.truncate(RELEASE_BYTES_MAX);
-    let namespace = spec.process.namespace.as_str();
-    let namespace = if namespace.is_empty() { "default" } else { namespace };
-    (name.trim_end_matches('-').to_owned(), namespace.to_owned())
+/// The typed values of a chart, as JSON.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Typed {
+    values: Vec<String>,
+    set: std::collections::BTreeMap<String, String>,
 }
 
-/// Writes the values of the specification, and returns the paths in their order.
-pub(super) fn write_values(folder: &Path, spec: &JobSpec) -> io::Result<Vec<String>> {
+/// Moves the values of a specification into files: it is read often, and kept in a small Secret.
+pub(super) fn write_values(folder: &Path, spec: &mut JobSpec) -> io::Result<()> {
     removed(fs::remove_dir_all(folder))?;
     fs::create_dir_all(folder)?;
-    let files = spec.process.files.values().enumerate().map(|(at, text)| {
-        let path = folder.join(format!("{at}.yaml"));
-        fs::write(&path, text)?;
-        Ok(path.display().to_string())
-    });
-    files.collect()
+    for (at, text) in std::mem::take(&mut spec.process.files).values().enumerate() {
+        fs::write(folder.join(format!("{at}.yaml")), text)?;
+    }
+    let chart = &mut spec.process.chart;
+    write_json(
+        &folder.join(TYPED),
+        &Typed { values: std::mem::take(&mut chart.values), set: std::mem::take(&mut chart.set) },
+    )
 }
 
-/// Single values: those of the environment, where `__` separates the parts of a path. Texts are one object. The others
-/// are arguments for `--set`, which tells numbers from texts, and keeps large ones whole.
+/// The paths of the values files in their order, and the typed values.
+pub(super) fn read_values(folder: &Path) -> io::Result<(Vec<String>, Typed)> {
+    let files = (0..).map(|at| folder.join(format!("{at}.yaml"))).take_while(|path| path.exists());
+    Ok((files.map(|path| path.display().to_string()).collect(), read_json(&folder.join(TYPED))?))
+}
+
+/// All values as one object, and arguments for `--set`: only that gives templates an integer instead of a float.
+/// In the name of a variable `__` separates the parts of a path.
 pub(super) fn values_of(
+    typed: &Typed,
     env: &[(String, String)],
     secrets: &[SecretVariable],
 ) -> Result<(Value, Vec<String>), DriverError> {
-    let (mut texts, mut others) = (Value::Object(Map::new()), Vec::new());
+    let invalid = |message: String| DriverError::transient(Cause::Spec, message);
+    let parsed = |text: &str| {
+        text.parse::<Value>().map_err(|_| invalid("a value is not valid JSON".to_owned()))
+    };
+    let (mut all, mut single) = (Value::Object(Map::new()), Vec::new());
+    for text in &typed.values {
+        merge(&mut all, parsed(text)?);
+    }
+    for (path, text) in &typed.set {
+        single.push((path.clone(), parsed(text)?));
+    }
     for (name, text) in env.iter().filter(|(name, _)| !name.starts_with("MUSTER_")) {
-        let plain = serde_json::from_str(text);
-        match plain.is_ok_and(|it: Value| it.is_boolean() || it.is_i64() || it.is_null()) {
-            true => others.push(format!("{}={}", name.replace("__", "."), text.trim())),
-            false => set(&mut texts, name, text.clone().into()),
-        }
+        let plain =
+            text.parse().ok().filter(|it: &Value| it.is_boolean() || it.is_i64() || it.is_null());
+        single.push((name.replace("__", "."), plain.unwrap_or_else(|| text.as_str().into())));
     }
-    for secret in secrets {
-        let text = String::from_utf8(secret.value.clone()).map_err(|_| {
-            let message = format!("the secret for {} is not valid UTF-8", secret.name);
-            DriverError::transient(Cause::Spec, message)
-        })?;
-        set(&mut texts, &secret.name, text.into());
+    for SecretVariable { name, value, .. } in secrets {
+        let path =
+            name.strip_prefix(CHART_SECRET).map_or_else(|| name.replace("__", "."), str::to_owned);
+        let text = str::from_utf8(value)
+            .map_err(|_| invalid(format!("the secret for {path} is not valid UTF-8")))?;
+        single.push((path, text.into()));
     }
-    Ok((texts, others))
+    let mut integers = Vec::new();
+    for (path, value) in single {
+        let items = value
+            .as_array()
+            .into_iter()
+            .flatten()
+            .enumerate()
+            .map(|(at, item)| (format!("{path}[{at}]"), item));
+        let own = items.chain([(path.clone(), &value)]).filter(|(_, value)| value.is_i64());
+        integers.extend(own.map(|(path, value)| (path, value.clone())));
+        *place(&mut all, &steps(&path)) = value;
+    }
+    integers.retain(|(path, value)| {
+        value_path(path).is_some_and(|steps| find(&all, &steps) == Some(value))
+    });
+    Ok((all, integers.into_iter().map(|(path, value)| format!("{path}={value}")).collect()))
 }
 
-fn set(all: &mut Value, name: &str, value: Value) {
-    let mut at = all;
-    for part in name.split("__") {
-        if !at.is_object() {
-            *at = Value::Object(Map::new());
+fn steps(path: &str) -> Vec<PathStep> {
+    // The name of a variable may have empty parts.
+    value_path(path)
+        .unwrap_or_else(|| path.split('.').map(|key| PathStep::Key(key.to_owned())).collect())
+}
+
+/// Merges as Helm does with values files. A null stays, because it removes a default of the chart.
+fn merge(all: &mut Value, later: Value) {
+    match (all, later) {
+        (Value::Object(all), Value::Object(later)) => {
+            later
+                .into_iter()
+                .for_each(|(key, value)| merge(all.entry(key).or_insert(Value::Null), value));
         }
-        at = &mut at[part];
+        (all, later) => *all = later,
     }
-    *at = value;
+}
+
+fn find<'a>(all: &'a Value, steps: &[PathStep]) -> Option<&'a Value> {
+    steps.iter().try_fold(all, |at, step| match step {
+        PathStep::Key(key) => at.get(key),
+        PathStep::Index(index) => at.get(index),
+    })
+}
+
+/// The place of a value. Objects and lists above it are created.
+fn place<'a>(all: &'a mut Value, steps: &[PathStep]) -> &'a mut Value {
+    steps.iter().fold(all, |at, step| match step {
+        PathStep::Key(key) => {
+            if !at.is_object() {
+                *at = Value::Null;
+            }
+            &mut at[key]
+        }
+        PathStep::Index(index) => {
+            let mut items = if let Value::Array(items) = at.take() { items } else { Vec::new() };
+            items.resize(items.len().max(index + 1), Value::Null);
+            *at = items.into();
+            &mut at[index]
+        }
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::json;
 
     #[test]
-    fn values_are_nested_and_typed() {
+    fn variables_and_secrets_win_over_typed_values() {
+        let owned = |(name, text): (&str, &str)| (name.to_owned(), text.to_owned());
+        let typed = Typed {
+            values: vec![
+                r#"{"hosts":[{"a":1}],"tls":{"key":"x"}}"#.into(),
+                r#"{"tls":{"ca":null}}"#.into(),
+            ],
+            set: [("hosts[0].b", "2"), ("auth.pin", "4"), ("replicas", "1")].map(owned).into(),
+        };
         let env =
-            [("image__tag", "1.0"), ("replicas", "3"), ("tls__on", "true"), ("MUSTER_APP", "x")];
-        let env = env.map(|(name, text)| (name.to_owned(), text.to_owned()));
-        let secret = SecretVariable {
-            name: "auth__password".into(),
+            [("image__tag", "1.0"), ("replicas", "3"), ("tls__on", "true"), ("MUSTER_APP", "x")]
+                .map(owned);
+        let secret = |name: String| SecretVariable {
+            name,
             value: b"123".to_vec(),
             file: false,
             path: String::new(),
         };
-        let texts = serde_json::json!({"image": {"tag": "1.0"}, "auth": {"password": "123"}});
-        let others = ["replicas=3", "tls.on=true"].map(str::to_owned).to_vec();
-        assert_eq!(values_of(&env, &[secret]).unwrap(), (texts, others));
+        let secrets = [secret("auth__password".into()), secret(format!("{CHART_SECRET}auth.pin"))];
+        let all = json!({
+            "hosts": [{"a": 1, "b": 2}], "tls": {"key": "x", "ca": null, "on": true}, "image": {"tag": "1.0"},
+            "replicas": 3, "auth": {"password": "123", "pin": "123"},
+        });
+        let integers = ["hosts[0].b=2", "replicas=3"].map(str::to_owned).to_vec();
+        assert_eq!(values_of(&typed, &env, &secrets).unwrap(), (all, integers));
     }
 }

@@ -2,8 +2,10 @@
 
 use serde_json::Value;
 
+use super::release::Release;
+
 pub(super) struct Workloads {
-    /// Deployments, stateful sets, daemon sets, jobs and pods.
+    /// Deployments, stateful sets, daemon sets, replica sets, jobs and pods.
     objects: Vec<Value>,
     releases: Vec<Value>,
 }
@@ -18,46 +20,63 @@ fn text<'a>(object: &'a Value, path: &str) -> &'a str {
 }
 
 impl Workloads {
-    /// Reads what `kubectl get` and `helm list` print as JSON. Unreadable text counts as an empty list.
-    pub(super) fn read(objects: &[u8], releases: &[u8]) -> Self {
-        let objects: Value = serde_json::from_slice(objects).unwrap_or_default();
-        let objects = objects["items"].as_array().cloned().unwrap_or_default();
+    /// The objects, and what `helm list` prints as JSON.
+    pub(super) fn new(objects: Vec<Value>, releases: &[u8]) -> Self {
         Self { objects, releases: serde_json::from_slice(releases).unwrap_or_default() }
     }
 
     /// The revision of a release; `None` if there is none.
-    pub(super) fn revision(&self, namespace: &str, release: &str) -> Option<u64> {
+    pub(super) fn revision(&self, Release { name, namespace }: &Release) -> Option<u64> {
         let found = self.releases.iter().find(|it| {
-            it["name"] == release && it["namespace"] == namespace && it["status"] != "uninstalled"
+            it["name"] == *name && it["namespace"] == *namespace && it["status"] != "uninstalled"
         })?;
         Some(text(found, "/revision").parse().unwrap_or(0))
     }
 
     /// The workloads of a release.
-    fn of<'a>(&'a self, namespace: &'a str, release: &'a str) -> impl Iterator<Item = &'a Value> {
-        self.objects.iter().filter(move |object| {
-            let annotations = &object["metadata"]["annotations"];
-            annotations["meta.helm.sh/release-name"] == release
-                && annotations["meta.helm.sh/release-namespace"] == namespace
-        })
+    fn of<'a>(&'a self, release: &'a Release) -> impl Iterator<Item = &'a Value> {
+        self.objects.iter().filter(|object| release.has(object))
+    }
+
+    pub(super) fn find(&self, wanted: (&str, &str, &str)) -> Option<&Value> {
+        self.objects.iter().find(|object| identity(object) == wanted)
     }
 
     /// The sum of the generations of a release's workloads, which changes with each of them.
-    pub(super) fn generations(&self, namespace: &str, release: &str) -> i64 {
-        self.of(namespace, release).map(|object| number(object, "/metadata/generation")).sum()
+    pub(super) fn generations(&self, release: &Release) -> i64 {
+        self.of(release).map(|object| number(object, "/metadata/generation")).sum()
     }
 
     /// Why a release is not ready; `None` if all its workloads are.
-    pub(super) fn unready(&self, namespace: &str, release: &str) -> Option<String> {
-        self.of(namespace, release).find_map(|object| {
-            let state = state_of(object)?;
-            let (kind, name) =
-                (text(object, "/kind").to_lowercase(), text(object, "/metadata/name"));
-            let pod = self.trouble(text(object, "/metadata/namespace"), name);
+    pub(super) fn unready(&self, release: &Release) -> Option<String> {
+        self.of(release).find_map(|object| {
+            let (state, (kind, namespace, name)) = (state_of(object)?, identity(object));
+            let pod = if kind == "Pod" { reason_of(object) } else { self.trouble(namespace, name) };
             Some(format!(
-                "{kind} {name}: {state}{}",
+                "{} {name}: {state}{}",
+                kind.to_lowercase(),
                 pod.map_or(String::new(), |it| format!("; {it}"))
             ))
+        })
+    }
+
+    /// A pod that keeps its stateful set from an update: Kubernetes replaces a pod only while all are ready.
+    pub(super) fn stuck_pod<'a>(&'a self, release: &'a Release) -> Option<&'a Value> {
+        let is_rolling = |set: &&Value| {
+            set["kind"] == "StatefulSet"
+                && !keeps_old_pods(set)
+                && set["status"]["observedGeneration"] == set["metadata"]["generation"]
+        };
+        self.of(release).filter(is_rolling).find_map(|set| {
+            self.objects.iter().find(|pod| {
+                let revision = &pod["metadata"]["labels"]["controller-revision-hash"];
+                pod["metadata"]["ownerReferences"][0]["uid"] == set["metadata"]["uid"]
+                    && pod["metadata"]["deletionTimestamp"].is_null()
+                    && *revision != set["status"]["updateRevision"]
+                    && condition(pod, "Ready").is_none()
+                    // A pod of the version that worked may only be slow to start.
+                    && (*revision != set["status"]["currentRevision"] || reason_of(pod).is_some())
+            })
         })
     }
 
@@ -73,6 +92,30 @@ impl Workloads {
         };
         self.objects.iter().filter(is_own).find_map(reason_of)
     }
+}
+
+/// Kind, namespace and name.
+pub(super) fn identity(object: &Value) -> (&str, &str, &str) {
+    (text(object, "/kind"), text(object, "/metadata/namespace"), text(object, "/metadata/name"))
+}
+
+/// A condition that is true.
+fn condition<'a>(object: &'a Value, kind: &str) -> Option<&'a Value> {
+    object["status"]["conditions"]
+        .as_array()?
+        .iter()
+        .find(|it| it["type"] == kind && it["status"] == "True")
+}
+
+/// Why a Job or a Pod has failed for good.
+pub(super) fn failure_of(object: &Value) -> Option<String> {
+    let of_job = condition(object, "Failed")
+        .filter(|_| object["kind"] == "Job")
+        .map(|it| text(it, "/reason").to_owned());
+    of_job.or_else(|| {
+        (object["status"]["phase"] == "Failed")
+            .then(|| reason_of(object).unwrap_or_else(|| "Failed".to_owned()))
+    })
 }
 
 /// Why a pod does not run: it has no node, or a container waits or has failed.
@@ -92,7 +135,10 @@ fn reason_of(pod: &Value) -> Option<String> {
 }
 
 /// The state of a workload that is not ready; `None` if it is, and for other objects.
-fn state_of(object: &Value) -> Option<String> {
+pub(super) fn state_of(object: &Value) -> Option<String> {
+    if let Some(reason) = failure_of(object) {
+        return Some(format!("failed: {reason}"));
+    }
     let (wanted, ready) = match text(object, "/kind") {
         kind @ ("Deployment" | "StatefulSet") => {
             let wanted = object.pointer("/spec/replicas").and_then(Value::as_i64).unwrap_or(1);
@@ -112,6 +158,15 @@ fn state_of(object: &Value) -> Option<String> {
                 false => number(object, "/status/updatedNumberScheduled"),
             };
             (wanted, number(object, "/status/numberReady").min(updated))
+        }
+        "ReplicaSet" => (number(object, "/spec/replicas"), number(object, "/status/readyReplicas")),
+        "Pod" => {
+            let is_ready =
+                object["status"]["phase"] == "Succeeded" || condition(object, "Ready").is_some();
+            return (!is_ready).then(|| "not ready".to_owned());
+        }
+        "Job" if object["spec"]["suspend"] == true || condition(object, "Complete").is_some() => {
+            return None;
         }
         "Job" => {
             let wanted = object.pointer("/spec/completions").and_then(Value::as_i64).unwrap_or(1);
@@ -156,17 +211,24 @@ mod tests {
                 {"state": {"waiting": {"reason": "ImagePullBackOff", "message": "no such image"}}},
             ]}},
         ]});
-        let all = Workloads::read(
-            list.to_string().as_bytes(),
+        let of = |namespace: &str, name: &str| Release {
+            name: name.to_owned(),
+            namespace: namespace.to_owned(),
+        };
+        let all = Workloads::new(
+            list["items"].as_array().unwrap().clone(),
             br#"[{"name": "web", "namespace": "shop", "status": "deployed", "revision": "3"}]"#,
         );
-        assert_eq!((all.revision("shop", "web"), all.revision("shop", "db")), (Some(3), None));
-        assert_eq!(all.generations("shop", "web"), 2);
+        assert_eq!(
+            (all.revision(&of("shop", "web")), all.revision(&of("shop", "db"))),
+            (Some(3), None)
+        );
+        assert_eq!(all.generations(&of("shop", "web")), 2);
         let why = "deployment web: 1 of 2 ready; ImagePullBackOff: no such image";
-        assert_eq!(all.unready("shop", "web").as_deref(), Some(why));
-        assert_eq!(all.unready("shop", "db"), None);
-        assert_eq!(all.unready("shop", "load"), None);
-        assert_eq!(all.unready("other", "web"), None);
+        assert_eq!(all.unready(&of("shop", "web")).as_deref(), Some(why));
+        assert_eq!(all.unready(&of("shop", "db")), None);
+        assert_eq!(all.unready(&of("shop", "load")), None);
+        assert_eq!(all.unready(&of("other", "web")), None);
         let status = json!({"observedGeneration": 2, "replicas": 2, "updatedReplicas": 1, "readyReplicas": 1});
         let updating = json!({"kind": "Deployment", "metadata": meta("web", "web"), "spec": {}, "status": status});
         assert_eq!(

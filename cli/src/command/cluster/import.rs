@@ -116,6 +116,9 @@ pub(super) async fn install(session: &Session, import: &Import) -> Result<(), Fa
             Failure::usage("this command does not support --dry-run".into(), remedy).at("dry_run")
         );
     }
+    if import.image.is_none() {
+        check_helm()?;
+    }
     let path = "jsonpath={.items[*].status.nodeInfo.architecture}";
     let architectures = import.ask(&["get", "nodes", "-o", path])?;
     let path = "jsonpath={.spec.clusterIP}:{.spec.ports[0].port}";
@@ -142,6 +145,14 @@ pub(super) async fn install(session: &Session, import: &Import) -> Result<(), Fa
             Ok(_) | Err(_) => return Err(silent(import)),
         }
     }
+}
+
+/// Rejects a Helm that the agent could not use.
+fn check_helm() -> Result<(), Failure> {
+    let said = output_of(Command::new("helm").args(["version", "--short"]))?;
+    artifact::chart::check_helm(&String::from_utf8_lossy(&said)).map_err(|message| {
+        Failure::usage(message, "put Helm 4 first in PATH: it becomes a part of the agent's image")
+    })
 }
 
 /// Rejects an invalid name, the name of another machine, and a second name for a Kubernetes cluster. Returns the

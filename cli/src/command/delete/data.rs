@@ -7,7 +7,7 @@ use crate::{
     render::count,
     resource_kind::{ListFilter, ResourceKind},
 };
-use api::v1::{self, deployments_client::DeploymentsClient};
+use api::v1::{self, clusters_client::ClustersClient, deployments_client::DeploymentsClient};
 use serde_json::Value;
 use std::io::{IsTerminal, stderr, stdin};
 
@@ -78,8 +78,14 @@ pub(super) async fn with_volumes(
     let resource = kind.resource(&session.client.tenant().await?, name)?;
     let send = async |validate_only| {
         let (resource, request_id) = (resource.clone(), request_id()?);
-        let request =
-            v1::DeleteRequest { resource, force, validate_only, request_id, volumes: true };
+        let request = v1::DeleteRequest {
+            resource,
+            force,
+            validate_only,
+            request_id,
+            volumes: true,
+            keep_releases: false,
+        };
         let call = session.client.change(|channel| {
             let request = request.clone();
             async move { DeploymentsClient::new(channel).delete(request).await }
@@ -94,7 +100,54 @@ pub(super) async fn with_volumes(
         Ok(outcome) => outcome,
         Err(failure) => return Err(kind.with_suggestion(&session.client, name, failure).await),
     };
-    volume::confirm_loss(session, &rows)?;
+    session.warn(&outcome.warnings);
+    match outcome
+        .warnings
+        .iter()
+        .find(|warning| rows.is_empty() && warning.code == "DELETES_CLAIMS")
+    {
+        Some(claims) => volume::need_consent(session, &claims.message)?,
+        None => volume::confirm_loss(session, &rows)?,
+    }
+    if !session.dry_run {
+        outcome = send(false).await?;
+    }
+    session.print_changed(&outcome, "deletion requested")
+}
+
+/// `muster cluster delete --keep-releases`.
+pub(in crate::command) async fn keeping_releases(
+    session: &Session,
+    name: &str,
+) -> Result<(), Failure> {
+    let kind = ResourceKind::Cluster;
+    let resource = kind.resource(&session.client.tenant().await?, name)?;
+    let send = async |validate_only| {
+        let (resource, request_id) = (resource.clone(), request_id()?);
+        let request = v1::DeleteRequest {
+            resource,
+            validate_only,
+            request_id,
+            keep_releases: true,
+            ..Default::default()
+        };
+        let call = session.client.change(|channel| {
+            let request = request.clone();
+            async move { ClustersClient::new(channel).delete(request).await }
+        });
+        call.await
+    };
+    let mut outcome = match send(true).await {
+        Ok(outcome) => outcome,
+        Err(failure) => return Err(kind.with_suggestion(&session.client, name, failure).await),
+    };
+    // A control node of an earlier release ignores the option.
+    if outcome.warnings.iter().all(|warning| warning.code != "KEEPS_RELEASES") {
+        let message = "the control nodes would uninstall the releases".to_owned();
+        return Err(
+            Failure::usage(message, "upgrade them first: docs/upgrades.md").at("keep_releases")
+        );
+    }
     if !session.dry_run {
         outcome = send(false).await?;
     }

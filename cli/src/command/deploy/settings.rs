@@ -25,18 +25,6 @@ pub(super) struct SettingsFlags {
     /// Working directory in a container
     #[arg(long, value_name = "PATH")]
     workdir: Option<String>,
-    /// File with values for a Helm chart; repeat for more, and later files win
-    #[arg(long = "values", value_name = "FILE", value_parser = values)]
-    values: Vec<String>,
-    /// Value for a Helm chart, such as image.tag=1.2; repeat for more
-    #[arg(long = "set", value_name = "PATH=VALUE", value_parser = crate::parse::pair)]
-    set: Vec<(String, String)>,
-    /// Kubernetes namespace for a Helm chart [default: default]
-    #[arg(long)]
-    namespace: Option<String>,
-    /// Install a Helm chart again when its objects are changed on the cluster
-    #[arg(long)]
-    correct_drift: bool,
     /// Arguments of the program, after --
     #[arg(last = true, value_name = "ARGUMENT")]
     args: Vec<String>,
@@ -61,22 +49,9 @@ impl SettingsFlags {
             args: self.args.clone(),
             user: self.user.clone(),
             working_dir: self.workdir.clone(),
-            values: self.values.clone(),
-            set: self.set.iter().cloned().collect(),
-            namespace: self.namespace.clone(),
-            correct_drift: self.correct_drift,
             ..Default::default()
         })
     }
-}
-
-/// The contents of a values file.
-fn values(path: &str) -> Result<String, String> {
-    let bytes = std::fs::read(path).map_err(|error| error.to_string())?;
-    let text =
-        manifest::text::decode(&bytes).map_err(|line| format!("line {line} is not valid UTF-8"))?;
-    manifest::yaml::check_values(&text).map_err(|error| error.to_string())?;
-    Ok(text)
 }
 
 /// Reads `8080`, `http=8080` or `http=auto`.

@@ -10,9 +10,10 @@ use crate::{
 use api::v1;
 use std::path::Path;
 
-/// Whether a string names an image in a registry. A digest is not a name.
+/// Whether a string names an image in a registry, or a chart in a repository. A digest is not a name.
 pub(crate) fn is_name(text: &str) -> bool {
-    !text.starts_with("sha256:") && artifact::Reference::read(text).is_ok()
+    let is_chart = ["https://", "http://", "helm://"].iter().any(|scheme| text.starts_with(scheme));
+    is_chart || !text.starts_with("sha256:") && artifact::Reference::read(text).is_ok()
 }
 
 /// Registers an image under the digest that its name has now.

@@ -16,7 +16,7 @@ const NAMED_MAX: usize = 3;
 const RELEASES: &[Column] = &[
     column("RELEASE", name),
     column("OWNER", |it| word(&it["owner"])),
-    column("STATE", state),
+    column("STATE", flagged_state),
     column("RUNNING ON", running),
     column("AGE", |it| age(&it["timeline"][0]["at"])),
     column("WAITS FOR", waits_for),
@@ -54,6 +54,15 @@ fn name(release: &Value) -> String {
 
 fn state(release: &Value) -> String {
     word(&release["state"])
+}
+
+/// The state, and whether a validator failed after the certification.
+fn flagged_state(release: &Value) -> String {
+    format!(
+        "{}{}",
+        state(release),
+        if items(&release["failed_later"]).is_empty() { "" } else { ",FLAGGED" }
+    )
 }
 
 fn running(release: &Value) -> String {
@@ -122,6 +131,7 @@ pub(super) async fn list(
             ..Default::default()
         };
         let page = releases!(session, call, list(request))?;
+        session.warn(&page.warnings);
         let rows: Result<_, _> = page.releases.iter().map(|it| session.client.json(it)).collect();
         Ok((rows?, page.next_page_token))
     })
@@ -141,18 +151,56 @@ pub(super) async fn list(
     }
 }
 
-/// All versions of a product have the same validators, in the same order.
+/// A version also lists the validators that judged it and no longer test the product.
 fn matrix(session: &Session, rows: &[Value]) -> Result<(), Failure> {
-    let validators = rows.iter().take(1).flat_map(|it| items(&it["validations"]));
+    let key = |it: &'_ Value| (word(&it["stage"]), word(&it["validator"]));
+    let mut validators = Vec::new();
+    for validation in rows.iter().rev().flat_map(|it| items(&it["validations"])).map(key) {
+        if !validators.contains(&validation) {
+            validators.push(validation);
+        }
+    }
     let mut headings = vec!["VERSION", "STATE", "RUNNING ON"];
-    headings.extend(validators.filter_map(|it| it["validator"].as_str()));
+    headings.extend(validators.iter().map(|(_, name)| name.as_str()));
     let line = |it: &Value| {
-        [word(&it["version"]), state(it), running(it)]
+        let of = |wanted| {
+            items(&it["validations"])
+                .iter()
+                .find(|own| key(own) == wanted)
+                .map_or("-".to_owned(), cell)
+        };
+        [word(&it["version"]), flagged_state(it), running(it)]
             .into_iter()
-            .chain(items(&it["validations"]).iter().map(cell))
+            .chain(validators.iter().cloned().map(of))
             .collect()
     };
     session.printer.cells(&headings, rows.iter().map(line).collect())
+}
+
+pub(super) async fn failures(session: &Session, resource: String) -> Result<(), Failure> {
+    let call = session.client.call(|channel| {
+        let request = v1::ReadFailuresRequest { resource: resource.clone() };
+        async move { v1::logs_client::LogsClient::new(channel).read_failures(request).await }
+    });
+    let found = call.await?;
+    if session.printer.is_structured() {
+        return session.printer.document(&session.client.json(&found)?);
+    }
+    if found.failures.is_empty() {
+        say(
+            "no failed production jobs; a subscriber shows its own with `muster product subscribe --share-failures`",
+        );
+    }
+    for v1::ReleaseFailure { tenant, application, reason, text, log } in &found.failures {
+        let (place, lines) =
+            (format!("{tenant} {application}"), log.lines().map(|line| format!("  | {line}\n")));
+        session.printer.text(&format!(
+            "{}: {reason}: {text}\n{}",
+            place.trim_end(),
+            lines.collect::<String>()
+        ))?;
+    }
+    Ok(())
 }
 
 pub(super) fn one(session: &Session, release: &v1::Release) -> Result<(), Failure> {
@@ -162,7 +210,8 @@ pub(super) fn one(session: &Session, release: &v1::Release) -> Result<(), Failur
     }
     let facts = [
         ("Release", format!("{} of {}", name(&it), release.owner)),
-        ("State", state(&it)),
+        ("State", flagged_state(&it)),
+        ("Flagged by", words(&it["failed_later"])),
         ("Waits for", waits_for(&it)),
         ("Running on", running(&it)),
         ("Updates", words(&it["from_versions"])),

@@ -10,6 +10,8 @@ use std::{
 /// Maximum size of a secret, in bytes.
 const BYTES_MAX: u64 = 1 << 20;
 
+const UNCLEAR: &str = "# could start a comment or be part of the value: put the value in quotes";
+
 type Values = BTreeMap<String, Vec<u8>>;
 type Pairs = Vec<(String, Vec<u8>)>;
 
@@ -43,7 +45,17 @@ pub(super) fn read(
         })?;
         let lines = lines(text).map_err(|(line, why)| {
             let remedy = "write KEY=VALUE, or use --from-file for a value with several lines";
-            Failure::usage(format!("{file}, line {line}: {why}"), remedy).at("from_env_file")
+            // Without a plain key the line may be a part of a secret.
+            let key = text
+                .lines()
+                .nth(line - 1)
+                .and_then(|it| it.split_once('='))
+                .map(|(key, _)| key.trim());
+            let key = key.filter(|key| {
+                key.chars().all(|c| c.is_ascii_uppercase() || c.is_ascii_digit() || c == '_')
+            });
+            let key = key.map(|key| format!(" ({key})")).unwrap_or_default();
+            Failure::usage(format!("{file}, line {line}{key}: {why}"), remedy).at("from_env_file")
         })?;
         lines.into_iter().try_for_each(|(key, value)| add(key, value))?;
     }
@@ -101,6 +113,12 @@ fn contents(path: &str) -> Result<Vec<u8>, Failure> {
 
 /// `echo` ends a password with a newline that is no part of it. Several lines and binary values stay as they are.
 fn without_last_newline(mut bytes: Vec<u8>) -> Vec<u8> {
+    // Editors of Windows begin a text with a byte order mark.
+    if let Some(text) =
+        std::str::from_utf8(&bytes).ok().and_then(|text| text.strip_prefix('\u{feff}'))
+    {
+        bytes = text.into();
+    }
     let text = std::str::from_utf8(&bytes).ok().and_then(|text| text.strip_suffix('\n'));
     let text = text.map(|text| text.strip_suffix('\r').unwrap_or(text));
     if let Some(length) = text.filter(|text| !text.contains('\n')).map(str::len) {
@@ -120,7 +138,16 @@ fn lines(text: &str) -> Result<Pairs, (usize, &'static str)> {
         }
         let line = line.strip_prefix("export ").unwrap_or(line);
         let (key, value) = line.split_once('=').ok_or((number, "there is no ="))?;
-        let value = unquoted(value.trim()).map_err(|why| (number, why))?;
+        let is_comment = value.starts_with([' ', '\t']) && value.trim().starts_with('#');
+        let value = if is_comment { Err(UNCLEAR) } else { unquoted(value.trim()) };
+        let value = value.map_err(|why| (number, why))?;
+        let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+        if key.trim().is_empty() || !key.trim().chars().all(is_plain) {
+            return Err((number, "a key consists of letters, digits, '-', '_' and '.'"));
+        }
+        if values.iter().any(|(earlier, _)| earlier == key.trim()) {
+            return Err((number, "an earlier line has this key"));
+        }
         values.push((key.trim().to_owned(), value.into_bytes()));
     }
     Ok(values)
@@ -141,8 +168,7 @@ fn unquoted(value: &str) -> Result<String, &'static str> {
     }
     let Some(inner) = value.strip_prefix('"') else {
         let has_comment = value.contains(" #") || value.contains("\t#");
-        let unclear = "# could start a comment or be part of the value: put the value in quotes";
-        return if has_comment { Err(unclear) } else { Ok(value.to_owned()) };
+        return if has_comment { Err(UNCLEAR) } else { Ok(value.to_owned()) };
     };
     let (mut text, mut letters) = (String::new(), inner.chars());
     loop {
@@ -186,7 +212,7 @@ mod tests {
         assert_eq!(value("KEY=\"a # b\" # a comment"), "a # b");
         assert_eq!(value("KEY='a'# a comment"), "a");
         assert_eq!(value("KEY=a#b"), "a#b");
-        for unclear in ["KEY=a # b", "KEY='a' b", "KEY=\"a\"b"] {
+        for unclear in ["KEY=a # b", "KEY=  # b", "A B=1", "A=1\nA=2", "KEY='a' b", "KEY=\"a\"b"] {
             assert!(lines(unclear).is_err(), "{unclear}");
         }
     }
@@ -195,7 +221,7 @@ mod tests {
     fn one_line_from_standard_input_is_a_password_without_its_newline() {
         let trimmed = |text: &str| without_last_newline(text.into());
         assert_eq!(trimmed("s3cret\n"), b"s3cret");
-        assert_eq!(trimmed("s3cret\r\n"), b"s3cret");
+        assert_eq!(trimmed("\u{feff}s3cret\r\n"), b"s3cret");
         assert_eq!(trimmed("s3cret"), b"s3cret");
         assert_eq!(trimmed("-----BEGIN\nabc\n"), b"-----BEGIN\nabc\n");
         assert_eq!(without_last_newline(b"\xff\n".to_vec()), b"\xff\n");

@@ -162,15 +162,14 @@ async fn cluster_wide(
         "/muster.v1.RoleBindings/List" => {
             ask!(channel, role_bindings_client::RoleBindingsClient.list(list("")))
         }
-        "/muster.v1.RoleBindings/Apply" => {
+        "/muster.v1.RoleBindings/Apply" | "/muster.v1.RoleBindings/Grant" => {
             let resource = format!("tenants/acme/bindings/{new}");
-            let draft = v1::RoleBindingDraft {
-                resource,
-                role: v1::Role::Viewer.into(),
-                ..Default::default()
-            };
-            let role_binding = Some(draft);
+            let role = v1::Role::Viewer.into();
+            let role_binding = Some(v1::RoleBindingDraft { resource, role, ..Default::default() });
             let asked = v1::ApplyRoleBindingRequest { role_binding, ..Default::default() };
+            if path.ends_with("Grant") {
+                return ask!(channel, role_bindings_client::RoleBindingsClient.grant(asked));
+            }
             ask!(channel, role_bindings_client::RoleBindingsClient.apply(asked))
         }
         "/muster.v1.RoleBindings/Delete" => {
@@ -288,6 +287,13 @@ async fn streams(path: &str, channel: Channel, new: &str) -> Result<(), Status> 
         "/muster.v1.Agents/Exec" => {
             let nothing = tokio_stream::empty::<v1::ExecOutput>();
             ask!(channel, agents_client::AgentsClient.exec(nothing))
+        }
+        "/muster.v1.Logs/ReadFailures" => {
+            let resource = format!("tenants/{tenant}/products/shop/versions/1.0");
+            ask!(
+                channel,
+                logs_client::LogsClient.read_failures(v1::ReadFailuresRequest { resource })
+            )
         }
         "/muster.v1.Logs/Read" | "/muster.v1.Exec/Run" => {
             let job = Some(v1::JobKey {

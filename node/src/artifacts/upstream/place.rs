@@ -35,7 +35,8 @@ impl Place {
             true => format!("{LIBRARY}{}", reference.repository),
             false => reference.repository.clone(),
         };
-        let known = registry_of(state, tenant, &registry, &repository);
+        let of_kind = |kind| registry_of(state, (tenant, kind), &registry, &repository);
+        let known = of_kind(RegistryType::Image).or_else(|| of_kind(RegistryType::Helm));
         let usual = match (known, is_hub) {
             (_, true) => DOCKER_HUB_ADDRESS.to_owned(),
             // The name has the path of the address.
@@ -55,15 +56,15 @@ impl Place {
 }
 
 /// The tenant's `Registry` for a repository: of those on its host, the one with the longest path that contains it.
-fn registry_of<'a>(
+pub(crate) fn registry_of<'a>(
     state: &'a State,
-    tenant: &Name,
+    (tenant, kind): (&Name, RegistryType),
     registry: &str,
     repository: &str,
 ) -> Option<&'a Registry> {
     let on_host: Vec<&Registry> = (state.objects.iter())
         .filter_map(|((of, ..), object)| match &object.spec {
-            ObjectSpec::Registry(it) if of == tenant && it.kind == RegistryType::Image => Some(it),
+            ObjectSpec::Registry(it) if of == tenant && it.kind == kind => Some(it),
             _ => None,
         })
         .filter(|it| host(&it.address) == registry)
@@ -84,12 +85,12 @@ fn registry_of<'a>(
 }
 
 /// `host[:port]` of an address.
-pub(super) fn host(address: &str) -> &str {
+pub(crate) fn host(address: &str) -> &str {
     let rest = address.split_once("://").map_or(address, |(_, rest)| rest);
     rest.split('/').next().unwrap_or_default()
 }
 
-pub(super) fn url(address: &str) -> String {
+pub(crate) fn url(address: &str) -> String {
     let address = address.trim_end_matches('/');
     match address.split_once("://") {
         Some(("http", _)) => address.to_owned(),

@@ -6,6 +6,7 @@
 
 use super::{
     Watcher, ended,
+    filter::tenant_of,
     queue::{BatchSize, QueueSpace, SizedEvent},
 };
 use api::{
@@ -13,7 +14,7 @@ use api::{
     v1,
 };
 use consensus::{Ledger, WatchError, WatchEvent, WatchStream};
-use model::Revision;
+use model::{Caller, Revision};
 use std::{pin::pin, time::Duration};
 use storage::Failpoint;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -113,8 +114,11 @@ impl<L: Ledger> Watcher<L> {
     /// Makes a batch of the changes from index `from` that pass the filter: at least one, and more
     /// up to `bytes_max`. The last message of the revision is marked.
     fn batch(&self, event: &WatchEvent, from: usize, bytes_max: usize) -> EventBatch {
-        let moment =
-            EventContext { revision: event.revision, time: event.time, caller: &event.caller };
+        let moment = EventContext {
+            revision: event.revision,
+            time: event.time,
+            caller: self.shown_caller(event),
+        };
         let previous = self.call.request.include_previous;
         let mut batch = EventBatch::default();
         for (at, change) in event.changes.iter().enumerate().skip(from) {
@@ -131,6 +135,22 @@ impl<L: Ledger> Watcher<L> {
             last.last = true;
         }
         batch
+    }
+
+    /// The caller of a revision, unless it acted in another tenant and has no role in the watched one.
+    fn shown_caller<'a>(&self, event: &'a WatchEvent) -> &'a Caller {
+        let Some(own) = self.filter.requirement().1 else { return &event.caller };
+        let mut tenants = event.changes.iter().filter_map(|change| tenant_of(&change.key));
+        let is_stranger = tenants.any(|tenant| tenant != own)
+            && match &event.caller {
+                Caller::Agent { tenant, .. } => tenant != own,
+                Caller::Operator(name) => self
+                    .context
+                    .ledger
+                    .read(|state| state.roles_of(name, Some(own)).next().is_none()),
+                Caller::System | Caller::Node(_) => false,
+            };
+        if is_stranger { &Caller::System } else { &event.caller }
     }
 
     /// Waits for queue space for a batch of `event` and returns both; `None` if the client

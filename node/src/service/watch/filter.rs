@@ -177,7 +177,7 @@ fn labels(row: &Row) -> Option<&Labels> {
 
 /// The tenant whose viewers may see a row; `None` for rows of the whole cluster, role bindings and
 /// tokens.
-fn tenant_of(key: &Key) -> Option<&Name> {
+pub(super) fn tenant_of(key: &Key) -> Option<&Name> {
     match key {
         Key::Tenant(tenant)
         | Key::Host(tenant, _)

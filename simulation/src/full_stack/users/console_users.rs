@@ -51,7 +51,7 @@ impl ConsoleRequest {
             Command::DeleteHost { tenant, host, force } => {
                 Self::Delete(format!("tenants/{tenant}/hosts/{host}"), *force)
             }
-            Command::DeleteCluster { tenant, cluster, force } => {
+            Command::DeleteCluster { tenant, cluster, force, .. } => {
                 Self::Delete(format!("tenants/{tenant}/clusters/{cluster}"), *force)
             }
             Command::DeleteTenant { tenant } => Self::Delete(format!("tenants/{tenant}"), false),

@@ -54,7 +54,7 @@ impl Users {
             4 => Command::DistrustHost { tenant, host, reason: "a test".to_owned() },
             5 | 6 => {
                 let cluster = name(if rng.permille(500) { "north" } else { "south" });
-                Command::DeleteCluster { tenant, cluster, force }
+                Command::DeleteCluster { tenant, cluster, force, keep_releases: false.into() }
             }
             _ => Command::DeleteTenant { tenant: name(&format!("small-{}", rng.below(3))) },
         }

@@ -204,6 +204,7 @@ impl ModelSimulation {
                 stopped: Default::default(),
                 restarts: Default::default(),
                 restarts_of: Default::default(),
+                follows_certified: Default::default(),
             }),
         }
     }
@@ -289,6 +290,7 @@ impl ModelSimulation {
     fn cluster_deletion(&mut self) -> Command {
         let cluster = ["north", "south", "east"][self.rng.index(3)];
         Command::DeleteCluster {
+            keep_releases: false.into(),
             tenant: name(if cluster == "east" { "beta" } else { "acme" }),
             cluster: name(cluster),
             force: self.rng.permille(500),

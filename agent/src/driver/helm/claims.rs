@@ -1,0 +1,87 @@
+//! Keeps the volume claims of a release from Helm and Kubernetes, which would delete them with it.
+
+use serde_json::{Value, json};
+
+use super::Kubernetes;
+use super::release::Release;
+use crate::driver::DriverError;
+
+/// The kinds that outlive their release. A namespace would take its claims with it.
+pub(super) const KEPT_KINDS: [&str; 3] = ["PersistentVolumeClaim", "PersistentVolume", "Namespace"];
+const POLICY: &str = "helm.sh/resource-policy";
+/// The labels with which a claim is found after its release is gone.
+const RELEASE: &str = "muster/release";
+const NAMESPACE: &str = "muster/release-namespace";
+
+/// Marks the claims of a release, and of its stateful sets, so that neither an upgrade nor fewer pods delete them.
+pub(super) async fn protect(cluster: &Kubernetes, release: &Release) -> Result<(), DriverError> {
+    let all =
+        cluster.list("statefulsets,persistentvolumeclaims,persistentvolumes,namespaces").await?;
+    for (object, patch) in patches(release, &all) {
+        cluster.patch(object, &patch).await?;
+    }
+    Ok(())
+}
+
+/// Deletes the claims that `protect` has marked.
+pub(super) async fn delete(
+    cluster: &Kubernetes,
+    Release { name, namespace }: &Release,
+) -> Result<(), DriverError> {
+    let selector = format!("{RELEASE}={name},{NAMESPACE}={namespace}");
+    let arguments = [
+        "delete",
+        "persistentvolumeclaims,persistentvolumes",
+        "-A",
+        "-l",
+        &selector,
+        "--wait=false",
+    ];
+    cluster.read("kubectl", &arguments, "").await.map(drop)
+}
+
+/// The changes that are still missing. Those of stateful sets come first: their controller would undo the others.
+fn patches<'a>(release: &Release, all: &'a [Value]) -> Vec<(&'a Value, Value)> {
+    let sets: Vec<_> =
+        all.iter().filter(|it| it["kind"] == "StatefulSet" && release.has(it)).collect();
+    let deletes = |set: &&&Value| {
+        ["whenDeleted", "whenScaled"]
+            .iter()
+            .any(|at| set["spec"]["persistentVolumeClaimRetentionPolicy"][at] == "Delete")
+    };
+    let retain = json!({ "spec": { "persistentVolumeClaimRetentionPolicy": { "whenDeleted": "Retain", "whenScaled": "Retain" } } });
+    let mut patches: Vec<_> =
+        sets.iter().filter(deletes).map(|set| (*set, retain.clone())).collect();
+    for object in all
+        .iter()
+        .filter(|it| it["kind"] != "StatefulSet" && it["metadata"]["deletionTimestamp"].is_null())
+    {
+        let (metadata, is_of_set) =
+            (&object["metadata"], sets.iter().any(|set| is_claim_of(set, object)));
+        let mut patch = json!({ "labels": { RELEASE: release.name, NAMESPACE: release.namespace }, "annotations": { POLICY: "keep" } });
+        let is_owned = is_of_set && !metadata["ownerReferences"].is_null();
+        if is_owned {
+            patch["ownerReferences"] = Value::Null;
+        }
+        let is_marked = metadata["labels"][RELEASE] == release.name
+            && metadata["annotations"][POLICY] == "keep";
+        if (is_of_set || release.has(object)) && (is_owned || !is_marked) {
+            patches.push((object, json!({ "metadata": patch })));
+        }
+    }
+    patches
+}
+
+/// Whether a claim is named `TEMPLATE-SET-NUMBER`, and has the labels that its stateful set gives it.
+fn is_claim_of(set: &Value, claim: &Value) -> bool {
+    let name = |object: &Value| object["metadata"]["name"].as_str().unwrap_or_default().to_owned();
+    let mut templates = set["spec"]["volumeClaimTemplates"].as_array().into_iter().flatten();
+    let mut labels = set["spec"]["selector"]["matchLabels"].as_object().into_iter().flatten();
+    claim["kind"] == "PersistentVolumeClaim"
+        && claim["metadata"]["namespace"] == set["metadata"]["namespace"]
+        && labels.all(|(key, value)| claim["metadata"]["labels"][key] == *value)
+        && templates.any(|template| {
+            let prefix = format!("{}-{}-", name(template), name(set));
+            name(claim).strip_prefix(&prefix).is_some_and(|number| number.parse::<u32>().is_ok())
+        })
+}

@@ -1,0 +1,133 @@
+//! Ends a release: uninstalls it, stops its pods, or gives it back.
+
+use std::time::Duration;
+
+use model::ChartEnding;
+use tokio::time::{Instant, sleep};
+
+use super::release::{GIVEN_BACK, Release};
+use super::{HelmDriver, claims, has_release, manifest, pods};
+use crate::driver::{
+    DriverError, ExitReason, GuardPhase, JobExit, JobId, JobSpec, JobState, ReleaseState,
+};
+
+/// The pause after the first failure. It doubles.
+const PAUSE_MIN: Duration = Duration::from_secs(2);
+const PAUSE_MAX: Duration = Duration::from_secs(120);
+/// A new order is noticed after this part of a pause.
+const PAUSE_STEP: Duration = Duration::from_secs(1);
+/// Longest reason in a report, in characters.
+const REASON_MAX: usize = 500;
+
+/// The pause after a failed ending: each attempt runs the delete hooks again.
+pub(super) struct Pause {
+    ending: ChartEnding,
+    length: Duration,
+    until: Instant,
+}
+
+impl HelmDriver {
+    /// [`HelmDriver::end`], unless the same ending has just failed.
+    pub(super) async fn end_when_due(
+        &self,
+        job: &JobId,
+        ending: ChartEnding,
+    ) -> Result<(), DriverError> {
+        let earlier = self
+            .pauses
+            .lock()
+            .await
+            .get(job)
+            .filter(|it| it.ending == ending)
+            .map(|it| (it.length, it.until));
+        if earlier.is_some_and(|(_, until)| Instant::now() < until) {
+            sleep(PAUSE_STEP).await;
+            return Ok(());
+        }
+        let ended = self.end(job, ending).await.map(drop);
+        let length = earlier.map_or(PAUSE_MIN, |(length, _)| PAUSE_MAX.min(length * 2));
+        match ended.is_ok() {
+            true => self.pauses.lock().await.remove(job),
+            false => self
+                .pauses
+                .lock()
+                .await
+                .insert(job.clone(), Pause { ending, length, until: Instant::now() + length }),
+        };
+        ended
+    }
+
+    /// Uninstalls the release of a job without an order. No report would show a failing hook, so it gets one attempt.
+    pub(super) async fn abandon(&self, job: &JobId) -> Result<JobState, DriverError> {
+        let state = self.state(job);
+        if !has_release(&state) {
+            return Ok(state);
+        }
+        let skip_hooks = matches!(state.release, Some(ReleaseState::NotEnded(_)));
+        self.end(job, ChartEnding::Uninstall { skip_hooks, delete_claims: false }).await
+    }
+
+    async fn end(&self, job: &JobId, ending: ChartEnding) -> Result<JobState, DriverError> {
+        let (spec, before) = (self.spec(job)?, self.state(job));
+        // From here on only another installation makes it run again.
+        let exit = Some(JobExit::because(ExitReason::Stopped, "the release was ended"));
+        let mut state = JobState { phase: GuardPhase::Exited, exit, ..before };
+        self.keep(job, &state)?;
+        let ended = self.carry_out((job, &spec), ending).await;
+        state.release = Some(match &ended {
+            Ok(()) => ReleaseState::Ended(ending),
+            Err(error) => {
+                ReleaseState::NotEnded(error.to_string().chars().take(REASON_MAX).collect())
+            }
+        });
+        self.keep(job, &state)?;
+        ended.map(|()| state)
+    }
+
+    async fn carry_out(
+        &self,
+        (job, spec): (&JobId, &JobSpec),
+        ending: ChartEnding,
+    ) -> Result<(), DriverError> {
+        let (cluster, release) = (&self.kubernetes, Release::of(spec));
+        self.check_idle(job)?;
+        if self.other_owner(job, &release)?.is_some() {
+            return Ok(());
+        }
+        let history = release.history(cluster).await?;
+        if history.last().is_some_and(|last| last.managed_by == GIVEN_BACK) {
+            return Ok(());
+        }
+        // After its end another program may have installed a release of this name.
+        match (ending, history.last().filter(|_| has_release(&self.state(job)))) {
+            (ChartEnding::Keep, Some(_)) => release.give_back(cluster).await?,
+            (ChartEnding::Suspend, Some(_)) => {
+                claims::protect(cluster, &release).await?;
+                pods::suspend(cluster, &release).await?;
+            }
+            (ChartEnding::Uninstall { skip_hooks, .. }, Some(last)) => {
+                claims::protect(cluster, &release).await?;
+                // Helm reads the policy `keep` from the manifest here, not from the objects.
+                release
+                    .amend(cluster, last, |text| manifest::without(text, &claims::KEPT_KINDS))
+                    .await?;
+                let mut arguments = vec![
+                    "uninstall",
+                    &release.name,
+                    "--namespace",
+                    &release.namespace,
+                    "--ignore-not-found",
+                ];
+                arguments.extend(skip_hooks.then_some("--no-hooks"));
+                self.helm((job, spec), &arguments, "").await?;
+            }
+            (_, None) => {}
+        }
+        match ending {
+            ChartEnding::Uninstall { delete_claims: true, .. } => {
+                claims::delete(cluster, &release).await
+            }
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! The workloads that a release has to have. Kubernetes deletes a Job some time after its end, also after a failure.
+
+use model::{ChartSpec, IgnoredResource};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::Kubernetes;
+use super::release::Release;
+use super::workloads::{Workloads, failure_of, state_of};
+
+pub(super) const WORKLOAD_KINDS: [&str; 6] =
+    ["Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "Job", "Pod"];
+
+/// A workload in the manifest of a release.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Expected {
+    kind: String,
+    name: String,
+    namespace: String,
+    /// The end of a Job or a Pod: success, or the reason of its failure.
+    outcome: Option<Result<(), String>>,
+}
+
+/// Whether others may change or delete an object.
+pub(super) fn is_ignored(chart: &ChartSpec, (kind, namespace, name): (&str, &str, &str)) -> bool {
+    let matches = |it: &IgnoredResource| {
+        it.kind.eq_ignore_ascii_case(kind)
+            && it.name == name
+            && (it.namespace.is_empty() || it.namespace == namespace)
+    };
+    chart.ignored_resources.iter().any(matches)
+}
+
+impl Expected {
+    pub(super) fn of(object: &Value, release: &Release, chart: &ChartSpec) -> Option<Self> {
+        let (kind, name) = (object["kind"].as_str()?, object["metadata"]["name"].as_str()?);
+        let namespace = object["metadata"]["namespace"]
+            .as_str()
+            .filter(|it| !it.is_empty())
+            .unwrap_or(&release.namespace);
+        let expected = Self {
+            kind: kind.to_owned(),
+            name: name.to_owned(),
+            namespace: namespace.to_owned(),
+            outcome: None,
+        };
+        (!is_ignored(chart, (kind, namespace, name))).then_some(expected)
+    }
+
+    /// Notes the outcome of a workload that ends. Returns the problem of one that is gone.
+    pub(super) async fn check(&mut self, cluster: &Kubernetes, all: &Workloads) -> Option<String> {
+        let subject = format!("{} {}", self.kind.to_lowercase(), self.name);
+        if let Some(object) = all.find((&self.kind, &self.namespace, &self.name)) {
+            let has_ended = object["status"]["phase"] == "Succeeded"
+                || !object["status"]["completionTime"].is_null();
+            let success = (has_ended && state_of(object).is_none()).then_some(Ok(()));
+            self.outcome = failure_of(object).map(Err).or(success);
+            return None;
+        }
+        if self.kind == "Job" && self.outcome.is_none() {
+            self.outcome = self.last_event(cluster).await;
+        }
+        match &self.outcome {
+            Some(Ok(())) => None,
+            Some(Err(reason)) => Some(format!("{subject} has failed: {reason}")),
+            None => Some(format!("{subject} is missing")),
+        }
+    }
+
+    /// The outcome of a Job that was deleted between two looks.
+    async fn last_event(&self, cluster: &Kubernetes) -> Option<Result<(), String>> {
+        let selector = format!("involvedObject.kind=Job,involvedObject.name={}", self.name);
+        let events = cluster
+            .json(&[
+                "get",
+                "events",
+                "-n",
+                &self.namespace,
+                "--field-selector",
+                &selector,
+                "-o",
+                "json",
+            ])
+            .await
+            .ok()?;
+        let ends = ["Completed", "BackoffLimitExceeded", "DeadlineExceeded", "PodFailurePolicy"];
+        let all = events["items"]
+            .as_array()?
+            .iter()
+            .filter(|it| ends.iter().any(|end| it["reason"] == *end));
+        match all.max_by_key(|it| it["lastTimestamp"].as_str())?["reason"].as_str()? {
+            "Completed" => Some(Ok(())),
+            reason => Some(Err(reason.to_owned())),
+        }
+    }
+}

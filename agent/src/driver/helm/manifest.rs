@@ -1,0 +1,90 @@
+//! The objects in the manifest of a release.
+
+use serde_json::Value;
+
+/// Deepest nesting of an object that is read. The parser is recursive.
+const DEPTH_MAX: usize = 40;
+
+fn documents(manifest: &str) -> impl Iterator<Item = &str> {
+    // Helm puts this line between all documents.
+    manifest.trim_start_matches("---\n").split("\n---\n")
+}
+
+/// The objects of a document that mentions one of these kinds: itself, or the items of a list.
+fn objects(document: &str, kinds: &[&str]) -> Vec<Value> {
+    if document.contains("\nkind: CustomResourceDefinition")
+        || !kinds.iter().any(|kind| document.contains(kind))
+    {
+        return Vec::new();
+    }
+    let options = serde_saphyr::options! {
+        duplicate_keys: serde_saphyr::DuplicateKeyPolicy::LastWins,
+        budget: serde_saphyr::budget! { max_depth: DEPTH_MAX },
+    };
+    let Ok(mut object) = serde_saphyr::from_str_with_options::<Value>(document, options) else {
+        // Helm's parser accepts a little more.
+        let kind = document.lines().find_map(|line| line.strip_prefix("kind:"));
+        return kind
+            .map(|kind| serde_json::json!({ "kind": kind.trim().trim_matches(['"', '\'']) }))
+            .into_iter()
+            .collect();
+    };
+    match object.get_mut("items").map(Value::take) {
+        Some(Value::Array(items))
+            if object["kind"].as_str().is_some_and(|kind| kind.ends_with("List")) =>
+        {
+            items
+        }
+        _ => vec![object],
+    }
+}
+
+fn is_among(object: &Value, kinds: &[&str]) -> bool {
+    // Custom resources may be named like the built-in kinds.
+    let is_built_in = object["apiVersion"].as_str().is_none_or(|api| !api.contains('.'));
+    is_built_in && kinds.iter().any(|kind| object["kind"] == *kind)
+}
+
+/// The objects of these kinds.
+pub(super) fn of_kinds(manifest: &str, kinds: &[&str]) -> Vec<Value> {
+    documents(manifest)
+        .flat_map(|text| objects(text, kinds))
+        .filter(|object| is_among(object, kinds))
+        .collect()
+}
+
+/// The manifest without the objects of these kinds; `None` if it has none.
+pub(super) fn without(manifest: &str, kinds: &[&str]) -> Option<String> {
+    let (mut kept, mut has_any) = (String::new(), false);
+    for text in documents(manifest) {
+        let (dropped, others): (Vec<_>, Vec<_>) =
+            objects(text, kinds).into_iter().partition(|it| is_among(it, kinds));
+        has_any |= !dropped.is_empty();
+        match dropped.is_empty() {
+            true => kept.push_str(&format!("---\n{text}\n")),
+            false => kept.extend(others.iter().map(|object| format!("---\n{object}\n"))),
+        }
+    }
+    has_any.then_some(kept)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn kinds_are_found_in_each_notation() {
+        let kinds = ["PersistentVolumeClaim"];
+        let uses = "kind: Pod\nspec: {note: PersistentVolumeClaim}";
+        let manifest = format!(
+            "---\n# Source: a\nkind: \"PersistentVolumeClaim\" \n---\n{uses}\n---\n{{\"kind\": \"PersistentVolumeClaim\"}}\n---\n\
+             kind: List\nitems:\n- kind: PersistentVolumeClaim\n- kind: Service\n"
+        );
+        assert_eq!(of_kinds(&manifest, &kinds).len(), 3);
+        assert_eq!(
+            without(&manifest, &kinds).unwrap(),
+            format!("---\n{uses}\n---\n{{\"kind\":\"Service\"}}\n")
+        );
+        assert_eq!(without(uses, &kinds), None);
+    }
+}

@@ -1,0 +1,163 @@
+//! A Helm release, and the Secrets in which Helm keeps its revisions.
+//!
+//! Helm has no command to give up an interrupted operation, or to leave an object out of an uninstall. So these two change
+//! the last revision: JSON, compressed with gzip, in base64.
+
+use std::io::{self, Write};
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use flate2::{Compression, read::GzDecoder, write::GzEncoder};
+use serde_json::Value;
+
+use super::Kubernetes;
+use crate::driver::{Cause, DriverError, JobSpec};
+
+/// The value of the label `managed-by` of revisions that muster installed, and of those that it has given back.
+pub(super) const OWN: &str = "muster";
+pub(super) const GIVEN_BACK: &str = "user";
+pub(super) const OWN_LABEL: &str = "managed-by=muster";
+
+/// The identity of a release.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Release {
+    pub(super) name: String,
+    pub(super) namespace: String,
+}
+
+/// A revision of a release.
+pub(super) struct Revision {
+    pub(super) number: u64,
+    secret: String,
+    pub(super) status: String,
+    pub(super) managed_by: String,
+}
+
+impl Revision {
+    /// Whether Helm began an operation and never ended it.
+    pub(super) fn is_open(&self) -> bool {
+        self.status.starts_with("pending") || self.status == "uninstalling"
+    }
+
+    pub(super) fn was_deployed(&self) -> bool {
+        ["deployed", "superseded"].contains(&self.status.as_str())
+    }
+}
+
+impl Release {
+    pub(super) fn of(spec: &JobSpec) -> Self {
+        let (name, namespace) = spec.process.release_of(&spec.deployment, &spec.app);
+        Self { name, namespace }
+    }
+
+    /// Whether Helm installed an object for this release. Objects that a controller made may have copies of its annotations.
+    pub(super) fn has(&self, object: &Value) -> bool {
+        let (metadata, annotations) = (&object["metadata"], &object["metadata"]["annotations"]);
+        annotations["meta.helm.sh/release-name"] == self.name
+            && annotations["meta.helm.sh/release-namespace"] == self.namespace
+            && metadata["ownerReferences"]
+                .as_array()
+                .into_iter()
+                .flatten()
+                .all(|owner| owner["controller"] != true)
+    }
+
+    fn selector(&self) -> String {
+        format!("owner=helm,name={}", self.name)
+    }
+
+    /// Its revisions, the oldest first.
+    pub(super) async fn history(&self, cluster: &Kubernetes) -> Result<Vec<Revision>, DriverError> {
+        let fields = "jsonpath={range .items[*]}{.metadata.labels.version} {.metadata.name} {.metadata.labels.status} \
+                      {.metadata.labels.managed-by};{end}";
+        let arguments =
+            ["get", "secrets", "-n", &self.namespace, "-l", &self.selector(), "-o", fields];
+        let found = cluster.read("kubectl", &arguments, "").await?;
+        let revision = |text: &str| {
+            let mut words = text.trim_start().split(' ').map(str::to_owned);
+            let (number, secret, status) =
+                (words.next()?.parse().ok()?, words.next()?, words.next()?);
+            Some(Revision { number, secret, status, managed_by: words.next().unwrap_or_default() })
+        };
+        let mut all: Vec<_> =
+            String::from_utf8_lossy(&found).split(';').filter_map(revision).collect();
+        all.sort_by_key(|revision| revision.number);
+        Ok(all)
+    }
+
+    /// Says that muster no longer manages it.
+    pub(super) async fn give_back(&self, cluster: &Kubernetes) -> Result<(), DriverError> {
+        let label = format!("managed-by={GIVEN_BACK}");
+        let arguments = [
+            "label",
+            "secrets",
+            "-n",
+            &self.namespace,
+            "-l",
+            &self.selector(),
+            "--overwrite",
+            &label,
+        ];
+        cluster.read("kubectl", &arguments, "").await.map(drop)
+    }
+
+    /// Deletes the records of revisions.
+    pub(super) async fn forget(
+        &self,
+        cluster: &Kubernetes,
+        revisions: &[Revision],
+    ) -> Result<(), DriverError> {
+        let mut arguments = vec!["delete", "secrets", "-n", &self.namespace, "--ignore-not-found"];
+        arguments.extend(revisions.iter().map(|revision| revision.secret.as_str()));
+        if revisions.is_empty() {
+            Ok(())
+        } else {
+            cluster.read("kubectl", &arguments, "").await.map(drop)
+        }
+    }
+
+    /// Changes the manifest of a revision, and marks it as failed if it is open.
+    pub(super) async fn amend(
+        &self,
+        cluster: &Kubernetes,
+        revision: &Revision,
+        change: impl FnOnce(&str) -> Option<String>,
+    ) -> Result<(), DriverError> {
+        let mut secret = cluster
+            .json(&["get", "secret", &revision.secret, "-n", &self.namespace, "-o", "json"])
+            .await?;
+        let unreadable = || {
+            DriverError::transient(
+                Cause::Program,
+                format!("Secret {} is no revision of Helm", revision.secret),
+            )
+        };
+        let mut record =
+            secret["data"]["release"].as_str().and_then(decoded).ok_or_else(unreadable)?;
+        match change(record["manifest"].as_str().unwrap_or_default()) {
+            Some(manifest) => record["manifest"] = manifest.into(),
+            None if !revision.is_open() => return Ok(()),
+            None => {}
+        }
+        if revision.is_open() {
+            record["info"]["status"] = "failed".into();
+            record["info"]["description"] = format!("Interrupted while {}", revision.status).into();
+            secret["metadata"]["labels"]["status"] = "failed".into();
+        }
+        secret["data"]["release"] = encoded(&record).map_err(|_| unreadable())?.into();
+        cluster.read("kubectl", &["replace", "-f", "-"], &secret.to_string()).await.map(drop)
+    }
+}
+
+pub(super) fn decoded(text: &str) -> Option<Value> {
+    let compressed = STANDARD.decode(STANDARD.decode(text).ok()?).ok()?;
+    let record: Value =
+        serde_json::from_reader(io::BufReader::new(GzDecoder::new(&compressed[..]))).ok()?;
+    record["info"].is_object().then_some(record)
+}
+
+pub(super) fn encoded(record: &Value) -> io::Result<String> {
+    let mut compressed = GzEncoder::new(Vec::new(), Compression::best());
+    compressed.write_all(record.to_string().as_bytes())?;
+    Ok(STANDARD.encode(STANDARD.encode(compressed.finish()?)))
+}

@@ -1,0 +1,39 @@
+//! The values of charts that are too large for an order.
+
+use model::{Digest, Name};
+use storage::Disk;
+
+use super::{StoredImages, digest_in_store, store_error};
+use crate::images::ImageError;
+
+impl<D: Disk> StoredImages<D> {
+    pub(super) async fn read_values(
+        &self,
+        tenant: &Name,
+        digest: Digest,
+    ) -> Result<String, ImageError> {
+        let turn = self.turn(digest);
+        let _turn = turn.lock().await;
+        self.ensure_blob(tenant, digest).await?;
+        let (stored, mut bytes) = (digest_in_store(digest), Vec::new());
+        loop {
+            let part = self
+                .store
+                .read(&stored, bytes.len() as u64, u32::MAX)
+                .await
+                .map_err(|error| store_error(&error))?;
+            if part.is_empty() {
+                break;
+            }
+            bytes.extend_from_slice(&part);
+        }
+        if artifact::Digest::of(&bytes) != stored {
+            self.store.delete(&stored).await.map_err(|error| store_error(&error))?;
+            return Err(ImageError::transient(format!(
+                "the values {digest} were damaged on this disk and are fetched again"
+            )));
+        }
+        String::from_utf8(bytes)
+            .map_err(|_| ImageError::permanent(format!("{digest} has no values of a chart")))
+    }
+}

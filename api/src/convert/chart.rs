@@ -1,0 +1,94 @@
+//! Conversions of the settings of a Helm chart.
+
+use super::field::{self, Read, Within};
+use crate::{reason::bad_field, v1};
+use model::{ChartEnding, ChartSpec, Digest, IgnoredResource, SecretKey};
+use serde_json::Value;
+
+pub(super) fn to_proto(chart: &ChartSpec) -> Option<v1::Chart> {
+    let chart = Some(chart).filter(|chart| **chart != ChartSpec::default())?.clone();
+    let secret = |(path, SecretKey { name, key })| {
+        (path, v1::SecretRef { name: name.to_string(), key, ..Default::default() })
+    };
+    let ignored =
+        |IgnoredResource { kind, name, namespace }| v1::IgnoredResource { kind, name, namespace };
+    Some(v1::Chart {
+        values: chart.values,
+        set: chart.set,
+        secrets: chart.secrets.into_iter().map(secret).collect(),
+        release: chart.release,
+        namespace_labels: chart.namespace_labels,
+        namespace_annotations: chart.namespace_annotations,
+        timeout_ms: chart.timeout_ms,
+        ignored_resources: chart.ignored_resources.into_iter().map(ignored).collect(),
+    })
+}
+
+pub(super) fn from_proto(chart: Option<v1::Chart>) -> Read<ChartSpec> {
+    let chart = chart.unwrap_or_default();
+    let fits = |text: &String, is_allowed: fn(&Value) -> bool| {
+        text.parse::<Digest>().is_ok()
+            || serde_json::from_str(text).is_ok_and(|value| is_allowed(&value))
+    };
+    if !chart.values.iter().all(|text| fits(text, Value::is_object)) {
+        return Err(bad_field(
+            "values",
+            "the values are not a JSON object",
+            r#"write them like {"replicas": 2}"#,
+        ));
+    }
+    if !chart.set.values().all(|text| fits(text, |_| true)) {
+        return Err(bad_field("set", "a value is not JSON", "put a string in double quotes"));
+    }
+    let secret = |(path, secret): (String, v1::SecretRef)| {
+        let name = field::name("name", &secret.name).within(format_args!("secrets[{path:?}]"))?;
+        Ok((path, SecretKey { name, key: secret.key }))
+    };
+    let ignored =
+        |v1::IgnoredResource { kind, name, namespace }| IgnoredResource { kind, name, namespace };
+    Ok(ChartSpec {
+        values: chart.values,
+        set: chart.set,
+        secrets: chart.secrets.into_iter().map(secret).collect::<Read<_>>()?,
+        release: chart.release,
+        namespace_labels: chart.namespace_labels,
+        namespace_annotations: chart.namespace_annotations,
+        timeout_ms: chart.timeout_ms,
+        ignored_resources: chart.ignored_resources.into_iter().map(ignored).collect(),
+    })
+}
+
+/// Makes the stored values of a chart artifacts of its application, so that they are kept, certified and copied to
+/// subscribers like its image.
+pub(super) fn with_stored_values(mut application: model::Application) -> model::Application {
+    if application.driver == model::DriverKind::Helm {
+        application.artifacts.retain(|role, _| !role.as_str().starts_with("stored-values-"));
+        for (number, digest) in application.process.chart.stored().enumerate() {
+            let role = model::Name::new(&format!("stored-values-{number}"));
+            application.artifacts.extend(role.ok().map(|role| (role, digest)));
+        }
+    }
+    application
+}
+
+pub(super) fn ending_to_proto(ending: ChartEnding) -> Option<v1::ChartEnding> {
+    let none = v1::ChartEnding::default();
+    let message = match ending {
+        ChartEnding::Uninstall { skip_hooks, delete_claims } => {
+            v1::ChartEnding { skip_hooks, delete_claims, ..none }
+        }
+        ChartEnding::Suspend => v1::ChartEnding { suspend: true, ..none },
+        ChartEnding::Keep => v1::ChartEnding { keep: true, ..none },
+    };
+    (message != none).then_some(message)
+}
+
+pub(super) fn ending_from_proto(ending: Option<v1::ChartEnding>) -> ChartEnding {
+    match ending.unwrap_or_default() {
+        v1::ChartEnding { keep: true, .. } => ChartEnding::Keep,
+        v1::ChartEnding { suspend: true, .. } => ChartEnding::Suspend,
+        v1::ChartEnding { skip_hooks, delete_claims, .. } => {
+            ChartEnding::Uninstall { skip_hooks, delete_claims }
+        }
+    }
+}

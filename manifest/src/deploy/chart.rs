@@ -1,0 +1,151 @@
+//! The settings of a request for a Helm chart.
+
+use super::invalid;
+use crate::chart;
+use api::v1;
+use model::{DriverKind, LEVEL_CHARTS, Name, Rejection, State, value_path};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+use std::collections::BTreeMap;
+
+/// Their names for `unset`, beside `values` and `set`.
+pub(super) const SETTINGS: [&str; 6] = [
+    "set-secret",
+    "release",
+    "namespace-label",
+    "namespace-annotation",
+    "hook-timeout",
+    "ignore-resource",
+];
+
+/// The typed values that earlier requests gave.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct GivenValues {
+    /// A hash of each object of values.
+    values: Vec<String>,
+    /// The single values, each with the manifest's own that it hides.
+    set: BTreeMap<String, Option<String>>,
+}
+
+impl GivenValues {
+    pub(super) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Replaces the objects of values of earlier requests. Those of a manifest stay.
+    pub(super) fn replace_values(&mut self, process: &mut v1::Process, values: &[String]) {
+        let hash = |text: &String| format!("{:.16}", hex::encode(Sha256::digest(text)));
+        let own = &mut process.chart.get_or_insert_default().values;
+        for earlier in &self.values {
+            own.iter().rposition(|text| hash(text) == *earlier).map(|at| own.remove(at));
+        }
+        own.extend_from_slice(values);
+        self.values = values.iter().map(hash).collect();
+    }
+
+    /// Replaces the single values of earlier requests. Those of a manifest return.
+    pub(super) fn replace_set(
+        &mut self,
+        process: &mut v1::Process,
+        values: &BTreeMap<String, String>,
+    ) {
+        let own = &mut process.chart.get_or_insert_default().set;
+        for (path, hidden) in std::mem::take(&mut self.set) {
+            own.remove(&path);
+            own.extend(hidden.map(|value| (path, value)));
+        }
+        for (path, value) in values {
+            self.set.insert(path.clone(), own.insert(path.clone(), value.clone()));
+        }
+    }
+}
+
+/// The variable that stands for a path, if there can be one.
+pub(super) fn variable(path: &str) -> Option<String> {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '.';
+    (path.chars().all(is_plain) && !path.contains("__")).then(|| path.replace('.', "__"))
+}
+
+pub(super) fn check(settings: &v1::ApplicationSettings) -> Result<(), Rejection> {
+    match settings.set.keys().find(|path| value_path(path).is_none()) {
+        Some(path) => {
+            let message = format!("{} is not a valid path of a value", crate::path::quoted(path));
+            Err(invalid("settings.set", message, "write it like image.tag or hosts[0].name"))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Moves `values` and `set` of a request into its typed settings. While an agent of the tenant knows only files and
+/// variables, those that can be such stay.
+///
+/// # Errors
+/// `INVALID_OPTION` for a values file that is not valid.
+pub fn make_typed(
+    state: &State,
+    tenant: &Name,
+    settings: &mut v1::ApplicationSettings,
+) -> Result<(), Rejection> {
+    let is_old = |host: &model::Host| {
+        host.agent.feature_level < LEVEL_CHARTS && host.drivers.contains(&DriverKind::Helm)
+    };
+    let has_old = || state.hosts.iter().any(|((of, _), host)| of == tenant && is_old(host));
+    let is_typed = state.globals.feature_level >= LEVEL_CHARTS && !has_old();
+    let typed = settings.chart.get_or_insert_default();
+    if is_typed && !settings.values.is_empty() {
+        let mut documents = Vec::new();
+        for text in std::mem::take(&mut settings.values) {
+            let read = chart::values(&text)
+                .map_err(|error| invalid("settings.values", &error, &error.remedy));
+            documents.extend(read?);
+        }
+        // An empty file still replaces earlier ones.
+        typed
+            .values
+            .splice(..0, if documents.is_empty() { vec!["{}".to_owned()] } else { documents });
+    }
+    settings.set.retain(|path, text| {
+        let value = chart::scalar(text);
+        let is_same = value.is_string() || value.to_string().as_str() == text.as_str();
+        // A variable gets its type after `${...}` is filled in.
+        let stays = variable(path).is_some() && (text.contains("${") || !is_typed && is_same);
+        if !stays {
+            typed.set.entry(path.clone()).or_insert_with(|| value.to_string());
+        }
+        stays
+    });
+    settings.chart.take_if(|chart| *chart == v1::Chart::default());
+    Ok(())
+}
+
+pub(super) fn unset(process: &mut v1::Process, name: &str) {
+    let chart = process.chart.get_or_insert_default();
+    match name {
+        "set-secret" => chart.secrets.clear(),
+        "release" => chart.release.clear(),
+        "namespace-label" => chart.namespace_labels.clear(),
+        "namespace-annotation" => chart.namespace_annotations.clear(),
+        "hook-timeout" => chart.timeout_ms = 0,
+        "ignore-resource" => chart.ignored_resources.clear(),
+        _ => {}
+    }
+}
+
+/// Sets the settings that are not empty, except values.
+pub(super) fn set(process: &mut v1::Process, wanted: &v1::Chart) {
+    let chart = process.chart.get_or_insert_default();
+    chart.secrets.extend(wanted.secrets.clone());
+    chart.namespace_labels.extend(wanted.namespace_labels.clone());
+    chart.namespace_annotations.extend(wanted.namespace_annotations.clone());
+    if !wanted.release.is_empty() {
+        chart.release.clone_from(&wanted.release);
+    }
+    if wanted.timeout_ms > 0 {
+        chart.timeout_ms = wanted.timeout_ms;
+    }
+    if !wanted.ignored_resources.is_empty() {
+        chart.ignored_resources.clone_from(&wanted.ignored_resources);
+    }
+    process.chart.take_if(|chart| *chart == v1::Chart::default());
+}

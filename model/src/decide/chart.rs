@@ -1,0 +1,94 @@
+//! Rejects changes that would uninstall a Helm release unasked.
+
+use super::{Decision, check::Checked};
+use crate::{
+    Deployment, DeploymentSpec, DriverKind, Job, JobKey, LEVEL_CHARTS, Name, Package, Rejection,
+    job::ending::is_always_uninstalled, rejection::Code,
+};
+
+impl Decision<'_> {
+    /// Rejects another name or namespace of a release, and a stop that an agent would carry out as an uninstall.
+    pub(super) fn check_releases(
+        &self,
+        tenant: &Name,
+        before: Option<&Deployment>,
+        spec: &DeploymentSpec,
+        package: &Package,
+    ) -> Checked {
+        let Some(row) = before.filter(|_| self.context.feature_level >= LEVEL_CHARTS) else {
+            return Ok(());
+        };
+        let name = &row.meta.name;
+        if *spec.stopped && !*row.spec.stopped {
+            self.check_agents(tenant, self.state.jobs_of(tenant, name))
+                .map_err(|it| it.at("spec.stopped"))?;
+        }
+        // The way back is open, also if an earlier release accepted the move.
+        if row.specs().any(|(.., known)| known.has_version_of(spec)) {
+            return Ok(());
+        }
+        for application in package.applications.iter().filter(|it| it.driver == DriverKind::Helm) {
+            let of = |process: &crate::Process| {
+                process.release_of(name.as_str(), application.name.as_str())
+            };
+            let earlier =
+                row.specs().flat_map(|(at, ..)| self.state.workloads_of(tenant, name, at));
+            let mut earlier = earlier
+                .filter(|(at, workload)| {
+                    at.3 == application.name && workload.driver == DriverKind::Helm
+                })
+                .map(|(_, workload)| of(&workload.process));
+            let new = of(&application.process);
+            if let Some((release, namespace)) = earlier.find(|old| *old != new) {
+                let message = format!(
+                    "release {release} in namespace {namespace} cannot become {} in namespace {}: its volume claims would not follow",
+                    new.0, new.1
+                );
+                return Err(Code::ReleaseMoved.reject(message).at("spec.package"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether a deletion of a cluster begins to keep its releases.
+    pub(super) fn check_kept_releases(
+        &self,
+        tenant: &Name,
+        cluster: &Name,
+        force: bool,
+        keep: bool,
+    ) -> Result<bool, Rejection> {
+        let earlier =
+            self.state.cluster(tenant, cluster).and_then(|row| row.meta.deletion.as_ref());
+        let is_kept = earlier.is_some_and(|deletion| *deletion.keep_releases);
+        let rejected = |message: &str| Err(Code::KeepReleases.reject(message).at("keep_releases"));
+        if force && (keep || is_kept) {
+            return rejected(
+                "an agent that does not learn of the deletion would uninstall the releases",
+            );
+        }
+        if keep && earlier.is_some() && !is_kept {
+            return rejected("an earlier request is uninstalling the releases already");
+        }
+        if keep {
+            self.check_agents(tenant, self.state.jobs_in(tenant, cluster))
+                .map_err(|it| it.at("keep_releases"))?;
+        }
+        Ok(keep && !is_kept)
+    }
+
+    fn check_agents<'a>(
+        &self,
+        tenant: &Name,
+        jobs: impl Iterator<Item = (&'a JobKey, &'a Job)>,
+    ) -> Checked {
+        let mut copies = jobs.flat_map(|(_, job)| &job.placements);
+        match copies.find(|copy| is_always_uninstalled(&self.state, tenant, copy)) {
+            Some(copy) => Err(Code::AgentTooOld.reject(format!(
+                "the agent of host {} would uninstall a chart with its volume claims",
+                copy.host
+            ))),
+            None => Ok(()),
+        }
+    }
+}

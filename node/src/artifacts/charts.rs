@@ -1,0 +1,285 @@
+//! Helm charts of classic repositories and URLs. Each becomes an OCI chart of the tenant, so agents know only that form.
+
+mod client;
+mod locate;
+
+pub(super) use locate::Located;
+
+use super::{
+    Artifacts, Described, aside, errors,
+    pull::{Progress, Pulled, UNREACHABLE},
+    resolve::{full_name, read_reference},
+};
+use api::status::ClientError;
+use artifact::{Digest, Reference, chart};
+use consensus::Ledger;
+use futures::TryStreamExt;
+use locate::{Classic, no_version};
+use manifest::chart::{Listed, about, listed, newest};
+use model::{
+    Blob, Caller, ContentManifest, ContentName, ContentValue, ImageParts, Name, Repository,
+};
+use reqwest::Url;
+use std::{collections::BTreeSet, sync::Arc};
+use storage::Disk;
+use tonic::Status;
+
+/// Largest index, in bytes.
+const INDEX_MAX: usize = 128 << 20;
+/// Largest archive, in bytes.
+const ARCHIVE_MAX: usize = 64 << 20;
+
+/// The chart that a repository has for a name.
+pub(super) enum Fetched {
+    Archive(Archive),
+    /// The index points to a registry.
+    Image(Reference),
+}
+
+/// A chart with the documents that make it an image.
+pub(super) struct Archive {
+    /// Its name among the tenant's repositories.
+    reference: Reference,
+    name: String,
+    bytes: Vec<u8>,
+    config: Vec<u8>,
+    manifest: String,
+}
+
+fn blob(bytes: &[u8]) -> Blob {
+    Blob { digest: model::Digest(*Digest::of(bytes).as_bytes()), size_bytes: bytes.len() as u64 }
+}
+
+impl Archive {
+    fn read(source: &Classic, bytes: Vec<u8>) -> Result<Self, Status> {
+        let no_chart = |why: &dyn std::fmt::Display| {
+            errors::field(
+                "reference",
+                &format!("the archive is not a Helm chart: {why}"),
+                "name the file of `helm package`",
+            )
+        };
+        let text = chart::chart_yaml(&bytes).map_err(|error| no_chart(&error))?;
+        let about = about(&text).ok_or_else(|| no_chart(&"Chart.yaml has no name or version"))?;
+        let config = serde_json::to_vec(&about).unwrap_or_default();
+        let manifest = chart::manifest_of((chart::CONFIG, &config), (chart::CONTENT, &bytes));
+        let digest = Some(Digest::of(manifest.as_bytes()).to_string());
+        let reference = Reference { digest, ..source.copy(&about.name, &about.version) };
+        Ok(Self { reference, name: about.name, bytes, config, manifest })
+    }
+
+    fn repository(&self) -> Result<Repository, Status> {
+        let too_long =
+            |_| errors::field("reference", "the chart's URL is too long", "use a shorter one");
+        Repository::new(&self.reference.repository).map_err(too_long)
+    }
+
+    /// The image that it would become, and its full name.
+    pub(super) fn describe(&self, tenant: &Name) -> Result<(Described, String), Status> {
+        let digest = Digest::of(self.manifest.as_bytes());
+        let application = artifact::defaults::of_chart(&self.name, &self.reference, digest)
+            .map_err(|bad| errors::field("reference", &bad.to_string(), "rename the chart"))?;
+        let blobs = BTreeSet::from([blob(&self.bytes), blob(&self.config)]).into_iter().collect();
+        let (blob, parts) =
+            (blob(self.manifest.as_bytes()), ImageParts { blobs, ..ImageParts::default() });
+        Ok((
+            Described { blob, application, parts },
+            full_name(tenant, &self.repository()?, &self.reference, blob.digest),
+        ))
+    }
+}
+
+impl<L: Ledger, D: Disk> Artifacts<L, D> {
+    /// Copies a chart into the tenant's repositories. With a warning if it is the copy of an earlier time.
+    pub(super) async fn pull_chart(
+        &self,
+        (tenant, operator): (&Name, &Caller),
+        source: Classic,
+    ) -> Result<(Pulled, String), Status> {
+        let earlier = source.chart.as_ref().map(|(name, version)| source.copy(name, version));
+        let (all, own) = (self.clone(), (tenant.clone(), operator.clone()));
+        let pulled = self.pull_with(
+            format!("{tenant}/{} {:?}", source.url, source.chart),
+            |progress| async move { all.copy_chart((&own.0, &own.1), &source, progress).await },
+        );
+        let status = match pulled.await {
+            Ok(pulled) => return Ok((pulled, String::new())),
+            Err(status) => status,
+        };
+        let earlier = earlier.filter(|copy| self.find(tenant, copy).is_some());
+        match earlier.zip(ClientError::from(status.clone()).metadata.get(UNREACHABLE)) {
+            Some((copy, problem)) => {
+                let warning =
+                    format!("cannot reach {problem}; {copy} is the copy of an earlier pull");
+                Ok((Pulled::Done(copy), warning))
+            }
+            None => Err(status),
+        }
+    }
+
+    async fn copy_chart(
+        &self,
+        owner: (&Name, &Caller),
+        source: &Classic,
+        progress: Arc<Progress>,
+    ) -> Result<Reference, Status> {
+        let tenant = owner.0;
+        let archive = match self.fetch_chart(tenant, source, &progress).await? {
+            Fetched::Archive(archive) => archive,
+            Fetched::Image(reference) => {
+                self.copy_image(owner, &reference, progress).await?;
+                let repository = self.upstream(tenant, &reference)?.1.to_string();
+                return Ok(Reference { registry: None, repository, ..reference });
+            }
+        };
+        let (repository, mut items) = (archive.repository()?, Vec::new());
+        for bytes in [&archive.bytes, &archive.config] {
+            let blob = self.keep_bytes(tenant, bytes).await?;
+            items.push((ContentName::Blob(blob.digest.into()), ContentValue::Blob(blob)));
+        }
+        let uses: BTreeSet<_> = items.iter().map(|(name, _)| name.clone()).collect();
+        let blob = self.keep_bytes(tenant, archive.manifest.as_bytes()).await?;
+        let (media_type, uses) = (chart::MANIFEST.to_owned(), uses.into_iter().collect());
+        let manifest = ContentManifest { blob, media_type, uses, subject: None };
+        items.push((
+            ContentName::Manifest(blob.digest.into()),
+            ContentValue::Manifest(Box::new(manifest)),
+        ));
+        items.push((
+            ContentName::Tag(archive.reference.tag.clone()),
+            ContentValue::Tag(blob.digest.into()),
+        ));
+        self.name(owner, &repository, items).await?;
+        Ok(archive.reference)
+    }
+
+    /// Fetches a chart and checks its digest. Stores nothing.
+    pub(super) async fn fetch_chart(
+        &self,
+        tenant: &Name,
+        source: &Classic,
+        progress: &Progress,
+    ) -> Result<Fetched, Status> {
+        let _slot = self.download_slot()?;
+        let (mut url, mut digest) = (source.url.clone(), None);
+        if let Some((name, constraint)) = &source.chart {
+            let listed = self.look_up(tenant, source, (name, constraint), progress).await?;
+            let place = listed.urls.first().map_or("", String::as_str);
+            if place.starts_with("oci://") {
+                let has_tag = place.rsplit('/').next().is_some_and(|last| last.contains(':'));
+                let tag = if has_tag {
+                    String::new()
+                } else {
+                    format!(":{}", listed.version.replace('+', "_"))
+                };
+                return read_reference(&format!("{place}{tag}")).map(Fetched::Image);
+            }
+            url = below(&source.url, place).ok_or_else(|| {
+                errors::field(
+                    "reference",
+                    &format!("the index has no URL for {name}"),
+                    "choose another version",
+                )
+            })?;
+            digest = listed
+                .digest
+                .filter(|it| !it.is_empty())
+                .map(|it| it.trim_start_matches("sha256:").to_lowercase());
+        }
+        let bytes = match self.stored_archive(tenant, digest.as_deref()).await {
+            Some(bytes) => bytes,
+            None => self.get_file(tenant, source, url, (ARCHIVE_MAX, progress)).await?,
+        };
+        if digest.is_some_and(|digest| digest != Digest::of(&bytes).to_hex()) {
+            let message = "the chart's archive does not have the digest that the index states";
+            return Err(errors::field(
+                "reference",
+                message,
+                "ask the repository's owner to index it again",
+            ));
+        }
+        let source = source.clone();
+        aside(move || Archive::read(&source, bytes)).await?.map(Fetched::Archive)
+    }
+
+    /// The entry of the index for a chart and a constraint.
+    async fn look_up(
+        &self,
+        tenant: &Name,
+        source: &Classic,
+        (name, constraint): (&str, &str),
+        progress: &Progress,
+    ) -> Result<Listed, Status> {
+        let remedy = "name the URL that `helm repo add` takes";
+        let no_index = || {
+            errors::field(
+                "reference",
+                &format!("{} has no index of charts", source.shown()),
+                remedy,
+            )
+        };
+        let url = below(&source.url, "index.yaml").ok_or_else(no_index)?;
+        let (index, own) =
+            (self.get_file(tenant, source, url, (INDEX_MAX, progress)).await?, name.to_owned());
+        let all = aside(move || listed(&String::from_utf8_lossy(&index), &own))
+            .await?
+            .ok_or_else(no_index)?;
+        let versions = || all.iter().map(|it| it.version.as_str());
+        let version = newest(versions(), constraint);
+        let found = all.iter().find(|it| Some(it.version.as_str()) == version).cloned();
+        found.ok_or_else(|| {
+            no_version(&format!("{}/{name}", source.shown()), constraint, versions())
+        })
+    }
+
+    /// The archive with this digest, if the tenant has it already.
+    async fn stored_archive(&self, tenant: &Name, digest: Option<&str>) -> Option<Vec<u8>> {
+        let digest: model::Digest = format!("sha256:{}", digest?).parse().ok()?;
+        let size_bytes = self.inner.context.ledger.read(|state| state.blob_size(tenant, digest));
+        let size_bytes = size_bytes.filter(|size| *size <= ARCHIVE_MAX as u64)?;
+        let parts =
+            self.content(tenant, Blob { digest, size_bytes }, (0, size_bytes)).await.ok()?;
+        parts.map_ok(Vec::from).try_concat().await.ok()
+    }
+
+    /// Stores values of a chart that are too large for the state. They are registered like an image, so that they are kept
+    /// while a package needs them.
+    pub(crate) async fn keep_values(
+        &self,
+        tenant: &Name,
+        json: &str,
+        deadline: tokio::time::Instant,
+    ) -> Result<(), Status> {
+        let blob = self.keep_bytes(tenant, json.as_bytes()).await?;
+        let item = super::Item::copy(tenant, Digest::from_bytes(blob.digest.0), blob.size_bytes);
+        let item = item.ok_or_else(errors::unknown_upload)?;
+        self.register(&item, None, Described::of_values(json)?.registration(tenant), deadline)
+            .await
+            .map(drop)
+    }
+}
+
+impl Described {
+    /// The stored values of a chart.
+    pub(crate) fn of_values(json: &str) -> Result<Self, Status> {
+        let reference = read_reference("chart-values:0")?;
+        let application = artifact::defaults::of_chart(
+            &reference.repository,
+            &reference,
+            Digest::of(json.as_bytes()),
+        );
+        let application = application.map_err(|bad| Status::internal(bad.to_string()))?;
+        Ok(Self { blob: blob(json.as_bytes()), application, parts: ImageParts::default() })
+    }
+}
+
+/// The URL of a place that may be relative to a repository. Like Helm, it keeps the repository's query.
+fn below(repository: &Url, place: &str) -> Option<Url> {
+    let mut folder = repository.clone();
+    folder.set_path(&format!("{}/", repository.path().trim_end_matches('/')));
+    let mut url = folder.join(Some(place).filter(|it| !it.is_empty())?).ok()?;
+    if Url::parse(place).is_err() && url.origin() == repository.origin() && url.query().is_none() {
+        url.set_query(repository.query());
+    }
+    Some(url)
+}

@@ -1,0 +1,117 @@
+//! Fetches the files of classic repositories. A login and a CA count only for the host of their `Registry`, so redirects
+//! are followed here.
+
+use super::locate::Classic;
+use crate::artifacts::{
+    Artifacts,
+    pull::{Progress, of_upstream},
+    upstream::{self, UpstreamError, place},
+};
+use consensus::Ledger;
+use model::{Name, RegistryType, Rejection, rejection::Code};
+use reqwest::{Response, StatusCode, Url, header::LOCATION, redirect::Policy};
+use std::sync::atomic::Ordering;
+use storage::Disk;
+use tonic::Status;
+
+const REDIRECTS_MAX: usize = 10;
+
+fn failed(host: &str, problem: String) -> Status {
+    of_upstream(UpstreamError::Failed { registry: host.to_owned(), problem })
+}
+
+/// `host[:port]`.
+fn host_of(url: &Url) -> String {
+    place::host(&url.origin().ascii_serialization()).to_owned()
+}
+
+impl<L: Ledger, D: Disk> Artifacts<L, D> {
+    /// A whole file of at most `bytes_max`.
+    pub(super) async fn get_file(
+        &self,
+        tenant: &Name,
+        source: &Classic,
+        mut url: Url,
+        (bytes_max, progress): (usize, &Progress),
+    ) -> Result<Vec<u8>, Status> {
+        for _ in 0..=REDIRECTS_MAX {
+            let (host, mut response) = (host_of(&url), self.request(tenant, source, &url).await?);
+            let next =
+                response.headers().get(LOCATION).and_then(|it| url.join(it.to_str().ok()?).ok());
+            match (response.status(), next) {
+                (status, Some(next)) if status.is_redirection() => url = next,
+                (
+                    status @ (StatusCode::NOT_FOUND
+                    | StatusCode::UNAUTHORIZED
+                    | StatusCode::FORBIDDEN),
+                    _,
+                ) => {
+                    let missing = Code::UnknownContent
+                        .reject(format!("{host} answered {status} for {}", url.path()));
+                    let remedy = "correct the URL; for a private repository, apply a Registry of type helm with credentials";
+                    return Err(crate::service::rejected(Rejection {
+                        remedy: remedy.to_owned(),
+                        ..missing.at("reference")
+                    }));
+                }
+                (StatusCode::OK, _) => {
+                    progress
+                        .total
+                        .fetch_add(response.content_length().unwrap_or(0), Ordering::Relaxed);
+                    let (mut bytes, lost) = (Vec::new(), |error| {
+                        of_upstream(upstream::failed(&host, &error).after_answer())
+                    });
+                    while let Some(part) = response.chunk().await.map_err(lost)? {
+                        progress.fetched.fetch_add(part.len() as u64, Ordering::Relaxed);
+                        bytes.extend_from_slice(&part);
+                        if bytes.len() > bytes_max {
+                            return Err(failed(
+                                &host,
+                                format!("{} has more than {} MiB", url.path(), bytes_max >> 20),
+                            ));
+                        }
+                    }
+                    return Ok(bytes);
+                }
+                (status, _) => return Err(failed(&host, format!("it answered {status}"))),
+            }
+        }
+        Err(failed(&host_of(&url), "it redirects without end".to_owned()))
+    }
+
+    async fn request(
+        &self,
+        tenant: &Name,
+        source: &Classic,
+        url: &Url,
+    ) -> Result<Response, Status> {
+        let host = host_of(url);
+        if url.scheme() != "https"
+            && (url.scheme() != "http" || !self.inner.config.http_registries.contains(&host))
+        {
+            return Err(failed(
+                &host,
+                "it has no HTTPS, and is not among artifacts.http_registries".to_owned(),
+            ));
+        }
+        // On the host of the repository its own Registry counts, also for archives in another folder.
+        let is_own = url.origin() == source.url.origin();
+        let path = if is_own { source.url.path() } else { url.path() }.trim_matches('/');
+        let registry = source.registry.as_deref().filter(|_| is_own).cloned().or_else(|| {
+            let find = |state: &_| {
+                place::registry_of(state, (tenant, RegistryType::Helm), &host, path).cloned()
+            };
+            self.inner.context.ledger.read(find)
+        });
+        let registry =
+            registry.filter(|it| url.scheme() == "https" || it.address.starts_with("http://"));
+        let ca = registry.as_ref().map_or("", |it| it.ca.as_str());
+        let mut request =
+            upstream::client(&host, ca, Policy::none()).map_err(of_upstream)?.get(url.clone());
+        if let Some(secret) = registry.and_then(|it| it.credentials) {
+            let (user, password) = self.login(tenant, &secret)?;
+            request = request.basic_auth(user, Some(password));
+        }
+        upstream::send(&host, request).await.map_err(of_upstream)
+    }
+}
