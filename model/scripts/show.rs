@@ -17,11 +17,7 @@ pub(crate) fn show(world: &ScriptRunner, words: &mut ScriptWords) -> Parsed<Opti
         "orders" => {
             let (tenant, host) = words.pair()?;
             for order in state.orders(&tenant, &host) {
-                let what = match (order.scheduled.active, order.scheduled.workload.driver) {
-                    (true, _) => "run".to_owned(),
-                    (false, model::DriverKind::Helm) => format!("{:?}", *order.scheduled.ending),
-                    (false, _) => "stop".to_owned(),
-                };
+                let what = verb(&order.scheduled);
                 let of = order.deployment.map(|uid| format!(" of {uid}")).unwrap_or_default();
                 let data = if order.data_elsewhere { ", data elsewhere" } else { "" };
                 let (key, since) = (order.key, order.scheduled.revision);
@@ -219,4 +215,13 @@ fn copy(placement: &Placement) -> String {
         }
     };
     format!("{} on {}: {told}, {says}", placement.assignment, placement.host)
+}
+
+/// The action that an order asks for.
+fn verb(order: &model::Scheduled) -> String {
+    match (order.active, order.workload.driver) {
+        (true, _) => "run".to_owned(),
+        (false, model::DriverKind::Helm) => format!("{:?}", *order.ending),
+        (false, _) => "stop".to_owned(),
+    }
 }

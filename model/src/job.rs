@@ -188,7 +188,7 @@ pub struct Placement {
     pub scheduled: Scheduled,
     /// The host's last report; `None` before the first.
     pub current: Option<Current>,
-    /// The order before an update to another version of a product, until the host reports on that update.
+    /// The order before a start or an update to another version, until the host reports on that. Only in tenants with releases.
     pub previous: Added<1017, Option<Box<Scheduled>>>,
 }
 

@@ -9,7 +9,7 @@ pub(crate) mod artifacts;
 pub(crate) mod bindings;
 pub(crate) mod clusters;
 pub(crate) mod control_plane;
-mod deleted_releases;
+pub(crate) mod deleted_releases;
 pub(crate) mod deployments;
 pub(crate) mod enrol;
 pub(crate) mod exec;
@@ -115,8 +115,10 @@ impl<L: Ledger> ResourceApi<L> {
     ) -> Result<Response<v1::Outcome>, Status> {
         let command = api::convert::command::delete(kind, &call.request);
         let v1::DeleteRequest { validate_only, request_id, .. } = &call.request;
-        let warnings =
-            self.context.ledger.read(|state| deleted_releases::warnings(state, &call.request));
+        let warnings = self
+            .context
+            .ledger
+            .read(|state| Vec::from_iter(deleted_releases::of_deletion(state, &call.request)));
         let changed =
             self.changed(call, command, WriteOptions { validate_only: *validate_only, request_id });
         changed.await.map(|response| response.map(|outcome| v1::Outcome { warnings, ..outcome }))

@@ -70,6 +70,8 @@ const HOOK_MAX: Duration = Duration::from_secs(300);
 struct Notes {
     /// Its value of [`RESTART`].
     restart: Option<String>,
+    /// The path of its chart, which has the digest.
+    chart: Option<PathBuf>,
     /// Whether it gave the namespace labels or annotations.
     has_namespace_fields: bool,
     expected: Vec<expected::Expected>,

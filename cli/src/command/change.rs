@@ -56,7 +56,12 @@ impl Session {
         }
         if !self.yes && io::stdin().is_terminal() && io::stderr().is_terminal() {
             let tried = send(true).await?;
-            if let Some(question) = tried.forecast().and_then(question) {
+            let ends_release = tried
+                .warnings()
+                .iter()
+                .any(|it| ["DELETES_CLAIMS", "UNINSTALLS"].contains(&it.code.as_str()));
+            let of_release = ends_release.then(|| "this uninstalls Helm releases".to_owned());
+            if let Some(question) = tried.forecast().and_then(question).or(of_release) {
                 self.warn(tried.warnings());
                 confirm(&question)?;
             }

@@ -61,10 +61,11 @@ impl GivenValues {
     }
 }
 
-/// The variable that stands for a path, if there can be one.
+/// The variable that stands for a path, if there can be one. A path without a dot may have `__` in its place.
 pub(super) fn variable(path: &str) -> Option<String> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '.';
-    (path.chars().all(is_plain) && !path.contains("__")).then(|| path.replace('.', "__"))
+    (path.chars().all(is_plain) && !(path.contains("__") && path.contains('.')))
+        .then(|| path.replace('.', "__"))
 }
 
 pub(super) fn check(settings: &v1::ApplicationSettings) -> Result<(), Rejection> {
@@ -109,7 +110,8 @@ pub fn make_typed(
         let value = chart::scalar(text);
         let is_same = value.is_string() || value.to_string().as_str() == text.as_str();
         // A variable gets its type after `${...}` is filled in.
-        let stays = variable(path).is_some() && (text.contains("${") || !is_typed && is_same);
+        let stays = variable(path).is_some()
+            && (text.contains("${") || path.contains("__") || !is_typed && is_same);
         if !stays {
             typed.set.entry(path.clone()).or_insert_with(|| value.to_string());
         }

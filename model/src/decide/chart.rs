@@ -28,18 +28,29 @@ impl Decision<'_> {
             return Ok(());
         }
         for application in package.applications.iter().filter(|it| it.driver == DriverKind::Helm) {
-            let of = |process: &crate::Process| {
-                process.release_of(name.as_str(), application.name.as_str())
-            };
+            let new = application.process.release_of(name.as_str(), application.name.as_str());
             let earlier =
                 row.specs().flat_map(|(at, ..)| self.state.workloads_of(tenant, name, at));
-            let mut earlier = earlier
-                .filter(|(at, workload)| {
-                    at.3 == application.name && workload.driver == DriverKind::Helm
-                })
-                .map(|(_, workload)| of(&workload.process));
-            let new = of(&application.process);
-            if let Some((release, namespace)) = earlier.find(|old| *old != new) {
+            for ((.., own), workload) in
+                earlier.filter(|(_, workload)| workload.driver == DriverKind::Helm)
+            {
+                let old = workload.process.release_of(name.as_str(), own.as_str());
+                let is_gone = || package.applications.iter().all(|it| it.name != *own);
+                if *own != application.name && old.0 == new.0 && is_gone() {
+                    let message = format!(
+                        "release {} would be uninstalled, because application {own} becomes {}",
+                        old.0, application.name
+                    );
+                    let remedy = format!("keep the name {own} for the application");
+                    return Err(Rejection {
+                        remedy,
+                        ..Code::ReleaseMoved.reject(message).at("spec.package")
+                    });
+                }
+                if *own != application.name || old == new {
+                    continue;
+                }
+                let (release, namespace) = old;
                 let message = format!(
                     "release {release} in namespace {namespace} cannot become {} in namespace {}: its volume claims would not follow",
                     new.0, new.1

@@ -337,10 +337,15 @@ pub(crate) fn keeps_place(state: &State, key: &JobKey, host: &Name) -> bool {
     let row = state.deployment(&key.tenant, &key.deployment);
     let at = (key.tenant.clone(), key.deployment.clone(), key.cluster.clone());
     let part = state.deployment_clusters.get(&at);
+    // A drain would uninstall the release.
+    let is_chart = || {
+        state.globals.feature_level >= crate::LEVEL_CHARTS
+            && state.jobs.get(key).is_some_and(|job| job.workload.driver == crate::DriverKind::Helm)
+    };
     row.is_some_and(|row| *row.spec.stopped && row.meta.deletion.is_none())
         && part.is_some_and(|part| part.targeted)
         && feasible::belongs(state, key, host).is_ok()
-        && !state.host(&key.tenant, host).is_some_and(|host| *host.draining)
+        && (is_chart() || !state.host(&key.tenant, host).is_some_and(|host| *host.draining))
 }
 
 /// Whether a copy on `host` is removed by force: its host is deleted by force, or the job is

@@ -65,8 +65,8 @@ impl StateWriter<'_> {
         let Some(workload) = expected_workload(self.state, key) else { return };
         let (revision, now) = (self.context.revision, self.context.time);
         let waves = self.context.feature_level >= LEVEL_WAVES;
-        let row = self.state.deployment(&key.tenant, &key.deployment);
-        let is_of_product = row.is_some_and(|row| row.history.is_some());
+        let may_be_revoked = self.context.feature_level >= crate::LEVEL_GATE
+            && self.state.releases_of(&key.tenant, None).next().is_some();
         let copies = self.state.jobs.get(key).map_or(&[][..], |job| &job.placements);
         let ports: Vec<PortNumbers> = copies
             .iter()
@@ -82,7 +82,9 @@ impl StateWriter<'_> {
             for (placement, ports) in job.placements.iter_mut().zip(ports) {
                 let scheduled = &mut placement.scheduled;
                 if scheduled.active || revived == Some(placement.assignment) {
-                    if is_of_product && !workload.is_version_of(&scheduled.workload) {
+                    if may_be_revoked
+                        && !(scheduled.active && workload.is_version_of(&scheduled.workload))
+                    {
                         placement.previous.get_or_insert_with(|| Box::new(scheduled.clone()));
                     }
                     (scheduled.active, scheduled.ending) = (true, Added::default());

@@ -89,10 +89,18 @@ impl State {
                 {
                     members.extend(self.testers(&tenant, key));
                 }
+                Some((Ok(tenant), Err(_all))) => members.extend(self.judges(&tenant, key)),
                 Some(_) => {}
-                None => members.extend(
-                    self.subscribers(owner, product).iter().flat_map(|it| self.testers(it, key)),
-                ),
+                None => {
+                    members.extend(
+                        self.subscribers(owner, product)
+                            .iter()
+                            .flat_map(|it| self.testers(it, key)),
+                    );
+                    // A verdict outlives its subscription.
+                    let others = self.tenants.iter().filter(|(tenant, _)| *tenant != owner);
+                    members.extend(others.flat_map(|(tenant, _)| self.judges(tenant, key)));
+                }
             }
         }
         members
@@ -101,9 +109,14 @@ impl State {
     /// A tenant's active validators of a release, and all that have given a verdict on it.
     fn testers(&self, tenant: &Name, key: &ReleaseKey) -> BTreeSet<(Name, Name)> {
         let active = self.validators(tenant).filter(|(_, it)| it.tests(&key.product));
-        let judges = self.verdicts(key, tenant).map(|(_, run)| &run.validator);
-        let all = active.map(|(meta, _)| &meta.name).chain(judges);
-        all.map(|name| (tenant.clone(), name.clone())).collect()
+        active
+            .map(|(meta, _)| (tenant.clone(), meta.name.clone()))
+            .chain(self.judges(tenant, key))
+            .collect()
+    }
+
+    fn judges(&self, tenant: &Name, key: &ReleaseKey) -> Vec<(Name, Name)> {
+        self.verdicts(key, tenant).map(|(_, run)| (tenant.clone(), run.validator.clone())).collect()
     }
 
     /// Whether a validator gets the versions of a product.

@@ -3,7 +3,7 @@
 use super::warnings;
 use crate::{
     NodeContext,
-    service::{forecast, rejected},
+    service::{deleted_releases, forecast, rejected},
 };
 use api::{json::Schema, v1};
 use consensus::Ledger;
@@ -116,9 +116,19 @@ impl<L: Ledger> Trial<L> {
             }
             _ => None,
         });
+        let of_charts = self
+            .commands
+            .iter()
+            .filter_map(|it| deleted_releases::of_change(&self.before, &self.after, it));
         let mut details = Details {
             fields: self.fields,
-            warnings: self.warnings.into_iter().chain(warnings).chain(of_clusters).collect(),
+            warnings: self
+                .warnings
+                .into_iter()
+                .chain(warnings)
+                .chain(of_clusters)
+                .chain(of_charts)
+                .collect(),
             forecast: None,
         };
         let command = match at_revision {

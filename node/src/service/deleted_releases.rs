@@ -1,16 +1,21 @@
-//! Says what a deletion does to Helm releases.
+//! Says what a deletion or another change does to Helm releases.
 
 use api::v1;
-use model::{DriverKind, Job, JobKey, Key, State};
+use model::{Command, DriverKind, Job, JobKey, Key, LEVEL_CHARTS, State};
 use std::collections::BTreeSet;
 
 /// Most releases that a warning names.
 const NAMED_MAX: usize = 20;
 
-fn named<'a>(jobs: impl Iterator<Item = (&'a JobKey, &'a Job)>) -> Option<String> {
-    let charts = jobs
-        .filter(|(_, job)| job.workload.driver == DriverKind::Helm && !job.placements.is_empty());
-    let releases = charts.map(|(key, job)| {
+type Jobs<'a> = Vec<(&'a JobKey, &'a Job)>;
+
+fn charts<'a>(jobs: impl Iterator<Item = (&'a JobKey, &'a Job)>) -> Jobs<'a> {
+    jobs.filter(|(_, job)| job.workload.driver == DriverKind::Helm && !job.placements.is_empty())
+        .collect()
+}
+
+fn named(jobs: &Jobs<'_>) -> String {
+    let releases = jobs.iter().map(|(key, job)| {
         job.workload.process.release_of(key.deployment.as_str(), key.application.as_str())
     });
     let releases: BTreeSet<_> = releases.collect();
@@ -22,50 +27,112 @@ fn named<'a>(jobs: impl Iterator<Item = (&'a JobKey, &'a Job)>) -> Option<String
     names.extend(
         (releases.len() > NAMED_MAX).then(|| format!("{} more", releases.len() - NAMED_MAX)),
     );
-    let noun = if releases.len() == 1 { "release" } else { "releases" };
-    (!releases.is_empty()).then(|| format!("the Helm {noun} {}", names.join(", ")))
+    match names.len() {
+        0 => "all Helm releases".to_owned(),
+        1 => format!("the Helm release {}", names.concat()),
+        _ => format!("the Helm releases {}", names.join(", ")),
+    }
 }
 
-pub(super) fn warnings(state: &State, request: &v1::DeleteRequest) -> Vec<v1::Warning> {
-    let claims = |releases| {
-        ("DELETES_CLAIMS", format!("this deletes the volume claims of {releases} for good"))
+fn warning(resource: &str, code: &str, message: String) -> v1::Warning {
+    v1::Warning { resource: resource.to_owned(), code: code.to_owned(), message }
+}
+
+/// The warning that the releases of jobs are uninstalled. `more` ends its sentence.
+fn uninstalls(
+    state: &State,
+    resource: &str,
+    jobs: &Jobs<'_>,
+    deletes_claims: bool,
+    more: &str,
+) -> Option<v1::Warning> {
+    let has_old_agent = |(key, job): &(&JobKey, &Job)| {
+        let mut hosts =
+            job.placements.iter().filter_map(|copy| state.host(&key.tenant, &copy.host));
+        hosts.any(|host| host.agent.feature_level < LEVEL_CHARTS)
     };
-    let uninstalls = |releases, more| {
-        ("UNINSTALLS", format!("this uninstalls {releases}; volume claims stay{more}"))
+    let releases = named(jobs);
+    let (code, message) = match deletes_claims {
+        true => {
+            ("DELETES_CLAIMS", format!("this deletes the volume claims of {releases} for good"))
+        }
+        false if jobs.iter().any(has_old_agent) => (
+            "DELETES_CLAIMS",
+            format!(
+                "this uninstalls {releases}, and an agent of an earlier release deletes volume claims too"
+            ),
+        ),
+        false => ("UNINSTALLS", format!("this uninstalls {releases}; volume claims stay{more}")),
     };
-    let warning = match api::resource::parse("resource", &request.resource) {
-        Ok(Key::Cluster(tenant, cluster)) => {
+    (!jobs.is_empty()).then(|| warning(resource, code, message))
+}
+
+pub(super) fn of_deletion(state: &State, request: &v1::DeleteRequest) -> Option<v1::Warning> {
+    let resource = &request.resource;
+    let (jobs, deletes_claims, more) = match api::resource::parse("resource", resource).ok()? {
+        Key::Cluster(tenant, cluster) => {
             let deletion =
                 state.cluster(&tenant, &cluster).and_then(|row| row.meta.deletion.as_ref());
-            let releases = named(state.jobs_in(&tenant, &cluster));
-            match request.keep_releases || deletion.is_some_and(|it| *it.keep_releases) {
-                // Always, because this confirms that the node knows the option.
-                true => Some((
+            let jobs = charts(state.jobs_in(&tenant, &cluster));
+            if request.keep_releases || deletion.is_some_and(|it| *it.keep_releases) {
+                // Also without jobs, because this confirms that the node knows the option.
+                return Some(warning(
+                    resource,
                     "KEEPS_RELEASES",
-                    format!(
-                        "this leaves {} installed",
-                        releases.as_deref().unwrap_or("all Helm releases")
-                    ),
-                )),
-                false => releases.map(|it| uninstalls(it, ", and --keep-releases leaves all")),
+                    format!("this leaves {} installed", named(&jobs)),
+                ));
             }
+            (jobs, false, ", and --keep-releases leaves all")
         }
-        Ok(Key::Host(tenant, host)) => {
-            named(state.jobs_on(&tenant, &host)).map(|it| uninstalls(it, ""))
+        Key::Host(tenant, host) => (charts(state.jobs_on(&tenant, &host)), false, ""),
+        Key::Deployment(tenant, name) => {
+            (charts(state.jobs_of(&tenant, &name)), request.volumes, ", unless --volumes is given")
         }
-        Ok(Key::Deployment(tenant, name)) => named(state.jobs_of(&tenant, &name)).map(|it| {
-            if request.volumes { claims(it) } else { uninstalls(it, ", unless --volumes is given") }
-        }),
-        Ok(Key::Tenant(tenant)) => named(
-            state.deployments_of(&tenant).flat_map(|row| state.jobs_of(&tenant, &row.meta.name)),
-        )
-        .map(claims),
-        _ => None,
+        Key::Tenant(tenant) => (
+            charts(
+                state
+                    .deployments_of(&tenant)
+                    .flat_map(|row| state.jobs_of(&tenant, &row.meta.name)),
+            ),
+            true,
+            "",
+        ),
+        _ => return None,
     };
-    let warning = warning.map(|(code, message)| v1::Warning {
-        resource: request.resource.clone(),
-        code: code.to_owned(),
-        message,
-    });
-    warning.into_iter().collect()
+    uninstalls(state, resource, &jobs, deletes_claims, more)
+}
+
+/// The warning about charts that lose their host, their cluster or their place in the package.
+pub(crate) fn of_change(before: &State, after: &State, command: &Command) -> Option<v1::Warning> {
+    let (resource, mut jobs) = match command {
+        Command::ApplyCluster { tenant, draft, .. } => (
+            format!("tenants/{tenant}/clusters/{}", draft.name),
+            charts(before.jobs_in(tenant, &draft.name)),
+        ),
+        Command::ApplyDeployment { tenant, draft, .. } => (
+            format!("tenants/{tenant}/deployments/{}", draft.name),
+            charts(before.jobs_of(tenant, &draft.name)),
+        ),
+        _ => return None,
+    };
+    let stays = |state: &State, key: &JobKey, job: &Job| {
+        let part = state.deployment_clusters.get(&(
+            key.tenant.clone(),
+            key.deployment.clone(),
+            key.cluster.clone(),
+        ));
+        let package = state
+            .deployment(&key.tenant, &key.deployment)
+            .and_then(|row| state.packages.get(&row.spec.release(&key.tenant).package()));
+        part.is_some_and(|part| part.targeted)
+            && package.is_some_and(|package| {
+                package.applications.iter().any(|it| it.name == key.application)
+            })
+            && job
+                .placements
+                .iter()
+                .all(|copy| state.cluster_of(&key.tenant, &copy.host) == Some(&key.cluster))
+    };
+    jobs.retain(|(key, job)| stays(before, key, job) && !stays(after, key, job));
+    uninstalls(before, &resource, &jobs, false, "")
 }

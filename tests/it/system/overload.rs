@@ -263,6 +263,17 @@ fn judge(calls: &[TimedWrite], seen: &BTreeMap<String, u64>) -> CallSummary {
     all
 }
 
+fn print_bystander(mut little: CallSummary) {
+    println!(
+        "a single client beside them: {} done, {}; {} rejected, {}; {} unknown",
+        little.done.len(),
+        spread(&mut little.done),
+        little.refused.len(),
+        spread(&mut little.refused),
+        little.unknown,
+    );
+}
+
 #[test]
 fn excess_writes_are_rejected_under_fourfold_load() {
     // Other programs may take the processors between the two measurements. A wrong answer fails at once.
@@ -326,15 +337,7 @@ fn overload() -> Result<(), String> {
         spread(&mut refused),
         asked - calls.len() as u64,
     );
-    let mut little = judge(&others, &seen);
-    println!(
-        "a single client beside them: {} done, {}; {} rejected, {}; {} unknown",
-        little.done.len(),
-        spread(&mut little.done),
-        little.refused.len(),
-        spread(&mut little.refused),
-        little.unknown,
-    );
+    print_bystander(judge(&others, &seen));
     println!(
         "writes in each second of the nodes' processor time: {each_alone:.0} alone ({alone}), \
          {each:.0} under overload ({spent})"

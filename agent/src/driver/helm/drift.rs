@@ -68,8 +68,9 @@ fn first(installed: &[Value], present: &[Value]) -> Option<String> {
     })
 }
 
-/// Fields that each write changes, or that the cluster itself writes.
-const OWN_FIELDS: [&str; 5] = [
+/// Fields that each write changes, or that the cluster or this driver writes.
+const OWN_FIELDS: [&str; 6] = [
+    ".spec.persistentVolumeClaimRetentionPolicy",
     ".status",
     ".metadata.managedFields",
     ".metadata.generation",

@@ -7,7 +7,9 @@ use serde_json::json;
 use super::expected::{Expected, WORKLOAD_KINDS};
 use super::release::{OWN_LABEL, Release, Revision};
 use super::values::{read_values, values_of};
-use super::{HelmDriver, RESTART, REVISION, VALUES, claims, disk, manifest, pods, prerequisites};
+use super::{
+    HelmDriver, Notes, RESTART, REVISION, VALUES, claims, disk, manifest, pods, prerequisites,
+};
 use crate::driver::{
     Cause, DriverError, GuardPhase, JobId, JobSpec, JobState, ReleaseState, SecretVariable,
 };
@@ -28,12 +30,13 @@ impl HelmDriver {
             .first()
             .ok_or_else(|| DriverError::permanent(Cause::Spec, format!("{job} has no chart")))?;
         secrets.iter().for_each(|secret| cluster.hidden.add(&secret.value));
-        let (release, mut notes) = (Release::of(&spec), self.notes(job));
+        let (release, notes) = (Release::of(&spec), self.notes(job));
         let (written, typed) =
             read_values(&self.dir(job).join(VALUES)).map_err(disk("read the chart's values"))?;
         let (values, integers) = values_of(&typed, &module.env, secrets)?;
         self.check_idle(job)?;
-        let is_first = self.close_open(&release).await?;
+        let (is_first, has_failed) = self.close_open(&release).await?;
+        let failed = if has_failed { self.manifest(&release).await? } else { String::new() };
         let chart =
             prerequisites::apply(cluster, &release.name, &module.path, &self.dir(job)).await?;
         self.prepare_namespace(job, &spec, &release).await?;
@@ -41,23 +44,27 @@ impl HelmDriver {
             module.env.iter().find(|(name, _)| name == RESTART).map_or(NEVER, |(_, text)| text);
         let restarts = !is_first && notes.restart.as_deref().unwrap_or(NEVER) != restart;
         let mut before = pods::workloads(cluster, &release).await?;
-        if before.iter().any(pods::is_stopped) {
-            // Before the upgrade, whose hooks may need the database.
-            pods::resume(cluster, &before).await?;
+        // Hooks may need the database. But another version may have been stopped so that it never runs again.
+        if before.iter().any(pods::is_stopped)
+            && notes.chart.as_ref().is_none_or(|last| *last == module.path)
+        {
+            pods::resume(cluster, &before, "").await?;
             before = pods::workloads(cluster, &release).await?;
         }
         claims::protect(cluster, &release).await?;
         if restarts {
             pods::delete_single(cluster, &before).await?;
         }
-        let mut arguments = arguments(&release, is_first);
-        let chart = chart.display().to_string();
+        let (mut arguments, chart) = (arguments(&release, is_first), chart.display().to_string());
         arguments.push(&chart);
         arguments.extend(
             written.iter().map(String::as_str).chain(["-"]).flat_map(|file| ["--values", file]),
         );
         arguments.extend(integers.iter().flat_map(|one| ["--set", one]));
-        let said = self.helm((job, &spec), &arguments, &values.to_string()).await?;
+        let said = self.helm((job, &spec), &arguments, &values.to_string()).await;
+        // After a failed upgrade the objects of the version before have to stay.
+        let tidied = self.tidy(&release, if said.is_ok() || is_first { &failed } else { "" }).await;
+        let (said, installed) = (said?, tidied?);
         let revision = said
             .lines()
             .find_map(|line| line.strip_prefix("REVISION: "))
@@ -65,13 +72,27 @@ impl HelmDriver {
             .trim();
         fs::write(self.dir(job).join(REVISION), revision)
             .map_err(disk("write the release's revision"))?;
+        if before.iter().any(pods::is_stopped) {
+            pods::resume(cluster, &pods::workloads(cluster, &release).await?, &installed).await?;
+        }
         if restarts {
             pods::restart(cluster, &release, &before, &format!("revision-{revision}")).await?;
         }
-        notes.expected = self.expected(&release, &spec).await?;
-        (notes.restart, notes.has_namespace_fields) =
-            (Some(restart.to_owned()), has_namespace_fields(&spec));
-        self.keep_notes(job, &notes)?;
+        let workloads = manifest::of_kinds(&installed, &WORKLOAD_KINDS);
+        let notes = Notes {
+            restart: Some(restart.to_owned()),
+            chart: Some(module.path.clone()),
+            has_namespace_fields: has_namespace_fields(&spec),
+            expected: workloads
+                .iter()
+                .filter_map(|it| Expected::of(it, &release, &spec.process.chart))
+                .collect(),
+        };
+        self.mark_running(job, &notes).await
+    }
+
+    async fn mark_running(&self, job: &JobId, notes: &Notes) -> Result<JobState, DriverError> {
+        self.keep_notes(job, notes)?;
         self.forget_answers(job).await;
         let state = JobState {
             phase: GuardPhase::Running,
@@ -84,24 +105,37 @@ impl HelmDriver {
         Ok(state)
     }
 
-    async fn expected(
-        &self,
-        release: &Release,
-        spec: &JobSpec,
-    ) -> Result<Vec<Expected>, DriverError> {
+    /// The manifest of the last revision.
+    async fn manifest(&self, release: &Release) -> Result<String, DriverError> {
         let arguments = ["get", "manifest", &release.name, "--namespace", &release.namespace];
-        let text = self.kubernetes.read("helm", &arguments, "").await?;
-        let workloads = manifest::of_kinds(&String::from_utf8_lossy(&text), &WORKLOAD_KINDS);
-        Ok(workloads
-            .iter()
-            .filter_map(|object| Expected::of(object, release, &spec.process.chart))
-            .collect())
+        Ok(String::from_utf8_lossy(&self.kubernetes.read("helm", &arguments, "").await?)
+            .into_owned())
     }
 
-    /// Closes an operation that Helm has left open. Returns whether the release has never been installed completely.
-    async fn close_open(&self, release: &Release) -> Result<bool, DriverError> {
+    /// Protects the claims that Helm has just written, and deletes the objects that only a `failed` revision had: Helm
+    /// forgets those. Returns the present manifest.
+    async fn tidy(&self, release: &Release, failed: &str) -> Result<String, DriverError> {
+        claims::protect(&self.kubernetes, release).await?;
+        let installed = self.manifest(release).await?;
+        let orphans = manifest::only_in(failed, &installed, &claims::KEPT_KINDS);
+        if !orphans.is_empty() {
+            let (cluster, arguments) = (
+                self.kubernetes.within(&release.namespace).await?,
+                ["delete", "--ignore-not-found", "--wait=false", "-f", "-"],
+            );
+            // The failure may have been a kind that the cluster does not know.
+            if let Err(error) = cluster.read("kubectl", &arguments, &orphans).await {
+                tracing::warn!(release = release.name, %error, "could not delete all objects of a failed revision");
+            }
+        }
+        Ok(installed)
+    }
+
+    /// Closes an operation that Helm has left open. Returns whether the release has never been installed completely, and
+    /// whether its last revision has failed.
+    async fn close_open(&self, release: &Release) -> Result<(bool, bool), DriverError> {
         let history = release.history(&self.kubernetes).await?;
-        let Some((last, earlier)) = history.split_last() else { return Ok(true) };
+        let Some((last, earlier)) = history.split_last() else { return Ok((true, false)) };
         if last.is_open() {
             release.amend(&self.kubernetes, last, |_| None).await?;
         }
@@ -110,7 +144,7 @@ impl HelmDriver {
             // `helm install` has no limit for the history.
             release.forget(&self.kubernetes, earlier).await?;
         }
-        Ok(is_first)
+        Ok((is_first, last.is_open() || last.status == "failed"))
     }
 
     async fn prepare_namespace(

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use super::changes::Changes;
 use super::drift;
 use super::release::Release;
-use super::workloads::Workloads;
+use super::workloads::{Workloads, identity};
 use super::{HelmDriver, REVISION};
 use crate::driver::{DriverError, ExitReason, GuardPhase, JobExit, JobId, JobState};
 
@@ -102,13 +102,17 @@ impl HelmDriver {
         release: &Release,
         all: &Workloads,
     ) -> Result<Option<String>, DriverError> {
-        if let Some(pod) = all.stuck_pod(release)
+        let restarted = all.pod_to_restart(release);
+        if let Some(pod) =
+            all.stuck_pod(release).or(restarted.filter(|(_, is_calm)| *is_calm).map(|(pod, _)| pod))
             && let Err(error) =
                 self.kubernetes.on(pod, "delete", &["--ignore-not-found", "--wait=false"]).await
         {
             tracing::warn!(%job, %error, "could not replace a pod of an earlier version");
         }
         let (mut notes, mut problem) = (self.notes(job), all.unready(release));
+        problem = problem
+            .or(restarted.map(|(pod, _)| format!("pod {} is being restarted", identity(pod).2)));
         let before = notes.expected.clone();
         for expected in &mut notes.expected {
             problem = problem.or(expected.check(&self.kubernetes, all).await);

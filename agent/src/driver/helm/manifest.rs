@@ -53,6 +53,28 @@ pub(super) fn of_kinds(manifest: &str, kinds: &[&str]) -> Vec<Value> {
         .collect()
 }
 
+/// A manifest of the objects that only the `earlier` one has, except those to keep.
+pub(super) fn only_in(earlier: &str, later: &str, kept_kinds: &[&str]) -> String {
+    if earlier.is_empty() || earlier == later {
+        return String::new();
+    }
+    let all = |manifest| documents(manifest).flat_map(|text| objects(text, &["kind"]));
+    let later: Vec<_> = all(later).collect();
+    // One of them may leave the namespace out, and an object that could not be read has no name.
+    let may_be = |old: &Value, new: &Value| {
+        old["kind"] == new["kind"]
+            && [&old["metadata"]["name"], &Value::Null].contains(&&new["metadata"]["name"])
+    };
+    let orphans = all(earlier).filter(|old| {
+        old["metadata"]["name"].is_string()
+            && !is_among(old, kept_kinds)
+            && old["kind"] != "CustomResourceDefinition"
+            && old["metadata"]["annotations"]["helm.sh/resource-policy"] != "keep"
+            && !later.iter().any(|new| may_be(old, new))
+    });
+    orphans.fold(String::new(), |text, object| format!("{text}---\n{object}\n"))
+}
+
 /// The manifest without the objects of these kinds; `None` if it has none.
 pub(super) fn without(manifest: &str, kinds: &[&str]) -> Option<String> {
     let (mut kept, mut has_any) = (String::new(), false);

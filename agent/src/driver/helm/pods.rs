@@ -1,13 +1,16 @@
 //! Ends, brings back and restarts the pods of a release, by changing its workloads.
 
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
-use super::Kubernetes;
 use super::release::Release;
+use super::workloads::replaces_no_pods;
+use super::{Kubernetes, manifest};
 use crate::driver::DriverError;
 
 /// The annotation of a stopped workload, with the patch that starts it again.
 const UNDO: &str = "muster/start-with";
+/// The annotation of pods that changes with each restart.
+pub(super) const RESTARTED: &str = "muster/restarted";
 /// A label that no node has.
 const NO_NODE: &str = "muster/stopped";
 
@@ -64,11 +67,23 @@ pub(super) fn is_stopped(object: &Value) -> bool {
     object["metadata"]["annotations"][UNDO].is_string()
 }
 
-/// Takes `suspend` back. Helm would not: it leaves fields alone that the chart does not have.
-pub(super) async fn resume(cluster: &Kubernetes, all: &[Value]) -> Result<(), DriverError> {
+/// Takes `suspend` back, except for the fields that a manifest has set since. Helm leaves the others alone.
+pub(super) async fn resume(
+    cluster: &Kubernetes,
+    all: &[Value],
+    installed: &str,
+) -> Result<(), DriverError> {
+    let stated = manifest::of_kinds(
+        installed,
+        &["Deployment", "StatefulSet", "ReplicaSet", "CronJob", "Job"],
+    );
     for object in all {
         let Some(undo) = object["metadata"]["annotations"][UNDO].as_str() else { continue };
-        let spec = undo.parse::<Value>().unwrap_or_else(|_| json!({}));
+        let own = stated.iter().find(|it| {
+            it["kind"] == object["kind"] && it["metadata"]["name"] == object["metadata"]["name"]
+        });
+        let mut spec: Map<String, Value> = serde_json::from_str(undo).unwrap_or_default();
+        spec.retain(|field, _| own.is_none_or(|own| own["spec"][field].is_null()));
         cluster
             .patch(object, &json!({ "metadata": { "annotations": { UNDO: null } }, "spec": spec }))
             .await?;
@@ -83,7 +98,8 @@ pub(super) async fn restart(
     before: &[Value],
     mark: &str,
 ) -> Result<(), DriverError> {
-    let patch = json!({ "spec": { "template": { "metadata": { "annotations": { "muster/restarted": mark } } } } });
+    let patch =
+        json!({ "spec": { "template": { "metadata": { "annotations": { RESTARTED: mark } } } } });
     for object in workloads(cluster, release).await? {
         let is_same = |old: &Value| {
             ["/metadata/uid", "/spec/template"]
@@ -92,6 +108,7 @@ pub(super) async fn restart(
         };
         if ["Deployment", "StatefulSet", "DaemonSet"].iter().any(|kind| object["kind"] == *kind)
             && before.iter().any(is_same)
+            || replaces_no_pods(&object)
         {
             cluster.patch(&object, &patch).await?;
         }

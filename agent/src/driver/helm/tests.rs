@@ -14,13 +14,15 @@ case "${0##*/} $*" in
 "helm get"*) cat manifest ;;
 "helm list"*) echo '[{"name": "shop", "namespace": "default", "status": "deployed", "revision": "2"}]' ;;
 *--no-hooks*) ;;
-helm*) cat >input; [ -f error ] && { cat error >&2; exit 1; }; echo "REVISION: 2" ;;
+helm*) cat >input; [ -f error ] && { cat error >&2; exit 1; }; [ -f next ] && mv next manifest; echo "REVISION: 2" ;;
 "kubectl get secrets"*) cat history ;;
 "kubectl get secret "*) cat secret ;;
 "kubectl get events"*) cat events ;;
 "kubectl get statefulsets"*) cat claims ;;
 "kubectl get deployments"*) cat workloads ;;
 "kubectl replace"*) cat >secret ;;
+"kubectl config"*) echo {} ;;
+"kubectl delete"*"-f -") cat >input ;;
 esac
 "#;
 
@@ -100,9 +102,9 @@ impl Cluster {
     fn changes(&self) -> Vec<String> {
         let calls = fs::read_to_string(self.folder.path().join("calls")).unwrap();
         self.set("calls", "");
-        let changes = calls
-            .lines()
-            .filter(|call| !["get", "version", "list"].contains(&call.split(' ').nth(1).unwrap()));
+        let changes = calls.lines().filter(|call| {
+            !["get", "version", "list", "config"].contains(&call.split(' ').nth(1).unwrap())
+        });
         changes.map(str::to_owned).collect()
     }
 
@@ -239,7 +241,7 @@ async fn stop_keeps_the_release_and_start_brings_its_pods_back() {
     cluster.set_objects("workloads", &[web]);
     cluster.start("0.0", &[]).await.unwrap();
     let calls = cluster.changes();
-    assert_calls(&calls, &["kubectl patch Deployment web", "helm upgrade"]);
+    assert_calls(&calls[..2], &["kubectl patch Deployment web", "helm upgrade"]);
     assert!(calls[0].ends_with(r#""spec":{"replicas":3}}"#), "{calls:?}");
 }
 
@@ -354,4 +356,63 @@ async fn only_the_pod_of_an_abandoned_revision_is_replaced() {
     };
     cluster.unready(&[set, pod("good"), pod("next"), pod("broken")]).await;
     assert_calls(&cluster.changes(), &["kubectl delete Pod broken"]);
+}
+
+#[tokio::test]
+async fn stopped_version_does_not_run_before_its_successor() {
+    let cluster = Cluster::running().await;
+    let notes = Notes { chart: Some("revoked.tgz".into()), ..Notes::default() };
+    cluster.driver.keep_notes(&cluster.job, &notes).unwrap();
+    let mut web = object("Deployment", "web", json!({}));
+    web["metadata"]["annotations"]["muster/start-with"] = r#"{"replicas":3}"#.into();
+    cluster.set_objects("workloads", &[web]);
+    cluster.set("next", "kind: Deployment\nmetadata: {name: web}\nspec: {replicas: 1}");
+    cluster.start("0.0", &[]).await.unwrap();
+    let calls = cluster.changes();
+    assert_calls(&calls, &["helm upgrade", "kubectl patch Deployment web"]);
+    assert!(calls[1].ends_with(r#""spec":{}}"#), "{calls:?}");
+}
+
+#[tokio::test]
+async fn objects_of_a_failed_revision_do_not_outlive_it() {
+    let cluster = Cluster::new("1 v1 failed muster;").await;
+    let named = |kind: &str, name: &str| format!("---\nkind: {kind}\nmetadata: {{name: {name}}}\n");
+    cluster.set(
+        "manifest",
+        &[named("Service", "old"), named("Service", "web"), named("PersistentVolumeClaim", "old")]
+            .concat(),
+    );
+    cluster.set("next", &named("Service", "web"));
+    cluster.start("0.0", &[]).await.unwrap();
+    let deleted = fs::read_to_string(cluster.folder.path().join("input")).unwrap();
+    assert_eq!(deleted, "---\n{\"kind\":\"Service\",\"metadata\":{\"name\":\"old\"}}\n");
+}
+
+#[tokio::test]
+async fn restart_reaches_pods_that_kubernetes_would_keep() {
+    let cluster = Cluster::running().await;
+    let template = json!({ "metadata": { "annotations": { "muster/restarted": "now" } } });
+    let spec =
+        json!({ "replicas": 2, "updateStrategy": { "type": "OnDelete" }, "template": template });
+    let set = object(
+        "StatefulSet",
+        "db",
+        json!({ "spec": spec, "status": { "replicas": 2, "readyReplicas": 2 } }),
+    );
+    let pod = |name: &str, mark: &str, ready: &str| {
+        let metadata = json!({ "name": name, "annotations": { "muster/restarted": mark }, "ownerReferences": [{ "uid": "db" }] });
+        json!({ "kind": "Pod", "metadata": metadata, "status": { "conditions": [{ "type": "Ready", "status": ready }] } })
+    };
+    let waiting =
+        cluster.unready(&[set.clone(), pod("a", "now", "False"), pod("b", "", "True")]).await;
+    assert_eq!(
+        (waiting.unwrap().as_str(), cluster.changes()),
+        ("pod b is being restarted", Vec::new())
+    );
+    cluster.unready(&[set.clone(), pod("a", "now", "True"), pod("b", "", "True")]).await;
+    assert_calls(&cluster.changes(), &["kubectl delete Pod b"]);
+    assert_eq!(
+        cluster.unready(&[set, pod("a", "now", "True"), pod("b", "now", "True")]).await,
+        None
+    );
 }

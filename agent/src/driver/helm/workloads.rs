@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 
+use super::pods::RESTARTED;
 use super::release::Release;
 
 pub(super) struct Workloads {
@@ -77,6 +78,27 @@ impl Workloads {
                     // A pod of the version that worked may only be slow to start.
                     && (*revision != set["status"]["currentRevision"] || reason_of(pod).is_some())
             })
+        })
+    }
+
+    /// A pod that a restart has not reached, because its workload replaces none. With it whether it may be deleted now.
+    pub(super) fn pod_to_restart<'a>(&'a self, release: &'a Release) -> Option<(&'a Value, bool)> {
+        self.of(release).filter(|object| replaces_no_pods(object)).find_map(|owner| {
+            let mark = Some(&owner["spec"]["template"]["metadata"]["annotations"][RESTARTED])
+                .filter(|it| it.is_string())?;
+            let pods = || {
+                self.objects.iter().filter(|it| {
+                    it["metadata"]["ownerReferences"][0]["uid"] == owner["metadata"]["uid"]
+                })
+            };
+            let old = pods().filter(|pod| pod["metadata"]["annotations"][RESTARTED] != *mark);
+            let pod = old.min_by_key(|pod| condition(pod, "Ready").is_some())?;
+            // One at a time, as in a rolling update.
+            let is_calm = pods().all(|it| it["metadata"]["deletionTimestamp"].is_null())
+                && (condition(pod, "Ready").is_none()
+                    || state_of(owner).is_none()
+                        && pods().all(|it| condition(it, "Ready").is_some()));
+            Some((pod, is_calm))
         })
     }
 
@@ -179,6 +201,11 @@ pub(super) fn state_of(object: &Value) -> Option<String> {
         return Some("the cluster has not seen the change yet".to_owned());
     }
     (ready < wanted).then(|| format!("{ready} of {wanted} ready"))
+}
+
+/// Whether a workload keeps all its pods when its template changes.
+pub(super) fn replaces_no_pods(object: &Value) -> bool {
+    object["kind"] == "ReplicaSet" || text(object, "/spec/updateStrategy/type") == "OnDelete"
 }
 
 /// Whether an update leaves pods of the version before, until somebody deletes them or lowers the partition.

@@ -63,7 +63,7 @@ pub(super) struct ChartFlags {
     // Both are always done.
     #[arg(long, hide = true)]
     create_namespace: bool,
-    #[arg(long, hide = true)]
+    #[arg(short, long, hide = true)]
     install: bool,
 }
 

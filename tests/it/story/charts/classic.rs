@@ -15,7 +15,7 @@ pub(super) fn chart_with_data(shop: &Shop, north: &Kubernetes, steps: &mut Steps
             "helm",
             &[
                 "package",
-                concat!(env!("CARGO_MANIFEST_DIR"), "/kubernetes/store"),
+                concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/kubernetes/store"),
                 "--version",
                 version,
                 "-d",
@@ -56,7 +56,11 @@ pub(super) fn chart_with_data(shop: &Shop, north: &Kubernetes, steps: &mut Steps
     assert!(north.ask("helm", &["list", "-n", "store"]).contains("store-1.0.0"));
     assert_eq!(north.field("namespace/store", ".metadata.labels.team"), "a");
     steps.done("a chart of a classic repository gets the objects of `helm template`, from the same command line");
+    life_of_a_claim(shop, north, &deploy);
+    steps.done("it restarts, stops and is deleted; its volume claim stays until --volumes");
+}
 
+fn life_of_a_claim(shop: &Shop, north: &Kubernetes, deploy: &[&str]) {
     let uids = |kind| {
         north.ask(
             "kubectl",
@@ -79,9 +83,8 @@ pub(super) fn chart_with_data(shop: &Shop, north: &Kubernetes, steps: &mut Steps
     };
     delete(&[]);
     assert_eq!((uids("deployments"), uids("pvc")), (String::new(), claim.clone()));
-    run(&shop.cluster, &deploy).ok();
+    run(&shop.cluster, deploy).ok();
     assert_eq!(uids("pvc"), claim);
     delete(&["--volumes", "--yes"]);
     until("the claim is gone", 30, || uids("pvc").is_empty());
-    steps.done("it restarts, stops and is deleted; its volume claim stays until --volumes");
 }
