@@ -265,6 +265,12 @@ mod tests {
     }
 
     #[test]
+    fn error_of_a_whole_suite_counts() {
+        let text = "<testsuite name='pay'><error>no class</error><testcase name='a'><error message='b'/></testcase></testsuite>";
+        assert_eq!(lines(text.as_bytes()), ["pay Error no class", "pay / a Error b"]);
+    }
+
+    #[test]
     fn each_test_is_compared_with_the_previous_run() {
         use TestChange::*;
         let run = |tests: &[(&str, &str)]| {

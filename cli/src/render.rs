@@ -221,6 +221,11 @@ mod tests {
     use super::*;
 
     #[test]
+    fn control_characters_are_shown_as_text() {
+        assert_eq!(visible("a\x1b[2J\r\u{9b}ö\n"), "a\\u001b[2J\\u000d\\u009bö\n");
+    }
+
+    #[test]
     fn resource_names_are_shortened() {
         assert_eq!(short("tenants/acme/deployments/shop"), "deployment/shop");
         assert_eq!(short("tenants/acme"), "tenant/acme");

@@ -85,7 +85,7 @@ pub fn check(request: &v1::DeployRequest) -> Result<(), Rejection> {
         && (settings != v1::ApplicationSettings::default() || request.unset.iter().any(is_setting))
     {
         let message = format!("the settings of the applications of {package} are fixed");
-        let remedy = "apply another version of the package with these settings: docs/manifests.md";
+        let remedy = "set variables and values of charts with --env, or apply another version of the package: docs/manifests.md";
         return Err(invalid("settings", message, remedy));
     }
     chart::check(&settings)

@@ -255,8 +255,7 @@ pub enum Command {
         id: Name,
         /// Hex SHA-256 of the presented secret.
         secret_hash: String,
-        /// Joining host, for agent tokens; registered if unknown. Rejected when another machine has
-        /// the name.
+        /// Joining host, for agent tokens; registered if unknown. Rejected if another machine has it.
         host: Option<Name>,
         /// SHA-256 of the joining party's public key.
         key: Digest,
@@ -360,8 +359,7 @@ pub enum Command {
         /// New value.
         paused: bool,
     },
-    /// Stop copies on hosts that are drained, as far as the deployments allow it. Answered per item. At most
-    /// 4,096.
+    /// Stop up to 4,096 copies on drained hosts, as far as the deployments allow it. Answered per item.
     MoveJobs {
         /// The jobs and the assignments to end.
         items: Vec<(JobKey, Assignment)>,

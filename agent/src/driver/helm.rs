@@ -181,11 +181,13 @@ impl HelmDriver {
         }
         // Warnings come before the error, and its details in the lines after it.
         let reason = err.split_once("Error:").map_or(&*err, |(_, reason)| reason);
-        let mut reason = reason.split_whitespace().collect::<Vec<_>>().join(" ");
-        if let Some(pod) = self.hook_trouble(&Release::of(spec).namespace, &reason).await {
-            reason = format!("{reason}; {}", self.kubernetes.hidden.remove(&pod));
-        }
-        Err(DriverError::transient(Cause::Program, format!("helm: {reason}")))
+        let pod = self.hook_trouble(&Release::of(spec).namespace, reason).await;
+        let pod =
+            pod.map(|pod| format!("; {}", self.kubernetes.hidden.remove(&pod))).unwrap_or_default();
+        Err(DriverError::transient(
+            Cause::Program,
+            one_line(&format!("helm: {}{pod}", reason.trim())),
+        ))
     }
 
     /// Helm goes on when its agent is killed.
@@ -261,6 +263,20 @@ impl HelmDriver {
         }
         Ok(found)
     }
+}
+
+/// A message that fits into a report. Kubernetes quotes whole objects before it gives its reason, so the middle is cut.
+fn one_line(text: &str) -> String {
+    const HALF: usize = 240;
+    let line = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    if line.len() <= 2 * HALF {
+        return line;
+    }
+    format!(
+        "{} … {}",
+        &line[..line.floor_char_boundary(HALF)],
+        &line[line.ceil_char_boundary(line.len() - HALF)..]
+    )
 }
 
 /// Whether the release of a job may still be installed as its own.

@@ -42,8 +42,13 @@ async fn family(mark: &str) -> Vec<u32> {
             .filter(|pid| !words(pid).contains("again-") || words(pid).contains("member"))
             .collect::<Vec<_>>()
     };
-    wait("a family of four", || members().len() == 4).await;
-    members()
+    // Not read again: a process has no command line while it starts its program.
+    let found = std::sync::OnceLock::new();
+    wait("a family of four", || {
+        Some(members()).filter(|all| all.len() == 4).is_some_and(|all| found.set(all).is_ok())
+    })
+    .await;
+    found.into_inner().unwrap()
 }
 
 pub(crate) async fn stop_ends_the_whole_process_tree() {

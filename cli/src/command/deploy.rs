@@ -272,6 +272,7 @@ fn not_a_file(what: &str, mut failure: Failure) -> Failure {
     if failure.reason == "UNKNOWN_CONTENT"
         && !what.contains("://")
         && !failure.message.contains("chart ")
+        && !failure.message.contains(" answered ")
     {
         failure.message = format!("{}; there is no file {what} either", failure.message);
     }

@@ -66,6 +66,15 @@ enum Hidden {
 }
 
 impl Given {
+    /// The paths of the single values.
+    pub(super) fn paths(&self) -> BTreeSet<String> {
+        self.set
+            .iter()
+            .map(|(name, _)| name.replace("__", "."))
+            .chain(self.typed.set.keys().cloned())
+            .collect()
+    }
+
     /// Sorts the lists whose order has no meaning.
     pub(super) fn sort(&mut self) {
         self.ports.sort();

@@ -25,7 +25,7 @@ pub(super) struct GivenValues {
     /// A hash of each object of values.
     values: Vec<String>,
     /// The single values, each with the manifest's own that it hides.
-    set: BTreeMap<String, Option<String>>,
+    pub(super) set: BTreeMap<String, Option<String>>,
 }
 
 impl GivenValues {

@@ -32,6 +32,8 @@ pub(super) struct Built {
     is_new: bool,
     /// Whether the application had an init process only because an earlier release generated it.
     loses_init: bool,
+    /// The paths of earlier single values that the request has replaced by others.
+    dropped: Vec<String>,
 }
 
 impl Built {
@@ -60,6 +62,14 @@ impl Built {
             &applications[self.position].name,
             difference.as_slice(),
         );
+        let dropped = (!self.dropped.is_empty()).then(|| v1::Warning {
+            resource: resource.clone(),
+            code: "VALUES_REMOVED".to_owned(),
+            message: format!(
+                "--set replaces all earlier ones, so this removes {}",
+                self.dropped.join(", ")
+            ),
+        });
         let draft = v1::PackageDraft { resource, labels, annotations, if_revision, applications };
         let mut change = Change::new(
             schema,
@@ -68,7 +78,7 @@ impl Built {
         );
         // The annotations repeat the settings, and the deployment shows the version.
         change.fields.retain(|change| change.field.starts_with("spec.applications"));
-        change.warnings.extend(warning);
+        change.warnings.extend(warning.into_iter().chain(dropped));
         Some(change)
     }
 }
@@ -123,7 +133,7 @@ pub(super) fn with_image(
         *application = convert::package::application_to_proto(&read);
     }
     if current == Some(&package) && given == earlier {
-        return Ok(Built { package, position, is_new: false, loses_init });
+        return Ok(Built { package, position, is_new: false, loses_init, dropped: Vec::new() });
     }
     let annotations = &mut package.meta.get_or_insert_default().annotations;
     annotations.remove(&key);
@@ -134,8 +144,11 @@ pub(super) fn with_image(
         annotations.insert(GENERATED.to_owned(), "true".to_owned());
     }
     let is_plain = is_generated && given == Given::default();
+    let mut dropped: Vec<_> = earlier.paths().difference(&given.paths()).cloned().collect();
+    dropped.retain(|_| request.unset.iter().all(|field| field != "set"));
     Ok(Built {
         loses_init,
+        dropped,
         ..with_free_version(state, tenant, package, position, is_plain, given.on_disconnect)
     })
 }
@@ -276,7 +289,13 @@ fn with_free_version(
                 meta.resource =
                     format!("tenants/{tenant}/packages/{}/versions/{version}", meta.name);
                 let package = v1::Package { meta: Some(meta), version, ..package };
-                return Built { package, position, is_new: true, loses_init: false };
+                return Built {
+                    package,
+                    position,
+                    is_new: true,
+                    loses_init: false,
+                    dropped: Vec::new(),
+                };
             }
             Some(taken)
                 if taken.applications == package.applications
@@ -285,7 +304,13 @@ fn with_free_version(
                         settings(&own.annotations) == settings(&meta.annotations)
                     }) =>
             {
-                return Built { package: taken, position, is_new: false, loses_init: false };
+                return Built {
+                    package: taken,
+                    position,
+                    is_new: false,
+                    loses_init: false,
+                    dropped: Vec::new(),
+                };
             }
             Some(_) => attempt += 1,
         }

@@ -394,3 +394,41 @@ fn same_probe_and_privileges_change_nothing() {
     shop.deploy(&image, request.clone()).unwrap();
     assert_eq!(shop.deploy(&image, request), Ok(0));
 }
+
+#[test]
+fn flags_replace_their_own_values_of_a_chart_and_keep_the_manifests() {
+    let mut shop = Shop::new();
+    let image = shop.image('a', "web", &json!({ "driver": "helm", "stateless": false }));
+    shop.apply(&format!(
+        "{{apiVersion: muster/v1, kind: Package, metadata: {{name: shop}}, spec: {{version: '1', applications: [\
+          {{name: web, version: '1.0', driver: helm, numPartitions: 1, image: '{}', values: {{gone: null}}, set: {{a: 1}}}}]}}}}\n---\n\
+         {{apiVersion: muster/v1, kind: Deployment, metadata: {{name: shop}}, spec: {{package: shop, version: '1', targets: {{clusters: [north]}}}}}}",
+        digest('a')
+    ));
+    let mut deploy = |settings: Value, unset: Value| {
+        let mut settings = SCHEMA.read(&settings).unwrap();
+        make_typed(&shop.0, &Name::new("acme").unwrap(), &mut settings).unwrap();
+        shop.deploy(
+            &image,
+            json!({ "settings": SCHEMA.write(&settings).unwrap(), "unset": unset }),
+        )
+        .unwrap();
+        let application = shop.applications().remove(0);
+        let chart = application.process.unwrap().chart.unwrap();
+        json!([chart.values, chart.set, application.env.keys().collect::<Vec<_>>()])
+    };
+    let (own, first) = (
+        r#"{"gone":null}"#,
+        json!({ "values": ["x: 1"], "set": { "a": "False", "image__tag": "2" } }),
+    );
+    assert_eq!(
+        deploy(first, json!([])),
+        json!([[own, r#"{"x":1}"#], { "a": "false" }, ["image__tag"]])
+    );
+    let second = json!({ "values": ["z: 2"], "set": { "b-c": "007" } });
+    assert_eq!(
+        deploy(second, json!([])),
+        json!([[own, r#"{"z":2}"#], { "a": "1", "b-c": r#""007""# }, []])
+    );
+    assert_eq!(deploy(json!({}), json!(["values", "set"])), json!([[own], { "a": "1" }, []]));
+}

@@ -54,7 +54,8 @@ impl Deployment {
 }
 
 impl State {
-    pub(crate) fn policy(&self, tenant: &Name) -> Policy {
+    /// The rules of a tenant for its production clusters.
+    pub fn policy(&self, tenant: &Name) -> Policy {
         let name = Name::new(PRODUCTION).ok();
         match name.and_then(|name| self.object(tenant, ObjectKind::Policy, &name)) {
             Some(ObjectSpec::Policy(policy)) => policy.clone(),

@@ -112,7 +112,7 @@ impl<L: Ledger> Trial<L> {
             warnings.flat_map(|(tenant, name)| warnings::of_deployment(&self.after, tenant, name));
         let of_clusters = self.commands.iter().filter_map(|command| match command {
             Command::ApplyCluster { tenant, draft, .. } => {
-                warnings::of_cluster(&self.after, tenant, &draft.name)
+                warnings::of_cluster(&self.before, &self.after, tenant, &draft.name)
             }
             _ => None,
         });

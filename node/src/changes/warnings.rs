@@ -16,16 +16,28 @@ pub(super) fn of_deployment(state: &State, tenant: &Name, name: &Name) -> Vec<v1
         let resource = format!("tenants/{tenant}/deployments/{name}");
         Some(v1::Warning { resource, code: code.to_owned(), message: message? })
     };
+    let is_barred = state.policy(tenant).mode == model::PolicyMode::Enforce
+        && state.uncertified_in(tenant, Some(deployment), &deployment.spec).is_some();
+    let no_start = if *deployment.spec.stopped && is_barred {
+        "; only a certified version can be started again"
+    } else {
+        ""
+    };
     let all = [
-        ("UNCERTIFIED", deployment.flag().map(str::to_owned)),
+        ("UNCERTIFIED", deployment.flag().map(|text| format!("{text}{no_start}"))),
         ("NO_MATCHING_CLUSTER", unmatched),
         ("VOLUME_UNUSED", dropped_volumes(state, tenant, deployment)),
     ];
     all.into_iter().filter_map(warning).collect()
 }
 
-/// Says that the gate does not cover an environment whose name looks like production.
-pub(super) fn of_cluster(state: &State, tenant: &Name, name: &Name) -> Option<v1::Warning> {
+/// Says that the gate does not cover a cluster that was production, or whose environment looks like that.
+pub(super) fn of_cluster(
+    before: &State,
+    state: &State,
+    tenant: &Name,
+    name: &Name,
+) -> Option<v1::Warning> {
     let cluster = state.cluster(tenant, name).filter(|cluster| !cluster.is_production())?;
     let labels = ["environment", "env"].into_iter().filter_map(|key| cluster.meta.labels.get(key));
     let mut all =
@@ -36,7 +48,9 @@ pub(super) fn of_cluster(state: &State, tenant: &Name, name: &Name) -> Option<v1
             text.split(|c: char| !c.is_ascii_alphabetic()).any(|word| words.contains(&word))
         };
         has(&["prod", "prd", "production", "live"]) && !has(&["non", "pre"])
-    })?;
+    });
+    let was_production = before.cluster(tenant, name).is_some_and(model::Cluster::is_production);
+    let similar = was_production.then_some("no longer production").or(similar)?;
     let message = format!(
         "cluster {name} ({similar}) takes versions that are not certified: only the environment `{}` is gated",
         model::PRODUCTION

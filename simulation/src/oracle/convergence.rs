@@ -73,6 +73,15 @@ pub(crate) fn one_job(state: &State, key: &JobKey, job: &Job) -> Found {
             false => Err(format!("it is left on {}, which is lost", placement.host)),
         };
     }
+    // The order for a revoked version is withheld, and the deployment has to say so.
+    let is_flagged =
+        state.deployment(&key.tenant, &key.deployment).is_some_and(|row| row.flag().is_some());
+    let is_sent = |order: &model::Order| {
+        order.key == *key && order.scheduled.revision == placement.scheduled.revision
+    };
+    if is_flagged && !state.orders(&key.tenant, &placement.host).iter().any(is_sent) {
+        return Ok(());
+    }
     let Some(current) = &placement.current else {
         return Err("its host has not reported yet".to_owned());
     };

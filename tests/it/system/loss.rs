@@ -4,7 +4,7 @@ use crate::{acme, images};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 use std::{collections::BTreeMap, fs, path::PathBuf};
-use tests::{Cluster, Ticks, until};
+use tests::{Cluster, Ticks, until, until_some};
 use tokio::time::Instant;
 
 /// Time limit for moving the partitions of a lost host, in s: the lease of 2 s and 8 s more.
@@ -55,12 +55,11 @@ fn stop_partitions_of_a_lost_host_move_and_never_run_twice() {
     // A stopped agent can neither renew its lease nor stop its jobs. Its guards stop them.
     cluster.agents[lost].process.as_ref().unwrap().signal(Signal::SIGSTOP);
     let began = Instant::now();
-    until("its partitions run elsewhere", MOVED_WITHIN_S, || {
-        let now = hosts(&cluster, "once");
-        now.len() == 4 && now.values().all(|it| *it != host)
+    let moved = until_some("its partitions run elsewhere", MOVED_WITHIN_S, || {
+        Some(hosts(&cluster, "once"))
+            .filter(|now| now.len() == 4 && now.values().all(|it| *it != host))
     });
     println!("partitions of a lost host ran elsewhere after {:?}", began.elapsed());
-    let moved = hosts(&cluster, "once");
     cluster.agents[lost].process.as_ref().unwrap().signal(Signal::SIGCONT);
     until("the host is back", 30, || {
         let text = cluster.cli(&["-t", "acme", "get", "host", &host, "-o", "json"]).ok();

@@ -16,8 +16,6 @@ const PAUSE_MIN: Duration = Duration::from_secs(2);
 const PAUSE_MAX: Duration = Duration::from_secs(120);
 /// A new order is noticed after this part of a pause.
 const PAUSE_STEP: Duration = Duration::from_secs(1);
-/// Longest reason in a report, in characters.
-const REASON_MAX: usize = 500;
 
 /// The pause after a failed ending: each attempt runs the delete hooks again.
 pub(super) struct Pause {
@@ -76,9 +74,7 @@ impl HelmDriver {
         let ended = self.carry_out((job, &spec), ending).await;
         state.release = Some(match &ended {
             Ok(()) => ReleaseState::Ended(ending),
-            Err(error) => {
-                ReleaseState::NotEnded(error.to_string().chars().take(REASON_MAX).collect())
-            }
+            Err(error) => ReleaseState::NotEnded(super::one_line(&error.to_string())),
         });
         self.keep(job, &state)?;
         ended.map(|()| state)

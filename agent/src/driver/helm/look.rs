@@ -124,7 +124,7 @@ impl HelmDriver {
         {
             self.keep_notes(job, &notes)?;
         }
-        Ok(problem.map(|text| self.kubernetes.hidden.remove(&text)))
+        Ok(problem.map(|text| super::one_line(&self.kubernetes.hidden.remove(&text))))
     }
 
     /// Forgets the answers from before a change of a job's release.

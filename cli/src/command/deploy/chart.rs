@@ -199,7 +199,7 @@ impl ChartFlags {
                 ),
                 None if !last.contains(':')
                     && !what.starts_with("helm://")
-                    && (is_chart || has_settings && alias.is_some()) =>
+                    && (is_chart || has_settings) =>
                 {
                     format!("helm://{}{version}", what.trim_start_matches("oci://"))
                 }

@@ -48,7 +48,12 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
                 ) => {
                     let missing = Code::UnknownContent
                         .reject(format!("{host} answered {status} for {}", url.path()));
-                    let remedy = "correct the URL; for a private repository, apply a Registry of type helm with credentials";
+                    let remedy = match status {
+                        StatusCode::NOT_FOUND => "correct the URL",
+                        _ => {
+                            "apply a Registry of type helm with credentials for this host, or correct the username and password in its secret"
+                        }
+                    };
                     return Err(crate::service::rejected(Rejection {
                         remedy: remedy.to_owned(),
                         ..missing.at("reference")

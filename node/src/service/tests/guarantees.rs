@@ -241,14 +241,9 @@ async fn first_bookmark_is_immediate_and_never_ahead_of_node() {
     let asked = v1::WatchRequest { bookmarks: true, ..Default::default() };
     let first = next(&mut open(&channel, asked.clone()).await).await;
     assert_eq!((first.r#type(), first.revision), (v1::WatchType::Bookmark, now(&node)));
-    // This node's state is older than the revision from which the client resumes.
-    let ahead = now(&node) + 2;
-    let mut events = open(&channel, v1::WatchRequest { from_revision: Some(ahead), ..asked }).await;
-    for at in 1..=3 {
-        node.decide(host("acme", &format!("h{at}"))).await;
-    }
-    let first = next(&mut events).await;
-    assert_eq!((first.revision, first.name.as_str()), (ahead + 1, "tenants/acme/hosts/h3"));
+    let ahead = v1::WatchRequest { from_revision: Some(now(&node) + 1), ..asked };
+    let rejected = v1::watch_client::WatchClient::new(channel).watch(ahead).await.unwrap_err();
+    assert_eq!(rejected.code(), tonic::Code::InvalidArgument);
 }
 
 #[tokio::test]

@@ -102,3 +102,33 @@ async fn validator_reads_only_its_version_and_a_new_token_ends_its_stream() {
     assert_eq!((ended.status, &ended.json()["error"]["reason"]), (200, &json!("TOKEN_INVALID")));
     assert_eq!(ci.post("Validations/Next", ask).await.status, 401);
 }
+
+#[tokio::test]
+async fn request_id_counts_for_one_request_and_a_grant_keeps_other_roles() {
+    let node = start().await;
+    node.bind("ann", Scope::Cluster, Role::Admin).await;
+    let admin = client(&node, "ann", Role::Admin).await;
+    let binding = |role: &str, number: u32| {
+        let id = format!("{}-{number:032x}", node.context.clock.now().0 / 60_000 * 60_000);
+        json!({ "role_binding": { "resource": "tenants/acme/bindings/bob", "role": role }, "request_id": id })
+    };
+    let first = binding("operator", 1);
+    let answer = admin.post("RoleBindings/Apply", first.clone()).await.json();
+    assert_eq!(admin.post("RoleBindings/Apply", first.clone()).await.json(), answer);
+    let mut other = first.clone();
+    other["role_binding"]["role"] = "exec".into();
+    for (call, request) in [("RoleBindings/Apply", other), ("RoleBindings/Grant", first)] {
+        assert_eq!(admin.post(call, request).await.json()["error"]["reason"], "REQUEST_REUSED");
+    }
+    assert_eq!(admin.post("RoleBindings/Grant", binding("admin", 2)).await.status, 200);
+    let replaced = admin.post("RoleBindings/Apply", binding("viewer", 3)).await.json();
+    assert!(replaced["warnings"].to_string().contains("operator and admin"), "{replaced}");
+}
+
+#[tokio::test]
+async fn large_body_gets_a_clear_error() {
+    let node = start().await;
+    let viewer = client(&node, "ann", Role::Viewer).await;
+    let body = " ".repeat(api::limits::REQUEST_BYTES_MAX + 1);
+    assert_eq!(viewer.send(("POST", "/v1/Apply/Apply"), &[], body).await.status, 413);
+}

@@ -255,7 +255,9 @@ impl Users {
         for (id, revision) in history.called.iter().filter(|(_, at)| *at >= oldest) {
             let row = rows.get(revision);
             if row.is_none_or(|row| {
-                row.request_id.as_ref() != Some(id) || row.outcome.result.is_err()
+                // The node adds the hash of the request.
+                let own = row.request_id.as_ref().map(|it| RequestId::new(it.at, it.unique));
+                own.as_ref() != Some(id) || row.outcome.result.is_err()
             }) {
                 return Err(format!("a console got {id:?} at {revision}, the journal has {row:?}"));
             }
