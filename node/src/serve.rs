@@ -122,10 +122,11 @@ async fn run(
     let named = config.node.clone();
     let env = Environment { network: tcp, disk: disk.clone(), bulk_disk, kv_home, clock, entropy };
     let mut node = Box::pin(Node::start(config, env, client, peer)).await?;
+    // At once: a script that has reached the client port expects the web port too.
+    let (web_addr, web_port) = node.open_web(tcp).await.unzip();
     if matches!(mode, StartMode::Bootstrap | StartMode::Restore(_)) {
         node.registered().await;
     }
-    let (web_addr, web_port) = node.open_web(tcp).await.unzip();
     write_addresses(&disk, &folders, (&addresses, web_addr.as_deref(), &named)).await?;
     tokio::spawn(crate::service::releases::automatic::certify_when_due(node.context.clone()));
     tracing::info!(client = addresses.0, peer = addresses.1, web = web_addr, "serving");
