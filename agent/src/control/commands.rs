@@ -68,6 +68,8 @@ async fn run(driver: &dyn Driver, id: u64, calls: RpcChannel) -> Result<(), Stat
     let mut input = AgentsClient::new(calls).exec(ReceiverStream::new(sent)).await?.into_inner();
     let gone = || Status::cancelled("the operator disconnected");
     let asked = input.message().await?.ok_or_else(gone)?;
+    // The reader of an archive may be slow. The task is cancelled when it leaves.
+    let farewell = if asked.volume_task.is_some() { Duration::MAX } else { FAREWELL };
     let ended = match (&asked.volume_task, driver.volumes()) {
         (Some(_), Some(store)) => {
             crate::volumes::tasks::run(store, asked, &mut input, &output).await.map(|()| 0)
@@ -89,7 +91,7 @@ async fn run(driver: &dyn Driver, id: u64, calls: RpcChannel) -> Result<(), Stat
     drop(output);
     // Dropping the answer now would reset the call, and with it what is still on its way.
     let ended = async { while let Ok(Some(_)) = input.message().await {} };
-    drop(timeout(FAREWELL, ended).await);
+    drop(timeout(farewell, ended).await);
     Ok(())
 }
 

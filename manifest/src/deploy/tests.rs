@@ -398,6 +398,7 @@ fn same_probe_and_privileges_change_nothing() {
 #[test]
 fn flags_replace_their_own_values_of_a_chart_and_keep_the_manifests() {
     let mut shop = Shop::new();
+    shop.0.globals.feature_level = FEATURE_LEVEL_MAX;
     let image = shop.image('a', "web", &json!({ "driver": "helm", "stateless": false }));
     shop.apply(&format!(
         "{{apiVersion: muster/v1, kind: Package, metadata: {{name: shop}}, spec: {{version: '1', applications: [\

@@ -24,6 +24,7 @@ use model::{
 };
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::{Instant, timeout_at};
+use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
 /// Longest wait for sizes. A list must not hang on a large volume or a slow link.
@@ -122,8 +123,16 @@ impl<L: Ledger> Volumes<L> {
             volume_task: Some(task),
             ..Default::default()
         };
-        let input = stream::once(future::ready(Ok(first))).chain(input);
-        run_on(&self.1, (&(tenant.clone(), host.clone()), node), Box::pin(input)).await
+        // The agent ends its call with its input, and that resets the call with the output that is still on its way.
+        let read = CancellationToken::new();
+        let open = stream::pending().take_until(read.clone().cancelled_owned());
+        let input = stream::once(future::ready(Ok(first))).chain(input).chain(open);
+        let reading = read.drop_guard();
+        let output =
+            run_on(&self.1, (&(tenant.clone(), host.clone()), node), Box::pin(input)).await?;
+        Ok(Box::pin(output.inspect(move |_| {
+            let _reading = &reading;
+        })))
     }
 
     /// Adds the sizes that the agents send in time.
