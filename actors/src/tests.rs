@@ -100,6 +100,7 @@ impl ActorFixture {
         };
         self.propose_as(Caller::Node(NodeId(1)), register).await;
         let package = Command::ApplyPackage {
+            catalog: Default::default(),
             tenant,
             draft: draft("shop"),
             version: "1.0".into(),
@@ -138,6 +139,7 @@ impl ActorFixture {
             restarts: Default::default(),
             restarts_of: Default::default(),
             follows_certified: Default::default(),
+            parameters: Default::default(),
         };
         let tenant = name("acme");
         let command =

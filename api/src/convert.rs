@@ -7,6 +7,7 @@
 //! [`watch`] converts changes, and [`session`] the messages of agents.
 
 pub mod access;
+pub mod catalog;
 mod chart;
 pub mod cluster;
 pub mod command;

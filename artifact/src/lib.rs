@@ -6,6 +6,7 @@
 //! deployments.
 
 pub mod app_image;
+pub mod archive;
 pub mod chart;
 pub mod container;
 pub mod defaults;

@@ -106,6 +106,7 @@ impl Fleet {
             parts: Default::default(),
         });
         self.apply(&Command::ApplyPackage {
+            catalog: Default::default(),
             tenant: tenant.clone(),
             draft: draft(name.clone()),
             version: application.version.clone(),
@@ -138,6 +139,7 @@ impl Fleet {
                 restarts: Default::default(),
                 restarts_of: Default::default(),
                 follows_certified: Default::default(),
+                parameters: Default::default(),
             }),
         }
     }

@@ -3,6 +3,7 @@
 
 mod apply;
 mod backup;
+mod catalog;
 mod change;
 mod cluster;
 mod delete;
@@ -64,6 +65,9 @@ pub enum Verb {
     /// Manage application images
     #[command(subcommand)]
     Image(image::Verb),
+    /// Browse and export packages, and give tenants extensions
+    #[command(subcommand)]
+    Catalog(catalog::Verb),
     /// Deploy an image or a package to clusters
     Deploy(Box<deploy::Arguments>),
     /// Apply manifests from a file, a folder or standard input
@@ -140,6 +144,8 @@ pub(crate) struct Session {
     pub(crate) dry_run: bool,
     /// Whether running jobs are stopped without a question.
     pub(crate) yes: bool,
+    /// The tenant of `--tenant`.
+    pub(crate) named_tenant: Option<String>,
 }
 
 /// Runs a verb.
@@ -169,7 +175,13 @@ pub(crate) async fn run(verb: Verb, global: &Global) -> Result<ExitCode, Failure
     }
     let dry_run = global.dry_run || matches!(verb, Verb::Plan(_));
     let yes = global.yes;
-    let session = Session { client: Client::open(global)?, printer, dry_run, yes };
+    let session = Session {
+        client: Client::open(global)?,
+        printer,
+        dry_run,
+        yes,
+        named_tenant: global.tenant.clone(),
+    };
     let (done, ()) = tokio::join!(carry_out(&session, verb), session.client.renew());
     // --server applies to this command only, so its addresses are not stored.
     if done.is_ok() && global.server.is_empty() {
@@ -186,6 +198,7 @@ fn can_be_tried(verb: &Verb) -> bool {
         | Verb::Token(token::Verb::Create(_))
         | Verb::Secret(secret::Verb::RotateKeys)
         | Verb::Exec(_)
+        | Verb::Catalog(catalog::Verb::Export(_))
         | Verb::Volume(volume::Verb::Export(_) | volume::Verb::Import(_))
         | Verb::Validator(validator::Verb::Run(_) | validator::Verb::Token { .. })
         | Verb::Image(image::Verb::Push(_)) => false,
@@ -210,6 +223,7 @@ async fn carry_out(session: &Session, verb: Verb) -> Result<ExitCode, Failure> {
         Verb::Cluster(verb) => cluster::run(session, verb).await?,
         Verb::Control(verb) => members::run(session, verb).await?,
         Verb::Image(verb) => image::run(session, verb).await?,
+        Verb::Catalog(verb) => catalog::run(session, verb).await?,
         Verb::Deploy(arguments) => return deploy::run(session, *arguments).await,
         Verb::Apply(arguments) => apply::run(session, &arguments).await?,
         Verb::Plan(arguments) => apply::plan(session, arguments).await?,

@@ -6,6 +6,7 @@ use api::{
     rest::code_word,
     status::manifest_errors,
 };
+use manifest::catalog::PARAMETER_DETAIL;
 use serde_json::json;
 use std::{collections::BTreeMap, fmt, io::Write, process::ExitCode};
 
@@ -177,9 +178,27 @@ impl Failure {
         json!({ "error": error })
     }
 
+    /// The parameters that a rejection names: the key, the word for its problem, and the rest of a sentence about it.
+    pub(crate) fn parameter_problems(&self) -> Vec<(&str, &str, &str)> {
+        let all = self.metadata.iter().filter_map(|(name, detail)| {
+            Some((name.strip_prefix(PARAMETER_DETAIL)?, detail.split_once(": ")?))
+        });
+        all.map(|(key, (problem, text))| (key, problem, text)).collect()
+    }
+
     fn to_text(&self) -> String {
         if let Some(list) = self.errors.as_ref().filter(|list| list.total > 1) {
             return list_text(list);
+        }
+        let parameters = self.parameter_problems();
+        if parameters.len() > 1 && self.errors.is_none() {
+            let subject = self.message.split(": ").next().unwrap_or_default();
+            let lines: String =
+                parameters.iter().map(|(key, _, text)| format!("  {key} {text}\n")).collect();
+            return format!(
+                "error: {}: {subject}:\n{lines}  remedy: {}\n",
+                self.reason, self.remedy
+            );
         }
         // People know resources by kind and name.
         let message = match self.metadata.get("resource") {
@@ -199,9 +218,10 @@ impl Failure {
             text.push_str(&format!("  field: {}\n", self.field));
         }
         // The message of an invalid manifest has its location.
-        for (name, value) in
-            self.metadata.iter().filter(|_| self.errors.is_none() || self.exit != exit::USAGE)
-        {
+        for (name, value) in self.metadata.iter().filter(|(name, _)| {
+            !name.starts_with(PARAMETER_DETAIL)
+                && (self.errors.is_none() || self.exit != exit::USAGE)
+        }) {
             text.push_str(&format!("  {name}: {value}\n"));
         }
         if !self.remedy.is_empty() {

@@ -10,6 +10,7 @@
 //! Data goes to standard output, messages to standard error. Exit codes: 0 success, 1 error, 2
 //! usage, 3 not reached in time, 4 failed permanently.
 
+mod archive_file;
 mod chart;
 mod client;
 mod command;

@@ -27,8 +27,15 @@ impl ManifestFiles {
         path: &Path,
         tenant: impl AsyncFnOnce() -> Result<String, Failure>,
     ) -> Result<Self, Failure> {
-        let files = texts(path)?.into_iter().map(|(name, text)| v1::ManifestFile { name, text });
-        let files: Vec<_> = files.collect();
+        Self::new(path, read_files(path)?, tenant).await
+    }
+
+    /// [`ManifestFiles::read`], for files that were read from `path`.
+    pub(crate) async fn new(
+        path: &Path,
+        files: Vec<v1::ManifestFile>,
+        tenant: impl AsyncFnOnce() -> Result<String, Failure>,
+    ) -> Result<Self, Failure> {
         let documents = manifest::documents(&files).map_err(|rejection| {
             let message = format!("{}: {}", path.display(), rejection.message);
             Failure::usage(message, &rejection.remedy).at("file")
@@ -52,6 +59,11 @@ impl ManifestFiles {
         }
         Err(Failure::from_status(&api::status::manifest_errors::status(errors, None)))
     }
+}
+
+/// [`texts`], as the files of a request.
+pub(crate) fn read_files(path: &Path) -> Result<Vec<v1::ManifestFile>, Failure> {
+    Ok(texts(path)?.into_iter().map(|(name, text)| v1::ManifestFile { name, text }).collect())
 }
 
 /// The texts of these files, with their names.
@@ -80,7 +92,14 @@ fn files(path: &Path) -> Result<Vec<PathBuf>, Failure> {
     Ok(files)
 }
 
-fn read_text(file: &Path) -> Result<String, Failure> {
+pub(crate) fn read_text(file: &Path) -> Result<String, Failure> {
+    decode(&read_bytes(file)?).map_err(|line| {
+        let message = format!("{} cannot be read: line {line} is not valid UTF-8", file.display());
+        Failure::usage(message, "save the file as UTF-8").at("file")
+    })
+}
+
+pub(crate) fn read_bytes(file: &Path) -> Result<Vec<u8>, Failure> {
     let mut bytes = Vec::new();
     let read = if file == Path::new("-") {
         std::io::stdin().lock().take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)
@@ -99,9 +118,7 @@ fn read_text(file: &Path) -> Result<String, Failure> {
     if bytes.len() as u64 > FILE_BYTES_MAX {
         return Err(failed("the file is larger than 5 MiB".into()));
     }
-    decode(&bytes).map_err(|line| {
-        failed(format!("line {line} is not valid UTF-8")).with_remedy("save the file as UTF-8")
-    })
+    Ok(bytes)
 }
 
 #[cfg(test)]

@@ -7,7 +7,10 @@ use crate::{
 use api::v1::{self, nodes_client::NodesClient};
 use artifact::{Digest, chart::MANIFEST};
 use identity::Secret;
-use reqwest::{Certificate, Method, RequestBuilder, Response, StatusCode, header::CONTENT_TYPE};
+use reqwest::{
+    Body, Certificate, Method, RequestBuilder, Response, StatusCode,
+    header::{CONTENT_LENGTH, CONTENT_TYPE},
+};
 use serde_json::Value;
 use std::time::Duration;
 
@@ -126,19 +129,43 @@ impl Registry {
         (config, layer): (Part, Part),
     ) -> Result<(), Failure> {
         let manifest = manifest_of(&config, &layer);
-        let place = format!("/v2/{}/{repository}", self.tenant);
-        for part in [config, layer] {
-            let digest = Digest::of(&part.bytes);
-            if !self.found(&format!("{place}/blobs/{digest}")).await? {
-                let path = format!("{place}/blobs/uploads/?digest={digest}");
-                let limit = REQUEST_TIMEOUT
-                    + Duration::from_secs(part.bytes.len() as u64 / UPLOAD_RATE_MIN);
-                self.send(self.request(Method::POST, &path).timeout(limit).body(part.bytes))
-                    .await?;
-            }
+        for Part { bytes, .. } in [config, layer] {
+            self.push_blob(repository, &Digest::of(&bytes), bytes.len() as u64, bytes.into())
+                .await?;
         }
-        let put = self.request(Method::PUT, &format!("{place}/manifests/{tag}"));
-        self.send(put.header(CONTENT_TYPE, MANIFEST).body(manifest)).await
+        self.push_manifest(repository, tag, MANIFEST, manifest.into_bytes()).await
+    }
+
+    /// Pushes a layer or a configuration, unless the repository has it.
+    pub(crate) async fn push_blob(
+        &self,
+        repository: &str,
+        digest: &Digest,
+        size_bytes: u64,
+        body: Body,
+    ) -> Result<(), Failure> {
+        let place = format!("/v2/{}/{repository}/blobs", self.tenant);
+        if self.found(&format!("{place}/{digest}")).await? {
+            return Ok(());
+        }
+        let limit = REQUEST_TIMEOUT + Duration::from_secs(size_bytes / UPLOAD_RATE_MIN);
+        let post = self.request(Method::POST, &format!("{place}/uploads/?digest={digest}"));
+        self.send(post.timeout(limit).header(CONTENT_LENGTH, size_bytes).body(body)).await
+    }
+
+    /// Pushes a manifest under a tag or its digest. An index may lack some of its images.
+    pub(crate) async fn push_manifest(
+        &self,
+        repository: &str,
+        reference: &str,
+        media_type: &str,
+        manifest: Vec<u8>,
+    ) -> Result<(), Failure> {
+        let put = self.request(
+            Method::PUT,
+            &format!("/v2/{}/{repository}/manifests/{reference}?partial=true", self.tenant),
+        );
+        self.send(put.header(CONTENT_TYPE, media_type).body(manifest)).await
     }
 
     async fn send(&self, request: RequestBuilder) -> Result<(), Failure> {

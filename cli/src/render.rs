@@ -11,6 +11,7 @@ pub(crate) use columns::{
     AGE, Column, JOB_ON_HOST, NAME, column, columns, detail, job_name, member_columns, phase,
     placement, reason, short_digest,
 };
+pub(crate) use table::cells;
 pub(crate) use text::{age, arguments, bytes, number, pairs, time_left, unix_ms, word, words};
 
 use crate::{

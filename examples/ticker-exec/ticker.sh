@@ -1,5 +1,5 @@
 #!/bin/sh
-# Works in its data directory every second until it is stopped.
+# Works in its data directory every second, or every $INTERVAL seconds, until it is stopped.
 #
 # Its whole state is one number in the file `count`, replaced by rename so that a stop at any
 # moment leaves the old number or the new one. A later version that finds the file goes on counting.
@@ -22,6 +22,6 @@ while :; do
     count=$((count + 1))
     echo "$count" >count.new
     mv count.new count
-    echo "partition ${MUSTER_PARTITION:-?} of ${MUSTER_NUM_PARTITIONS:-?} of ${MUSTER_DEPLOYMENT:-?}/${MUSTER_APP:-?}: count=$count"
-    sleep 1
+    echo "${SITE:+$SITE: }partition ${MUSTER_PARTITION:-?} of ${MUSTER_NUM_PARTITIONS:-?} of ${MUSTER_DEPLOYMENT:-?}/${MUSTER_APP:-?}: count=$count"
+    sleep "${INTERVAL:-1}"
 done

@@ -155,11 +155,12 @@ pub(crate) fn canonical(schema: &Schema, document: &v1::Document) -> Value {
                 ..Default::default()
             })
         }
-        Draft::Package(v1::PackageDraft { labels, annotations, applications, .. }) => {
+        Draft::Package(v1::PackageDraft { labels, annotations, applications, catalog, .. }) => {
             Resource::Package(v1::Package {
                 meta: meta(labels, annotations),
                 version: last.to_owned(),
                 applications,
+                catalog,
             })
         }
         Draft::Deployment(v1::DeploymentDraft { labels, annotations, spec, .. }) => {

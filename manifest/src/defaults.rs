@@ -8,16 +8,11 @@ use api::{
     convert::package::{application_to_proto, to_proto},
     v1::{self, document::Draft},
 };
-use model::{Key, LEVEL_VOLUMES, Name, State};
+use model::{Key, LEVEL_VOLUMES, Name, State, is_template};
 use std::collections::BTreeMap;
 
 /// The applications that the images of a package describe, by the position of the application that runs each.
 pub type ImageDefaults = BTreeMap<usize, v1::Application>;
-
-/// Whether a container's file is a template unless its manifest says otherwise.
-pub(crate) fn is_template(text: &str) -> bool {
-    text.contains("${cluster.") || text.contains("${host.")
-}
 
 /// The warning about defaults that an earlier version of a package did not have.
 pub(crate) fn warning(
@@ -86,6 +81,10 @@ fn fill_package(
         filler.fill(written, &image.unwrap_or_default());
         let differences = filler.differences;
         warnings.extend(warning(&draft.resource, &application.name, &differences));
+    }
+    let profiles = draft.catalog.iter_mut().flat_map(|catalog| &mut catalog.profiles);
+    for (profile, written) in profiles.zip(spec.get("profiles").map_or(&[][..], Node::items)) {
+        fill_limits(&mut profile.overrides, written, &draft.applications);
     }
     warnings
 }
@@ -237,25 +236,34 @@ fn fill_overrides(state: &State, written: &Node, draft: &mut v1::DeploymentDraft
     let spec = draft.spec.as_mut()?;
     let package =
         stored(state, &api::resource::tenant(&draft.resource)?, &spec.package, &spec.version)?;
+    let applications = crate::deploy::with_profile_limits(&package, spec.profile.as_deref());
     let on_clusters = written.get("onClusters").map_or(&[][..], Node::items);
     let on_clusters =
         spec.on_clusters.iter_mut().map(|entry| &mut entry.overrides).zip(on_clusters);
     for (overrides, written) in on_clusters.chain([(&mut spec.overrides, written)]) {
-        for application in &package.applications {
-            let is_new = application.process.as_ref().is_some_and(|process| process.without_init);
-            let limits = overrides.get_mut(&application.name).and_then(|it| it.limits.as_mut());
-            let (Some(limits), Some(own), true) = (limits, application.limits, is_new) else {
-                continue;
-            };
-            let written =
-                written.get("overrides").and_then(|all| all.get(&application.name)?.get("limits"));
-            if !is_set(written.and_then(|limits| limits.get("cpu"))) {
-                limits.cpu_millis = own.cpu_millis;
-            }
-            if !is_set(written.and_then(|limits| limits.get("memory"))) {
-                limits.memory_bytes = own.memory_bytes;
-            }
-        }
+        fill_limits(overrides, written, &applications);
     }
     Some(())
+}
+
+fn fill_limits(
+    overrides: &mut BTreeMap<String, v1::Override>,
+    written: &Node,
+    applications: &[v1::Application],
+) {
+    for application in applications {
+        let is_new = application.process.as_ref().is_some_and(|process| process.without_init);
+        let limits = overrides.get_mut(&application.name).and_then(|it| it.limits.as_mut());
+        let (Some(limits), Some(own), true) = (limits, application.limits, is_new) else {
+            continue;
+        };
+        let written =
+            written.get("overrides").and_then(|all| all.get(&application.name)?.get("limits"));
+        if !is_set(written.and_then(|limits| limits.get("cpu"))) {
+            limits.cpu_millis = own.cpu_millis;
+        }
+        if !is_set(written.and_then(|limits| limits.get("memory"))) {
+            limits.memory_bytes = own.memory_bytes;
+        }
+    }
 }

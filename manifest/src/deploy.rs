@@ -4,8 +4,11 @@ mod application;
 mod chart;
 mod container;
 mod package;
+mod profile;
 
 pub use chart::make_typed;
+pub(crate) use package::GENERATED;
+pub(crate) use profile::with_profile_limits;
 
 use crate::{Change, Kind, Present, Target};
 use api::{
@@ -26,8 +29,8 @@ pub enum Source {
     Package(Name, String),
 }
 
-/// Names for `unset` of fields of the deployment, beside `env.NAME` and `label.KEY`.
-const UNSETTABLE: [&str; 3] = ["cpu", "memory", "max-unavailable"];
+/// Names for `unset` of fields of the deployment, beside `env.NAME`, `label.KEY` and `param.KEY`.
+const UNSETTABLE: [&str; 4] = ["cpu", "memory", "max-unavailable", "profile"];
 
 fn invalid(field: &str, message: impl std::fmt::Display, remedy: impl Into<String>) -> Rejection {
     Rejection { code: INVALID_OPTION.to_owned(), ..bad_field(field, message, remedy) }
@@ -66,13 +69,14 @@ pub fn check(request: &v1::DeployRequest) -> Result<(), Rejection> {
     let is_known = |field: &&String| {
         field.starts_with("env.")
             || field.starts_with("label.")
+            || field.starts_with("param.")
             || UNSETTABLE.contains(&field.as_str())
             || is_setting(field)
     };
     if let Some(field) = request.unset.iter().find(|field| !is_known(field)) {
         let message = format!("{} is not a field that can be removed", crate::path::quoted(field));
         let remedy = format!(
-            "write env.NAME, label.KEY, {}, {}, {}, {}",
+            "write env.NAME, label.KEY, param.KEY, {}, {}, {}, {}",
             UNSETTABLE.join(", "),
             application::SETTINGS.join(", "),
             container::SETTINGS.join(", "),
@@ -135,11 +139,14 @@ pub fn deploy(
             (built.package, Some(built.position))
         }
     };
+    profile::choose(&mut spec, &package, request);
     spec.package = package.meta.clone().unwrap_or_default().name;
     spec.version.clone_from(&package.version);
     // Overrides of applications that the package no longer has would be rejected.
     spec.overrides.retain(|name, _| package.applications.iter().any(|known| known.name == *name));
-    for (position, application) in package.applications.iter().enumerate() {
+    for (position, application) in
+        with_profile_limits(&package, spec.profile.as_deref()).iter().enumerate()
+    {
         if selected.is_none_or(|selected| selected == position) {
             change_override(&mut spec.overrides, application, request);
         }

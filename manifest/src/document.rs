@@ -34,6 +34,26 @@ pub struct Document {
     part: Part,
     tree: Node,
     syntax_error: Option<Problem>,
+    /// If it was converted from other files: the places of its fields there, by the beginning of their paths.
+    origins: Vec<(String, Origin)>,
+}
+
+/// The place of a field in a file.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Origin {
+    pub(crate) file: String,
+    /// The number of its document, from 1.
+    pub(crate) document: u32,
+    pub(crate) position: Position,
+    pub(crate) field: String,
+}
+
+impl Origin {
+    pub(crate) fn error(&self, reason: &str, message: String, remedy: String) -> v1::ManifestError {
+        let (Self { file, document, position, field }, reason) = (self.clone(), reason.to_owned());
+        let Position { line, column } = position;
+        v1::ManifestError { file, document, line, column, field, reason, message, remedy }
+    }
 }
 
 /// Splits files into their manifests. A document that is not valid YAML returns its error when it is read.
@@ -41,13 +61,23 @@ pub struct Document {
 /// # Errors
 /// `INVALID_MANIFEST` if there is no manifest, or if there are too many or they are too large.
 pub fn documents(files: &[v1::ManifestFile]) -> Result<Vec<Document>, Rejection> {
+    documents_among(files, |_| true)
+}
+
+/// [`documents`], of the parts that are `wanted`.
+pub(crate) fn documents_among(
+    files: &[v1::ManifestFile],
+    wanted: impl Fn(&Part) -> bool,
+) -> Result<Vec<Document>, Rejection> {
     let invalid = |message: &str, remedy: &str| Rejection {
         code: INVALID_MANIFEST.to_owned(),
         ..bad_field("files", message, remedy)
     };
     let (mut documents, mut bytes) = (Vec::new(), 0);
     for file in files {
-        for (part, number) in text::split(&file.text).into_iter().zip(1..) {
+        for (part, number) in
+            text::split(&file.text).into_iter().zip(1..).filter(|(part, _)| wanted(part))
+        {
             if documents.len() == DOCUMENTS_MAX {
                 let remedy = format!("apply at most {DOCUMENTS_MAX} at a time");
                 return Err(invalid("there are too many manifests for one request", &remedy));
@@ -67,7 +97,8 @@ pub fn documents(files: &[v1::ManifestFile]) -> Result<Vec<Document>, Rejection>
                 let message = "the manifests are too large, with their aliases expanded";
                 return Err(invalid(message, "apply fewer at a time, or use fewer aliases"));
             }
-            documents.push(Document { file: file.name.clone(), number, part, tree, syntax_error });
+            let (file, origins) = (file.name.clone(), Vec::new());
+            documents.push(Document { file, number, part, tree, syntax_error, origins });
         }
     }
     if documents.is_empty() {
@@ -78,6 +109,33 @@ pub fn documents(files: &[v1::ManifestFile]) -> Result<Vec<Document>, Rejection>
 }
 
 impl Document {
+    /// The manifest that this document of another format becomes. Of the `origins` that match a field, the last counts.
+    pub(crate) fn converted(
+        &self,
+        manifest: &serde_json::Value,
+        origins: Vec<(String, Origin)>,
+    ) -> Self {
+        let origins = std::iter::once((String::new(), self.origin(self.tree.position, "")))
+            .chain(origins)
+            .collect();
+        let (file, tree) = (self.file.clone(), Node::from_json(manifest));
+        Self { file, number: self.number, part: Part::default(), tree, syntax_error: None, origins }
+    }
+
+    pub(crate) fn origin(&self, position: Position, field: &str) -> Origin {
+        Origin { file: self.file.clone(), document: self.number, position, field: field.to_owned() }
+    }
+
+    /// A string at its top, even if it is invalid otherwise.
+    pub(crate) fn top(&self, key: &str) -> Option<&str> {
+        self.tree.get(key)?.text()
+    }
+
+    /// Reads it as a document of another format.
+    pub(crate) fn read_as<T>(&self, reader: impl FnOnce(&Field<'_>) -> T) -> Result<T, Errors> {
+        self.read(&self.tree, reader)
+    }
+
     /// The name of its file.
     pub fn file(&self) -> &str {
         &self.file
@@ -91,6 +149,14 @@ impl Document {
     /// Its name, even if it is invalid otherwise.
     pub fn name(&self) -> Option<&str> {
         self.tree.get("metadata")?.get("name")?.text()
+    }
+
+    /// The path of its icon, if it is a package that names one.
+    pub fn icon_path(&self) -> Option<&str> {
+        let icon = self.tree.get("spec")?.get("icon")?.text();
+        icon.filter(|text| {
+            self.kind() == Some(Kind::Package) && crate::catalog::icon::is_path(text)
+        })
     }
 
     /// Whether its resource belongs to a tenant, and it names none.
@@ -247,17 +313,9 @@ impl Document {
         message: String,
         remedy: String,
     ) -> v1::ManifestError {
-        let Position { line, column } = position;
-        let (file, reason) = (self.file.clone(), reason.to_owned());
-        v1::ManifestError {
-            file,
-            document: self.number,
-            line,
-            column,
-            field,
-            reason,
-            message,
-            remedy,
+        match self.origins.iter().rfind(|(prefix, _)| field.starts_with(prefix)) {
+            Some((_, origin)) => origin.error(reason, message, remedy),
+            None => self.origin(position, &field).error(reason, message, remedy),
         }
     }
 }

@@ -1,7 +1,8 @@
 //! Converts resources to manifests for `muster apply`. The status of a resource is below `status`,
 //! which `apply` ignores.
 
-use crate::{Kind, defaults::is_template, merge::APPLIED, path::camel_case};
+use crate::{Kind, merge::APPLIED, path::camel_case};
+use model::is_template;
 use serde_json::{Map, Value, json};
 
 /// Converts a resource in the JSON of the API. A simple kind has its own fields directly below `spec`.
@@ -22,7 +23,9 @@ pub fn export(kind: Kind, resource: &Value) -> Value {
         Kind::Package => {
             let applications = take("applications");
             let applications = applications.as_array().into_iter().flatten().map(application);
-            json!({ "version": take("version"), "applications": applications.collect::<Vec<_>>() })
+            let mut spec = catalog_fields(&take("catalog"));
+            (spec["version"], spec["applications"]) = (take("version"), applications.collect());
+            spec
         }
         Kind::Deployment => deployment_spec(&take("spec")),
         Kind::RoleBinding => {
@@ -53,7 +56,10 @@ pub fn export(kind: Kind, resource: &Value) -> Value {
 /// The spec of the API as manifests have it.
 fn deployment_spec(spec: &Value) -> Value {
     let on_clusters = spec["on_clusters"].as_array().into_iter().flatten().map(
-        |value| json!({ "targets": value["targets"], "overrides": overrides_spec(&value["overrides"]) }),
+        |value| json!({
+            "targets": value["targets"], "profile": value["profile"], "parameters": env(&value["parameters"]),
+            "overrides": overrides_spec(&value["overrides"]),
+        }),
     );
     let strategy = &spec["strategy"];
     let waves = strategy["waves"].as_array().into_iter().flatten().map(|value| {
@@ -65,7 +71,7 @@ fn deployment_spec(spec: &Value) -> Value {
     });
     json!({
         "package": spec["package"], "version": spec["version"], "profile": spec["profile"],
-        "overrides": overrides_spec(&spec["overrides"]),
+        "parameters": env(&spec["parameters"]), "overrides": overrides_spec(&spec["overrides"]),
         "onClusters": on_clusters.collect::<Vec<_>>(),
         "targets": spec["targets"],
         "strategy": {
@@ -84,11 +90,42 @@ fn deployment_spec(spec: &Value) -> Value {
 fn overrides_spec(overrides: &Value) -> Map<String, Value> {
     let change = |(name, value): (&String, &Value)| {
         let (env, limits) = (self::env(&value["env"]), self::limits(&value["limits"]));
-        let change =
-            json!({ "env": env, "numPartitions": value["num_partitions"], "limits": limits });
+        let chart = chart_fields(value);
+        let change = json!({
+            "env": env, "numPartitions": value["num_partitions"], "limits": limits, "files": value["files"],
+            "args": value["args"], "devices": value["devices"], "namespace": text(&value["namespace"]),
+            "values": chart["values"], "set": chart["set"], "setStored": chart["setStored"], "targets": value["targets"],
+        });
         (name.clone(), change)
     };
     overrides.as_object().into_iter().flatten().map(change).collect()
+}
+
+/// The fields of a package beside its version and its applications.
+fn catalog_fields(catalog: &Value) -> Value {
+    let each = |list: &Value, one: &dyn Fn(&Value) -> Value| -> Value {
+        list.as_array().into_iter().flatten().map(one).collect()
+    };
+    let parameter = |value: &Value| {
+        json!({
+            "name": value["name"], "application": value["application"], "description": text(&value["description"]),
+            "type": value["type"], "default": value["default"], "preset": flag(&value["preset"]),
+            "suggestedValues": value["suggested_values"], "validator": text(&value["validator"]),
+            "mandatory": flag(&value["mandatory"]), "secret": flag(&value["secret"]),
+        })
+    };
+    let profile = |value: &Value| {
+        json!({
+            "name": value["name"], "displayName": text(&value["display_name"]), "description": text(&value["description"]),
+            "overrides": overrides_spec(&value["overrides"]), "parameters": each(&value["parameters"], &parameter),
+            "requires": value["requires"],
+        })
+    };
+    json!({
+        "displayName": text(&catalog["display_name"]), "description": text(&catalog["description"]),
+        "icon": text(&catalog["icon"]), "single": flag(&catalog["single"]), "hidden": flag(&catalog["hidden"]),
+        "profiles": each(&catalog["profiles"], &profile), "defaultProfile": catalog["default_profile"],
+    })
 }
 
 /// Ports of the API as manifests have them.
@@ -277,10 +314,8 @@ pub(crate) fn remove_empty(value: &mut Value) {
         Value::Object(map) => {
             map.retain(|_, value| !is_empty_value(value));
             // In the values of a chart, null and empty ones replace its defaults.
-            let is_chart = map.get("driver").is_some_and(|driver| driver == "helm");
-            let fields = map
-                .iter_mut()
-                .filter(|(name, _)| !is_chart || !["values", "set"].contains(&name.as_str()));
+            let fields =
+                map.iter_mut().filter(|(name, _)| !["values", "set"].contains(&name.as_str()));
             fields.for_each(|(_, value)| remove_empty(value));
         }
         Value::Array(items) => items.iter_mut().for_each(remove_empty),

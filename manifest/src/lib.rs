@@ -11,8 +11,10 @@
 //! (the tree to a draft of the API, with all errors), `defaults` (those that depend on an image),
 //! `export` (a resource to a manifest), `change` (a draft
 //! and the present resource to the next one, by `merge` or `patch`, with its `diff`), [`deploy`] (an image
-//! to a package and a deployment). [`chart`] reads the formats of Helm.
+//! to a package and a deployment). [`chart`] reads the formats of Helm, [`import`] those of Open Edge Platform, and
+//! [`catalog`] shows and exports packages.
 
+pub mod catalog;
 mod change;
 pub mod chart;
 mod defaults;
@@ -21,6 +23,7 @@ mod diff;
 mod document;
 mod export;
 mod field;
+pub mod import;
 mod kind;
 mod merge;
 mod patch;
@@ -37,7 +40,7 @@ pub use document::{Document, Errors, documents};
 pub use export::export;
 pub use kind::{Kind, Target};
 pub use path::field_path;
-pub use read::{default_display_name, follow, on_disconnect, role};
+pub use read::{default_display_name, follow, on_disconnect, parameters, role};
 
 #[cfg(test)]
 mod tests;

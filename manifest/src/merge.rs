@@ -10,11 +10,16 @@ use std::collections::BTreeSet;
 /// The annotation with the fields that the last applied manifest named, one per line.
 pub(crate) const APPLIED: &str = "muster/applied-fields";
 
-/// Whether a field is replaced as a whole: the parts of `targets` exclude each other, and limits that are left
-/// out have defaults.
+/// Whether a field is replaced as a whole: the parts of `targets` exclude each other, limits that are left out have
+/// defaults, and among the values of a chart an empty object has a meaning.
 pub(crate) fn is_whole(field: &str) -> bool {
-    field == "/spec/targets"
-        || (field.starts_with("/spec/overrides/") && field.ends_with("/limits"))
+    let parts: Vec<&str> = field.split('/').skip(1).collect();
+    matches!(
+        parts[..],
+        ["spec", "targets"]
+            | ["spec", "overrides", _, "limits" | "targets" | "values"]
+            | ["spec", "overrides", _, "set", _]
+    )
 }
 
 /// The fields that a manifest names below `spec`, `metadata/labels` and `metadata/annotations`, as JSON

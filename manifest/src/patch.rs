@@ -23,7 +23,7 @@ pub(crate) fn patched(present: Node, patch: &Field<'_>) -> Node {
             Node::from_json(&number.saturating_add(step.into()).into()).content
         }
         Content::Map(_) if has("$add") || has("$remove") => Content::List(list(&present, patch)),
-        Content::Map(_) if patch.path() != "spec.targets" => {
+        Content::Map(_) if !is_targets(patch.path()) => {
             let mut fields = match present.content {
                 Content::Map(fields) => fields.into_iter().collect(),
                 _ => BTreeMap::new(),
@@ -37,6 +37,14 @@ pub(crate) fn patched(present: Node, patch: &Field<'_>) -> Node {
         content => content.clone(),
     };
     Node { content, position }
+}
+
+/// The parts of `targets` exclude each other, so it is replaced as a whole.
+fn is_targets(path: &str) -> bool {
+    matches!(
+        path.split('.').collect::<Vec<_>>()[..],
+        ["spec", "targets"] | ["spec", "overrides", _, "targets"]
+    )
 }
 
 fn list(present: &Node, patch: &Field<'_>) -> Vec<Node> {

@@ -71,7 +71,7 @@ pub(crate) fn locate<'a>(tree: &'a Node, kind: Option<Kind>, field: &str) -> Loc
             let key = match name {
                 _ if exact.is_some() || is_bracketed => name.to_owned(),
                 // Manifests have the fields of these messages in the application itself.
-                "process" | "serving" | "secret_ref" => continue,
+                "process" | "serving" | "secret_ref" | "catalog" => continue,
                 "cpu_millis" => "cpu".to_owned(),
                 "memory_bytes" => "memory".to_owned(),
                 name => camel_case(name.trim_end_matches("_ms")),

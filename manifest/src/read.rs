@@ -1,10 +1,13 @@
 //! The fields of each kind of manifest, and their conversion to drafts of the API.
 
+mod catalog;
 mod chart;
 mod deployment;
 mod package;
 mod simple;
 
+pub(crate) use catalog::parameter_type;
+pub use catalog::parameters;
 pub use deployment::follow;
 pub use package::on_disconnect;
 
@@ -124,13 +127,14 @@ pub(crate) fn draft(root: &Field<'_>, schema: &Schema, tenant: &str) -> v1::Docu
             Draft::Cluster(v1::ClusterDraft { resource, labels, annotations, if_revision, spec })
         }
         Kind::Package => {
-            let applications = package::applications(&root.require("spec"));
+            let (applications, catalog) = package::spec(&root.require("spec"));
             Draft::Package(v1::PackageDraft {
                 resource,
                 labels,
                 annotations,
                 if_revision,
                 applications,
+                catalog,
             })
         }
         Kind::Deployment => {

@@ -1,6 +1,6 @@
 //! The loop that heals a state when nobody disturbs it: what control and agents would do.
 
-use crate::throw::{deployment, host, profile, system};
+use crate::throw::{host, profile, system};
 use model::{
     Assign, Assignment, Command, Contact, Digest, HostState, JobKey, Name, NodeId, Phase, Report,
     Stamp, State, Timestamp, expected_jobs, feasible, is_evictable, is_placeable, is_synced,
@@ -41,7 +41,9 @@ pub(crate) fn heal(
             let (tenant, profile) = (tenant.clone(), Box::new(profile(0xffff)));
             apply(state, Command::ConnectHost { tenant, host, node, agent_key, profile });
         }
-        for deployment in [deployment(0), deployment(1)] {
+        let deployments: Vec<Name> =
+            state.deployments_of(&tenant).map(|row| row.meta.name.clone()).collect();
+        for deployment in deployments {
             let mut keys = expected_jobs(state, &tenant, &deployment);
             keys.retain(|key| !is_synced(state, key));
             apply(state, Command::SyncJobs { keys });

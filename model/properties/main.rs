@@ -6,6 +6,7 @@
 #![expect(clippy::unwrap_used, reason = "a case that cannot be built is a failed test")]
 
 mod heal;
+mod requirements;
 mod throw;
 
 use model::{

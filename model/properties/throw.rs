@@ -22,7 +22,7 @@ pub(crate) fn name(text: &str) -> Name {
     Name::new(text).unwrap()
 }
 
-fn pick<T: Clone>(dice: u32, of: &[T]) -> T {
+pub(crate) fn pick<T: Clone>(dice: u32, of: &[T]) -> T {
     of[dice as usize % of.len()].clone()
 }
 
@@ -51,7 +51,7 @@ fn digest(dice: u32) -> Digest {
     Digest([u8::try_from(dice % 3).unwrap(); 32])
 }
 
-fn draft(name: Name, dice: u32) -> Draft {
+pub(crate) fn draft(name: Name, dice: u32) -> Draft {
     let labels = match dice % 4 {
         0 => BTreeMap::new(),
         1 => [("color".into(), "blue".into())].into(),
@@ -100,7 +100,7 @@ fn strategy(dice: u32) -> Strategy {
     strategy
 }
 
-fn application(dice: u32) -> Application {
+pub(crate) fn application(dice: u32) -> Application {
     let driver = pick(dice, &[DriverKind::Wasm, DriverKind::Wasm, DriverKind::Exec]);
     Application {
         name: name("web"),
@@ -145,7 +145,7 @@ pub(crate) fn profile(dice: u32) -> HostProfile {
     }
 }
 
-fn spec(dice: u32) -> Box<DeploymentSpec> {
+pub(crate) fn spec(dice: u32) -> Box<DeploymentSpec> {
     let targets = match dice % 5 {
         0 => Targets::Clusters([name("north")].into()),
         1 => Targets::Clusters([name("north"), name("south")].into()),
@@ -175,6 +175,8 @@ fn spec(dice: u32) -> Box<DeploymentSpec> {
             0 => vec![ClusterOverride {
                 clusters: Targets::Clusters([name("north")].into()),
                 overrides: [(name("web"), site)].into(),
+                profile: Default::default(),
+                parameters: Default::default(),
             }]
             .into(),
             _ => Default::default(),
@@ -183,6 +185,7 @@ fn spec(dice: u32) -> Box<DeploymentSpec> {
         restarts: (dice >> 25 & 1).into(),
         restarts_of: Default::default(),
         follows_certified: Default::default(),
+        parameters: Default::default(),
     })
 }
 
@@ -304,6 +307,7 @@ fn people(state: &State, [what, a, b, c, d, _]: Dice) -> Command {
             zone: (c % 2 == 0).then(|| name("a")),
         },
         58 => Command::ApplyPackage {
+            catalog: Default::default(),
             tenant,
             draft: draft(name("pack"), b),
             version: pick(a, &["1", "2", "3", "4", "a b"]).to_owned(),
@@ -485,6 +489,7 @@ pub(crate) fn stage() -> Vec<(Stamp, Command)> {
     }
     for (version, dice) in [("1", 0x1000), ("2", 0x1410), ("3", 0x1860)] {
         log.push(Command::ApplyPackage {
+            catalog: Default::default(),
             tenant: acme.clone(),
             draft: draft(name("pack"), 0),
             version: version.into(),

@@ -6,6 +6,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a script that cannot be read is a failed test")]
 
+mod catalog;
 mod content;
 mod loops;
 mod parse;

@@ -14,21 +14,7 @@ pub(crate) fn show(world: &ScriptRunner, words: &mut ScriptWords) -> Parsed<Opti
     }
     let (state, mut out) = (&world.state, String::new());
     match words.next()?.as_str() {
-        "orders" => {
-            let (tenant, host) = words.pair()?;
-            for order in state.orders(&tenant, &host) {
-                let what = verb(&order.scheduled);
-                let of = order.deployment.map(|uid| format!(" of {uid}")).unwrap_or_default();
-                let data = if order.data_elsewhere { ", data elsewhere" } else { "" };
-                let (key, since) = (order.key, order.scheduled.revision);
-                writeln!(out, "{what} {key}{of} under {} since {since}{data}", order.assignment)?;
-                for (name, value) in &order.scheduled.workload.env {
-                    if let model::Value::Literal(text) = value {
-                        writeln!(out, "  {name}={text}")?;
-                    }
-                }
-            }
-        }
+        "orders" => out = orders(state, words)?,
         "secret-values" => out = secret_values(state, words)?,
         "upcoming" => {
             let (tenant, deployment) = words.pair()?;
@@ -80,6 +66,28 @@ pub(crate) fn show(world: &ScriptRunner, words: &mut ScriptWords) -> Parsed<Opti
         }
     }
     Ok(Some(out))
+}
+
+/// The orders of a host, with their variables and the single values of charts.
+fn orders(state: &model::State, words: &mut ScriptWords) -> Parsed<String> {
+    let mut out = String::new();
+    let (tenant, host) = words.pair()?;
+    for order in state.orders(&tenant, &host) {
+        let what = verb(&order.scheduled);
+        let of = order.deployment.map(|uid| format!(" of {uid}")).unwrap_or_default();
+        let data = if order.data_elsewhere { ", data elsewhere" } else { "" };
+        let (key, since) = (order.key, order.scheduled.revision);
+        writeln!(out, "{what} {key}{of} under {} since {since}{data}", order.assignment)?;
+        for (name, value) in &order.scheduled.workload.env {
+            if let model::Value::Literal(text) = value {
+                writeln!(out, "  {name}={text}")?;
+            }
+        }
+        for (path, json) in &order.scheduled.workload.process.chart.set {
+            writeln!(out, "  value {path}: {json}")?;
+        }
+    }
+    Ok(out)
 }
 
 /// The values that the jobs of a host get.

@@ -1,7 +1,7 @@
 //! Verbs of the scripts: one command each, or a helper that a planner or agent would be.
 
 use crate::{
-    ScriptRunner, content, control, loops,
+    ScriptRunner, catalog, content, control, loops,
     parse::{self, Parsed, ScriptWords},
 };
 use model::{
@@ -119,6 +119,7 @@ fn person(words: &mut ScriptWords) -> Parsed<Command> {
             uses: u32::try_from(words.number("uses")?.unwrap_or(1))?,
         },
         "secret" => secret(words)?,
+        "extensions" => catalog::command(words)?,
         "push" | "unpush" => content::command(words)?,
         verb if ObjectKind::ALL.iter().any(|kind| kind.word() == verb) => object(words)?,
         verb => return Err(format!("unknown verb {verb}").into()),
@@ -353,7 +354,8 @@ fn package(words: &mut ScriptWords) -> Parsed<Command> {
         words.pairs = kept;
     }
     application(name.clone(), "x", words)?;
-    Ok(Command::ApplyPackage { tenant, draft: draft(name, words)?, version, applications })
+    let catalog = Box::new(catalog::entry(words)?).into();
+    Ok(Command::ApplyPackage { tenant, draft: draft(name, words)?, version, applications, catalog })
 }
 
 fn strategy(words: &mut ScriptWords) -> Parsed<Strategy> {
@@ -365,6 +367,23 @@ fn strategy(words: &mut ScriptWords) -> Parsed<Strategy> {
     Ok(strategy)
 }
 
+/// `on=north site-env=NAME site-profile=gpu site-params="A=1"`.
+fn site(words: &mut ScriptWords) -> Parsed<Option<ClusterOverride>> {
+    let clusters = match (words.take("on"), words.take("on-color")) {
+        (Some(cluster), _) => Targets::Clusters([parse::name(&cluster)?].into()),
+        (_, Some(color)) => Targets::Selector([("color".to_owned(), color)].into()),
+        _ => return Ok(None),
+    };
+    let env = words.take("site-env").map(|it| (it, Value::Literal("site".into())));
+    let changes = Override { env: env.into_iter().collect(), ..Override::default() };
+    Ok(Some(ClusterOverride {
+        clusters,
+        overrides: [(parse::name("web")?, changes)].into(),
+        profile: words.take("site-profile").map(|it| parse::name(&it)).transpose()?.into(),
+        parameters: catalog::values(words.take("site-params"))?.into(),
+    }))
+}
+
 /// `deploy acme/shop package version to=north,south select=color:blue max=1 partitions.web=3`.
 fn deploy(words: &mut ScriptWords) -> Parsed<Command> {
     let (tenant, name) = words.pair()?;
@@ -374,6 +393,7 @@ fn deploy(words: &mut ScriptWords) -> Parsed<Command> {
         text.split(',').filter(|it| !it.is_empty()).map(str::to_owned).collect()
     };
     let targets = match words.take("to") {
+        Some(to) if to == "required" => Targets::Required,
         Some(to) => {
             let names = list(Some(to)).into_iter().map(|it| parse::name(&it));
             Targets::Clusters(names.collect::<Parsed<_>>()?)
@@ -398,23 +418,12 @@ fn deploy(words: &mut ScriptWords) -> Parsed<Command> {
             "env" => {
                 changes.env.insert(value, Value::Literal("new".into()));
             }
+            "only" => changes.targets.0 = Some(Targets::Selector([("color".into(), value)].into())),
             what => return Err(format!("unknown override {what}").into()),
         }
     }
     let strategy = strategy(words)?;
-    let changes = Override {
-        env: words
-            .take("site-env")
-            .map(|it| (it, Value::Literal("site".into())))
-            .into_iter()
-            .collect(),
-        ..Override::default()
-    };
-    let sites =
-        words.take("on").map(|it| parse::name(&it)).transpose()?.map(|cluster| ClusterOverride {
-            clusters: Targets::Clusters([cluster].into()),
-            overrides: [(Name::new("web").unwrap(), changes)].into(),
-        });
+    let sites = site(words)?;
     let restarts = u32::try_from(words.number("restarts")?.unwrap_or(0))?;
     let (stopped, follows) = (words.flag("stopped"), words.flag("follow"));
     let profile = words.take("profile").map(|it| parse::name(&it)).transpose()?;
@@ -429,6 +438,7 @@ fn deploy(words: &mut ScriptWords) -> Parsed<Command> {
         stopped: stopped.into(),
         restarts: restarts.into(),
         follows_certified: follows.into(),
+        parameters: catalog::values(words.take("params"))?.into(),
         restarts_of: model::Added(
             words.take("restart").map(|part| (part, 1)).into_iter().collect(),
         ),

@@ -3,7 +3,10 @@
 pub(crate) mod chart;
 pub(crate) mod container;
 pub(crate) mod content;
+pub(crate) mod extension;
 pub(crate) mod package;
+pub(crate) mod parameter;
 pub(crate) mod process;
+pub(crate) mod profile;
 pub(crate) mod serving;
 pub(crate) mod volume;

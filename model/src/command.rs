@@ -1,6 +1,5 @@
-//! Commands: every change that callers can request, one variant per intent. `decide` rejects a
-//! command or returns events; only events change the state. Variants are appended, never
-//! reordered: the log stores their position.
+//! Commands: every change that callers can request, one variant per intent. `decide` rejects a command or returns events;
+//! only events change the state. Variants are appended, never reordered: the log stores their position.
 
 pub(crate) mod batch_depth;
 mod parts;
@@ -84,8 +83,7 @@ pub enum Command {
         /// Facts, capacity and drivers as the agent states them.
         profile: Box<HostProfile>,
     },
-    /// The lease of a session expired. Proposed by the node that held the session, or by the leader
-    /// when that node is lost.
+    /// The lease of a session expired. Proposed by the node that held it, or by the leader when that node is lost.
     LoseHost {
         /// Tenant.
         tenant: Name,
@@ -153,6 +151,8 @@ pub enum Command {
         version: Version,
         /// Applications.
         applications: Vec<Application>,
+        /// Profiles and description.
+        catalog: Added<1101, Box<crate::CatalogEntry>>,
     },
     /// Delete an unused package version.
     DeletePackage {
@@ -181,8 +181,7 @@ pub enum Command {
         /// Do not wait for unreachable hosts.
         force: bool,
     },
-    /// Create, update, retire or remove these jobs, so that they match their deployments. The
-    /// caller names only keys; `decide` derives the content. At most 4,096.
+    /// Make up to 4,096 jobs match their deployments. The caller names only keys; `decide` derives the content.
     SyncJobs {
         /// The jobs.
         keys: Vec<JobKey>,
@@ -334,8 +333,7 @@ pub enum Command {
         /// Name.
         name: Name,
     },
-    /// [`Command::Batch`], unless a user changed something after `since` that the commands depend on: their
-    /// resources, and the packages and clusters of deployments.
+    /// [`Command::Batch`], unless a user changed its resources, or their packages or clusters, after `since`.
     BatchSince {
         /// The revision that the user saw.
         since: Revision,
@@ -397,4 +395,6 @@ pub enum Command {
     Release(Box<crate::ReleaseCommand>),
     /// A deletion, import or report of volumes.
     Volume(Box<crate::VolumeCommand>),
+    /// A change of the extensions that tenants get.
+    Catalog(crate::CatalogCommand),
 }

@@ -7,6 +7,7 @@
 
 mod access;
 mod advance_time;
+mod catalog;
 mod chart;
 pub(crate) mod check;
 mod cluster;
@@ -47,6 +48,7 @@ use crate::{
     rejection::Code,
 };
 
+pub use catalog::parameters::{PARAMETER_DETAIL, ParameterProblem};
 pub(crate) use deletion::waiting_on;
 pub use job::{is_evictable, is_placeable};
 pub use sync::rollout_allowance;
@@ -74,12 +76,14 @@ pub(crate) struct Decision<'a> {
     context: &'a Context,
     events: Vec<Event>,
     ordinal: u32,
+    /// Length of the chain of required deployments that are being applied.
+    depth: u32,
 }
 
 impl<'a> Decision<'a> {
     /// Starts a decision on `state`, a fork.
     pub(crate) fn new(state: State, context: &'a Context) -> Self {
-        Self { state, context, events: Vec::new(), ordinal: 0 }
+        Self { state, context, events: Vec::new(), ordinal: 0, depth: 0 }
     }
 
     /// Decides `command` and returns the fork, the events and the answer.
@@ -158,7 +162,7 @@ impl<'a> Decision<'a> {
             Command::PutContent { tenant, repository, items } => self.put_content(tenant, repository, items),
             Command::RemoveContent { tenant, repository, names, unused_since } => self.remove_content(tenant, repository, (names, *unused_since)),
             Command::DeleteImage { tenant, digest } => self.delete_image(tenant, *digest),
-            Command::ApplyPackage { tenant, draft, version, applications } => self.apply_package(tenant, draft, version, applications),
+            Command::ApplyPackage { tenant, draft, version, applications, catalog } => self.apply_package(tenant, draft, version, applications, catalog),
             Command::DeletePackage { tenant, package, version } => self.delete_package(tenant, package, version),
             Command::ApplyDeployment { tenant, draft, spec } => self.apply_deployment(tenant, draft, spec),
             Command::DeleteDeployment { tenant, deployment, force } => self.delete_deployment(tenant, deployment, *force),
@@ -186,6 +190,7 @@ impl<'a> Decision<'a> {
             Command::RetryJob { key } => self.retry_job(key),
             Command::Release(command) => self.release_command(command),
             Command::Volume(command) => self.volume_command(command),
+            Command::Catalog(command) => self.catalog_command(command),
             Command::ExecJob { key, host, command } => self.exec_job(key, host, command),
             Command::ApplyObject { tenant, draft, spec } => self.apply_object(tenant, draft, spec),
             Command::DeleteObject { tenant, kind, name } => self.delete_object(tenant, *kind, name),
@@ -238,6 +243,7 @@ impl Command {
             Self::CreateToken { kind: TokenKind::Api { .. }, .. } => LEVEL_REPOSITORIES,
             Self::Release(_) => LEVEL_RELEASES,
             Self::Volume(_) => LEVEL_VOLUMES,
+            Self::Catalog(_) => crate::LEVEL_CATALOG,
             Self::ExecJob { .. } => LEVEL_EXEC,
             Self::BatchSince { .. } => LEVEL_USER_REVISION,
             Self::AdvanceRollout { .. } | Self::PauseRollout { .. } | Self::MoveJobs { .. } => {

@@ -1,15 +1,18 @@
 //! Deployments: a package version wanted on a set of clusters.
 
 pub(crate) mod remaining;
+pub(crate) mod requirements;
 pub(crate) mod rollout;
 pub(crate) mod rollup;
+pub(crate) mod settings;
 pub(crate) mod upcoming;
 pub(crate) mod workload;
 
 use crate::evolve::workload_fields;
 use crate::{
-    Added, Cluster, Condition, Labels, Meta, Name, OnFailure, ProductHistory, Resources, Revision,
-    Rollout, Status, Timestamp, Value, Version, Wave,
+    Added, Cluster, Condition, Labels, Links, Meta, Name, OnFailure, ParameterValues,
+    ProcessOverride, ProductHistory, Resources, Revision, Rollout, Status, Timestamp, Value,
+    Version, Wave,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,6 +24,9 @@ pub enum Targets {
     Clusters(BTreeSet<Name>),
     /// Every present and future cluster whose labels contain all these pairs; 1 to 10 pairs.
     Selector(Labels),
+    /// No clusters of its own: it runs only where other deployments require it.
+    #[serde(serialize_with = "crate::added_variant::<11, _>")]
+    Required,
 }
 
 impl Targets {
@@ -28,6 +34,7 @@ impl Targets {
     pub(crate) fn includes(&self, name: &Name, cluster: &Cluster) -> bool {
         match self {
             Self::Clusters(names) => names.contains(name),
+            Self::Required => false,
             Self::Selector(pairs) => {
                 let environment = cluster.spec.environment.as_ref().map(Name::as_str);
                 pairs.iter().all(|(key, value)| match key.as_str() {
@@ -48,6 +55,10 @@ pub struct Override {
     pub num_partitions: Option<u32>,
     /// Limits instead of the application's.
     pub limits: Option<Resources>,
+    /// Files, arguments, devices, and the values of a chart.
+    pub process: Added<1102, Box<ProcessOverride>>,
+    /// Those of the deployment's clusters on which the application runs; `None`: all.
+    pub targets: Added<1103, Option<Targets>>,
 }
 
 /// Changes to applications on some of the clusters.
@@ -57,6 +68,10 @@ pub struct ClusterOverride {
     pub clusters: Targets,
     /// Changes by application name. They set no number of partitions.
     pub overrides: BTreeMap<Name, Override>,
+    /// The profile instead of the deployment's.
+    pub profile: Added<1104, Option<Name>>,
+    /// Values of parameters instead of the deployment's.
+    pub parameters: Added<1105, ParameterValues>,
 }
 
 /// How an update is rolled out.
@@ -86,7 +101,7 @@ pub struct DeploymentSpec {
     pub package: Name,
     /// Package version.
     pub version: Version,
-    /// Named base values of the package; empty means its default.
+    /// Profile of the package; `None`: its default.
     pub profile: Option<Name>,
     /// Changes by application name; at most 100.
     pub overrides: BTreeMap<Name, Override>,
@@ -104,6 +119,8 @@ pub struct DeploymentSpec {
     pub restarts_of: Added<1008, BTreeMap<String, u32>>,
     /// Whether it takes each newly certified version of its product.
     pub follows_certified: Added<1019, bool>,
+    /// Values of the profile's parameters.
+    pub parameters: Added<1106, ParameterValues>,
 }
 
 /// An earlier spec, kept for rollback and history (the newest 20).
@@ -208,6 +225,8 @@ pub struct Deployment {
     pub rollout: Added<606, Option<Box<Rollout>>>,
     /// The product that it belongs to, with the versions that it ran.
     pub history: Added<1020, Option<Box<ProductHistory>>>,
+    /// The deployments that it requires, and whether it was created for another one.
+    pub links: Added<1107, Links>,
 }
 
 /// A deployment on one cluster. Derived. The row exists while the cluster is a target or still has
@@ -248,7 +267,18 @@ impl DeploymentSpec {
 
     /// Whether its workloads may differ between clusters.
     pub(crate) fn varies_by_cluster(&self) -> bool {
-        !self.on_clusters.is_empty() || !self.restarts_of.is_empty()
+        !self.on_clusters.is_empty() || !self.restarts_of.is_empty() || self.has_own_targets()
+    }
+
+    /// Whether one of its applications has targets of its own.
+    pub(crate) fn has_own_targets(&self) -> bool {
+        self.overrides.values().any(|changes| changes.targets.is_some())
+    }
+
+    /// Whether an application runs on one of the deployment's clusters.
+    pub fn runs_on(&self, application: &Name, cluster: &Cluster) -> bool {
+        let own = self.overrides.get(application).and_then(|changes| changes.targets.as_ref());
+        own.is_none_or(|targets| targets.includes(&cluster.meta.name, cluster))
     }
 
     /// Whether another spec runs the same programs with the same settings, in any number of copies and after

@@ -122,6 +122,7 @@ pub enum Event {
         written: WrittenMeta,
         version: Version,
         applications: Vec<Application>,
+        catalog: Added<1101, Box<crate::CatalogEntry>>,
     },
     /// A package version is gone.
     PackageRemoved { tenant: Name, package: Name, version: Version },
@@ -249,4 +250,8 @@ pub enum Event {
     ChartEnds { key: JobKey, assignment: Assignment, ending: crate::ChartEnding },
     /// The deletion of a cluster leaves its Helm releases installed.
     ClusterKeepsReleases { tenant: Name, cluster: Name },
+    /// The providers of a deployment changed, or whether it is deleted with its last user.
+    DeploymentLinked { tenant: Name, deployment: Name, links: crate::Links },
+    /// New tenants get the extensions of another tenant, or none.
+    ExtensionSourceSet { tenant: Option<Name> },
 }

@@ -86,8 +86,8 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
         Event::ImageRemoved { tenant, digest } => {
             write.state.put_image((tenant.clone(), *digest), None);
         }
-        Event::PackageStored { tenant, written, version, applications } => {
-            write.package_stored(tenant, written, version, applications);
+        Event::PackageStored { tenant, written, version, applications, catalog } => {
+            write.package_stored(tenant, written, version, applications, catalog);
         }
         Event::PackageRemoved { tenant, package, version } => {
             let at = (tenant.clone(), package.clone(), version.clone());
@@ -95,6 +95,12 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
         }
         Event::DeploymentApplied { tenant, written, spec } => {
             write.deployment_applied(tenant, written, spec);
+        }
+        Event::DeploymentLinked { tenant, deployment, links } => {
+            write.change_deployment(tenant, deployment, |row| row.links.0.clone_from(links));
+        }
+        Event::ExtensionSourceSet { tenant } => {
+            write.state.globals.extension_source.0.clone_from(tenant)
         }
         Event::DeploymentGraceEnded { tenant, deployment } => {
             write.change_deployment(tenant, deployment, |row| row.in_progress = false);

@@ -29,6 +29,7 @@ pub fn check(state: &State) -> Vec<Violation> {
     found.owners(state);
     found.members(state);
     found.targets(state);
+    found.requirements(state);
     found.deletions(state);
     found.capacity(state);
     for (key, job) in state.jobs.iter() {
@@ -79,8 +80,7 @@ impl Violations {
         }
         for ((of, name, version), row) in state.packages.iter() {
             let image = |digest| state.images.contains(&(of.clone(), digest));
-            let artifacts = row.applications.iter().flat_map(|it| it.artifacts.values());
-            let whole = artifacts.copied().all(image);
+            let whole = row.digests().into_iter().all(image);
             self.expect(tenant(of) && whole, "orphan", format!("package {of}/{name} {version}"));
         }
         for ((of, name), row) in state.deployments.iter() {
@@ -164,6 +164,50 @@ impl Violations {
                     right || held,
                     "targets",
                     format!("deployment {of}/{name} on {cluster}"),
+                );
+            }
+        }
+    }
+
+    /// Each requirement has a provider, which is on exactly the clusters that it is meant for. One that muster created has a
+    /// user.
+    fn requirements(&mut self, state: &State) {
+        for ((of, name), row) in
+            state.deployments.iter().filter(|(_, row)| row.meta.deletion.is_none())
+        {
+            for requirement in row.specs().flat_map(|(.., spec)| state.requirements_of(of, spec)) {
+                let provider = row
+                    .links
+                    .providers
+                    .get(&requirement.package)
+                    .and_then(|it| state.deployment(of, it));
+                let holds = provider.is_some_and(|it| {
+                    it.meta.deletion.is_none() && it.spec.package == requirement.package
+                });
+                self.expect(
+                    holds,
+                    "requirements",
+                    format!("deployment {of}/{name} has {requirement}"),
+                );
+            }
+            let is_used = state.users_of(of, name).next().is_some();
+            self.expect(
+                is_used || !row.links.automatic,
+                "requirements",
+                format!("deployment {of}/{name} has a user"),
+            );
+            if !is_used && row.spec.targets != Targets::Required {
+                continue;
+            }
+            for (_, cluster) in state.clusters.iter().filter(|((tenant, _), _)| tenant == of) {
+                let is_meant = cluster.meta.deletion.is_none()
+                    && state.is_meant_for(of, Some(row), &row.spec, cluster);
+                let right = state.target(of, row, &cluster.meta.name).is_some() == is_meant
+                    || state.is_held(of, row, cluster);
+                self.expect(
+                    right,
+                    "requirements",
+                    format!("deployment {of}/{name} on {}", cluster.meta.name),
                 );
             }
         }

@@ -41,28 +41,36 @@ pub use catalog::container::{
     ContainerOptions, DEFAULT_CAPABILITIES, FURTHER_CAPABILITIES, Privileges, capability_name,
 };
 pub use catalog::content::*;
+pub use catalog::extension::{CatalogCommand, EXTENSION_LABEL};
 pub use catalog::package::{
     Application, Image, ImageOrigin, ImageParts, OnDisconnect, Package, Value, Version,
 };
+pub use catalog::parameter::{Parameter, ParameterType, ParameterValues};
 pub use catalog::process::{FileOptions, Process};
+pub use catalog::profile::{CatalogEntry, Profile, Requirement};
 pub use catalog::serving::{Copies, PortNumbers, Probe, ProbeCheck, ProbePort, Probes, Serving};
 pub use catalog::volume::Volume;
 pub use command::{Assign, Command, Context, Draft, HostProfile, Report, RequestId};
 pub use common::added::{Added, FIRST_LEVEL, added_variant, at_level};
 pub use common::digest::{BadDigest, Digest};
 pub use common::feature_level::{
-    FEATURE_LEVEL_MAX, LEVEL_CHARTS, LEVEL_EXEC, LEVEL_GATE, LEVEL_REQUEST_HASH, LEVEL_VOLUMES,
+    FEATURE_LEVEL_MAX, LEVEL_CATALOG, LEVEL_CHARTS, LEVEL_EXEC, LEVEL_GATE, LEVEL_REQUEST_HASH,
+    LEVEL_VOLUMES,
 };
 pub use common::id::{Assignment, NodeId, Revision, Uid};
 pub use common::meta::{Condition, Deletion, Indicator, Labels, Meta, OwnerRef, Status};
 pub use common::name::{BadName, Name};
 pub use common::retry;
 pub use common::time::{Clock, Timestamp};
-pub use decide::{decide, is_evictable, is_placeable, rollout_allowance};
+pub use decide::{
+    PARAMETER_DETAIL, ParameterProblem, decide, is_evictable, is_placeable, rollout_allowance,
+};
 pub use deployment::remaining::RemainingJobs;
+pub use deployment::requirements::Links;
 pub use deployment::rollout::{
     EarlierSpec, OnFailure, Rollout, RolloutPhase, RolloutStep, Wave, WaveClusters, rollout_step,
 };
+pub use deployment::settings::{ProcessOverride, is_template};
 pub use deployment::upcoming::{Stabilizing, Upcoming, UpcomingByDeployment};
 pub use deployment::workload::{
     expected_jobs, expected_jobs_on, expected_workload, is_synced, is_update,

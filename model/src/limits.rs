@@ -174,3 +174,23 @@ pub const RUN_MAX_BYTES: u64 = 256 << 20;
 pub const RUN_PARTS_MAX: usize = 2_000;
 /// With this many steps in a run, a comment replaces the one before.
 pub const RUN_STEPS_MAX: usize = 100;
+/// Most profiles of a package.
+pub const PROFILES_MAX: usize = 100;
+/// Most parameters of a profile, and most values of a deployment for them.
+pub const PARAMETERS_MAX: usize = 256;
+/// Longest value of a parameter, in bytes.
+pub const PARAMETER_MAX_BYTES: usize = 16 << 10;
+/// Most suggested values of a parameter.
+pub const SUGGESTIONS_MAX: usize = 100;
+/// Longest validator of a parameter, in bytes.
+pub const VALIDATOR_MAX_BYTES: usize = 512;
+/// Most requirements of a profile.
+pub const REQUIREMENTS_MAX: usize = 100;
+/// Longest chain of required deployments that one command creates or updates.
+pub const REQUIREMENT_DEPTH_MAX: u32 = 8;
+/// Longest display name in the catalog, in characters.
+pub const TITLE_MAX: usize = 100;
+/// Longest description in the catalog, in characters.
+pub const DESCRIPTION_MAX: usize = 4_000;
+/// Largest icon of a package, in bytes.
+pub const ICON_MAX_BYTES: usize = 1 << 20;

@@ -41,6 +41,8 @@ pub struct Globals {
     pub clock_behind_ms: Added<590, u64>,
     /// Revision at which variables could name values of clusters and hosts. Older specs keep their texts.
     pub filled_since: Added<614, Revision>,
+    /// The tenant whose extensions new tenants get.
+    pub extension_source: Added<1108, Option<Name>>,
 }
 
 impl Default for Globals {
@@ -53,6 +55,7 @@ impl Default for Globals {
             requests_from: Timestamp::default(),
             clock_behind_ms: Added::default(),
             filled_since: Added::default(),
+            extension_source: Added::default(),
         }
     }
 }

@@ -170,6 +170,12 @@ async fn deploy_examples(cli: &VerbRunner, folder: &Path) -> Result<()> {
         words.extend(flags);
         cli.run(&words).await?;
     }
+    let catalog = examples::unpack_catalog(&folder.join("examples"))?;
+    let catalog = catalog.to_str().context("the data folder's path must be UTF-8")?;
+    // The data folder may have another package of that name, which is no reason not to start.
+    if let Err(error) = cli.run(&["-t", cluster::TENANT, "apply", "-f", catalog]).await {
+        report::say(&format!("the example package is not in the catalog: {error:#}"));
+    }
     Ok(())
 }
 

@@ -17,6 +17,7 @@ mod content;
 mod describe;
 mod download;
 mod errors;
+mod export;
 mod finish;
 mod local_store;
 mod peers;
@@ -58,11 +59,13 @@ use tonic::Status;
 /// The images of one node. Clones share all data.
 pub(crate) struct Artifacts<L: Ledger, D: Disk> {
     inner: Arc<Inner<L, D>>,
+    /// A fork of the state with the registries and logins of a request that has not stored them yet.
+    pending: Option<Arc<model::State>>,
 }
 
 impl<L: Ledger, D: Disk> Clone for Artifacts<L, D> {
     fn clone(&self) -> Self {
-        Self { inner: self.inner.clone() }
+        Self { inner: self.inner.clone(), pending: self.pending.clone() }
     }
 }
 
@@ -122,7 +125,20 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
             raft_group,
             config,
         };
-        Ok(Self { inner: Arc::new(inner) })
+        Ok(Self { inner: Arc::new(inner), pending: None })
+    }
+
+    /// The same store, but it fetches with the registries and logins of `state`.
+    pub(crate) fn with_registries(&self, state: model::State) -> Self {
+        Self { inner: self.inner.clone(), pending: Some(Arc::new(state)) }
+    }
+
+    /// Reads registries and their logins.
+    fn registries<T>(&self, read: impl FnOnce(&model::State) -> T) -> T {
+        match &self.pending {
+            Some(state) => read(state),
+            None => self.inner.context.ledger.read(read),
+        }
     }
 
     /// Starts the repair task. The returned handle ends when the node has stopped and all transfers

@@ -4,12 +4,15 @@
 //! proposes them as one batch, each guarded by the revision that it read. If another change came first, it starts
 //! again. The crate `manifest` has the rules.
 //!
-//! `manifests` and `deploy` are the calls, `images` finds the images that they name, and `warnings` looks at the
-//! result.
+//! `manifests` and `deploy` are the calls. `sources` reads the files of a request, `lookup` and `images` find the images
+//! that it names, and `warnings` and `required` look at the result.
 
 mod deploy;
 mod images;
+mod lookup;
 mod manifests;
+pub(crate) mod required;
+mod sources;
 mod trial;
 mod warnings;
 
@@ -179,6 +182,7 @@ impl<L: Ledger> Changes<L> {
                 outcome.changes = fields;
             }
             (response.warnings, response.forecast) = (details.warnings, details.forecast);
+            response.required = details.required;
             response.warnings.extend(options.warnings.iter().cloned());
             return Ok(response);
         }

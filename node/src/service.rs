@@ -7,6 +7,7 @@ pub(crate) mod agents;
 pub(crate) mod apply;
 pub(crate) mod artifacts;
 pub(crate) mod bindings;
+pub(crate) mod catalog;
 pub(crate) mod clusters;
 pub(crate) mod control_plane;
 pub(crate) mod deleted_releases;
@@ -115,10 +116,12 @@ impl<L: Ledger> ResourceApi<L> {
     ) -> Result<Response<v1::Outcome>, Status> {
         let command = api::convert::command::delete(kind, &call.request);
         let v1::DeleteRequest { validate_only, request_id, .. } = &call.request;
-        let warnings = self
-            .context
-            .ledger
-            .read(|state| Vec::from_iter(deleted_releases::of_deletion(state, &call.request)));
+        let warnings = self.context.ledger.read(|state| {
+            let of_required = crate::changes::required::of_deletion(state, &call.request.resource);
+            Vec::from_iter(
+                deleted_releases::of_deletion(state, &call.request).into_iter().chain(of_required),
+            )
+        });
         let changed =
             self.changed(call, command, WriteOptions { validate_only: *validate_only, request_id });
         changed.await.map(|response| response.map(|outcome| v1::Outcome { warnings, ..outcome }))

@@ -319,6 +319,7 @@ pub(crate) fn image(tenant: &str, digest: Digest) -> Command {
 
 pub(crate) fn package(tenant: &str, package: &str, image: Digest) -> Command {
     Command::ApplyPackage {
+        catalog: Default::default(),
         tenant: name(tenant),
         draft: draft(package),
         version: "1".to_owned(),
@@ -339,6 +340,7 @@ pub(crate) fn spec(package: &str, cluster: &str) -> DeploymentSpec {
         restarts: Default::default(),
         restarts_of: Default::default(),
         follows_certified: Default::default(),
+        parameters: Default::default(),
     }
 }
 

@@ -32,6 +32,7 @@ pub const DECODERS: &[(&str, Decoder)] = &[
     ("statuses", messages::statuses),
     ("documents", documents::documents),
     ("settings", documents::settings),
+    ("imports", documents::imports),
     ("texts", texts::texts),
     ("certificates", certificates::certificates),
     ("images", images::images),

@@ -1,6 +1,7 @@
 //! Whole stories on real parts, one module each: `cargo it -- story::NAME` prints every step with its seconds.
 
 mod api_changes;
+mod catalog;
 mod changes;
 mod charts;
 mod containers;

@@ -145,6 +145,7 @@ fn deployed(policy: OnDisconnect, partitions: u32, clusters: u32) -> Vec<Command
             parts: Default::default(),
         });
         commands.push(Command::ApplyPackage {
+            catalog: Default::default(),
             tenant: tenant.clone(),
             draft: draft(&word),
             version: version.to_owned(),
@@ -164,6 +165,7 @@ fn deployed(policy: OnDisconnect, partitions: u32, clusters: u32) -> Vec<Command
         restarts: Default::default(),
         restarts_of: Default::default(),
         follows_certified: Default::default(),
+        parameters: Default::default(),
     };
     let draft = draft(&word);
     commands.push(Command::ApplyDeployment { tenant, draft, spec: Box::new(spec) });

@@ -4,6 +4,7 @@ use super::field::{self, Read, Within};
 use crate::{reason::bad_field, v1};
 use model::{ChartEnding, ChartSpec, Digest, IgnoredResource, SecretKey};
 use serde_json::Value;
+use std::collections::BTreeMap;
 
 pub(super) fn to_proto(chart: &ChartSpec) -> Option<v1::Chart> {
     let chart = Some(chart).filter(|chart| **chart != ChartSpec::default())?.clone();
@@ -24,22 +25,28 @@ pub(super) fn to_proto(chart: &ChartSpec) -> Option<v1::Chart> {
     })
 }
 
-pub(super) fn from_proto(chart: Option<v1::Chart>) -> Read<ChartSpec> {
-    let chart = chart.unwrap_or_default();
+/// Rejects values that are neither JSON nor the digest of stored ones.
+pub(super) fn check_values(values: &[String], set: &BTreeMap<String, String>) -> Read<()> {
     let fits = |text: &String, is_allowed: fn(&Value) -> bool| {
         text.parse::<Digest>().is_ok()
             || serde_json::from_str(text).is_ok_and(|value| is_allowed(&value))
     };
-    if !chart.values.iter().all(|text| fits(text, Value::is_object)) {
+    if !values.iter().all(|text| fits(text, Value::is_object)) {
         return Err(bad_field(
             "values",
             "the values are not a JSON object",
             r#"write them like {"replicas": 2}"#,
         ));
     }
-    if !chart.set.values().all(|text| fits(text, |_| true)) {
+    if !set.values().all(|text| fits(text, |_| true)) {
         return Err(bad_field("set", "a value is not JSON", "put a string in double quotes"));
     }
+    Ok(())
+}
+
+pub(super) fn from_proto(chart: Option<v1::Chart>) -> Read<ChartSpec> {
+    let chart = chart.unwrap_or_default();
+    check_values(&chart.values, &chart.set)?;
     let secret = |(path, secret): (String, v1::SecretRef)| {
         let name = field::name("name", &secret.name).within(format_args!("secrets[{path:?}]"))?;
         Ok((path, SecretKey { name, key: secret.key }))

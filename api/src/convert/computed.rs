@@ -11,7 +11,13 @@ pub fn read(state: &State, key: &Key) -> Option<Resource> {
         Resource::Tenant(it) => add_deletion(state, key, it.meta.as_ref(), &mut it.status),
         Resource::Host(it) => add_to_host(state, key, it),
         Resource::Cluster(it) => add_deletion(state, key, it.meta.as_ref(), &mut it.status),
-        Resource::Deployment(it) => add_deletion(state, key, it.meta.as_ref(), &mut it.status),
+        Resource::Deployment(it) => {
+            if let Key::Deployment(tenant, name) = key {
+                it.required_by =
+                    state.users_of(tenant, name).map(|user| user.meta.name.to_string()).collect();
+            }
+            add_deletion(state, key, it.meta.as_ref(), &mut it.status);
+        }
         Resource::Object(it) => add_to_object(&state.users_of_secrets_at(key), key, it),
         _ => {}
     }

@@ -4,14 +4,14 @@ use super::{
     field::{self, Read, Within},
     host::{resources_from_proto, resources_to_proto},
     meta,
-    package::{env_from_proto, env_to_proto},
+    package::{env_from_proto, env_to_proto, values_from_proto},
     rollout,
 };
 use crate::{resource, v1};
 use model::{
     Condition, Counts, Deployment, DeploymentCluster, DeploymentRevision, DeploymentSpec,
-    DeploymentState, Key, Name, Override, Revision, Stabilizing, Targets, Timestamp, Upcoming,
-    limits::ANTI_FLAP_MS,
+    DeploymentState, Key, Links, Name, Override, ProcessOverride, Revision, Stabilizing, Targets,
+    Timestamp, Upcoming, limits::ANTI_FLAP_MS,
 };
 use std::collections::BTreeMap;
 
@@ -23,6 +23,7 @@ pub fn to_proto(tenant: &Name, deployment: &Deployment) -> v1::Deployment {
         at: Some(field::time(revision.at)),
         spec: Some(spec_to_proto(&revision.spec)),
     };
+    let providers = deployment.links.providers.iter();
     v1::Deployment {
         meta: Some(meta::to_proto(&key, &deployment.meta)),
         spec: Some(spec_to_proto(&deployment.spec)),
@@ -40,6 +41,11 @@ pub fn to_proto(tenant: &Name, deployment: &Deployment) -> v1::Deployment {
             versions: history.versions.clone(),
             returned_at: history.returned_at.0,
         }),
+        requires: providers
+            .map(|(package, name)| (package.to_string(), name.to_string()))
+            .collect(),
+        automatic: deployment.links.automatic,
+        required_by: Vec::new(),
     }
 }
 
@@ -67,8 +73,11 @@ pub fn from_proto(deployment: v1::Deployment) -> Read<(Name, Deployment)> {
             }))
         });
     let history: Read<_> = history.transpose();
+    let providers =
+        field::name_map("requires", deployment.requires, |name| field::name("", &name))?;
     let deployment = Deployment {
         meta,
+        links: Links { providers, automatic: deployment.automatic }.into(),
         history: history?.into(),
         spec: spec_from_proto(deployment.spec)?,
         revisions: revisions.collect::<Read<_>>()?,
@@ -173,6 +182,7 @@ pub(crate) fn targets_to_proto(targets: &Targets) -> v1::Targets {
         Targets::Selector(labels) => {
             v1::targets::Targets::Selector(v1::LabelSelector { labels: labels.clone() })
         }
+        Targets::Required => v1::targets::Targets::Required(true),
     };
     v1::Targets { targets: Some(targets) }
 }
@@ -184,6 +194,8 @@ pub(crate) fn targets_from_proto(targets: Option<v1::Targets>) -> Read<Targets> 
             Targets::Clusters(field::name_set("names", &clusters.names).within("targets.clusters")?)
         }
         v1::targets::Targets::Selector(selector) => Targets::Selector(selector.labels),
+        v1::targets::Targets::Required(true) => Targets::Required,
+        v1::targets::Targets::Required(false) => return field::required("targets", None),
     })
 }
 
@@ -194,6 +206,13 @@ pub(crate) fn overrides_to_proto(
         env: env_to_proto(&change.env),
         num_partitions: change.num_partitions,
         limits: change.limits.map(resources_to_proto),
+        files: change.process.files.clone(),
+        args: change.process.args.clone(),
+        devices: change.process.devices.clone(),
+        namespace: change.process.namespace.clone(),
+        values: change.process.values.clone(),
+        set: change.process.set.clone(),
+        targets: change.targets.as_ref().map(targets_to_proto),
     };
     overrides.iter().map(|(name, found)| (name.to_string(), change(found))).collect()
 }
@@ -202,7 +221,16 @@ pub(crate) fn overrides_from_proto(
     overrides: BTreeMap<String, v1::Override>,
 ) -> Read<BTreeMap<Name, Override>> {
     field::name_map("overrides", overrides, |change| {
+        let v1::Override { files, args, devices, namespace, values, set, .. } = change;
+        super::chart::check_values(&values, &set)?;
         Ok(Override {
+            process: Box::new(ProcessOverride { files, args, devices, namespace, values, set })
+                .into(),
+            targets: change
+                .targets
+                .map(|targets| targets_from_proto(Some(targets)))
+                .transpose()?
+                .into(),
             env: env_from_proto(change.env)?,
             num_partitions: change.num_partitions,
             limits: change
@@ -226,6 +254,7 @@ pub(crate) fn spec_to_proto(spec: &DeploymentSpec) -> v1::DeploymentSpec {
         restarts: *spec.restarts,
         restarts_of: spec.restarts_of.0.clone(),
         follows_certified: *spec.follows_certified,
+        parameters: env_to_proto(&spec.parameters),
     }
 }
 
@@ -247,6 +276,7 @@ fn read_spec(spec: v1::DeploymentSpec) -> Read<DeploymentSpec> {
         restarts: spec.restarts.into(),
         restarts_of: spec.restarts_of.into(),
         follows_certified: spec.follows_certified.into(),
+        parameters: values_from_proto("parameters", spec.parameters)?.into(),
     })
 }
 

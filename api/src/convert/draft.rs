@@ -2,7 +2,7 @@
 
 use super::{
     access::{binding_key, role_from_proto, role_to_proto, roles_from_proto, roles_to_proto},
-    cluster,
+    catalog, cluster,
     deployment::{spec_from_proto, spec_to_proto},
     field::{self, Read, Within},
     object,
@@ -90,7 +90,7 @@ pub fn document(of: &Command) -> Option<v1::Document> {
                 spec: Some(cluster::spec_to_proto(spec)),
             })
         }
-        Command::ApplyPackage { tenant, draft, version, applications } => {
+        Command::ApplyPackage { tenant, draft, version, applications, catalog } => {
             let key = Key::Package(tenant.clone(), draft.name.clone(), version.clone());
             let named = DraftMeta::of(&key, draft);
             Draft::Package(v1::PackageDraft {
@@ -99,6 +99,7 @@ pub fn document(of: &Command) -> Option<v1::Document> {
                 annotations: named.annotations,
                 if_revision: named.if_revision,
                 applications: applications.iter().map(application_to_proto).collect(),
+                catalog: catalog::to_proto(catalog),
             })
         }
         Command::ApplyDeployment { tenant, draft, spec } => {
@@ -172,6 +173,7 @@ fn cluster(draft: v1::ClusterDraft) -> Read<Command> {
 
 fn package(draft: v1::PackageDraft) -> Read<Command> {
     let applications = applications_from_proto(draft.applications)?;
+    let catalog = catalog::from_proto(draft.catalog)?.into();
     let parts = DraftMeta {
         resource: draft.resource,
         labels: draft.labels,
@@ -181,7 +183,7 @@ fn package(draft: v1::PackageDraft) -> Read<Command> {
     let Key::Package(tenant, name, version) = parts.key()? else {
         return Err(resource::other_kind("resource", v1::Kind::Package));
     };
-    Ok(Command::ApplyPackage { tenant, draft: parts.draft(name), version, applications })
+    Ok(Command::ApplyPackage { tenant, draft: parts.draft(name), version, applications, catalog })
 }
 
 fn deployment(draft: v1::DeploymentDraft) -> Read<Command> {

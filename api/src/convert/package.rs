@@ -1,6 +1,7 @@
 //! Conversions of packages, their applications, and images.
 
 use super::{
+    catalog,
     field::{self, Read, Within},
     host::{driver_from_proto, driver_to_proto, resources_from_proto, resources_to_proto},
     meta, process,
@@ -17,6 +18,7 @@ pub fn to_proto(tenant: &Name, package: &Package) -> v1::Package {
         meta: Some(meta::to_proto(&key, &package.meta)),
         version: package.version.clone(),
         applications: package.applications.iter().map(application_to_proto).collect(),
+        catalog: catalog::to_proto(&package.catalog),
     }
 }
 
@@ -33,7 +35,8 @@ pub fn from_proto(package: v1::Package) -> Read<(Name, Package)> {
         return Err(bad_field("version", message, "use the same value in both"));
     }
     let applications = applications_from_proto(package.applications)?;
-    Ok((tenant, Package { meta, version, applications }))
+    let catalog = catalog::from_proto(package.catalog)?.into();
+    Ok((tenant, Package { meta, version, applications, catalog }))
 }
 
 /// The message of a tenant's image.
@@ -175,6 +178,14 @@ pub(crate) fn env_to_proto(env: &BTreeMap<String, Value>) -> BTreeMap<String, v1
 }
 
 pub(crate) fn env_from_proto(env: BTreeMap<String, v1::Value>) -> Read<BTreeMap<String, Value>> {
+    values_from_proto("env", env)
+}
+
+/// Variables or parameters in the field `name`.
+pub(crate) fn values_from_proto(
+    name: &str,
+    values: BTreeMap<String, v1::Value>,
+) -> Read<BTreeMap<String, Value>> {
     let read = |value: v1::Value| match field::required("value", value.value)? {
         v1::value::Value::Literal(text) => Ok(Value::Literal(text)),
         v1::value::Value::SecretRef(secret) => Ok(Value::SecretRef {
@@ -185,8 +196,8 @@ pub(crate) fn env_from_proto(env: BTreeMap<String, v1::Value>) -> Read<BTreeMap<
         }),
     };
     let item = |(key, value): (String, v1::Value)| {
-        let value = read(value).within(format_args!("env[{key:?}]"))?;
+        let value = read(value).within(format_args!("{name}[{key:?}]"))?;
         Ok((key, value))
     };
-    env.into_iter().map(item).collect()
+    values.into_iter().map(item).collect()
 }

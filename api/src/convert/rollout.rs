@@ -6,6 +6,7 @@ use super::{
         targets_from_proto, targets_to_proto,
     },
     field::{self, Read, Within},
+    package::{env_to_proto, values_from_proto},
 };
 use crate::v1;
 use model::{
@@ -64,6 +65,8 @@ pub(crate) fn on_clusters_to_proto(changes: &[ClusterOverride]) -> Vec<v1::Clust
     let change = |change: &ClusterOverride| v1::ClusterOverride {
         targets: Some(targets_to_proto(&change.clusters)),
         overrides: overrides_to_proto(&change.overrides),
+        profile: change.profile.as_ref().map(ToString::to_string),
+        parameters: env_to_proto(&change.parameters),
     };
     changes.iter().map(change).collect()
 }
@@ -74,7 +77,12 @@ pub(crate) fn on_clusters_from_proto(
     let read = |(at, change): (usize, v1::ClusterOverride)| {
         let read = |change: v1::ClusterOverride| {
             let clusters = targets_from_proto(change.targets)?;
-            Ok(ClusterOverride { clusters, overrides: overrides_from_proto(change.overrides)? })
+            Ok(ClusterOverride {
+                clusters,
+                overrides: overrides_from_proto(change.overrides)?,
+                profile: field::optional_name("profile", change.profile.as_deref())?.into(),
+                parameters: values_from_proto("parameters", change.parameters)?.into(),
+            })
         };
         read(change).within(format_args!("on_clusters[{at}]"))
     };

@@ -380,19 +380,119 @@ fn targets() -> impl Strategy<Value = Targets> {
     prop_oneof![
         btree_set(name(), 0..4).prop_map(Targets::Clusters),
         pairs().prop_map(Targets::Selector),
+        Just(Targets::Required),
     ]
 }
 
 fn overrides() -> impl Strategy<Value = BTreeMap<Name, Override>> {
-    let change = (env(), option::of(any::<u32>()), option::of(resources()))
-        .prop_map(|(env, num_partitions, limits)| Override { env, num_partitions, limits });
-    btree_map(name(), change, 0..3)
+    let process = (pairs(), vec(text(), 0..2), text(), any::<u8>()).prop_map(
+        |(files, args, namespace, number)| {
+            let (values, set) = (
+                vec![format!(r#"{{"a":{number}}}"#)],
+                [("b".to_owned(), "null".to_owned())].into(),
+            );
+            Box::new(model::ProcessOverride {
+                files,
+                devices: vec![namespace.clone() + "/"],
+                args,
+                namespace,
+                values,
+                set,
+            })
+        },
+    );
+    let change =
+        (env(), option::of(any::<u32>()), option::of(resources()), process, option::of(targets()));
+    let change = change.prop_map(|(env, num_partitions, limits, process, targets)| Override {
+        env,
+        num_partitions,
+        limits,
+        process: process.into(),
+        targets: targets.into(),
+    });
+    btree_map(name(), change.boxed(), 0..3)
+}
+
+fn catalog() -> BoxedStrategy<model::CatalogEntry> {
+    use model::{Parameter, ParameterType::*, Profile, Requirement};
+    let kind = prop_oneof![Just(String), Just(Number), Just(Boolean)];
+    let parameter = (
+        [text().boxed(), text().boxed(), text().boxed()],
+        option::of(name()),
+        kind,
+        option::of(text()),
+        any::<[bool; 3]>(),
+    );
+    let parameter = parameter.prop_map(
+        |(
+            [name, description, validator],
+            application,
+            kind,
+            default,
+            [preset, mandatory, secret],
+        )| {
+            let suggested_values = vec![name.clone() + "?"];
+            Parameter {
+                name,
+                application,
+                description,
+                kind,
+                default,
+                preset,
+                suggested_values,
+                validator,
+                mandatory,
+                secret,
+            }
+        },
+    );
+    let requirement = (name(), version(), option::of(name()), option::of(name())).prop_map(
+        |(package, version, profile, application)| Requirement {
+            package,
+            version,
+            profile,
+            application,
+        },
+    );
+    let profile =
+        (name(), text(), text(), overrides(), vec(parameter.boxed(), 0..2), vec(requirement, 0..2))
+            .prop_map(|(name, display_name, description, overrides, parameters, requires)| {
+                Profile { name, display_name, description, overrides, parameters, requires }
+            });
+    (
+        text(),
+        text(),
+        option::of(digest()),
+        any::<[bool; 2]>(),
+        vec(profile.boxed(), 0..2),
+        option::of(name()),
+    )
+        .prop_map(
+            |(display_name, description, icon, [single, hidden], profiles, default_profile)| {
+                model::CatalogEntry {
+                    display_name,
+                    description,
+                    icon,
+                    single,
+                    hidden,
+                    profiles,
+                    default_profile,
+                }
+            },
+        )
+        .boxed()
 }
 
 fn deployment_spec() -> impl Strategy<Value = DeploymentSpec> {
-    let on_cluster = (targets(), overrides())
-        .prop_map(|(clusters, overrides)| ClusterOverride { clusters, overrides });
-    let more = (vec(on_cluster, 0..2), any::<bool>(), any::<u32>());
+    let on_cluster = (targets(), overrides(), option::of(name()), env()).prop_map(
+        |(clusters, overrides, profile, parameters)| ClusterOverride {
+            clusters,
+            overrides,
+            profile: profile.into(),
+            parameters: parameters.into(),
+        },
+    );
+    let more = (vec(on_cluster.boxed(), 0..2), any::<bool>(), any::<u32>(), env());
     (name(), version(), option::of(name()), overrides(), targets(), update(), more).prop_map(
         |(package, version, profile, overrides, targets, strategy, more)| DeploymentSpec {
             package,
@@ -406,6 +506,7 @@ fn deployment_spec() -> impl Strategy<Value = DeploymentSpec> {
             restarts: more.2.into(),
             restarts_of: Default::default(),
             follows_certified: Default::default(),
+            parameters: more.3.into(),
         },
     )
 }
@@ -449,7 +550,9 @@ fn deployment() -> BoxedStrategy<Deployment> {
         .prop_map(|(meta, spec, (revisions, conditions), rest)| {
             let (in_progress, targetless_since, state, counts, status, workload_revision, rollout) =
                 rest;
+            let providers = [(spec.package.clone(), meta.name.clone())].into();
             Deployment {
+                links: model::Links { providers, automatic: !in_progress }.into(),
                 meta,
                 spec,
                 revisions,
@@ -681,9 +784,14 @@ pub(super) fn row() -> BoxedStrategy<(Key, Row)> {
         let row = Image { meta, digest, size_bytes, application, parts: Default::default() };
         (Key::Image(tenant, digest), Row::Image(Arc::new(row)))
     });
-    let package = (name(), meta(name()), version(), vec(application(), 0..3));
-    let package = package.prop_map(|(tenant, meta, version, applications)| {
-        let row = Package { meta, version: version.clone(), applications };
+    let package = (name(), meta(name()), version(), vec(application(), 0..3), catalog());
+    let package = package.prop_map(|(tenant, meta, version, applications, catalog)| {
+        let row = Package {
+            meta,
+            version: version.clone(),
+            applications,
+            catalog: Box::new(catalog).into(),
+        };
         (Key::Package(tenant, row.meta.name.clone(), version), Row::Package(Arc::new(row)))
     });
     let deployment = (name(), deployment()).prop_map(|(tenant, row)| {
@@ -742,6 +850,7 @@ pub(super) fn apply() -> impl Strategy<Value = Command> {
         }),
         (name(), draft(), version(), vec(application(), 0..3)).prop_map(
             |(tenant, draft, version, applications)| Command::ApplyPackage {
+                catalog: Default::default(),
                 tenant,
                 draft,
                 version,

@@ -33,6 +33,7 @@ fn a_message_is_written_as_a_person_would() {
                     .into(),
                     num_partitions: Some(0),
                     limits: None,
+                    ..Default::default()
                 },
             )]
             .into(),
@@ -45,8 +46,9 @@ fn a_message_is_written_as_a_person_would() {
     assert_eq!(json["state"], json!("NO_TARGET_CLUSTERS"));
     assert_eq!(json["meta"]["created_at"], json!("2000-02-29T00:00:00.005Z"));
     assert_eq!(json["spec"]["targets"], json!({"clusters": ["north"]}));
-    let change = json!({"env": {"MODE": "fast"}, "num_partitions": 0});
-    assert_eq!(json["spec"]["overrides"]["web"], change);
+    let change = &json["spec"]["overrides"]["web"];
+    assert_eq!((&change["env"], &change["num_partitions"]), (&json!({"MODE": "fast"}), &json!(0)));
+    assert_eq!(change.get("limits"), None);
     assert_eq!(json["in_progress"], json!(false));
     assert_eq!(json["revisions"], json!([]));
     assert_eq!(json.get("status"), None);

@@ -226,6 +226,7 @@ pub(crate) async fn session_with_rejecting_nodes(
     Session {
         client: client(&addrs, 10_000),
         printer: Printer::new(&global),
+        named_tenant: None,
         dry_run: false,
         yes: false,
     }

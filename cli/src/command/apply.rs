@@ -1,14 +1,22 @@
 //! `muster apply` and `muster plan`: send all manifests in one request, which succeeds or fails as a whole.
 
+mod export;
+mod import;
+
 use crate::{
     client::request_id,
     command::{Session, image},
     failure::{Failure, exit},
-    manifest_files::ManifestFiles,
+    manifest_files::{ManifestFiles, read_bytes, read_files},
+    render::short,
+    retry::Effect,
 };
-use api::reason::INVALID_MANIFEST;
+use api::reason::{IMAGE_FETCHING, INVALID_MANIFEST};
 use api::v1::{self, apply_client::ApplyClient, document::Draft};
-use std::path::{Path, PathBuf};
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
 
 /// Flags of `muster apply`.
 #[derive(Debug, clap::Args)]
@@ -16,6 +24,8 @@ use std::path::{Path, PathBuf};
     muster apply -f shop.yaml\n  \
     muster apply -f ./site --dry-run\n  \
     cat shop.yaml | muster apply -f -\n  \
+    muster apply -f shop.tar          an archive of `muster catalog export`\n  \
+    muster apply -f ./deployment-package          files of Open Edge Platform, also as .tar.gz\n  \
     muster get deployment shop -o yaml > shop.yaml    export a manifest, to edit and apply again\n\
     \n\
     All manifests are applied, or none. Fields that a manifest names are changed. Fields\n\
@@ -23,7 +33,7 @@ use std::path::{Path, PathBuf};
     default; all others stay. An exported manifest has `metadata.revision`: it is rejected\n\
     if another user has changed the resource since.")]
 pub struct Arguments {
-    /// File or folder of manifests, or - for standard input
+    /// File, folder or archive of manifests, or - for standard input
     #[arg(short, long, value_name = "FILE")]
     file: PathBuf,
     /// Reject the change if a resource, package or cluster that it depends on changed after this revision
@@ -40,7 +50,7 @@ pub struct Arguments {
     Shows the changed fields, the clusters, and the jobs that start, stop, restart or move.\n\
     Nothing is changed.")]
 pub struct PlanArguments {
-    /// File or folder of manifests, or - for standard input
+    /// File, folder or archive of manifests, or - for standard input
     #[arg(short, long, value_name = "FILE")]
     file: PathBuf,
 }
@@ -50,21 +60,57 @@ pub(super) async fn plan(session: &Session, arguments: PlanArguments) -> Result<
 }
 
 pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), Failure> {
-    let files =
-        ManifestFiles::read(&arguments.file, async || session.client.tenant().await).await?;
-    let (images, unreadable) = prepare_images(session, &files).await?;
-    let ManifestFiles { files, tenant, .. } = files;
-    let at_revision = arguments.at_revision;
-    let request =
-        v1::ApplyManifestsRequest { tenant, files, images, at_revision, ..Default::default() };
-    if !unreadable.is_empty() {
-        return Err(with_other_errors(session, request, unreadable).await);
-    }
-    let response = send_manifests(session, request).await?;
+    let request = request_for(session, &arguments.file).await?;
+    let response = send_manifests(
+        session,
+        v1::ApplyManifestsRequest { at_revision: arguments.at_revision, ..request },
+    )
+    .await?;
     if session.printer.is_structured() {
         return session.printer.document(&session.client.json(&response)?);
     }
     print(session, &response)
+}
+
+async fn request_for(session: &Session, path: &Path) -> Result<v1::ApplyManifestsRequest, Failure> {
+    if let Some(request) = Box::pin(import::of_archive(session, path)).await? {
+        return Ok(request);
+    }
+    let files = read_files(path)?;
+    if let Some(files) = import::foreign_files(path, &files)? {
+        return Ok(v1::ApplyManifestsRequest {
+            tenant: session.client.tenant().await?,
+            files,
+            ..Default::default()
+        });
+    }
+    let files = ManifestFiles::new(path, files, async || session.client.tenant().await).await?;
+    let (images, mut unreadable) = prepare_images(session, &files).await?;
+    let mut icons = BTreeMap::new();
+    for (document, position) in files.documents.iter().zip(0..) {
+        let Some(icon) = document.icon_path() else { continue };
+        match read_bytes(&Path::new(document.file()).with_file_name(icon)) {
+            Ok(bytes) => _ = icons.insert(position, bytes.into()),
+            Err(failure) => unreadable.push(path_error(
+                document,
+                "spec.icon",
+                failure.with_remedy("name a picture beside the manifest"),
+            )),
+        }
+    }
+    let ManifestFiles { files, tenant, .. } = files;
+    let request = v1::ApplyManifestsRequest { tenant, files, images, icons, ..Default::default() };
+    if unreadable.is_empty() {
+        Ok(request)
+    } else {
+        Err(with_other_errors(session, request, unreadable).await)
+    }
+}
+
+/// The error of a field whose path cannot be read.
+fn path_error(document: &manifest::Document, field: &str, failure: Failure) -> v1::ManifestError {
+    let invalid = api::reason::bad_field(field, failure.message, failure.remedy);
+    v1::ManifestError { reason: INVALID_MANIFEST.to_owned(), ..document.locate(&invalid) }
 }
 
 /// Uploads the images that manifests name by a path, which begins at the manifest. Fetches those of other
@@ -90,13 +136,11 @@ async fn prepare_images(
                 let path = Path::new(source.file()).with_file_name(text);
                 match image::local(session, tenant, &path, Some(&own.name), preview).await {
                     Err(failure) if failure.exit == exit::USAGE => {
-                        let field = format!("spec.applications[{application}].image");
-                        let invalid =
-                            api::reason::bad_field(&field, failure.message, failure.remedy);
-                        errors.push(v1::ManifestError {
-                            reason: INVALID_MANIFEST.to_owned(),
-                            ..source.locate(&invalid)
-                        });
+                        errors.push(path_error(
+                            source,
+                            &format!("spec.applications[{application}].image"),
+                            failure,
+                        ));
                         None
                     }
                     image => Some(image.map_err(|failure| failure.with_context(source.file()))?),
@@ -153,25 +197,46 @@ pub(super) async fn send_manifests(
     session: &Session,
     request: v1::ApplyManifestsRequest,
 ) -> Result<v1::ApplyResponse, Failure> {
+    // The control nodes fetch the charts of an import themselves, which may take long.
+    let is_slow = !request.data.is_empty()
+        || request.files.iter().any(|file| manifest::import::is_foreign(&file.text));
     let sent = session.change(async |validate_only| {
         let request = v1::ApplyManifestsRequest {
             validate_only,
             request_id: request_id()?,
             ..request.clone()
         };
-        let call = session.client.change(|channel| {
-            let request = request.clone();
-            async move {
-                let client = ApplyClient::new(channel);
-                client
-                    .max_decoding_message_size(api::limits::RESPONSE_BYTES_MAX)
-                    .apply_manifests(request)
-                    .await
+        loop {
+            match call(session, &request, is_slow).await {
+                Err(failure) if failure.reason == IMAGE_FETCHING && !validate_only => {
+                    session.printer.say(&failure.message)
+                }
+                answer => return answer,
             }
-        });
-        call.await
+        }
     });
     sent.await
+}
+
+async fn call(
+    session: &Session,
+    request: &v1::ApplyManifestsRequest,
+    is_slow: bool,
+) -> Result<v1::ApplyResponse, Failure> {
+    let call = |channel| {
+        let request = request.clone();
+        async move {
+            ApplyClient::new(channel)
+                .max_decoding_message_size(api::limits::RESPONSE_BYTES_MAX)
+                .apply_manifests(request)
+                .await
+        }
+    };
+    if is_slow {
+        session.client.call_as(Effect::Idempotent, call).await
+    } else {
+        session.client.change(call).await
+    }
 }
 
 /// Applies one complete resource.
@@ -196,6 +261,7 @@ pub(super) async fn send(session: &Session, draft: Draft) -> Result<v1::ApplyRes
 /// Prints the outcome of each resource; after a dry run also the changed fields and the effect on jobs.
 pub(super) fn print(session: &Session, response: &v1::ApplyResponse) -> Result<(), Failure> {
     print_notes(session, response);
+    print_required(session, response)?;
     for outcome in &response.outcomes {
         session.printer.outcome(&session.client.json(outcome)?, &session.done("applied"))?;
         if session.dry_run && outcome.changed && !session.printer.is_structured() {
@@ -203,6 +269,35 @@ pub(super) fn print(session: &Session, response: &v1::ApplyResponse) -> Result<(
         }
     }
     session.print_forecast(response, response.revision)
+}
+
+/// Prints the effect on required deployments.
+pub(super) fn print_required(
+    session: &Session,
+    response: &v1::ApplyResponse,
+) -> Result<(), Failure> {
+    let is_for_people = matches!(
+        session.printer.output,
+        crate::global::Output::Table | crate::global::Output::Wide
+    );
+    for required in response.required.iter().filter(|_| is_for_people) {
+        let (name, package, users) =
+            (short(&required.resource), &required.package, required.required_by.join(", "));
+        let done = match required.change() {
+            v1::RequiredChange::Created => "created",
+            v1::RequiredChange::Updated => "updated",
+            v1::RequiredChange::Shared | v1::RequiredChange::Unspecified => "shared",
+            v1::RequiredChange::Deleted => {
+                let verb = if session.dry_run { "would be" } else { "is" };
+                session.printer.text(&format!("{name} {verb} deleted after the update: nothing requires it any more; its volumes stay\n"))?;
+                continue;
+            }
+        };
+        session
+            .printer
+            .text(&format!("{name} {}: {package}, required by {users}\n", session.done(done)))?;
+    }
+    Ok(())
 }
 
 /// Prints the resolved images and the warnings to standard error.

@@ -2,6 +2,7 @@
 
 mod chart;
 mod container;
+mod parameters;
 mod settings;
 
 use crate::{
@@ -29,6 +30,7 @@ use std::{collections::BTreeMap, path::Path, process::ExitCode, time::Duration};
     muster deploy db postgresql --repo https://charts.example.com --version 16.2 -n db --cluster north\n  \
     muster deploy ./resources --name shop --cluster north           Kubernetes resources\n  \
     muster deploy shop@1.2 --name shop --cluster north --cluster south --wait=5m\n  \
+    muster deploy shop@1.2 --cluster north --profile gpu --param CITY=Oslo --param-secret PASSWORD=shop/db\n  \
     muster deploy shop@1.2 --cluster north --follow certified\n  \
     muster deploy shop@1.3 --name shop --env LEVEL=debug --unset env.REGION\n\
     \n\
@@ -53,6 +55,9 @@ pub struct Arguments {
     /// Deploy to all clusters with these labels, including later ones
     #[arg(long, value_name = "K=V,..", value_parser = parse::pairs, conflicts_with = "clusters")]
     selector: Option<BTreeMap<String, String>>,
+    /// Deploy only to the clusters on which other deployments require it
+    #[arg(long, conflicts_with_all = ["clusters", "selector"])]
+    where_required: bool,
     /// Number of partitions per cluster; only for stateless applications can it change after the first deployment
     #[arg(long, value_name = "NUMBER", value_parser = parse::whole)]
     partitions: Option<u32>,
@@ -80,13 +85,15 @@ pub struct Arguments {
     /// Take each newly certified version of the product: certified or none
     #[arg(long, value_name = "VERSIONS", value_parser = manifest::follow)]
     follow: Option<bool>,
+    #[command(flatten, next_help_heading = "Packages")]
+    parameters: parameters::ParameterFlags,
     #[command(flatten, next_help_heading = "Helm charts")]
     chart: chart::ChartFlags,
     #[command(flatten, next_help_heading = "Program of an image")]
     settings: SettingsFlags,
     #[command(flatten, next_help_heading = "Probes and containers")]
     container: container::ContainerFlags,
-    /// Remove a field: env.NAME, cpu, memory, max-unavailable, label.KEY or a flag for the program, such as volume;
+    /// Remove a field: env.NAME, param.NAME, profile, cpu, memory, max-unavailable, label.KEY or a flag for the program, such as volume;
     /// repeat for more
     #[arg(long, value_name = "FIELD", help_heading = "Options")]
     unset: Vec<String>,
@@ -118,6 +125,7 @@ impl Arguments {
         use v1::{targets::Targets, value::Value};
         let targets = match &self.selector {
             Some(labels) => Some(Targets::Selector(v1::LabelSelector { labels: labels.clone() })),
+            None if self.where_required => Some(Targets::Required(true)),
             None if self.clusters.is_empty() => None,
             None => Some(Targets::Clusters(v1::ClusterNames { names: self.clusters.clone() })),
         };
@@ -165,6 +173,8 @@ impl Arguments {
             unset: self.unset.clone(),
             at_revision: self.at_revision,
             follows_certified: self.follow,
+            profile: self.parameters.profile.clone(),
+            parameters: self.parameters.values()?,
             ..Default::default()
         })
     }
@@ -201,18 +211,15 @@ pub(super) async fn run(session: &Session, mut arguments: Arguments) -> Result<E
         request.source =
             Some(source.await.map_err(|failure| not_a_file(&arguments.what, failure))?);
     }
-    let sent = session.change(async |validate_only| {
-        let request =
-            v1::DeployRequest { validate_only, request_id: request_id()?, ..request.clone() };
-        let call = session.client.change(|channel| {
-            let request = request.clone();
-            async move { DeploymentsClient::new(channel).deploy(request).await }
-        });
-        Box::pin(call).await
-    });
+    let sent = async {
+        parameters::ask_for_missing(session, &mut request).await?;
+        session.change(async |validate_only| send(session, &request, validate_only).await).await
+    };
     let mut response = match Box::pin(sent).await {
         Ok(response) => response,
-        Err(failure) => return Err(with_suggestion(session, &arguments, failure).await),
+        Err(failure) => {
+            return Err(with_suggestion(session, &arguments, parameters::with_flags(failure)).await);
+        }
     };
     // The package is a detail of the deployment.
     let changes = response.outcomes.iter().flat_map(|outcome| outcome.changes.clone()).collect();
@@ -220,11 +227,25 @@ pub(super) async fn run(session: &Session, mut arguments: Arguments) -> Result<E
     if let Some(span) = arguments.wait.filter(|_| !session.dry_run) {
         let name = outcome.resource.rsplit('/').next().unwrap_or_default();
         apply::print_notes(session, &response);
+        apply::print_required(session, &response)?;
         status::say_waiting(session, name, span);
         return status::wait(session, name, span).await;
     }
     apply::print(session, &v1::ApplyResponse { outcomes: vec![outcome], ..response })?;
     Ok(ExitCode::SUCCESS)
+}
+
+async fn send(
+    session: &Session,
+    request: &v1::DeployRequest,
+    validate_only: bool,
+) -> Result<v1::ApplyResponse, Failure> {
+    let request = v1::DeployRequest { validate_only, request_id: request_id()?, ..request.clone() };
+    let call = session.client.change(|channel| {
+        let request = request.clone();
+        async move { DeploymentsClient::new(channel).deploy(request).await }
+    });
+    Box::pin(call).await
 }
 
 /// The image for a digest, a name or a path. It is pushed or fetched, except in a dry run.

@@ -28,7 +28,7 @@ mod resolve;
 
 pub(super) use init::run as init;
 pub(super) use list::print_list;
-pub(crate) use resolve::{is_name, local, resolve};
+pub(crate) use resolve::{is_name, local, resolve, resolve_name};
 
 /// Verbs of `muster image`.
 #[derive(Debug, clap::Subcommand)]

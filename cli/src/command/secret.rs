@@ -97,8 +97,15 @@ async fn set(session: &Session, arguments: Set) -> Result<(), Failure> {
     let resource = SECRET.resource(&session.client.tenant().await?, &name)?;
     let values: BTreeMap<_, _> =
         values.into_iter().map(|(key, value)| (key, value.into())).collect();
-    let request =
-        v1::SetSecretRequest { resource, values, remove, memory_only, validate_only: false };
+    send(
+        session,
+        v1::SetSecretRequest { resource, values, remove, memory_only, validate_only: false },
+    )
+    .await
+}
+
+/// Sets a secret, and prints the outcome.
+pub(super) async fn send(session: &Session, request: v1::SetSecretRequest) -> Result<(), Failure> {
     let outcome = session.change(async |validate_only| {
         let request = v1::SetSecretRequest { validate_only, ..request.clone() };
         // The same values again change nothing.

@@ -5,7 +5,7 @@ use comfy_table::{CellAlignment, ContentArrangement, Table, presets::NOTHING};
 use serde_json::Value;
 
 /// Columns with free text, which may be cut.
-const TEXTS: [&str; 3] = ["STATUS", "DETAIL", "EVENT"];
+const TEXTS: [&str; 4] = ["STATUS", "DETAIL", "EVENT", "DESCRIPTION"];
 
 /// Free text keeps at least this many characters.
 const TEXT_MIN: usize = 24;

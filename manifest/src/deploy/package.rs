@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 /// The annotation with the settings that requests gave. With several applications, `.NAME` follows.
 const GIVEN: &str = "muster/deploy-flags";
 /// The annotation of a package that was generated from an image's defaults.
-const GENERATED: &str = "muster/generated";
+pub(crate) const GENERATED: &str = "muster/generated";
 
 /// A package version with the new image.
 pub(super) struct Built {
@@ -70,7 +70,9 @@ impl Built {
                 self.dropped.join(", ")
             ),
         });
-        let draft = v1::PackageDraft { resource, labels, annotations, if_revision, applications };
+        let catalog = self.package.catalog.clone();
+        let draft =
+            v1::PackageDraft { resource, labels, annotations, if_revision, applications, catalog };
         let mut change = Change::new(
             schema,
             before.as_ref(),
@@ -157,6 +159,7 @@ fn from_image(image: &v1::Application, app: &str) -> Result<v1::Package, Rejecti
     let name = if app.is_empty() { image.name.clone() } else { name_in("app", app)?.to_string() };
     let annotations = BTreeMap::from([(GENERATED.to_owned(), "true".to_owned())]);
     Ok(v1::Package {
+        catalog: None,
         meta: Some(v1::Meta { name: name.clone(), annotations, ..Default::default() }),
         version: String::new(),
         applications: vec![v1::Application { name, ..image.clone() }],
@@ -298,7 +301,8 @@ fn with_free_version(
                 };
             }
             Some(taken)
-                if taken.applications == package.applications
+                if (&taken.applications, &taken.catalog)
+                    == (&package.applications, &package.catalog)
                     && self::is_generated(state, tenant, &taken) == is_generated
                     && taken.meta.as_ref().is_some_and(|own| {
                         settings(&own.annotations) == settings(&meta.annotations)

@@ -7,14 +7,23 @@ use crate::{
 };
 use api::v1;
 use serde_json::Value;
+use std::collections::BTreeMap;
 
-pub(super) fn chart(fields: &Object<'_>) -> Option<v1::Chart> {
+/// The fields `values`, and `set` with `setStored`.
+pub(super) fn values(fields: &Object<'_>) -> (Vec<String>, BTreeMap<String, String>) {
     let values = fields.get("values");
     let values = match values.node().map(|node| &node.content) {
         None => Vec::new(),
         Some(Content::List(_)) => values.list(|item| document(&item)),
         Some(_) => vec![document(&values)],
     };
+    let mut set = fields.get("set").map(|value| value.node().map_or(Value::Null, json).to_string());
+    set.extend(fields.get("setStored").map(|digest| stored(&digest.required())));
+    (values.into_iter().filter(|text| text != "{}").collect(), set)
+}
+
+pub(super) fn chart(fields: &Object<'_>) -> Option<v1::Chart> {
+    let (values, set) = values(fields);
     let secret = |field: Field<'_>| {
         let secret = field.required().object(&["name", "key"]);
         v1::SecretRef {
@@ -28,10 +37,8 @@ pub(super) fn chart(fields: &Object<'_>) -> Option<v1::Chart> {
         let (kind, name) = (resource.require("kind").text(), resource.require("name").text());
         v1::IgnoredResource { kind, name, namespace: resource.get("namespace").text() }
     };
-    let mut set = fields.get("set").map(|value| value.node().map_or(Value::Null, json).to_string());
-    set.extend(fields.get("setStored").map(|digest| stored(&digest.required())));
     let chart = v1::Chart {
-        values: values.into_iter().filter(|text| text != "{}").collect(),
+        values,
         set,
         secrets: fields.get("secretValues").map(secret),
         release: fields.get("releaseName").text(),

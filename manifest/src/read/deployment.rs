@@ -10,6 +10,7 @@ pub(super) fn spec(field: &Field<'_>) -> v1::DeploymentSpec {
         "package",
         "version",
         "profile",
+        "parameters",
         "overrides",
         "onClusters",
         "targets",
@@ -20,14 +21,19 @@ pub(super) fn spec(field: &Field<'_>) -> v1::DeploymentSpec {
         "follow",
     ]);
     let on_clusters = spec.get("onClusters").list(|entry| {
-        let entry = entry.object(&["targets", "overrides"]);
-        let overrides = overrides(&entry.get("overrides"));
-        v1::ClusterOverride { targets: Some(targets(&entry.require("targets"))), overrides }
+        let entry = entry.object(&["targets", "profile", "parameters", "overrides"]);
+        v1::ClusterOverride {
+            targets: Some(targets(&entry.require("targets"))),
+            overrides: overrides(&entry.get("overrides")),
+            profile: entry.get("profile").optional_text(),
+            parameters: env(&entry.get("parameters")),
+        }
     });
     v1::DeploymentSpec {
         package: spec.require("package").text(),
         version: spec.require("version").text(),
         profile: spec.get("profile").optional_text(),
+        parameters: env(&spec.get("parameters")),
         overrides: overrides(&spec.get("overrides")),
         on_clusters,
         targets: Some(targets(&spec.require("targets"))),
@@ -53,10 +59,30 @@ pub fn follow(word: &str) -> Result<bool, String> {
     }
 }
 
-fn overrides(field: &Field<'_>) -> BTreeMap<String, v1::Override> {
+pub(super) fn overrides(field: &Field<'_>) -> BTreeMap<String, v1::Override> {
     field.map(|entry| {
-        let entry = entry.object(&["env", "numPartitions", "limits"]);
+        let entry = entry.object(&[
+            "env",
+            "numPartitions",
+            "limits",
+            "files",
+            "args",
+            "devices",
+            "namespace",
+            "values",
+            "set",
+            "setStored",
+            "targets",
+        ]);
+        let (values, set) = super::chart::values(&entry);
         v1::Override {
+            files: entry.get("files").map(|text| text.required().text()),
+            args: entry.get("args").texts(),
+            devices: entry.get("devices").texts(),
+            namespace: entry.get("namespace").text(),
+            values,
+            set,
+            targets: Some(entry.get("targets")).filter(Field::is_set).as_ref().map(targets),
             env: env(&entry.get("env")),
             num_partitions: entry.get("numPartitions").number(),
             limits: Some(entry.get("limits")).filter(Field::is_set).as_ref().map(limits),
@@ -70,10 +96,16 @@ fn selector(field: &Field<'_>) -> v1::LabelSelector {
 
 fn targets(field: &Field<'_>) -> v1::Targets {
     use v1::targets::Targets;
-    let fields = field.object(&["clusters", "selector"]);
-    fields.require_one_of(&["clusters", "selector"]);
-    let clusters = fields.get("clusters");
-    let targets = if clusters.is_set() {
+    let fields = field.object(&["clusters", "selector", "required"]);
+    let (clusters, required) = (fields.get("clusters"), fields.get("required").flag());
+    fields.require_one_of(if required {
+        &["clusters", "selector", "required"]
+    } else {
+        &["clusters", "selector"]
+    });
+    let targets = if required {
+        Targets::Required(true)
+    } else if clusters.is_set() {
         Targets::Clusters(v1::ClusterNames { names: clusters.texts() })
     } else {
         Targets::Selector(selector(&fields.get("selector")))

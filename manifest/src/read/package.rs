@@ -29,11 +29,23 @@ const PROBE_FIELDS: &[&str] = &[
     "failureThreshold",
 ];
 
-pub(super) fn applications(field: &Field<'_>) -> Vec<v1::Application> {
-    let spec = field.object(&["version", "applications"]);
+pub(super) fn spec(field: &Field<'_>) -> (Vec<v1::Application>, Option<v1::CatalogEntry>) {
+    let spec = field.object(&[
+        "version",
+        "applications",
+        "displayName",
+        "description",
+        "icon",
+        "single",
+        "hidden",
+        "profiles",
+        "defaultProfile",
+    ]);
     // The version is a part of the resource name.
     spec.require("version").text();
-    spec.require("applications").list(|entry| application(&entry.object(APPLICATION_FIELDS)))
+    let applications =
+        spec.require("applications").list(|entry| application(&entry.object(APPLICATION_FIELDS)));
+    (applications, super::catalog::entry(&spec))
 }
 
 fn application(fields: &Object<'_>) -> v1::Application {
@@ -133,22 +145,23 @@ pub(super) fn duration_ms(field: &Field<'_>) -> Option<u64> {
 }
 
 pub(super) fn env(field: &Field<'_>) -> BTreeMap<String, v1::Value> {
+    field.map(|variable| value(&variable))
+}
+
+/// A string, or a reference to a secret.
+pub(super) fn value(variable: &Field<'_>) -> v1::Value {
     use v1::value::Value;
-    field.map(|variable| {
-        let value = if variable.is_object() {
-            let secret = variable
-                .object(&["secret"])
-                .require("secret")
-                .object(&["name", "key", "file", "path"]);
-            let (name, key) = (secret.require("name").text(), secret.require("key").text());
-            let path = secret.get("path").text();
-            let file = secret.get("file").flag() || !path.is_empty();
-            Value::SecretRef(v1::SecretRef { name, key, file, path })
-        } else {
-            Value::Literal(variable.text())
-        };
-        v1::Value { value: Some(value) }
-    })
+    let value = if variable.is_object() {
+        let secret =
+            variable.object(&["secret"]).require("secret").object(&["name", "key", "file", "path"]);
+        let (name, key) = (secret.require("name").text(), secret.require("key").text());
+        let path = secret.get("path").text();
+        let file = secret.get("file").flag() || !path.is_empty();
+        Value::SecretRef(v1::SecretRef { name, key, file, path })
+    } else {
+        Value::Literal(variable.text())
+    };
+    v1::Value { value: Some(value) }
 }
 
 /// Reads a probe. The API rejects one without a check.

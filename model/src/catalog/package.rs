@@ -1,6 +1,8 @@
 //! Packages: immutable, versioned sets of applications.
 
-use crate::{Added, Blob, Digest, DriverKind, Meta, Name, Process, Resources, Serving};
+use crate::{
+    Added, Blob, CatalogEntry, Digest, DriverKind, Meta, Name, Process, Resources, Serving,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -91,6 +93,16 @@ pub struct Package {
     pub version: Version,
     /// Its applications, at most 100, names unique.
     pub applications: Vec<Application>,
+    /// Its profiles and its description.
+    pub catalog: Added<1101, Box<CatalogEntry>>,
+}
+
+impl Package {
+    /// All stored content that it needs: images, values of charts, and its icon.
+    pub fn digests(&self) -> BTreeSet<Digest> {
+        let images = self.applications.iter().flat_map(|it| it.artifacts.values().copied());
+        images.chain(self.catalog.digests()).collect()
+    }
 }
 
 /// An image that a majority of control nodes has stored.

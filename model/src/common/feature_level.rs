@@ -56,5 +56,8 @@ pub const LEVEL_GATE: u32 = 10;
 /// From this level on a request id carries a hash of its request.
 pub const LEVEL_REQUEST_HASH: u32 = 10;
 
+/// From this level on packages have profiles, parameters and requirements, and new tenants get extensions.
+pub const LEVEL_CATALOG: u32 = 11;
+
 /// The highest feature level that this build supports.
-pub const FEATURE_LEVEL_MAX: u32 = 10;
+pub const FEATURE_LEVEL_MAX: u32 = 11;

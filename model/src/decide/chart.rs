@@ -3,7 +3,7 @@
 use super::{Decision, check::Checked};
 use crate::{
     Deployment, DeploymentSpec, DriverKind, Job, JobKey, LEVEL_CHARTS, Name, Package, Rejection,
-    job::ending::is_always_uninstalled, rejection::Code,
+    deployment::workload, job::ending::is_always_uninstalled, rejection::Code,
 };
 
 impl Decision<'_> {
@@ -23,12 +23,19 @@ impl Decision<'_> {
             self.check_agents(tenant, self.state.jobs_of(tenant, name))
                 .map_err(|it| it.at("spec.stopped"))?;
         }
+        let charts = |spec: &DeploymentSpec| -> Vec<_> {
+            let all = workload::applications(&self.state, tenant, spec).into_iter();
+            let charts = all.filter(|(_, workload)| workload.driver == DriverKind::Helm);
+            charts
+                .map(|(own, it)| (it.process.release_of(name.as_str(), own.as_str()), own))
+                .collect()
+        };
+        let wanted = charts(spec);
         // The way back is open, also if an earlier release accepted the move.
-        if row.specs().any(|(.., known)| known.has_version_of(spec)) {
+        if row.specs().any(|(.., known)| known.has_version_of(spec) && charts(known) == wanted) {
             return Ok(());
         }
-        for application in package.applications.iter().filter(|it| it.driver == DriverKind::Helm) {
-            let new = application.process.release_of(name.as_str(), application.name.as_str());
+        for (new, application) in wanted {
             let earlier =
                 row.specs().flat_map(|(at, ..)| self.state.workloads_of(tenant, name, at));
             for ((.., own), workload) in
@@ -36,10 +43,10 @@ impl Decision<'_> {
             {
                 let old = workload.process.release_of(name.as_str(), own.as_str());
                 let is_gone = || package.applications.iter().all(|it| it.name != *own);
-                if *own != application.name && old.0 == new.0 && is_gone() {
+                if *own != application && old.0 == new.0 && is_gone() {
                     let message = format!(
-                        "release {} would be uninstalled, because application {own} becomes {}",
-                        old.0, application.name
+                        "release {} would be uninstalled, because application {own} becomes {application}",
+                        old.0
                     );
                     let remedy = format!("keep the name {own} for the application");
                     return Err(Rejection {
@@ -47,7 +54,7 @@ impl Decision<'_> {
                         ..Code::ReleaseMoved.reject(message).at("spec.package")
                     });
                 }
-                if *own != application.name || old == new {
+                if *own != application || old == new {
                     continue;
                 }
                 let (release, namespace) = old;

@@ -1,6 +1,6 @@
 //! Deployments: create, update, delete.
 
-use super::{Decided, Decision, check, done};
+use super::{Decided, Decision, catalog, check, done};
 use crate::{
     Copies, Deployment, DeploymentSpec, Draft, Event, Key, Name, Override, Package, Rejection,
     Strategy, Targets, WaveClusters,
@@ -27,9 +27,12 @@ impl Decision<'_> {
         let meta = before.as_ref().map(|row| &row.meta);
         check::envelope(self.context, meta, draft, "deployment")?;
         let package = self.check_package(tenant, spec)?;
-        check_overrides(&spec.overrides, &package, "spec.overrides")?;
+        check_overrides(&spec.overrides, &package.applications, "spec.overrides")?;
         check_cluster_overrides(spec, &package)?;
-        self.check_targets(tenant, &spec.targets)?;
+        self.check_settings(tenant, spec, &package)?;
+        self.check_catalog_rules(tenant, name, spec, &package)?;
+        let without_secrets = self.check_parameters(tenant, before.as_ref(), spec, &package)?;
+        self.check_targets(tenant, &spec.targets, "spec.targets")?;
         self.check_restarts(tenant, before.as_ref(), spec, &package)?;
         check_strategy(&spec.strategy)?;
         let numbers = numbers(spec, &package);
@@ -46,15 +49,24 @@ impl Decision<'_> {
         self.check_follows(tenant, spec)?;
         self.check_releases(tenant, before.as_ref(), spec, &package)?;
         let starts = before.is_some_and(|row| *row.spec.stopped && !*spec.stopped);
-        let spec = Box::new(spec.clone());
-        self.emit(Event::DeploymentApplied { tenant: tenant.clone(), written, spec });
+        let earlier = self.state.clone();
+        self.emit(Event::DeploymentApplied {
+            tenant: tenant.clone(),
+            written,
+            spec: Box::new(spec.clone()),
+        });
+        self.link_providers(tenant, name, &earlier)?;
         self.retarget_deployment(tenant, name);
+        self.check_providers_certified(tenant, name, &earlier)?;
         if starts {
             self.start_certified(tenant, name)?;
         }
         self.flag(tenant, name);
         self.step_rollout(tenant, name);
         self.check_size(tenant, name, &numbers)?;
+        self.check_size_of_providers(tenant, name)?;
+        // Last, so that a caller who is about to create the secrets learns of every other obstacle first.
+        without_secrets.map_or(Ok(()), Err)?;
         self.follow(tenant, name);
         done(resource, true)
     }
@@ -65,9 +77,7 @@ impl Decision<'_> {
             let name = format!("{} {}", spec.package, check::shown(&spec.version));
             return Err(check::unknown(Code::UnknownPackage, "package", name, "spec.package"));
         };
-        if let Some(profile) = &spec.profile {
-            return Err(check::unknown(Code::UnknownProfile, "profile", profile, "spec.profile"));
-        }
+        catalog::settings::check_profile(package, spec.profile.as_ref(), "spec.profile")?;
         Ok(package.clone())
     }
 
@@ -116,10 +126,11 @@ impl Decision<'_> {
         Ok(())
     }
 
-    fn check_targets(&self, tenant: &Name, targets: &Targets) -> Checked {
+    pub(super) fn check_targets(&self, tenant: &Name, targets: &Targets, at: &str) -> Checked {
         match targets {
+            Targets::Required => Ok(()),
             Targets::Clusters(names) => {
-                let field = "spec.targets.clusters";
+                let field = &format!("{at}.clusters");
                 if names.is_empty() {
                     return Err(Code::Empty.reject("no cluster is named").at(field));
                 }
@@ -138,7 +149,7 @@ impl Decision<'_> {
                 Ok(())
             }
             Targets::Selector(pairs) => {
-                let field = "spec.targets.selector";
+                let field = &format!("{at}.selector");
                 if pairs.is_empty() || pairs.len() > SELECTOR_MAX {
                     return Err(Code::UnsuitableSelector
                         .reject(format!("a selector has 1 to {SELECTOR_MAX} pairs"))
@@ -205,6 +216,19 @@ impl Decision<'_> {
         }
     }
 
+    /// Providers have just gained the clusters of their user.
+    fn check_size_of_providers(&self, tenant: &Name, user: &Name) -> Checked {
+        for name in self.state.with_providers(tenant, [user.clone()]).iter().skip(1) {
+            let spec = self.state.deployment(tenant, name).map(|row| &row.spec);
+            if let Some((spec, package)) =
+                spec.zip(spec.and_then(|spec| self.state.package_of(tenant, spec)))
+            {
+                self.check_size(tenant, name, &numbers(spec, package))?;
+            }
+        }
+        Ok(())
+    }
+
     pub(super) fn delete_deployment(
         &mut self,
         tenant: &Name,
@@ -216,6 +240,7 @@ impl Decision<'_> {
             let code = Code::UnknownDeployment;
             return Err(check::unknown(code, "deployment", deployment, "deployment"));
         }
+        self.check_unused(tenant, deployment, "deployment")?;
         let key = Key::Deployment(tenant.clone(), deployment.clone());
         let changed = self.request_deletion(key, force);
         done(resource(tenant, deployment), changed)
@@ -228,16 +253,19 @@ fn resource(tenant: &Name, deployment: &Name) -> String {
 
 /// Number of copies by application under this spec.
 fn numbers(spec: &DeploymentSpec, package: &Package) -> Vec<(Name, u32, Copies)> {
+    let profile = package.catalog.profile(spec.profile.as_ref());
     let number = |it: &crate::Application| {
-        let changed = spec.overrides.get(&it.name).and_then(|changes| changes.num_partitions);
+        let all = [Some(&spec.overrides), profile.map(|profile| &profile.overrides)];
+        let changed =
+            all.into_iter().find_map(|overrides| overrides?.get(&it.name)?.num_partitions);
         (it.name.clone(), changed.unwrap_or(it.num_partitions), it.serving.copies)
     };
     package.applications.iter().map(number).collect()
 }
 
-fn check_overrides(
+pub(super) fn check_overrides(
     overrides: &BTreeMap<Name, Override>,
-    package: &Package,
+    applications: &[crate::Application],
     field: &str,
 ) -> Checked {
     if overrides.len() > OVERRIDES_MAX {
@@ -245,7 +273,7 @@ fn check_overrides(
     }
     for (name, changes) in overrides {
         let at = format!("{field}[{name}]");
-        if !package.applications.iter().any(|it| it.name == *name) {
+        if !applications.iter().any(|it| it.name == *name) {
             return Err(check::unknown(Code::UnknownApplication, "application", name, &at));
         }
         check::env(&changes.env, &format!("{at}.env"))?;
@@ -267,7 +295,7 @@ fn check_cluster_overrides(spec: &DeploymentSpec, package: &Package) -> Checked 
     }
     for (position, change) in spec.on_clusters.iter().enumerate() {
         let at = format!("{field}[{position}]");
-        check_overrides(&change.overrides, package, &format!("{at}.overrides"))?;
+        check_overrides(&change.overrides, &package.applications, &format!("{at}.overrides"))?;
         if change.overrides.values().any(|it| it.num_partitions.is_some()) {
             let message = "the number of partitions is the same on all clusters";
             return Err(Code::Range.reject(message).at(format!("{at}.overrides")));
@@ -276,7 +304,7 @@ fn check_cluster_overrides(spec: &DeploymentSpec, package: &Package) -> Checked 
             Targets::Clusters(names) if names.len() > TARGETS_MAX => {
                 return Err(check::too_many(&format!("{at}.clusters"), names.len(), TARGETS_MAX));
             }
-            Targets::Clusters(_) => {}
+            Targets::Clusters(_) | Targets::Required => {}
             Targets::Selector(labels) => {
                 check::labels(labels, &format!("{at}.selector"), SELECTOR_MAX)?;
             }

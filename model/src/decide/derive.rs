@@ -72,8 +72,10 @@ impl Decision<'_> {
         let wanted = part.targeted && row.is_some_and(|row| row.meta.deletion.is_none());
         if !wanted && self.state.jobs_of_deployment_cluster(&at.0, &at.1, &at.2).next().is_none() {
             sums.entry(owner).or_default().add(before, Counts::default());
+            let providers: Vec<Name> =
+                row.iter().flat_map(|row| row.links.providers.values().cloned()).collect();
             self.emit(Event::DeploymentClusterRemoved { tenant, deployment, cluster });
-            return;
+            return self.retarget_on(&at.0, providers, &at.2);
         }
         let Some(summary) = rollup::deployment_cluster(&self.state, &at) else { return };
         let Some(part) = self.state.deployment_clusters.get(&at) else { return };
@@ -85,8 +87,13 @@ impl Decision<'_> {
 
     fn derive_deployment(&mut self, at: Pair, change: rollup::CountsDelta) {
         if self.is_done(&Key::Deployment(at.0.clone(), at.1.clone())) {
+            let removed = self.state.deployments.get_arc(&at).cloned();
             let (tenant, deployment) = at;
             self.emit(Event::DeploymentRemoved { tenant: tenant.clone(), deployment });
+            if let Some(row) = removed {
+                let force = row.meta.deletion.as_ref().is_some_and(|deletion| deletion.force);
+                self.release_providers(&tenant, row.links.providers.values(), force);
+            }
             return self.drop_previous_values(&tenant);
         }
         let Some(row) = self.state.deployments.get(&at) else { return };

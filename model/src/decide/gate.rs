@@ -13,18 +13,19 @@ type Checked = Result<(), Rejection>;
 const NAMED_MAX: usize = 3;
 
 impl Decision<'_> {
-    /// The production clusters that a spec's targets include.
-    fn production<'a>(
+    /// The production clusters that a spec is meant for in a deployment, which may be a new one.
+    pub(super) fn production<'a>(
         &'a self,
         tenant: &'a Name,
+        row: Option<&'a Deployment>,
         spec: &'a DeploymentSpec,
     ) -> impl Iterator<Item = &'a Cluster> {
         let all = self.state.clusters.range((tenant.clone(), Name::first())..);
         let own = all.take_while(move |((of, _), _)| of == tenant).map(|(_, cluster)| cluster);
-        own.filter(|it| {
+        own.filter(move |it| {
             it.is_production()
                 && it.meta.deletion.is_none()
-                && spec.targets.includes(&it.meta.name, it)
+                && self.state.is_meant_for(tenant, row, spec, it)
         })
     }
 
@@ -53,10 +54,10 @@ impl Decision<'_> {
                 || self.state.target(tenant, row, name).is_none();
             let waits = has_waves
                 && row.spec.has_version_of(spec)
-                && row.spec.targets.includes(name, cluster);
+                && self.state.is_meant_for(tenant, Some(row), &row.spec, cluster);
             !runs && !waits
         };
-        match self.production(tenant, spec).find(is_new) {
+        match self.production(tenant, row, spec).find(is_new) {
             Some(cluster) => {
                 let fact = format!("cluster {} is production", cluster.meta.name);
                 Err(self.not_certified(tenant, row, spec, &fact).at("spec.version"))
@@ -109,7 +110,7 @@ impl Decision<'_> {
     /// wave, so that they never start that version.
     pub(super) fn start_certified(&mut self, tenant: &Name, deployment: &Name) -> Checked {
         let Some(row) = self.state.deployment(tenant, deployment) else { return Ok(()) };
-        let barred = self.production(tenant, &row.spec).filter_map(|cluster| {
+        let barred = self.production(tenant, Some(row), &row.spec).filter_map(|cluster| {
             let spec = row.spec_on(self.state.target(tenant, row, &cluster.meta.name)?);
             self.state.is_barred(tenant, Some(row), spec).then(|| (cluster.meta.name.clone(), spec))
         });
@@ -131,7 +132,7 @@ impl Decision<'_> {
         Ok(())
     }
 
-    fn not_certified(
+    pub(super) fn not_certified(
         &self,
         tenant: &Name,
         row: Option<&Deployment>,
@@ -209,11 +210,13 @@ impl Decision<'_> {
 
     /// Renews the flags of the deployments that a changed cluster concerns, in one of its forms.
     pub(super) fn flag_on(&mut self, tenant: &Name, forms: &[Option<Cluster>]) {
+        let is_provider =
+            |row: &Deployment| self.state.users_of(tenant, &row.meta.name).next().is_some();
         let concerned = self.state.deployments_of(tenant).filter(|row| {
-            forms
-                .iter()
-                .flatten()
-                .any(|it| it.is_production() && row.spec.targets.includes(&it.meta.name, it))
+            forms.iter().flatten().any(|it| {
+                it.is_production()
+                    && (row.spec.targets.includes(&it.meta.name, it) || is_provider(row))
+            })
         });
         for deployment in concerned.map(|row| row.meta.name.clone()).collect::<Vec<_>>() {
             self.flag(tenant, &deployment);
@@ -273,7 +276,7 @@ impl Decision<'_> {
                 let next = if on(cluster).is_some() { &row.spec } else { row.stable_spec() };
                 next.has_version_of(spec) && !runs(cluster) && is_barred
             };
-            let clusters = || self.production(tenant, &row.spec);
+            let clusters = || self.production(tenant, Some(row), &row.spec);
             texts.extend(
                 named(clusters().filter(runs)).map(|it| format!("{word} on {it}: {key} {why}")),
             );

@@ -81,6 +81,7 @@ fn owner(command: &Command) -> (Owner<'_>, &'static str) {
         | Command::RetryJob { .. }
         | Command::ExecJob { .. }
         | Command::Release(_)
+        | Command::Catalog(_)
         | Command::PauseRollout { .. }
         | Command::ApplyObject { .. }
         | Command::DeleteObject { .. }

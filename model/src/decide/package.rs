@@ -2,8 +2,8 @@
 
 use super::{Decided, Decision, check, done};
 use crate::{
-    Added, Application, Deployment, Digest, Draft, Event, ImageParts, Name, Rejection, ReleaseKey,
-    Version,
+    Added, Application, CatalogEntry, Deployment, Digest, Draft, Event, ImageParts, Name,
+    Rejection, ReleaseKey, Version,
     common::feature_level::LEVEL_VOLUMES,
     limits::{APPLICATIONS_MAX, IMAGE_MAX_BYTES},
     rejection::Code,
@@ -61,8 +61,7 @@ impl Decision<'_> {
         let packages =
             self.state.packages.range(start..).take_while(|((of, _, _), _)| of == tenant);
         for ((_, package, version), row) in packages {
-            let holds = |it: &Application| it.artifacts.values().any(|other| *other == digest);
-            if row.applications.iter().any(holds) {
+            if row.digests().contains(&digest) {
                 let by = format!("packages/{package}/versions/{version}");
                 return Err(in_use("the image", &by).at("digest"));
             }
@@ -93,6 +92,7 @@ impl Decision<'_> {
         draft: &Draft,
         version: &Version,
         applications: &[Application],
+        catalog: &CatalogEntry,
     ) -> Decided {
         self.need_live_tenant(tenant)?;
         check::version(version, "version")?;
@@ -100,12 +100,15 @@ impl Decision<'_> {
         let before = self.state.packages.get(&at).cloned();
         let meta = before.as_ref().map(|row| &row.meta);
         check::envelope(self.context, meta, draft, "package")?;
-        if before.as_ref().is_some_and(|row| row.applications != applications) {
+        let has_others = before.as_ref().is_some_and(|row| row.applications != applications);
+        if has_others || before.as_ref().is_some_and(|row| **row.catalog != *catalog) {
+            let field = if has_others { "spec.applications" } else { "spec.version" };
             return Err(Code::PackageImmutable
                 .reject(format!("package {} {version} is stored with other content", draft.name))
-                .at("spec.applications"));
+                .at(field));
         }
         self.check_applications(tenant, applications)?;
+        self.check_catalog(tenant, &draft.name, version, applications, catalog)?;
         let resource = resource(tenant, &draft.name, version);
         let Some(written) = self.written(meta, draft, false) else {
             return done(resource, false);
@@ -115,6 +118,7 @@ impl Decision<'_> {
             written,
             version: version.clone(),
             applications: applications.to_vec(),
+            catalog: Added(Box::new(catalog.clone())),
         });
         done(resource, true)
     }
@@ -168,6 +172,7 @@ impl Decision<'_> {
         if let Some(user) = users.first() {
             return Err(in_use("the package", &format!("deployments/{user}")).at("package"));
         }
+        self.check_not_required(tenant, package, version)?;
         let (tenant, package, version) = at;
         let resource = resource(&tenant, &package, &version);
         let release = ReleaseKey::new(&tenant, &package, &version);

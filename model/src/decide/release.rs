@@ -261,7 +261,7 @@ impl Decision<'_> {
         // A subscriber learns of no other.
         copy.failed_later.retain(|name| name.split('/').next() == Some(key.tenant.as_str()));
         for tenant in due {
-            if self.copy_package(key, &tenant).is_some() {
+            if self.copy_release(key, &tenant).is_some() {
                 self.note(
                     &key.within(&tenant),
                     copy.clone(),
@@ -273,29 +273,15 @@ impl Decision<'_> {
         }
     }
 
-    /// Copies a package with its images. `None` if the tenant has other content under that version, or is being deleted.
-    fn copy_package(&mut self, key: &ReleaseKey, tenant: &Name) -> Option<()> {
-        let applications = self.state.packages.get(&key.package())?.applications.clone();
+    /// Copies a release's package. `None` if the tenant has other content under that version, or is being deleted.
+    fn copy_release(&mut self, key: &ReleaseKey, tenant: &Name) -> Option<()> {
+        let package = self.state.packages.get(&key.package())?.clone();
         if let Some(own) = self.state.packages.get(&key.within(tenant).package()) {
-            return (own.applications == applications).then_some(());
+            return own.has_content_of(&package).then_some(());
         }
-        for digest in applications.iter().flat_map(|it| it.artifacts.values()) {
-            let image = self.state.images.get(&(key.tenant.clone(), *digest))?.clone();
-            self.register_image(
-                tenant,
-                (*digest, image.size_bytes),
-                &image.application,
-                &image.parts,
-            )
-            .ok()?;
-        }
-        let draft = Draft {
-            name: key.product.clone(),
-            labels: Default::default(),
-            annotations: Default::default(),
-            if_revision: None,
-        };
-        self.apply_package(tenant, &draft, &key.version, &applications).ok().map(drop)
+        let (labels, annotations) = Default::default();
+        let draft = Draft { name: key.product.clone(), labels, annotations, if_revision: None };
+        self.copy_package(&key.tenant, &package, tenant, &draft).ok()
     }
 
     /// Follows the deletion of a package. Only that of a retired release may go; the files of its runs go with it.

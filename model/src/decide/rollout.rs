@@ -17,6 +17,7 @@ impl Decision<'_> {
             });
             if finishes {
                 self.drop_previous_values(tenant);
+                self.drop_unused_providers(tenant, deployment);
             }
             // Clusters may have waited for the end of the update to a certified version.
             if self.state.deployment(tenant, deployment).is_some_and(|row| row.flag().is_some()) {

@@ -129,6 +129,7 @@ impl Decision<'_> {
                 let step = Box::new(RolloutStep::Pause);
                 self.emit(Event::RolloutStepped { tenant, deployment, step });
             }
+            self.drop_unused_providers(&tenant, &name);
             self.step_rollout(&tenant, &name);
             self.flag(&tenant, &name);
         }

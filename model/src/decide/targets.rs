@@ -6,8 +6,17 @@ use crate::{Cluster, Copies, Deployment, Event, Name, State};
 use std::collections::BTreeMap;
 
 impl Decision<'_> {
-    /// Updates the targets of one deployment.
+    /// Updates the targets of one deployment, and of those that it requires.
     pub(super) fn retarget_deployment(&mut self, tenant: &Name, deployment: &Name) {
+        for name in self.state.with_providers(tenant, [deployment.clone()]) {
+            self.retarget_one(tenant, &name);
+            if name != *deployment {
+                self.flag(tenant, &name);
+            }
+        }
+    }
+
+    fn retarget_one(&mut self, tenant: &Name, deployment: &Name) {
         let Some(row) = self.state.deployment(tenant, deployment) else { return };
         let mut clusters: BTreeMap<Name, bool> = self
             .state
@@ -29,17 +38,17 @@ impl Decision<'_> {
 
     /// Updates the targets of all deployments for one cluster.
     pub(super) fn retarget_cluster(&mut self, tenant: &Name, cluster: &Name) {
-        let row = self.state.cluster(tenant, cluster);
-        let start = (tenant.clone(), Name::first());
-        let all = self.state.deployments.range(start..).take_while(|((of, _), _)| of == tenant);
-        let wanted: Vec<(Name, bool)> = all
-            .map(|((_, name), deployment)| {
-                let targeted =
-                    row.is_some_and(|row| is_target(&self.state, tenant, deployment, row));
-                (name.clone(), targeted)
-            })
-            .collect();
-        for (deployment, targeted) in wanted {
+        let all = self.state.deployments_of(tenant).map(|row| row.meta.name.clone());
+        self.retarget_on(tenant, all.collect(), cluster);
+    }
+
+    /// Updates the targets of some deployments, and of those that they require, for one cluster.
+    pub(super) fn retarget_on(&mut self, tenant: &Name, deployments: Vec<Name>, cluster: &Name) {
+        for deployment in self.state.with_providers(tenant, deployments) {
+            let rows =
+                self.state.deployment(tenant, &deployment).zip(self.state.cluster(tenant, cluster));
+            let targeted =
+                rows.is_some_and(|(row, here)| is_target(&self.state, tenant, row, here));
             if self.set_target(tenant, &deployment, cluster, targeted) {
                 self.set_targetless(tenant, &deployment);
             }
@@ -108,6 +117,6 @@ fn is_target(state: &State, tenant: &Name, deployment: &Deployment, cluster: &Cl
     if cluster.meta.deletion.is_some() || deployment.meta.deletion.is_some() {
         return false;
     }
-    deployment.spec.targets.includes(&cluster.meta.name, cluster)
+    state.is_meant_for(tenant, Some(deployment), &deployment.spec, cluster)
         && !state.is_held(tenant, deployment, cluster)
 }

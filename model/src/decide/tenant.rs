@@ -21,12 +21,16 @@ impl Decision<'_> {
             return done(resource, false);
         };
         self.emit(Event::TenantApplied { written, display_name: display_name.into() });
+        if before.is_none() {
+            self.copy_extensions(&draft.name)?;
+        }
         done(resource, true)
     }
 
     /// Requests the deletion of everything in the tenant; the tenant's row is removed last.
     pub(super) fn delete_tenant(&mut self, tenant: &Name) -> Decided {
         self.need_tenant(tenant)?;
+        self.check_not_source(tenant)?;
         let changed = self.request_deletion(Key::Tenant(tenant.clone()), false);
         self.delete_volumes_of(tenant, None);
         let state = &self.state;

@@ -152,6 +152,24 @@ impl<'a> UpcomingByDeployment<'a> {
             let (application, slot) = (&key.application, &key.slot);
             Some(format!("app {application} partition {slot}: {reason}: {text}"))
         };
-        rollup::worst_error_text(self.state, (&self.tenant, row), cluster).or_else(without_host)
+        let worst = rollup::worst_error_text(self.state, (&self.tenant, row), cluster);
+        worst.or_else(without_host).or_else(|| self.waiting_update(row, cluster))
+    }
+
+    /// The first update that waits for a required deployment.
+    fn waiting_update(&self, row: &Deployment, cluster: Option<&Name>) -> Option<String> {
+        let (state, name) = (self.state, &row.meta.name);
+        row.rollout.as_ref().filter(|_| !row.links.providers.is_empty())?;
+        let found = |(key, job): (&JobKey, &Job)| {
+            let next = crate::expected_workload(state, key)?;
+            let provider = state.provider_before_update(key, job, &next)?;
+            Some(format!("deployment {provider} has to run on cluster {} first", key.cluster))
+        };
+        match cluster {
+            Some(cluster) => {
+                state.jobs_of_deployment_cluster(&self.tenant, name, cluster).find_map(found)
+            }
+            None => state.jobs_of(&self.tenant, name).take(LOOKED_AT_MAX).find_map(found),
+        }
     }
 }

@@ -1,11 +1,16 @@
 //! Derives the workload of each job from its deployment; pure functions.
 
+mod on_cluster;
+
+pub(crate) use on_cluster::{on_one_cluster, overridden};
+
 use crate::{
-    Application, Cluster, Copies, Deployment, DeploymentSpec, Job, JobKey, Name, Placement,
-    Revision, Slot, State, Value, Workload,
+    Application, Copies, Deployment, DeploymentSpec, Job, JobKey, Name, Placement, Revision, Slot,
+    State, Value, Workload,
     common::feature_level::LEVEL_VOLUMES,
+    deployment::settings::Choice,
     job::{ending, feasible, update},
-    state::index::{Triple, WorkloadKey, in_contact},
+    state::index::in_contact,
 };
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -16,16 +21,10 @@ pub(crate) fn applications(
     tenant: &Name,
     spec: &DeploymentSpec,
 ) -> Vec<(Name, Workload)> {
-    let at = (tenant.clone(), spec.package.clone(), spec.version.clone());
-    let Some(package) = state.packages.get(&at) else { return Vec::new() };
-    let one = |application| (Application::name_of(application), workload(application, spec));
+    let Some(package) = state.package_of(tenant, spec) else { return Vec::new() };
+    let choice = Choice::new(package, spec, []);
+    let one = |it: &Application| (it.name.clone(), workload(&choice.configured(it), spec));
     package.applications.iter().map(one).collect()
-}
-
-impl Application {
-    fn name_of(&self) -> Name {
-        self.name.clone()
-    }
 }
 
 fn workload(application: &Application, spec: &DeploymentSpec) -> Workload {
@@ -44,6 +43,10 @@ fn workload(application: &Application, spec: &DeploymentSpec) -> Workload {
         Copies::Partitions => changes.and_then(|changes| changes.num_partitions),
         Copies::Stateless | Copies::EveryHost => None,
     };
+    let mut process = application.process.clone();
+    if let Some(changes) = changes {
+        changes.process.apply(application.driver, &mut process);
+    }
     Workload {
         spec_revision: Revision::default(),
         version: application.version.clone(),
@@ -56,7 +59,7 @@ fn workload(application: &Application, spec: &DeploymentSpec) -> Workload {
         env,
         zones: application.zones.clone(),
         serving: application.serving.clone(),
-        process: application.process.clone(),
+        process,
     }
 }
 
@@ -67,6 +70,9 @@ pub(crate) fn copies(
     (cluster, application): (&Name, &Name),
     workload: &Workload,
 ) -> u64 {
+    if !runs_on(state, (tenant, row), (cluster, application), workload) {
+        return 0;
+    }
     match workload.serving.copies {
         Copies::Partitions => workload.num_partitions.into(),
         Copies::Stateless => stateless_copies(row, application, workload).into(),
@@ -75,6 +81,18 @@ pub(crate) fn copies(
             host_slots(state, at, workload).count() as u64
         }
     }
+}
+
+/// Whether the targets of an application include one of its deployment's clusters.
+pub(crate) fn runs_on(
+    state: &State,
+    (tenant, row): (&Name, &Deployment),
+    (cluster, application): (&Name, &Name),
+    workload: &Workload,
+) -> bool {
+    let spec = row.spec_at(workload.spec_revision).1;
+    !spec.has_own_targets()
+        || state.cluster(tenant, cluster).is_some_and(|it| spec.runs_on(application, it))
 }
 
 /// The hosts of a cluster that should have a copy of an application with one on every host. A host out of
@@ -143,11 +161,12 @@ pub fn expected_jobs_on(
                 application: application.clone(),
                 slot,
             };
-            if workload.serving.copies == Copies::EveryHost {
+            let of = ((tenant, row), (cluster, application));
+            if workload.serving.copies == Copies::EveryHost && runs_on(state, of.0, of.1, workload)
+            {
                 let at = (tenant, deployment, cluster, application);
                 keys.extend(host_slots(state, at, workload));
             } else {
-                let of = ((tenant, row), (cluster, application));
                 let number = copies(state, of.0, of.1, workload) as u32;
                 keys.extend((0..number).map(Slot::Partition).map(key));
             }
@@ -183,44 +202,8 @@ pub fn expected_workload(state: &State, key: &JobKey) -> Option<Arc<Workload>> {
         _ => false,
     };
     let at = (tenant.clone(), deployment.clone(), cluster.clone(), application.clone());
-    is_wanted.then(|| state.index.overridden.get(&at).unwrap_or(workload).clone())
-}
-
-/// The workloads of a spec on one cluster.
-pub(crate) fn on_one_cluster(
-    state: &State,
-    (tenant, deployment, cluster): &Triple,
-    (revision, spec): (Revision, &DeploymentSpec),
-) -> Vec<(Name, Workload)> {
-    let row = state.cluster(tenant, cluster);
-    let of = |((.., application), workload): (&WorkloadKey, &Arc<Workload>)| {
-        let changed = row.and_then(|row| overridden(spec, (cluster, row), (application, workload)));
-        let workload = changed.unwrap_or_else(|| Workload::clone(workload));
-        (application.clone(), Workload { spec_revision: Revision::default(), ..workload })
-    };
-    state.workloads_of(tenant, deployment, revision).map(of).collect()
-}
-
-/// The workload with the changes for a cluster; `None` if there are none.
-pub(crate) fn overridden(
-    spec: &DeploymentSpec,
-    (name, cluster): (&Name, &Cluster),
-    (application, workload): (&Name, &Workload),
-) -> Option<Workload> {
-    let here = spec.on_clusters.iter().filter(|it| it.clusters.includes(name, cluster));
-    let mut changed: Option<Workload> = None;
-    for change in here.filter_map(|it| it.overrides.get(application)) {
-        let workload = changed.get_or_insert_with(|| workload.clone());
-        workload.env.extend(change.env.clone());
-        workload.limits = change.limits.unwrap_or(workload.limits);
-    }
-    let here = |application| spec.restarts_in(name.as_str(), application);
-    let restarts = here("*").saturating_add(here(application.as_str()));
-    if restarts > 0 {
-        let env = &mut changed.get_or_insert_with(|| workload.clone()).env;
-        env.insert("MUSTER_RESTARTS_HERE".into(), Value::Literal(restarts.to_string()));
-    }
-    changed
+    (is_wanted && runs_on(state, (tenant, row), (cluster, application), workload))
+        .then(|| state.index.overridden.get(&at).unwrap_or(workload).clone())
 }
 
 /// A step of `SyncJobs` for one job.

@@ -171,6 +171,13 @@ impl fmt::Display for Event {
             Self::SecretValuesKept { tenant, name, previous } => write!(f, "previous values of secret {tenant}/{name}: {}", previous.len()),
             Self::ChartEnds { key, ending, .. } => write!(f, "Helm release of job {key} ends: {ending:?}"),
             Self::ClusterKeepsReleases { tenant, cluster } => write!(f, "cluster {tenant}/{cluster} keeps its Helm releases"),
+            Self::DeploymentLinked { tenant, deployment, links } => {
+                let providers: Vec<_> = links.providers.values().map(crate::Name::as_str).collect();
+                let providers = if providers.is_empty() { "no other".to_owned() } else { providers.join(", ") };
+                write!(f, "deployment {tenant}/{deployment} requires {providers}{}", if links.automatic { ", and goes with its last user" } else { "" })
+            }
+            Self::ExtensionSourceSet { tenant: Some(tenant) } => write!(f, "new tenants get the extensions of {tenant}"),
+            Self::ExtensionSourceSet { tenant: None } => f.write_str("new tenants get no extensions"),
             Self::JobRetried { key } => write!(f, "job {key} is to be tried again at once"),
             Self::JobStalled { key } => write!(f, "job {key} missed its progress deadline"),
             Self::RoleBound { operator, scope, role, more_roles, .. } => {

@@ -2,7 +2,7 @@
 
 use super::StateWriter;
 use crate::{
-    Added, Application, Condition, Copies, Counts, Deployment, DeploymentCluster,
+    Added, Application, CatalogEntry, Condition, Copies, Counts, Deployment, DeploymentCluster,
     DeploymentRevision, DeploymentSpec, DeploymentState, Indicator, Meta, Name, Package, State,
     Status, Summary, Version,
     common::feature_level::{LEVEL_FROZEN_PARTITIONS, LEVEL_WAVES},
@@ -43,6 +43,7 @@ impl StateWriter<'_> {
         written: &WrittenMeta,
         version: &Version,
         applications: &[Application],
+        catalog: &CatalogEntry,
     ) {
         let at = (tenant.clone(), written.name.clone(), version.clone());
         let before = self.state.packages.get(&at);
@@ -50,6 +51,7 @@ impl StateWriter<'_> {
             meta: Meta::written(before.map(|row| &row.meta), written, self.context),
             version: version.clone(),
             applications: applications.to_vec(),
+            catalog: Added(Box::new(catalog.clone())),
         };
         self.state.packages.put(at, row);
     }
@@ -78,6 +80,7 @@ impl StateWriter<'_> {
                 conditions: Vec::new(),
                 rollout: Added::default(),
                 history,
+                links: Added::default(),
             },
             Some(before) => {
                 let mut row = before.clone();

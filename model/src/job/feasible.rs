@@ -42,7 +42,7 @@ pub enum Obstacle {
     DataElsewhere,
     /// One of the job's volumes on this host is being deleted.
     VolumeDeleting,
-    /// Another application must run on the cluster first.
+    /// Another application, or a required deployment, must run on the cluster first.
     Waits,
     /// The host is cordoned.
     Cordoned,
@@ -105,7 +105,8 @@ pub fn feasible(
     able(state, key, workload, host)?;
     let Some(row) = state.host(&key.tenant, host) else { return Err(Obstacle::UnknownHost) };
     binding::allows(state, key, workload, host)?;
-    if waits_for(state, key, workload).is_some() {
+    if waits_for(state, key, workload).is_some() || state.missing_provider(key, workload).is_some()
+    {
         return Err(Obstacle::Waits);
     }
     // A job of this host has no other place.
@@ -197,7 +198,15 @@ pub fn waits_for<'a>(state: &State, key: &JobKey, workload: &'a Workload) -> Opt
             active > 0 && jobs.available() + jobs.unknown >= active
         })
     };
-    workload.process.after.iter().find(|first| !runs(first))
+    let is_here = |first: &Name| {
+        let rows = state
+            .deployment(&key.tenant, &key.deployment)
+            .zip(state.cluster(&key.tenant, &key.cluster));
+        rows.is_none_or(|(row, cluster)| {
+            row.spec_at(workload.spec_revision).1.runs_on(first, cluster)
+        })
+    };
+    workload.process.after.iter().find(|first| !runs(first) && is_here(first))
 }
 
 /// Whether `host` may hold jobs of the job's cluster.

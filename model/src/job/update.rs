@@ -98,8 +98,11 @@ pub fn update_obstacle(
 }
 
 /// Whether an update has nothing to do now: it is held for a reason that still applies, the update of another copy
-/// is held, or other jobs of the deployment are about to make room.
+/// is held, other jobs of the deployment are about to make room, or a newly required deployment does not run yet.
 pub(crate) fn waits(state: &State, key: &JobKey, job: &Job, workload: &Workload) -> bool {
+    if state.provider_before_update(key, job, workload).is_some() {
+        return true;
+    }
     match job.held.as_deref().filter(|held| held.spec_revision == workload.spec_revision) {
         Some(held) => {
             update_obstacle(state, key, job, workload).is_some_and(|now| now == held.text)

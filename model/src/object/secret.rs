@@ -127,9 +127,22 @@ impl State {
         revision: Revision,
     ) -> BTreeSet<(Name, String)> {
         let workloads = self.workloads_of(tenant, &row.meta.name, revision);
-        let on_clusters = row.spec_at(revision).1.on_clusters.iter();
-        let changes = on_clusters.flat_map(|it| it.overrides.values()).map(|it| &it.env);
-        let env = workloads.map(|(_, it)| &it.env).chain(changes).flat_map(BTreeMap::values);
+        let spec = row.spec_at(revision).1;
+        let profiles = self.package_of(tenant, spec).map(|package| spec.profiles(package));
+        let of_profiles = profiles.into_iter().flatten().filter(|_| !spec.on_clusters.is_empty());
+        let overrides = spec
+            .on_clusters
+            .iter()
+            .map(|it| &it.overrides)
+            .chain(of_profiles.map(|it| &it.overrides));
+        let changes = overrides.flat_map(BTreeMap::values).map(|it| &it.env);
+        let parameters =
+            spec.on_clusters.iter().map(|it| &*it.parameters).chain([&*spec.parameters]);
+        let env = workloads
+            .map(|(_, it)| &it.env)
+            .chain(changes)
+            .chain(parameters)
+            .flat_map(BTreeMap::values);
         named_secrets(env).map(|(name, key)| (name.clone(), key.to_owned())).collect()
     }
 

@@ -141,6 +141,13 @@ codes! {
     KeepReleases, "KEEP_RELEASES", FailedPrecondition, "ask to keep the releases in the first request, and without force";
     AgentTooOld, "AGENT_TOO_OLD", FailedPrecondition, "upgrade that agent first: repeat `muster cluster import`";
     RequestReused, "REQUEST_REUSED", InvalidArgument, "send each request with a request id of its own";
+    ProfileInvalid, "PROFILE_INVALID", InvalidArgument, "correct the field; docs/catalog.md has its rule";
+    Parameters, "PARAMETERS", InvalidArgument, "correct these values; `muster catalog show` lists the parameters";
+    SingleDeployment, "SINGLE_DEPLOYMENT", AlreadyExists, "change that deployment instead";
+    HiddenPackage, "HIDDEN_PACKAGE", FailedPrecondition, "deploy a package that requires it, or ask an admin of the whole cluster";
+    RequirementCycle, "REQUIREMENT_CYCLE", InvalidArgument, "remove one of these requirements";
+    RequirementUnmet, "REQUIREMENT_UNMET", FailedPrecondition, "deploy the required package first";
+    NoExtensions, "NO_EXTENSIONS", FailedPrecondition, "name a tenant with `muster catalog source`";
 }
 
 impl Code {

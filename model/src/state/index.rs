@@ -57,6 +57,8 @@ pub(crate) struct Index {
     pub(crate) retrying: OrdSet<Retrying>,
     /// Deployments on each cluster, by (tenant, cluster, deployment).
     pub(crate) parts_by_cluster: OrdSet<Triple>,
+    /// Deployments that require others, by (tenant, provider, user).
+    pub(crate) users: OrdSet<Triple>,
     /// Stored bytes that images and repositories need, by (digest, tenant).
     pub(crate) blobs: OrdMap<(Digest, Name), BlobUse>,
 }
@@ -301,10 +303,7 @@ impl State {
             }
         }
         if relabelled {
-            let parts: Vec<Name> = self.deployments_on(&key.0, &key.1).cloned().collect();
-            for deployment in parts {
-                self.override_part(&(key.0.clone(), deployment, key.1.clone()));
-            }
+            self.relabel_parts(&key);
         }
     }
 
@@ -315,6 +314,7 @@ impl State {
         let due_after = deployment.as_ref().and_then(deadlines::of_deployment);
         self.move_due(&key.0, || DueItem::Deployment(key.1.clone()), due_before, due_after);
         let respecified = self.move_workloads(&key, before.as_deref(), deployment.as_ref());
+        self.move_users(&key, before.as_deref(), deployment.as_ref());
         self.dirty.deployments.insert(key.clone());
         match deployment {
             Some(deployment) => self.deployments.put(key.clone(), deployment),

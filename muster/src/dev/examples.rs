@@ -1,4 +1,4 @@
-//! The two example applications, embedded in the program.
+//! The two example applications and the example package, embedded in the program.
 
 use anyhow::{Context, Result};
 use std::{
@@ -66,7 +66,7 @@ pub(crate) const ALL: &[Example] = &[
 impl Example {
     /// Writes the files of the image below `folder`, and returns the folder to push.
     pub(crate) fn unpack(&self, folder: &Path) -> Result<PathBuf> {
-        let image = folder.join(self.name);
+        let image = folder.join(self.name).join("image");
         for (path, bytes) in self.files {
             let file = image.join(path);
             let parent = file.parent().context("a file has a folder")?;
@@ -75,6 +75,15 @@ impl Example {
         }
         Ok(image)
     }
+}
+
+/// Writes the manifest of the example package beside the unpacked images, and returns its path.
+pub(crate) fn unpack_catalog(folder: &Path) -> Result<PathBuf> {
+    let file = folder.join("catalog/ticker.yaml");
+    fs::create_dir_all(folder.join("catalog"))
+        .and_then(|()| fs::write(&file, include_str!("../../../examples/catalog/ticker.yaml")))
+        .with_context(|| format!("write {}", file.display()))?;
+    Ok(file)
 }
 
 #[cfg(test)]

@@ -131,6 +131,7 @@ pub(crate) fn print_next_steps(cluster: &DevCluster) {
          muster status                                     show the status of the deployments\n  \
          muster logs ticker-wasm/{NAME}/ticker-wasm/0 -f   follow the logs of a partition\n  \
          muster describe deployment ticker-wasm            show one deployment in detail\n  \
+         muster catalog show ticker                        show a package and how to deploy it\n  \
          muster watch jobs                                 print changes of jobs\n  \
          muster inspect                                    show the state of a control node\n  \
          docker push {}/{TENANT}/NAME         keep an image in the cluster's registry\n\

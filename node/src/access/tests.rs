@@ -135,7 +135,7 @@ const ACCESS_REASONS: [&str; 4] = [
 ];
 
 /// Methods whose valid request fails in this test, because the agent, the other nodes, the
-/// caller's key, a release, a volume or an image are missing.
+/// caller's key, a release, a volume, a package or an image are missing.
 fn has_no_other_end(path: &str) -> bool {
     [
         "Raft/",
@@ -154,6 +154,7 @@ fn has_no_other_end(path: &str) -> bool {
     ]
     .iter()
     .any(|service| path.contains(&format!("muster.v1.{service}")))
+        || ["Get", "Download", "Sync"].iter().any(|it| path == format!("/muster.v1.Catalog/{it}"))
 }
 
 fn is_of_peer_port(path: &str) -> bool {

@@ -242,34 +242,31 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         parts.map_ok(Vec::from).try_concat().await.ok()
     }
 
-    /// Stores values of a chart that are too large for the state. They are registered like an image, so that they are kept
-    /// while a package needs them.
-    pub(crate) async fn keep_values(
+    /// Stores a file of a package that is too large for the state. It is registered like an image, so that it is kept while
+    /// a package needs it.
+    pub(crate) async fn keep_file(
         &self,
         tenant: &Name,
-        json: &str,
+        name: &str,
+        bytes: &[u8],
         deadline: tokio::time::Instant,
     ) -> Result<(), Status> {
-        let blob = self.keep_bytes(tenant, json.as_bytes()).await?;
+        let blob = self.keep_bytes(tenant, bytes).await?;
         let item = super::Item::copy(tenant, Digest::from_bytes(blob.digest.0), blob.size_bytes);
         let item = item.ok_or_else(errors::unknown_upload)?;
-        self.register(&item, None, Described::of_values(json)?.registration(tenant), deadline)
+        self.register(&item, None, Described::of_file(name, bytes)?.registration(tenant), deadline)
             .await
             .map(drop)
     }
 }
 
 impl Described {
-    /// The stored values of a chart.
-    pub(crate) fn of_values(json: &str) -> Result<Self, Status> {
-        let reference = read_reference("chart-values:0")?;
-        let application = artifact::defaults::of_chart(
-            &reference.repository,
-            &reference,
-            Digest::of(json.as_bytes()),
-        );
+    /// The stored values of a chart, or an icon. Lists of images show it as `name`.
+    pub(crate) fn of_file(name: &str, bytes: &[u8]) -> Result<Self, Status> {
+        let reference = read_reference(&format!("{name}:0"))?;
+        let application = artifact::defaults::of_chart(name, &reference, Digest::of(bytes));
         let application = application.map_err(|bad| Status::internal(bad.to_string()))?;
-        Ok(Self { blob: blob(json.as_bytes()), application, parts: ImageParts::default() })
+        Ok(Self { blob: blob(bytes), application, parts: ImageParts::default() })
     }
 }
 

@@ -140,8 +140,7 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         tenant: &Name,
         reference: &Reference,
     ) -> Result<(Upstream, Repository), Status> {
-        let context = &self.inner.context;
-        let place = context.ledger.read(|state| Place::of(state, tenant, reference));
+        let place = self.registries(|state| Place::of(state, tenant, reference));
         let login = place.credentials.as_ref().map(|secret| self.login(tenant, secret));
         let login = login.transpose()?;
         let http = &self.inner.config.http_registries;
@@ -170,7 +169,7 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
     pub(super) fn login(&self, tenant: &Name, secret: &Name) -> Result<(String, String), Status> {
         let context = &self.inner.context;
         let value = |key: &str| {
-            let sealed = context.ledger.read(|state| {
+            let sealed = self.registries(|state| {
                 let at = (tenant.clone(), ObjectKind::Secret, secret.clone());
                 match &state.objects.get(&at)?.spec {
                     ObjectSpec::Secret(found) => found.values.get(key).cloned(),

@@ -216,8 +216,7 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
 
     /// The copy of another registry's image.
     fn find_copy(&self, tenant: &Name, reference: &Reference) -> Option<Found> {
-        let ledger = &self.inner.context.ledger;
-        let place = ledger.read(|state| Place::of(state, tenant, reference));
+        let place = self.registries(|state| Place::of(state, tenant, reference));
         self.find_in(tenant, &[copied_to(&place)?], reference)
     }
 

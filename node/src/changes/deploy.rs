@@ -89,9 +89,14 @@ impl<L: Ledger> Changes<L> {
                 settings =
                     self.compute(call.deadline, |changes| typed(changes).map_err(rejected)).await?;
             }
-            let stored =
-                self.store_values(&tenant, settings.chart.as_mut(), (preview, call.deadline));
-            options.registrations.extend(stored.await?);
+            if let Some(chart) = &mut settings.chart {
+                let stored = self.store_values(
+                    &tenant,
+                    (&mut chart.values, &mut chart.set),
+                    (preview, call.deadline),
+                );
+                options.registrations.extend(stored.await?);
+            }
             request.settings = Some(settings);
         }
         options.registrations.extend(found.registration);

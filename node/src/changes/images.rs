@@ -13,8 +13,8 @@ use api::{
     v1,
 };
 use consensus::Ledger;
-use model::{Blob, Caller, Class, Command, Name, rejection::Code};
-use std::time::Duration;
+use model::{Blob, Caller, Class, Command, Name, State, rejection::Code};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use storage::Disk;
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
@@ -43,8 +43,15 @@ pub(crate) trait ImageSource: Send + Sync {
         deadline: Instant,
     ) -> Result<(Described, String), Status>;
 
-    async fn keep_values(&self, tenant: &Name, json: &str, deadline: Instant)
-    -> Result<(), Status>;
+    async fn keep_file(
+        &self,
+        tenant: &Name,
+        name: &str,
+        bytes: &[u8],
+        deadline: Instant,
+    ) -> Result<(), Status>;
+
+    fn with_registries(&self, state: State) -> Arc<dyn ImageSource>;
 }
 
 #[tonic::async_trait]
@@ -68,13 +75,18 @@ impl<L: Ledger, D: Disk> ImageSource for Artifacts<L, D> {
         Self::preview(self, tenant, name, deadline).await
     }
 
-    async fn keep_values(
+    async fn keep_file(
         &self,
         tenant: &Name,
-        json: &str,
+        name: &str,
+        bytes: &[u8],
         deadline: Instant,
     ) -> Result<(), Status> {
-        Self::keep_values(self, tenant, json, deadline).await
+        Self::keep_file(self, tenant, name, bytes, deadline).await
+    }
+
+    fn with_registries(&self, state: State) -> Arc<dyn ImageSource> {
+        Arc::new(Self::with_registries(self, state))
     }
 }
 
@@ -109,10 +121,7 @@ impl<L: Ledger> Changes<L> {
                 "use the CLI, which uploads it; or push the image, and write its name or digest";
             return Err(rejected(bad_field("image", "a control node does not open paths", remedy)));
         }
-        let images = self
-            .images
-            .as_ref()
-            .ok_or_else(|| Status::unimplemented("this node has no registry"))?;
+        let images = self.registry()?;
         if preview {
             let found =
                 timeout_at(call.deadline, images.preview(tenant, name, call.deadline)).await;
@@ -150,13 +159,11 @@ impl<L: Ledger> Changes<L> {
     pub(super) async fn store_values(
         &self,
         tenant: &Name,
-        chart: Option<&mut v1::Chart>,
+        (values, set): (&mut [String], &mut BTreeMap<String, String>),
         (preview, deadline): (bool, Instant),
     ) -> Result<Vec<Command>, Status> {
-        let (Some(chart), Some(images)) = (chart, &self.images) else { return Ok(Vec::new()) };
-        let documents = chart.values.iter_mut().map(|text| (text, true));
-        let mut all: Vec<_> =
-            documents.chain(chart.set.values_mut().map(|text| (text, false))).collect();
+        let documents = values.iter_mut().map(|text| (text, true));
+        let mut all: Vec<_> = documents.chain(set.values_mut().map(|text| (text, false))).collect();
         all.sort_by_key(|(text, _)| std::cmp::Reverse(text.len()));
         let (mut inline, mut registrations) =
             (all.iter().map(|(text, _)| text.len()).sum::<usize>(), Vec::new());
@@ -168,15 +175,33 @@ impl<L: Ledger> Changes<L> {
             if inline <= INLINE_VALUES_MAX || text.len() < INLINE_VALUES_MAX / 8 || !is_valid() {
                 break;
             }
-            let described = Described::of_values(text)?;
-            match preview {
-                true => registrations.push(described.registration(tenant)),
-                false => images.keep_values(tenant, text, deadline).await?,
-            }
+            let (digest, registration) = self
+                .store_file(tenant, "chart-values", text.as_bytes(), (preview, deadline))
+                .await?;
+            registrations.extend(registration);
             inline -= text.len();
-            *text = described.blob.digest.to_string();
+            *text = digest;
         }
         Ok(registrations)
+    }
+
+    /// Stores a file of a package, and returns its digest. With `preview` also the command that would register it.
+    pub(super) async fn store_file(
+        &self,
+        tenant: &Name,
+        name: &str,
+        bytes: &[u8],
+        (preview, deadline): (bool, Instant),
+    ) -> Result<(String, Option<Command>), Status> {
+        let described = Described::of_file(name, bytes)?;
+        if !preview {
+            self.registry()?.keep_file(tenant, name, bytes, deadline).await?;
+        }
+        Ok((described.blob.digest.to_string(), preview.then(|| described.registration(tenant))))
+    }
+
+    fn registry(&self) -> Result<&dyn ImageSource, Status> {
+        self.images.as_deref().ok_or_else(|| Status::unimplemented("this node has no registry"))
     }
 
     /// The image of a descriptor. It must be registered, unless `preview` is set.

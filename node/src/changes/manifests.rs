@@ -1,42 +1,39 @@
 //! `Apply.ApplyManifests`: reads the manifests, checks access, finds their images, and collects all errors.
 
-use super::{Changes, Options, Plan, images::Found, trial::Trial};
+use super::{Changes, Plan, trial::Trial};
 use crate::{
+    NodeContext,
     access::Granted,
-    service::{rejected, unknown},
+    service::{rejected, secrets::login_command, unknown},
 };
 use api::{
     json::Schema,
-    reason::{INVALID_MANIFEST, bad_field},
+    reason::bad_field,
     status::{ClientError, class_of, manifest_errors},
     v1::{self, ApplyMode, document::Draft},
 };
 use consensus::Ledger;
-use futures::{StreamExt, stream};
-use manifest::{Document, Errors, ImageDefaults, Kind, Target};
-use model::{Class, Name, Rejection, rejection::Code};
+use manifest::{Document, Errors, ImageDefaults, Kind, Target, import::Import};
+use model::{Class, Command, Name, Rejection, State, rejection::Code};
 use std::collections::{BTreeMap, BTreeSet};
 use tonic::Status;
 
-/// Images that are looked up at a time.
-const LOOKUPS_MAX: usize = 8;
-/// The name of the file in the field `data`.
-const BODY: &str = "body";
-
-type Call = Granted<v1::ApplyManifestsRequest>;
+pub(super) type Call = Granted<v1::ApplyManifestsRequest>;
 
 /// A manifest of the request.
-struct Entry {
+pub(super) struct Entry {
     document: Document,
     /// Its resource and, unless it is a patch, its draft.
-    read: Result<(Target, v1::Document), Errors>,
+    pub(super) read: Result<(Target, v1::Document), Errors>,
     /// The rejections of its images.
-    rejections: Vec<Rejection>,
-    images: ImageDefaults,
+    pub(super) rejections: Vec<Rejection>,
+    pub(super) images: ImageDefaults,
 }
 
-struct Manifests {
-    entries: Vec<Entry>,
+pub(super) struct Manifests {
+    pub(super) entries: Vec<Entry>,
+    /// The rest of an import, whose documents are the entries.
+    pub(super) import: Import,
     tenant: String,
     mode: ApplyMode,
 }
@@ -50,18 +47,10 @@ enum Failure {
 impl Manifests {
     fn read(
         schema: &Schema,
-        request: &v1::ApplyManifestsRequest,
-        mut files: Vec<v1::ManifestFile>,
+        mut import: Import,
+        tenant: String,
+        mode: i32,
     ) -> Result<Self, Status> {
-        let text = manifest::text::decode(&request.data).map_err(|line| {
-            let invalid = bad_field(
-                "data",
-                format!("line {line} is not valid UTF-8"),
-                "save the file as UTF-8",
-            );
-            rejected(Rejection { code: INVALID_MANIFEST.to_owned(), ..invalid })
-        })?;
-        files.push(v1::ManifestFile { name: BODY.to_owned(), text });
         let unknown = |_| {
             rejected(bad_field(
                 "mode",
@@ -69,8 +58,7 @@ impl Manifests {
                 "write merge, patch or patch_or_create",
             ))
         };
-        let (tenant, mode) =
-            (request.tenant.clone(), ApplyMode::try_from(request.mode).map_err(unknown)?);
+        let mode = ApplyMode::try_from(mode).map_err(unknown)?;
         let entry = |document: Document| {
             let read = match mode {
                 ApplyMode::Unspecified | ApplyMode::Merge => document
@@ -80,9 +68,85 @@ impl Manifests {
             };
             Entry { document, read, rejections: Vec::new(), images: ImageDefaults::new() }
         };
-        let entries =
-            manifest::documents(&files).map_err(rejected)?.into_iter().map(entry).collect();
-        Ok(Self { entries, tenant, mode })
+        let entries = std::mem::take(&mut import.documents).into_iter().map(entry).collect();
+        Ok(Self { entries, import, tenant, mode })
+    }
+
+    /// The drafts of the manifests that could be read.
+    pub(super) fn drafts(&self) -> impl Iterator<Item = &Draft> {
+        self.entries.iter().filter_map(|entry| entry.read.as_ref().ok()?.1.draft.as_ref())
+    }
+
+    /// The commands that store the logins of imported registries.
+    pub(super) fn logins<L: Ledger>(
+        &self,
+        context: &NodeContext<L>,
+        state: &State,
+    ) -> Result<Vec<Command>, Status> {
+        let Ok(tenant) = Name::new(&self.tenant) else { return Ok(Vec::new()) };
+        self.import
+            .logins
+            .iter()
+            .map(|(name, login)| login_command(context, state, (&tenant, name), login))
+            .collect()
+    }
+
+    /// Moves each deployment behind those whose packages it requires. Else it would create them itself.
+    fn put_providers_first(&mut self, state: &State) {
+        let mut requires: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+        let deployed = self
+            .entries
+            .iter()
+            .filter_map(|entry| entry.read.as_ref().ok())
+            .filter(|(it, _)| it.kind == Kind::Deployment);
+        let tenants: BTreeSet<Name> =
+            deployed.filter_map(|(target, _)| api::resource::tenant(&target.resource)).collect();
+        for package in tenants.iter().flat_map(|tenant| state.packages_of(tenant)) {
+            for requirement in package.catalog.requirements() {
+                requires
+                    .entry(package.meta.name.to_string())
+                    .or_default()
+                    .insert(requirement.package.to_string());
+            }
+        }
+        for draft in self.drafts() {
+            let Draft::Package(v1::PackageDraft { resource, catalog: Some(catalog), .. }) = draft
+            else {
+                continue;
+            };
+            let required =
+                catalog.profiles.iter().flat_map(|it| &it.requires).map(|it| it.package.clone());
+            requires
+                .entry(resource.split('/').nth(3).unwrap_or_default().to_owned())
+                .or_default()
+                .extend(required);
+        }
+        let package_of = |entry: &Entry| match &entry.read.as_ref().ok()?.1.draft {
+            Some(Draft::Deployment(draft)) => Some(draft.spec.as_ref()?.package.clone()),
+            _ => None,
+        };
+        // From the end, so that the entries behind one are in order already.
+        for position in (0..self.entries.len()).rev() {
+            let (mut open, mut needed) =
+                (Vec::from_iter(package_of(&self.entries[position])), BTreeSet::new());
+            while let Some(name) = open.pop() {
+                open.extend(
+                    requires
+                        .get(&name)
+                        .into_iter()
+                        .flatten()
+                        .filter(|it| needed.insert(*it))
+                        .cloned(),
+                );
+            }
+            let later = &mut self.entries[position..];
+            if let Some(last) = later
+                .iter()
+                .rposition(|it| package_of(it).is_some_and(|name| needed.contains(&name)))
+            {
+                later[..=last].rotate_left(1);
+            }
+        }
     }
 
     fn add<L: Ledger>(
@@ -119,7 +183,7 @@ impl Manifests {
 
 impl Plan for Manifests {
     fn build<L: Ledger>(&self, schema: &Schema, trial: &mut Trial<L>) -> Result<(), Status> {
-        let (mut errors, mut first) = (Vec::new(), None);
+        let (mut errors, mut first) = (self.import.errors.clone(), None);
         let mut failed: Vec<&Document> = Vec::new();
         for entry in &self.entries {
             match self.add(schema, trial, entry) {
@@ -139,11 +203,11 @@ impl Plan for Manifests {
             }
             failed.push(&entry.document);
         }
-        if failed.is_empty() {
-            Ok(())
-        } else {
-            Err(manifest_errors::status(errors, first.as_ref()))
+        if !failed.is_empty() || !errors.is_empty() {
+            return Err(manifest_errors::status(errors, first.as_ref()));
         }
+        let logins = self.logins(&trial.context, trial.state())?;
+        logins.into_iter().try_for_each(|command| trial.add_command(command)).map_err(rejected)
     }
 
     fn error(&self, position: usize, rejection: Rejection) -> Status {
@@ -170,19 +234,12 @@ fn follows_from(earlier: &Document, document: &Document, rejection: &Rejection) 
 }
 
 /// The rejection in a status; the status itself if another try may succeed.
-fn rejection_of(status: Status) -> Result<Rejection, Status> {
+pub(super) fn rejection_of(status: Status) -> Result<Rejection, Status> {
     let error = ClientError::from(status.clone());
     let class =
         class_of(error.code).filter(|_| !error.reason.is_empty() && !error.is_worth_repeating());
     let ClientError { reason: code, field, message, remedy, metadata: details, .. } = error;
     Ok(Rejection { class: class.ok_or(status)?, code, message, field, remedy, details })
-}
-
-/// The applications of a package that was read, with its tenant.
-fn applications(entry: &mut Entry) -> Option<(Name, &mut [v1::Application])> {
-    let (target, draft) = entry.read.as_mut().ok()?;
-    let Some(Draft::Package(package)) = &mut draft.draft else { return None };
-    Some((api::resource::tenant(&target.resource)?, &mut package.applications))
 }
 
 impl<L: Ledger> Changes<L> {
@@ -193,99 +250,37 @@ impl<L: Ledger> Changes<L> {
         let v1::ApplyManifestsRequest { validate_only, request_id, at_revision, .. } =
             &call.request;
         let mut options = self.options(&call, *validate_only, request_id, *at_revision)?;
-        let files = std::mem::take(&mut call.request.files);
-        let request = call.request.clone();
-        let mut manifests = self
-            .compute(call.deadline, move |changes| {
-                Manifests::read(changes.schema()?, &request, files)
-            })
-            .await?;
+        let import = self.sources(&mut call).await?;
+        let (tenant, mode) = (call.request.tenant.clone(), call.request.mode);
+        let read = move |changes: &Self| Manifests::read(changes.schema()?, import, tenant, mode);
+        let mut manifests = self.compute(call.deadline, read).await?;
         // Before any resource or image is read: errors and changed fields would show them.
         for (position, entry) in manifests.entries.iter().enumerate() {
             let Ok((target, _)) = &entry.read else { continue };
-            let allowed = match api::access::applying(target.kind.api_kind(), &target.resource) {
-                Ok((requirement, tenant)) => {
-                    call.require(&self.context, requirement, tenant.as_ref()).await
-                }
-                Err(rejection) => Err(rejected(rejection)),
-            };
-            if let Err(status) = allowed {
+            if let Err(status) =
+                self.require_applying(&call, target.kind.api_kind(), &target.resource).await
+            {
                 return Err(manifests.error(position, rejection_of(status)?));
             }
         }
         self.context.linearize(call.deadline).await?;
         let mut images = BTreeMap::new();
         if self.remembered(&options).is_none() {
-            images = self.put_digests(&call, &mut manifests.entries, &mut options).await?;
+            images = self.put_digests(&call, &mut manifests, &mut options).await?;
         }
+        options.warnings.append(&mut manifests.import.warnings);
+        manifests.put_providers_first(&self.context.ledger.read(State::clone));
         Ok(v1::ApplyResponse { images, ..self.commit(&call, options, manifests).await? })
     }
 
-    /// Replaces the names of images by their digests, because a stored package never changes. Returns the full names.
-    async fn put_digests(
+    /// Checks that the caller may apply a resource.
+    pub(super) async fn require_applying(
         &self,
         call: &Call,
-        entries: &mut [Entry],
-        options: &mut Options,
-    ) -> Result<BTreeMap<String, String>, Status> {
-        // A request with an invalid manifest stores nothing, not even an image.
-        let preview = options.validate_only || entries.iter().any(|entry| entry.read.is_err());
-        let given = call.request.images.iter();
-        let given: BTreeMap<_, _> = given
-            .filter_map(|given| {
-                Some(((given.document as usize, given.application as usize), given.image.as_ref()?))
-            })
-            .collect();
-        let mut names = BTreeSet::new();
-        for (position, entry) in entries.iter_mut().enumerate() {
-            let Some((tenant, applications)) = applications(entry) else { continue };
-            let open = applications
-                .iter()
-                .enumerate()
-                .filter(|(index, _)| !given.contains_key(&(position, *index)));
-            let texts = open.filter_map(|(_, application)| application.artifacts.get("main"));
-            names.extend(
-                texts
-                    .filter(|text| !text.starts_with("sha256:"))
-                    .map(|text| (tenant.clone(), text.clone())),
-            );
-        }
-        let lookups = stream::iter(names).map(|(tenant, name): (Name, String)| async move {
-            let found = self.named_image(call, &tenant, &name, preview).await;
-            ((tenant, name), found)
-        });
-        let resolved: BTreeMap<_, Result<Found, Status>> =
-            lookups.buffer_unordered(LOOKUPS_MAX).collect().await;
-        let mut full_names = BTreeMap::new();
-        for (position, entry) in entries.iter_mut().enumerate() {
-            let Some((tenant, applications)) = applications(entry) else { continue };
-            let (mut rejections, mut images) = (Vec::new(), ImageDefaults::new());
-            for (index, application) in applications.iter_mut().enumerate() {
-                let chart = application.process.as_mut().and_then(|process| process.chart.as_mut());
-                options
-                    .registrations
-                    .extend(self.store_values(&tenant, chart, (preview, call.deadline)).await?);
-                let text = application.artifacts.get("main").cloned().unwrap_or_default();
-                let found = match given.get(&(position, index)) {
-                    Some(image) => Some(self.described_image(&tenant, image, preview)),
-                    None => resolved.get(&(tenant.clone(), text.clone())).cloned(),
-                };
-                match found {
-                    Some(Ok(found)) => {
-                        application.artifacts.extend(found.application.artifacts.clone());
-                        images.insert(index, found.application);
-                        options.warnings.extend(found.warning);
-                        options.registrations.extend(found.registration);
-                        full_names.extend(found.full_name.map(|full_name| (text, full_name)));
-                    }
-                    Some(Err(status)) => rejections.push(
-                        rejection_of(status)?.at(format!("spec.applications[{index}].image")),
-                    ),
-                    None => {}
-                }
-            }
-            (entry.rejections, entry.images) = (rejections, images);
-        }
-        Ok(full_names)
+        kind: v1::Kind,
+        resource: &str,
+    ) -> Result<(), Status> {
+        let (requirement, tenant) = api::access::applying(kind, resource).map_err(rejected)?;
+        call.require(&self.context, requirement, tenant.as_ref()).await
     }
 }

@@ -1,6 +1,6 @@
 //! Tries changed resources one after the other on a fork of the state, and makes one command of them.
 
-use super::warnings;
+use super::{required, warnings};
 use crate::{
     NodeContext,
     service::{deleted_releases, forecast, rejected},
@@ -19,11 +19,12 @@ pub(super) struct Details {
     pub(super) fields: Vec<Vec<v1::FieldChange>>,
     pub(super) warnings: Vec<v1::Warning>,
     pub(super) forecast: Option<v1::Forecast>,
+    pub(super) required: Vec<v1::RequiredDeployment>,
 }
 
 /// The resources of one request so far.
 pub(super) struct Trial<L: Ledger> {
-    context: NodeContext<L>,
+    pub(super) context: NodeContext<L>,
     caller: Caller,
     /// The revision of the real state.
     revision: Revision,
@@ -101,6 +102,14 @@ impl<L: Ledger> Trial<L> {
         Ok(())
     }
 
+    /// Adds a resource that has no manifest.
+    pub(super) fn add_command(&mut self, command: Command) -> Result<(), Rejection> {
+        self.context.try_on(&mut self.after, self.caller.clone(), &command).0.result?;
+        self.commands.push(command);
+        self.fields.push(Vec::new());
+        Ok(())
+    }
+
     /// The command for all resources, and with `validate_only` the outcome that it would have.
     pub(super) fn finish(
         self,
@@ -128,8 +137,14 @@ impl<L: Ledger> Trial<L> {
                 .chain(warnings)
                 .chain(of_clusters)
                 .chain(of_charts)
+                .chain(self.commands.iter().flat_map(|it| required::warnings(&self.after, it)))
                 .collect(),
             forecast: None,
+            required: required::changes(
+                &self.before,
+                &self.after,
+                self.commands.iter().filter_map(deployment_of).collect(),
+            ),
         };
         let command = match at_revision {
             0 => Command::Batch(self.commands),

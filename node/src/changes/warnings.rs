@@ -10,7 +10,7 @@ pub(super) fn of_deployment(state: &State, tenant: &Name, name: &Name) -> Vec<v1
     let Some(deployment) = state.deployment(tenant, name) else { return Vec::new() };
     let unmatched = match &deployment.spec.targets {
         Targets::Selector(selector) => no_match(state, tenant, selector),
-        Targets::Clusters(_) => None,
+        Targets::Clusters(_) | Targets::Required => None,
     };
     let warning = |(code, message): (&str, Option<String>)| {
         let resource = format!("tenants/{tenant}/deployments/{name}");

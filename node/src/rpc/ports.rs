@@ -141,7 +141,13 @@ pub(crate) fn with_images<L: Ledger, D: Disk>(routes: Routes, images: &Images<L,
     let validations = v1::validations_server::ValidationsServer::new(
         service::validations::Validations(images.clone()),
     );
+    let catalog =
+        service::catalog::Catalog(ResourceApi::new(images.context().clone()), images.clone());
     routes
+        .add_service(
+            v1::catalog_server::CatalogServer::new(catalog)
+                .max_encoding_message_size(RESPONSE_BYTES_MAX),
+        )
         .add_service(v1::releases_server::ReleasesServer::new(releases))
         .add_service(validations.max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(

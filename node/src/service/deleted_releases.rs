@@ -124,7 +124,11 @@ pub(crate) fn of_change(before: &State, after: &State, command: &Command) -> Opt
         let package = state
             .deployment(&key.tenant, &key.deployment)
             .and_then(|row| state.packages.get(&row.spec.release(&key.tenant).package()));
+        let rows = state
+            .deployment(&key.tenant, &key.deployment)
+            .zip(state.cluster(&key.tenant, &key.cluster));
         part.is_some_and(|part| part.targeted)
+            && rows.is_some_and(|(row, cluster)| row.spec.runs_on(&key.application, cluster))
             && package.is_some_and(|package| {
                 package.applications.iter().any(|it| it.name == key.application)
             })

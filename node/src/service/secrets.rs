@@ -1,7 +1,9 @@
 //! Sets secrets and renews their keys. This node encrypts the values; the log never has them in plain text.
 
 use crate::{
+    NodeContext,
     access::Granted,
+    keys::sealed_values::Place,
     rpc::grpc_status,
     service::{ResourceApi, WriteOptions},
 };
@@ -60,6 +62,60 @@ fn secrets_of<'a>(
     })
 }
 
+/// The command that changes a secret as it is in `state`. `change` also gets the number of the tenant's newest key.
+fn command_on(
+    state: &State,
+    (tenant, name): (&Name, &Name),
+    change: impl Fn(Secret, u32) -> Result<Secret, Status>,
+) -> Result<Command, Status> {
+    let row = state.objects.get(&(tenant.clone(), ObjectKind::Secret, name.clone())).cloned();
+    let newest = newest_key(state, tenant);
+    let (meta, before) = match row {
+        Some(Object { meta, spec: ObjectSpec::Secret(secret), .. }) => (Some(meta), secret),
+        _ => (None, Secret::default()),
+    };
+    let secret = change(before, newest)?;
+    // Before it enters the log, which would keep a password that somebody typed as a key.
+    secret.check().map_err(|bad| refused(&bad))?;
+    let if_revision = Some(meta.as_ref().map_or(Revision(0), |meta| meta.revision));
+    let (labels, annotations) =
+        meta.map(|meta| (meta.labels, meta.annotations)).unwrap_or_default();
+    let draft = Draft { name: name.clone(), labels, annotations, if_revision };
+    let spec = Box::new(ObjectSpec::Secret(secret));
+    Ok(Command::ApplyObject { tenant: tenant.clone(), draft, spec })
+}
+
+/// Encrypts a value and sets it, unless the secret has it already.
+fn set_value<L: Ledger>(
+    context: &NodeContext<L>,
+    secret: &mut Secret,
+    place: Place<'_>,
+    number: u32,
+    value: &[u8],
+) -> Result<(), Status> {
+    let sealed =
+        context.seal(place, number, value).map_err(|error| Status::internal(error.to_string()))?;
+    if secret.values.get(place.2).is_none_or(|before| before.digest != sealed.digest) {
+        secret.values.insert(place.2.to_owned(), sealed);
+    }
+    Ok(())
+}
+
+/// The command that sets the user name and the password of a registry.
+pub(crate) fn login_command<L: Ledger>(
+    context: &NodeContext<L>,
+    state: &State,
+    (tenant, name): (&Name, &Name),
+    (user, password): &(String, String),
+) -> Result<Command, Status> {
+    command_on(state, (tenant, name), |mut secret, newest| {
+        for (key, value) in [("username", user), ("password", password)] {
+            set_value(context, &mut secret, (tenant, name, key), newest, value.as_bytes())?;
+        }
+        Ok(secret)
+    })
+}
+
 impl<L: Ledger> Secrets<L> {
     /// The command that changes a secret as it is now.
     async fn command<T>(
@@ -70,22 +126,7 @@ impl<L: Ledger> Secrets<L> {
     ) -> Result<Command, Status> {
         let context = &self.0.context;
         context.linearize(call.deadline).await?;
-        let at = (tenant.clone(), ObjectKind::Secret, name.clone());
-        let found = |state: &State| (state.objects.get(&at).cloned(), newest_key(state, tenant));
-        let (row, newest) = context.ledger.read(found);
-        let (meta, before) = match row {
-            Some(Object { meta, spec: ObjectSpec::Secret(secret), .. }) => (Some(meta), secret),
-            _ => (None, Secret::default()),
-        };
-        let secret = change(before, newest)?;
-        // Before it enters the log, which would keep a password that somebody typed as a key.
-        secret.check().map_err(|bad| refused(&bad))?;
-        let if_revision = Some(meta.as_ref().map_or(Revision(0), |meta| meta.revision));
-        let (labels, annotations) =
-            meta.map(|meta| (meta.labels, meta.annotations)).unwrap_or_default();
-        let draft = Draft { name: name.clone(), labels, annotations, if_revision };
-        let spec = Box::new(ObjectSpec::Secret(secret));
-        Ok(Command::ApplyObject { tenant: tenant.clone(), draft, spec })
+        command_on(&context.ledger.read(State::clone), (tenant, name), change)
     }
 
     /// Changes a secret, if nobody else does meanwhile; otherwise tries again with the new one.
@@ -126,12 +167,7 @@ impl<L: Ledger> Secrets<L> {
             }
         }
         for (key, value) in &request.values {
-            let sealed = self.0.context.seal((tenant, name, key), newest, value);
-            let sealed = sealed.map_err(|error| Status::internal(error.to_string()))?;
-            let same = |before: &SealedValue| before.digest == sealed.digest;
-            if !secret.values.get(key).is_some_and(same) {
-                secret.values.insert(key.clone(), sealed);
-            }
+            set_value(&self.0.context, &mut secret, (tenant, name, key), newest, value)?;
         }
         secret.memory_only = request.memory_only.unwrap_or(secret.memory_only);
         Ok(secret)

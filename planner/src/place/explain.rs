@@ -18,6 +18,9 @@ pub(super) fn text(state: &State, candidates: &Candidates<'_>, key: &JobKey, job
     if let Some(first) = waits_for(state, key, &job.workload) {
         return format!("application {first} has to run on the cluster first");
     }
+    if let Some(provider) = state.missing_provider(key, &job.workload) {
+        return format!("the required deployment {provider} has to run on the cluster first");
+    }
     let bound = bound_hosts(state, key, &job.workload);
     if let (Some(first), Some(last)) = (bound.first(), bound.last()) {
         if first != last {

@@ -233,6 +233,7 @@ impl TestState {
             parts: Default::default(),
         });
         self.must(Command::ApplyPackage {
+            catalog: Default::default(),
             tenant: tenant(),
             draft: draft(&format!("package-{package}")),
             version: format!("{version}.0.0"),
@@ -258,6 +259,7 @@ impl TestState {
                 restarts: Default::default(),
                 restarts_of: Default::default(),
                 follows_certified: Default::default(),
+                parameters: Default::default(),
             }),
         });
     }

@@ -194,6 +194,7 @@ fn large(hosts: usize, apps: usize, partitions: u32) -> TestState {
     for (part, applications) in applications.chunks(100).enumerate() {
         let package = format!("large-{part}");
         test.must(Command::ApplyPackage {
+            catalog: Default::default(),
             tenant: tenant(),
             draft: draft(&package),
             version: "1.0.0".to_owned(),
@@ -214,6 +215,7 @@ fn large(hosts: usize, apps: usize, partitions: u32) -> TestState {
                 restarts: Default::default(),
                 restarts_of: Default::default(),
                 follows_certified: Default::default(),
+                parameters: Default::default(),
             }),
         });
     }

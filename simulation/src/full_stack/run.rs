@@ -74,7 +74,7 @@ fn live(settings: &Settings, file: Option<File>) -> io::Result<Report> {
             trace.take_logs();
         }
         let recorder = Recorder::new(trace);
-        let points = run_phases(settings, &recorder).await;
+        let points = Box::pin(run_phases(settings, &recorder)).await;
         let (trace, lines) = recorder.trace.end();
         let world_ms = recorder.age().as_millis() as u64;
         let (figures, broken) = (recorder.figures(), recorder.broken());

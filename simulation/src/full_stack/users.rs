@@ -339,6 +339,7 @@ pub(super) fn deployment(number: u64, version: u64, targets: Targets) -> Command
             restarts: Default::default(),
             restarts_of: Default::default(),
             follows_certified: Default::default(),
+            parameters: Default::default(),
         }),
     }
 }

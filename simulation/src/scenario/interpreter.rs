@@ -292,6 +292,7 @@ fn deploy(deployment: Name, (package, version): (Name, String), on: DeploymentTa
             restarts: Default::default(),
             restarts_of: Default::default(),
             follows_certified: Default::default(),
+            parameters: Default::default(),
         }),
     }
 }

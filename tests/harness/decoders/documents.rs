@@ -37,6 +37,26 @@ pub(super) fn documents(bytes: &[u8]) -> bool {
     !sources.is_empty()
 }
 
+/// Converts an archive, or one file, of Open Edge Platform's documents.
+pub(super) fn imports(bytes: &[u8]) -> bool {
+    static SCHEMA: LazyLock<Schema> =
+        LazyLock::new(|| Schema::load().expect("the schema is valid"));
+    let files = match artifact::archive::is_archive(bytes) {
+        true => artifact::archive::files(bytes).unwrap_or_default(),
+        false => [("file.yaml".to_owned(), bytes.to_vec())].into(),
+    };
+    let text = |(name, bytes): (String, Vec<u8>)| {
+        Some(api::v1::ManifestFile { name, text: manifest::text::decode(&bytes).ok()? })
+    };
+    let files = manifest::import::among(files.into_iter().filter_map(text).collect());
+    let Ok(import) =
+        manifest::import::convert(&files, &model::State::default(), &fleet::name("acme"))
+    else {
+        return false;
+    };
+    import.errors.is_empty() && import.documents.iter().all(|it| it.draft(&SCHEMA, "acme").is_ok())
+}
+
 /// Reads the rest as settings of the kind that the first byte names.
 pub(super) fn settings(bytes: &[u8]) -> bool {
     let Some((kind, bytes)) = kind_of(bytes) else { return false };

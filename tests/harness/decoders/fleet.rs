@@ -95,6 +95,7 @@ pub(super) fn commands() -> Vec<Command> {
             parts: Default::default(),
         },
         Command::ApplyPackage {
+            catalog: Default::default(),
             tenant: tenant.clone(),
             draft: draft("shop"),
             version: "1.0".to_owned(),
@@ -198,6 +199,7 @@ fn deployment() -> DeploymentSpec {
         restarts: Default::default(),
         restarts_of: Default::default(),
         follows_certified: Default::default(),
+        parameters: Default::default(),
     }
 }
 

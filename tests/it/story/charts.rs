@@ -2,7 +2,7 @@
 //! waves, broken, changed by others, and uninstalled.
 
 mod classic;
-mod kubernetes;
+pub(super) mod kubernetes;
 
 use super::{
     Steps,

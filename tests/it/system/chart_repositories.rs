@@ -55,7 +55,7 @@ impl WebServer {
         self.shared.lock().unwrap().files.insert(path.to_owned(), bytes.into());
     }
 
-    fn take_requests(&self) -> Vec<(String, bool)> {
+    pub(crate) fn take_requests(&self) -> Vec<(String, bool)> {
         std::mem::take(&mut self.shared.lock().unwrap().requests)
     }
 }

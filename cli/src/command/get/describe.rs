@@ -1,5 +1,7 @@
 //! `muster describe`: the state, its reasons and the jobs come first, then the spec in short and recent events.
 
+mod deployment;
+
 use super::{events, history, read_as};
 use crate::{
     command::{Session, rollout},
@@ -12,6 +14,7 @@ use crate::{
     resource_kind::{ListFilter, ReadConsistency, ResourceKind},
 };
 use api::v1;
+use deployment::deployment_spec;
 use serde_json::Value;
 
 /// Number of jobs that are listed; those that do not run come first.
@@ -248,55 +251,6 @@ fn deletion_next(kind: &str, name: &str, status: &Value) -> String {
         true => format!("`muster delete {kind} {name} --force` does not wait for these hosts"),
         false => "it is gone when its jobs have stopped".to_owned(),
     }
-}
-
-fn targets_text(targets: &Value) -> String {
-    match &targets["clusters"] {
-        Value::Null => format!("those with {}", pairs(&targets["selector"])),
-        clusters => words(clusters),
-    }
-}
-
-fn deployment_spec(it: &Value) -> Vec<Fact> {
-    let spec = &it["spec"];
-    let changed = it["revisions"].as_array().and_then(|all| all.last()).map(|last| &last["at"]);
-    let changed = changed.unwrap_or(&it["meta"]["created_at"]);
-    let generation = number(&it["meta"]["generation"]);
-    let targets = targets_text(&spec["targets"]);
-    let mut facts = vec![
-        ("Package", format!("{}@{}", word(&spec["package"]), word(&spec["version"]))),
-        ("Clusters", targets),
-        ("Generation", format!("{generation}, since {}", age(changed))),
-        ("Labels", pairs(&it["meta"]["labels"])),
-    ];
-    for change in spec["on_clusters"].as_array().into_iter().flatten() {
-        let applications = change["overrides"].as_object().into_iter().flatten();
-        let names: Vec<_> = applications.map(|(name, _)| name.as_str()).collect();
-        facts.push((
-            "On clusters",
-            format!("{}: changes {}", targets_text(&change["targets"]), names.join(", ")),
-        ));
-    }
-    let waves = spec["strategy"]["waves"].as_array().into_iter().flatten();
-    for wave in waves {
-        let clusters = match (&wave["count"], &wave["percent"]) {
-            (Value::Null, Value::Null) => targets_text(wave),
-            (Value::Null, percent) => format!("{} %", word(percent)),
-            (count, _) => format!("{} more", word(count)),
-        };
-        facts.push((
-            "Wave",
-            format!("{clusters}, watched for {} s", number(&wave["soak_ms"]) / 1_000),
-        ));
-    }
-    for (application, change) in spec["overrides"].as_object().into_iter().flatten() {
-        let partitions = change["num_partitions"].as_u64().map(|it| format!("{it} partitions"));
-        let limits = change["limits"].is_object().then(|| resources(&change["limits"]));
-        let env = Some(pairs(&change["env"])).filter(|env| env != "-");
-        let parts: Vec<_> = partitions.into_iter().chain(limits).chain(env).collect();
-        facts.push(("Override", format!("{application}: {}", parts.join(", "))));
-    }
-    facts
 }
 
 fn cluster_state(it: &Value) -> Vec<Fact> {

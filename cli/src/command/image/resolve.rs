@@ -22,6 +22,17 @@ pub(crate) async fn resolve(
     tenant: &str,
     reference: &str,
 ) -> Result<v1::Image, Failure> {
+    let (image, full_name) = resolve_name(session, tenant, reference).await?;
+    session.printer.say(&format!("{reference} is {full_name}"));
+    Ok(image)
+}
+
+/// [`resolve`], which returns the full name instead of printing it.
+pub(crate) async fn resolve_name(
+    session: &Session,
+    tenant: &str,
+    reference: &str,
+) -> Result<(v1::Image, String), Failure> {
     let request =
         v1::ResolveImageRequest { tenant: tenant.to_owned(), reference: reference.to_owned() };
     loop {
@@ -32,12 +43,11 @@ pub(crate) async fn resolve(
         let found = call.await?;
         match found.image {
             Some(image) => {
-                session.printer.say(&format!("{reference} is {}", found.name));
                 if !found.warning.is_empty() {
                     // Also with output for programs, which has no place for it.
                     say(&format!("warning: {}", found.warning));
                 }
-                return Ok(image);
+                return Ok((image, found.name));
             }
             None => {
                 let total = if found.total_bytes > 0 {

@@ -2,8 +2,9 @@
 
 use super::{find, list, say_list};
 use crate::{
+    archive_file::{Target, file_failure, progress},
     command::Session,
-    failure::{Failure, exit},
+    failure::Failure,
     render::{bytes, word},
     resource_kind::ListFilter,
     retry::Effect,
@@ -11,7 +12,7 @@ use crate::{
 use api::v1::{self, volumes_client::VolumesClient};
 use std::{
     fs::File,
-    io::{self, IsTerminal, Read, Write},
+    io::{self, IsTerminal, Read},
     path::{Path, PathBuf},
 };
 use tokio::sync::{mpsc, oneshot};
@@ -64,25 +65,6 @@ fn path_of(file: Option<&PathBuf>) -> Option<&Path> {
     file.map(PathBuf::as_path).filter(|path| *path != Path::new("-"))
 }
 
-fn file_failure(path: &Path, error: &io::Error) -> Failure {
-    Failure::of(
-        exit::ERROR,
-        "ARCHIVE_FILE",
-        format!("{}: {error}", path.display()),
-        "check the path and the disk",
-    )
-    .at("file")
-}
-
-fn progress(verb: &str) -> indicatif::ProgressBar {
-    // The bar is drawn on terminals only.
-    let bar = indicatif::ProgressBar::no_length();
-    if let Ok(style) = indicatif::ProgressStyle::with_template(&format!("{verb}: {{bytes}}")) {
-        bar.set_style(style);
-    }
-    bar
-}
-
 pub(super) async fn export(session: &Session, arguments: &ExportArguments) -> Result<(), Failure> {
     let path = path_of(arguments.file.as_ref());
     if path.is_none() && io::stdout().is_terminal() {
@@ -127,40 +109,6 @@ pub(super) async fn export(session: &Session, arguments: &ExportArguments) -> Re
     file.finish(path).map_err(|error| file_failure(path, &error))?;
     session.printer.say(&format!("{}: {}", path.display(), bytes(bar.position())));
     Ok(())
-}
-
-/// The file of an export.
-enum Target {
-    /// Replaces the named file when it is complete.
-    New(tempfile::NamedTempFile),
-    /// A pipe or a device.
-    Stream(File),
-}
-
-impl Target {
-    fn create(path: &Path) -> io::Result<Self> {
-        if path.metadata().is_ok_and(|found| !found.is_file()) {
-            return File::options().write(true).open(path).map(Self::Stream);
-        }
-        let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
-        tempfile::Builder::new()
-            .prefix(".volume-")
-            .tempfile_in(folder.unwrap_or(Path::new(".")))
-            .map(Self::New)
-    }
-
-    fn write(&mut self, data: &[u8]) -> io::Result<()> {
-        match self {
-            Self::New(file) => file.write_all(data),
-            Self::Stream(file) => file.write_all(data),
-        }
-    }
-
-    fn finish(self, path: &Path) -> io::Result<()> {
-        let Self::New(file) = self else { return Ok(()) };
-        file.as_file().sync_all()?;
-        file.persist(path).map(drop).map_err(|failed| failed.error)
-    }
 }
 
 pub(super) async fn import(session: &Session, arguments: &ImportArguments) -> Result<(), Failure> {

@@ -16,8 +16,17 @@ impl State {
         let revisions = |row: Option<&Deployment>| -> BTreeSet<Revision> {
             row.into_iter().flat_map(|row| row.specs().map(|(at, ..)| at)).collect()
         };
-        let (had, has) = (revisions(before), revisions(after));
-        for revision in had.difference(&has) {
+        let (mut had, has) = (revisions(before), revisions(after));
+        let mut outdated: Vec<Revision> = had.difference(&has).copied().collect();
+        // One command can apply a deployment twice. Both specs then have its revision.
+        if let Some((was, is)) = before.zip(after)
+            && was.meta.generation != is.meta.generation
+            && was.meta.spec_revision == is.meta.spec_revision
+            && had.remove(&is.workload_revision)
+        {
+            outdated.push(is.workload_revision);
+        }
+        for revision in &outdated {
             let gone = self.workloads_of(&key.0, &key.1, *revision).map(|(at, _)| at.clone());
             for at in gone.collect::<Vec<_>>() {
                 self.index.workloads.remove(&at);
@@ -47,6 +56,17 @@ impl State {
         self.dirty.deployment_clusters.extend(parts);
     }
 
+    /// Follows a change of a cluster's labels, by which overrides and applications choose their clusters.
+    pub(super) fn relabel_parts(&mut self, (tenant, cluster): &Pair) {
+        for deployment in self.deployments_on(tenant, cluster).cloned().collect::<Vec<_>>() {
+            let row = self.deployment(tenant, &deployment);
+            let recounts = row.is_some_and(|row| row.specs().any(|(.., it)| it.has_own_targets()));
+            let part = (tenant.clone(), deployment, cluster.clone());
+            self.override_part(&part);
+            self.dirty.deployment_clusters.extend(recounts.then_some(part));
+        }
+    }
+
     /// Indexes the workloads that a deployment changes on one cluster.
     pub(super) fn override_part(&mut self, part: &Triple) {
         let (tenant, deployment, cluster) = part;
@@ -63,10 +83,11 @@ impl State {
         if !spec.varies_by_cluster() {
             return;
         }
+        let package = self.package_of(tenant, spec);
         let workloads = self.workloads_of(tenant, deployment, revision);
         let changed: Vec<_> = workloads
             .filter_map(|((.., application), workload)| {
-                let changed = workload::overridden(spec, (cluster, here), (application, workload))?;
+                let changed = workload::overridden(package, spec, here, application, workload)?;
                 Some((application.clone(), Arc::new(changed)))
             })
             .collect();

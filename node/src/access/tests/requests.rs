@@ -10,7 +10,7 @@ macro_rules! ask {
 
 mod content;
 
-use content::{artifacts, content, volumes};
+use content::{artifacts, catalog, content, volumes};
 
 /// Calls a method with a valid request, and creates the resources for it first.
 pub(super) async fn call(
@@ -31,6 +31,7 @@ pub(super) async fn call(
         }
         "Releases" | "Validations" => releases(path, channel).await,
         "Volumes" => volumes(path, channel).await,
+        "Catalog" => catalog(path, channel).await,
         "ControlPlane" => control_plane(node, path, channel).await,
         "Artifacts" => artifacts(node, path, channel, new).await,
         "Apply" | "Watch" | "Agents" | "Logs" | "Exec" => streams(path, channel, new).await,

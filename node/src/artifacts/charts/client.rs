@@ -106,7 +106,7 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
             let find = |state: &_| {
                 place::registry_of(state, (tenant, RegistryType::Helm), &host, path).cloned()
             };
-            self.inner.context.ledger.read(find)
+            self.registries(find)
         });
         let registry =
             registry.filter(|it| url.scheme() == "https" || it.address.starts_with("http://"));

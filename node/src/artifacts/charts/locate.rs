@@ -161,7 +161,7 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
 
     fn helm_registry(&self, tenant: &Name, name: &str) -> Option<Registry> {
         let at = (tenant.clone(), ObjectKind::Registry, Name::new(name).ok()?);
-        self.inner.context.ledger.read(|state| match &state.objects.get(&at)?.spec {
+        self.registries(|state| match &state.objects.get(&at)?.spec {
             ObjectSpec::Registry(registry) if registry.kind == RegistryType::Helm => {
                 Some(registry.clone())
             }

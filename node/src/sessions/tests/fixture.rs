@@ -226,6 +226,7 @@ impl SessionFixture {
         application.on_disconnect = policy;
         application.stop_grace_ms = 500;
         self.asks(Command::ApplyPackage {
+            catalog: Default::default(),
             tenant: name("acme"),
             draft: draft("shop"),
             version: "1".to_owned(),

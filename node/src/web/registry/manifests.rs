@@ -173,11 +173,20 @@ impl<L: Ledger, D: Disk> Registry<L, D> {
         let sent = request.headers().get(CONTENT_TYPE).and_then(|it| it.to_str().ok());
         let sent = sent.map(|it| it.split(';').next().unwrap_or(it).trim().to_owned());
         let bytes = self.read(request).await?;
-        let Parts { media_type, uses, subject } = Parts::of(&bytes, sent)?;
-        for used in uses.clone() {
-            let message = format!("the repository has no {used}, which the manifest names");
-            let found = self.find(access, used).await;
-            found.map_err(|_| Failure::new(Code::ManifestBlobUnknown, message))?;
+        let Parts { media_type, uses: wanted, subject } = Parts::of(&bytes, sent)?;
+        let mut uses = Vec::new();
+        for used in wanted {
+            // An export has only the architectures that its installation had copied.
+            let may_lack =
+                query.get("partial") == Some("true") && matches!(used, ContentName::Manifest(_));
+            match self.find(access, used.clone()).await {
+                Ok(_) => uses.push(used),
+                Err(_) if may_lack => {}
+                Err(_) => {
+                    let message = format!("the repository has no {used}, which the manifest names");
+                    return Err(Failure::new(Code::ManifestBlobUnknown, message));
+                }
+            }
         }
         let (digest, mut tags) = match reference {
             ContentName::Manifest(digest) => (Some(digest), Vec::new()),

@@ -175,8 +175,8 @@ impl ModelSimulation {
                 name("web"),
                 Override {
                     env: BTreeMap::from([("ROUND".to_owned(), Value::Literal(round))]),
-                    num_partitions: None,
                     limits: self.rng.permille(500).then_some(limits),
+                    ..Override::default()
                 },
             );
         }
@@ -205,6 +205,7 @@ impl ModelSimulation {
                 restarts: Default::default(),
                 restarts_of: Default::default(),
                 follows_certified: Default::default(),
+                parameters: Default::default(),
             }),
         }
     }

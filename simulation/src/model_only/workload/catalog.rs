@@ -59,6 +59,7 @@ pub(crate) fn package_of(tenant: &str, package: u64, version: u64) -> [Command; 
             parts: Default::default(),
         },
         Command::ApplyPackage {
+            catalog: Default::default(),
             tenant: name(tenant),
             draft: draft(&format!("package-{package}")),
             version: format!("{version}.0.0"),

@@ -8,7 +8,7 @@ use std::{
 };
 
 /// One cluster. It ends with this.
-pub(super) struct Kubernetes {
+pub(in crate::story) struct Kubernetes {
     folder: PathBuf,
 }
 
@@ -23,7 +23,7 @@ fn tool(verb: &str, folder: &Path, more: &[&str]) -> bool {
 
 impl Kubernetes {
     /// Starts clusters side by side.
-    pub(super) fn start<const N: usize>(root: &Path) -> [Self; N] {
+    pub(in crate::story) fn start<const N: usize>(root: &Path) -> [Self; N] {
         let all: [Self; N] = std::array::from_fn(|at| Self { folder: root.join(format!("k{at}")) });
         let up = |it: &Self| tool("up", &it.folder, &[]);
         // The first one fetches programs that are missing.
@@ -37,18 +37,18 @@ impl Kubernetes {
         all
     }
 
-    pub(super) fn kubeconfig(&self) -> PathBuf {
+    pub(in crate::story) fn kubeconfig(&self) -> PathBuf {
         self.folder.join("kubeconfig")
     }
 
     /// Lets the node reach an address of this machine.
-    pub(super) fn reach(&self, address: &str) {
+    pub(in crate::story) fn reach(&self, address: &str) {
         let (_, port) = address.rsplit_once(':').unwrap();
         assert!(tool("reach", &self.folder, &[port]));
     }
 
     /// Lets the node fetch images from a registry with this certificate authority.
-    pub(super) fn trust(&self, registry: &str, authority: &Path) {
+    pub(in crate::story) fn trust(&self, registry: &str, authority: &Path) {
         let folder = self.folder.join("node/k8s/certs.d").join(registry);
         fs::create_dir_all(&folder).unwrap();
         fs::copy(authority, folder.join("ca.pem")).unwrap();
@@ -61,7 +61,7 @@ impl Kubernetes {
     }
 
     /// The output of a program that speaks to this cluster. It must succeed.
-    pub(super) fn ask(&self, program: &str, arguments: &[&str]) -> String {
+    pub(in crate::story) fn ask(&self, program: &str, arguments: &[&str]) -> String {
         let mut command = Command::new(program);
         let output = command.args(arguments).env("KUBECONFIG", self.kubeconfig()).output().unwrap();
         let errors = String::from_utf8_lossy(&output.stderr);
@@ -70,7 +70,7 @@ impl Kubernetes {
     }
 
     /// A field of an object; empty if it is not there.
-    pub(super) fn field(&self, object: &str, path: &str) -> String {
+    pub(in crate::story) fn field(&self, object: &str, path: &str) -> String {
         self.ask(
             "kubectl",
             &["get", object, "--ignore-not-found", "-o", &format!("jsonpath={{{path}}}")],

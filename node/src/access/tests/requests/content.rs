@@ -206,3 +206,31 @@ pub(super) async fn volumes(path: &str, channel: Channel) -> Result<(), Status> 
         }
     }
 }
+
+pub(super) async fn catalog(path: &str, channel: Channel) -> Result<(), Status> {
+    let (tenant, package) = ("acme".to_owned(), "missing".to_owned());
+    match path.trim_start_matches("/muster.v1.Catalog/") {
+        "List" => ask!(
+            channel,
+            catalog_client::CatalogClient.list(v1::ListCatalogRequest { tenant, all: true })
+        ),
+        "Get" => ask!(
+            channel,
+            catalog_client::CatalogClient.get(v1::GetCatalogRequest { tenant, package })
+        ),
+        "Download" => {
+            let asked = v1::DownloadCatalogRequest { tenant, package, ..Default::default() };
+            ask!(channel, catalog_client::CatalogClient.download(asked))
+        }
+        "GetSource" => {
+            ask!(channel, catalog_client::CatalogClient.get_source(v1::GetSourceRequest {}))
+        }
+        "SetSource" => {
+            ask!(channel, catalog_client::CatalogClient.set_source(v1::SetSourceRequest::default()))
+        }
+        "Sync" => {
+            ask!(channel, catalog_client::CatalogClient.sync(v1::SyncCatalogRequest::default()))
+        }
+        _ => panic!("{path} has no request in this test"),
+    }
+}

@@ -1,0 +1,197 @@
+//! `muster catalog`: lists, shows and exports packages, and gives tenants their extensions.
+
+mod export;
+mod show;
+
+use crate::{
+    client::request_id,
+    command::{Session, apply},
+    failure::Failure,
+    global::Output,
+    render::{count, say},
+    retry::Effect,
+};
+use api::v1::{self, catalog_client::CatalogClient};
+
+/// Verbs of `muster catalog`.
+#[derive(Debug, clap::Subcommand)]
+pub enum Verb {
+    /// List the packages with their versions, profiles and deployments
+    #[command(after_help = "Examples:\n  \
+        muster catalog list")]
+    List {
+        /// Include hidden packages, and those that `muster deploy` made of images
+        #[arg(long)]
+        all: bool,
+    },
+    /// Show the profiles and parameters of a package, and how to deploy it
+    #[command(after_help = "Examples:\n  \
+        muster catalog show shop          the newest version\n  \
+        muster catalog show shop@1.2")]
+    Show {
+        /// PACKAGE[@VERSION]
+        package: String,
+    },
+    /// Write a package with its requirements, charts and images to an archive
+    Export(export::Arguments),
+    /// Show or name the tenant whose extensions every new tenant gets
+    #[command(after_help = "Examples:\n  \
+        muster catalog source platform\n  \
+        muster catalog source --none\n\
+        \n\
+        Extensions are the packages with the label kind=extension, and those that they require.")]
+    Source {
+        /// Name of the tenant
+        #[arg(id = "source", value_name = "TENANT")]
+        source: Option<String>,
+        /// Give new tenants no extensions
+        #[arg(long, conflicts_with = "source")]
+        none: bool,
+    },
+    /// Copy the extensions that existing tenants lack; no deployment changes
+    #[command(after_help = "Examples:\n  \
+        muster catalog sync --dry-run\n  \
+        muster catalog sync acme globex")]
+    Sync {
+        /// Names of the tenants [default: that of --tenant, or else all]
+        #[arg(value_name = "TENANT")]
+        tenants: Vec<String>,
+    },
+}
+
+pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
+    match verb {
+        Verb::List { all } => list(session, all).await,
+        Verb::Show { package } => show::package(session, &get(session, &package).await?),
+        Verb::Export(arguments) => export::run(session, &arguments).await,
+        Verb::Source { source: None, none: false } => show_source(session).await,
+        Verb::Source { source, .. } => set_source(session, source.unwrap_or_default()).await,
+        Verb::Sync { tenants } => sync(session, tenants).await,
+    }
+}
+
+/// Reads `PACKAGE[@VERSION]`.
+pub(super) async fn get(session: &Session, package: &str) -> Result<v1::CatalogPackage, Failure> {
+    let package = package.trim_start_matches("package/").to_owned();
+    let request = v1::GetCatalogRequest { tenant: session.client.tenant().await?, package };
+    let call = session.client.call(|channel| {
+        let request = request.clone();
+        async move {
+            CatalogClient::new(channel)
+                .max_decoding_message_size(api::limits::RESPONSE_BYTES_MAX)
+                .get(request)
+                .await
+        }
+    });
+    call.await
+}
+
+async fn list(session: &Session, all: bool) -> Result<(), Failure> {
+    let request = v1::ListCatalogRequest { tenant: session.client.tenant().await?, all };
+    let call = session.client.call(|channel| {
+        let request = request.clone();
+        async move {
+            CatalogClient::new(channel)
+                .max_decoding_message_size(api::limits::RESPONSE_BYTES_MAX)
+                .list(request)
+                .await
+        }
+    });
+    let listed = call.await?;
+    let json = session.client.json(&listed)?;
+    match session.printer.output {
+        Output::Json | Output::Yaml => return session.printer.document(&json),
+        Output::Name => {
+            return listed
+                .items
+                .iter()
+                .try_for_each(|it| session.printer.text(&format!("{}\n", it.name)));
+        }
+        _ if listed.items.is_empty() => say("no packages; `muster apply -f` adds some"),
+        _ => session
+            .printer
+            .table(show::COLUMNS, json["items"].as_array().map_or(&[], Vec::as_slice))?,
+    }
+    if listed.left_out > 0 {
+        say(&format!(
+            "--all also lists {}, hidden or made of an image",
+            count(listed.left_out.into(), "package")
+        ));
+    }
+    Ok(())
+}
+
+async fn source(session: &Session) -> Result<v1::ExtensionSource, Failure> {
+    session
+        .client
+        .call(|channel| async move {
+            CatalogClient::new(channel).get_source(v1::GetSourceRequest {}).await
+        })
+        .await
+}
+
+async fn show_source(session: &Session) -> Result<(), Failure> {
+    let source = source(session).await?;
+    if session.printer.is_structured() {
+        return session.printer.document(&session.client.json(&source)?);
+    }
+    let v1::ExtensionSource { tenant, packages } = source;
+    session.printer.text(&match (tenant.as_str(), packages.join(", ").as_str()) {
+        ("", _) => "new tenants get no extensions\n".to_owned(),
+        (_, "") => format!("new tenants get the extensions of {tenant}, but none of its packages has the label kind=extension\n"),
+        (_, packages) => format!("new tenants get the extensions of {tenant}: {packages}\n"),
+    })
+}
+
+async fn set_source(session: &Session, source: String) -> Result<(), Failure> {
+    let request =
+        v1::SetSourceRequest { source, validate_only: session.dry_run, request_id: request_id()? };
+    let call = session.client.change(|channel| {
+        let request = request.clone();
+        async move { CatalogClient::new(channel).set_source(request).await }
+    });
+    let outcome = call.await?;
+    match (session.printer.is_structured(), session.dry_run) {
+        (true, _) => session.printer.document(&session.client.json(&outcome)?),
+        (false, true) => session.printer.text(if outcome.changed {
+            "the source would be changed\n"
+        } else {
+            "the source is unchanged\n"
+        }),
+        (false, false) => show_source(session).await,
+    }
+}
+
+async fn sync(session: &Session, mut tenants: Vec<String>) -> Result<(), Failure> {
+    if tenants.is_empty() {
+        tenants.extend(session.named_tenant.clone());
+    }
+    let request = v1::SyncCatalogRequest { tenants, validate_only: session.dry_run };
+    let call = session.client.call_as(Effect::Idempotent, |channel| {
+        let request = request.clone();
+        async move {
+            CatalogClient::new(channel)
+                .max_decoding_message_size(api::limits::RESPONSE_BYTES_MAX)
+                .sync(request)
+                .await
+        }
+    });
+    let response = call.await?;
+    if session.printer.is_structured() {
+        return session.printer.document(&session.client.json(&response)?);
+    }
+    apply::print_notes(session, &response);
+    for outcome in &response.outcomes {
+        let (package, tenant) = (
+            crate::render::short(&outcome.resource),
+            outcome.resource.split('/').nth(1).unwrap_or_default(),
+        );
+        session
+            .printer
+            .text(&format!("{package} {} to tenant {tenant}\n", session.done("copied")))?;
+    }
+    if response.outcomes.is_empty() {
+        session.printer.text("no extension is missing\n")?;
+    }
+    Ok(())
+}

@@ -1,0 +1,218 @@
+//! Checks the values that a deployment gives the parameters of its profiles, and reports all problems at once.
+
+use crate::{
+    ClusterOverride, Deployment, DeploymentSpec, DriverKind, Name, Package, Parameter,
+    ParameterType, ParameterValues, Profile, Rejection, Targets, Value,
+    decide::{Decision, check},
+    deployment::settings::Choice,
+    limits::{ENV_MAX_BYTES, PARAMETERS_MAX},
+    rejection::Code,
+};
+use std::collections::BTreeMap;
+
+/// Begins the key of a rejection's detail about one parameter. The detail is `PROBLEM: SENTENCE`.
+pub const PARAMETER_DETAIL: &str = "parameter.";
+
+/// Most problems that a rejection lists.
+const LISTED_MAX: usize = 64;
+
+/// The problem with a parameter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ParameterProblem {
+    /// It is mandatory, and has no value.
+    Missing,
+    /// Its value breaks a rule.
+    Invalid,
+    /// No profile of the deployment has it.
+    Unknown,
+    /// Its value names a secret or a key that does not exist.
+    NoSecret,
+}
+
+impl ParameterProblem {
+    /// Its word in the details of a rejection.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Missing => "missing",
+            Self::Invalid => "invalid",
+            Self::Unknown => "unknown",
+            Self::NoSecret => "no_secret",
+        }
+    }
+}
+
+/// The problems by parameter, each with the end of a sentence about it.
+type Problems = BTreeMap<String, (ParameterProblem, String)>;
+
+impl Decision<'_> {
+    /// Rejects missing and invalid values. If only secrets are missing, returns that rejection instead.
+    pub(in crate::decide) fn check_parameters(
+        &self,
+        tenant: &Name,
+        before: Option<&Deployment>,
+        spec: &DeploymentSpec,
+        package: &Package,
+    ) -> Result<Option<Rejection>, Rejection> {
+        let (profiles, mut problems) = (spec.profiles(package), Problems::new());
+        for values in all_values(spec) {
+            check_size(values)?;
+            for (key, value) in values {
+                let is_new = before
+                    .is_none_or(|row| all_values(&row.spec).all(|it| it.get(key) != Some(value)));
+                let secret = self.missing_secret(tenant, value).filter(|_| is_new);
+                if let Some(problem) = problem_of(package, &profiles, values, key, value).or(secret)
+                {
+                    problems
+                        .entry(key.chars().filter(|c| !c.is_control()).take(100).collect())
+                        .or_insert(problem);
+                }
+            }
+        }
+        if profiles.iter().flat_map(|profile| &profile.parameters).any(|it| it.mandatory) {
+            let is_provider = before
+                .is_some_and(|row| self.state.users_of(tenant, &row.meta.name).next().is_some());
+            let anywhere = is_provider.then(Default::default);
+            for (place, entries) in anywhere.into_iter().chain(variants(spec)) {
+                add_missing(package, &Choice::new(package, spec, entries), &place, &mut problems);
+            }
+        }
+        let is_final = problems.values().any(|(problem, _)| *problem != ParameterProblem::NoSecret);
+        match rejection(package, &problems) {
+            Some(rejection) if is_final => Err(rejection),
+            other => Ok(other),
+        }
+    }
+
+    fn missing_secret(&self, tenant: &Name, value: &Value) -> Option<(ParameterProblem, String)> {
+        let Value::SecretRef { name, key, .. } = value else { return None };
+        let is_set = self.state.secret(tenant, name).is_some_and(|it| it.values.contains_key(key));
+        let text =
+            format!("names the value {} of secret {name}, which is not set", check::shown(key));
+        (!is_set).then_some((ParameterProblem::NoSecret, text))
+    }
+}
+
+fn all_values(spec: &DeploymentSpec) -> impl Iterator<Item = &ParameterValues> {
+    std::iter::once(&*spec.parameters).chain(spec.on_clusters.iter().map(|it| &*it.parameters))
+}
+
+fn check_size(values: &ParameterValues) -> check::Checked {
+    let size = |value: &Value| if let Value::Literal(text) = value { text.len() } else { 0 };
+    let bytes: usize = values.iter().map(|(key, value)| key.len() + size(value)).sum();
+    if values.len() > PARAMETERS_MAX {
+        return Err(check::too_many("spec.parameters", values.len(), PARAMETERS_MAX));
+    }
+    if bytes > ENV_MAX_BYTES {
+        return Err(check::too_large("spec.parameters", bytes, ENV_MAX_BYTES));
+    }
+    Ok(())
+}
+
+/// The problem of one value. It has to suit each profile that may get it, because entries of `on_clusters` overlap.
+fn problem_of(
+    package: &Package,
+    profiles: &[&Profile],
+    values: &ParameterValues,
+    key: &str,
+    value: &Value,
+) -> Option<(ParameterProblem, String)> {
+    let (only, name) = key.split_once(':').map_or((None, key), |(only, name)| (Some(only), name));
+    let mut is_known = false;
+    for parameter in profiles.iter().flat_map(|it| &it.parameters).filter(|it| it.name == name) {
+        let getting = package.applications.iter().filter(|it| {
+            parameter.is_for(&it.name) && only.is_none_or(|only| only == it.name.as_str())
+        });
+        let getting: Vec<_> = getting.collect();
+        is_known |= !getting.is_empty();
+        let mut reached = getting
+            .iter()
+            .filter(|it| parameter.value_in(values, &it.name) == Some(value))
+            .peekable();
+        if reached.peek().is_some()
+            && let Some(rule) =
+                objection(parameter, value, reached.any(|it| it.driver == DriverKind::Helm))
+        {
+            return Some((ParameterProblem::Invalid, rule));
+        }
+    }
+    let names: Vec<_> = profiles.iter().map(|profile| profile.name.as_str()).collect();
+    let owner = if names.is_empty() {
+        "the package".to_owned()
+    } else {
+        format!("profile {}", names.join(" or "))
+    };
+    (!is_known).then(|| (ParameterProblem::Unknown, format!("is not a parameter of {owner}")))
+}
+
+fn objection(parameter: &Parameter, value: &Value, is_chart: bool) -> Option<String> {
+    let variable = [("A".to_owned(), value.clone())].into();
+    let rule = match value {
+        Value::Literal(text) => return parameter.objection(text),
+        _ if !parameter.secret
+            && (parameter.kind != ParameterType::String || !parameter.validator.is_empty()) =>
+        {
+            "has a type or a validator, so it cannot come from a secret"
+        }
+        Value::SecretRef { file, .. } if **file && is_chart => {
+            "is a value of a chart, so it cannot be a file"
+        }
+        _ if check::env(&variable, "").is_err() => "names a secret with an invalid key or path",
+        _ => return None,
+    };
+    Some(rule.to_owned())
+}
+
+/// The combinations of entries that need all mandatory values, each with the words for its clusters. Labels may change, so
+/// only entries that name a cluster count as certain.
+fn variants(spec: &DeploymentSpec) -> Vec<(String, Vec<&ClusterOverride>)> {
+    let names = |entry: &ClusterOverride, name| matches!(&entry.clusters, Targets::Clusters(all) if all.contains(name));
+    let mut all = match &spec.targets {
+        Targets::Clusters(clusters) if !spec.on_clusters.is_empty() => {
+            let own = |name| {
+                (
+                    format!(" for cluster {name}"),
+                    spec.on_clusters.iter().filter(|it| names(it, name)).collect(),
+                )
+            };
+            clusters.iter().map(own).collect()
+        }
+        _ => vec![(String::new(), Vec::new())],
+    };
+    let is_covered = |entry: &ClusterOverride| {
+        matches!((&spec.targets, &entry.clusters), (Targets::Clusters(_), Targets::Clusters(_)))
+    };
+    for entry in spec.on_clusters.iter().filter(|entry| !is_covered(entry)) {
+        all.extend(
+            entry.profile.as_ref().map(|profile| (format!(" for profile {profile}"), vec![entry])),
+        );
+    }
+    all
+}
+
+fn add_missing(package: &Package, choice: &Choice<'_>, place: &str, problems: &mut Problems) {
+    let Some(profile) = choice.profile else { return };
+    for parameter in profile.parameters.iter().filter(|parameter| parameter.mandatory) {
+        let mut getting = package.applications.iter().filter(|it| parameter.is_for(&it.name));
+        if getting.any(|application| choice.value(parameter, &application.name).is_none()) {
+            let secret = if parameter.secret { " (a secret)" } else { "" };
+            let problem = (ParameterProblem::Missing, format!("is missing{place}{secret}"));
+            problems.entry(profile.key_of(parameter)).or_insert(problem);
+        }
+    }
+}
+
+fn rejection(package: &Package, problems: &Problems) -> Option<Rejection> {
+    let listed = problems.iter().take(LISTED_MAX);
+    let mut texts: Vec<_> =
+        listed.clone().map(|(key, (_, text))| format!("{key} {text}")).collect();
+    texts.first()?;
+    texts.extend(
+        (problems.len() > LISTED_MAX).then(|| format!("{} more", problems.len() - LISTED_MAX)),
+    );
+    let message =
+        format!("parameters of {}@{}: {}", package.meta.name, package.version, texts.join("; "));
+    let rejection = Code::Parameters.reject(message).at("spec.parameters");
+    Some(listed.fold(rejection, |rejection, (key, (problem, text))| {
+        rejection.with(&format!("{PARAMETER_DETAIL}{key}"), format!("{}: {text}", problem.as_str()))
+    }))
+}

@@ -1,0 +1,153 @@
+//! Applies a profile, the values of its parameters, and overrides to an application.
+
+use crate::{
+    Application, Cluster, ClusterOverride, DeploymentSpec, Digest, DriverKind, Name, Override,
+    Package, Parameter, ParameterValues, Process, Profile, State, Value,
+};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// Changes to the start of an application's program. Empty fields change nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct ProcessOverride {
+    /// Files that are added, or replace the application's.
+    pub files: BTreeMap<String, String>,
+    /// Arguments instead of the application's.
+    pub args: Vec<String>,
+    /// Further devices.
+    pub devices: Vec<String>,
+    /// The namespace of a chart.
+    pub namespace: String,
+    /// Objects of values after those of the chart's application.
+    pub values: Vec<String>,
+    /// Single values of a chart by path.
+    pub set: BTreeMap<String, String>,
+}
+
+/// Whether a container's file is a template unless its manifest says otherwise.
+pub fn is_template(text: &str) -> bool {
+    text.contains("${cluster.") || text.contains("${host.")
+}
+
+impl ProcessOverride {
+    /// The digests of its values in the content store.
+    pub(crate) fn stored(&self) -> impl Iterator<Item = Digest> {
+        self.values.iter().chain(self.set.values()).filter_map(|text| text.parse().ok())
+    }
+
+    pub(crate) fn apply(&self, driver: DriverKind, process: &mut Process) {
+        for (path, text) in &self.files {
+            if driver == DriverKind::Container && is_template(text) {
+                process.file_options.entry(path.clone()).or_default().template = true;
+            }
+            process.files.insert(path.clone(), text.clone());
+        }
+        if !self.args.is_empty() {
+            process.args.clone_from(&self.args);
+        }
+        for device in &self.devices {
+            if !process.devices.contains(device) {
+                process.devices.push(device.clone());
+            }
+        }
+        if !self.namespace.is_empty() {
+            process.namespace.0.clone_from(&self.namespace);
+        }
+        process.chart.values.extend(self.values.iter().cloned());
+        process.chart.set.extend(self.set.clone());
+    }
+}
+
+impl Application {
+    /// Removes the variables and the secret that an agent would put over a single value of a chart.
+    pub(crate) fn unset_chart_value(&mut self, path: &str) {
+        self.env.retain(|name, _| name.replace("__", ".") != path);
+        self.process.chart.secrets.remove(path);
+    }
+}
+
+impl Override {
+    pub(crate) fn apply(&self, application: &mut Application) {
+        for path in self.process.set.keys() {
+            application.unset_chart_value(path);
+        }
+        application.env.extend(self.env.clone());
+        application.num_partitions = self.num_partitions.unwrap_or(application.num_partitions);
+        application.limits = self.limits.unwrap_or(application.limits);
+        self.process.apply(application.driver, &mut application.process);
+    }
+}
+
+/// The profile and the values of parameters that count on some clusters.
+pub(crate) struct Choice<'a> {
+    pub(crate) profile: Option<&'a Profile>,
+    /// Later ones win.
+    values: Vec<&'a ParameterValues>,
+}
+
+impl<'a> Choice<'a> {
+    /// That of a spec with these entries of its `on_clusters`.
+    pub(crate) fn new(
+        package: &'a Package,
+        spec: &'a DeploymentSpec,
+        entries: impl IntoIterator<Item = &'a ClusterOverride>,
+    ) -> Self {
+        let (mut profile, mut values) = (spec.profile.as_ref(), vec![&*spec.parameters]);
+        for entry in entries {
+            profile = entry.profile.as_ref().or(profile);
+            values.push(&entry.parameters);
+        }
+        Self { profile: package.catalog.profile(profile), values }
+    }
+
+    /// The value that the deployment gives a parameter.
+    pub(crate) fn value(&self, parameter: &Parameter, application: &Name) -> Option<&'a Value> {
+        self.values.iter().rev().find_map(|values| parameter.value_in(values, application))
+    }
+
+    /// An application with the profile's overrides.
+    pub(crate) fn with_profile(&self, application: &Application) -> Application {
+        let mut changed = application.clone();
+        if let Some(changes) = self.profile.and_then(|it| it.overrides.get(&application.name)) {
+            changes.apply(&mut changed);
+        }
+        changed
+    }
+
+    /// An application with the profile's overrides and the values of its parameters.
+    pub(crate) fn configured(&self, application: &Application) -> Application {
+        let (mut changed, name) = (self.with_profile(application), &application.name);
+        let parameters = self.profile.into_iter().flat_map(|profile| &profile.parameters);
+        for parameter in parameters.filter(|parameter| parameter.is_for(name)) {
+            let default = parameter.default.clone().filter(|_| !parameter.preset);
+            if let Some(value) =
+                self.value(parameter, name).cloned().or(default.map(Value::Literal))
+            {
+                parameter.set(&mut changed, value);
+            }
+        }
+        changed
+    }
+}
+
+impl DeploymentSpec {
+    /// Its entries of `on_clusters` that include a cluster.
+    pub(crate) fn entries_for(&self, cluster: &Cluster) -> impl Iterator<Item = &ClusterOverride> {
+        self.on_clusters.iter().filter(|entry| entry.clusters.includes(&cluster.meta.name, cluster))
+    }
+
+    /// The profiles that it uses on any cluster, each once.
+    pub fn profiles<'a>(&self, package: &'a Package) -> Vec<&'a Profile> {
+        let mut names: Vec<_> =
+            self.on_clusters.iter().filter_map(|it| it.profile.as_ref()).collect();
+        names.extend(package.catalog.profile(self.profile.as_ref()).map(|profile| &profile.name));
+        package.catalog.profiles.iter().filter(|profile| names.contains(&&profile.name)).collect()
+    }
+}
+
+impl State {
+    /// The package of a spec.
+    pub fn package_of(&self, tenant: &Name, spec: &DeploymentSpec) -> Option<&Package> {
+        self.package(tenant, &spec.package, &spec.version)
+    }
+}

@@ -1,0 +1,54 @@
+//! Workloads with the changes for one cluster.
+
+use crate::{
+    Cluster, DeploymentSpec, Name, Package, Revision, State, Value, Workload,
+    deployment::settings::Choice, state::index::Triple,
+};
+
+/// The workloads of a spec on one cluster.
+pub(crate) fn on_one_cluster(
+    state: &State,
+    (tenant, deployment, cluster): &Triple,
+    (revision, spec): (Revision, &DeploymentSpec),
+) -> Vec<(Name, Workload)> {
+    let (row, package) = (state.cluster(tenant, cluster), state.package_of(tenant, spec));
+    let all = state.workloads_of(tenant, deployment, revision);
+    all.filter(|((.., application), _)| row.is_none_or(|row| spec.runs_on(application, row)))
+        .map(|((.., application), workload)| {
+            let changed = row.and_then(|row| overridden(package, spec, row, application, workload));
+            let workload = changed.unwrap_or_else(|| Workload::clone(workload));
+            (application.clone(), Workload { spec_revision: Revision::default(), ..workload })
+        })
+        .collect()
+}
+
+/// The workload with the changes for a cluster; `None` if there are none.
+pub(crate) fn overridden(
+    package: Option<&Package>,
+    spec: &DeploymentSpec,
+    cluster: &Cluster,
+    application: &Name,
+    workload: &Workload,
+) -> Option<Workload> {
+    let entries: Vec<_> = spec.entries_for(cluster).collect();
+    let chooses =
+        entries.iter().any(|entry| entry.profile.is_some() || !entry.parameters.is_empty());
+    let mut changed = package.filter(|_| chooses).and_then(|package| {
+        let own = package.applications.iter().find(|it| it.name == *application)?;
+        let own = Choice::new(package, spec, entries.iter().copied()).configured(own);
+        Some(Workload { spec_revision: workload.spec_revision, ..super::workload(&own, spec) })
+    });
+    for change in entries.iter().filter_map(|entry| entry.overrides.get(application)) {
+        let workload = changed.get_or_insert_with(|| workload.clone());
+        workload.env.extend(change.env.clone());
+        workload.limits = change.limits.unwrap_or(workload.limits);
+        change.process.apply(workload.driver, &mut workload.process);
+    }
+    let here = |application| spec.restarts_in(cluster.meta.name.as_str(), application);
+    let restarts = here("*").saturating_add(here(application.as_str()));
+    if restarts > 0 {
+        let env = &mut changed.get_or_insert_with(|| workload.clone()).env;
+        env.insert("MUSTER_RESTARTS_HERE".into(), Value::Literal(restarts.to_string()));
+    }
+    changed
+}

@@ -1,0 +1,187 @@
+//! Replaces the names of images in manifests by their digests, because a stored package never changes. Stores icons and large
+//! values too.
+
+use super::{
+    Changes, Options,
+    images::Found,
+    manifests::{Call, Entry, Manifests, rejection_of},
+};
+use crate::service::rejected;
+use api::{
+    reason::bad_field,
+    v1::{self, document::Draft},
+};
+use consensus::Ledger;
+use futures::{StreamExt, stream};
+use manifest::{
+    ImageDefaults,
+    catalog::{chart_values, icon},
+};
+use model::{Name, Rejection, State, limits::ICON_MAX_BYTES};
+use std::collections::{BTreeMap, BTreeSet};
+use tonic::Status;
+
+/// Images that are looked up at a time.
+const LOOKUPS_MAX: usize = 8;
+
+/// The package that was read, with its tenant.
+fn package(entry: &mut Entry) -> Option<(Name, &mut v1::PackageDraft)> {
+    let (target, draft) = entry.read.as_mut().ok()?;
+    let Some(Draft::Package(package)) = &mut draft.draft else { return None };
+    Some((api::resource::tenant(&target.resource)?, package))
+}
+
+impl<L: Ledger> Changes<L> {
+    /// Returns the full names of the images.
+    pub(super) async fn put_digests(
+        &self,
+        call: &Call,
+        manifests: &mut Manifests,
+        options: &mut Options,
+    ) -> Result<BTreeMap<String, String>, Status> {
+        // A request with an invalid manifest stores nothing, not even an image.
+        let preview = options.validate_only
+            || !manifests.import.errors.is_empty()
+            || manifests.entries.iter().any(|entry| entry.read.is_err());
+        let given = call.request.images.iter();
+        let given: BTreeMap<_, _> = given
+            .filter_map(|given| {
+                Some(((given.document as usize, given.application as usize), given.image.as_ref()?))
+            })
+            .collect();
+        let mut names = BTreeSet::new();
+        for (position, entry) in manifests.entries.iter_mut().enumerate() {
+            let Some((tenant, package)) = package(entry) else { continue };
+            let open = package
+                .applications
+                .iter()
+                .enumerate()
+                .filter(|(index, _)| !given.contains_key(&(position, *index)));
+            let texts = open.filter_map(|(_, application)| application.artifacts.get("main"));
+            names.extend(
+                texts
+                    .filter(|text| !text.starts_with("sha256:"))
+                    .map(|text| (tenant.clone(), text.clone())),
+            );
+        }
+        let (fetching, remote) =
+            (&self.with_registries_of(call, manifests)?, &manifests.import.remote_charts);
+        let lookups = stream::iter(names).map(|(tenant, name): (Name, String)| async move {
+            let found =
+                fetching.image_or_chart(call, &tenant, &name, remote.get(&name), preview).await;
+            ((tenant, name), found)
+        });
+        let resolved: BTreeMap<_, Result<Found, Status>> =
+            lookups.buffer_unordered(LOOKUPS_MAX).collect().await;
+        let mut full_names = BTreeMap::new();
+        for (position, entry) in manifests.entries.iter_mut().enumerate() {
+            let Some((tenant, package)) = package(entry) else { continue };
+            let stored =
+                self.store_files(call, (&tenant, position), package, preview, options).await?;
+            let (mut rejections, mut images) = (Vec::from_iter(stored), ImageDefaults::new());
+            for (index, application) in package.applications.iter_mut().enumerate() {
+                let text = application.artifacts.get("main").cloned().unwrap_or_default();
+                let found = match given.get(&(position, index)) {
+                    Some(image) => Some(self.described_image(&tenant, image, preview)),
+                    None => resolved.get(&(tenant.clone(), text.clone())).cloned(),
+                };
+                match found {
+                    Some(Ok(found)) => {
+                        application.artifacts.extend(found.application.artifacts.clone());
+                        images.insert(index, found.application);
+                        options.warnings.extend(found.warning);
+                        options.registrations.extend(found.registration);
+                        full_names.extend(found.full_name.map(|full_name| (text, full_name)));
+                    }
+                    Some(Err(status)) => rejections.push(
+                        rejection_of(status)?.at(format!("spec.applications[{index}].image")),
+                    ),
+                    None => {}
+                }
+            }
+            (entry.rejections, entry.images) = (rejections, images);
+        }
+        Ok(full_names)
+    }
+
+    /// The same, but it fetches with the registries of an import, which are stored only together with its packages.
+    fn with_registries_of(&self, call: &Call, manifests: &Manifests) -> Result<Self, Status> {
+        if !manifests.import.is_converted {
+            return Ok(self.clone());
+        }
+        let mut fork = self.context.ledger.read(State::clone);
+        let objects = manifests.drafts().filter(|draft| matches!(draft, Draft::Object(_)));
+        let commands =
+            objects.filter_map(|draft| api::convert::draft::apply(Some(draft.clone())).ok());
+        for command in commands.chain(manifests.logins(&self.context, &fork)?) {
+            // The trial reports a rejection, with its line.
+            self.context.try_on(&mut fork, call.caller.clone(), &command);
+        }
+        Ok(Self {
+            images: self.images.as_ref().map(|images| images.with_registries(fork)),
+            ..self.clone()
+        })
+    }
+
+    /// The image with a name. With `remote` it has to be a chart, and that says where else to find one.
+    async fn image_or_chart(
+        &self,
+        call: &Call,
+        tenant: &Name,
+        name: &str,
+        remote: Option<&Option<String>>,
+        preview: bool,
+    ) -> Result<Found, Status> {
+        let found = self.named_image(call, tenant, name, preview).await?;
+        match remote.filter(|_| found.application.driver() != v1::DriverKind::Helm) {
+            None => Ok(found),
+            Some(Some(remote)) => self.named_image(call, tenant, remote, preview).await,
+            Some(None) => Err(rejected(bad_field(
+                "image",
+                format!("{name} is not a chart"),
+                "push the chart, or add its Registry",
+            ))),
+        }
+    }
+
+    /// Stores the icon and the large values of the package at a position. Returns the rejection of its icon.
+    async fn store_files(
+        &self,
+        call: &Call,
+        (tenant, position): (&Name, usize),
+        package: &mut v1::PackageDraft,
+        preview: bool,
+        options: &mut Options,
+    ) -> Result<Option<Rejection>, Status> {
+        for (values, set) in chart_values(&mut package.applications, &mut package.catalog) {
+            options
+                .registrations
+                .extend(self.store_values(tenant, (values, set), (preview, call.deadline)).await?);
+        }
+        let Some(text) = package.catalog.as_mut().map(|catalog| &mut catalog.icon) else {
+            return Ok(None);
+        };
+        if text.is_empty() || text.starts_with("sha256:") {
+            return Ok(None);
+        }
+        let sent =
+            || call.request.icons.get(&u32::try_from(position).ok()?).map(|bytes| bytes.to_vec());
+        let Some(bytes) = icon::from_url(text).or_else(sent).filter(|bytes| icon::is_valid(bytes))
+        else {
+            let message = format!(
+                "the icon is not a PNG, JPEG or SVG file of at most {} MiB",
+                ICON_MAX_BYTES >> 20
+            );
+            return Ok(Some(bad_field(
+                "spec.icon",
+                message,
+                "name such a file beside the manifest, or write a data: URL in Base64",
+            )));
+        };
+        let (digest, registration) =
+            self.store_file(tenant, "icon", &bytes, (preview, call.deadline)).await?;
+        *text = digest;
+        options.registrations.extend(registration);
+        Ok(None)
+    }
+}

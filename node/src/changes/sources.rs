@@ -1,0 +1,94 @@
+//! Turns the files of an `ApplyManifests` into manifests: unpacks an archive, and converts foreign documents.
+
+use super::{Changes, manifests::Call};
+use crate::service::{name_in, rejected};
+use api::{
+    reason::{INVALID_MANIFEST, bad_field},
+    v1,
+};
+use artifact::archive;
+use consensus::Ledger;
+use manifest::{
+    import::{self, Import},
+    text::decode,
+};
+use model::{Rejection, State};
+use tonic::Status;
+
+/// The name of the file in the field `data`.
+const BODY: &str = "body";
+
+fn invalid(message: String, remedy: &str) -> Status {
+    rejected(Rejection { code: INVALID_MANIFEST.to_owned(), ..bad_field("data", message, remedy) })
+}
+
+/// The files in the field `data`.
+fn unpacked(data: &[u8]) -> Result<Vec<v1::ManifestFile>, Status> {
+    let not_text = |name: &str, line| {
+        invalid(format!("{name}line {line} is not valid UTF-8"), "save the file as UTF-8")
+    };
+    if !archive::is_archive(data) {
+        return Ok(vec![v1::ManifestFile {
+            name: BODY.to_owned(),
+            text: decode(data).map_err(|line| not_text("", line))?,
+        }]);
+    }
+    let all = archive::files(data).map_err(|error| {
+        invalid(
+            format!("the archive cannot be read: {error}"),
+            "pack it again with `tar czhf FILE --hard-dereference FOLDER`",
+        )
+    })?;
+    if all.contains_key(archive::MARKER.0) {
+        return Err(invalid(
+            "the archive is an export with images".to_owned(),
+            "apply it with `muster apply -f`",
+        ));
+    }
+    let mut files = Vec::new();
+    for (name, bytes) in all {
+        match decode(&bytes) {
+            Ok(text) => files.push(v1::ManifestFile { name, text }),
+            Err(line) if import::is_yaml(&name) => {
+                return Err(not_text(&format!("{name}: "), line));
+            }
+            Err(_) => {}
+        }
+    }
+    Ok(import::among(files))
+}
+
+impl<L: Ledger> Changes<L> {
+    /// The manifests of a request, whose files it takes.
+    pub(super) async fn sources(&self, call: &mut Call) -> Result<Import, Status> {
+        let (mut files, data) =
+            (std::mem::take(&mut call.request.files), std::mem::take(&mut call.request.data));
+        let read = move |_: &Self| {
+            files.extend(unpacked(&data)?);
+            match files.iter().any(|file| import::is_foreign(&file.text)) {
+                true => Ok(Err(files)),
+                false => manifest::documents(&files).map(Ok).map_err(rejected),
+            }
+        };
+        let files = match self.compute(call.deadline, read).await? {
+            Ok(documents) => return Ok(Import { documents, ..Import::default() }),
+            Err(foreign) => foreign,
+        };
+        if !matches!(call.request.mode(), v1::ApplyMode::Unspecified | v1::ApplyMode::Merge) {
+            return Err(rejected(bad_field(
+                "mode",
+                "documents with specSchema are no patches",
+                "leave out the mode",
+            )));
+        }
+        // The conversion reads the tenant's registries and repositories.
+        let tenant = name_in("tenant", &call.request.tenant)?;
+        self.require_applying(call, v1::Kind::Package, &format!("tenants/{tenant}")).await?;
+        self.context.linearize(call.deadline).await?;
+        let state = self.context.ledger.read(State::clone);
+        self.compute(call.deadline, move |_| {
+            import::convert(&files, &state, &tenant).map_err(rejected)
+        })
+        .await
+    }
+}

@@ -1,0 +1,213 @@
+//! The catalog: shows and exports packages, and distributes extensions.
+
+use crate::{
+    artifacts::Artifacts,
+    rpc::grpc_status,
+    service::{ResourceApi, WriteOptions, name_in, rejected, tenant_of},
+};
+use api::{
+    BoxStream,
+    reason::bad_field,
+    v1::{self, catalog_server::Catalog as Service},
+};
+use consensus::Ledger;
+use futures::{StreamExt, TryStreamExt, stream};
+use manifest::catalog;
+use model::{CatalogCommand, Command, Name, Package, Rejection, State, rejection::Code};
+use std::collections::BTreeMap;
+use storage::Disk;
+use tokio::time::Instant;
+use tonic::{Request, Response, Status};
+
+/// Most bytes of an archive in one message.
+const CHUNK_BYTES: usize = 256 << 10;
+
+/// The service.
+pub(crate) struct Catalog<L: Ledger, D: Disk>(
+    pub(crate) ResourceApi<L>,
+    pub(crate) Artifacts<L, D>,
+);
+
+impl<L: Ledger, D: Disk> Catalog<L, D> {
+    /// A fork of the present state.
+    async fn state(&self, deadline: Instant) -> Result<State, Status> {
+        self.0.context.linearize(deadline).await?;
+        Ok(self.0.context.ledger.read(State::clone))
+    }
+}
+
+fn resource(tenant: &Name, package: &Package) -> String {
+    format!("tenants/{tenant}/packages/{}/versions/{}", package.meta.name, package.version)
+}
+
+/// Rejects an export that could not be deployed, because a package that it requires is missing.
+fn check_complete(state: &State, tenant: &Name, package: &Package) -> Result<(), Rejection> {
+    let all = state.with_required(tenant, vec![package]);
+    let mut required = all.iter().flat_map(|package| package.catalog.requirements());
+    match required.find(|it| state.package(tenant, &it.package, &it.version).is_none()) {
+        Some(missing) => {
+            let message = format!(
+                "there is no package {}@{}, which the export requires",
+                missing.package, missing.version
+            );
+            Err(Code::UnknownPackage.reject(message).at("package"))
+        }
+        None => Ok(()),
+    }
+}
+
+#[tonic::async_trait]
+impl<L: Ledger, D: Disk> Service for Catalog<L, D> {
+    async fn list(
+        &self,
+        request: Request<v1::ListCatalogRequest>,
+    ) -> Result<Response<v1::ListCatalogResponse>, Status> {
+        let call = self.0.context.granted_in_tenant(request).await?;
+        let state = self.state(call.deadline).await?;
+        let tenant = tenant_of(&state, &call.request.tenant).map_err(rejected)?;
+        Ok(Response::new(catalog::list(&state, &tenant, call.request.all)))
+    }
+
+    async fn get(
+        &self,
+        request: Request<v1::GetCatalogRequest>,
+    ) -> Result<Response<v1::CatalogPackage>, Status> {
+        let call = self.0.context.granted_in_tenant(request).await?;
+        let state = self.state(call.deadline).await?;
+        let tenant = tenant_of(&state, &call.request.tenant).map_err(rejected)?;
+        let package = catalog::find(&state, &tenant, &call.request.package).map_err(rejected)?;
+        Ok(Response::new(catalog::show(&state, &tenant, package)))
+    }
+
+    type DownloadStream = BoxStream<'static, Result<v1::CatalogChunk, Status>>;
+
+    async fn download(
+        &self,
+        request: Request<v1::DownloadCatalogRequest>,
+    ) -> Result<Response<Self::DownloadStream>, Status> {
+        let call = self.0.context.granted_in_tenant(request).await?;
+        let state = self.state(call.deadline).await?;
+        let tenant = tenant_of(&state, &call.request.tenant).map_err(rejected)?;
+        let package = catalog::find(&state, &tenant, &call.request.package).map_err(rejected)?;
+        check_complete(&state, &tenant, package).map_err(rejected)?;
+        let mut more = BTreeMap::new();
+        for (name, digest) in &call.request.images {
+            let image =
+                digest.parse().ok().and_then(|digest| state.images.get(&(tenant.clone(), digest)));
+            let remedy = "give the digest from `Artifacts.Resolve` for each REPOSITORY:TAG";
+            let image = image.ok_or_else(|| {
+                rejected(bad_field("images", "an image is not registered", remedy))
+            })?;
+            more.insert(name.clone(), image);
+        }
+        let (size_bytes, bytes) = self.1.export(&state, &tenant, package, more).await?;
+        let chunks = bytes.map_ok(move |bytes| {
+            let starts = (0..bytes.len()).step_by(CHUNK_BYTES);
+            stream::iter(starts.map(move |at| {
+                Ok(v1::CatalogChunk {
+                    data: bytes.slice(at..bytes.len().min(at + CHUNK_BYTES)),
+                    size_bytes,
+                })
+            }))
+        });
+        Ok(Response::new(self.0.context.while_granted(&call, chunks.try_flatten().boxed())))
+    }
+
+    async fn get_source(
+        &self,
+        request: Request<v1::GetSourceRequest>,
+    ) -> Result<Response<v1::ExtensionSource>, Status> {
+        let call = self.0.context.granted(request)?;
+        let state = self.state(call.deadline).await?;
+        let tenant = state.globals.extension_source.iter().map(Name::as_str).collect();
+        let packages = state
+            .extensions()
+            .iter()
+            .map(|it| format!("{}@{}", it.meta.name, it.version))
+            .collect();
+        Ok(Response::new(v1::ExtensionSource { tenant, packages }))
+    }
+
+    async fn set_source(
+        &self,
+        request: Request<v1::SetSourceRequest>,
+    ) -> Result<Response<v1::Outcome>, Status> {
+        let call = self.0.context.granted(request)?;
+        let v1::SetSourceRequest { source, validate_only, request_id } = &call.request;
+        let source = (!source.is_empty()).then(|| name_in("tenant", source)).transpose()?;
+        let command = Ok(Command::Catalog(CatalogCommand::SetSource(source)));
+        self.0
+            .changed(&call, command, WriteOptions { validate_only: *validate_only, request_id })
+            .await
+    }
+
+    async fn sync(
+        &self,
+        request: Request<v1::SyncCatalogRequest>,
+    ) -> Result<Response<v1::ApplyResponse>, Status> {
+        let (context, call) = (&self.0.context, self.0.context.granted(request)?);
+        let state = self.state(call.deadline).await?;
+        if state.globals.extension_source.is_none() {
+            return Err(rejected(
+                Code::NoExtensions.reject("no tenant is the source of extensions"),
+            ));
+        }
+        let named = call.request.tenants.iter().map(|tenant| tenant_of(&state, tenant));
+        let mut tenants = named.collect::<Result<Vec<_>, _>>().map_err(rejected)?;
+        if tenants.is_empty() {
+            let live = state.tenants.iter().filter(|(_, row)| row.meta.deletion.is_none());
+            tenants = live.map(|(name, _)| name.clone()).collect();
+        }
+        let mut response =
+            v1::ApplyResponse { revision: state.globals.revision.0, ..Default::default() };
+        let (extensions, mut failed) = (state.extensions(), None);
+        for tenant in tenants {
+            let own =
+                |package: &Package| state.package(&tenant, &package.meta.name, &package.version);
+            for package in
+                extensions.iter().filter(|it| own(it).is_some_and(|own| !own.has_content_of(it)))
+            {
+                let message = format!(
+                    "tenant {tenant} has other content as {}@{}, and keeps it",
+                    package.meta.name, package.version
+                );
+                let (resource, code) =
+                    (resource(&tenant, package), "PACKAGE_IN_THE_WAY".to_owned());
+                response.warnings.push(v1::Warning { resource, code, message });
+            }
+            let lacking: Vec<_> = extensions
+                .iter()
+                .filter(|it| own(it).is_none())
+                .map(|it| resource(&tenant, it))
+                .collect();
+            if lacking.is_empty() {
+                continue;
+            }
+            let (caller, command) =
+                (call.caller.clone(), Command::Catalog(CatalogCommand::Sync(tenant.clone())));
+            let outcome = match call.request.validate_only {
+                true => context.dry_run(caller, &command),
+                false => context.propose(caller, None, command, call.deadline).await?,
+            };
+            if let Err(rejection) = outcome.result {
+                let message = format!(
+                    "tenant {tenant} got no extensions, but the other tenants were tried: {}",
+                    rejection.message
+                );
+                failed.get_or_insert(Rejection { message, ..rejection });
+                continue;
+            }
+            let revision = outcome.revision.0;
+            response.revision = revision;
+            response.outcomes.extend(lacking.into_iter().map(|resource| v1::Outcome {
+                resource,
+                changed: true,
+                revision,
+                ..Default::default()
+            }));
+        }
+        failed.map_or(Ok(Response::new(response)), |rejection| {
+            Err(grpc_status::of_decision(&rejection))
+        })
+    }
+}
