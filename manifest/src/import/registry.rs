@@ -38,9 +38,14 @@ pub(super) fn read(reader: Reader<'_>) -> Option<String> {
     }
     // Its earlier manifest may have named these fields, and then a manifest without them would reset them.
     if let Some(own) = context.stored(&name) {
-        (spec["credentials"], spec["mirror"]) =
-            (json!(own.credentials.as_ref().map(Name::as_str)), json!(*own.mirror));
-        spec["ca"] = json!(spec["ca"].as_str().unwrap_or(&own.ca));
+        let credentials = own.credentials.as_ref().map_or("", Name::as_str);
+        for (field, text) in
+            [("credentials", credentials), ("mirror", &own.mirror), ("ca", &own.ca)]
+        {
+            if !text.is_empty() && spec.get(field).is_none() {
+                spec[field] = text.into();
+            }
+        }
     }
     if login != Default::default() {
         let secret = Name::new(&format!("{name:.57}-login")).ok()?;
