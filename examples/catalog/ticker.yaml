@@ -7,7 +7,7 @@ spec:
   displayName: Ticker
   description: Counts, and prints a line for each step
   applications:
-  - {name: ticker, version: "1.0", driver: exec, numPartitions: 1, image: ../ticker-exec/image}
+  - {name: ticker, version: "1.0", driver: exec, numPartitions: 1, stateless: true, image: ../ticker-exec/image}
   profiles:
   - name: quiet
     description: One partition

@@ -8,6 +8,7 @@ mod profile;
 
 pub use chart::make_typed;
 pub(crate) use package::GENERATED;
+pub use profile::check_not_a_package;
 pub(crate) use profile::with_profile_limits;
 
 use crate::{Change, Kind, Present, Target};

@@ -1,6 +1,7 @@
 //! The profile and the parameters of a `Deploy`.
 
-use api::v1;
+use api::{reason::bad_field, v1};
+use model::{Name, Package, Rejection, State};
 use std::collections::BTreeMap;
 
 /// The profile with this name, or else the default one.
@@ -23,6 +24,30 @@ pub(crate) fn with_profile_limits(
         v1::Application { limits: limits.or(application.limits), ..application.clone() }
     };
     package.applications.iter().map(one).collect()
+}
+
+/// Rejects the name of a package without its version, which would be looked for as a public image.
+///
+/// # Errors
+/// If the request has a profile or parameters, and the tenant has a package with profiles under that name.
+pub fn check_not_a_package(
+    state: &State,
+    tenant: &Name,
+    image: &str,
+    request: &v1::DeployRequest,
+) -> Result<(), Rejection> {
+    let is_meant = |package: &&Package| {
+        package.meta.name.as_str() == image && !package.catalog.profiles.is_empty()
+    };
+    let has_flags = request.profile.is_some() || !request.parameters.is_empty();
+    match state.packages_of(tenant).filter(is_meant).max_by_key(|package| package.meta.created_at) {
+        Some(package) if has_flags => Err(bad_field(
+            "image",
+            format!("{image} is a package, and needs a version"),
+            format!("write {image}@{}", package.version),
+        )),
+        _ => Ok(()),
+    }
 }
 
 /// Sets them in a spec that is about to get `package`. The default profile is named, so that an upgrade to a version with

@@ -81,12 +81,15 @@ impl Context<'_> {
         let place =
             address.map(|address| address.split_once("://").map_or(address, |(_, place)| place));
         let copy = place.map(|place| format!("{}/{chart}", place.to_lowercase().replace(':', "-")));
-        copy.as_deref().into_iter().chain([chart, chart.rsplit('/').next()?]).find_map(|name| {
-            let repository = Repository::new(name).ok()?;
-            let mut tags = self.state.tags_after(self.tenant, &repository, "");
-            tags.find(|tag| plain(tag) == plain(version))
-                .map(|tag| format!("{}/{name}:{tag}", self.tenant))
-        })
+        let last = chart.rsplit('/').next()?;
+        copy.as_deref().into_iter().chain([chart, last, &format!("charts/{last}")]).find_map(
+            |name| {
+                let repository = Repository::new(name).ok()?;
+                let mut tags = self.state.tags_after(self.tenant, &repository, "");
+                tags.find(|tag| plain(tag) == plain(version))
+                    .map(|tag| format!("{}/{name}:{tag}", self.tenant))
+            },
+        )
     }
 
     /// The name of a chart for the field `image`: the tenant's own, if it has one. The error is the message and the remedy.
@@ -106,7 +109,8 @@ impl Context<'_> {
             return Ok(own);
         }
         let push = format!(
-            "push chart {chart} {version} to the tenant with `helm push`: docs/registry.md"
+            "push chart {chart} {version} with `helm push FILE oci://HOST/{}/charts`",
+            self.tenant
         );
         remote.ok_or_else(|| match registry {
             // Its own error is reported.

@@ -65,6 +65,10 @@ impl<L: Ledger> Changes<L> {
         let preview = request.validate_only;
         let (name, found) = match &request.source {
             Some(Wanted::Image(name)) => {
+                self.context
+                    .ledger
+                    .read(|state| deploy::check_not_a_package(state, &tenant, name, &request))
+                    .map_err(rejected)?;
                 (name.clone(), self.named_image(&call, &tenant, name, preview).await?)
             }
             Some(Wanted::Descriptor(image)) => {

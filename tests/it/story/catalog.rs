@@ -137,6 +137,11 @@ fn import(cluster: &Cluster, repository: &WebServer, steps: &mut Steps) {
         "{again}"
     );
     assert_eq!(repository.take_requests(), []);
+    assert!(
+        muster(cluster, "deploy shop --profile store --cluster north")
+            .stderr
+            .contains("write shop@1.0")
+    );
     let shown = muster(cluster, "catalog show shop").ok();
     let line = "muster deploy shop@1.0 --profile store --cluster CLUSTER --param city=VALUE --param-secret db.password=SECRET/KEY";
     assert!(shown.contains(line) && shown.contains("Requires dns@1.0"), "{shown}");

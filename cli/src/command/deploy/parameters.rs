@@ -1,11 +1,12 @@
 //! The profile and the parameters of `muster deploy`: flags, a file, and questions on a terminal.
 
 use crate::{
-    command::{Session, catalog, secret},
+    command::{Session, catalog, get, secret},
     failure::{Failure, exit},
     manifest_files::read_text,
     parse,
-    render::{say, visible},
+    render::{say, visible, word},
+    resource_kind::ResourceKind,
 };
 use api::v1::{self, deploy_request::Source, value::Value};
 use manifest::catalog::{Parameter, ParameterProblem};
@@ -128,25 +129,25 @@ pub(super) async fn ask_for_missing(
         request.name.clone()
     };
     let (name, mut secrets) = (format!("{deployment:.52}-parameters"), BTreeMap::new());
-    for (key, ..) in &problems {
-        let declared = profiles
-            .iter()
-            .flat_map(|profile| profile.parameters.iter().map(move |it| (profile.key_of(it), it)));
-        let Some((_, parameter)) =
-            declared.filter(|(_, it)| it.mandatory).find(|(own, _)| own == key)
-        else {
-            continue;
-        };
+    let mut taken = stored_keys(session, &name).await?;
+    let declared = profiles
+        .iter()
+        .flat_map(|profile| profile.parameters.iter().map(move |it| (profile.key_of(it), it)));
+    let mut missing: Vec<&str> = problems.iter().map(|(key, ..)| *key).collect();
+    for (key, parameter) in declared.filter(|(_, it)| it.mandatory) {
+        let Some(position) = missing.iter().position(|own| *own == key) else { continue };
+        let key = missing.remove(position);
         let answer = answer_for(key, parameter)?;
         let value = match parameter.secret {
             true => {
-                let own = secret_key(key, &secrets);
+                let own = secret_key(key, &taken);
+                taken.push(own.clone());
                 secrets.insert(own.clone(), answer.into_bytes().into());
                 reference(name.clone(), own)
             }
             false => literal(answer),
         };
-        request.parameters.insert((*key).to_owned(), value);
+        request.parameters.insert(key.to_owned(), value);
     }
     if secrets.is_empty() {
         return Ok(());
@@ -165,6 +166,17 @@ pub(super) async fn ask_for_missing(
     let resource = format!("tenants/{}/secrets/{name}", request.tenant);
     secret::send(session, v1::SetSecretRequest { resource, values: secrets, ..Default::default() })
         .await
+}
+
+/// The keys that a secret has. Other deployments may use their values.
+async fn stored_keys(session: &Session, name: &str) -> Result<Vec<String>, Failure> {
+    match get::read(session, ResourceKind::Simple("secret"), name).await {
+        Ok(secret) => {
+            Ok(secret["spec"]["keys"].as_array().into_iter().flatten().map(word).collect())
+        }
+        Err(failure) if failure.code == "NOT_FOUND" => Ok(Vec::new()),
+        Err(failure) => Err(failure),
+    }
 }
 
 /// Asks for a parameter until the answer is valid.
@@ -192,7 +204,7 @@ fn answer_for(key: &str, parameter: &Parameter) -> Result<String, Failure> {
 }
 
 /// A valid key of a secret for a parameter, which is none of those that are `taken`.
-fn secret_key<T>(parameter: &str, taken: &BTreeMap<String, T>) -> String {
+fn secret_key(parameter: &str, taken: &[String]) -> String {
     let words: Vec<_> =
         parameter.split(|c: char| !c.is_ascii_alphanumeric() && !"._-".contains(c)).collect();
     let whole = words.join("-");
@@ -203,7 +215,7 @@ fn secret_key<T>(parameter: &str, taken: &BTreeMap<String, T>) -> String {
     let stem = if end.is_empty() { "value" } else { end };
     let all =
         std::iter::once(stem.to_owned()).chain((2..).map(|number| format!("{stem}-{number}")));
-    all.into_iter().find(|key| !taken.contains_key(key)).unwrap_or_default()
+    all.into_iter().find(|key| !taken.contains(key)).unwrap_or_default()
 }
 
 /// Reads a line of the terminal, which does not show it if it is `hidden`.
@@ -214,7 +226,7 @@ fn ask(question: &str, hidden: bool) -> Result<String, Failure> {
             exit::ERROR,
             "NOT_CONFIRMED",
             "a parameter got no value: nothing changed".to_owned(),
-            "answer, or use --param",
+            "answer, or use --param and --param-secret",
         )
     };
     let before = tcgetattr(io::stdin()).map_err(|_| cancelled())?;
