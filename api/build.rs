@@ -10,7 +10,8 @@ use std::{collections::BTreeMap, env, error::Error, fmt::Write as _, fs, path::P
 type Failure = Box<dyn Error>;
 
 /// Messages with secrets: their `Debug` is written by hand and hides them.
-const SECRETIVE: [&str; 7] = [
+const SECRETIVE: [&str; 8] = [
+    "muster.v1.SignInLink",
     "muster.v1.JoinResponse",
     "muster.v1.CreateTokenResponse",
     "muster.v1.EnrolRequest",
@@ -36,6 +37,7 @@ fn main() -> Result<(), Failure> {
     let descriptors = compiler.file_descriptor_set();
 
     fs::write(out.join("access_table.rs"), access_table(&pool)?)?;
+    fs::write(out.join("comments.rs"), comments(&pool)?)?;
     compiler.include_source_info(false);
     fs::write(out.join("descriptors.bin"), compiler.encode_file_descriptor_set())?;
 
@@ -48,6 +50,41 @@ fn main() -> Result<(), Failure> {
         .emit_rerun_if_changed(false)
         .compile_fds_with_config(descriptors, config)?;
     Ok(())
+}
+
+/// The comment of each message, field and method, by its full name.
+fn comments(pool: &DescriptorPool) -> Result<String, Failure> {
+    let mut places = Vec::new();
+    for message in pool.all_messages().filter(|message| message.package_name() == "muster.v1") {
+        places.push((
+            message.full_name().to_owned(),
+            message.parent_file(),
+            message.path().to_vec(),
+        ));
+        places.extend(
+            message
+                .fields()
+                .map(|it| (it.full_name().to_owned(), it.parent_file(), it.path().to_vec())),
+        );
+    }
+    for service in pool.services() {
+        places.extend(
+            service
+                .methods()
+                .map(|it| (it.full_name().to_owned(), it.parent_file(), it.path().to_vec())),
+        );
+    }
+    places.sort_by(|one, other| one.0.cmp(&other.0));
+    let mut text = String::from("const COMMENTS: &[(&str, &str)] = &[\n");
+    for (name, file, path) in places {
+        let mut all =
+            file.file_descriptor_proto().source_code_info.iter().flat_map(|info| &info.location);
+        if let Some(found) = all.find(|location| location.path == path) {
+            let words: Vec<_> = found.leading_comments().split_whitespace().collect();
+            writeln!(text, "    ({name:?}, {:?}),", words.join(" "))?;
+        }
+    }
+    Ok(text + "];\n")
 }
 
 /// One `Requirement` per rpc, by path, and one `TenantNamed` per request that names a tenant.

@@ -73,6 +73,24 @@ pub fn requirement(path: &str) -> Option<&'static Requirement> {
     TABLE.get(found).map(|(_, requirement)| requirement)
 }
 
+/// The requirement of gRPC's own services, which know nothing of tenants: health for everyone, reflection for operators.
+pub fn standard(path: &str) -> Option<&'static Requirement> {
+    use CallerKind::{Agent, Anonymous, Node, Operator};
+    const HEALTH: Requirement = Requirement {
+        role: None,
+        scope: RequiredScope::Any,
+        callers: &[Operator, Agent, Node, Anonymous],
+        streams: false,
+    };
+    const REFLECTION: Requirement = Requirement { callers: &[Operator], streams: true, ..HEALTH };
+    match path {
+        "/grpc.health.v1.Health/Check" => Some(&HEALTH),
+        "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo"
+        | "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo" => Some(&REFLECTION),
+        _ => None,
+    }
+}
+
 /// The requirement for one document of an `Apply`: that of its own kind's `Apply`, and its tenant
 /// if the scope is `Tenant`.
 ///
@@ -140,6 +158,7 @@ pub fn token(kind: &TokenKind) -> Option<(&'static Requirement, Option<Name>)> {
         TokenKind::Node | TokenKind::Operator { .. } | TokenKind::Api { .. } => {
             ("/muster.v1.Tokens/Revoke", None)
         }
+        TokenKind::SignIn(_) => return None,
     };
     Some((requirement(path)?, tenant))
 }
@@ -217,6 +236,8 @@ mod tests {
             let exempt = [
                 "/muster.v1.Apply/Apply",
                 "/muster.v1.Apply/ApplyManifests",
+                "/muster.v1.Callers/CreateLink",
+                "/muster.v1.Callers/Get",
                 "/muster.v1.Enrol/Enrol",
                 "/muster.v1.Enrol/GetAuthority",
                 "/muster.v1.Enrol/Renew",

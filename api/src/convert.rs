@@ -25,7 +25,7 @@ mod process;
 mod product;
 pub mod rejection;
 pub mod release;
-mod rollout;
+pub mod rollout;
 mod serving;
 pub mod session;
 pub mod tenant;

@@ -100,7 +100,7 @@ impl Schema {
     }
 
     /// The word of an enum value, without the prefix that repeats the enum's name.
-    fn word(&self, kind: &prost_reflect::EnumDescriptor, name: &str) -> String {
+    pub(crate) fn word(&self, kind: &prost_reflect::EnumDescriptor, name: &str) -> String {
         let mut prefix = String::new();
         for c in kind.name().chars() {
             if c.is_ascii_uppercase() && !prefix.is_empty() {
@@ -117,7 +117,10 @@ impl Schema {
     }
 
     /// The single field of a message that is written as that field alone.
-    fn inlined(&self, descriptor: &MessageDescriptor) -> Option<prost_reflect::FieldDescriptor> {
+    pub(crate) fn inlined(
+        &self,
+        descriptor: &MessageDescriptor,
+    ) -> Option<prost_reflect::FieldDescriptor> {
         let inline = descriptor.options().get_extension(&self.inline).as_bool();
         inline.filter(|inline| *inline).and_then(|_inline| descriptor.fields().next())
     }
@@ -133,10 +136,10 @@ pub fn flatten_object(mut object: Value) -> Value {
 }
 
 /// Name of the message whose literal is written as its text alone.
-const VALUE: &str = "muster.v1.Value";
+pub(crate) const VALUE: &str = "muster.v1.Value";
 
 /// Name of the message that is written as a time.
-const TIMESTAMP: &str = "google.protobuf.Timestamp";
+pub(crate) const TIMESTAMP: &str = "google.protobuf.Timestamp";
 
 #[cfg(test)]
 #[path = "json/tests.rs"]

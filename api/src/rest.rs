@@ -3,6 +3,10 @@
 //! `SERVICE/METHOD` names any call of an operator. A resource name stands for `Get` or `Delete` of its service, and
 //! the name of a collection for `List`.
 
+mod openapi;
+
+pub use openapi::openapi;
+
 use crate::{
     access::{self, CallerKind},
     json::{DEPTH_MAX, Schema},
@@ -14,7 +18,7 @@ use bytes::{BufMut, Bytes};
 use http::{Method, StatusCode};
 use model::{Key, ObjectKind, Rejection};
 use prost::Message;
-use prost_reflect::{DynamicMessage, Kind, MethodDescriptor};
+use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MethodDescriptor};
 use serde_json::{Map, Value, json};
 use tonic::{Code, Status};
 
@@ -120,15 +124,26 @@ impl Call {
         self.method.output().get_field_by_name(DATA).is_some()
     }
 
-    /// Sets a field from the query. A list takes one value each time.
-    pub fn set(&mut self, name: &str, text: &str) {
-        let field = self.method.input().get_field_by_name(name);
+    /// Sets a field from the query. A list takes one value each time, and dots lead into messages: `job.tenant`.
+    pub fn set(&mut self, path: &str, text: &str) {
+        let (mut message, mut fields, mut name) = (self.method.input(), &mut self.fields, path);
+        while let Some((outer, rest)) = name.split_once('.')
+            && let Some(Kind::Message(inner)) = message.get_field_by_name(outer).map(|it| it.kind())
+        {
+            let Value::Object(below) = fields.entry(outer).or_insert(json!({})) else { return };
+            (message, fields, name) = (inner, below, rest);
+        }
+        let field = message.get_field_by_name(name);
+        let is_list = |field: &FieldDescriptor| {
+            let inlined = field.kind().as_message().and_then(|inner| self.schema.inlined(inner));
+            field.is_list() || inlined.is_some_and(|inner| inner.is_list())
+        };
         let value = match (field.as_ref().map(|it| it.kind()), text.parse::<bool>()) {
             (Some(Kind::Bool), Ok(flag)) => flag.into(),
             _ => Value::from(text),
         };
-        match self.fields.entry(name).or_insert(json!([])) {
-            Value::Array(items) if field.is_some_and(|it| it.is_list()) => items.push(value),
+        match fields.entry(name).or_insert(json!([])) {
+            Value::Array(items) if field.as_ref().is_some_and(is_list) => items.push(value),
             other => *other = value,
         }
     }

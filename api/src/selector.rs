@@ -1,83 +1,126 @@
-//! Label selectors: `a=b,c==d`, the part of Kubernetes' grammar that means "all of these pairs".
-//! Other operators are rejected by name, not misread.
+//! Label selectors in Kubernetes' grammar: `a=b`, `a!=b`, `a in (b,c)`, `a notin (b,c)`, `a` and `!a`, joined by commas.
 
 use crate::reason::bad_field;
 use model::{Labels, Rejection};
 
-/// Most pairs in one selector.
+/// Most requirements in one selector.
 pub const PAIRS_MAX: usize = 10;
 
 /// Longest selector text, in bytes.
 pub const SELECTOR_BYTES_MAX: usize = 4_096;
 
-/// Pairs that a resource's labels must all contain.
+/// Requirements that a resource's labels must all meet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Selector(Labels);
+pub struct Selector(Vec<Requirement>);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Requirement {
+    key: String,
+    /// `None`: any value.
+    values: Option<Vec<String>>,
+    /// Whether the label must not have one of these values. A missing label then passes.
+    is_negated: bool,
+}
 
 impl Selector {
     /// Reads a selector from the field `selector`; an empty text selects everything.
     ///
     /// # Errors
-    /// `FIELD` when the text is longer than [`SELECTOR_BYTES_MAX`], has more than [`PAIRS_MAX`]
-    /// pairs or another operator, when a key or value is malformed, or a key has two different
-    /// values.
+    /// `FIELD` when the text is longer than [`SELECTOR_BYTES_MAX`], has more than [`PAIRS_MAX`] requirements or another
+    /// operator, when a key or value is malformed, or a key has to equal two different values.
     pub fn parse(text: &str) -> Result<Self, Rejection> {
         if text.len() > SELECTOR_BYTES_MAX {
             return Err(refuse("the selector is too long".to_owned()));
         }
-        let mut labels = Labels::new();
-        if text.trim().is_empty() {
-            return Ok(Self(labels));
-        }
-        for (at, pair) in text.split(',').enumerate() {
-            let (key, value) = pair_of(pair)
-                .map_err(|problem| refuse(format!("pair {} of the selector {problem}", at + 1)))?;
-            let before = labels.insert(key.to_owned(), value.to_owned());
-            if before.is_some_and(|before| before != value) {
-                return Err(refuse(format!("the selector requires two values for one key: {key}")));
+        let (mut all, mut is_in_list) = (Vec::<Requirement>::new(), false);
+        let is_separator = |letter| {
+            is_in_list = letter == '(' || is_in_list && letter != ')';
+            letter == ',' && !is_in_list
+        };
+        for (at, part) in text.split(is_separator).enumerate().filter(|_| !text.trim().is_empty()) {
+            let new = Requirement::parse(part.trim())
+                .map_err(|problem| refuse(format!("part {} of the selector {problem}", at + 1)))?;
+            if all.iter().any(|other| {
+                other.key == new.key && other.is_equality() && new.is_equality() && *other != new
+            }) {
+                return Err(refuse(format!(
+                    "the selector requires two values for one key: {}",
+                    new.key
+                )));
+            }
+            if !all.contains(&new) {
+                all.push(new);
             }
         }
-        if labels.len() > PAIRS_MAX {
-            return Err(refuse(format!("the selector has more than {PAIRS_MAX} pairs")));
+        if all.len() > PAIRS_MAX {
+            return Err(refuse(format!("the selector has more than {PAIRS_MAX} parts")));
         }
-        Ok(Self(labels))
+        Ok(Self(all))
     }
 
-    /// Whether `labels` contain all pairs.
+    /// Whether `labels` meet all requirements.
     pub fn matches(&self, labels: &Labels) -> bool {
-        self.0.iter().all(|(key, value)| labels.get(key) == Some(value))
+        self.matches_by(|key| labels.get(key).map(String::as_str))
+    }
+
+    /// [`Selector::matches`], with a function that looks labels up.
+    pub fn matches_by<'a>(&self, label: impl Fn(&str) -> Option<&'a str>) -> bool {
+        self.0.iter().all(|Requirement { key, values, is_negated }| {
+            let is_listed = |own: &str| {
+                values.as_ref().is_none_or(|values| values.iter().any(|value| value == own))
+            };
+            label(key).is_some_and(is_listed) != *is_negated
+        })
     }
 
     /// Whether everything is selected.
     pub fn is_everything(&self) -> bool {
         self.0.is_empty()
     }
+}
 
-    /// The pairs.
-    pub fn labels(&self) -> &Labels {
-        &self.0
+impl Requirement {
+    fn parse(text: &str) -> Result<Self, &'static str> {
+        if text.contains(['<', '>']) {
+            return Err("uses an operator that is not supported");
+        }
+        let (key, values, is_negated) = if let Some((head, list)) = text.split_once('(') {
+            let values = list.strip_suffix(')').ok_or("has no ) at its end")?.split(',').collect();
+            match head.trim().rsplit_once(' ') {
+                Some((key, operator @ ("in" | "notin"))) => {
+                    (key, Some(values), operator == "notin")
+                }
+                _ => return Err("needs in or notin before its list"),
+            }
+        } else if let Some((key, value)) = text.split_once("!=") {
+            (key, Some(vec![value]), true)
+        } else if let Some((key, value)) = text.split_once('=') {
+            (key, Some(vec![value.strip_prefix('=').unwrap_or(value)]), false)
+        } else {
+            (text.strip_prefix('!').unwrap_or(text), None, text.starts_with('!'))
+        };
+        if !is_key(key.trim()) {
+            return Err("has a malformed key");
+        }
+        let values: Option<Vec<String>> =
+            values.map(|all| all.into_iter().map(|value| value.trim().to_owned()).collect());
+        if values
+            .iter()
+            .flatten()
+            .any(|value| value.len() > 63 || !value.bytes().all(is_label_byte))
+        {
+            return Err("has a malformed value");
+        }
+        Ok(Self { key: key.trim().to_owned(), values, is_negated })
+    }
+
+    fn is_equality(&self) -> bool {
+        !self.is_negated && self.values.as_ref().is_some_and(|values| values.len() == 1)
     }
 }
 
-fn pair_of(text: &str) -> Result<(&str, &str), &'static str> {
-    let text = text.trim();
-    if text.contains("!=") || text.starts_with('!') || text.contains(['(', ')', '<', '>']) {
-        return Err("uses an operator that is not supported: only = and == are");
-    }
-    let (key, value) = text.split_once('=').ok_or("has no =")?;
-    let value = value.strip_prefix('=').unwrap_or(value);
-    let (key, value) = (key.trim(), value.trim());
-    if !is_key(key) {
-        return Err("has a malformed key");
-    }
-    if value.len() > 63 || !value.bytes().all(is_label_byte) {
-        return Err("has a malformed value");
-    }
-    Ok((key, value))
-}
-
-/// `[prefix/]name`, the prefix a DNS name.
-fn is_key(key: &str) -> bool {
+/// Whether a text is the key of a label: `[prefix/]name`, the prefix a DNS name.
+pub fn is_key(key: &str) -> bool {
     let (prefix, name) = match key.split_once('/') {
         Some((prefix, name)) => (Some(prefix), name),
         None => (None, key),
@@ -94,62 +137,60 @@ fn is_label_byte(c: u8) -> bool {
 }
 
 fn refuse(message: String) -> Rejection {
-    bad_field("selector", message, "write pairs such as environment=production,zone=north")
+    bad_field(
+        "selector",
+        message,
+        "write parts such as zone=north,ring!=pilot,size in (s,m),gpu,!legacy",
+    )
 }
 
 #[cfg(test)]
 mod tests {
-
     use super::*;
 
-    fn labels(pairs: &[(&str, &str)]) -> Labels {
-        pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
-    }
-
     #[test]
-    fn all_pairs_must_match() {
-        let selector = Selector::parse(" a=1, example.com/b == two ,c=").unwrap();
-        let all = labels(&[("a", "1"), ("example.com/b", "two"), ("c", ""), ("d", "4")]);
-        assert!(selector.matches(&all));
-        for key in ["a", "example.com/b", "c"] {
-            let mut fewer = all.clone();
-            fewer.remove(key);
-            assert!(!selector.matches(&fewer), "{key}");
+    fn operators_mean_the_same_as_in_kubernetes() {
+        let labels: Labels = [("a", "1"), ("example.com/b", "two"), ("c", "")]
+            .map(|(key, value)| (key.into(), value.into()))
+            .into();
+        let matches = |text: &str| Selector::parse(text).unwrap().matches(&labels);
+        for text in [
+            "  ",
+            " a=1, example.com/b == two ,c=",
+            "a!=2,z!=1",
+            "a in (2, 1),c",
+            "z notin (1),a notin (2,3)",
+            "!z",
+        ] {
+            assert!(matches(text), "{text}");
         }
-        assert!(!selector.matches(&labels(&[("a", "11"), ("example.com/b", "two"), ("c", "")])));
+        for text in ["a=11", "a=1,z=", "a!=1", "z in (1)", "a notin (1,2)", "z", "!c"] {
+            assert!(!matches(text), "{text}");
+        }
     }
 
     #[test]
-    fn nothing_selects_everything() {
-        assert!(Selector::parse("  ").unwrap().is_everything());
-        assert!(Selector::default().matches(&Labels::new()));
-    }
-
-    #[test]
-    fn other_operators_and_malformed_pairs_are_refused_with_a_reason() {
+    fn malformed_selectors_are_refused_with_a_reason() {
         let long = "x".repeat(64);
         let cases = [
-            ("a!=b", "operator"),
-            ("!a", "operator"),
-            ("a in (b)", "operator"),
-            ("a>1", "operator"),
-            ("a", "no ="),
-            ("a=b,", "pair 2"),
+            ("a>1", "not supported"),
+            ("a in (b", "no )"),
+            ("a (b)", "in or notin"),
+            ("a=b,", "malformed key"),
             ("=b", "malformed key"),
-            ("/a=b", "malformed key"),
-            ("P/a=b", "malformed key"),
+            ("a b", "malformed key"),
             ("a=b c", "malformed value"),
             ("a===b", "malformed value"),
             ("a=1,a=2", "two values"),
-            ("a=b,c=d,e=f,g=h,i=j,k=l,m=n,o=p,q=r,s=t,u=v", "more than 10"),
+            ("a,b,c,d,e,f,g,h,i,j,k", "more than 10"),
+            (&format!("{long}=a"), "malformed key"),
+            (&format!("a={long}"), "malformed value"),
+            (&"a=b,".repeat(2_000), "too long"),
         ];
         for (text, expected) in cases {
             let rejection = Selector::parse(text).unwrap_err();
             assert!(rejection.message.contains(expected), "{text}: {}", rejection.message);
             assert_eq!(rejection.field, "selector");
         }
-        assert!(Selector::parse(&format!("{long}=a")).is_err());
-        assert!(Selector::parse(&format!("a={long}")).is_err());
-        assert!(Selector::parse(&"a=b,".repeat(2_000)).is_err());
     }
 }

@@ -3,6 +3,7 @@
 
 mod apply;
 mod backup;
+mod caller;
 mod catalog;
 mod change;
 mod cluster;
@@ -11,6 +12,7 @@ mod deploy;
 mod drain;
 mod exec;
 mod feature_level;
+mod fleet;
 mod get;
 mod host;
 mod image;
@@ -47,6 +49,14 @@ pub use members::{ControlNode, ControlNodes};
 pub enum Verb {
     /// Log in with a join token and store the operator's certificate
     Login(login::Arguments),
+    /// Print a link that signs a browser in to the web console
+    #[command(after_help = "Examples:\n  \
+        muster ui")]
+    Ui,
+    /// Show the operator's name, roles and tenants
+    #[command(after_help = "Examples:\n  \
+        muster whoami")]
+    Whoami,
     /// Manage join tokens for control nodes, agents and operators
     #[command(subcommand)]
     Token(token::Verb),
@@ -78,6 +88,8 @@ pub enum Verb {
     Delete(delete::Arguments),
     /// List resources, or show one
     Get(get::Arguments),
+    /// Search a large fleet by health, labels and words
+    Find(fleet::Arguments),
     /// Show the details of one resource, with its jobs or its history
     Describe(get::DescribeArguments),
     /// Print changes of resources as they happen
@@ -195,6 +207,7 @@ fn can_be_tried(verb: &Verb) -> bool {
     use members::Verb as Control;
     match verb {
         Verb::Login(_)
+        | Verb::Ui
         | Verb::Token(token::Verb::Create(_))
         | Verb::Secret(secret::Verb::RotateKeys)
         | Verb::Exec(_)
@@ -217,6 +230,9 @@ fn can_be_tried(verb: &Verb) -> bool {
 async fn carry_out(session: &Session, verb: Verb) -> Result<ExitCode, Failure> {
     match verb {
         Verb::Version | Verb::Login(_) => {}
+        Verb::Ui => caller::link(session).await?,
+        Verb::Whoami => caller::whoami(session).await?,
+        Verb::Find(arguments) => fleet::find(session, arguments).await?,
         Verb::Token(verb) => token::run(session, verb).await?,
         Verb::Tenant(verb) => tenant::run(session, verb).await?,
         Verb::Host(verb) => host::run(session, verb).await?,

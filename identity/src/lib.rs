@@ -41,7 +41,7 @@ pub use crate::rotating_certificate::RotatingCertificate;
 pub use crate::sealing::{SealingKey, SealingKeys};
 pub use crate::secret::Secret;
 pub use crate::tls::{
-    ClientStream, Peer, PinnedPeer, ServerStream, TimeSource, TlsError, Trust, accept,
+    ClientStream, HTTP2, Peer, PinnedPeer, ServerStream, TimeSource, TlsError, Trust, accept,
     client_config, client_port_config, connect, connect_pinned, connect_to_node, peer_port_config,
 };
 pub use crate::token::{JoinToken, TOKEN_BYTES, TokenError, TokenHash};

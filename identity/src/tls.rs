@@ -34,7 +34,8 @@ use crate::verifier::{Anchor, CallerVerifier, Expected, ServerVerifier, presente
 use crate::x509::{self, CertificateFields};
 use model::Name;
 
-const HTTP2: &[u8] = b"h2";
+/// The name of HTTP/2 in a TLS handshake.
+pub const HTTP2: &[u8] = b"h2";
 pub(crate) const HTTP1: &[u8] = b"http/1.1";
 
 /// The server's end of an encrypted stream.

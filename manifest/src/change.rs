@@ -184,7 +184,7 @@ pub(crate) fn canonical(schema: &Schema, document: &v1::Document) -> Value {
     manifest
 }
 
-fn to_json(schema: &Schema, resource: &Resource) -> Value {
+pub(crate) fn to_json(schema: &Schema, resource: &Resource) -> Value {
     let json = match resource {
         Resource::Tenant(tenant) => schema.write(tenant),
         Resource::Host(host) => schema.write(host),

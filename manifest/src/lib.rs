@@ -12,7 +12,7 @@
 //! `export` (a resource to a manifest), `change` (a draft
 //! and the present resource to the next one, by `merge` or `patch`, with its `diff`), [`deploy`] (an image
 //! to a package and a deployment). [`chart`] reads the formats of Helm, [`import`] those of Open Edge Platform, and
-//! [`catalog`] shows and exports packages.
+//! [`catalog`] shows and exports packages. [`history`] compares stored resources.
 
 pub mod catalog;
 mod change;
@@ -23,6 +23,7 @@ mod diff;
 mod document;
 mod export;
 mod field;
+pub mod history;
 pub mod import;
 mod kind;
 mod merge;

@@ -177,6 +177,19 @@ pub enum TokenKind {
         /// The operator's name.
         name: Name,
     },
+    /// None: the token proves a browser to the web port.
+    SignIn(#[serde(serialize_with = "crate::common::added::added_value::<11, _, _>")] SignIn),
+}
+
+/// The sign-in of a browser.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct SignIn {
+    /// The operator's name.
+    pub name: Name,
+    /// Whether it is a link, which is exchanged once for a sign-in.
+    pub link: bool,
+    /// The API token that began it, and with which it ends.
+    pub parent: Option<Name>,
 }
 
 /// A join token. Its secret is never stored: only a hash.

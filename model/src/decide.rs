@@ -24,6 +24,7 @@ mod object;
 mod owner;
 mod package;
 mod product;
+mod reason;
 mod release;
 mod report;
 mod retry;
@@ -164,7 +165,7 @@ impl<'a> Decision<'a> {
             Command::DeleteImage { tenant, digest } => self.delete_image(tenant, *digest),
             Command::ApplyPackage { tenant, draft, version, applications, catalog } => self.apply_package(tenant, draft, version, applications, catalog),
             Command::DeletePackage { tenant, package, version } => self.delete_package(tenant, package, version),
-            Command::ApplyDeployment { tenant, draft, spec } => self.apply_deployment(tenant, draft, spec),
+            Command::ApplyDeployment { tenant, draft, spec } => self.apply_with_reason(tenant, draft, spec),
             Command::DeleteDeployment { tenant, deployment, force } => self.delete_deployment(tenant, deployment, *force),
             Command::SyncJobs { keys } => self.sync_jobs(keys),
             Command::AssignJobs { items } => self.assign_jobs(items),
@@ -241,6 +242,7 @@ impl Command {
             Self::DeleteObject { kind, .. } => kind.level(),
             Self::PutContent { .. } | Self::RemoveContent { .. } => LEVEL_REPOSITORIES,
             Self::CreateToken { kind: TokenKind::Api { .. }, .. } => LEVEL_REPOSITORIES,
+            Self::CreateToken { kind: TokenKind::SignIn(_), .. } => crate::LEVEL_CONSOLE,
             Self::Release(_) => LEVEL_RELEASES,
             Self::Volume(_) => LEVEL_VOLUMES,
             Self::Catalog(_) => crate::LEVEL_CATALOG,

@@ -1,18 +1,20 @@
 //! Deployments: a package version wanted on a set of clusters.
 
+pub(crate) mod generation;
 pub(crate) mod remaining;
 pub(crate) mod requirements;
 pub(crate) mod rollout;
 pub(crate) mod rollup;
 pub(crate) mod settings;
 pub(crate) mod upcoming;
+pub(crate) mod waves;
 pub(crate) mod workload;
 
 use crate::evolve::workload_fields;
 use crate::{
-    Added, Cluster, Condition, Labels, Links, Meta, Name, OnFailure, ParameterValues,
-    ProcessOverride, ProductHistory, Resources, Revision, Rollout, Status, Timestamp, Value,
-    Version, Wave,
+    Added, Cluster, Condition, GenerationNote, Labels, Links, Meta, Name, OnFailure,
+    ParameterValues, ProcessOverride, ProductHistory, Resources, Revision, Rollout, Status,
+    Timestamp, Value, Version, Wave,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,11 +38,7 @@ impl Targets {
             Self::Clusters(names) => names.contains(name),
             Self::Required => false,
             Self::Selector(pairs) => {
-                let environment = cluster.spec.environment.as_ref().map(Name::as_str);
-                pairs.iter().all(|(key, value)| match key.as_str() {
-                    "environment" if environment.is_some() => environment == Some(value),
-                    _ => cluster.meta.labels.get(key) == Some(value),
-                })
+                pairs.iter().all(|(key, value)| cluster.label(key) == Some(value))
             }
         }
     }
@@ -132,6 +130,8 @@ pub struct DeploymentRevision {
     pub at: Timestamp,
     /// Spec.
     pub spec: DeploymentSpec,
+    /// Its author, reason and result.
+    pub note: Added<1110, Box<GenerationNote>>,
 }
 
 /// State of a deployment, or of a deployment on one cluster.
@@ -227,6 +227,8 @@ pub struct Deployment {
     pub history: Added<1020, Option<Box<ProductHistory>>>,
     /// The deployments that it requires, and whether it was created for another one.
     pub links: Added<1107, Links>,
+    /// Author, reason and result of its spec.
+    pub note: Added<1109, Box<GenerationNote>>,
 }
 
 /// A deployment on one cluster. Derived. The row exists while the cluster is a target or still has
@@ -247,6 +249,8 @@ pub struct DeploymentCluster {
     pub runs: Added<607, Revision>,
     /// Whether the rollout waits until it runs this spec.
     pub awaited: Added<608, bool>,
+    /// The wave in which it got its last update.
+    pub wave: Added<1111, u32>,
 }
 
 /// Numbers of partitions on clusters that the deployment has left. Hosts there may still hold data

@@ -254,4 +254,6 @@ pub enum Event {
     DeploymentLinked { tenant: Name, deployment: Name, links: crate::Links },
     /// New tenants get the extensions of another tenant, or none.
     ExtensionSourceSet { tenant: Option<Name> },
+    /// The new spec of a deployment has a reason.
+    DeploymentExplained { tenant: Name, deployment: Name, reason: String },
 }

@@ -99,6 +99,9 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
         Event::DeploymentLinked { tenant, deployment, links } => {
             write.change_deployment(tenant, deployment, |row| row.links.0.clone_from(links));
         }
+        Event::DeploymentExplained { tenant, deployment, reason } => {
+            write.change_deployment(tenant, deployment, |row| row.note.0.reason.clone_from(reason));
+        }
         Event::ExtensionSourceSet { tenant } => {
             write.state.globals.extension_source.0.clone_from(tenant)
         }

@@ -111,7 +111,10 @@ impl Violations {
         for (id, row) in state.tokens.iter() {
             let held = match &row.kind {
                 TokenKind::Agent { tenant: name } => tenant(name),
-                TokenKind::Node | TokenKind::Operator { .. } | TokenKind::Api { .. } => true,
+                TokenKind::Node
+                | TokenKind::Operator { .. }
+                | TokenKind::Api { .. }
+                | TokenKind::SignIn(_) => true,
             };
             self.expect(held, "orphan", format!("token {id}"));
         }

@@ -30,7 +30,7 @@ mod state;
 mod volume;
 
 pub use access::{
-    Caller, ControlNode, MoreRoles, RemovedNode, Role, RoleBinding, Scope, Token, TokenKind,
+    Caller, ControlNode, MoreRoles, RemovedNode, Role, RoleBinding, Scope, SignIn, Token, TokenKind,
 };
 pub use apply::{Applied, Stamp};
 pub use catalog::chart::{
@@ -54,8 +54,8 @@ pub use command::{Assign, Command, Context, Draft, HostProfile, Report, RequestI
 pub use common::added::{Added, FIRST_LEVEL, added_variant, at_level};
 pub use common::digest::{BadDigest, Digest};
 pub use common::feature_level::{
-    FEATURE_LEVEL_MAX, LEVEL_CATALOG, LEVEL_CHARTS, LEVEL_EXEC, LEVEL_GATE, LEVEL_REQUEST_HASH,
-    LEVEL_VOLUMES,
+    FEATURE_LEVEL_MAX, LEVEL_CATALOG, LEVEL_CHARTS, LEVEL_CONSOLE, LEVEL_EXEC, LEVEL_GATE,
+    LEVEL_REQUEST_HASH, LEVEL_VOLUMES,
 };
 pub use common::id::{Assignment, NodeId, Revision, Uid};
 pub use common::meta::{Condition, Deletion, Indicator, Labels, Meta, OwnerRef, Status};
@@ -65,6 +65,7 @@ pub use common::time::{Clock, Timestamp};
 pub use decide::{
     PARAMETER_DETAIL, ParameterProblem, decide, is_evictable, is_placeable, rollout_allowance,
 };
+pub use deployment::generation::{GenerationNote, REASON_ANNOTATION};
 pub use deployment::remaining::RemainingJobs;
 pub use deployment::requirements::Links;
 pub use deployment::rollout::{
@@ -72,6 +73,7 @@ pub use deployment::rollout::{
 };
 pub use deployment::settings::{ProcessOverride, is_template};
 pub use deployment::upcoming::{Stabilizing, Upcoming, UpcomingByDeployment};
+pub use deployment::waves::WaveMember;
 pub use deployment::workload::{
     expected_jobs, expected_jobs_on, expected_workload, is_synced, is_update,
 };

@@ -194,3 +194,7 @@ pub const TITLE_MAX: usize = 100;
 pub const DESCRIPTION_MAX: usize = 4_000;
 /// Largest icon of a package, in bytes.
 pub const ICON_MAX_BYTES: usize = 1 << 20;
+/// Longest reason for a change, in bytes.
+pub const REASON_MAX_BYTES: usize = 1_000;
+/// Most sign-ins and links of one operator; a further one ends the oldest.
+pub const SIGN_INS_MAX: usize = 20;

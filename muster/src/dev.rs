@@ -37,6 +37,9 @@ pub(crate) struct Arguments {
     /// Stop when all jobs run, and print the measurements
     #[arg(long)]
     check: bool,
+    /// Read the web console from this folder at each request
+    #[arg(long, value_name = "DIR")]
+    ui: Option<PathBuf>,
 }
 
 /// Timeout until all jobs run.
@@ -79,6 +82,21 @@ async fn dev(arguments: &Arguments, global: &::cli::Global) -> Result<()> {
     let _lock = lock(&folder)?;
     let began = Instant::now();
     let mut cluster = DevCluster::new(&folder);
+    if let Some(ui) = &arguments.ui {
+        let missing = || {
+            Failure::usage(
+                format!("{} has no index.html", ui.display()),
+                "name the folder ui of the source",
+            )
+            .at("ui")
+        };
+        cluster.ui = Some(
+            ui.canonicalize()
+                .ok()
+                .filter(|ui| ui.join("index.html").is_file())
+                .ok_or_else(missing)?,
+        );
+    }
     let mut interrupt = std::pin::pin!(interrupted());
     let result = tokio::select! {
         biased;
@@ -94,7 +112,8 @@ async fn dev(arguments: &Arguments, global: &::cli::Global) -> Result<()> {
             report::print_check(&measured, global)
         }
         Ok(Some(_)) => {
-            report::print_next_steps(&cluster);
+            let link = cluster.cli().json(&["ui"]).await.unwrap_or_default();
+            report::print_next_steps(&cluster, link["url"].as_str().unwrap_or("run `muster ui`"));
             tokio::select! {
                 biased;
                 () = &mut interrupt => Ok(()),

@@ -53,6 +53,8 @@ struct Options {
     validate_only: bool,
     request_id: Option<RequestId>,
     at_revision: u64,
+    /// The reason for the changes of deployments.
+    reason: String,
     /// For `validate_only`: the images that the real request would have registered.
     registrations: Vec<Command>,
     /// Warnings about the images.
@@ -90,6 +92,7 @@ impl<L: Ledger> Changes<L> {
             validate_only,
             request_id,
             at_revision,
+            reason: String::new(),
             registrations: Vec::new(),
             warnings: Vec::new(),
         })
@@ -152,7 +155,7 @@ impl<L: Ledger> Changes<L> {
                         let mut trial =
                             Trial::new(changes.context.clone(), caller, state, &own.registrations)?;
                         plan.build(changes.schema()?, &mut trial)?;
-                        Ok(trial.finish(own.at_revision, own.validate_only))
+                        Ok(trial.finish(own.at_revision, own.validate_only, &own.reason))
                     });
                     let (command, outcome, details) = built.await?;
                     let outcome = match outcome {

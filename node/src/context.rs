@@ -106,7 +106,7 @@ impl<L: Ledger> NodeContext<L> {
         let before = self.ledger.read(State::clone);
         let mut after = before.clone();
         let (outcome, changes) = self.try_on(&mut after, caller, command);
-        if before.jobs.len() <= FORECAST_HERE_JOBS {
+        if before.jobs.len() + before.clusters.len() <= FORECAST_HERE_JOBS {
             return Ok((outcome, planner::forecast(&before, &after, &changes)));
         }
         let make = move || planner::forecast(&before, &after, &changes);

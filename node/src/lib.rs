@@ -1,7 +1,7 @@
 //! The composition root of one control node, as a library.
 //!
 //! Reading order: [`Config`], [`NodeContext`] (shared by all services), `access` (authorization),
-//! `service` (one file per gRPC service), `changes` (manifests and deploys), `rpc` (the ports), `web` (the
+//! `service` (one file per gRPC service), `changes` (manifests and deploys), `fleet` (views for people), `rpc` (the ports), `web` (the
 //! web port), [`serve`] (starts and stops everything), `membership` (how a node joins the Raft group), `keys`
 //! (its certificate), `recovery` (backups and repairs).
 
@@ -10,6 +10,7 @@ mod artifacts;
 mod changes;
 pub mod config;
 mod context;
+mod fleet;
 mod keys;
 mod membership;
 mod process;
@@ -46,3 +47,4 @@ pub use recovery::restore::{RestoreError, RestoreSource};
 pub use rpc::local::LocalPort;
 pub use rpc::ports::Listener;
 pub use serve::{Environment, Node, ServeError, StartMode, serve};
+pub use web::ConsoleFiles;

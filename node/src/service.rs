@@ -7,13 +7,16 @@ pub(crate) mod agents;
 pub(crate) mod apply;
 pub(crate) mod artifacts;
 pub(crate) mod bindings;
+pub(crate) mod callers;
 pub(crate) mod catalog;
 pub(crate) mod clusters;
 pub(crate) mod control_plane;
 pub(crate) mod deleted_releases;
 pub(crate) mod deployments;
 pub(crate) mod enrol;
+pub(crate) mod events;
 pub(crate) mod exec;
+pub(crate) mod fleet;
 pub(crate) mod forecast;
 pub(crate) mod hosts;
 pub(crate) mod images;
@@ -29,6 +32,7 @@ pub(crate) mod raft;
 pub(crate) mod relay;
 pub(crate) mod releases;
 pub(crate) mod secrets;
+pub(crate) mod standard;
 pub(crate) mod tenants;
 pub(crate) mod tokens;
 pub(crate) mod validations;
@@ -114,7 +118,8 @@ impl<L: Ledger> ResourceApi<L> {
         call: &Granted<v1::DeleteRequest>,
         kind: v1::Kind,
     ) -> Result<Response<v1::Outcome>, Status> {
-        let command = api::convert::command::delete(kind, &call.request);
+        let command = api::convert::command::delete(kind, &call.request)
+            .map(|command| api::convert::command::at_revision(command, call.request.at_revision));
         let v1::DeleteRequest { validate_only, request_id, .. } = &call.request;
         let warnings = self.context.ledger.read(|state| {
             let of_required = crate::changes::required::of_deletion(state, &call.request.resource);

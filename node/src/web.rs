@@ -1,15 +1,20 @@
-//! The web port: HTTP for programs that know nothing of muster, such as docker, helm and Prometheus.
+//! The web port: HTTP for browsers, and for programs that know nothing of muster, such as docker, helm and Prometheus.
 //!
 //! If it cannot be opened, the node runs on without it.
 //!
-//! Reading order: `port` (connections), [`Web::answer`] (paths), `credentials` (callers), `registry`, `rest`, `metrics`.
+//! Reading order: `port` (connections), [`Web::answer`] (paths), `headers`, `credentials` and `sign_in` (callers), `registry`,
+//! `rest`, `console`, `metrics`.
 
+mod console;
 mod credentials;
+mod headers;
 mod metrics;
 mod port;
 mod registry;
 mod rest;
+pub(crate) mod sign_in;
 
+pub use console::ConsoleFiles;
 pub(crate) use port::{PortParts, WebService, open};
 
 use crate::{NodeContext, artifacts::Artifacts, membership::raft_group::RaftGroup};
@@ -54,18 +59,40 @@ impl<L: Ledger, D: Disk> Web<L, D> {
 
     async fn respond(&self, request: Request<Body>) -> Response<Body> {
         let path = request.uri().path().to_owned();
-        if path == "/v2" || path.starts_with("/v2/") {
-            return self.registry.answer(request).await;
-        }
+        let mut response = if path == "/v2" || path.starts_with("/v2/") {
+            self.registry.answer(request).await
+        } else {
+            let gzip = headers::accepts_gzip(request.headers());
+            headers::finish(self.route(&path, request).await, gzip).await
+        };
+        headers::protect(response.headers_mut());
+        response
+    }
+
+    async fn route(&self, path: &str, request: Request<Body>) -> Response<Body> {
         if path == "/v1" || path.starts_with("/v1/") {
             return self.rest.answer(request).await;
         }
-        match (request.method(), path.as_str()) {
+        let (head, body) = request.into_parts();
+        match (&head.method, path) {
             (&Method::GET | &Method::HEAD, "/healthz") => text(StatusCode::OK, "ok\n"),
             (&Method::GET | &Method::HEAD, "/readyz") => self.ready(),
-            (&Method::GET, "/metrics") => self.metrics(request.headers()).await,
+            (&Method::GET, "/metrics") => self.metrics(&head.headers).await,
+            (&Method::GET, "/openapi.json") => self.rest.openapi(),
+            (&Method::POST, "/auth/sign-in") => {
+                sign_in::begin(&self.context, Request::from_parts(head, body))
+                    .await
+                    .unwrap_or_else(rest::error)
+            }
+            (&Method::POST, "/auth/sign-out") => {
+                sign_in::end(&self.context, &head.headers).await.unwrap_or_else(rest::error)
+            }
+            (&Method::GET | &Method::HEAD, "/" | "/ui") => console::redirect(),
+            (&Method::GET | &Method::HEAD, _) if path.starts_with("/ui/") => {
+                console::file(&self.context.config.web, &path["/ui/".len()..], &head.headers).await
+            }
             _ => {
-                let known = "this is a control node of muster: its API (/v1/), a registry (/v2/), /healthz, /readyz and /metrics\n";
+                let known = "this is a control node of muster: its console (/ui/), its API (/v1/, /openapi.json), a registry (/v2/), /healthz, /readyz and /metrics\n";
                 text(StatusCode::NOT_FOUND, known)
             }
         }
@@ -96,6 +123,18 @@ fn text(status: StatusCode, text: &'static str) -> Response<Body> {
     let kind = HeaderValue::from_static("text/plain; charset=utf-8");
     response.headers_mut().insert(CONTENT_TYPE, kind);
     response
+}
+
+/// The bytes of a body; `None` if it breaks off or has more than `most`.
+async fn whole(mut body: Body, most: usize) -> Option<Vec<u8>> {
+    let mut bytes = Vec::new();
+    while let Some(frame) = body.frame().await {
+        bytes.extend_from_slice(&frame.ok()?.into_data().unwrap_or_default());
+        if bytes.len() > most {
+            return None;
+        }
+    }
+    Some(bytes)
 }
 
 /// A body that is complete.

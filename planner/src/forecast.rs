@@ -2,14 +2,14 @@
 
 use crate::drain::Moves;
 use model::{
-    Caller, Command, Context, Event, Job, JobKey, Key, Name, Obstacle, RolloutPhase, RolloutStep,
-    RowChange, Slot, Stamp, State, evolve, expected_jobs_on, expected_workload, feasible,
-    update_obstacle,
+    Caller, Command, Contact, Context, Event, Job, JobKey, Key, Name, Obstacle, RolloutPhase,
+    RolloutStep, Row, RowChange, Slot, Stamp, State, evolve, expected_jobs_on, expected_workload,
+    feasible, update_obstacle,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The first jobs of a forecast that are named, and get a host.
-const JOBS_NAMED: usize = 100;
+/// The first jobs of a forecast that are named, and get a host: as many as one command creates.
+const JOBS_NAMED: usize = model::limits::ITEMS_MAX;
 
 /// The change of one job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,13 +48,19 @@ pub struct Forecast {
     pub counts: BTreeMap<JobChange, usize>,
     /// The first of these jobs.
     pub jobs: Vec<JobForecast>,
+    /// Clusters among them that have no host in contact.
+    pub unreachable: BTreeSet<Name>,
+    /// Clusters among them that are production.
+    pub production: BTreeSet<Name>,
+    /// Number of clusters in each wave, if the change begins the update of one deployment.
+    pub waves: Vec<usize>,
 }
 
 /// Forecasts the effect of a change that turned `before` into `after` by `changes`. Changes that were
 /// under way before do not count.
 pub fn forecast(before: &State, after: &State, changes: &[RowChange]) -> Forecast {
+    let mut forecast = Forecast { waves: waves(after, changes), ..Forecast::default() };
     let (before, after) = (&updated(before, changes), &updated(after, changes));
-    let mut forecast = Forecast::default();
     let mut moves = BTreeMap::new();
     for (tenant, deployment, cluster) in affected(before, after, changes) {
         let of = |state| expected_jobs_on(state, &tenant, &deployment, &cluster);
@@ -70,7 +76,7 @@ pub fn forecast(before: &State, after: &State, changes: &[RowChange]) -> Forecas
                 }
             });
             let Some(change) = drained.or_else(|| change_of(before, after, &key)) else { continue };
-            forecast.clusters.insert(cluster.clone());
+            forecast.add_cluster([after, before], &tenant, &cluster);
             *forecast.counts.entry(change).or_default() += 1;
             if forecast.jobs.len() < JOBS_NAMED {
                 let copies = before.jobs.get(&key).map(|job| &job.placements[..]);
@@ -83,6 +89,43 @@ pub fn forecast(before: &State, after: &State, changes: &[RowChange]) -> Forecas
     }
     choose_hosts(&mut forecast.jobs, after);
     forecast
+}
+
+impl Forecast {
+    fn add_cluster(&mut self, states: [&State; 2], tenant: &Name, name: &Name) {
+        let found =
+            states.into_iter().find_map(|state| Some((state, state.cluster(tenant, name)?)));
+        let Some((state, cluster)) = found.filter(|_| self.clusters.insert(name.clone())) else {
+            return;
+        };
+        let mut hosts = cluster.spec.members.iter().filter_map(|host| state.host(tenant, host));
+        if !hosts.any(|host| matches!(host.contact, Contact::Connected { .. })) {
+            self.unreachable.insert(name.clone());
+        }
+        if cluster.is_production() {
+            self.production.insert(name.clone());
+        }
+    }
+}
+
+fn waves(after: &State, changes: &[RowChange]) -> Vec<usize> {
+    let mut begun =
+        changes.iter().filter_map(|change| match (&change.key, &change.before, &change.after) {
+            (
+                Key::Deployment(tenant, _),
+                Some(Row::Deployment(was)),
+                Some(Row::Deployment(row)),
+            ) => (row.rollout.is_some() && was.workload_revision != row.workload_revision)
+                .then_some((tenant, row)),
+            _ => None,
+        });
+    let (Some((tenant, row)), None) = (begun.next(), begun.next()) else { return Vec::new() };
+    let mut sizes = BTreeMap::new();
+    after
+        .waves_of(tenant, row)
+        .iter()
+        .for_each(|member| *sizes.entry(member.wave).or_default() += 1);
+    sizes.into_values().collect()
 }
 
 /// The state once the updates of the changed deployments have reached all their clusters.

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{reason::bad_field, resource, v1};
 use model::{
-    ControlNode, Key, MoreRoles, Name, NodeId, Role, RoleBinding, Scope, Token, TokenKind,
+    ControlNode, Key, MoreRoles, Name, NodeId, Role, RoleBinding, Scope, SignIn, Token, TokenKind,
 };
 
 /// The message of a role binding.
@@ -87,6 +87,13 @@ pub fn token_kind_to_proto(kind: &TokenKind) -> v1::TokenKind {
         TokenKind::Api { name } => {
             v1::token_kind::Kind::Api(v1::ApiToken { name: name.to_string() })
         }
+        TokenKind::SignIn(SignIn { name, link, parent }) => {
+            v1::token_kind::Kind::SignIn(v1::SignInToken {
+                name: name.to_string(),
+                link: *link,
+                parent: parent.as_ref().map(Name::to_string),
+            })
+        }
     };
     v1::TokenKind { kind: Some(kind) }
 }
@@ -106,6 +113,13 @@ pub fn token_kind_from_proto(kind: Option<v1::TokenKind>) -> Read<TokenKind> {
         },
         v1::token_kind::Kind::Api(api) => {
             TokenKind::Api { name: field::name("name", &api.name).within("kind.api")? }
+        }
+        v1::token_kind::Kind::SignIn(v1::SignInToken { name, link, parent }) => {
+            TokenKind::SignIn(SignIn {
+                name: field::name("kind.sign_in.name", &name)?,
+                link,
+                parent: field::optional_name("kind.sign_in.parent", parent.as_deref())?,
+            })
         }
     })
 }
@@ -145,7 +159,8 @@ pub fn node_from_proto(node: v1::ControlNode) -> Read<ControlNode> {
     })
 }
 
-pub(crate) fn role_to_proto(role: Role) -> v1::Role {
+/// The message of a role.
+pub fn role_to_proto(role: Role) -> v1::Role {
     match role {
         Role::Viewer => v1::Role::Viewer,
         Role::Operator => v1::Role::Operator,

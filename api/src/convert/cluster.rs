@@ -14,6 +14,7 @@ pub fn to_proto(tenant: &Name, cluster: &Cluster) -> v1::Cluster {
         meta: Some(meta::to_proto(&key, &cluster.meta)),
         spec: Some(spec_to_proto(&cluster.spec)),
         status: Some(meta::status_to_proto(&cluster.status)),
+        ..Default::default()
     }
 }
 

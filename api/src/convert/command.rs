@@ -67,6 +67,24 @@ pub fn delete(kind: v1::Kind, request: &v1::DeleteRequest) -> Read<Command> {
     }
 }
 
+/// Guards a command by the revision of its plan; 0 means none.
+pub fn at_revision(command: Command, revision: u64) -> Command {
+    match revision {
+        0 => command,
+        since => Command::BatchSince { since: model::Revision(since), commands: vec![command] },
+    }
+}
+
+/// Gives a command that applies a deployment its reason.
+pub fn add_reason(command: &mut Command, reason: &str, state: &model::State) {
+    if let Command::ApplyDeployment { draft, .. } = command
+        && !reason.is_empty()
+        && state.globals.feature_level >= model::LEVEL_CONSOLE
+    {
+        draft.annotations.insert(model::REASON_ANNOTATION.to_owned(), reason.to_owned());
+    }
+}
+
 /// The command for `Hosts.Cordon`.
 ///
 /// # Errors

@@ -22,6 +22,7 @@ pub fn to_proto(tenant: &Name, deployment: &Deployment) -> v1::Deployment {
         generation: revision.generation,
         at: Some(field::time(revision.at)),
         spec: Some(spec_to_proto(&revision.spec)),
+        note: rollout::note_to_proto(&revision.note),
     };
     let providers = deployment.links.providers.iter();
     v1::Deployment {
@@ -46,6 +47,7 @@ pub fn to_proto(tenant: &Name, deployment: &Deployment) -> v1::Deployment {
             .collect(),
         automatic: deployment.links.automatic,
         required_by: Vec::new(),
+        note: rollout::note_to_proto(&deployment.note),
     }
 }
 
@@ -79,6 +81,7 @@ pub fn from_proto(deployment: v1::Deployment) -> Read<(Name, Deployment)> {
         meta,
         links: Links { providers, automatic: deployment.automatic }.into(),
         history: history?.into(),
+        note: rollout::note_from_proto(deployment.note)?.into(),
         spec: spec_from_proto(deployment.spec)?,
         revisions: revisions.collect::<Read<_>>()?,
         workload_revision: Revision(deployment.workload_revision),
@@ -119,6 +122,7 @@ pub fn part_to_proto(
         runs: part.runs.0.0,
         awaited: *part.awaited,
         generation: 0,
+        wave: *part.wave,
     }
 }
 
@@ -141,6 +145,7 @@ pub fn part_from_proto(
         status: meta::status_from_proto(part.status)?,
         runs: Revision(part.runs).into(),
         awaited: part.awaited.into(),
+        wave: part.wave.into(),
     };
     Ok(((tenant, deployment, cluster), part))
 }
@@ -285,6 +290,7 @@ fn revision_from_proto(revision: v1::DeploymentRevision) -> Read<DeploymentRevis
         generation: revision.generation,
         at: field::read_time("at", revision.at)?,
         spec: spec_from_proto(revision.spec)?,
+        note: rollout::note_from_proto(revision.note)?.into(),
     })
 }
 

@@ -28,6 +28,7 @@ pub fn apply_response(outcome: &Outcome) -> Result<v1::ApplyResponse, Rejection>
 
 fn done(reply: &Reply, revision: u64) -> v1::Outcome {
     match reply {
+        Reply::Batch(replies) if replies.len() == 1 => done(&replies[0], revision),
         Reply::Done { resource, changed } => v1::Outcome {
             resource: resource.clone(),
             changed: *changed,

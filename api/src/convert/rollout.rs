@@ -10,9 +10,10 @@ use super::{
 };
 use crate::v1;
 use model::{
-    ClusterOverride, EarlierSpec, OnFailure, Revision, Rollout, RolloutPhase, Strategy, Wave,
-    WaveClusters,
+    ClusterOverride, EarlierSpec, GenerationNote, OnFailure, Revision, Rollout, RolloutPhase,
+    Strategy, Wave, WaveClusters,
 };
+use std::collections::BTreeMap;
 
 pub(crate) fn strategy_to_proto(strategy: &Strategy) -> v1::Strategy {
     let wave = |wave: &Wave| v1::Wave {
@@ -89,7 +90,8 @@ pub(crate) fn on_clusters_from_proto(
     changes.into_iter().enumerate().map(read).collect()
 }
 
-pub(crate) fn to_proto(rollout: &Rollout) -> v1::Rollout {
+/// The message of a rollout.
+pub fn to_proto(rollout: &Rollout) -> v1::Rollout {
     let (phase, soaks_until) = match rollout.phase {
         RolloutPhase::Updating => (v1::RolloutPhase::Updating, None),
         RolloutPhase::Soaking(until) => (v1::RolloutPhase::Soaking, Some(until)),
@@ -108,6 +110,7 @@ pub(crate) fn to_proto(rollout: &Rollout) -> v1::Rollout {
         soaks_until: soaks_until.map(field::time),
         stable_revision: rollout.stable.0,
         earlier: rollout.earlier.iter().map(earlier).collect(),
+        waves_began: rollout.began.iter().map(|(wave, at)| (*wave, field::time(*at))).collect(),
     }
 }
 
@@ -131,11 +134,36 @@ pub(crate) fn from_proto(rollout: v1::Rollout) -> Read<Rollout> {
             spec,
         })
     };
+    let began = rollout
+        .waves_began
+        .into_iter()
+        .map(|(wave, at)| Ok((wave, field::read_time("waves_began", Some(at))?)));
     Ok(Rollout {
         earlier: rollout.earlier.into_iter().enumerate().map(earlier).collect::<Read<_>>()?,
         stable: Revision(rollout.stable_revision),
         wave: rollout.wave,
         phase,
         reason: rollout.reason,
+        began: began.collect::<Read<BTreeMap<_, _>>>()?.into(),
     })
+}
+
+/// The message of a generation's note; `None` for an empty one.
+pub fn note_to_proto(note: &GenerationNote) -> Option<v1::GenerationNote> {
+    (!note.by.is_empty()).then(|| v1::GenerationNote {
+        by: note.by.clone(),
+        at: Some(field::time(note.at)),
+        reason: note.reason.clone(),
+        ran_at: note.ran_at.map(field::time),
+        failure: note.failure.clone(),
+    })
+}
+
+pub(crate) fn note_from_proto(note: Option<v1::GenerationNote>) -> Read<Box<GenerationNote>> {
+    let Some(v1::GenerationNote { by, at, reason, ran_at, failure }) = note else {
+        return Ok(Box::default());
+    };
+    let (at, ran_at) =
+        (field::read_time("note.at", at)?, field::read_optional_time("note.ran_at", ran_at)?);
+    Ok(Box::new(GenerationNote { by, at, reason, ran_at, failure }))
 }

@@ -270,6 +270,7 @@ fn rollout() -> impl Strategy<Value = model::Rollout> {
             wave,
             phase,
             reason,
+            began: std::collections::BTreeMap::from([(wave, model::Timestamp(7))]).into(),
         },
     )
 }
@@ -537,8 +538,17 @@ fn counts() -> impl Strategy<Value = Counts> {
 }
 
 fn deployment() -> BoxedStrategy<Deployment> {
-    let revision_of = (any::<u64>(), time(), deployment_spec())
-        .prop_map(|(generation, at, spec)| DeploymentRevision { generation, at, spec });
+    let revision_of =
+        (any::<u64>(), time(), deployment_spec()).prop_map(|(generation, at, spec)| {
+            let note = model::GenerationNote {
+                by: "system".into(),
+                at,
+                ran_at: Some(at),
+                reason: spec.version.clone(),
+                failure: "f".into(),
+            };
+            DeploymentRevision { generation, at, spec, note: Box::new(note).into() }
+        });
     let condition = (text(), any::<bool>(), text(), text(), time()).prop_map(
         |(kind, holds, reason, message, since)| Condition { kind, holds, reason, message, since },
     );
@@ -553,6 +563,11 @@ fn deployment() -> BoxedStrategy<Deployment> {
             let providers = [(spec.package.clone(), meta.name.clone())].into();
             Deployment {
                 links: model::Links { providers, automatic: !in_progress }.into(),
+                note: revisions
+                    .first()
+                    .map(|earlier| earlier.note.0.clone())
+                    .unwrap_or_default()
+                    .into(),
                 meta,
                 spec,
                 revisions,
@@ -582,6 +597,7 @@ fn part() -> impl Strategy<Value = DeploymentCluster> {
                 status,
                 runs: runs.into(),
                 awaited: awaited.into(),
+                wave: u32::from(awaited).into(),
             }
         })
 }

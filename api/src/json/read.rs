@@ -68,7 +68,13 @@ impl Schema {
             let item = |(key, json): (&String, &Json)| {
                 let value = self.read_value(&kind, json, depth);
                 let value = value.map_err(|error| below(&format!("[{key:?}]"), error))?;
-                Ok((MapKey::String(key.clone()), value))
+                let key = match entry.map_entry_key_field().kind() {
+                    Kind::Uint32 => {
+                        MapKey::U32(key.parse().map_err(|_| below(&format!("[{key:?}]"), range()))?)
+                    }
+                    _ => MapKey::String(key.clone()),
+                };
+                Ok((key, value))
             };
             return object.iter().map(item).collect::<Read<_>>().map(Value::Map);
         }

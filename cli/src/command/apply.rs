@@ -39,6 +39,9 @@ pub struct Arguments {
     /// Reject the change if a resource, package or cluster that it depends on changed after this revision
     #[arg(long, value_name = "REVISION", default_value_t = 0, hide_default_value = true)]
     at_revision: u64,
+    /// Reason for the change, for `muster rollout history`
+    #[arg(long, value_name = "TEXT")]
+    reason: Option<String>,
 }
 
 /// Flags of `muster plan`.
@@ -56,14 +59,18 @@ pub struct PlanArguments {
 }
 
 pub(super) async fn plan(session: &Session, arguments: PlanArguments) -> Result<(), Failure> {
-    run(session, &Arguments { file: arguments.file, at_revision: 0 }).await
+    run(session, &Arguments { file: arguments.file, at_revision: 0, reason: None }).await
 }
 
 pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), Failure> {
     let request = request_for(session, &arguments.file).await?;
     let response = send_manifests(
         session,
-        v1::ApplyManifestsRequest { at_revision: arguments.at_revision, ..request },
+        v1::ApplyManifestsRequest {
+            at_revision: arguments.at_revision,
+            reason: arguments.reason.clone().unwrap_or_default(),
+            ..request
+        },
     )
     .await?;
     if session.printer.is_structured() {

@@ -184,6 +184,18 @@ fn text(forecast: &v1::Forecast, revision: u64) -> String {
     if total > JOBS_SHOWN as u64 {
         text.push_str(&format!("  and {} more\n", total - JOBS_SHOWN as u64));
     }
+    for trouble in forecast.troubles.iter().filter(|_| total > JOBS_SHOWN as u64) {
+        text.push_str(&format!(
+            "{} on {} would wait: {}\n",
+            count(trouble.jobs, "job"),
+            count(trouble.clusters_total, "cluster"),
+            trouble.text
+        ));
+    }
+    if forecast.waves.len() > 1 {
+        let sizes: Vec<_> = forecast.waves.iter().map(u64::to_string).collect();
+        text.push_str(&format!("clusters in each wave: {}\n", sizes.join(", ")));
+    }
     if forecast.moves > 0 {
         text.push_str("a job that moves starts without the data on its old host\n");
     }

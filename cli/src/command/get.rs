@@ -53,6 +53,9 @@ pub struct Arguments {
     /// List events newer than this duration instead of the latest 50
     #[arg(long, value_name = "DURATION", value_parser = parse::span)]
     since: Option<Duration>,
+    /// List only events that this operator caused; * for any operator
+    #[arg(long, value_name = "OPERATOR")]
+    by: Option<String>,
     #[command(flatten)]
     consistency: ReadConsistency,
 }
@@ -85,7 +88,14 @@ impl FromStr for Subject {
 
 pub(super) async fn run(session: &Session, arguments: Arguments) -> Result<(), Failure> {
     let Arguments { kind, name, selector, deployment, cluster, host, .. } = arguments;
-    let mut request = v1::WatchRequest {
+    if arguments.by.is_some() && !matches!(kind, Subject::Events) {
+        return Err(Failure::usage(
+            "--by applies to events".into(),
+            "use it with `muster get events`",
+        )
+        .at("by"));
+    }
+    let request = v1::WatchRequest {
         selector: selector.clone(),
         deployment: deployment.clone(),
         cluster: cluster.clone(),
@@ -95,7 +105,17 @@ pub(super) async fn run(session: &Session, arguments: Arguments) -> Result<(), F
     let consistency = arguments.consistency;
     let kind = match (kind, &name) {
         (Subject::Events, None) => {
-            request.tenant = session.client.tenant().await?;
+            let (tenant, operator) =
+                (session.client.tenant().await?, arguments.by.unwrap_or_default());
+            let request = v1::ListEventsRequest {
+                tenant,
+                selector,
+                deployment,
+                cluster,
+                host,
+                operator,
+                ..Default::default()
+            };
             return events::run(session, request, arguments.since, arguments.watch).await;
         }
         (Subject::Events, Some(_)) => {

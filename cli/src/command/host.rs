@@ -157,8 +157,14 @@ pub(super) async fn cordon(session: &Session, name: &str, cordon: Cordon) -> Res
     let (cordoned, drain) = (cordon != Cordon::Open, cordon == Cordon::Drained);
     let call = session.change(async |validate_only| {
         let (resource, request_id) = (resource.clone(), request_id()?);
-        let request =
-            v1::CordonHostRequest { resource, cordoned, drain, validate_only, request_id };
+        let request = v1::CordonHostRequest {
+            at_revision: 0,
+            resource,
+            cordoned,
+            drain,
+            validate_only,
+            request_id,
+        };
         let call = session.client.change(|channel| {
             let request = request.clone();
             async move { v1::hosts_client::HostsClient::new(channel).cordon(request).await }

@@ -2,7 +2,7 @@
 
 use crate::{
     client::request_id,
-    command::{Session, get, print_outcome, status},
+    command::{Session, fleet, get, print_outcome, status},
     failure::Failure,
     pages::all_pages,
     parse,
@@ -62,6 +62,9 @@ pub struct RollbackArguments {
     /// Generation to roll back to, as listed by `muster rollout history` [default: the previous one]
     #[arg(long, value_name = "GENERATION", default_value_t = 0, hide_default_value = true)]
     to: u64,
+    /// Reason, for `muster rollout history`
+    #[arg(long, value_name = "TEXT")]
+    reason: Option<String>,
 }
 
 const CLUSTERS: &[Column] = &[
@@ -69,6 +72,7 @@ const CLUSTERS: &[Column] = &[
         it["resource"].as_str().and_then(|it| it.rsplit('/').next()).unwrap_or_default().to_owned()
     }),
     column("GENERATION", |it| word(&it["generation"])),
+    column("WAVE", |it| if it["wave"] == 0 { "-".to_owned() } else { word(&it["wave"]) }),
     column("STATE", |it| word(&it["state"])),
     column("RUNNING", |it| {
         format!("{}/{}", number(&it["counts"]["running"]), number(&it["counts"]["total"]))
@@ -172,7 +176,7 @@ async fn pause(session: &Session, name: &str, paused: bool) -> Result<(), Failur
 
 pub(super) async fn rollback(
     session: &Session,
-    RollbackArguments { name, to }: RollbackArguments,
+    RollbackArguments { name, to, reason }: RollbackArguments,
 ) -> Result<(), Failure> {
     let tenant = session.client.tenant().await?;
     let resource = ResourceKind::Deployment.resource(&tenant, &name)?;
@@ -182,6 +186,8 @@ pub(super) async fn rollback(
             resource,
             generation: to,
             if_revision: None,
+            at_revision: 0,
+            reason: reason.clone().unwrap_or_default(),
             validate_only,
             request_id,
         };
@@ -208,11 +214,46 @@ const HISTORY: &[Column] = &[
     }),
     column("SINCE", |it| age(&it["since"])),
     column("NOTE", |it| word(&it["note"])),
+    column("BY", |it| word(&it["by"]).replace("operator:", "")),
+    column("RESULT", |it| word(&it["result"])),
+    column("DETAIL", |it| {
+        let change = |it: &Value| {
+            format!("{}: {} -> {}", word(&it["field"]), word(&it["before"]), word(&it["after"]))
+        };
+        let reason =
+            it["reason"].as_str().filter(|text| !text.is_empty()).map(|text| format!("{text:?}"));
+        reason
+            .into_iter()
+            .chain(it["changes"].as_array().into_iter().flatten().map(change))
+            .collect::<Vec<_>>()
+            .join("; ")
+    }),
 ];
 
 async fn history(session: &Session, name: &str) -> Result<(), Failure> {
     let found = get::read(session, ResourceKind::Deployment, name).await?;
-    let rows = generations(&found);
+    let (mut rows, reported) = (
+        generations(&found),
+        fleet::generations(session, &word(&found["meta"]["resource"])).await?,
+    );
+    for row in &mut rows {
+        let Some(own) = reported
+            .as_array()
+            .into_iter()
+            .flatten()
+            .find(|it| it["generation"] == row["generation"])
+        else {
+            continue;
+        };
+        for (field, value) in [
+            ("by", &own["note"]["by"]),
+            ("reason", &own["note"]["reason"]),
+            ("result", &own["result"]),
+            ("changes", &own["changes"]),
+        ] {
+            row[field] = value.clone();
+        }
+    }
     if session.printer.is_structured() {
         return session.printer.document(&json!({ "items": rows }));
     }

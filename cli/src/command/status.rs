@@ -1,13 +1,14 @@
 //! `muster status`: shows the status of deployments, and waits until one runs.
 
 use crate::{
-    command::{Session, get},
+    command::{Session, fleet, get},
     failure::{Failure, exit},
+    global::Output,
     parse,
     render::{self, number},
     resource_kind::{ListFilter, ResourceKind},
 };
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::{collections::BTreeSet, process::ExitCode, time::Duration};
 use tokio::time::Instant;
 
@@ -20,7 +21,7 @@ use tokio::time::Instant;
     \n\
     Exit codes with --wait: 0 running, 3 timed out, 4 failed permanently")]
 pub struct Arguments {
-    /// Name of a deployment; without it all are listed
+    /// Name of a deployment; without it all are listed, with the problems of the fleet
     deployment: Option<String>,
     /// Wait until the deployment runs, at most this long [default: 10m]
     #[arg(long, value_name = "DURATION", value_parser = parse::span, num_args = 0..=1,
@@ -36,7 +37,18 @@ pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<Exit
         let tenant = session.client.tenant().await?;
         let filter = ListFilter { tenant, ..ListFilter::default() };
         let rows = ResourceKind::Deployment.list(&session.client, &filter).await?;
-        session.printer.list(ResourceKind::Deployment, &rows)?;
+        match session.printer.output {
+            Output::Json => session
+                .printer
+                .document(&json!({ "items": rows, "fleet": fleet::summary(session).await? }))?,
+            _ => session.printer.list(ResourceKind::Deployment, &rows)?,
+        }
+        if matches!(session.printer.output, Output::Table | Output::Wide) && session.printer.headers
+        {
+            session
+                .printer
+                .text(&fleet::problems(&fleet::summary(session).await?.unwrap_or_default()))?;
+        }
         return Ok(ExitCode::SUCCESS);
     };
     match arguments.wait {

@@ -75,6 +75,7 @@ const CLUSTER: &[Column] = &[
     NAME,
     column("ENVIRONMENT", |it| word(&it["spec"]["environment"])),
     column("HOSTS", |it| count(&it["spec"]["members"])),
+    column("HEALTH", |it| word(&it["health"])),
     STATUS,
     AGE,
 ];
@@ -171,7 +172,7 @@ const ROLE: &[Column] = &[
 const TOKEN: &[Column] = &[
     NAME,
     column("KIND", |it| compact(&it["kind"])),
-    column("USES LEFT", |it| match &it["kind"]["api"] {
+    column("USES LEFT", |it| match it["kind"].get("sign_in").unwrap_or(&it["kind"]["api"]) {
         Value::Null => number(&it["uses_left"]).to_string(),
         _ => "no limit".to_owned(),
     }),

@@ -58,6 +58,15 @@ pub fn added_variant<const LEVEL: u32, S: Serializer>(serializer: S) -> Result<S
     serializer.serialize_unit()
 }
 
+/// As [`added_variant`], for the value of a variant that has one.
+pub(crate) fn added_value<const LEVEL: u32, T: Serialize, S: serde::Serializer>(
+    value: &T,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    need(LEVEL);
+    value.serialize(serializer)
+}
+
 /// A field that a struct got after format 1.
 ///
 /// `NUMBER` is the feature level that brought the field, times 100, plus a number that no other field

@@ -2,9 +2,9 @@
 
 use super::{Decided, Decision, check, done};
 use crate::{
-    Caller, Digest, Event, Name, Rejection, Role, RoleBinding, Scope, Timestamp, TokenKind,
+    Caller, Digest, Event, Name, Rejection, Role, RoleBinding, Scope, SignIn, Timestamp, TokenKind,
     event::WrittenMeta,
-    limits::{TOKEN_LIFE_MAX_MS, TOKEN_USES_MAX, TOKENS_MAX},
+    limits::{SIGN_INS_MAX, TOKEN_LIFE_MAX_MS, TOKEN_USES_MAX, TOKENS_MAX},
     rejection::Code,
 };
 
@@ -89,6 +89,13 @@ impl Decision<'_> {
             return Err(Code::Exists.reject(format!("token {id} exists already")).at("id"));
         }
         self.clear_tokens();
+        // Every operator may sign in, so none may use up the tokens of all.
+        if let TokenKind::SignIn(new) = kind {
+            let own = self.sign_ins(|other| other.name == new.name);
+            for id in own.into_iter().rev().skip(SIGN_INS_MAX - 1) {
+                self.emit(Event::TokenRevoked { id });
+            }
+        }
         if self.state.tokens.len() >= TOKENS_MAX {
             return Err(check::too_many("tokens", TOKENS_MAX + 1, TOKENS_MAX));
         }
@@ -102,6 +109,16 @@ impl Decision<'_> {
             uses,
         });
         done(format!("tokens/{id}"), true)
+    }
+
+    /// The ids of some sign-ins, the oldest first.
+    fn sign_ins(&self, is_meant: impl Fn(&SignIn) -> bool) -> Vec<Name> {
+        let all = self.state.tokens.iter().map(|(_, token)| token);
+        let mut found: Vec<_> = all
+            .filter(|token| matches!(&token.kind, TokenKind::SignIn(own) if is_meant(own)))
+            .collect();
+        found.sort_by_key(|token| token.meta.revision);
+        found.into_iter().map(|token| token.meta.name.clone()).collect()
     }
 
     /// Removes expired tokens.
@@ -138,7 +155,7 @@ impl Decision<'_> {
                 self.enrol_host(tenant, host, key)?;
                 format!("tenants/{tenant}/hosts/{host}")
             }
-            (TokenKind::Api { .. }, _) => {
+            (TokenKind::Api { .. } | TokenKind::SignIn(_), _) => {
                 return refused(Code::TokenKind, "the token is for programs, which do not join");
             }
             (TokenKind::Agent { .. }, None) => {
@@ -176,6 +193,9 @@ impl Decision<'_> {
             return Err(check::unknown(Code::UnknownToken, "token", id, "id"));
         }
         self.emit(Event::TokenRevoked { id: id.clone() });
+        for id in self.sign_ins(|sign_in| sign_in.parent.as_ref() == Some(id)) {
+            self.emit(Event::TokenRevoked { id });
+        }
         done(format!("tokens/{id}"), true)
     }
 }

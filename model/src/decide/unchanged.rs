@@ -1,7 +1,7 @@
 //! Rejects a change if something that it depends on is no longer as the user saw it.
 
 use super::{Decision, check};
-use crate::{Command, Meta, Name, Rejection, Revision, Targets};
+use crate::{Command, Meta, Name, Rejection, Revision, Targets, VolumeCommand};
 
 impl Decision<'_> {
     /// Rejects the commands if a user changed something after `since` that they depend on.
@@ -12,9 +12,69 @@ impl Decision<'_> {
     ) -> Result<(), Rejection> {
         for (position, command) in commands.iter().enumerate() {
             self.unchanged(since, command)
+                .and_then(|()| self.jobs_unchanged(since, command))
                 .map_err(|it| it.within(&format!("documents[{position}]")))?;
         }
         Ok(())
+    }
+
+    /// The resources that decide which jobs a command starts, stops or moves.
+    fn jobs_unchanged(&self, since: Revision, command: &Command) -> Result<(), Rejection> {
+        let state = &self.state;
+        let (tenant, host, cluster, deployment) = match command {
+            _ if self.context.feature_level < crate::LEVEL_CONSOLE => return Ok(()),
+            Command::CordonHost { tenant, host, .. } | Command::DeleteHost { tenant, host, .. } => {
+                (tenant, Some(host), state.cluster_of(tenant, host), None)
+            }
+            Command::DeleteCluster { tenant, cluster, .. } => (tenant, None, Some(cluster), None),
+            Command::ApplyCluster { tenant, draft, .. } => (tenant, None, Some(&draft.name), None),
+            Command::DeleteDeployment { tenant, deployment, .. } => {
+                (tenant, None, None, Some(deployment))
+            }
+            Command::Volume(inner) => match &**inner {
+                VolumeCommand::DeleteWithDeployment { tenant, deployment, .. } => {
+                    (tenant, None, None, Some(deployment))
+                }
+                _ => return Ok(()),
+            },
+            _ => return Ok(()),
+        };
+        // The jobs of a drained host go to the other members. A cordon is recorded only in a host's revision.
+        if let (Command::CordonHost { drain, .. }, Some(cluster)) = (command, cluster)
+            && **drain
+        {
+            let members =
+                state.cluster(tenant, cluster).into_iter().flat_map(|row| &row.spec.members);
+            let changed = members.filter_map(|name| state.host(tenant, name)).find(|row| {
+                row.meta.changed_by_user() > since || (row.cordoned && row.meta.revision > since)
+            });
+            if let Some(row) = changed {
+                let meta = Meta { user_revision: row.meta.revision.into(), ..row.meta.clone() };
+                return Err(check::conflict("host", &meta.name, &meta));
+            }
+        }
+        let host = host.and_then(|name| Some(("host", &state.host(tenant, name)?.meta)));
+        let own = cluster.and_then(|name| Some(("cluster", &state.cluster(tenant, name)?.meta)));
+        // New labels may match any deployment.
+        let deployments: Vec<&Name> = match command {
+            Command::ApplyCluster { .. } => {
+                state.deployments_of(tenant).map(|row| &row.meta.name).collect()
+            }
+            _ => cluster
+                .into_iter()
+                .flat_map(|name| state.deployments_on(tenant, name))
+                .chain(deployment)
+                .collect(),
+        };
+        let deployments = deployments
+            .into_iter()
+            .filter_map(|name| Some(("deployment", &state.deployment(tenant, name)?.meta)));
+        let changed = host
+            .into_iter()
+            .chain(own)
+            .chain(deployments)
+            .find(|(_, meta)| meta.changed_by_user() > since);
+        changed.map_or(Ok(()), |(what, meta)| Err(check::conflict(what, &meta.name, meta)))
     }
 
     fn unchanged(&self, since: Revision, command: &Command) -> Result<(), Rejection> {

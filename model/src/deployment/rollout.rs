@@ -11,7 +11,7 @@ use crate::{
     state::index::{Triple, in_contact},
 };
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The clusters that one wave updates.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -80,6 +80,8 @@ pub struct Rollout {
     pub phase: RolloutPhase,
     /// Why it is paused or held.
     pub reason: String,
+    /// The begin of each wave so far, by its number.
+    pub began: crate::Added<1112, BTreeMap<u32, Timestamp>>,
 }
 
 /// A step of a rollout.
@@ -138,7 +140,8 @@ impl Deployment {
         found.map_or((self.meta.generation, &self.spec), |(_, generation, spec)| (generation, spec))
     }
 
-    fn waves(&self) -> &[Wave] {
+    /// The waves of its updates before the last one, which takes all other clusters.
+    pub fn waves(&self) -> &[Wave] {
         match self.spec.strategy.waves.as_slice() {
             [] => FIRST_WAVE,
             waves => waves,

@@ -177,6 +177,7 @@ impl fmt::Display for Event {
                 write!(f, "deployment {tenant}/{deployment} requires {providers}{}", if links.automatic { ", and goes with its last user" } else { "" })
             }
             Self::ExtensionSourceSet { tenant: Some(tenant) } => write!(f, "new tenants get the extensions of {tenant}"),
+            Self::DeploymentExplained { tenant, deployment, reason } => write!(f, "deployment {tenant}/{deployment} has the reason {reason:?}"),
             Self::ExtensionSourceSet { tenant: None } => f.write_str("new tenants get no extensions"),
             Self::JobRetried { key } => write!(f, "job {key} is to be tried again at once"),
             Self::JobStalled { key } => write!(f, "job {key} missed its progress deadline"),

@@ -3,8 +3,8 @@
 use super::StateWriter;
 use crate::{
     Added, Application, CatalogEntry, Condition, Copies, Counts, Deployment, DeploymentCluster,
-    DeploymentRevision, DeploymentSpec, DeploymentState, Indicator, Meta, Name, Package, State,
-    Status, Summary, Version,
+    DeploymentRevision, DeploymentSpec, DeploymentState, GenerationNote, Indicator, LEVEL_CONSOLE,
+    Meta, Name, Package, State, Status, Summary, Version,
     common::feature_level::{LEVEL_FROZEN_PARTITIONS, LEVEL_WAVES},
     event::WrittenMeta,
     limits::REVISIONS_MAX,
@@ -66,6 +66,15 @@ impl StateWriter<'_> {
         let before = self.state.deployments.get(&at);
         let meta = Meta::written(before.map(|row| &row.meta), written, self.context);
         let history = Added(self.state.history_after(tenant, before, spec, self.context.revision));
+        let note = match self.context.feature_level >= LEVEL_CONSOLE {
+            true => GenerationNote {
+                by: self.context.caller.to_string(),
+                at: self.context.time,
+                ..Default::default()
+            },
+            false => GenerationNote::default(),
+        };
+        let note = Box::new(note);
         let row = match before {
             None => Deployment {
                 meta,
@@ -81,6 +90,7 @@ impl StateWriter<'_> {
                 rollout: Added::default(),
                 history,
                 links: Added::default(),
+                note: Added(note),
             },
             Some(before) => {
                 let mut row = before.clone();
@@ -93,6 +103,7 @@ impl StateWriter<'_> {
                             generation: row.meta.generation,
                             at: self.context.time,
                             spec: row.spec,
+                            note: Added(std::mem::replace(&mut row.note.0, note)),
                         });
                     }
                     let excess = row.revisions.len().saturating_sub(REVISIONS_MAX);
@@ -160,6 +171,9 @@ impl StateWriter<'_> {
             row.status.sum_up(summary, now);
             if summary.state == DeploymentState::Running {
                 row.in_progress = false;
+                if !row.note.by.is_empty() {
+                    row.note.0.ran_at.get_or_insert(now);
+                }
             }
         });
     }
@@ -180,6 +194,7 @@ impl StateWriter<'_> {
             status: Status { indicator: Indicator::InProgress, ..Status::default() },
             runs: Added::default(),
             awaited: Added::default(),
+            wave: Added::default(),
         });
         row.targeted = targeted;
         let deployment = self.state.deployment(&at.0, &at.1);

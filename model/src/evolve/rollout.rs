@@ -2,8 +2,9 @@
 
 use super::{StateWriter, deployment::workload_fields};
 use crate::{
-    Added, Deployment, DeploymentCluster, DeploymentState, EarlierSpec, Name, OnFailure, Revision,
-    Rollout, RolloutPhase, RolloutStep, deployment::rollout::awaited, state::index::Triple,
+    Added, Deployment, DeploymentCluster, DeploymentState, EarlierSpec, LEVEL_CONSOLE, Name,
+    OnFailure, Revision, Rollout, RolloutPhase, RolloutStep, deployment::rollout::awaited,
+    state::index::Triple,
 };
 use std::collections::BTreeSet;
 
@@ -41,6 +42,7 @@ impl StateWriter<'_> {
                 wave: 0,
                 phase: RolloutPhase::Updating,
                 reason: String::new(),
+                began: Added::default(),
             }));
         }
         for (at, part) in parts {
@@ -64,7 +66,12 @@ impl StateWriter<'_> {
                 let clusters: BTreeSet<&Name> = clusters.iter().collect();
                 parts.retain(|(at, _)| clusters.contains(&at.2));
                 let awaited = awaited(self.state, &row, &parts);
-                for (at, part) in parts {
+                let is_noted = self.context.feature_level >= LEVEL_CONSOLE;
+                if is_noted {
+                    rollout.began.0.entry(*wave).or_insert(self.context.time);
+                }
+                for (at, mut part) in parts {
+                    part.wave.0 = if is_noted { *wave } else { 0 };
                     let is_awaited = awaited.contains(&at.2);
                     self.set_release(at, part, (newest, Some(is_awaited)));
                 }
@@ -73,6 +80,11 @@ impl StateWriter<'_> {
             RolloutStep::Interrupt => rollout.phase = RolloutPhase::Updating,
             RolloutStep::Fail { reason } => {
                 rollout.reason.clone_from(reason);
+                if !row.note.by.is_empty() {
+                    self.change_deployment(tenant, deployment, |row| {
+                        row.note.0.failure.clone_from(reason)
+                    });
+                }
                 rollout.phase = RolloutPhase::Paused;
                 if *row.spec.strategy.on_failure == OnFailure::Rollback {
                     rollout.phase = RolloutPhase::Held;
@@ -86,7 +98,7 @@ impl StateWriter<'_> {
             }
             RolloutStep::Resume => {
                 if rollout.phase == RolloutPhase::Held {
-                    rollout.wave = 0;
+                    (rollout.wave, rollout.began) = Default::default();
                 }
                 rollout.phase = RolloutPhase::Updating;
                 // The operator has seen the failures that paused it.

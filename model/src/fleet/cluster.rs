@@ -24,3 +24,19 @@ pub struct Cluster {
     /// Status.
     pub status: Status,
 }
+
+impl Cluster {
+    /// The value of a label for selectors, which also match its `environment`.
+    pub fn label(&self, key: &str) -> Option<&str> {
+        let environment = self.spec.environment.as_ref().filter(|_| key == "environment");
+        environment.map(Name::as_str).or_else(|| self.meta.labels.get(key).map(String::as_str))
+    }
+
+    /// All labels that selectors match.
+    pub fn labels(&self) -> impl Iterator<Item = (&str, &str)> {
+        let environment = self.spec.environment.as_ref().map(|name| ("environment", name.as_str()));
+        let own = self.meta.labels.iter().map(|(key, value)| (key.as_str(), value.as_str()));
+        own.filter(move |(key, _)| environment.is_none() || *key != "environment")
+            .chain(environment)
+    }
+}

@@ -37,11 +37,19 @@ pub(crate) struct DevCluster {
     pub(crate) agents: Vec<DevProcess>,
     /// The operator's folder of another development cluster, which the CLI used before this one started.
     pub(crate) other: Option<PathBuf>,
+    /// Folder of the web console, instead of the embedded one.
+    pub(crate) ui: Option<PathBuf>,
 }
 
 impl DevCluster {
     pub(crate) fn new(folder: &Path) -> Self {
-        Self { folder: folder.to_owned(), nodes: Vec::new(), agents: Vec::new(), other: None }
+        Self {
+            folder: folder.to_owned(),
+            nodes: Vec::new(),
+            agents: Vec::new(),
+            other: None,
+            ui: None,
+        }
     }
 
     /// Returns a cli with the identity of the first operator.
@@ -67,7 +75,10 @@ impl DevCluster {
                 "web.tls=false".to_owned(),
                 format!("web.anonymous={}", node::FIRST_OPERATOR),
             ];
-            words.extend(web.into_iter().flat_map(|setting| ["--set".to_owned(), setting]));
+            let ui = self.ui.as_ref().map(|folder| format!("web.ui={}", folder.display()));
+            words.extend(
+                web.into_iter().chain(ui).flat_map(|setting| ["--set".to_owned(), setting]),
+            );
             if !known && n == 1 {
                 words.push("--bootstrap".into());
             } else if !known {

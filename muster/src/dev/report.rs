@@ -114,7 +114,7 @@ impl LiveTable {
 }
 
 /// Prints what to try with the running cluster.
-pub(crate) fn print_next_steps(cluster: &DevCluster) {
+pub(crate) fn print_next_steps(cluster: &DevCluster, link: &str) {
     say("\nPROCESS   PID       IN THE CLUSTER");
     for it in cluster.nodes.iter().chain(&cluster.agents) {
         let known = match control_node(&it.folder) {
@@ -126,7 +126,9 @@ pub(crate) fn print_next_steps(cluster: &DevCluster) {
     say(&format!(
         "\n\
          All {} partitions run on three hosts. Data and logs: {}\n\
+         Web console: {link}\n\
          In another terminal:\n  \
+         muster ui                                         print a new link to the console\n  \
          muster get hosts                                  list the hosts\n  \
          muster status                                     show the status of the deployments\n  \
          muster logs ticker-wasm/{NAME}/ticker-wasm/0 -f   follow the logs of a partition\n  \

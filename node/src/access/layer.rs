@@ -180,7 +180,8 @@ impl CallInfo {
     fn of<L: Ledger>(request: &Request<Body>, context: &NodeContext<L>) -> Self {
         Self {
             method: request.uri().path().to_owned(),
-            requirement: api::access::requirement(request.uri().path()),
+            requirement: api::access::requirement(request.uri().path())
+                .or_else(|| api::access::standard(request.uri().path())),
             connection: request.extensions().get::<Connection>().cloned(),
             deadline: context.deadline(request.headers()),
         }
@@ -221,7 +222,8 @@ impl<L: Ledger> AccessLayer<L> {
             checked.map_err(grpc_status::of_denied)?;
         }
         let not_after_ms = peer.map(|peer| peer.not_after_ms);
-        let granted = Arc::new(AtomicBool::new(false));
+        // gRPC's own services need no more than the check above.
+        let granted = Arc::new(AtomicBool::new(api::access::standard(&info.method).is_some()));
         Ok(Authenticated {
             principal,
             key,

@@ -146,6 +146,8 @@ fn has_no_other_end(path: &str) -> bool {
         "PeerArtifacts/",
         "PeerRelay/",
         "Enrol/Renew",
+        "Callers/CreateLink",
+        "Fleet/GetRollout",
         "Artifacts/Resolve",
         "Releases/",
         "Validations/",

@@ -56,6 +56,7 @@ impl<L: Ledger> Changes<L> {
         let mut request = call.request.clone();
         let mut options =
             self.options(&call, request.validate_only, &request.request_id, request.at_revision)?;
+        options.reason.clone_from(&request.reason);
         let tenant = name_in("tenant", &request.tenant)?;
         deploy::check(&request).map_err(rejected)?;
         self.context.linearize(call.deadline).await?;
@@ -115,8 +116,12 @@ impl<L: Ledger> Changes<L> {
         &self,
         call: Granted<v1::ScaleRequest>,
     ) -> Result<v1::ApplyResponse, Status> {
-        let options =
-            self.options(&call, call.request.validate_only, &call.request.request_id, 0)?;
+        let options = self.options(
+            &call,
+            call.request.validate_only,
+            &call.request.request_id,
+            call.request.at_revision,
+        )?;
         self.commit(&call, options, call.request.clone()).await
     }
 }

@@ -250,6 +250,7 @@ impl<L: Ledger> Changes<L> {
         let v1::ApplyManifestsRequest { validate_only, request_id, at_revision, .. } =
             &call.request;
         let mut options = self.options(&call, *validate_only, request_id, *at_revision)?;
+        options.reason.clone_from(&call.request.reason);
         let import = self.sources(&mut call).await?;
         let (tenant, mode) = (call.request.tenant.clone(), call.request.mode);
         let read = move |changes: &Self| Manifests::read(changes.schema()?, import, tenant, mode);

@@ -112,10 +112,14 @@ impl<L: Ledger> Trial<L> {
 
     /// The command for all resources, and with `validate_only` the outcome that it would have.
     pub(super) fn finish(
-        self,
+        mut self,
         at_revision: u64,
         validate_only: bool,
+        reason: &str,
     ) -> (Command, Option<Outcome>, Details) {
+        self.commands
+            .iter_mut()
+            .for_each(|command| api::convert::command::add_reason(command, reason, &self.before));
         let warnings = self.commands.iter().filter_map(deployment_of);
         let warnings =
             warnings.flat_map(|(tenant, name)| warnings::of_deployment(&self.after, tenant, name));

@@ -27,6 +27,11 @@ pub struct WebConfig {
     pub idle_ms: u64,
     /// Time between two looks at the files `certificate` and `key`, in ms.
     pub reload_ms: u64,
+    /// Directory from which the web console is read at each request, instead of the program's own.
+    pub ui: PathBuf,
+    /// The program's own web console. It is no setting.
+    #[serde(skip)]
+    pub embedded: crate::web::ConsoleFiles,
 }
 
 impl Default for WebConfig {
@@ -41,6 +46,8 @@ impl Default for WebConfig {
             uploads_max: 256,
             idle_ms: 60_000,
             reload_ms: 10_000,
+            ui: PathBuf::new(),
+            embedded: &[],
         }
     }
 }

@@ -69,6 +69,7 @@ pub(crate) fn client_routes<L: Ledger>(
 ) -> Routes {
     let resources = ResourceApi::new(context.clone());
     let changes = Changes::new(context.clone(), images);
+    let fleet = service::fleet::Fleet::new(context.clone());
     macro_rules! mount {
         ($routes:expr, $($server:ident :: $kind:ident ( $service:expr )),+ $(,)?) => {
             $routes$(.add_service(
@@ -79,7 +80,7 @@ pub(crate) fn client_routes<L: Ledger>(
         };
     }
     mount!(
-        Routes::default(),
+        service::standard::add_to(Routes::default(), context),
         tenants_server::TenantsServer(Tenants(resources.clone())),
         hosts_server::HostsServer(Hosts(resources.clone(), sessions.clone())),
         clusters_server::ClustersServer(Clusters(resources.clone())),
@@ -93,7 +94,10 @@ pub(crate) fn client_routes<L: Ledger>(
         tokens_server::TokensServer(Tokens(resources.clone())),
         nodes_server::NodesServer(Nodes(resources.clone())),
         apply_server::ApplyServer(Apply(resources.clone(), changes)),
-        logs_server::LogsServer(Logs(sessions.clone())),
+        logs_server::LogsServer(Logs(sessions.clone(), fleet.clone())),
+        events_server::EventsServer(service::events::Events(fleet.clone())),
+        fleet_server::FleetServer(fleet),
+        callers_server::CallersServer(service::callers::Callers(context.clone())),
         volumes_server::VolumesServer(service::volumes::Volumes(
             resources.clone(),
             sessions.clone()

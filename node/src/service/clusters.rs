@@ -1,6 +1,7 @@
 //! Clusters: sets of hosts.
 
 use crate::{
+    fleet::View,
     rpc::consistency::ReadRequest,
     rpc::page::Page,
     service::{ResourceApi, WriteOptions, of_tenant, page_request, tenant_of},
@@ -17,12 +18,26 @@ use tonic::{Request, Response, Status};
 /// The service.
 pub(crate) struct Clusters<L: Ledger>(pub(crate) ResourceApi<L>);
 
+fn add_health<'a>(view: View<'a>, row: &'a model::Cluster, message: &mut v1::Cluster) {
+    let (health, text) = view.explain_cluster(row);
+    (message.health, message.health_text) = (health.into(), text);
+}
+
 #[tonic::async_trait]
 impl<L: Ledger> Service for Clusters<L> {
     async fn get(&self, request: Request<v1::GetRequest>) -> Result<Response<v1::Cluster>, Status> {
         let call = self.0.context.granted_in_tenant(request).await?;
         match self.0.get(&call, v1::Kind::Cluster).await? {
-            Resource::Cluster(found) => Ok(Response::new(found)),
+            Resource::Cluster(mut found) => {
+                let (state, now) = self.0.context.fork();
+                if let Ok(Key::Cluster(tenant, name)) =
+                    api::resource::parse("resource", &call.request.resource)
+                    && let Some(row) = state.cluster(&tenant, &name)
+                {
+                    add_health(View { state: &state, tenant: &tenant, now }, row, &mut found);
+                }
+                Ok(Response::new(found))
+            }
             _ => Err(Status::internal("the row is of another kind")),
         }
     }
@@ -32,7 +47,7 @@ impl<L: Ledger> Service for Clusters<L> {
         request: Request<v1::ListRequest>,
     ) -> Result<Response<v1::ListClustersResponse>, Status> {
         let call = self.0.context.granted_in_tenant(request).await?;
-        let asked = &call.request;
+        let (asked, now) = (&call.request, self.0.context.clock.now());
         let page = self.0.list(
             &call,
             page_request("clusters", asked),
@@ -41,11 +56,12 @@ impl<L: Ledger> Service for Clusters<L> {
                 let tenant = tenant_of(state, &asked.tenant)?;
                 let selector = Selector::parse(&asked.selector)?;
                 let rows = of_tenant(&state.clusters, &tenant, after);
-                let rows = rows.filter(move |(_, row)| selector.matches(&row.meta.labels));
+                let rows = rows.filter(move |(_, row)| selector.matches_by(|key| row.label(key)));
                 Ok(Box::new(rows.map(move |((tenant, name), row)| {
                     let key = Key::Cluster(tenant.clone(), name.clone());
                     let mut it = convert::cluster::to_proto(tenant, row);
                     convert::computed::add_deletion(state, &key, it.meta.as_ref(), &mut it.status);
+                    add_health(View { state, tenant, now }, row, &mut it);
                     (key, it)
                 })))
             },

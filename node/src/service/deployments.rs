@@ -232,11 +232,10 @@ fn earlier(state: &State, asked: &v1::RollbackDeploymentRequest) -> Result<Comma
         annotations: found.meta.annotations.clone(),
         if_revision: asked.if_revision.map(Revision),
     };
-    Ok(Command::ApplyDeployment {
-        tenant,
-        draft,
-        spec: Box::new(DeploymentSpec { follows_certified, ..wanted }),
-    })
+    let spec = Box::new(DeploymentSpec { follows_certified, ..wanted });
+    let mut command = Command::ApplyDeployment { tenant, draft, spec };
+    convert::command::add_reason(&mut command, &asked.reason, state);
+    Ok(convert::command::at_revision(command, asked.at_revision))
 }
 
 /// Tenant and name of an existing deployment.

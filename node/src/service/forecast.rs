@@ -3,9 +3,15 @@
 use api::v1;
 use model::{Key, Name};
 use planner::{Forecast, JobChange};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
 /// Clusters that are named.
 const CLUSTERS_NAMED: usize = 100;
+const JOBS_NAMED: usize = 100;
+const TROUBLES_MAX: usize = 20;
 
 pub(crate) fn to_proto(forecast: Forecast) -> v1::Forecast {
     let count = |change| forecast.counts.get(&change).copied().unwrap_or_default() as u64;
@@ -30,6 +36,44 @@ pub(crate) fn to_proto(forecast: Forecast) -> v1::Forecast {
         restarts: count(JobChange::Restart),
         moves: count(JobChange::Move),
         stays: count(JobChange::Stay),
-        jobs: forecast.jobs.iter().map(job).collect(),
+        jobs: forecast.jobs.iter().take(JOBS_NAMED).map(job).collect(),
+        troubles: troubles(&forecast),
+        checked: forecast.jobs.len() as u64,
+        unreachable: forecast.unreachable.len() as u64,
+        production: forecast.production.len() as u64,
+        waves: forecast.waves.iter().map(|size| *size as u64).collect(),
     }
+}
+
+fn troubles(forecast: &Forecast) -> Vec<v1::ForecastTrouble> {
+    let mut groups = BTreeMap::<String, (u64, BTreeSet<&Name>)>::new();
+    for job in &forecast.jobs {
+        let Some(text) = &job.trouble else { continue };
+        let (jobs, clusters) =
+            groups.entry(format!("{}: {}", job.key.application, without_hosts(text))).or_default();
+        *jobs += 1;
+        clusters.insert(&job.key.cluster);
+    }
+    let mut all: Vec<_> = groups.into_iter().collect();
+    all.sort_by_key(|(_, (jobs, _))| Reverse(*jobs));
+    let trouble =
+        |(text, (jobs, clusters)): (String, (u64, BTreeSet<&Name>))| v1::ForecastTrouble {
+            text,
+            jobs,
+            clusters: clusters.iter().take(5).map(ToString::to_string).collect(),
+            clusters_total: clusters.len() as u64,
+        };
+    all.into_iter().take(TROUBLES_MAX).map(trouble).collect()
+}
+
+/// `2 cordoned (a, b); 1 not enough memory (c)` without the parts that differ between clusters.
+fn without_hosts(text: &str) -> String {
+    let reason = |part: &str| {
+        part.split(" (")
+            .next()
+            .unwrap_or_default()
+            .trim_start_matches(|c: char| c.is_ascii_digit() || c == ' ')
+            .to_owned()
+    };
+    text.split("; ").map(reason).collect::<Vec<_>>().join("; ")
 }

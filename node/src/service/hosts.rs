@@ -128,7 +128,8 @@ impl<L: Ledger> Service for Hosts<L> {
         request: Request<v1::CordonHostRequest>,
     ) -> Result<Response<v1::Outcome>, Status> {
         let call = self.0.context.granted_in_tenant(request).await?;
-        let command = convert::command::cordon(&call.request);
+        let command = convert::command::cordon(&call.request)
+            .map(|command| convert::command::at_revision(command, call.request.at_revision));
         let v1::CordonHostRequest { validate_only, request_id, .. } = &call.request;
         self.0
             .changed(&call, command, WriteOptions { validate_only: *validate_only, request_id })

@@ -1,6 +1,7 @@
 //! Streams job output from the node that has the host's session, while the reader is authorized.
 
 mod failures;
+mod lines;
 
 use super::unknown;
 use crate::{
@@ -21,11 +22,14 @@ use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
 /// The service.
-pub(crate) struct Logs<L: Ledger>(pub(crate) Sessions<L>);
+#[derive(Clone)]
+pub(crate) struct Logs<L: Ledger>(pub(crate) Sessions<L>, pub(crate) super::fleet::Fleet<L>);
 
 #[tonic::async_trait]
 impl<L: Ledger> Service for Logs<L> {
     type ReadStream = BoxStream<'static, Result<v1::LogsChunk, Status>>;
+
+    type ReadLinesStream = BoxStream<'static, Result<v1::LogLines, Status>>;
 
     async fn read(
         &self,
@@ -35,6 +39,16 @@ impl<L: Ledger> Service for Logs<L> {
         let call = context.granted_in_tenant(request).await?;
         let chunks = self.open(call.request.clone(), call.deadline).await?;
         Ok(Response::new(context.while_granted(&call, chunks)))
+    }
+
+    async fn read_lines(
+        &self,
+        request: Request<v1::ReadLinesRequest>,
+    ) -> Result<Response<Self::ReadLinesStream>, Status> {
+        let call = self.0.context().granted_in_tenant(request).await?;
+        let lines = lines::Merge::start(self.clone(), call.request.clone()).await?;
+        let lines = self.1.counted(&call, &call.request.tenant, lines)?;
+        Ok(Response::new(self.0.context().while_granted(&call, lines)))
     }
 
     async fn read_failures(

@@ -25,7 +25,7 @@ fn make<L: Ledger>(
 ) -> Result<(String, TokenHash, String), EntropyError> {
     let entropy = &*context.entropy;
     Ok(match kind {
-        TokenKind::Api { .. } => {
+        TokenKind::Api { .. } | TokenKind::SignIn(_) => {
             let token = ApiToken::generate(entropy)?;
             (token.id().to_owned(), token.hash(), token.to_string())
         }
@@ -50,8 +50,9 @@ impl<L: Ledger> Service for Tokens<L> {
         let refused = |rejection: Rejection| grpc_status::of_rejection(&rejection);
         let v1::CreateTokenRequest { kind, ttl_ms, uses } = call.request.clone();
         let kind = convert::access::token_kind_from_proto(kind).map_err(refused)?;
-        let (requirement, tenant) = api::access::token(&kind)
-            .ok_or_else(|| Status::internal("no access rule for this kind of token"))?;
+        let (requirement, tenant) = api::access::token(&kind).ok_or_else(|| {
+            refused(bad_field("kind", "a sign-in is not created by this call", "run `muster ui`"))
+        })?;
         call.require(context, requirement, tenant.as_ref()).await?;
         let limits = &context.config.server;
         let (usual_ms, ttl_max_ms) = match &kind {

@@ -27,7 +27,7 @@ use api::{
     v1::{self, watch_server::Watch as Service},
 };
 use consensus::{Ledger, WatchError, WatchStream};
-use filter::Filter;
+pub(super) use filter::Filter;
 use model::{Caller, Key, Revision, Role, RowChange, State};
 use queue::{Queue, messages, queue};
 use std::{

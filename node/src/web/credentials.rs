@@ -71,16 +71,46 @@ fn holder<L: Ledger>(
     is_current.then_some(peer.principal)
 }
 
-/// The operator of a valid token.
-pub(super) fn operator<L: Ledger>(context: &NodeContext<L>, token: &ApiToken) -> Option<Name> {
+/// The operator of a valid API token.
+fn operator<L: Ledger>(context: &NodeContext<L>, token: &ApiToken) -> Option<Name> {
+    match valid_token(context, token)? {
+        (_, TokenKind::Api { name }) => Some(name),
+        _ => None,
+    }
+}
+
+/// The id and the kind of a token that has not ended.
+pub(super) fn valid_token<L: Ledger>(
+    context: &NodeContext<L>,
+    token: &ApiToken,
+) -> Option<(Name, TokenKind)> {
     let id = Name::new(token.id()).ok()?;
     context.ledger.read(|state| {
         let known = state.tokens.get(&id)?;
-        let TokenKind::Api { name } = &known.kind else { return None };
         let hash: identity::TokenHash = known.secret_hash.parse().ok()?;
-        let valid = known.expires_at > state.time_at(context.clock.now());
-        (valid && hash.is_same(&token.hash())).then(|| name.clone())
+        let parent =
+            if let TokenKind::SignIn(own) = &known.kind { own.parent.as_ref() } else { None };
+        let is_valid = known.expires_at > state.time_at(context.clock.now())
+            && parent.is_none_or(|id| state.tokens.contains(id));
+        (is_valid && hash.is_same(&token.hash())).then(|| (id, known.kind.clone()))
     })
+}
+
+/// The token of a REST call.
+pub(super) struct Proof {
+    pub(super) token: ApiToken,
+    /// Whether it came as the two halves of a sign-in. Neither kind of token works in the place of the other.
+    pub(super) is_browser: bool,
+}
+
+impl Proof {
+    pub(super) fn operator<L: Ledger>(&self, context: &NodeContext<L>) -> Option<Name> {
+        match valid_token(context, &self.token)?.1 {
+            TokenKind::Api { name } if !self.is_browser => Some(name),
+            TokenKind::SignIn(own) if self.is_browser && !own.link => Some(own.name),
+            _ => None,
+        }
+    }
 }
 
 /// Whether a program on this machine asks for this machine. A page in a browser can also send requests to loopback:

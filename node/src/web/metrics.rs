@@ -5,12 +5,13 @@ use super::{
     credentials::{Unproven, caller},
     full, text,
 };
+use crate::fleet;
 use consensus::Ledger;
 use hyper::{
     HeaderMap, Response, StatusCode,
     header::{CONTENT_TYPE, HeaderValue, WWW_AUTHENTICATE},
 };
-use model::{Contact, State};
+use model::{Contact, Deployment, RolloutPhase, State, Timestamp};
 use std::{collections::BTreeMap, fmt::Write, time::Duration};
 use storage::Disk;
 use tokio::time::Instant;
@@ -39,13 +40,21 @@ impl<L: Ledger, D: Disk> Web<L, D> {
         if context.authorize_caller(&caller, (LIKE, None), deadline).await.is_err() {
             return text(StatusCode::FORBIDDEN, "the operator has no role in the whole cluster\n");
         }
-        let mut response = Response::new(full(self.series()));
+        let Ok(series) = self.series().await else {
+            return text(StatusCode::INTERNAL_SERVER_ERROR, "the metrics could not be computed\n");
+        };
+        let mut response = Response::new(full(series));
         let kind = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
         response.headers_mut().insert(CONTENT_TYPE, kind);
         response
     }
 
-    fn series(&self) -> String {
+    /// The state's series are computed on a fork and on another thread, so that no write waits for them.
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the work only reads, and no simulation has a web port"
+    )]
+    async fn series(&self) -> Result<String, tokio::task::JoinError> {
         let context = &self.context;
         let leadership = *context.ledger.leadership().borrow();
         let uptime_ms = context.clock.now().0.saturating_sub(context.started_at.0);
@@ -71,8 +80,19 @@ impl<L: Ledger, D: Disk> Web<L, D> {
         );
         let voters = members.iter().filter(|member| member.voter).count() as u64;
         out.of("muster_voters", "Control nodes with a vote.", one(voters));
-        context.ledger.read(|state| out.of_state(state));
-        out.0
+        out.of(
+            "muster_has_leader",
+            "Whether this control node knows a leader.",
+            one(u64::from(leadership.leader.is_some())),
+        );
+        let (state, now) = context.fork();
+        tokio::task::spawn_blocking(move || {
+            out.of_state(&state);
+            out.of_deployments(&state);
+            out.of_clusters(&state, now);
+            out.0
+        })
+        .await
     }
 }
 
@@ -88,6 +108,64 @@ impl Series {
             let labels = if labels.is_empty() { labels } else { format!("{{{labels}}}") };
             let _ = writeln!(self.0, "{name}{labels} {value}");
         }
+    }
+
+    /// Names have no character that a label has to escape.
+    fn of_deployments(&mut self, state: &State) {
+        let all = || {
+            state.deployments.iter().map(|((tenant, name), row)| {
+                (format!("tenant=\"{tenant}\",deployment=\"{name}\""), row)
+            })
+        };
+        let states =
+            all().map(|(labels, row)| (format!("{labels},status=\"{}\"", row.state.as_str()), 1));
+        self.of(
+            "muster_deployment_status",
+            "The state of each deployment, in the label status.",
+            states,
+        );
+        self.of(
+            "muster_deployment_jobs",
+            "Jobs that a deployment asks for.",
+            all().map(|(labels, row)| (labels, row.counts.total)),
+        );
+        self.of(
+            "muster_deployment_jobs_running",
+            "Jobs of a deployment that run.",
+            all().map(|(labels, row)| (labels, row.counts.running)),
+        );
+        let is_halted = |row: &Deployment| {
+            row.rollout
+                .as_ref()
+                .is_some_and(|it| matches!(it.phase, RolloutPhase::Paused | RolloutPhase::Held))
+        };
+        self.of(
+            "muster_deployment_update_halted",
+            "Whether its update is paused, or has failed.",
+            all().map(|(labels, row)| (labels, is_halted(row).into())),
+        );
+        let parts = state.deployment_clusters.iter().map(|((tenant, name, cluster), part)| {
+            (
+                format!(
+                    "tenant=\"{tenant}\",deployment=\"{name}\",cluster=\"{cluster}\",status=\"{}\"",
+                    part.state.as_str()
+                ),
+                1,
+            )
+        });
+        self.of(
+            "muster_deployment_cluster_status",
+            "The state of each deployment on each of its clusters, in the label status.",
+            parts,
+        );
+    }
+
+    fn of_clusters(&mut self, state: &State, now: Timestamp) {
+        let all = state.clusters.iter().map(|((tenant, name), row)| {
+            let health = fleet::word(fleet::View { state, tenant, now }.of_cluster(row));
+            (format!("tenant=\"{tenant}\",cluster=\"{name}\",health=\"{health}\""), 1)
+        });
+        self.of("muster_cluster_health", "The health of each cluster, in the label health.", all);
     }
 
     fn of_state(&mut self, state: &State) {

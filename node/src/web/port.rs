@@ -5,11 +5,24 @@ use crate::{WebConfig, membership::join::time};
 use api::BoxFuture;
 use futures::StreamExt;
 use http_body_util::BodyExt;
-use hyper::{Request, Response, server::conn::http1, service::service_fn};
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper::{Request, Response, header::HOST, service::service_fn};
+use hyper_util::{
+    rt::{TokioExecutor, TokioIo, TokioTimer},
+    server::conn::auto,
+};
 use identity::{RotatingCertificate, Secret, ServerConfig, WebCertificate};
 use model::Clock;
-use std::{convert::Infallible, io, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    convert::Infallible,
+    io,
+    net::SocketAddr,
+    path::PathBuf,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpStream,
@@ -18,6 +31,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use tonic::transport::server::Connected;
 
 /// Answers requests.
 pub(crate) trait WebService: Send + Sync + 'static {
@@ -45,8 +59,11 @@ trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
-/// Its callers prove themselves in each request.
-type Connection = api::CallerConnection<Box<dyn Stream>, ()>;
+/// A connection, and whether its handshake chose HTTP/2. Its callers prove themselves in each request.
+type Connection = api::CallerConnection<Box<dyn Stream>, bool>;
+
+/// Most requests at a time on one connection of HTTP/2.
+const STREAMS_MAX: u32 = 100;
 
 /// Opens the port over TCP.
 ///
@@ -63,10 +80,11 @@ pub(crate) async fn open(
     let tls = identity::web_port_config(&parts.certificate, shared, time(&parts.clock));
     let tls = config.tls.then_some(tls.map_err(io::Error::other)?);
     let (addr, incoming) = tcp.bind(addr).await?;
-    let handshake = move |io: TcpStream| -> BoxFuture<'static, io::Result<(Box<dyn Stream>, ())>> {
-        let tls = tls.clone();
-        Box::pin(async move { Ok((secured(io, tls).await?, ())) })
-    };
+    let handshake =
+        move |io: TcpStream| -> BoxFuture<'static, io::Result<(Box<dyn Stream>, bool)>> {
+            let tls = tls.clone();
+            Box::pin(secured(io, tls))
+        };
     let connections = api::network::accept(incoming, handshake, accept);
     let (stop, service) = (parts.stop.clone(), parts.service.clone());
     let serving = serve(connections, config.clone(), parts);
@@ -93,10 +111,16 @@ pub(crate) async fn open(
     Ok((addr, task))
 }
 
-async fn secured(io: TcpStream, tls: Option<Arc<ServerConfig>>) -> io::Result<Box<dyn Stream>> {
-    let Some(tls) = tls else { return Ok(Box::new(io)) };
+async fn secured(
+    io: TcpStream,
+    tls: Option<Arc<ServerConfig>>,
+) -> io::Result<(Box<dyn Stream>, bool)> {
+    let Some(tls) = tls else { return Ok((Box::new(io), false)) };
     match identity::accept(io, tls).await {
-        Ok((stream, _nobody)) => Ok(Box::new(stream)),
+        Ok((stream, _nobody)) => {
+            let is_http2 = stream.get_ref().1.alpn_protocol() == Some(identity::HTTP2);
+            Ok((Box::new(stream), is_http2))
+        }
         Err(error) => {
             tracing::debug!(port = "web", %error, "rejected a connection");
             Err(io::Error::other(error))
@@ -143,19 +167,48 @@ async fn serve_connection(
     service: Arc<dyn WebService>,
     (stop, idle): (CancellationToken, Duration),
 ) {
+    // Each request holds a clone until its answer is sent, and counts itself.
+    let requests = Arc::new(AtomicU64::new(0));
+    let (counter, is_http2) = (Arc::downgrade(&requests), io.connect_info());
     let answer = service_fn(move |request: Request<hyper::body::Incoming>| {
-        let service = service.clone();
+        let (service, held) = (service.clone(), counter.upgrade());
+        held.iter().for_each(|count| _ = count.fetch_add(1, Ordering::Relaxed));
         async move {
-            let request = request.map(|body| body.map_err(Into::into).boxed_unsync());
-            Ok::<_, Infallible>(service.answer(request).await)
+            let mut request = request.map(|body| body.map_err(Into::into).boxed_unsync());
+            if let Some(host) =
+                request.uri().authority().and_then(|host| host.as_str().parse().ok())
+            {
+                request.headers_mut().entry(HOST).or_insert(host);
+            }
+            Ok::<_, Infallible>(service.answer(request).await.map(|body| holding(body, held)))
         }
     });
-    let mut server = http1::Builder::new();
-    let server = server.timer(TokioTimer::new()).header_read_timeout(idle);
+    let mut server = auto::Builder::new(TokioExecutor::new());
+    server.http1().timer(TokioTimer::new()).header_read_timeout(idle);
+    server
+        .http2()
+        .timer(TokioTimer::new())
+        .max_concurrent_streams(STREAMS_MAX)
+        .keep_alive_interval(idle)
+        .adaptive_window(true);
+    let server = if is_http2 { server.http2_only() } else { server.http1_only() };
     let mut connection = std::pin::pin!(server.serve_connection(TokioIo::new(io), answer));
+    let unused = async {
+        loop {
+            let before = requests.load(Ordering::Relaxed);
+            sleep(idle).await;
+            if requests.load(Ordering::Relaxed) == before && Arc::strong_count(&requests) == 1 {
+                break;
+            }
+        }
+    };
     let served = tokio::select! {
         biased;
         served = &mut connection => served,
+        () = unused, if is_http2 => {
+            connection.as_mut().graceful_shutdown();
+            timeout(idle, connection).await.unwrap_or(Ok(()))
+        }
         () = stop.cancelled() => {
             connection.as_mut().graceful_shutdown();
             connection.await
@@ -164,6 +217,15 @@ async fn serve_connection(
     if let Err(error) = served {
         tracing::debug!(port = "web", %error, "a connection ended");
     }
+}
+
+/// A body that drops `held` when it has been sent.
+fn holding(body: Body, held: Option<Arc<AtomicU64>>) -> Body {
+    let hold = move |error| {
+        let _held = &held;
+        error
+    };
+    body.map_err(hold).boxed_unsync()
 }
 
 /// The operator's own certificate, with its files.

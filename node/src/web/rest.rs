@@ -1,9 +1,9 @@
 //! REST: turns an HTTP request into a gRPC call, and sends it through the access layer to the client port's services.
 //!
-//! Only a bearer token proves a caller here. A browser sends Basic passwords for other sites' pages too, and passes
+//! Only a bearer token or a sign-in proves a caller here. A browser sends Basic passwords for other sites' pages too, and passes
 //! lie on edge clusters.
 
-use super::{Body, credentials::operator, full};
+use super::{Body, credentials::Proof, full, sign_in};
 use crate::{
     NodeContext,
     access::{AccessLayer, Connection},
@@ -23,9 +23,9 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::{
     HeaderMap, Request, Response,
     body::Frame,
-    header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderValue, X_CONTENT_TYPE_OPTIONS},
+    header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderValue},
 };
-use identity::{ApiToken, Peer, Principal};
+use identity::{Peer, Principal};
 use model::{Class, Name};
 use percent_encoding::percent_decode_str;
 use std::{
@@ -51,6 +51,7 @@ pub(super) struct Rest<L: Ledger> {
     routes: Routes,
     /// Loaded at the first request: most nodes get none.
     schema: OnceLock<Option<Schema>>,
+    openapi: OnceLock<Bytes>,
 }
 
 impl<L: Ledger> Rest<L> {
@@ -60,39 +61,49 @@ impl<L: Ledger> Rest<L> {
             context,
             routes: routes.prepare(),
             schema: OnceLock::new(),
+            openapi: OnceLock::new(),
         }
     }
 
     pub(super) async fn answer(&self, request: Request<Body>) -> Response<Body> {
-        self.call(request).await.unwrap_or_else(|status| {
-            let (status, text) = rest::error(status);
-            let mut response = typed(JSON, full(text));
-            *response.status_mut() = status;
-            response
-        })
+        self.call(request).await.unwrap_or_else(error)
     }
 
-    async fn caller(&self, headers: &HeaderMap) -> Result<(ApiToken, Name), Status> {
-        let shown = headers.get(AUTHORIZATION).and_then(|it| it.to_str().ok()?.split_once(' '));
-        let token = shown.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
-        let token: ApiToken =
-            token.and_then(|(_, token)| token.trim().parse().ok()).ok_or_else(no_token)?;
-        if operator(&self.context, &token).is_none() {
+    fn schema(&self) -> Result<&Schema, Status> {
+        self.schema.get_or_init(|| Schema::load().ok()).as_ref().ok_or_else(api::status::fault)
+    }
+
+    /// The description of all calls. It is the same for every cluster, so it needs no token.
+    pub(super) fn openapi(&self) -> Response<Body> {
+        let document = self.schema().map(|schema| {
+            self.openapi.get_or_init(|| format!("{}\n", rest::openapi(schema)).into())
+        });
+        document.map_or_else(error, |bytes| typed(JSON, full(bytes.clone())))
+    }
+
+    async fn caller(&self, headers: &HeaderMap) -> Result<(Proof, Name), Status> {
+        let proof = if headers.contains_key(sign_in::HEADER) {
+            sign_in::proof(&self.context, headers)?
+        } else {
+            let shown = headers.get(AUTHORIZATION).and_then(|it| it.to_str().ok()?.split_once(' '));
+            let token = shown.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
+            token
+                .and_then(|(_, token)| token.trim().parse().ok())
+                .map(|token| Proof { token, is_browser: false })
+        };
+        let proof = proof.ok_or_else(no_token)?;
+        if proof.operator(&self.context).is_none() {
             // Another node may have made it a moment ago.
             self.context.linearize(self.context.longest()).await?;
         }
-        let name = operator(&self.context, &token).ok_or_else(no_token)?;
-        Ok((token, name))
+        let name = proof.operator(&self.context).ok_or_else(no_token)?;
+        Ok((proof, name))
     }
 
     async fn call(&self, request: Request<Body>) -> Result<Response<Body>, Status> {
         let (head, body) = request.into_parts();
         let (token, name) = self.caller(&head.headers).await?;
-        let schema = self
-            .schema
-            .get_or_init(|| Schema::load().ok())
-            .as_ref()
-            .ok_or_else(api::status::fault)?;
+        let schema = self.schema()?;
         let path = percent_decode_str(head.uri.path()).decode_utf8_lossy();
         let path = path.trim_start_matches("/v1").trim_matches('/');
         if path.is_empty() {
@@ -179,7 +190,7 @@ impl<L: Ledger> Rest<L> {
 /// The messages of a gRPC answer.
 struct Messages<L: Ledger> {
     context: NodeContext<L>,
-    token: ApiToken,
+    token: Proof,
     call: Call,
     is_plain: bool,
     body: tonic::body::Body,
@@ -190,7 +201,7 @@ struct Messages<L: Ledger> {
 impl<L: Ledger> Messages<L> {
     async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         loop {
-            if self.call.streams() && operator(&self.context, &self.token).is_none() {
+            if self.call.streams() && self.token.operator(&self.context).is_none() {
                 return Err(no_token());
             }
             let end =
@@ -232,6 +243,14 @@ fn check_status(headers: &HeaderMap) -> Result<(), Status> {
     Status::from_header_map(headers).filter(|it| it.code() != Code::Ok).map_or(Ok(()), Err)
 }
 
+/// The answer for an error.
+pub(super) fn error(status: Status) -> Response<Body> {
+    let (status, text) = rest::error(status);
+    let mut response = typed(JSON, full(text));
+    *response.status_mut() = status;
+    response
+}
+
 fn no_token() -> Status {
     let message = "the API token is missing, expired or revoked";
     let code = model::rejection::Code::TokenInvalid.as_str();
@@ -246,6 +265,5 @@ fn no_token() -> Status {
 fn typed(media_type: &'static str, body: Body) -> Response<Body> {
     let mut response = Response::new(body);
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(media_type));
-    response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     response
 }

@@ -1,5 +1,6 @@
 //! The web port's answers, as its clients see them, over a real content store.
 
+mod console;
 mod rest;
 
 use super::*;

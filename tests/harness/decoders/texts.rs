@@ -43,10 +43,11 @@ fn artifact_digest(text: &str) -> bool {
 
 fn labels(text: &str) -> bool {
     let Ok(selector) = Selector::parse(text) else { return false };
-    let pairs = selector.labels().iter().map(|(key, value)| format!("{key}={value}"));
-    let canonical = pairs.collect::<Vec<_>>().join(",");
-    assert_eq!(Selector::parse(&canonical).as_ref(), Ok(&selector), "{text:?} is {canonical:?}");
-    assert!(selector.matches(selector.labels()), "a selector selects what it names");
+    let doubled = Selector::parse(&format!("{text},{text}"));
+    assert!(
+        selector.is_everything() || text.len() > 2_000 || doubled == Ok(selector),
+        "{text:?} twice means the same"
+    );
     !text.is_empty()
 }
 

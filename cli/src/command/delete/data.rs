@@ -79,6 +79,7 @@ pub(super) async fn with_volumes(
     let send = async |validate_only| {
         let (resource, request_id) = (resource.clone(), request_id()?);
         let request = v1::DeleteRequest {
+            at_revision: 0,
             resource,
             force,
             validate_only,
@@ -125,6 +126,7 @@ pub(in crate::command) async fn keeping_releases(
     let send = async |validate_only| {
         let (resource, request_id) = (resource.clone(), request_id()?);
         let request = v1::DeleteRequest {
+            at_revision: 0,
             resource,
             validate_only,
             request_id,

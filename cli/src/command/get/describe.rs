@@ -116,7 +116,7 @@ async fn print_events(session: &Session, filter: ListFilter) -> Result<(), Failu
         // Events need a leader, and these reads must work without one.
         return Ok(());
     }
-    let filter = v1::WatchRequest { tenant, deployment, cluster, host, ..Default::default() };
+    let filter = v1::ListEventsRequest { tenant, deployment, cluster, host, ..Default::default() };
     let events = events::newest(session, filter, EVENTS_SHOWN).await?;
     match events.is_empty() {
         true => Ok(()),

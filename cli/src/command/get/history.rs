@@ -62,7 +62,7 @@ async fn walk(
 
 /// Describes the job after a change, with the errors that the change brought; `None` if nothing
 /// visible changed.
-pub(super) fn transition_text(before: &Value, after: &Value) -> Option<String> {
+fn transition_text(before: &Value, after: &Value) -> Option<String> {
     let now = phase_and_host(after);
     let has_moved = before.is_null() || now != phase_and_host(before);
     let why = render::detail(&without_known_errors(before, after, has_moved));

@@ -22,6 +22,9 @@ pub(super) async fn call(
     let service = path.strip_prefix("/muster.v1.").unwrap();
     let (service, _) = service.split_once('/').unwrap();
     match service {
+        _ if matches!(service, "Fleet" | "Events" | "Callers") || path.ends_with("/ReadLines") => {
+            views(path, channel).await
+        }
         "Tenants" | "Hosts" | "Clusters" | "Objects" | "Secrets" => {
             fleet(node, path, channel, new).await
         }
@@ -36,6 +39,39 @@ pub(super) async fn call(
         "Artifacts" => artifacts(node, path, channel, new).await,
         "Apply" | "Watch" | "Agents" | "Logs" | "Exec" => streams(path, channel, new).await,
         _ => peers(path, channel).await,
+    }
+}
+
+async fn views(path: &str, channel: Channel) -> Result<(), Status> {
+    let tenant = "acme".to_owned();
+    let summary = v1::FleetSummaryRequest { tenant: tenant.clone(), group_by: None };
+    let rows =
+        v1::ListFleetRequest { tenant: tenant.clone(), kind: "hosts".into(), ..Default::default() };
+    let host = v1::FleetResourceRequest { resource: "tenants/acme/hosts/h1".into() };
+    match path.trim_start_matches("/muster.v1.") {
+        "Fleet/GetSummary" => ask!(channel, fleet_client::FleetClient.get_summary(summary)),
+        "Fleet/Watch" => ask!(channel, fleet_client::FleetClient.watch(summary)),
+        "Fleet/List" => ask!(channel, fleet_client::FleetClient.list(rows)),
+        "Fleet/ListLabels" => ask!(channel, fleet_client::FleetClient.list_labels(rows)),
+        "Fleet/GetRollout" => ask!(channel, fleet_client::FleetClient.get_rollout(host)),
+        "Fleet/GetManifest" => ask!(channel, fleet_client::FleetClient.get_manifest(host)),
+        "Events/List" => ask!(
+            channel,
+            events_client::EventsClient
+                .list(v1::ListEventsRequest { tenant, ..Default::default() })
+        ),
+        "Logs/ReadLines" => ask!(
+            channel,
+            logs_client::LogsClient
+                .read_lines(v1::ReadLinesRequest { tenant, ..Default::default() })
+        ),
+        "Callers/Get" => {
+            ask!(channel, callers_client::CallersClient.get(v1::GetCallerRequest { tenant }))
+        }
+        "Callers/CreateLink" => {
+            ask!(channel, callers_client::CallersClient.create_link(v1::CreateLinkRequest {}))
+        }
+        _ => panic!("{path} has no request in this test"),
     }
 }
 

@@ -8,7 +8,7 @@ use model::{Key, Labels, Name, PlantedBug, Rejection, Row, RowChange, State};
 use std::collections::BTreeSet;
 
 /// The filter of a watch.
-pub(super) struct Filter {
+pub(in crate::service) struct Filter {
     tenant: Option<Name>,
     kinds: BTreeSet<i32>,
     resources: BTreeSet<Key>,
@@ -23,7 +23,7 @@ pub(super) struct Filter {
 }
 
 impl Filter {
-    pub(super) fn read(asked: &v1::WatchRequest) -> Result<Self, Rejection> {
+    pub(in crate::service) fn read(asked: &v1::WatchRequest) -> Result<Self, Rejection> {
         let tenant = match asked.tenant.as_str() {
             "" => None,
             text => Some(Name::new(text).map_err(|bad| {
@@ -64,7 +64,7 @@ impl Filter {
     }
 
     /// Notes which deployments have the labels when the watch begins.
-    pub(super) fn select_existing(&mut self, state: &State) {
+    pub(in crate::service) fn select_existing(&mut self, state: &State) {
         if !self.selector.is_everything() {
             let rows = state.deployments.iter();
             let rows = rows.filter(|(_, row)| self.selector.matches(&row.meta.labels));
@@ -74,7 +74,16 @@ impl Filter {
 
     /// Notes which deployments have the labels, before the changes of a revision are filtered. A deployment
     /// without them, such as a deleted one, still counts in the revision of that change.
-    pub(super) fn select(&mut self, changes: &[RowChange]) {
+    pub(in crate::service) fn select(&mut self, changes: &[RowChange]) {
+        self.select_towards(changes, |change| &change.after);
+    }
+
+    /// The same for a reader that goes on to the `next` side of each change.
+    pub(in crate::service) fn select_towards(
+        &mut self,
+        changes: &[RowChange],
+        next: fn(&RowChange) -> &Option<Row>,
+    ) {
         if self.selector.is_everything() {
             return;
         }
@@ -87,14 +96,14 @@ impl Filter {
             if self.has_labels(&change.before) || self.has_labels(&change.after) {
                 self.selected.insert(at.clone());
             }
-            if !self.has_labels(&change.after) {
+            if !self.has_labels(next(change)) {
                 self.deselected.push(at);
             }
         }
     }
 
     /// Whether a change passes.
-    pub(super) fn passes_change(&self, change: &RowChange, sees_grants: bool) -> bool {
+    pub(in crate::service) fn passes_change(&self, change: &RowChange, sees_grants: bool) -> bool {
         let (deployment, cluster) = match &change.key {
             Key::Deployment(_, name) => (Some(name), None),
             Key::DeploymentCluster(_, name, cluster) => (Some(name), Some(cluster)),
@@ -126,7 +135,10 @@ impl Filter {
     }
 
     fn has_labels(&self, row: &Option<Row>) -> bool {
-        row.as_ref().and_then(labels).is_some_and(|labels| self.selector.matches(labels))
+        match row {
+            Some(Row::Cluster(row)) => self.selector.matches_by(|key| row.label(key)),
+            _ => row.as_ref().and_then(labels).is_some_and(|labels| self.selector.matches(labels)),
+        }
     }
 
     /// Whether the watch may show a row, and names its kind and resource.
@@ -162,7 +174,6 @@ fn labels(row: &Row) -> Option<&Labels> {
     let meta = match row {
         Row::Tenant(row) => &row.meta,
         Row::Host(row) => &row.meta,
-        Row::Cluster(row) => &row.meta,
         Row::Image(row) => &row.meta,
         Row::Package(row) => &row.meta,
         Row::Deployment(row) => &row.meta,

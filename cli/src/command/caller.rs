@@ -1,0 +1,44 @@
+//! `muster ui` and `muster whoami`.
+
+use crate::{command::Session, failure::Failure, render::words};
+use api::v1::{self, callers_client::CallersClient};
+
+pub(super) async fn link(session: &Session) -> Result<(), Failure> {
+    // A link that nobody gets expires, so the call may be repeated.
+    let link = session
+        .client
+        .call(|channel| async move {
+            CallersClient::new(channel).create_link(v1::CreateLinkRequest {}).await
+        })
+        .await?;
+    if session.printer.is_structured() {
+        return session.printer.document(&session.client.json(&link)?);
+    }
+    session.printer.say("This link signs one browser in as you, within five minutes:");
+    session.printer.text(&format!("{}\n", link.url))
+}
+
+pub(super) async fn whoami(session: &Session) -> Result<(), Failure> {
+    // An operator may have no tenant, or several.
+    let request =
+        &v1::GetCallerRequest { tenant: session.client.tenant().await.unwrap_or_default() };
+    let caller = session
+        .client
+        .call(|channel| async move { CallersClient::new(channel).get(request.clone()).await })
+        .await?;
+    let json = session.client.json(&caller)?;
+    if session.printer.is_structured() {
+        return session.printer.document(&json);
+    }
+    let scope = if request.tenant.is_empty() {
+        "everywhere".to_owned()
+    } else {
+        format!("in {}, with those that apply everywhere", request.tenant)
+    };
+    session.printer.text(&format!(
+        "Operator: {}\nRoles:    {} ({scope})\nTenants:  {}\n",
+        caller.name,
+        words(&json["roles"]),
+        words(&json["tenants"])
+    ))
+}

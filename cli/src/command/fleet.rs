@@ -1,0 +1,187 @@
+//! Views that the control nodes count, sort and group: `muster find`, and the problems in `muster status`.
+
+use crate::{
+    command::Session,
+    failure::Failure,
+    global::Output,
+    render::{Column, age, column, count, number, word},
+};
+use api::v1::{self, fleet_client::FleetClient};
+use clap::builder::PossibleValuesParser;
+use serde_json::{Value, json};
+
+/// Flags of `muster find`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:\n  \
+    muster find clusters --health failing,lost\n  \
+    muster find hosts till --sort-by since --limit 10\n  \
+    muster find targets --deployment shop -l 'region in (north,south),!pilot'\n  \
+    muster find clusters --health failing --labels")]
+pub struct Arguments {
+    /// Kind; targets are deployments on their clusters
+    #[arg(value_parser = PossibleValuesParser::new(["hosts", "clusters", "deployments", "targets", "jobs", "volumes"]))]
+    kind: String,
+    /// Words in the name, the host or the values of labels
+    words: Vec<String>,
+    /// Only these states of health
+    #[arg(long, value_delimiter = ',', value_parser = PossibleValuesParser::new(["failing", "lost", "degraded", "updating", "idle", "healthy"]))]
+    health: Vec<String>,
+    /// Only these labels: K=V, K!=V, K in (V,..), K notin (V,..), K or !K
+    #[arg(short = 'l', long, default_value = "", hide_default_value = true)]
+    selector: String,
+    /// Only this deployment, or resources with its jobs
+    #[arg(long)]
+    deployment: Option<String>,
+    /// Only this cluster, or resources in it
+    #[arg(long)]
+    cluster: Option<String>,
+    /// Only this host, or resources with it
+    #[arg(long)]
+    host: Option<String>,
+    /// Only the clusters of a problem that `muster status` names
+    #[arg(long, value_name = "ID")]
+    problem: Option<String>,
+    /// name, health (the worst first) or since (the newest first); - before it reverses the order
+    #[arg(long, value_name = "ORDER", default_value = "health", allow_hyphen_values = true)]
+    sort_by: String,
+    /// Number of rows to skip
+    #[arg(long, default_value_t = 0)]
+    offset: u32,
+    /// Most rows, up to 500
+    #[arg(long, default_value_t = 50)]
+    limit: u16,
+    /// Count the labels of the matches instead of listing them
+    #[arg(long)]
+    labels: bool,
+}
+
+const ROWS: &[Column] = &[
+    column("NAME", |row| word(&row["name"])),
+    column("HEALTH", |row| word(&row["health"])),
+    column("STATE", |row| word(&row["state"])),
+    column("SINCE", |row| age(&row["since"])),
+    column("DETAIL", |row| word(&row["detail"])),
+];
+
+const LABELS: &[Column] = &[
+    column("KEY", |key| word(&key["key"])),
+    column("VALUES", |key| word(&key["values_total"])),
+    column("DETAIL", |key| {
+        let mut values: Vec<_> = key["values"].as_object().into_iter().flatten().collect();
+        values.sort_by_key(|(_, count)| std::cmp::Reverse(number(count)));
+        values
+            .iter()
+            .map(|(value, count)| format!("{value} ({count})"))
+            .collect::<Vec<_>>()
+            .join(", ")
+    }),
+];
+
+pub(super) async fn find(session: &Session, arguments: Arguments) -> Result<(), Failure> {
+    let Arguments {
+        kind,
+        words,
+        health,
+        selector,
+        deployment,
+        cluster,
+        host,
+        problem,
+        sort_by,
+        offset,
+        limit,
+        labels,
+    } = arguments;
+    let request: v1::ListFleetRequest = session.client.read(&json!({
+        "tenant": session.client.tenant().await?, "kind": kind, "search": words.join(" "), "health": health, "selector": selector,
+        "deployment": deployment, "cluster": cluster, "host": host, "problem": problem, "order_by": sort_by, "offset": offset, "page_size": limit,
+    }))?;
+    let (client, request) = (&session.client, &request);
+    let (answer, list, columns) = if labels {
+        let counted = client.call(|channel| async move {
+            FleetClient::new(channel).list_labels(request.clone()).await
+        });
+        (client.json(&counted.await?)?, "keys", LABELS)
+    } else {
+        let listed = client
+            .call(|channel| async move { FleetClient::new(channel).list(request.clone()).await });
+        (client.json(&listed.await?)?, "rows", ROWS)
+    };
+    let rows = answer[list].as_array().map_or(&[][..], Vec::as_slice);
+    match session.printer.output {
+        Output::Json | Output::Yaml => return session.printer.document(&answer),
+        Output::Name => rows.iter().try_for_each(|row| {
+            session.printer.text(&format!("{}\n", word(row.get("resource").unwrap_or(&row["key"]))))
+        })?,
+        _ if rows.is_empty() => {
+            session.printer.say(&format!("no {} match", if labels { "labels" } else { &kind }))
+        }
+        _ => session.printer.table(columns, rows)?,
+    }
+    if (1..number(&answer["total"])).contains(&(rows.len() as u64)) {
+        session.printer.say(&format!(
+            "{} to {} of {}; see --offset and --limit",
+            u64::from(offset) + 1,
+            offset as usize + rows.len(),
+            answer["total"]
+        ));
+    }
+    Ok(())
+}
+
+/// The summary of the tenant; `None` from a control node of a release without it.
+pub(super) async fn summary(session: &Session) -> Result<Option<Value>, Failure> {
+    let request = &v1::FleetSummaryRequest {
+        tenant: session.client.tenant().await?,
+        group_by: Some(String::new()),
+    };
+    match session
+        .client
+        .call(|channel| async move { FleetClient::new(channel).get_summary(request.clone()).await })
+        .await
+    {
+        Err(failure) if failure.code == "UNIMPLEMENTED" => Ok(None),
+        other => session.client.json(&other?).map(Some),
+    }
+}
+
+/// The problems of a summary for a person; empty if there are none.
+pub(super) fn problems(summary: &Value) -> String {
+    let one = |problem: &Value| {
+        let mut text = format!(
+            "  {:<9} {}, for {}\n",
+            word(&problem["health"]),
+            word(&problem["title"]),
+            age(&problem["since"])
+        );
+        let mut line = |line: String| text += &format!("{:12}{line}\n", "");
+        line(word(&problem["text"]).replace('\n', " "));
+        for shared in problem["shared"].as_array().into_iter().flatten() {
+            line(format!(
+                "all have {}, and {} of {}",
+                word(&shared["label"]),
+                shared["healthy"],
+                count(number(&problem["compared"]), "healthy cluster")
+            ));
+        }
+        if number(&problem["clusters"]) > 2 {
+            line(format!("muster find clusters --problem {}", problem["id"]));
+        }
+        text
+    };
+    let all: String = summary["problems"].as_array().into_iter().flatten().map(one).collect();
+    if all.is_empty() { all } else { format!("\nProblems, grouped by cause:\n{all}") }
+}
+
+/// The generations of a deployment with their results and differences, the newest first.
+pub(super) async fn generations(session: &Session, resource: &str) -> Result<Value, Failure> {
+    let request = &v1::FleetResourceRequest { resource: resource.to_owned() };
+    match session
+        .client
+        .call(|channel| async move { FleetClient::new(channel).get_rollout(request.clone()).await })
+        .await
+    {
+        Err(failure) if failure.code == "UNIMPLEMENTED" => Ok(Value::Null),
+        other => Ok(session.client.json(&other?)?["generations"].take()),
+    }
+}

@@ -1,0 +1,87 @@
+//! Stored resources for people: as a manifest, and compared with their earlier forms.
+
+use crate::{Kind, change::to_json, diff::diff, export::export};
+use api::{json::Schema, v1};
+use model::{Deployment, DeploymentSpec, Key, Name, Row, State};
+use serde_json::Value;
+
+/// Longest value in a difference, in characters.
+const VALUE_MAX: usize = 300;
+
+/// A row as a manifest without its status; `None` for a kind that has none.
+fn manifest_of(schema: &Schema, key: &Key, row: &Row) -> Option<Value> {
+    let kind = match key {
+        Key::Tenant(_) => Kind::Tenant,
+        Key::Host(..) => Kind::Host,
+        Key::Cluster(..) => Kind::Cluster,
+        Key::Package(..) => Kind::Package,
+        Key::Deployment(..) => Kind::Deployment,
+        Key::Object(_, kind, _) => Kind::Simple(*kind),
+        _ => return None,
+    };
+    let mut manifest = export(kind, &to_json(schema, &api::convert::row(key, row)?.resource?));
+    manifest.as_object_mut()?.remove("status");
+    Some(manifest)
+}
+
+/// A resource in YAML. It has its revision, so applying it cannot undo a later change.
+pub fn yaml(schema: &Schema, state: &State, key: &Key) -> Option<String> {
+    serde_saphyr::to_string(&manifest_of(schema, key, &state.row(key)?)?).ok()
+}
+
+/// The first `most` differences between two forms of a row, with long values cut.
+pub fn changes(
+    schema: &Schema,
+    key: &Key,
+    before: &Row,
+    after: &Row,
+    most: usize,
+) -> Vec<v1::FieldChange> {
+    let [before, after] =
+        [before, after].map(|row| manifest_of(schema, key, row).unwrap_or_default());
+    let cut = |text: String| match text.char_indices().nth(VALUE_MAX) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text,
+    };
+    let short = |change: v1::FieldChange| v1::FieldChange {
+        before: change.before.map(cut),
+        after: change.after.map(cut),
+        ..change
+    };
+    diff(&before, &after).into_iter().take(most).map(short).collect()
+}
+
+/// The first `most` differences between two specs of a deployment, and between their packages if both are still stored.
+pub fn between_specs(
+    schema: &Schema,
+    state: &State,
+    (tenant, row): (&Name, &Deployment),
+    specs: [&DeploymentSpec; 2],
+    most: usize,
+) -> Vec<v1::FieldChange> {
+    let with = |spec: &DeploymentSpec| {
+        Row::Deployment(
+            Deployment { spec: spec.clone(), revisions: Vec::new(), ..row.clone() }.into(),
+        )
+    };
+    let mut all = changes(
+        schema,
+        &Key::Deployment(tenant.clone(), row.meta.name.clone()),
+        &with(specs[0]),
+        &with(specs[1]),
+        most,
+    );
+    let [old, new] =
+        specs.map(|spec| Key::Package(tenant.clone(), spec.package.clone(), spec.version.clone()));
+    if let Some((before, after)) = state.row(&old).zip(state.row(&new)).filter(|_| old != new) {
+        let of_applications = changes(schema, &new, &before, &after, most)
+            .into_iter()
+            .filter(|change| change.field.starts_with("spec.") && change.field != "spec.version");
+        all.extend(of_applications.map(|change| v1::FieldChange {
+            field: change.field.replacen("spec.", "package.", 1),
+            ..change
+        }));
+    }
+    all.truncate(most);
+    all
+}

@@ -1,0 +1,64 @@
+//! The wave of each cluster in an update, for people.
+
+use crate::{Deployment, DeploymentCluster, Name, RolloutPhase, State, Targets, WaveClusters};
+
+/// A target cluster of a deployment, with its wave.
+#[derive(Clone, Copy, Debug)]
+pub struct WaveMember<'a> {
+    /// Name of the cluster.
+    pub cluster: &'a Name,
+    /// The deployment there.
+    pub part: &'a DeploymentCluster,
+    /// Number of the wave; 0 without an update.
+    pub wave: u32,
+    /// Whether it is to run the newest spec. If not, its wave is the expected one.
+    pub has_update: bool,
+}
+
+impl State {
+    /// The target clusters of a deployment in order of their names. Later waves are a forecast: `rollout_step` chooses their
+    /// clusters when they begin.
+    pub fn waves_of(&self, tenant: &Name, row: &Deployment) -> Vec<WaveMember<'_>> {
+        let parts =
+            self.deployment_clusters_of(tenant, &row.meta.name).filter(|(_, part)| part.targeted);
+        let mut all: Vec<_> = parts
+            .map(|((.., cluster), part)| {
+                let has_update = row.revision_on(part) == row.workload_revision;
+                let wave =
+                    if has_update && row.rollout.is_some() { (*part.wave).max(1) } else { 0 };
+                WaveMember { cluster, part, wave, has_update }
+            })
+            .collect();
+        let Some(rollout) = row.rollout.as_deref() else { return all };
+        let begun = if rollout.phase == RolloutPhase::Held { 0 } else { rollout.wave };
+        let runs = |member: &WaveMember<'_>| member.part.counts.running > 0;
+        for (wave, number) in row.waves().iter().zip(1..).skip(begun as usize) {
+            let assigned = all.iter().filter(|member| member.wave > 0).count();
+            let (most, wanted) = match &wave.clusters {
+                WaveClusters::Count(count) => (*count as usize, None),
+                WaveClusters::Percent(percent) => {
+                    ((all.len() * *percent as usize).div_ceil(100).saturating_sub(assigned), None)
+                }
+                WaveClusters::Selector(labels) => {
+                    (usize::MAX, Some(Targets::Selector(labels.clone())))
+                }
+            };
+            // A cluster that does not run proves nothing, so it comes last if there is a choice.
+            let has_choice = all.iter().any(|member| member.wave == 0 && runs(member));
+            let fits = |member: &&mut WaveMember<'_>| match &wanted {
+                Some(wanted) => self
+                    .cluster(tenant, member.cluster)
+                    .is_some_and(|it| wanted.includes(member.cluster, it)),
+                None => runs(member) || !has_choice,
+            };
+            all.iter_mut()
+                .filter(|member| member.wave == 0)
+                .filter(fits)
+                .take(most)
+                .for_each(|member| member.wave = number);
+        }
+        let last = row.waves().len() as u32 + 1;
+        all.iter_mut().filter(|member| member.wave == 0).for_each(|member| member.wave = last);
+        all
+    }
+}

@@ -1,0 +1,60 @@
+//! Views of one tenant for people: pure functions of a fork of the state.
+//!
+//! Reading order: `health` (of jobs, hosts and clusters), `rows` and `list` (short lists), `problems` (grouped by cause),
+//! `summary`, `rollout`, and `events` (changes in words).
+
+pub(crate) mod events;
+mod health;
+mod list;
+mod problems;
+mod rollout;
+mod rows;
+mod summary;
+
+pub(crate) use health::word;
+
+use crate::service::of_tenant;
+use model::{Cluster, Host, Name, State, Timestamp};
+
+/// A tenant at one moment.
+#[derive(Clone, Copy)]
+pub(crate) struct View<'a> {
+    pub(crate) state: &'a State,
+    pub(crate) tenant: &'a Name,
+    pub(crate) now: Timestamp,
+}
+
+impl<'a> View<'a> {
+    pub(crate) fn clusters(self) -> impl Iterator<Item = &'a Cluster> {
+        of_tenant(&self.state.clusters, self.tenant, None).map(|(_, row)| row)
+    }
+
+    fn hosts(self) -> impl Iterator<Item = &'a Host> {
+        of_tenant(&self.state.hosts, self.tenant, None).map(|(_, row)| row)
+    }
+
+    fn members(self, cluster: &'a Cluster) -> impl Iterator<Item = &'a Host> {
+        cluster.spec.members.iter().filter_map(move |name| self.state.host(self.tenant, name))
+    }
+}
+
+/// Such as `1 cluster` or `3 clusters`.
+fn counted(number: usize, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}
+
+/// A count in a message.
+fn small(number: usize) -> u32 {
+    u32::try_from(number).unwrap_or(u32::MAX)
+}
+
+/// The first characters of a text that a job or a user wrote.
+fn cut(text: &str, most: usize) -> String {
+    match text.char_indices().nth(most) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests;

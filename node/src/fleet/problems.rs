@@ -1,0 +1,348 @@
+//! Groups all that is wrong by its cause, and finds the labels that set the affected clusters apart.
+
+use super::{View, counted, cut, health, rows::Item, small};
+use api::{
+    convert::time_to_proto,
+    v1::{self, Health},
+};
+use model::{
+    Cluster, Contact, Deployment, DeploymentState, Name, Revision, RolloutPhase, Timestamp,
+};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
+
+const EXAMPLES_MAX: usize = 5;
+const SHARED_MAX: usize = 3;
+const TEXT_MAX: usize = 500;
+
+/// Clusters that lose contact this soon after each other probably have one cause, in ms.
+const BURST_MS: u64 = 60_000;
+
+/// One cause, before it becomes a message.
+pub(super) struct Found<'a> {
+    id: String,
+    health: Health,
+    title: String,
+    text: String,
+    reason: &'a str,
+    /// The deployment, with the workload revision whose jobs fail.
+    of: Option<(&'a Deployment, Revision)>,
+    since: Timestamp,
+    clusters: BTreeSet<&'a Name>,
+    cases: Vec<Item<'a>>,
+}
+
+impl<'a> Found<'a> {
+    fn new(id: String, health: Health, since: Timestamp) -> Self {
+        let (title, text, clusters, cases) = Default::default();
+        Self { id, health, title, text, reason: "", of: None, since, clusters, cases }
+    }
+
+    fn add(&mut self, view: View<'a>, item: Item<'a>, since: Timestamp) {
+        self.clusters.extend(item.cluster(view));
+        self.cases.push(item);
+        self.since = self.since.min(since);
+    }
+
+    /// Its clusters by name if there are few, or else their number.
+    fn places(&self) -> String {
+        let names: Vec<_> = self.clusters.iter().take(3).map(|name| name.as_str()).collect();
+        if matches!(names.len(), 1 | 2) {
+            names.join(" and ")
+        } else {
+            counted(self.clusters.len(), "cluster")
+        }
+    }
+}
+
+/// The words for a reason between a deployment and its clusters.
+fn verb(reason: &str) -> String {
+    let known = match reason {
+        "CRASHED" => "crashes",
+        "COMPLETED" => "keeps exiting",
+        "OOM" => "runs out of memory",
+        "UNHEALTHY" => "fails its health check",
+        "UNREADY" => "does not become ready",
+        "UNSCHEDULABLE" => "finds no host",
+        "UPDATE_HELD" => "has no room for its update",
+        "NO_SECRET" => "lacks a secret",
+        "IMAGE" => "cannot get its image",
+        "PROGRESS_DEADLINE" => "makes no progress",
+        other => return format!("fails with {}", cut(other, 40)),
+    };
+    known.to_owned()
+}
+
+impl<'a> View<'a> {
+    /// All problems, or those of one deployment; the worst and widest first.
+    pub(super) fn problems(self, only: Option<&'a Deployment>) -> Vec<Found<'a>> {
+        let mut all = Vec::new();
+        for row in self
+            .state
+            .deployments_of(self.tenant)
+            .filter(|row| only.is_none_or(|only| only.meta.name == row.meta.name))
+        {
+            all.extend(self.of_jobs(row));
+            all.extend(self.of_rollout(row));
+        }
+        if only.is_none() {
+            all.extend(self.of_lost_clusters());
+            all.extend(self.of_hosts());
+        }
+        all.sort_by_key(|found| {
+            (found.health, Reverse(found.clusters.len()), Reverse(found.since))
+        });
+        all
+    }
+
+    pub(super) fn clusters_with_problem(self, id: &str) -> BTreeSet<&'a Name> {
+        self.problems(None)
+            .into_iter()
+            .find(|found| found.id == id)
+            .map(|found| found.clusters)
+            .unwrap_or_default()
+    }
+
+    fn of_jobs(self, row: &'a Deployment) -> Vec<Found<'a>> {
+        let (name, mut groups) = (&row.meta.name, BTreeMap::new());
+        let parts = (row.state != DeploymentState::Running)
+            .then(|| self.state.deployment_clusters_of(self.tenant, name));
+        for ((.., cluster), part) in parts.into_iter().flatten() {
+            let (health, revision) = (self.of_part(name, cluster, part), row.revision_on(part));
+            if !matches!(health, Health::Failing | Health::Degraded) {
+                continue;
+            }
+            for (key, job, cause) in self.failures(name, cluster, part) {
+                let found = groups
+                    .entry((revision, &key.application, cause.reason))
+                    .or_insert_with(|| Found {
+                        text: cause.text.to_owned(),
+                        reason: cause.reason,
+                        of: Some((row, revision)),
+                        ..Found::new(
+                            format!("jobs/{name}/{revision}/{}/{}", key.application, cause.reason),
+                            health,
+                            job.progress_since,
+                        )
+                    });
+                found.health = found.health.min(health);
+                found.add(self, Item::Job(key, job), job.progress_since);
+            }
+        }
+        let titled =
+            |((revision, application, reason), found): ((Revision, &Name, &str), Found<'a>)| {
+                let has_several =
+                    self.state.workloads_of(self.tenant, name, revision).nth(1).is_some();
+                let subject =
+                    if has_several { format!("{application} of {name}") } else { name.to_string() };
+                Found {
+                    title: format!(
+                        "{subject} {} {} on {}",
+                        row.spec_at(revision).1.version,
+                        verb(reason),
+                        found.places()
+                    ),
+                    ..found
+                }
+            };
+        groups.into_iter().map(titled).collect()
+    }
+
+    /// The problems of a deployment as a whole.
+    fn of_rollout(self, row: &'a Deployment) -> Vec<Found<'a>> {
+        let (name, version) = (&row.meta.name, &row.spec.version);
+        let found = |kind: &str, health, title, text: &str| Found {
+            title,
+            text: text.to_owned(),
+            of: Some((row, row.workload_revision)),
+            ..Found::new(format!("{kind}/{name}"), health, row.status.since)
+        };
+        let halted = row.rollout.as_deref().and_then(|rollout| match rollout.phase {
+            RolloutPhase::Held => {
+                let title = format!(
+                    "The update of {name} to {version} failed, and {} runs again",
+                    row.spec_at(rollout.stable).1.version
+                );
+                Some(found("held", Health::Failing, title, &rollout.reason))
+            }
+            RolloutPhase::Paused => Some(found(
+                "paused",
+                Health::Degraded,
+                format!("The update of {name} to {version} is paused"),
+                &rollout.reason,
+            )),
+            RolloutPhase::Updating | RolloutPhase::Soaking(_) => None,
+        });
+        let flagged = row.flag().map(|text| {
+            found(
+                "uncertified",
+                Health::Degraded,
+                format!("{name} is not certified for production"),
+                text,
+            )
+        });
+        let other = match row.state {
+            DeploymentState::InternalError => Some(found(
+                "internal",
+                Health::Failing,
+                format!("{name} cannot be reconciled"),
+                &row.status.text,
+            )),
+            DeploymentState::NoTargetClusters if row.spec.targets != model::Targets::Required => {
+                Some(found(
+                    "untargeted",
+                    Health::Idle,
+                    format!("No cluster matches {name}"),
+                    "Label a cluster, or change the targets of the deployment.",
+                ))
+            }
+            _ => None,
+        };
+        [halted, flagged, other].into_iter().flatten().collect()
+    }
+
+    /// One problem for each burst of lost clusters, one for all others, and one for clusters that never had contact.
+    fn of_lost_clusters(self) -> Vec<Found<'a>> {
+        let mut new = Found::new("new".to_owned(), Health::Idle, self.now);
+        let mut lost = Vec::new();
+        for (cluster, reach) in self
+            .clusters()
+            .map(|cluster| (cluster, self.reach(cluster)))
+            .filter(|(_, reach)| reach.connected == 0)
+        {
+            match reach.lost {
+                0 => new.add(self, Item::Cluster(cluster), cluster.meta.created_at),
+                _ => lost.push((reach.lost_at, cluster)),
+            }
+        }
+        lost.sort_by_key(|(at, _)| *at);
+        let (mut all, mut single) =
+            (Vec::new(), Found::new("lost".to_owned(), Health::Lost, self.now));
+        for burst in lost.chunk_by(|one, next| next.0.since_ms(one.0) <= BURST_MS) {
+            match burst {
+                [(first, _), .., (last, _)] => {
+                    let mut found = Found::new(format!("lost/{}", first.0), Health::Lost, *first);
+                    burst
+                        .iter()
+                        .for_each(|(at, cluster)| found.add(self, Item::Cluster(cluster), *at));
+                    found.title = format!(
+                        "{} lost contact within {} s",
+                        found.places(),
+                        last.since_ms(*first).div_ceil(1_000).max(1)
+                    );
+                    all.push(found);
+                }
+                _ => burst
+                    .iter()
+                    .for_each(|(at, cluster)| single.add(self, Item::Cluster(cluster), *at)),
+            }
+        }
+        single.title = format!(
+            "{} {} out of contact",
+            single.places(),
+            if single.cases.len() == 1 { "is" } else { "are" }
+        );
+        all.push(single);
+        all.iter_mut().for_each(|found| {
+            found.text = "Pending updates follow when the hosts return.".to_owned()
+        });
+        (new.title, new.text) = (
+            format!("No host has connected in {}", new.places()),
+            "Start an agent, and add its host to the cluster.".to_owned(),
+        );
+        all.into_iter().chain([new]).filter(|found| !found.cases.is_empty()).collect()
+    }
+
+    /// Lost hosts of clusters that are in contact, and the problems that agents report.
+    fn of_hosts(self) -> Vec<Found<'a>> {
+        let mut groups = BTreeMap::new();
+        for host in self.hosts() {
+            let item = Item::Host(host);
+            let is_lost = matches!(host.contact, Contact::Lost { .. }) && !host.declared_lost && {
+                let cluster =
+                    item.cluster(self).and_then(|name| self.state.cluster(self.tenant, name));
+                cluster.is_none_or(|cluster| self.reach(cluster).connected > 0)
+            };
+            for text in health::reported(host).chain(is_lost.then_some("")) {
+                let found = groups.entry(text).or_insert_with(|| {
+                    Found::new(format!("hosts/{}", cut(text, 60)), Health::Degraded, self.now)
+                });
+                found.add(self, item, item.since(self));
+            }
+        }
+        let titled = |(text, found): (&str, Found<'a>)| {
+            let (hosts, is, reports) = match found.cases[..] {
+                [one] => (format!("Host {}", one.name()), "is", "reports"),
+                _ => (counted(found.cases.len(), "host"), "are", "report"),
+            };
+            match text {
+                "" => Found {
+                    title: format!("{hosts} {is} out of contact"),
+                    text: "Declare a host lost if it will not return.".to_owned(),
+                    ..found
+                },
+                _ => Found {
+                    title: format!("{hosts} {reports} a problem"),
+                    text: text.to_owned(),
+                    ..found
+                },
+            }
+        };
+        groups.into_iter().map(titled).collect()
+    }
+
+    /// The clusters that lack a problem although they could have it. `healthy` are all healthy clusters.
+    fn comparable(self, found: &Found<'a>, healthy: &[&'a Cluster]) -> Vec<&'a Cluster> {
+        let Some((row, revision)) = found.of else { return healthy.to_vec() };
+        let parts = self.state.deployment_clusters_of(self.tenant, &row.meta.name);
+        let running = parts.filter(|(_, part)| {
+            part.state == DeploymentState::Running && row.revision_on(part) == revision
+        });
+        running.filter_map(|((.., cluster), _)| self.state.cluster(self.tenant, cluster)).collect()
+    }
+
+    pub(super) fn problem(self, found: Found<'a>, healthy: &[&'a Cluster]) -> v1::Problem {
+        let affected: Vec<_> = found
+            .clusters
+            .iter()
+            .filter_map(|name| self.state.cluster(self.tenant, name))
+            .collect();
+        // One cluster shares all its labels with itself.
+        let others = if affected.len() > 1 { self.comparable(&found, healthy) } else { Vec::new() };
+        v1::Problem {
+            shared: shared_labels(&affected, &others),
+            compared: small(others.len()),
+            clusters: small(affected.len()),
+            cases: small(found.cases.len()),
+            examples: found.cases.iter().take(EXAMPLES_MAX).map(|item| item.row(self)).collect(),
+            deployment: found.of.map(|(row, _)| row.meta.name.to_string()).unwrap_or_default(),
+            since: time_to_proto(found.since),
+            reason: found.reason.to_owned(),
+            health: found.health.into(),
+            text: cut(&found.text, TEXT_MAX),
+            title: found.title,
+            id: found.id,
+        }
+    }
+}
+
+/// The labels of all affected clusters that at most a tenth of the others have, the rarest first.
+fn shared_labels(affected: &[&Cluster], others: &[&Cluster]) -> Vec<v1::SharedLabel> {
+    let Some(first) = affected.first().filter(|_| !others.is_empty()) else { return Vec::new() };
+    let common = first
+        .labels()
+        .filter(|(key, value)| affected.iter().all(|cluster| cluster.label(key) == Some(value)));
+    let counted = common.map(|(key, value)| {
+        (others.iter().filter(|cluster| cluster.label(key) == Some(value)).count(), key, value)
+    });
+    let rare: BTreeSet<_> = counted.filter(|(count, ..)| count * 10 <= others.len()).collect();
+    rare.into_iter()
+        .take(SHARED_MAX)
+        .map(|(count, key, value)| v1::SharedLabel {
+            label: format!("{key}={value}"),
+            healthy: small(count),
+        })
+        .collect()
+}

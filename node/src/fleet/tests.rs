@@ -1,0 +1,327 @@
+//! The views of a small fleet whose agents the test plays.
+
+use super::View;
+use crate::testing::{deployment, digest, draft, host, image, name, package, spec, tenant};
+use api::{json::Schema, v1};
+use model::{
+    Caller, ClusterSpec, Command, DeploymentSpec, DriverKind, HostProfile, JobError, LEVEL_CONSOLE,
+    Name, NodeId, Outcome, Override, Phase, Report, Resources, Stamp, State, Targets, Timestamp,
+    Value, Wave, WaveClusters,
+};
+use serde_json::json;
+
+/// Twelve clusters `c01` and so on, of one host each. Every fourth has an old scanner, and the first six are in the north.
+struct Fleet {
+    state: State,
+    tenant: Name,
+    now: Timestamp,
+}
+
+impl Fleet {
+    fn new() -> Self {
+        let mut fleet =
+            Self { state: State::default(), tenant: name("acme"), now: Timestamp(1_000_000) };
+        fleet.state.globals.feature_level = LEVEL_CONSOLE;
+        fleet.user(tenant("acme"));
+        fleet.must(Caller::Node(NodeId(1)), image("acme", digest(1)));
+        fleet.user(package("acme", "shop", digest(1)));
+        for number in 1..=12 {
+            let (own, mut cluster) = (format!("h{number:02}"), draft(&format!("c{number:02}")));
+            let labels = [
+                ("kind", "shop"),
+                ("region", if number <= 6 { "north" } else { "south" }),
+                ("scanner", if number % 4 == 0 { "old" } else { "new" }),
+            ];
+            cluster.labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+            fleet.user(host("acme", &own));
+            fleet.user(Command::ApplyCluster {
+                tenant: name("acme"),
+                draft: cluster,
+                spec: ClusterSpec { environment: None, members: [name(&own)].into() },
+            });
+        }
+        fleet
+    }
+
+    fn running() -> Self {
+        let mut fleet = Self::new();
+        for number in 1..=12 {
+            let (capacity, drivers) =
+                (Resources { cpu_millis: 1_000, memory_bytes: 1 << 30 }, [DriverKind::Exec].into());
+            let profile = Box::new(HostProfile { capacity, drivers, ..Default::default() });
+            let (host, secret_hash) = (name(&format!("h{number:02}")), "0".repeat(64));
+            fleet.user(Command::CreateToken {
+                id: host.clone(),
+                kind: model::TokenKind::Agent { tenant: name("acme") },
+                secret_hash: secret_hash.clone(),
+                expires_at: fleet.now.plus_ms(60_000),
+                uses: 1,
+            });
+            let join = Command::UseToken {
+                id: host.clone(),
+                secret_hash,
+                host: Some(host.clone()),
+                key: digest(number),
+            };
+            fleet.must(Caller::System, join);
+            let connect = Command::ConnectHost {
+                tenant: name("acme"),
+                host,
+                node: NodeId(1),
+                agent_key: digest(number),
+                profile,
+            };
+            fleet.must(Caller::Node(NodeId(1)), connect);
+        }
+        fleet.user(shop("one"));
+        fleet.settle(|_| false);
+        fleet
+    }
+
+    fn apply(&mut self, caller: Caller, command: &Command) -> Outcome {
+        self.state
+            .apply(
+                &Stamp { time: self.now, feature_level: LEVEL_CONSOLE, caller, request_id: None },
+                command,
+            )
+            .outcome
+    }
+
+    fn must(&mut self, caller: Caller, command: Command) {
+        self.apply(caller, &command)
+            .result
+            .unwrap_or_else(|rejection| panic!("{command:?}: {rejection:?}"));
+    }
+
+    fn user(&mut self, command: Command) {
+        self.must(Caller::Operator(name("ann")), command);
+    }
+
+    /// Plans, lets every agent report, and waits for the anti-flap time. The newest spec fails on clusters that `crash`.
+    fn settle(&mut self, crash: impl Fn(&model::Cluster) -> bool) {
+        let (tenant, deployment) = (self.tenant.clone(), name("shop"));
+        let keys = model::expected_jobs(&self.state, &tenant, &deployment).into_iter().collect();
+        self.must(Caller::System, Command::SyncJobs { keys });
+        for cluster in self.view().clusters().cloned().collect::<Vec<_>>() {
+            planner::place(&self.state, &tenant, &cluster.meta.name)
+                .commands
+                .into_iter()
+                .for_each(|command| self.must(Caller::System, command));
+            let (key, job) = self.state.jobs_in(&tenant, &cluster.meta.name).next().unwrap();
+            let (copy, error) = (
+                &job.placements[0],
+                JobError {
+                    reason: "CRASHED".into(),
+                    text: "exit code 1".into(),
+                    retryable: true,
+                    attempt: 1,
+                },
+            );
+            let newest = self.state.deployment(&tenant, &deployment).unwrap().workload_revision;
+            let fails = crash(&cluster) && copy.scheduled.workload.spec_revision == newest;
+            let report = Report {
+                key: key.clone(),
+                assignment: copy.assignment,
+                order: copy.scheduled.revision,
+                phase: if fails { Phase::Failing } else { Phase::Running },
+                spec_revision: copy.scheduled.workload.spec_revision,
+                image: copy.scheduled.workload.image,
+                restarts: 0,
+                data_left_behind: false,
+                error: fails.then_some(error),
+            };
+            let (host, first) = (copy.host.clone(), self.state.next_report(&tenant, &copy.host));
+            self.must(
+                Caller::Agent { tenant: tenant.clone(), host: host.clone() },
+                Command::ReportJobs { tenant: tenant.clone(), host, first, items: vec![report] },
+            );
+        }
+        self.now = self.now.plus_ms(11_000);
+        self.must(Caller::System, Command::AdvanceTime { tenant: tenant.clone() });
+        self.must(Caller::System, Command::AdvanceRollout { tenant, deployment });
+    }
+
+    fn lose(&mut self, host: &str, after_ms: u64) {
+        self.now = self.now.plus_ms(after_ms);
+        let session = self.state.host(&self.tenant, &name(host)).unwrap().contact.session();
+        self.must(
+            Caller::Node(NodeId(1)),
+            Command::LoseHost { tenant: name("acme"), host: name(host), session },
+        );
+    }
+
+    fn view(&self) -> View<'_> {
+        View { state: &self.state, tenant: &self.tenant, now: self.now }
+    }
+
+    /// The names in a list, and its total.
+    fn list(&self, request: serde_json::Value) -> (String, u32) {
+        let listed = self.view().list(&Schema::load().unwrap().read(&request).unwrap()).unwrap();
+        (
+            listed.rows.iter().map(|row| row.name.as_str()).collect::<Vec<_>>().join(" "),
+            listed.total,
+        )
+    }
+
+    fn report(&self) -> v1::RolloutReport {
+        self.view().rollout(
+            &Schema::load().unwrap(),
+            self.state.deployment(&self.tenant, &name("shop")).unwrap(),
+        )
+    }
+}
+
+/// The deployment with a mode, which is its reason too.
+fn shop(mode: &str) -> Command {
+    let changes = Override {
+        env: [("MODE".to_owned(), Value::Literal(mode.to_owned()))].into(),
+        ..Default::default()
+    };
+    let targets = Targets::Selector([("kind".to_owned(), "shop".to_owned())].into());
+    let mut spec = DeploymentSpec {
+        targets,
+        overrides: [(name("web"), changes)].into(),
+        ..spec("shop", "c01")
+    };
+    spec.strategy.waves.0 = [WaveClusters::Count(2), WaveClusters::Percent(75)]
+        .map(|clusters| Wave { clusters, soak_ms: 0 })
+        .into();
+    let mut command = deployment("acme", "shop", spec);
+    let Command::ApplyDeployment { draft, .. } = &mut command else { unreachable!() };
+    draft.annotations.insert(model::REASON_ANNOTATION.to_owned(), mode.to_owned());
+    command
+}
+
+fn cells(report: &v1::RolloutReport) -> Vec<(&str, bool)> {
+    report
+        .waves
+        .iter()
+        .map(|wave| (wave.clusters.as_ref().unwrap().cells.as_str(), wave.began_at.is_some()))
+        .collect()
+}
+
+#[test]
+fn a_cluster_without_a_connected_host_is_not_healthy() {
+    let summary = Fleet::new().view().summary(None);
+    assert_eq!(summary.clusters, [("idle".to_owned(), 12)].into());
+    assert_eq!(summary.problems[0].title, "No host has connected in 12 clusters");
+    let summary = Fleet::running().view().summary(None);
+    assert_eq!(
+        (summary.problems.len(), summary.group_by.as_str(), summary.groups[0].cells.as_str()),
+        (0, "region", "hhhhhh")
+    );
+}
+
+#[test]
+fn failures_of_an_update_are_one_problem_with_the_label_that_sets_them_apart() {
+    let mut fleet = Fleet::running();
+    fleet.user(shop("two"));
+    assert_eq!(cells(&fleet.report()), [("uu", true), ("iiiiiii", false), ("iii", false)]);
+    (0..2).for_each(|_| {
+        fleet.settle(|cluster| {
+            cluster.label("scanner") == Some("old") && cluster.meta.name.as_str() < "c10"
+        })
+    });
+    assert_eq!(cells(&fleet.report()), [("hh", true), ("hfhhhfh", true), ("iii", false)]);
+    let summary = fleet.view().summary(Some("scanner"));
+    let [problem] = &summary.problems[..] else { panic!("{:?}", summary.problems) };
+    assert_eq!(
+        (problem.title.as_str(), problem.text.as_str()),
+        ("shop 1 crashes on c04 and c08", "exit code 1")
+    );
+    // c12 has that scanner and is healthy, but it does not have the update.
+    assert_eq!(
+        (&problem.shared[..], problem.compared),
+        (&[v1::SharedLabel { label: "scanner=old".into(), healthy: 0 }][..], 7)
+    );
+    assert_eq!(
+        fleet.list(json!({ "kind": "hosts", "problem": problem.id })),
+        ("h04 h08".into(), 2)
+    );
+    assert_eq!(
+        fleet.list(json!({ "kind": "targets", "deployment": "shop", "wave": 3 })),
+        ("c10 c11 c12".into(), 3)
+    );
+
+    fleet.user(shop("one"));
+    fleet.settle(|_| false);
+    let generations = fleet.report().generations;
+    let notes: Vec<_> = generations
+        .iter()
+        .map(|it| (it.note.as_ref().unwrap().reason.as_str(), it.result.as_str(), it.changes.len()))
+        .collect();
+    assert_eq!(notes, [("one", "ran", 1), ("two", "replaced", 1), ("one", "ran", 0)]);
+    assert_eq!(generations[0].note.as_ref().unwrap().by, "operator:ann");
+    assert!(
+        fleet.state.deployment(&fleet.tenant, &name("shop")).unwrap().meta.annotations.is_empty()
+    );
+}
+
+#[test]
+fn clusters_that_lose_contact_together_are_one_problem() {
+    let mut fleet = Fleet::running();
+    fleet.lose("h12", 0);
+    [("h01", 600_000), ("h02", 1_000), ("h03", 9_000), ("h04", 0), ("h05", 0), ("h06", 30_000)]
+        .into_iter()
+        .for_each(|(host, ms)| fleet.lose(host, ms));
+    let problems = fleet.view().summary(None).problems;
+    let found: Vec<_> = problems
+        .iter()
+        .map(|it| (it.title.as_str(), it.shared.first().map(|shared| shared.label.as_str())))
+        .collect();
+    assert_eq!(
+        found,
+        [
+            ("6 clusters lost contact within 40 s", Some("region=north")),
+            ("c12 is out of contact", None)
+        ]
+    );
+    assert_eq!(
+        fleet.list(json!({ "kind": "jobs", "health": ["lost"], "search": "C1" })),
+        ("shop/c12/web/0".into(), 1)
+    );
+}
+
+#[test]
+fn lists_are_filtered_before_they_are_sorted_and_cut() {
+    let mut fleet = Fleet::running();
+    fleet.lose("h09", 1);
+    let list = |mut request: serde_json::Value| {
+        request["kind"] = "clusters".into();
+        fleet.list(request)
+    };
+    assert_eq!(
+        list(
+            json!({ "selector": "region!=north,scanner in (new)", "order_by": "health", "page_size": 2 })
+        ),
+        ("c09 c07".into(), 4)
+    );
+    assert_eq!(list(json!({ "search": "OLD sou", "order_by": "-name" })), ("c12 c08".into(), 2));
+    assert_eq!(list(json!({ "order_by": "since", "page_size": 1 })), ("c09".into(), 12));
+    assert_eq!(list(json!({ "offset": 11 })), ("c12".into(), 12));
+    assert_eq!(list(json!({ "offset": u32::MAX, "host": "h03" })), (String::new(), 1));
+    let wrong = v1::ListFleetRequest {
+        kind: "hosts".into(),
+        order_by: "size".into(),
+        ..Default::default()
+    };
+    assert_eq!(fleet.view().list(&wrong).unwrap_err().field, "order_by");
+}
+
+#[test]
+fn a_drain_is_rejected_if_a_deployment_has_changed_since_its_plan() {
+    let mut fleet = Fleet::running();
+    let drain = Command::CordonHost {
+        tenant: name("acme"),
+        host: name("h01"),
+        cordoned: true,
+        drain: true.into(),
+    };
+    let planned = api::convert::command::at_revision(drain.clone(), fleet.state.globals.revision.0);
+    fleet.user(shop("two"));
+    assert_eq!(
+        fleet.apply(Caller::Operator(name("ann")), &planned).result.unwrap_err().code,
+        "CONFLICT"
+    );
+    fleet.user(api::convert::command::at_revision(drain, fleet.state.globals.revision.0));
+}

@@ -1,0 +1,225 @@
+//! Summaries, short lists and rollouts. They read whole tenants, so they are computed beside the runtime.
+
+use crate::{
+    NodeContext,
+    access::{Granted, WatchQuota},
+    fleet::View,
+    service::{rejected, tenant_of, unknown},
+};
+use api::{
+    BoxStream,
+    json::Schema,
+    reason::bad_field,
+    v1::{self, fleet_server::Fleet as Service},
+};
+use consensus::Ledger;
+use futures::stream;
+use model::{Key, Rejection};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, sleep, timeout, timeout_at},
+};
+use tonic::{Request, Response, Status};
+
+/// Most views that are computed at a time.
+const THREADS_MAX: usize = 2;
+/// Shortest time between two summaries of a watch.
+const PAUSE: Duration = Duration::from_secs(1);
+/// A watch sends a summary this long after its pause even without a change, so that its client notices a dead connection.
+const HEARTBEAT: Duration = Duration::from_secs(4);
+
+/// The service. Clones share all data.
+#[derive(Clone)]
+pub(crate) struct Fleet<L: Ledger> {
+    pub(crate) context: NodeContext<L>,
+    schema: Arc<OnceLock<Option<Schema>>>,
+    threads: Arc<Semaphore>,
+    streams: Arc<WatchQuota>,
+}
+
+impl<L: Ledger> Fleet<L> {
+    pub(crate) fn new(context: NodeContext<L>) -> Self {
+        let streams = Arc::new(WatchQuota::new(&context.config.watch));
+        Self {
+            context,
+            schema: Arc::default(),
+            threads: Arc::new(Semaphore::new(THREADS_MAX)),
+            streams,
+        }
+    }
+
+    /// Counts a stream for its caller and its tenant, for as long as it lasts.
+    pub(super) fn counted<R, T: 'static>(
+        &self,
+        call: &Granted<R>,
+        tenant: &str,
+        stream: BoxStream<'static, T>,
+    ) -> Result<BoxStream<'static, T>, Status> {
+        let slot = self.streams.acquire(&call.caller, model::Name::new(tenant).ok().as_ref())?;
+        Ok(Box::pin(futures::StreamExt::inspect(stream, move |_| {
+            let _held = &slot;
+        })))
+    }
+
+    /// Runs `work` on the present state of a tenant, on another thread.
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the work only reads, and no simulation asks for it"
+    )]
+    pub(super) async fn look<T: Send + 'static>(
+        &self,
+        tenant: &str,
+        deadline: Instant,
+        work: impl FnOnce(View<'_>, &Schema) -> Result<T, Rejection> + Send + 'static,
+    ) -> Result<T, Status> {
+        self.context.linearize(deadline).await?;
+        let permit = timeout_at(deadline, self.threads.clone().acquire_owned()).await;
+        let permit = permit.map_err(|_| api::status::overloaded())?;
+        let ((state, now), schema) = (self.context.fork(), self.schema.clone());
+        let tenant = tenant_of(&state, tenant).map_err(rejected)?;
+        let done = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            let schema = schema
+                .get_or_init(|| Schema::load().ok())
+                .as_ref()
+                .ok_or_else(api::status::fault)?;
+            work(View { state: &state, tenant: &tenant, now }, schema).map_err(rejected)
+        });
+        done.await
+            .map_err(|error| Status::internal(format!("the view could not be computed: {error}")))?
+    }
+
+    async fn summary(
+        &self,
+        asked: v1::FleetSummaryRequest,
+        deadline: Instant,
+    ) -> Result<v1::FleetSummary, Status> {
+        let v1::FleetSummaryRequest { tenant, group_by } = asked;
+        if group_by.as_ref().is_some_and(|key| !key.is_empty() && !api::selector::is_key(key)) {
+            return Err(rejected(bad_field(
+                "group_by",
+                "group_by is not the key of a label",
+                "write a key such as region",
+            )));
+        }
+        self.look(&tenant, deadline, move |view, _| Ok(view.summary(group_by.as_deref()))).await
+    }
+
+    /// Runs `work` with the key of a resource.
+    async fn look_at<T: Send + 'static>(
+        &self,
+        request: Request<v1::FleetResourceRequest>,
+        work: fn(View<'_>, &Schema, &Key) -> Option<T>,
+    ) -> Result<Response<T>, Status> {
+        let call = self.context.granted_in_tenant(request).await?;
+        let key = api::resource::parse("resource", &call.request.resource).map_err(rejected)?;
+        let tenant = api::resource::tenant(&call.request.resource)
+            .map(|name| name.to_string())
+            .unwrap_or_default();
+        let found = self.look(&tenant, call.deadline, move |view, schema| {
+            work(view, schema, &key).ok_or_else(|| unknown(&key))
+        });
+        found.await.map(Response::new)
+    }
+}
+
+#[tonic::async_trait]
+impl<L: Ledger> Service for Fleet<L> {
+    type WatchStream = BoxStream<'static, Result<v1::FleetSummary, Status>>;
+
+    async fn get_summary(
+        &self,
+        request: Request<v1::FleetSummaryRequest>,
+    ) -> Result<Response<v1::FleetSummary>, Status> {
+        let call = self.context.granted_in_tenant(request).await?;
+        self.summary(call.request, call.deadline).await.map(Response::new)
+    }
+
+    async fn watch(
+        &self,
+        request: Request<v1::FleetSummaryRequest>,
+    ) -> Result<Response<Self::WatchStream>, Status> {
+        let call = self.context.granted_in_tenant(request).await?;
+        let first = self.summary(call.request.clone(), call.deadline).await?;
+        let (fleet, asked, revision) = (self.clone(), call.request.clone(), first.revision);
+        let later = stream::try_unfold((revision, PAUSE), move |(revision, pause)| {
+            let (fleet, asked) = (fleet.clone(), asked.clone());
+            async move {
+                let mut applied = fleet.context.ledger.applied();
+                let changed = async {
+                    sleep(pause).await;
+                    let _heartbeat =
+                        timeout(HEARTBEAT, applied.wait_for(|newest| newest.0 > revision))
+                            .await
+                            .is_err();
+                };
+                fleet
+                    .context
+                    .stop
+                    .run_until_cancelled(changed)
+                    .await
+                    .ok_or_else(api::status::stopped)?;
+                let began = Instant::now();
+                let summary = fleet.summary(asked, fleet.context.longest()).await?;
+                // A watch of a large fleet takes at most a fifth of a core.
+                let next = (summary.revision, (began.elapsed() * 4).clamp(PAUSE, HEARTBEAT));
+                Ok(Some((summary, next)))
+            }
+        });
+        let all = futures::StreamExt::chain(stream::iter([Ok(first)]), later);
+        let all = self.counted(&call, &call.request.tenant, Box::pin(all))?;
+        Ok(Response::new(self.context.while_granted(&call, all)))
+    }
+
+    async fn list(
+        &self,
+        request: Request<v1::ListFleetRequest>,
+    ) -> Result<Response<v1::ListFleetResponse>, Status> {
+        let call = self.context.granted_in_tenant(request).await?;
+        let asked = call.request.clone();
+        self.look(&call.request.tenant, call.deadline, move |view, _| view.list(&asked))
+            .await
+            .map(Response::new)
+    }
+
+    async fn list_labels(
+        &self,
+        request: Request<v1::ListFleetRequest>,
+    ) -> Result<Response<v1::LabelCounts>, Status> {
+        let call = self.context.granted_in_tenant(request).await?;
+        let asked = call.request.clone();
+        self.look(&call.request.tenant, call.deadline, move |view, _| view.label_counts(&asked))
+            .await
+            .map(Response::new)
+    }
+
+    async fn get_rollout(
+        &self,
+        request: Request<v1::FleetResourceRequest>,
+    ) -> Result<Response<v1::RolloutReport>, Status> {
+        self.look_at(request, |view, schema, key| match key {
+            Key::Deployment(tenant, name) => {
+                Some(view.rollout(schema, view.state.deployment(tenant, name)?))
+            }
+            _ => None,
+        })
+        .await
+    }
+
+    async fn get_manifest(
+        &self,
+        request: Request<v1::FleetResourceRequest>,
+    ) -> Result<Response<v1::ManifestFile>, Status> {
+        self.look_at(request, |view, schema, key| {
+            Some(v1::ManifestFile {
+                name: api::resource::format(key)?,
+                text: manifest::history::yaml(schema, view.state, key)?,
+            })
+        })
+        .await
+    }
+}

@@ -1,0 +1,60 @@
+//! The rules for all answers of the web port: their content policy, and compression.
+
+use super::{Body, full, whole};
+use flate2::{Compression, write::GzEncoder};
+use hyper::{
+    HeaderMap, Response,
+    body::Body as _,
+    header::{
+        ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_SECURITY_POLICY, HeaderValue,
+        REFERRER_POLICY, VARY, X_CONTENT_TYPE_OPTIONS,
+    },
+};
+use std::{io::Write, ops::RangeInclusive};
+
+/// Answers of these sizes are compressed. Smaller ones gain nothing, and larger ones would hold up the runtime.
+const COMPRESSED_BYTES: RangeInclusive<u64> = 1_024..=(2 << 20);
+
+/// The registry shares the console's origin, so nothing that a user has pushed may run as a page.
+pub(super) fn protect(headers: &mut HeaderMap) {
+    headers
+        .entry(CONTENT_SECURITY_POLICY)
+        .or_insert(HeaderValue::from_static("sandbox; default-src 'none'"));
+    headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    headers.insert(REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
+}
+
+pub(super) fn accepts_gzip(headers: &HeaderMap) -> bool {
+    let codings = headers
+        .get_all(ACCEPT_ENCODING)
+        .iter()
+        .filter_map(|value| value.to_str().ok())
+        .flat_map(|value| value.split(','));
+    codings.map(|coding| coding.split_once(';').unwrap_or((coding, ""))).any(|(name, weight)| {
+        name.trim().eq_ignore_ascii_case("gzip")
+            && weight
+                .trim()
+                .strip_prefix("q=")
+                .is_none_or(|weight| weight.parse::<f32>() != Ok(0.0))
+    })
+}
+
+/// Finishes an answer that is not the registry's: keeps it out of caches, and compresses it if it is complete.
+pub(super) async fn finish(mut response: Response<Body>, gzip: bool) -> Response<Body> {
+    response.headers_mut().entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
+    response.headers_mut().insert(VARY, HeaderValue::from_static("accept-encoding"));
+    if !gzip
+        || !response.body().size_hint().exact().is_some_and(|size| COMPRESSED_BYTES.contains(&size))
+    {
+        return response;
+    }
+    let (mut head, body) = response.into_parts();
+    // A body of a known size is in memory, so reading it cannot fail.
+    let plain = whole(body, usize::MAX).await.unwrap_or_default();
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+    let Ok(packed) = encoder.write_all(&plain).and_then(|()| encoder.finish()) else {
+        return Response::from_parts(head, full(plain));
+    };
+    head.headers.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+    Response::from_parts(head, full(packed))
+}

@@ -1,0 +1,195 @@
+//! Sign-ins of browsers.
+//!
+//! A sign-in is a token in the log. One half of its secret is in a cookie that scripts cannot read, and the other in a header
+//! that other sites cannot send. Cookies also reach other ports of the host, where jobs may listen; the header does not.
+
+use super::{
+    Body,
+    credentials::{Proof, valid_token},
+    full, whole,
+};
+use crate::{NodeContext, rpc::grpc_status, service::rejected};
+use api::reason::bad_field;
+use consensus::Ledger;
+use hyper::{
+    HeaderMap, Request, Response,
+    header::{CONTENT_TYPE, COOKIE, HOST, HeaderValue, ORIGIN, SET_COOKIE},
+};
+use identity::ApiToken;
+use model::{Caller, Class, Command, Name, SignIn, Timestamp, TokenKind};
+use serde_json::{Value, json};
+use tokio::time::{Instant, timeout_at};
+use tonic::Status;
+
+/// The header with the token's id and the first half of its secret.
+pub(super) const HEADER: &str = "muster-sign-in";
+/// Characters of the secret that are in the cookie.
+const COOKIE_CHARS: usize = 16;
+const LINK_MS: u64 = 5 * 60 * 1_000;
+const SIGN_IN_MS: u64 = 12 * 60 * 60 * 1_000;
+const BODY_BYTES_MAX: usize = 4_096;
+
+/// Stores a link or a sign-in, in exchange for the link `used`. Returns its token and its end.
+pub(crate) async fn create<L: Ledger>(
+    context: &NodeContext<L>,
+    kind: SignIn,
+    used: Option<Name>,
+    deadline: Instant,
+) -> Result<(ApiToken, Timestamp), Status> {
+    let token = ApiToken::generate(&*context.entropy)
+        .map_err(|error| Status::internal(error.to_string()))?;
+    let id = Name::new(token.id()).map_err(|bad| Status::internal(bad.to_string()))?;
+    let expires_at = context.ledger.read(|state| {
+        let own = state.time_at(context.clock.now()).plus_ms(if kind.link {
+            LINK_MS
+        } else {
+            SIGN_IN_MS
+        });
+        kind.parent
+            .as_ref()
+            .and_then(|id| state.tokens.get(id))
+            .map_or(own, |parent| own.min(parent.expires_at))
+    });
+    let caller = Caller::Operator(kind.name.clone());
+    let create = Command::CreateToken {
+        id,
+        kind: TokenKind::SignIn(kind),
+        secret_hash: token.hash().to_string(),
+        expires_at,
+        uses: 1,
+    };
+    // Of two requests with one link, the second finds nothing to revoke.
+    let commands = used.map(|id| Command::RevokeToken { id }).into_iter().chain([create]).collect();
+    context.decided(caller, None, Command::Batch(commands), deadline).await?;
+    Ok((token, expires_at))
+}
+
+/// `POST /auth/sign-in` with `{"secret": CODE_OR_API_TOKEN}`. Answers with the value for the header.
+pub(super) async fn begin<L: Ledger>(
+    context: &NodeContext<L>,
+    request: Request<Body>,
+) -> Result<Response<Body>, Status> {
+    check_origin(request.headers())?;
+    let deadline = context.longest();
+    let body = timeout_at(deadline, whole(request.into_body(), BODY_BYTES_MAX)).await;
+    let body = body.ok().flatten().and_then(|body| serde_json::from_slice::<Value>(&body).ok());
+    let body = body.ok_or_else(|| {
+        rejected(bad_field(
+            "body",
+            "the body is not a short JSON object",
+            "send {\"secret\": TOKEN}",
+        ))
+    })?;
+    let shown: ApiToken =
+        body["secret"].as_str().and_then(|text| text.trim().parse().ok()).ok_or_else(invalid)?;
+    context.linearize(deadline).await?;
+    let (id, kind) = valid_token(context, &shown).ok_or_else(invalid)?;
+    let (name, parent, used) = match kind {
+        TokenKind::Api { name } => (name, Some(id), None),
+        TokenKind::SignIn(SignIn { name, link: true, .. }) => (name, None, Some(id)),
+        _ => return Err(invalid()),
+    };
+    let created = create(context, SignIn { name, link: false, parent }, used, deadline).await;
+    let (token, _) =
+        created.map_err(
+            |status| if status.code() == tonic::Code::NotFound { invalid() } else { status },
+        )?;
+    let text = token.to_string();
+    let (header, cookie) = text.split_at(text.len() - COOKIE_CHARS);
+    answer(context, &json!({ "header": header }), (&token, cookie), SIGN_IN_MS / 1_000)
+}
+
+/// `POST /auth/sign-out`.
+pub(super) async fn end<L: Ledger>(
+    context: &NodeContext<L>,
+    headers: &HeaderMap,
+) -> Result<Response<Body>, Status> {
+    let proof = proof(context, headers)?.ok_or_else(invalid)?;
+    context.linearize(context.longest()).await?;
+    if let Some((name, id)) = proof.operator(context).zip(Name::new(proof.token.id()).ok()) {
+        context
+            .decided(Caller::Operator(name), None, Command::RevokeToken { id }, context.longest())
+            .await?;
+    }
+    answer(context, &json!({}), (&proof.token, ""), 0)
+}
+
+/// The sign-in that a request shows; `None` if it lacks a half.
+///
+/// # Errors
+/// If a page of another origin has sent it.
+pub(super) fn proof<L: Ledger>(
+    context: &NodeContext<L>,
+    headers: &HeaderMap,
+) -> Result<Option<Proof>, Status> {
+    check_origin(headers)?;
+    let token = || {
+        let first = headers.get(HEADER)?.to_str().ok()?;
+        let name = cookie_name(context, first.split('.').nth(1)?);
+        let cookies = headers
+            .get_all(COOKIE)
+            .iter()
+            .flat_map(|value| value.as_bytes().split(|byte| *byte == b';'));
+        let mut halves = cookies.filter_map(|cookie| {
+            str::from_utf8(cookie).ok()?.trim().strip_prefix(&name)?.strip_prefix('=')
+        });
+        format!("{first}{}", halves.find(|half| half.len() == COOKIE_CHARS)?).parse().ok()
+    };
+    Ok(token().map(|token| Proof { token, is_browser: true }))
+}
+
+/// The name has the token's id, because all control nodes on one host get the same cookies.
+fn cookie_name<L: Ledger>(context: &NodeContext<L>, id: &str) -> String {
+    format!("{}muster-{id}", if context.config.web.tls { "__Host-" } else { "" })
+}
+
+fn answer<L: Ledger>(
+    context: &NodeContext<L>,
+    body: &Value,
+    (token, half): (&ApiToken, &str),
+    seconds: u64,
+) -> Result<Response<Body>, Status> {
+    let secure = if context.config.web.tls { "; Secure" } else { "" };
+    let cookie = format!(
+        "{}={half}; Path=/; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}",
+        cookie_name(context, token.id())
+    );
+    let mut response = Response::new(full(format!("{body}\n")));
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    response.headers_mut().insert(SET_COOKIE, cookie.parse().map_err(|_| api::status::fault())?);
+    Ok(response)
+}
+
+/// Rejects a request of another origin's page. The browser's own verdict counts first, because a proxy may change `Host`.
+fn check_origin(headers: &HeaderMap) -> Result<(), Status> {
+    let text = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or("?"));
+    let is_own = match (text("sec-fetch-site"), text(ORIGIN.as_str())) {
+        (Some(site), _) => site == "same-origin",
+        (None, Some(origin)) => {
+            origin.split_once("://").is_some_and(|(_, host)| Some(host) == text(HOST.as_str()))
+        }
+        (None, None) => true,
+    };
+    let foreign = || {
+        grpc_status::rejection(
+            Class::PermissionDenied,
+            model::rejection::Code::TokenInvalid.as_str(),
+            "the request comes from a page of another origin",
+            "open the console at this control node",
+        )
+    };
+    if is_own { Ok(()) } else { Err(rejected(foreign())) }
+}
+
+fn invalid() -> Status {
+    let (code, message) = (
+        model::rejection::Code::TokenInvalid.as_str(),
+        "the link or token is unknown, used, expired or revoked",
+    );
+    rejected(grpc_status::rejection(
+        Class::Unauthenticated,
+        code,
+        message,
+        "get a new link with `muster ui`",
+    ))
+}

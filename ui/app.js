@@ -1,0 +1,97 @@
+// The state of a tab: its address, the caller, the live summary and the open dialog.
+
+/** @import {Child, Json} from "./dom.js" */
+
+/**
+ * A page loads its data again whenever the state changes. Its own variables last until the path changes.
+ * @typedef {object} Page
+ * @property {[string, string?][]} crumbs Titles, with the paths of all but the last.
+ * @property {() => Promise<Json>} [load]
+ * @property {(data: Json) => Child} view
+ * @property {boolean} [polls] Whether its data changes without a new revision.
+ */
+
+export const app = {
+  tenant: "",
+  /** @type {string[]} */
+  path: [],
+  query: new URLSearchParams(),
+  /** @type {Json} */
+  caller: null,
+  /** @type {Json} */
+  summary: null,
+  /** When the stream broke; 0 while it is live. */
+  offlineSince: 0,
+  /** @type {{title: string, view: () => Child} | null} */
+  dialog: null,
+  toast: "",
+  /** Aborted when the page is left. */
+  leaving: new AbortController(),
+  draw: () => {},
+  reload: () => {},
+};
+
+/**
+ * The address of a page of this tenant.
+ * @param {string} path
+ * @param {Record<string, string | number | null | undefined>} [query]
+ */
+export function link(path, query = {}) {
+  const pairs = Object.entries(query).filter(([, value]) => value !== undefined && value !== null && value !== "");
+  const search = new URLSearchParams(pairs.map(([key, value]) => [key, String(value)])).toString();
+  return `#/${app.tenant || "-"}/${path}${search && `?${search}`}`;
+}
+
+/**
+ * The present address with other values in its query.
+ * @param {Record<string, string | number | null>} changes
+ */
+export const here = (changes) => link(app.path.join("/"), { ...Object.fromEntries(app.query), offset: null, ...changes });
+
+/** @param {string} key */
+export const asked = (key) => app.query.get(key) ?? "";
+
+/**
+ * Changes the query at once, without an entry in the browser's history.
+ * @param {Record<string, string | number | null>} changes
+ */
+export function narrow(changes) {
+  history.replaceState(null, "", here(changes));
+  dispatchEvent(new HashChangeEvent("hashchange"));
+}
+
+/** @param {string} path Such as `hosts/h1`. */
+export const resource = (path) => `tenants/${app.tenant}/${path}`;
+
+/**
+ * The reason why a method cannot be used now; empty if it can.
+ * @param {string} method
+ */
+export function obstacle(method) {
+  if (!app.caller.methods.includes(method)) return "Your role does not allow this.";
+  return app.offlineSince ? "The page is not live." : "";
+}
+
+/**
+ * @param {string} title
+ * @param {() => Child} view
+ */
+export function openDialog(title, view) {
+  app.dialog = { title, view };
+  app.draw();
+}
+
+export function closeDialog() {
+  app.dialog = null;
+  app.draw();
+}
+
+let toastTimer = 0;
+
+/** @param {string} text */
+export function toast(text) {
+  clearTimeout(toastTimer);
+  app.toast = text;
+  if (text) toastTimer = setTimeout(() => toast(""), 6_000);
+  app.draw();
+}

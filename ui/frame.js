@@ -1,0 +1,208 @@
+// The parts around every page: menu, bar, dialog, and the form that signs in.
+
+import { details, signOut } from "./api.js";
+import { app, closeDialog, link, openDialog, toast } from "./app.js";
+import { h } from "./dom.js";
+import { command, head, icon, problem, segments } from "./parts/basics.js";
+import { field } from "./parts/fields.js";
+import { MENU, openSearch } from "./parts/search.js";
+import { clock, number, sentence, sum } from "./text.js";
+
+/** @import {Json} from "./dom.js" */
+/** @import {Page} from "./app.js" */
+
+/** Pages that belong to another entry of the menu. */
+const PARENTS = new Map([
+  ["deploy", "catalog"],
+  ["new-package", "catalog"],
+  ["edit", "deployments"],
+]);
+
+function logo() {
+  /** @param {number} at */
+  const square = (at) => h("rect", { x: (at % 3) * 6.5, y: Math.floor(at / 3) * 6.5, width: 5, height: 5, rx: 1.2, class: at === 8 && "last" });
+  return h("svg.logo", { viewBox: "0 0 18 18", "aria-hidden": "true" }, [...Array(9).keys()].map(square));
+}
+
+/** @param {string} path */
+function badge(path) {
+  const { summary } = app;
+  if (!summary) return null;
+  if (path === "") return summary.problems_total > 0 && h("span.end.num.fail", null, summary.problems_total, h("span.unseen", null, " problems"));
+  const total = { deployments: summary.deployments, clusters: sum(summary.clusters), hosts: summary.hosts }[path];
+  return total !== undefined && h("span.end.num", null, number(total));
+}
+
+function menu() {
+  const current = PARENTS.get(app.path[0]) ?? app.path[0] ?? "";
+  const entries = MENU.filter(([, , group]) => app.tenant || group === "any");
+  return h(
+    "nav.side",
+    { "aria-label": "Main" },
+    h(
+      "button.tenant",
+      { type: "button", onclick: chooseTenant },
+      logo(),
+      "muster",
+      h("span", null, "/"),
+      h("span.cut", null, app.tenant || "no tenant"),
+      icon("down"),
+    ),
+    app.tenant && h("button.search", { type: "button", onclick: openSearch }, icon("search"), "Find", h("kbd.end", null, "/")),
+    entries.map(([path, title, , symbol]) => [
+      path === "catalog" && h("p.group", { key: path }, "Software"),
+      path === "secrets" && h("p.group", { key: path }, "Administration"),
+      h("a", { href: link(path), "aria-current": current === path && "page", onclick: closeDialog }, icon(symbol), title, badge(path)),
+    ]),
+    h(
+      "button.account",
+      { type: "button", onclick: openAccount },
+      h("span.avatar", { "aria-hidden": "true" }, app.caller.name[0].toUpperCase()),
+      h("span.cut", null, app.caller.name),
+      h("span.end", null, app.caller.roles.at(-1)),
+    ),
+  );
+}
+
+function chooseTenant() {
+  /** @param {string} name */
+  const entry = (name) => h("li", null, h("a", { href: `#/${name}/`, onclick: closeDialog }, name, name === app.tenant && h("span.end.note", null, "current")));
+  openDialog("Tenants", () =>
+    h("ul.menu-list", null, app.caller.tenants.map(entry), h("li", null, h("a.dim", { href: link("access"), onclick: closeDialog }, "Manage tenants"))),
+  );
+}
+
+function openAccount() {
+  /** @param {string} theme */
+  const choose = (theme) => {
+    localStorage.theme = theme;
+    document.documentElement.dataset.theme = theme;
+  };
+  const leave = () =>
+    signOut().then(
+      () => location.reload(),
+      (error) => toast(`You are still signed in: ${details(error).message}.`),
+    );
+  openDialog(`Signed in as ${app.caller.name}`, () => [
+    h(
+      "dl.pad.facts",
+      null,
+      h("dt", null, "Roles"),
+      h("dd", null, app.caller.roles.join(", ") || "none"),
+      h("dt", null, "Theme"),
+      h("dd", null, segments({ "": "System", light: "Light", dark: "Dark" }, localStorage.theme ?? "", choose)),
+    ),
+    h("footer", null, h("button.button.end", { type: "button", onclick: leave }, "Sign out")),
+  ]);
+}
+
+/** @param {Page} page */
+function bar({ crumbs }) {
+  const live = app.summary ? ["Live", h("span.roomy", null, ` at revision ${number(app.summary.revision)}`)] : app.tenant && "Connecting";
+  return h(
+    "header.bar",
+    null,
+    h("button.button.quiet.square.menu", { type: "button", "aria-label": "Menu", onclick: () => openDialog("Menu", menu) }, icon("menu")),
+    crumbs.map(([title, path]) => (path === undefined ? h("b.cut", null, title) : [h("a", { href: link(path) }, title), h("span.slash", null, "/")])),
+    h(
+      "span.row.end.note",
+      { class: app.offlineSince > 0 && "warn" },
+      h("span.live", { class: (app.offlineSince > 0 || !app.summary) && "off" }),
+      h("span", { role: app.offlineSince > 0 && "alert" }, app.offlineSince ? `Not live since ${clock(app.offlineSince)}` : live),
+    ),
+  );
+}
+
+function dialog() {
+  const own = app.dialog;
+  /** @param {HTMLDialogElement} element */
+  const after = (element) => {
+    if (!own) return element.close();
+    if (!element.open) element.showModal();
+    if (Reflect.get(element, "shows") === own) return;
+    Reflect.set(element, "shows", own);
+    /** @type {HTMLElement | null} */ (
+      element.querySelector("input, textarea, select, .menu-list :is(a, button:enabled)") ?? element.querySelector("button")
+    )?.focus();
+  };
+  return h(
+    "dialog",
+    { after, oncancel: closeDialog, "aria-labelledby": own && "dialog-title" },
+    own &&
+      h(
+        "div.card",
+        { key: own.title },
+        h(
+          "header",
+          null,
+          h("h2", { id: "dialog-title" }, own.title),
+          h("button.button.quiet.square.end", { type: "button", "aria-label": "Close", onclick: closeDialog }, icon("close")),
+        ),
+        own.view(),
+      ),
+  );
+}
+
+/**
+ * @param {Page} page
+ * @param {Json} data
+ * @param {Json} error
+ */
+export function frame(page, data, error) {
+  const isShown = error && (!data || !app.offlineSince);
+  return [
+    h(
+      "div.app",
+      null,
+      menu(),
+      h(
+        "div.sheet",
+        null,
+        h(
+          "section",
+          { "aria-label": "Location" },
+          h("button.button.skip", { type: "button", onclick: () => document.querySelector("main")?.focus() }, "Skip to the content"),
+          bar(page),
+        ),
+        h(
+          "main.page",
+          { key: app.path.join("/"), tabindex: -1, "aria-busy": !data && !error && "true" },
+          !data && error && head(page.crumbs.at(-1)?.[0] ?? ""),
+          isShown && problem(error),
+          data && page.view(data),
+        ),
+      ),
+    ),
+    dialog(),
+    h("div.toast", { role: "status" }, app.toast && h("p", null, app.toast)),
+  ];
+}
+
+const typed = { secret: "" };
+
+/**
+ * @param {string} error
+ * @param {(secret: string) => void} enter
+ */
+export function signInForm(error, enter) {
+  /** @param {Event} event */
+  const onsubmit = (event) => {
+    event.preventDefault();
+    enter(typed.secret.split("#code=").at(-1) ?? "");
+    typed.secret = "";
+  };
+  return h(
+    "main",
+    null,
+    h(
+      "form.sign-in",
+      { onsubmit },
+      h("h1.row", null, logo(), "Sign in to muster"),
+      error && problem({ message: sentence(error) }),
+      h("p.dim", null, "This command prints a link that signs you in:"),
+      command("muster ui"),
+      field("Or paste an API token", typed, "secret", { type: "password", required: true }),
+      h("button.button.primary", { type: "submit" }, "Sign in"),
+    ),
+  );
+}

@@ -1,0 +1,148 @@
+// Tenants, roles and tokens.
+
+import { all, call } from "../api.js";
+import { app } from "../app.js";
+import { h } from "../dom.js";
+import { action, card, command, empty, head, icon, table } from "../parts/basics.js";
+import { choicesOf, field } from "../parts/fields.js";
+import { create, perform, propose } from "../parts/plan.js";
+import { clock, count, muster } from "../text.js";
+import { deleteButton } from "./registry.js";
+
+/** @import {Json} from "../dom.js" */
+/** @import {Column} from "../parts/basics.js" */
+
+const ROLES = ["viewer", "secrets", "exec", "release_manager", "operator", "admin"];
+const ROWS_MAX = 200;
+
+/** @param {string} role */
+const word = (role) => role.replace("_", "-");
+
+function createTenant() {
+  const values = { name: "", title: "" };
+  propose({
+    title: "Create a tenant",
+    label: "Create",
+    method: "Tenants/Apply",
+    fields: () => [field("Name", values, "name", { required: true }), field("Display name", values, "title")],
+    next: app.tenant ? undefined : "#/",
+    change: () =>
+      values.name
+        ? {
+            calls: [create("Tenant", values.name, { spec: { displayName: values.title || undefined } })],
+            command: muster("tenant", "create", values.name, values.title && `--display-name=${values.title}`),
+          }
+        : null,
+  });
+}
+
+/** @param {Json[]} tenants */
+function grant(tenants) {
+  const values = { operator: "", role: "viewer", tenant: app.tenant };
+  propose({
+    title: "Grant a role",
+    label: "Grant",
+    method: "RoleBindings/Grant",
+    fields: () => [
+      field("Operator", values, "operator", { required: true }),
+      field("Role", values, "role", { choices: Object.fromEntries(ROLES.map((role) => [role, word(role)])) }),
+      field("In", values, "tenant", { choices: { ...choicesOf(tenants.map((own) => own.meta.name)), "": "Every tenant, and the control plane" } }),
+    ],
+    change() {
+      const { operator, role, tenant } = values;
+      const binding = { resource: `${tenant && `tenants/${tenant}/`}bindings/${operator}`, role };
+      return operator
+        ? {
+            calls: [["RoleBindings/Grant", { role_binding: binding }]],
+            command: muster("role", "grant", operator, word(role), tenant ? `--tenant=${tenant}` : "--everywhere"),
+          }
+        : null;
+    },
+  });
+}
+
+function createToken() {
+  const values = { kind: "api", name: "" };
+  perform({
+    title: "Create a token",
+    label: "Create token",
+    fields: () => [
+      field("Purpose", values, "kind", { choices: { api: "API token, for programs and this console", operator: "Join token, for muster login" } }),
+      field("Operator", values, "name", { required: true, note: "The token has this operator's roles." }),
+    ],
+    async run() {
+      const made = await call("Tokens/Create", { kind: { [values.kind]: { name: values.name } } });
+      return [command(made.token), h("p.note", null, `It is shown only now, and is valid until ${clock(made.expires_at)}.`)];
+    },
+  });
+}
+
+/** @param {Json} token */
+function purpose({ kind, uses_left }) {
+  if (kind.sign_in) return `${kind.sign_in.link ? "Sign-in link" : "Sign-in"} of ${kind.sign_in.name}`;
+  if (kind.api) return `API token of ${kind.api.name}`;
+  return `Joins ${kind.agent ? `hosts to ${kind.agent.tenant}` : kind.operator ? `operator ${kind.operator.name}` : "a control node"}, ${count(uses_left, "use")} left`;
+}
+
+/** @type {Column[]} */
+const TENANTS = [
+  ["Tenant", ({ meta }) => h("a", { href: `#/${meta.name}/` }, h("b", null, meta.name))],
+  ["Display name", (row) => row.display_name, "text roomy"],
+  ["Status", (row) => row.status.text, "dim text roomy"],
+  ["Actions", ({ meta }) => deleteButton("tenant", "Tenants/Delete", meta, { destroys: true }), "right"],
+];
+
+/** @type {Column[]} */
+const BINDINGS = [
+  ["Operator", (row) => h("b", null, row.meta.name)],
+  ["Roles", (row) => `${[row.role, ...row.more_roles].map(word).join(", ")} ${row.tenant ? `in ${row.tenant}` : "everywhere"}`, "text"],
+  [
+    "Actions",
+    ({ meta, tenant }) =>
+      deleteButton("the roles of", "RoleBindings/Delete", meta, { words: ["role", "unbind", meta.name, tenant ? `--tenant=${tenant}` : "--everywhere"] }),
+    "right",
+  ],
+];
+
+/** @type {Column[]} */
+const TOKENS = [
+  ["Id", (row) => h("code.whole", null, row.meta.name)],
+  ["Purpose", purpose, "text"],
+  ["Valid until", (row) => clock(row.expires_at), "dim num roomy"],
+  ["Actions", ({ meta }) => deleteButton("token", "Tokens/Revoke", meta, { words: ["token", "revoke", meta.name] }), "right"],
+];
+
+/** @returns {import("../app.js").Page} */
+export const access = () => ({
+  crumbs: [["Access"]],
+  load() {
+    /** @type {(service: string, list: string) => Promise<Json[]> | null} */
+    const ofAdmins = (service, list) => (app.caller.methods.includes(`${service}/List`) ? all(`${service}/List`, list) : null);
+    return Promise.all([all("Tenants/List", "tenants"), ofAdmins("RoleBindings", "role_bindings"), ofAdmins("Tokens", "tokens")]);
+  },
+  view([tenants, bindings, tokens]) {
+    /** @type {(label: string, method: string, run: () => void) => import("../dom.js").Child} */
+    const add = (label, method, run) => action([icon("plus"), label], method, run, { class: "small end" });
+    /** @type {(columns: Column[], rows: Json[] | null, none: string) => import("../dom.js").Child} */
+    const rows = (columns, own, none) => [
+      own?.length
+        ? table(columns, own.slice(0, ROWS_MAX), (row) => row.meta.resource)
+        : empty(own ? none : "Only an admin of the whole control plane sees these."),
+      own && own.length > ROWS_MAX && h("footer.note", null, `${own.length - ROWS_MAX} more; the command line lists all`),
+    ];
+    return [
+      head("Access", { text: `You are ${app.caller.name}, with the roles: ${app.caller.roles.map(word).join(", ") || "none"}.` }),
+      card(
+        "Tenants",
+        add("Create a tenant", "Tenants/Apply", createTenant),
+        rows(TENANTS, tenants, bindings ? "Begin by creating a tenant." : "You have no role in any tenant. Ask an admin for one."),
+      ),
+      card(
+        "Roles",
+        add("Grant a role", "RoleBindings/Grant", () => grant(tenants)),
+        rows(BINDINGS, bindings, "No roles."),
+      ),
+      card("Tokens and sign-ins", add("Create a token", "Tokens/Revoke", createToken), rows(TOKENS, tokens, "No tokens.")),
+    ];
+  },
+});

@@ -1,0 +1,121 @@
+// The clusters, and one cluster.
+
+import { call } from "../api.js";
+import { asked, link, resource } from "../app.js";
+import { action, empty, head, icon, labels, pill, tabs } from "../parts/basics.js";
+import { sections } from "../parts/events.js";
+import { field } from "../parts/fields.js";
+import { listView, loadList } from "../parts/list.js";
+import { create, patch, propose } from "../parts/plan.js";
+import { labelsOf, list, muster } from "../text.js";
+import { label } from "./hosts.js";
+
+/** @import {Json} from "../dom.js" */
+/** @import {Page} from "../app.js" */
+
+function createCluster() {
+  const values = { name: "", members: "", environment: "", labels: "" };
+  propose({
+    title: "Create a cluster",
+    label: "Create",
+    method: "Clusters/Apply",
+    fields: () => [
+      field("Name", values, "name", { required: true }),
+      field("Hosts", values, "members", { placeholder: "till-1, till-2" }),
+      field("Environment", values, "environment", { suggestions: ["production", "staging"], note: "Production takes only certified versions of products." }),
+      field("Labels", values, "labels", { placeholder: "kind=shop, region=north" }),
+    ],
+    change() {
+      const { name, environment } = values;
+      const members = list(values.members);
+      const flags = [
+        members.length > 0 && `--members=${members}`,
+        environment && `--environment=${environment}`,
+        ...list(values.labels).map((pair) => `--label=${pair}`),
+      ];
+      const request = create("Cluster", name, { labels: labelsOf(values.labels), spec: { members, environment: environment || undefined } });
+      return name ? { calls: [request], command: muster("cluster", "create", name, ...flags) } : null;
+    },
+  });
+}
+
+/** @returns {Page} */
+export function clusters() {
+  /** @type {Map<string, Json>} */
+  const selected = new Map();
+  const add = () => action([icon("plus"), "Create a cluster"], "Clusters/Apply", createCluster, { class: "primary" });
+  return {
+    crumbs: [["Clusters"]],
+    load: () => loadList("clusters"),
+    view(data) {
+      const actions = action("Label…", "Clusters/Apply", () => label("Cluster", [...selected.keys()]), { class: "small" });
+      return [
+        head("Clusters", { actions: add() }),
+        listView(data, { selected, actions, none: empty("No clusters yet.", "A cluster is a set of hosts, such as those of one site.", add()) }),
+      ];
+    },
+  };
+}
+
+/** @param {string} name */
+function changeMembers(name) {
+  const values = { add: "", remove: "" };
+  propose({
+    title: `Change the hosts of ${name}`,
+    label: "Change",
+    method: "Clusters/Apply",
+    name,
+    fields: () => [field("Add hosts", values, "add", { placeholder: "till-3" }), field("Remove hosts", values, "remove")],
+    change() {
+      const [added, removed] = [list(values.add), list(values.remove)];
+      const lines = [
+        added.length > 0 && muster("cluster", "add-host", name, ...added),
+        removed.length > 0 && muster("cluster", "remove-host", name, ...removed),
+      ].filter(Boolean);
+      return lines.length ? { calls: [patch("Cluster", [name], { spec: { members: { $add: added, $remove: removed } } })], command: lines.join("\n") } : null;
+    },
+  });
+}
+
+/**
+ * @param {string} name
+ * @returns {Page}
+ */
+export function cluster(name) {
+  const [parts, own] = [sections("cluster", name), { resource: resource(`clusters/${name}`) }];
+  const remove = () =>
+    propose({
+      title: `Delete ${name}`,
+      label: "Delete",
+      method: "Clusters/Delete",
+      name,
+      next: link("clusters"),
+      text: "Its jobs stop. Its hosts stay.",
+      change: () => ({ calls: [["Clusters/Delete", own]], command: muster("cluster", "delete", name) }),
+    });
+  return {
+    crumbs: [["Clusters", "clusters"], [name]],
+    async load() {
+      const tab = asked("tab") || "jobs";
+      const [found, part] = await Promise.all([call("Clusters/Get", own), parts.load(tab)]);
+      return { found, tab, part };
+    },
+    view({ found, tab, part }) {
+      const { environment } = found.spec;
+      const actions = [
+        action("Label…", "Clusters/Apply", () => label("Cluster", [name])),
+        action("Hosts…", "Clusters/Apply", () => changeMembers(name)),
+        action("Delete…", "Clusters/Delete", remove),
+      ];
+      return [
+        head(name, {
+          pills: pill(found.health),
+          text: [found.health_text, " ", labels({ ...found.meta.labels, ...(environment && { environment }) })],
+          actions,
+        }),
+        tabs(["jobs", "deployments", "hosts", "volumes", "logs", "manifest", "activity"]),
+        parts.view(tab, part),
+      ];
+    },
+  };
+}

@@ -1,0 +1,67 @@
+// The control nodes: their health, the leader, and backups.
+
+import { call, now } from "../api.js";
+import { app } from "../app.js";
+import { h } from "../dom.js";
+import { action, card, command, empty, facts, head, save, state, table } from "../parts/basics.js";
+import { perform } from "../parts/plan.js";
+import { number } from "../text.js";
+
+/** @import {Json} from "../dom.js" */
+
+/** @param {Json} member */
+const lead = ({ id, name }) =>
+  perform({
+    title: `Make ${name} the leader`,
+    label: "Transfer",
+    fields: () => [h("p.dim", null, "Writes wait for a moment. Jobs are not affected."), command(`muster control transfer-leader ${id}`)],
+    run: async () => h("p", null, `The leader is node ${(await call("ControlPlane/TransferLeader", { node: id })).leader ?? id}.`),
+  });
+
+/** @type {import("../parts/basics.js").Column[]} */
+const MEMBERS = [
+  ["Node", (row) => h("b", null, row.name)],
+  ["State", (row) => state(row.answers ? "ok" : "lost", row.answers ? row.role : "no answer")],
+  ["Address", (row) => row.client_addr, "roomy"],
+  ["Behind by", (row) => (row.lag === undefined ? "" : `${number(row.lag)} entries`), "num roomy"],
+  ["Version", (row) => row.version, "roomy"],
+  [
+    "Actions",
+    (row) => row.role === "voter" && row.answers && action("Make leader…", "ControlPlane/TransferLeader", () => lead(row), { class: "small" }),
+    "right",
+  ],
+];
+
+/** @returns {import("../app.js").Page} */
+export const controlPlane = () => ({
+  crumbs: [["Control plane"]],
+  polls: true,
+  load: async () => ({ status: app.caller.methods.includes("ControlPlane/GetStatus") && (await call("ControlPlane/GetStatus")) }),
+  view({ status }) {
+    if (!status) return [head("Control plane"), h("section.card", null, empty("This page needs a role everywhere, not only in a tenant."))];
+    const { up, voters, needed } = status.quorum;
+    const backup = () => save(`muster-${new Date(now()).toISOString().slice(0, 10)}.backup`, "ControlPlane/Backup", {});
+    return [
+      head(`${up} of ${voters} control nodes are up`, {
+        text: `Writes need ${needed}. Jobs run on without them.`,
+        actions: action("Download a backup", "ControlPlane/Backup", backup),
+      }),
+      card(
+        "Members",
+        null,
+        table(MEMBERS, status.members, (row) => row.id),
+      ),
+      card(
+        "Cluster",
+        null,
+        facts([
+          ["Id", h("code", null, status.cluster_id)],
+          ["Revision", number(status.revision)],
+          ["Term", number(status.term)],
+          ["Feature level", String(status.rules)],
+          ["Add a node", command("muster control add HOST")],
+        ]),
+      ),
+    ];
+  },
+});

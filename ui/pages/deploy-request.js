@@ -1,0 +1,161 @@
+// Turns the form of a deployment into a request. An edit sends only the changed fields, so those that the form lacks stay.
+
+import { app } from "../app.js";
+import { applying, labelsOf, list, muster, pairs, yaml } from "../text.js";
+
+/** @import {Json} from "../dom.js" */
+
+/** @param {Json} value A literal, or a reference to a secret. */
+const shown = (value) => (typeof value === "string" ? value : `${value.secret_ref.name}/${value.secret_ref.key}`);
+
+/**
+ * The first values of the form.
+ * @param {Json} form
+ * @param {string} [image]
+ */
+export function valuesOf({ entry, existing }, image = "") {
+  const { targets = {}, parameters = {}, overrides = {}, profile = "" } = existing?.spec ?? {};
+  const variables = Object.entries(overrides[entry?.package.applications[0].name]?.env ?? {});
+  return {
+    name: existing?.meta.name ?? entry?.item.name ?? "",
+    version: entry?.package.version,
+    image,
+    profile,
+    reason: "",
+    parameters: Object.assign(Object.create(null), Object.fromEntries(Object.entries(parameters).map(([key, value]) => [key, shown(value)]))),
+    // A field of one line would change the others.
+    variables: variables.filter(([, value]) => typeof value === "string" && !/[\r\n]/.test(value)).map(([name, value]) => ({ name, value })),
+    by: Object.keys(targets)[0] ?? "selector",
+    selector: pairs(targets.selector ?? {}).join(", "),
+    clusters: targets.clusters?.join(", ") ?? "",
+    waves: [],
+    onFailure: "rollback",
+  };
+}
+
+/** @param {Json} form */
+export function profileOf({ entry, values }) {
+  const { profiles = [], default_profile } = entry?.package.catalog ?? {};
+  /** @param {string} name */
+  const named = (name) => profiles.find((/** @type {Json} */ own) => own.name === name);
+  return named(values.profile) ?? named(default_profile) ?? profiles[0];
+}
+
+/**
+ * The key of a parameter's value: with its application if the name alone is ambiguous, or the deployment has it so.
+ * @param {Json} form
+ * @param {Json} parameter
+ */
+export function keyOf(form, { name, application }) {
+  const isShared = profileOf(form).parameters.filter((/** @type {Json} */ own) => own.name === name).length > 1;
+  return application && (isShared || `${application}:${name}` in form.values.parameters) ? `${application}:${name}` : name;
+}
+
+/** @param {Json} values */
+function targetsOf({ by, selector, clusters }) {
+  if (by === "required") return { required: true };
+  if (by === "selector") return list(selector).length ? { selector: labelsOf(selector) } : null;
+  return list(clusters).length ? { clusters: list(clusters) } : null;
+}
+
+/**
+ * The parameters of the chosen profile that have a value.
+ * @param {Json} form
+ * @returns {{key: string, text: string, secret: Json}[]}
+ */
+function parametersOf(form) {
+  /** @param {Json} own */
+  const one = (own) => {
+    const [key, text] = [keyOf(form, own), form.values.parameters[keyOf(form, own)]];
+    return text ? [{ key, text, secret: own.secret && { name: text.split("/")[0], key: text.split("/")[1] } }] : [];
+  };
+  return profileOf(form)?.parameters.flatMap(one) ?? [];
+}
+
+/** @type {(values: Json) => Record<string, string>} */
+const variablesOf = ({ variables }) =>
+  Object.fromEntries(variables.filter((/** @type {Json} */ own) => own.name).map((/** @type {Json} */ own) => [own.name, own.value ?? ""]));
+
+/**
+ * The manifest of a new deployment. Its revision keeps it from replacing another one.
+ * @param {Json} form
+ */
+export function manifestOf(form) {
+  const { entry, values } = form;
+  /** @param {Json} own */
+  const wave = ({ clusters = "", soak }) => {
+    const size = Number.parseInt(clusters, 10);
+    return {
+      ...(/^\d+%?$/.test(clusters.trim()) ? { [clusters.includes("%") ? "percent" : "count"]: size } : { selector: labelsOf(clusters) }),
+      soak: soak || null,
+    };
+  };
+  const spec = {
+    package: entry.item.name,
+    version: values.version,
+    profile: profileOf(form)?.name,
+    parameters: Object.fromEntries(parametersOf(form).map(({ key, text, secret }) => [key, secret ? { secret } : text])),
+    overrides: { [entry.package.applications[0].name]: { env: variablesOf(values) } },
+    targets: targetsOf(values),
+    strategy: { waves: values.waves.map(wave), onFailure: values.onFailure === "pause" ? "pause" : null },
+  };
+  return yaml({ apiVersion: "muster/v1", kind: "Deployment", metadata: { name: values.name, revision: 0 }, spec });
+}
+
+/**
+ * @param {Json} form
+ * @returns {import("../parts/plan.js").Change | null}
+ */
+export function changeOf(form) {
+  const { entry, existing, values } = form;
+  const { name, image, reason } = values;
+  if (!targetsOf(values) || !(entry || image)) return null;
+  if (entry && !existing) {
+    const text = manifestOf(form);
+    return { calls: [["Apply/ApplyManifests", { tenant: app.tenant, reason, files: [{ name: "form", text }] }]], command: applying(text, reason) };
+  }
+  const before = valuesOf({ entry: form.entry, existing });
+  const [parameters, variables, earlier] = [parametersOf(form), variablesOf(values), variablesOf(before)];
+  const changed = parameters.filter(({ key, text }) => before.parameters[key] !== text);
+  const env = Object.fromEntries(Object.entries(variables).filter(([key, value]) => earlier[key] !== value));
+  /** @param {string} key */
+  const isShown = (key) => profileOf(form)?.parameters.some((/** @type {Json} */ own) => keyOf(form, own) === key);
+  const isAnother = existing && (values.version !== existing.spec.version || values.profile !== before.profile);
+  /** @param {string} key */
+  const isDeclared = (key) => profileOf(form)?.parameters.some((/** @type {Json} */ own) => own.name === key.split(":").at(-1));
+  const dropped = Object.keys(before.parameters).filter((key) =>
+    isShown(key) ? before.parameters[key] && !values.parameters[key] : isAnother && !isDeclared(key),
+  );
+  const unset = [
+    ...dropped.map((key) => `param.${key}`),
+    ...Object.keys(earlier)
+      .filter((key) => !(key in variables))
+      .map((key) => `env.${key}`),
+  ];
+  const targets = JSON.stringify(targetsOf(values)) === JSON.stringify(targetsOf(before)) ? undefined : /** @type {Json} */ (targetsOf(values));
+  const profile = profileOf(form) && profileOf(form).name !== before.profile && (isAnother || before.profile) ? profileOf(form).name : undefined;
+  const source = image ? { image } : { package: `${entry.item.name}@${values.version}` };
+  const request = {
+    tenant: app.tenant,
+    name,
+    ...source,
+    profile,
+    targets,
+    env,
+    unset,
+    reason,
+    parameters: Object.fromEntries(changed.map(({ key, text, secret }) => [key, secret ? { secret_ref: secret } : text])),
+  };
+  const flags = [
+    name && `--name=${name}`,
+    profile && `--profile=${profile}`,
+    targets?.selector && `--selector=${pairs(targets.selector).join(",")}`,
+    targets?.required && "--where-required",
+    ...(targets?.clusters ?? []).map((/** @type {string} */ cluster) => `--cluster=${cluster}`),
+    ...changed.map(({ key, text, secret }) => `--param${secret ? "-secret" : ""}=${key}=${text}`),
+    ...pairs(env).map((pair) => `--env=${pair}`),
+    ...unset.map((key) => `--unset=${key}`),
+    reason && `--reason=${reason}`,
+  ];
+  return { calls: [["Deployments/Deploy", request]], command: muster("deploy", image || source.package, ...flags) };
+}

@@ -1,0 +1,281 @@
+// Deploys a package or an image, or edits a deployment: a form or a manifest beside its plan.
+
+import { ApiError, all, call } from "../api.js";
+import { app, asked, link, resource, toast } from "../app.js";
+import { h } from "../dom.js";
+import { head, mark, segments } from "../parts/basics.js";
+import { choicesOf, editor, field, section } from "../parts/fields.js";
+import { Plan } from "../parts/plan.js";
+import { applying, pairs } from "../text.js";
+import { changeOf, keyOf, manifestOf, profileOf, valuesOf } from "./deploy-request.js";
+
+/** @import {Json} from "../dom.js" */
+
+/**
+ * @param {{package?: string, deployment?: string}} source Neither: an image.
+ * @returns {import("../app.js").Page}
+ */
+export function deploy(source) {
+  /** @type {Json} The stored resources that the form began with, and its values. */
+  const form = { stored: null, entry: null, existing: null, values: null, mode: "form", manifest: "", generated: "", copied: "" };
+  const formText = () => JSON.stringify({ ...form.values, reason: "" });
+  const plan = new Plan(async () => {
+    const { reason } = form.values;
+    if (form.mode === "form") {
+      await checkVersion();
+      return changeOf(form);
+    }
+    return {
+      calls: [["Apply/ApplyManifests", { tenant: app.tenant, reason, files: [{ name: "manifest", text: form.manifest }] }]],
+      command: applying(form.manifest, reason),
+    };
+  });
+  /** @param {string} name */
+  const entryOf = (name) => call("Catalog/Get", { tenant: app.tenant, package: name });
+
+  // A request names its version, so a form that is older than another update would undo that update.
+  async function checkVersion() {
+    if (!form.existing) return;
+    const { spec } = await call("Deployments/Get", { resource: resource(`deployments/${source.deployment}`) });
+    if (spec.package === form.existing.spec.package && spec.version === form.existing.spec.version) return;
+    const message = `somebody has changed it to ${spec.package}@${spec.version} since this form was opened`;
+    throw new ApiError({ reason: "CONFLICT", message, remedy: "reload the page" });
+  }
+
+  async function begin() {
+    const own = source.deployment && { resource: resource(`deployments/${source.deployment}`) };
+    if (own) [form.existing, form.stored] = await Promise.all([call("Deployments/Get", own), call("Fleet/GetManifest", own)]);
+    const name = own ? `${form.existing.spec.package}@${form.existing.spec.version}` : source.package;
+    form.entry = name && (await entryOf(name));
+    form.values = valuesOf(form, asked("image"));
+    form.copied = formText();
+    plan.renew(0);
+  }
+
+  async function changeVersion() {
+    const { version } = form.values;
+    plan.discard();
+    const entry = await entryOf(`${form.entry.item.name}@${version}`).catch(() => null);
+    if (entry && version === form.values.version) form.entry = entry;
+    form.values.version = form.entry.package.version;
+    plan.renew(0);
+  }
+
+  /** @param {string} mode */
+  function changeMode(mode) {
+    form.mode = mode;
+    // A manifest that the user has edited stays.
+    if (form.manifest === form.generated) {
+      form.manifest = form.generated = form.stored?.text ?? manifestOf(form);
+      if (!form.stored) form.copied = formText();
+    }
+    plan.renew(0);
+  }
+
+  const planned = () => plan.answers?.[0].outcomes.findLast((/** @type {Json} */ own) => own.resource.startsWith(resource("deployments/")));
+
+  /** The name of an existing deployment that a new image would replace. */
+  const replaced = () => !form.entry && planned()?.changes.length > 0 && planned().resource.split("/").at(-1);
+
+  /** @param {Event} event */
+  async function onsubmit(event) {
+    event.preventDefault();
+    const applied = planned();
+    if (!(await plan.apply())) return;
+    toast("Applied.");
+    location.assign(link(applied?.resource.slice(resource("").length) ?? "deployments"));
+  }
+
+  // The plan of an image asks its registry, so half a name gets none.
+  /** @param {Event} event */
+  const oninput = ({ target }) => (/** @type {Element} */ (target).matches("[data-later]") ? plan.discard() : plan.renew());
+
+  return {
+    crumbs: source.deployment
+      ? [["Deployments", "deployments"], [source.deployment, `deployments/${source.deployment}`], ["Edit"]]
+      : [["Catalog", "catalog"], ["Deploy"]],
+    async load() {
+      if (!form.values) await begin();
+      const tenant = app.tenant;
+      const [secrets, { keys }, clusters] = await Promise.all([
+        all("Objects/List", "objects", { tenant, kind: "secrets" }),
+        call("Fleet/ListLabels", { tenant, kind: "clusters" }),
+        call("Fleet/List", { tenant, kind: "clusters" }),
+      ]);
+      return {
+        secrets: secrets.flatMap(({ meta, spec }) => spec.secret.keys.map((/** @type {string} */ key) => `${meta.name}/${key}`)),
+        labels: keys
+          .filter((/** @type {Json} */ own) => own.values_total <= 50)
+          .flatMap((/** @type {Json} */ own) => Object.keys(own.values).flatMap((value) => pairs({ [own.key]: value }))),
+        clusters: clusters.rows.map((/** @type {Json} */ row) => row.name),
+      };
+    },
+    view(known) {
+      const { entry, values, mode } = form;
+      const title = source.deployment ? `Edit ${source.deployment}` : `Deploy ${entry?.item.name ?? "an image"}`;
+      const status = plan.answers ? "Nothing is applied yet." : plan.error ? "Correct the form." : "Waiting for the form.";
+      const manifest = section("Manifest", "Every field of a deployment.", field("YAML", form, "manifest", { rows: 24, wide: true }));
+      const isOtherEdited = mode === "form" ? form.manifest !== form.generated : form.copied !== formText();
+      const warnings = [
+        isOtherEdited && `Your edits in the ${mode === "form" ? "manifest" : "form"} are not part of this plan.`,
+        replaced() && `The deployment ${replaced()} exists. This replaces its image.`,
+      ];
+      return [
+        head(title, {
+          text: entry && h("span.clamp", null, entry.package.catalog?.description),
+          actions: entry && segments({ form: "Form", manifest: "Manifest" }, mode, changeMode),
+        }),
+        h(
+          "form.split.form",
+          { onsubmit, oninput, novalidate: true },
+          h(
+            "div",
+            null,
+            mode === "form"
+              ? [
+                  sourceFields(form, changeVersion, () => plan.renew(0)),
+                  valueFields(form, known, plan.error?.metadata ?? {}),
+                  targetFields(form, known, plan),
+                  waveFields(form),
+                ]
+              : manifest,
+            section("History", "Shown with this generation.", field("Reason", values, "reason", { wide: true })),
+          ),
+          h(
+            "section.card.plan",
+            null,
+            h("header", null, h("h2", null, "Plan"), h("span.end.note", null, status)),
+            warnings.map((text) => text && h("div.pad", null, h("p.alert", null, mark("warn"), text))),
+            plan.view(),
+            plan.footer({
+              label: source.deployment ? "Apply" : "Deploy",
+              method: "Deployments/Deploy",
+              name: replaced() || values.name || app.tenant,
+              destroys: Boolean(replaced()),
+            }),
+          ),
+        ),
+      ];
+    },
+  };
+}
+
+/**
+ * @param {Json} form
+ * @param {() => void} changeVersion
+ * @param {() => void} renew
+ */
+function sourceFields(form, changeVersion, renew) {
+  const { entry, existing, values } = form;
+  const chosen = profileOf(form)?.name;
+  /** @param {Json} profile */
+  const choice = ({ name, display_name, description }) =>
+    h(
+      "label",
+      { key: name },
+      h("b", null, display_name || name),
+      h("input", { type: "radio", name: "profile", checked: name === chosen, oninput: () => Object.assign(values, { profile: name }) }),
+      h("span.note.clamp", null, description),
+    );
+  const profiles = entry?.package.catalog?.profiles ?? [];
+  const takesImage = !entry || (existing && entry.package.applications.length === 1);
+  return section(
+    entry ? "Package" : "Image",
+    profiles.length ? "A profile sets the base values." : "The software to run.",
+    field("Name", values, "name", { disabled: Boolean(existing) }),
+    entry &&
+      field("Version", values, "version", {
+        choices: choicesOf([...new Set([...entry.item.versions, values.version])]),
+        onchange: changeVersion,
+        "data-later": true,
+        disabled: Boolean(values.image),
+      }),
+    takesImage &&
+      field(entry ? "Or another image" : "Image", values, "image", { wide: Boolean(entry), placeholder: "web:1.0", onchange: renew, "data-later": true }),
+    profiles.length > 0 && h("fieldset.choices.wide", { "aria-label": "Profile" }, profiles.map(choice)),
+  );
+}
+
+/**
+ * @param {Json} form
+ * @param {Json} known
+ * @param {Record<string, string>} problems The details of a rejection.
+ */
+function valueFields(form, known, problems) {
+  const { entry, values } = form;
+  const profile = profileOf(form);
+  /** @param {Json} own */
+  const parameter = (own) => {
+    const key = keyOf(form, own);
+    const error = problems[`parameter.${key}`];
+    const secrets = { "": known.secrets.length ? "Choose a secret" : "There are no secrets yet", ...choicesOf(known.secrets) };
+    const choices = own.secret
+      ? secrets
+      : own.type === "boolean"
+        ? { "": `Default${own.default ? `: ${own.default}` : ""}`, true: "true", false: "false" }
+        : undefined;
+    const options = {
+      choices,
+      required: own.mandatory,
+      placeholder: own.default,
+      suggestions: own.suggested_values,
+      note: own.description,
+      error: error?.startsWith("missing") ? "" : error?.replace(/^\w+: /, "It "),
+    };
+    return field(key, values.parameters, key, options);
+  };
+  const variables =
+    (entry?.package.applications.length ?? 1) === 1 &&
+    editor("variable", values.variables, (own) => [field("Variable", own, "name"), field("Value", own, "value")]);
+  return (
+    (profile?.parameters.length > 0 || variables) &&
+    section(
+      "Values",
+      profile?.parameters.length ? "The package defines these fields." : "Added to those of the package.",
+      profile?.parameters.map(parameter),
+      variables,
+    )
+  );
+}
+
+/**
+ * @param {Json} form
+ * @param {Json} known
+ * @param {Plan} plan
+ */
+function targetFields({ values }, known, plan) {
+  /** @param {string} by */
+  const choose = (by) => {
+    values.by = by;
+    plan.renew(0);
+  };
+  return section(
+    "Clusters",
+    "By label or by name.",
+    h("div.wide", null, segments({ selector: "By label", clusters: "By name", required: "Where required" }, values.by, choose)),
+    values.by === "selector" &&
+      field("With all these labels", values, "selector", {
+        wide: true,
+        placeholder: "kind=shop, region=north",
+        suggestions: known.labels,
+        note: "Clusters that match later get it too.",
+      }),
+    values.by === "clusters" && field("Cluster names", values, "clusters", { wide: true, placeholder: "north, south", suggestions: known.clusters }),
+  );
+}
+
+/** @param {Json} form */
+function waveFields({ entry, existing, values }) {
+  /** @param {Json} own */
+  const wave = (own) => [field("Clusters", own, "clusters", { placeholder: "5, 25% or ring=pilot" }), field("Soak", own, "soak", { placeholder: "30m" })];
+  return (
+    entry &&
+    !existing &&
+    section(
+      "Later updates",
+      "Without waves, one cluster goes first.",
+      editor("wave", values.waves, wave),
+      field("After a failure", values, "onFailure", { choices: { rollback: "Roll back", pause: "Pause" } }),
+    )
+  );
+}

@@ -1,0 +1,129 @@
+// The changes of one deployment, each with its plan.
+
+import { call } from "../api.js";
+import { app, link } from "../app.js";
+import { h } from "../dom.js";
+import { mark } from "../parts/basics.js";
+import { field, tick } from "../parts/fields.js";
+import { offer, patch, propose } from "../parts/plan.js";
+import { count, muster } from "../text.js";
+
+/** @import {Json} from "../dom.js" */
+
+/**
+ * @param {Json} found
+ * @param {Json[]} generations
+ */
+export function rollBack({ meta: { name, resource } }, generations) {
+  const values = { to: "0", reason: "" };
+  const earlier = generations.slice(1).map((own) => [own.generation, `${own.generation}: ${own.package}, ${own.result}`]);
+  propose({
+    title: `Roll back ${name}`,
+    label: "Roll back",
+    method: "Deployments/Rollback",
+    name,
+    fields: () => [
+      field("To generation", values, "to", { choices: { 0: "The one before", ...Object.fromEntries(earlier) } }),
+      field("Reason", values, "reason"),
+    ],
+    change: () => ({
+      calls: [["Deployments/Rollback", { resource, generation: values.to, reason: values.reason }]],
+      command: muster("rollback", name, values.to !== "0" && `--to=${values.to}`, values.reason && `--reason=${values.reason}`),
+    }),
+  });
+}
+
+/**
+ * @param {Json} found
+ * @param {boolean} paused
+ */
+export function pause({ meta: { name, resource } }, paused) {
+  const label = paused ? "Pause" : "Resume";
+  propose({
+    title: `${label} the update of ${name}`,
+    label,
+    method: "Deployments/PauseRollout",
+    name,
+    text: paused ? "No further cluster gets the update. Those that have it keep it." : "The update continues. A failed one begins again with its first wave.",
+    change: () => ({ calls: [["Deployments/PauseRollout", { resource, paused }]], command: muster("rollout", label.toLowerCase(), name) }),
+  });
+}
+
+/** @param {Json} found */
+export const retry = ({ meta: { name, resource } }) =>
+  propose({
+    title: `Retry ${name}`,
+    label: "Retry",
+    method: "Deployments/Retry",
+    text: "Failed and waiting jobs are tried again now. Running jobs are not affected.",
+    change: () => ({ calls: [["Deployments/Retry", { resource }]], command: muster("retry", "deployment", name) }),
+  });
+
+/** @param {Json} found */
+export function more({ meta: { name, resource }, spec }) {
+  const method = "Deployments/Apply";
+  /** @type {(label: string, fields: Json) => [string, string, () => void]} */
+  const patching = (label, fields) => [
+    `${label}…`,
+    method,
+    () =>
+      propose({
+        title: `${label} ${name}`,
+        label,
+        method,
+        name,
+        change: () => ({ calls: [patch("Deployment", [name], { spec: fields })], command: muster(label.toLowerCase(), name) }),
+      }),
+  ];
+  const values = { application: "", replicas: "", volumes: false };
+  const scale = () =>
+    propose({
+      title: `Scale ${name}`,
+      label: "Scale",
+      method,
+      name,
+      fields: () => [
+        field("Replicas in each cluster", values, "replicas", { inputmode: "numeric" }),
+        field("Application", values, "application", { note: "Only needed if the package has several." }),
+      ],
+      change() {
+        const { application, replicas } = values;
+        const request = application ? { applications: { [application]: replicas } } : { replicas };
+        return replicas
+          ? { calls: [["Deployments/Scale", { resource, ...request }]], command: muster("scale", name, application ? `${application}=${replicas}` : replicas) }
+          : null;
+      },
+    });
+  /** @type {Json} The first volumes of the deployment, and their number. */
+  let lost = null;
+  const remove = () =>
+    propose({
+      title: `Delete ${name}`,
+      label: "Delete",
+      method,
+      name,
+      next: link("deployments"),
+      destroys: () => values.volumes,
+      fields: () => [
+        tick("Also delete its volumes, for good", values, "volumes"),
+        values.volumes &&
+          lost && [
+            h("p.alert", null, mark("warn"), `This deletes ${count(lost.total, "volume")} for good.`),
+            lost.rows.map((/** @type {Json} */ row) => h("p.note", null, `${row.name} on ${row.host}`)),
+          ],
+      ],
+      async change() {
+        lost = await call("Fleet/List", { tenant: app.tenant, kind: "volumes", deployment: name, page_size: 5 });
+        return {
+          calls: [["Deployments/Delete", { resource, volumes: values.volumes }]],
+          command: muster("delete", "deployment", name, values.volumes && "--volumes"),
+        };
+      },
+    });
+  offer(name, [
+    !spec.stopped && patching("Restart", { restarts: { $increment: 1 } }),
+    patching(spec.stopped ? "Start" : "Stop", { stopped: !spec.stopped }),
+    ["Scale…", method, scale],
+    ["Delete…", method, remove],
+  ]);
+}

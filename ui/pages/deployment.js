@@ -1,0 +1,254 @@
+// The list of deployments, and one deployment: how far its update is, why it fails, and its history.
+
+import { call } from "../api.js";
+import { app, asked, link, resource } from "../app.js";
+import { h } from "../dom.js";
+import { action, card, cells, diff, empty, facts, HEALTH, head, icon, labels, legend, mark, pill, table, tabs } from "../parts/basics.js";
+import { sections } from "../parts/events.js";
+import { listView, loadList, loadRow, openCluster } from "../parts/list.js";
+import { author, clock, count, duration, number, sum } from "../text.js";
+import { more, pause, retry, rollBack } from "./deployment-actions.js";
+import { CELLS_MAX, sharedLabels } from "./overview.js";
+
+/** @import {Child, Json} from "../dom.js" */
+/** @import {Page} from "../app.js" */
+
+const TABS = ["rollout", "clusters", "jobs", "logs", "manifest", "activity"];
+
+/** @returns {Page} */
+export function deployments() {
+  const deploy = () => action([icon("plus"), "Deploy"], "Deployments/Deploy", link("catalog"), { class: "primary" });
+  const none = () => empty("Nothing is deployed yet.", "Choose a package from the catalog, or deploy an image.", deploy());
+  return {
+    crumbs: [["Deployments"]],
+    load: () => loadList("deployments"),
+    view: (list) => [head("Deployments", { actions: deploy() }), listView(list, { none: none() })],
+  };
+}
+
+/**
+ * @param {string} name
+ * @returns {Page}
+ */
+export function deployment(name) {
+  const parts = sections("deployment", name);
+  return {
+    crumbs: [["Deployments", "deployments"], [name]],
+    async load() {
+      const [tab, own] = [asked("tab"), { resource: resource(`deployments/${name}`) }];
+      const [found, report, row, part] = await Promise.all([
+        call("Deployments/Get", own),
+        call("Fleet/GetRollout", own),
+        loadRow("deployments", { deployment: name }),
+        parts.load(tab),
+      ]);
+      return { found, report, row, tab, part };
+    },
+    view({ found, report, row, tab, part }) {
+      return [header(found, report, row), tabs(TABS), tab ? parts.view(tab, part) : rollout(found, report, parts.log)];
+    },
+  };
+}
+
+/** @param {Json} targets */
+function targetsText({ clusters, selector }) {
+  if (selector) return ["all clusters with ", labels(selector)];
+  return clusters ? (clusters.length > 3 ? count(clusters.length, "cluster") : clusters.join(", ")) : "the clusters that require it";
+}
+
+/**
+ * @param {Json} found
+ * @param {Json} report
+ * @param {Json} row
+ */
+function header(found, { progress, generations }, row) {
+  const { spec, note, meta, rollout: update } = found;
+  const version = progress.from_version === spec.version ? `${spec.package}@${spec.version}` : `${progress.from_version} → ${spec.version}`;
+  const isHalted = ["PAUSED", "HELD"].includes(update?.phase);
+  const word = { PAUSED: "paused", HELD: "update failed" }[String(update?.phase)] ?? row?.state;
+  const failing = progress.clusters.failing;
+  return head(meta.name, {
+    pills: [row && pill(word === "updating" ? "updating" : row.health, word), failing > 0 && pill("failing", `${number(failing)} failing`)],
+    text: [
+      h("a", { href: link(`catalog/${spec.package}@${spec.version}`) }, h("b", null, version)),
+      spec.profile && `, profile ${spec.profile}`,
+      note && `, applied by ${author(note.by)} at ${clock(note.at)}`,
+      " for ",
+      targetsText(spec.targets),
+    ],
+    actions: [
+      generations.length > 1 && action([icon("back"), "Roll back…"], "Deployments/Rollback", () => rollBack(found, generations)),
+      update && action(isHalted ? "Resume update…" : [icon("pause"), "Pause update…"], "Deployments/PauseRollout", () => pause(found, !isHalted)),
+      action("Edit", "Deployments/Deploy", link(`edit/${meta.name}`), { class: "primary" }),
+      action(icon("more"), "Deployments/Apply", () => more(found), { class: "square", "aria-label": "Restart, stop, scale or delete" }),
+    ],
+  });
+}
+
+/**
+ * @param {Json} found
+ * @param {Json} report
+ * @param {import("../parts/log.js").Log} log
+ */
+function rollout(found, { progress, waves, problems, generations }, log) {
+  const [name, total] = [found.meta.name, sum(progress.clusters)];
+  const title = `${number(progress.clusters.healthy)} of ${count(total, "cluster")} ${found.rollout ? "updated" : "running"}`;
+  const words = found.rollout ? { healthy: `on generation ${found.meta.generation}`, idle: "waiting" } : undefined;
+  const failed = /^cluster ([a-z0-9-]+):/.exec(found.rollout?.reason ?? "")?.[1];
+  const job = problems.flatMap((/** @type {Json} */ own) => own.examples)[0]?.name;
+  const logged = problems.find((/** @type {Json} */ own) => (job ? own.examples.length : failed));
+  log.show(logged && { deployment: name, job, cluster: failed, copies: 3, tail_lines: 40 });
+  const related = [
+    ["Requires", Object.values(found.requires)],
+    ["Required by", found.required_by],
+  ].map(
+    ([label, names]) =>
+      /** @type {[string, Child]} */ ([
+        label,
+        names.length > 0 &&
+          h(
+            "span.row.wrap",
+            null,
+            names.slice(0, 20).map((/** @type {string} */ own) => h("a", { href: link(`deployments/${own}`) }, own)),
+          ),
+      ]),
+  );
+  return [
+    card(
+      title,
+      legend(
+        progress.clusters,
+        (health) => link(`deployments/${name}`, { tab: "clusters", health: found.rollout && ["healthy", "idle"].includes(health) ? "" : health }),
+        words,
+      ),
+      total
+        ? h(
+            "ol.waves",
+            null,
+            waves.map((/** @type {Json} */ own) => wave(found, own, total)),
+          )
+        : empty("No cluster matches.", "Label a cluster, or edit the targets."),
+    ),
+    h(
+      "div.split",
+      null,
+      h(
+        "div.stack",
+        null,
+        problems.map((/** @type {Json} */ own) => failure(found, own, own === logged && log.view({ isShort: true }))),
+        card(
+          "Status",
+          null,
+          facts([
+            ["Jobs", found.status.text],
+            ["After a failure", found.spec.strategy.on_failure === "pause" ? "The update pauses." : "The update is rolled back."],
+            ...related,
+          ]),
+        ),
+      ),
+      card("History", null, h("ol.history", null, generations.map(generation))),
+    ),
+  ];
+}
+
+/**
+ * @param {Json} found
+ * @param {Json} own
+ * @param {number} total
+ */
+function wave({ meta, rollout: update }, { number: position, clusters, began_at, soak_ms }, total) {
+  const { counts } = clusters;
+  const isCurrent = update?.wave === position && began_at;
+  const health = Object.keys(HEALTH).find((own) => counts[own] && (own !== "lost" || sum(counts) === counts.lost)) ?? "idle";
+  const soak =
+    isCurrent && update.soaks_until
+      ? `Soaks until ${clock(update.soaks_until)}`
+      : soak_ms > 0 && !(update.wave > position) && `Then a soak of ${duration(soak_ms)}`;
+  const filter = { kind: "targets", deployment: meta.name, wave: position };
+  return h(
+    "li",
+    { key: position, "aria-current": isCurrent && "step" },
+    mark(HEALTH[health].tone, HEALTH[health].word),
+    h(
+      "div",
+      null,
+      h(
+        "h3",
+        null,
+        h("a", { href: link(`deployments/${meta.name}`, { tab: "clusters", wave: position }) }, position ? `Wave ${position}` : "All clusters"),
+        position > 0 && h("span", null, ` ${clusters.name}`),
+      ),
+      h("p.note", null, count(sum(counts), "cluster"), began_at ? `, since ${clock(began_at)}` : position > 0 && ", expected"),
+      soak && h("p.note", null, soak),
+    ),
+    cells(clusters, { isLarge: total > CELLS_MAX, healthy: update ? "new" : "", pick: openCluster(filter) }),
+  );
+}
+
+/**
+ * @param {Json} found
+ * @param {Json} own
+ * @param {Child} log
+ */
+function failure(found, own, log) {
+  const compared =
+    own.shared.length > 0 &&
+    `${number(own.shared[0].healthy)} of the ${count(own.compared, "healthy cluster")} with this version ${own.shared[0].healthy === 1 ? "has" : "have"} it.`;
+  /** @type {import("../parts/basics.js").Column[]} */
+  const columns = [
+    ["Job", (row) => h("a", { href: link(`jobs/${row.name}`) }, h("b", null, row.name.slice(row.deployment.length + 1)))],
+    ["Host", (row) => row.host, "dim roomy"],
+    ["Since", (row) => clock(row.since), "dim right"],
+  ];
+  return h(
+    "section.card",
+    { key: own.id },
+    h(
+      "header",
+      null,
+      mark(HEALTH[own.health].tone),
+      h("h2", null, own.title),
+      h(
+        "div.row.end",
+        null,
+        h("a.button.small", { href: link(`deployments/${found.meta.name}`, { tab: "logs" }) }, "All logs"),
+        own.reason && action("Retry now…", "Deployments/Retry", () => retry(found), { class: "small" }),
+      ),
+    ),
+    facts([
+      ["Reason", h("code", null, own.reason && h("span.fail", null, `${own.reason} `), own.text)],
+      ["In common", compared && [sharedLabels(own), h("span.dim", null, compared)]],
+      [
+        "Effect",
+        own.cases > 0 &&
+          h("a", { href: link("jobs", { deployment: app.path[1], problem: own.id }) }, `${count(own.cases, "job")} on ${count(own.clusters, "cluster")}`),
+      ],
+    ]),
+    own.examples.length > 0 && table(columns, own.examples, (row) => row.name),
+    log,
+  );
+}
+
+/** @type {(own: Json, at: number) => Child} */
+const generation = ({ generation: own, package: version, note, result, changes }, at) =>
+  h(
+    "li",
+    { key: own },
+    h("span.generation", { class: at === 0 && "new" }, own),
+    h(
+      "div",
+      null,
+      h(
+        "p.row.wrap",
+        null,
+        h("b", null, version.split("@")[1]),
+        h("span", { class: result === "failed" ? "fail" : "dim" }, result),
+        note && h("time.end.note", null, `${author(note.by)}, ${clock(note.at)}`),
+      ),
+      note?.reason && h("p.note", null, `“${note.reason}”`),
+      note?.ran_at
+        ? h("p.note", null, `Ran on all clusters after ${duration(Date.parse(note.ran_at) - Date.parse(note.at))}`)
+        : note?.failure && h("p.note.clamp", null, note.failure),
+      at < 2 ? diff(changes, 6) : changes.length > 0 && h("details", null, h("summary.note", null, count(changes.length, "change")), diff(changes, 50)),
+    ),
+  );

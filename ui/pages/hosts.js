@@ -1,0 +1,192 @@
+// The hosts, one host, and the command that adds more.
+
+import { call } from "../api.js";
+import { app, asked, link, resource } from "../app.js";
+import { h } from "../dom.js";
+import { action, card, command, empty, facts, head, icon, labels, pill, tabs } from "../parts/basics.js";
+import { sections } from "../parts/events.js";
+import { field } from "../parts/fields.js";
+import { listView, loadList, loadRow } from "../parts/list.js";
+import { offer, patch, perform, propose } from "../parts/plan.js";
+import { bytes, clock, count, labelsOf, list, muster } from "../text.js";
+
+/** @import {Json} from "../dom.js" */
+/** @import {Page} from "../app.js" */
+
+export function addHosts() {
+  const values = { uses: "1", hours: "24" };
+  perform({
+    title: "Add hosts",
+    label: "Create token",
+    fields: () => [
+      h("p.dim", null, "A join token lets machines become hosts of this tenant."),
+      field("Number of hosts", values, "uses", { inputmode: "numeric" }),
+      field("Valid for hours", values, "hours", { inputmode: "numeric" }),
+    ],
+    async run() {
+      const { nodes } = await call("Nodes/List");
+      const made = await call("Tokens/Create", {
+        kind: { agent: { tenant: app.tenant } },
+        uses: values.uses,
+        ttl_ms: String(Math.round(Number(values.hours) * 3_600_000)),
+      });
+      const server = (nodes.find((/** @type {Json} */ node) => node.alive) ?? nodes[0]).client_addr;
+      return [
+        h("p", null, "Run this on each machine. Its name is the machine's own, unless you change it."),
+        command(`muster agent run --data /var/lib/muster-agent --host "$(hostname -s | tr A-Z a-z)" --join ${made.token} --server ${server}`),
+        h("p", null, "A host gets jobs once it is in a cluster: add it on the page ", h("a", { href: link("clusters") }, h("b", null, "Clusters")), "."),
+        h("p.note", null, `The token is shown only now, and is valid until ${clock(made.expires_at)}.`),
+      ];
+    },
+  });
+}
+
+/**
+ * @param {"Host" | "Cluster"} kind
+ * @param {string[]} names
+ */
+export function label(kind, names) {
+  const [values, noun] = [{ labels: "" }, kind.toLowerCase()];
+  propose({
+    title: `Label ${names.length === 1 ? names[0] : count(names.length, noun)}`,
+    label: "Label",
+    method: `${kind}s/Apply`,
+    name: names.length === 1 ? names[0] : app.tenant,
+    fields: () => field("Labels", values, "labels", { placeholder: "ring=pilot, old-", note: "KEY=VALUE sets a label, and KEY- removes it." }),
+    change: () =>
+      list(values.labels).length
+        ? {
+            calls: [patch(kind, names, { labels: labelsOf(values.labels) })],
+            command: names.map((name) => muster(noun, "label", name, ...list(values.labels))).join("\n"),
+          }
+        : null,
+  });
+}
+
+/**
+ * @param {"Drain" | "Cordon" | "Uncordon"} verb
+ * @param {string[]} names
+ */
+function cordon(verb, names) {
+  const texts = {
+    Drain: "The jobs move to other hosts of their cluster.",
+    Cordon: "No new jobs are placed. Running ones stay.",
+    Uncordon: "New jobs may be placed again.",
+  };
+  propose({
+    title: `${verb} ${names.length === 1 ? names[0] : count(names.length, "host")}`,
+    label: verb,
+    method: "Hosts/Cordon",
+    text: texts[verb],
+    change: () => ({
+      calls: names.map((name) => ["Hosts/Cordon", { resource: resource(`hosts/${name}`), cordoned: verb !== "Uncordon", drain: verb === "Drain" }]),
+      command: names.map((name) => muster(verb.toLowerCase(), name)).join("\n"),
+    }),
+  });
+}
+
+/** @returns {Page} */
+export function hosts() {
+  /** @type {Map<string, Json>} */
+  const selected = new Map();
+  const add = () => action([icon("plus"), "Add hosts"], "Hosts/Apply", addHosts, { class: "primary" });
+  return {
+    crumbs: [["Hosts"]],
+    load: () => loadList("hosts"),
+    view(data) {
+      const [names, clusters] = [[...selected.keys()], [...selected.values()].map((row) => row.cluster).filter(Boolean)];
+      // The plan of each drain counts on the other hosts of its cluster.
+      const shared = new Set(clusters).size < clusters.length && { disabled: true, title: "Drain one host of a cluster at a time." };
+      const actions = [
+        action("Label…", "Hosts/Apply", () => label("Host", names), { class: "small" }),
+        action("Drain…", "Hosts/Cordon", () => cordon("Drain", names), { class: "small", ...shared }),
+        action("Uncordon…", "Hosts/Cordon", () => cordon("Uncordon", names), { class: "small" }),
+      ];
+      return [
+        head("Hosts", { actions: add() }),
+        listView(data, { selected, actions, none: empty("No hosts yet.", "A host is a machine that runs the agent.", add()) }),
+      ];
+    },
+  };
+}
+
+/** @param {Json} found */
+function more({ meta: { name, resource: own }, cordoned, contact, declared_lost }) {
+  const lost = () =>
+    propose({
+      title: `Declare ${name} lost`,
+      label: "Declare lost",
+      method: "Hosts/DeclareLost",
+      name,
+      destroys: () => true,
+      text: "Its jobs may then start on other hosts, without their data. Do this only if the machine will not return.",
+      change: () => ({ calls: [["Hosts/DeclareLost", { resource: own, lost: true }]], command: muster("host", "declare-lost", name) }),
+    });
+  const remove = () =>
+    propose({
+      title: `Delete ${name}`,
+      label: "Delete",
+      method: "Hosts/Delete",
+      name,
+      destroys: () => true,
+      next: link("hosts"),
+      text: "Its jobs end there, and muster forgets its volumes.",
+      change: () => ({ calls: [["Hosts/Delete", { resource: own }]], command: muster("host", "delete", name) }),
+    });
+  offer(name, [
+    ["Label…", "Hosts/Apply", () => label("Host", [name])],
+    !cordoned && ["Cordon…", "Hosts/Cordon", () => cordon("Cordon", [name])],
+    contact.state === "LOST" && !declared_lost && ["Declare lost…", "Hosts/DeclareLost", lost],
+    ["Delete…", "Hosts/Delete", remove],
+  ]);
+}
+
+/**
+ * @param {string} name
+ * @returns {Page}
+ */
+export function host(name) {
+  const parts = sections("host", name);
+  return {
+    crumbs: [["Hosts", "hosts"], [name]],
+    async load() {
+      const tab = asked("tab") || "jobs";
+      const [found, row, part] = await Promise.all([
+        call("Hosts/Get", { resource: resource(`hosts/${name}`) }),
+        loadRow("hosts", { host: name }),
+        parts.load(tab),
+      ]);
+      return { found, row, tab, part };
+    },
+    view({ found, row, tab, part }) {
+      const { facts: known, used, capacity } = found;
+      const actions = [
+        found.cordoned && action("Uncordon…", "Hosts/Cordon", () => cordon("Uncordon", [name])),
+        !found.draining && action("Drain…", "Hosts/Cordon", () => cordon("Drain", [name])),
+        action(icon("more"), "Hosts/Apply", () => more(found), { class: "square", "aria-label": "Label, cordon or delete" }),
+      ];
+      return [
+        head(name, { pills: row && pill(row.health, row.state), text: found.status.text, actions }),
+        card(
+          "Facts",
+          null,
+          facts([
+            ["Cluster", row?.cluster ? h("a", { href: link(`clusters/${row.cluster}`) }, row.cluster) : "none"],
+            ["Labels", Object.keys(found.meta.labels).length > 0 && labels(found.meta.labels)],
+            ["Place", [found.site, found.zone].filter(Boolean).join(", ")],
+            [
+              "Reserved",
+              capacity.cpu_millis > 0 &&
+                `${used.cpu_millis / 1_000} of ${capacity.cpu_millis / 1_000} CPUs, ${bytes(used.memory_bytes)} of ${bytes(capacity.memory_bytes)}`,
+            ],
+            ["System", [known.os, known.kernel, known.arch, known.cpu_model].filter(Boolean).join(", ")],
+            ["Addresses", found.addresses.join(", ")],
+            ["Agent", known.agent_version && `${known.agent_version}, with the drivers ${found.drivers.join(", ")}`],
+          ]),
+        ),
+        tabs(["jobs", "volumes", "logs", "manifest", "activity"]),
+        parts.view(tab, part),
+      ];
+    },
+  };
+}

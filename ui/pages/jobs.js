@@ -1,0 +1,106 @@
+// The jobs, one job, and the volumes.
+
+import { call } from "../api.js";
+import { app, link, resource } from "../app.js";
+import { h } from "../dom.js";
+import { action, card, empty, facts, head, pill } from "../parts/basics.js";
+import { eventsView, loadEvents } from "../parts/events.js";
+import { listView, loadList } from "../parts/list.js";
+import { Log } from "../parts/log.js";
+import { propose } from "../parts/plan.js";
+import { bytes, muster, pairs } from "../text.js";
+
+/** @import {Json} from "../dom.js" */
+/** @import {Page} from "../app.js" */
+
+/** @returns {Page} */
+export const jobs = () => ({
+  crumbs: [["Jobs"]],
+  load: () => loadList("jobs"),
+  view: (data) => [
+    head("Jobs"),
+    listView(data, { none: empty("No jobs yet.", "Each deployment has jobs on its clusters.", h("a.button", { href: link("catalog") }, "Open the catalog")) }),
+  ],
+});
+
+/**
+ * @param {string} name
+ * @returns {Page}
+ */
+export function job(name) {
+  const [log, own] = [new Log(), resource(`jobs/${name}`)];
+  const [deployment, cluster] = name.split("/");
+  log.show({ job: name });
+  const retry = () =>
+    propose({
+      title: `Retry ${name}`,
+      label: "Retry",
+      method: "Jobs/Retry",
+      text: "A failed or waiting job is tried again now.",
+      change: () => ({ calls: [["Jobs/Retry", { resource: own }]], command: muster("retry", "job", name) }),
+    });
+  return {
+    crumbs: [["Jobs", "jobs"], [name]],
+    async load() {
+      const [found, { rows }, events] = await Promise.all([
+        call("Jobs/Get", { resource: own }),
+        call("Fleet/List", { tenant: app.tenant, kind: "jobs", deployment, cluster, search: name }),
+        loadEvents({ resources: [own], page_size: 20 }),
+      ]);
+      return { found, row: rows.find((/** @type {Json} */ row) => row.name === name), events };
+    },
+    view({ found, row, events }) {
+      const [copy, { version, driver, image, limits }] = [found.placements.at(-1), found.workload];
+      /** @type {(kind: string, own?: string) => import("../dom.js").Child} */
+      const reference = (kind, own) => own && h("a", { href: link(`${kind}/${own}`) }, own);
+      return [
+        head(name, { pills: row && pill(row.health, row.state), text: row?.detail, actions: action("Retry…", "Jobs/Retry", retry) }),
+        card(
+          "Facts",
+          null,
+          facts([
+            ["Deployment", reference("deployments", deployment)],
+            ["Cluster", reference("clusters", cluster)],
+            ["Host", reference("hosts", copy?.host)],
+            ["Version", `${version} (${driver})`],
+            ["Image", h("code", null, image)],
+            [
+              "Limits",
+              [limits.cpu_millis && `${limits.cpu_millis / 1_000} CPUs`, limits.memory_bytes && bytes(limits.memory_bytes)].filter(Boolean).join(", ") ||
+                "none",
+            ],
+            ["Endpoints", pairs(copy?.endpoints ?? {}).join(", ")],
+            ["Restarts", String(copy?.current?.restarts ?? 0)],
+          ]),
+        ),
+        card("Log", null, log.view()),
+        eventsView(events),
+      ];
+    },
+  };
+}
+
+/** @returns {Page} */
+export function volumes() {
+  /** @param {Json} row */
+  const remove = ({ name, host, resource: own }) =>
+    propose({
+      title: `Delete ${name} on ${host}`,
+      label: "Delete",
+      method: "Volumes/Delete",
+      name,
+      destroys: () => true,
+      text: "Its data is deleted for good.",
+      change: () => ({ calls: [["Volumes/Delete", { resource: own, host }]], command: muster("volume", "delete", name, `--host=${host}`) }),
+    });
+  /** @type {import("../parts/basics.js").Column[]} */
+  const more = [["Actions", (row) => row.health === "idle" && action("Delete…", "Volumes/Delete", () => remove(row), { class: "small" }), "right"]];
+  return {
+    crumbs: [["Volumes"]],
+    load: () => loadList("volumes"),
+    view: (data) => [
+      head("Volumes", { text: "Data that outlives its job. A volume is on one host." }),
+      listView(data, { more, none: empty("No volumes yet.", "A volume appears when a job stores data.") }),
+    ],
+  };
+}

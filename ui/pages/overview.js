@@ -1,0 +1,159 @@
+// Shows what is wrong, and since when.
+
+import { call } from "../api.js";
+import { app, link, narrow } from "../app.js";
+import { h } from "../dom.js";
+import { action, card, cells, empty, HEALTH, head, icon, legend, mark, meter } from "../parts/basics.js";
+import { feed } from "../parts/events.js";
+import { chooser } from "../parts/fields.js";
+import { openCluster } from "../parts/list.js";
+import { age, clock, count, number, sum } from "../text.js";
+import { addHosts } from "./hosts.js";
+
+/** @import {Json} from "../dom.js" */
+
+/** Above this number of clusters only those that need attention get a cell. */
+export const CELLS_MAX = 2_500;
+
+/** @param {Record<string, number>} counts */
+const unhealthy = (counts) => (counts.failing ?? 0) + (counts.lost ?? 0) + (counts.degraded ?? 0);
+
+/** @returns {import("../app.js").Page} */
+export const overview = () => ({
+  crumbs: [["Overview"]],
+  load: () => call("Events/List", { tenant: app.tenant, operator: "*", page_size: 5 }),
+  view: ({ events }) => app.summary && view(app.summary, events),
+});
+
+/**
+ * @param {Json} summary
+ * @param {Json[]} events
+ */
+function view(summary, events) {
+  const [total, bad] = [sum(summary.clusters), unhealthy(summary.clusters)];
+  const working = total - (summary.clusters.idle ?? 0);
+  const { updating } = summary.clusters;
+  const all = total === 1 ? "The cluster is healthy" : `All ${number(total)} clusters are healthy`;
+  const calm = working === total ? all : `${number(working)} of ${count(total, "cluster")} in service`;
+  const fine = updating ? `Jobs are changing on ${count(updating, "cluster")}` : calm;
+  const title = total === 0 ? "No clusters yet" : bad ? `${number(bad)} of ${count(total, "cluster")} ${bad === 1 ? "is" : "are"} not healthy` : fine;
+  const text = `${number(summary.hosts_connected)} of ${count(summary.hosts, "host")} in contact. ${number(summary.jobs.running)} of ${count(summary.jobs.total, "job")} running.`;
+  const actions = [action("Add hosts", "Hosts/Apply", addHosts), action([icon("plus"), "Deploy"], "Deployments/Deploy", link("catalog"), { class: "primary" })];
+  return [
+    head(title, { text, actions }),
+    h(
+      "div.split.even",
+      null,
+      card(
+        "Problems",
+        summary.problems_total > 0 && h("span.dim", null, `${summary.problems_total}, grouped by cause`),
+        summary.problems.length ? h("ul.problems", { "data-steady": true }, summary.problems.map(problem)) : empty("Nothing needs attention."),
+      ),
+      h(
+        "div.stack",
+        null,
+        card("Updates", null, summary.updates.length ? summary.updates.map(update) : h("p.pad.dim", null, "No update is under way.")),
+        card(
+          "Recent changes",
+          h("a.end.note", { href: link("activity") }, "All activity"),
+          events.length ? feed(events.slice(0, 5), true) : h("p.pad.dim", null, "No recent changes."),
+        ),
+      ),
+    ),
+    fleet(summary, total),
+  ];
+}
+
+/** @param {Json} own */
+export const sharedLabels = (own) => own.shared.map((/** @type {Json} */ { label }) => [h("code.label", null, label), " "]);
+
+/** @param {Json} own */
+function problem(own) {
+  const [label, href] = own.deployment
+    ? ["Rollout", link(`deployments/${own.deployment}`)]
+    : own.id.startsWith("hosts/")
+      ? ["Hosts", link("hosts", { health: "lost,degraded" })]
+      : ["Clusters", link("clusters", { problem: own.id })];
+  return h(
+    "li",
+    { key: own.id },
+    mark(HEALTH[own.health].tone, HEALTH[own.health].word),
+    h(
+      "div",
+      null,
+      h("a", { href }, h("b", null, own.title)),
+      h("p.clamp", null, own.text),
+      own.shared.length > 0 && h("p", null, "All have ", sharedLabels(own)),
+    ),
+    h("div.since", null, h("span.num", null, age(own.since)), h("p", null, h("time", null, `since ${clock(own.since).split(",")[0]}`))),
+    h("a.button.small", { href }, label),
+  );
+}
+
+/** @param {Json} own */
+function update({ deployment, from_version, to_version, phase, wave, waves, clusters }) {
+  const failing = (clusters.failing ?? 0) + (clusters.degraded ?? 0);
+  const stage = { PAUSED: "Paused", HELD: "Failed" }[String(phase)] ?? `Wave ${Math.max(wave, 1)} of ${waves}`;
+  return h(
+    "div.pad.progress",
+    { key: deployment },
+    h(
+      "p.row",
+      null,
+      h("a", { href: link(`deployments/${deployment}`) }, h("b", null, deployment)),
+      h("span.dim.cut", null, from_version === to_version ? "new settings" : `${from_version} → ${to_version}`),
+      h("span.end.num", null, number(clusters.healthy), h("span.dim", null, ` of ${number(sum(clusters))}`)),
+    ),
+    meter(
+      [
+        ["busy", clusters.healthy],
+        ["part", clusters.updating],
+        ["fail", failing],
+      ],
+      sum(clusters),
+    ),
+    h(
+      "p.note",
+      null,
+      `${stage}. ${number(clusters.updating)} updating, `,
+      failing > 0 && h("span.fail", null, `${number(failing)} failing, `),
+      `${number(clusters.idle)} waiting`,
+    ),
+  );
+}
+
+/**
+ * @param {Json} summary
+ * @param {number} total
+ */
+function fleet({ groups, group_by, group_keys, clusters, hosts }, total) {
+  if (!total) {
+    const next = hosts ? h("a.button", { href: link("clusters") }, "Create a cluster") : action("Add hosts", "Hosts/Apply", addHosts);
+    return card(
+      "Fleet",
+      null,
+      empty("Deployments run on clusters of hosts.", hosts ? "Put the hosts into a cluster." : "Begin by starting an agent on a machine.", next),
+    );
+  }
+  const keys = Object.fromEntries([...new Set([...group_keys, group_by])].filter(Boolean).map((key) => [key, `by ${key}`]));
+  /** @param {Json} own */
+  const group = (own) =>
+    h(
+      "section",
+      { key: own.selector },
+      h(
+        "h3",
+        null,
+        h("a.cut", { href: link("clusters", { selector: own.selector }) }, own.name),
+        h("span", null, number(own.cells.length)),
+        unhealthy(own.counts) > 0 && h("span.end.num", null, `${number(unhealthy(own.counts))} not healthy`),
+      ),
+      cells(own, { isLarge: total > CELLS_MAX, pick: openCluster({ selector: own.selector }) }),
+    );
+  const grouping = Object.keys(keys).length > 0 && chooser("Group by", { ...keys, "-": "not grouped" }, group_by || "-", (by) => narrow({ by }));
+  return card(
+    "Fleet",
+    [grouping, legend(clusters, (health) => link("clusters", { health }))],
+    h("div.map", { class: groups.length === 1 && "single" }, groups.map(group)),
+  );
+}

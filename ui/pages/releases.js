@@ -1,0 +1,326 @@
+// Products, and the versions of one by their validators: may this version go to production?
+
+import { all, call } from "../api.js";
+import { app, asked, here, link, resource } from "../app.js";
+import { h } from "../dom.js";
+import { action, card, command, empty, head, icon, mark, meter, save, state, table } from "../parts/basics.js";
+import { choicesOf, field, tick } from "../parts/fields.js";
+import { offer, propose } from "../parts/plan.js";
+import { age, author, bytes, clock, count, muster, number, sentence } from "../text.js";
+
+/** @import {Child, Json} from "../dom.js" */
+/** @import {Page} from "../app.js" */
+
+const VERSIONS_SHOWN = 20;
+
+/** @type {Record<string, [string, string]>} The tone and the word for the state of a validation. */
+const RUNS = {
+  success: ["ok", "passed"],
+  failure: ["fail", "failed"],
+  skipped: ["skip", "skipped"],
+  error: ["warn", "lab error"],
+  killed: ["warn", "killed"],
+  expired: ["warn", "expired"],
+  conflict: ["warn", "conflict"],
+  waiting: ["wait", "waiting"],
+  later: ["wait", "later"],
+  closed: ["skip", "not run"],
+};
+
+/** @type {Record<string, string>} */
+const DECISIONS = { VALIDATING: "busy", FAILED: "fail", VALIDATED: "ok", CERTIFIED: "ok", REVOKED: "fail", RETIRED: "skip" };
+
+/** @returns {Page} */
+export const products = () => ({
+  crumbs: [["Releases"]],
+  load: async () => (await Promise.all(["products", "subscriptions"].map((kind) => all("Objects/List", "objects", { tenant: app.tenant, kind })))).flat(),
+  view(own) {
+    /** @type {import("../parts/basics.js").Column[]} */
+    const columns = [
+      ["Product", ({ meta }) => h("a", { href: link(`releases/${meta.name}`) }, h("b", null, meta.name))],
+      ["Owner", ({ spec }) => spec.subscription?.owner ?? app.tenant],
+      ["Description", ({ spec }) => spec.product?.description, "dim text roomy"],
+    ];
+    const none = empty(
+      "No products yet.",
+      "A product is a package whose versions are validated before production.",
+      command(muster("product", "create", "NAME")),
+    );
+    return [head("Releases"), h("section.card", null, own.length ? table(columns, own, ({ meta }) => meta.resource) : none)];
+  },
+});
+
+/**
+ * @param {"Certify" | "Revoke" | "Retire"} verb
+ * @param {Json} release
+ */
+function decide(verb, { product: name, version, resource: own, unvalidated }) {
+  const values = { reason: "", overrides: false };
+  const texts = {
+    Certify: "Production clusters may then take this version.",
+    Revoke: "No further production cluster takes it. Running jobs are not stopped.",
+    Retire: "It is no longer validated or deployed to production.",
+  };
+  propose({
+    title: `${verb} ${name}@${version}`,
+    label: verb,
+    method: `Releases/${verb}`,
+    text: texts[verb],
+    fields: () => [
+      field("Reason", values, "reason", { required: true }),
+      verb === "Certify" && unvalidated && tick("Certify although it has not passed", values, "overrides"),
+    ],
+    change: () =>
+      values.reason
+        ? {
+            calls: [[`Releases/${verb}`, { resource: own, ...values }]],
+            command: muster("release", verb.toLowerCase(), `${name}@${version}`, `--reason=${values.reason}`, values.overrides && "--override"),
+          }
+        : null,
+  });
+}
+
+/**
+ * @param {string} name
+ * @param {Json[]} releases
+ */
+async function submit(name, releases) {
+  const stored = await call("Catalog/Get", { tenant: app.tenant, package: name }).then(
+    (entry) => entry.item.versions,
+    () => [],
+  );
+  const versions = stored.filter((/** @type {string} */ version) => !releases.some((own) => own.version === version));
+  const values = { version: versions[0] ?? "" };
+  propose({
+    title: `Submit a version of ${name}`,
+    label: "Submit",
+    method: "Releases/Submit",
+    text: versions.length ? "Its validators then test it." : "All stored versions of the package are submitted. Add another one to the catalog first.",
+    fields: () => versions.length > 0 && field("Version", values, "version", { choices: choicesOf(versions) }),
+    change: () =>
+      values.version && {
+        calls: [["Releases/Submit", { resource: resource(`products/${name}/versions/${values.version}`) }]],
+        command: muster("release", "submit", `${name}@${values.version}`),
+      },
+  });
+}
+
+/**
+ * @param {string} name
+ * @returns {Page}
+ */
+export const product = (name) => ({
+  crumbs: [["Releases", "releases"], [name]],
+  async load() {
+    const releases = await all("Releases/List", "releases", { tenant: app.tenant, product: name });
+    releases.sort((one, other) => Date.parse(other.timeline[0].at) - Date.parse(one.timeline[0].at));
+    const release = releases.find((own) => own.version === asked("version")) ?? releases[0];
+    const runs = release?.validations.filter((/** @type {Json} */ own) => own.run) ?? [];
+    const validation =
+      runs.find((/** @type {Json} */ own) => own.validator === asked("validator")) ??
+      runs.find((/** @type {Json} */ own) => own.state === "failure") ??
+      runs[0];
+    const run = validation && (await call("Releases/GetRun", { tenant: app.tenant, resource: validation.run, cases: true }).catch(() => null));
+    return { releases, release, validation, run };
+  },
+  view({ releases, release, validation, run }) {
+    const ready = releases.find((/** @type {Json} */ own) => own.state === "VALIDATED" && own.missing_certifiers.includes(app.tenant));
+    const text = [ready && h("b", null, `${ready.version} is ready to certify. `), "Production clusters take certified versions only."];
+    const shown = asked("all") ? releases : releases.slice(0, VERSIONS_SHOWN);
+    return [
+      head(`Releases of ${name}`, { text, actions: action([icon("plus"), "Submit a version"], "Releases/Submit", () => submit(name, releases)) }),
+      h(
+        "section.card",
+        { "aria-label": "Versions by validators" },
+        release ? matrix(shown, release, validation) : empty("No version was submitted yet.", "Submit one, and its validators test it."),
+        shown.length < releases.length && h("footer", null, h("a.note", { href: here({ all: "yes" }) }, `All ${releases.length} versions`)),
+      ),
+      release && h("div.split", null, results(release, validation, run), timeline(release)),
+    ];
+  },
+});
+
+/** @param {string} validator */
+const shortName = (validator) => validator.replace(`${app.tenant}/`, "");
+
+/**
+ * @param {Json[]} releases
+ * @param {Json} chosen
+ * @param {Json} picked
+ */
+function matrix(releases, chosen, picked) {
+  /** @type {Map<string, Json>} */
+  const validators = new Map(
+    releases
+      .toReversed()
+      .flatMap((own) => own.validations)
+      .map((own) => [own.validator, own]),
+  );
+  const stages = [...Map.groupBy(validators.values(), (own) => own.stage)];
+  const columns = stages.flatMap(([, members]) => members.map((own, at) => ({ name: own.validator, style: at === 0 ? "stage run" : "run" })));
+  /** @type {(release: Json, column: Json) => Child} */
+  const cell = (release, { name, style }) => {
+    const own = release.validations.find((/** @type {Json} */ one) => one.validator === name);
+    const [tone, word] = RUNS[own?.state ?? "closed"] ?? ["busy", "running"];
+    const tests =
+      own?.tests &&
+      (own.tests.regressed
+        ? `${number(own.tests.regressed)} regressed`
+        : count(own.tests.passed + own.tests.failed + own.tests.errors + own.tests.skipped, "test"));
+    const content = [state(tone, word), h("span.note", null, tone === "busy" ? `for ${age(own.since)}` : tests)];
+    return h(
+      "td",
+      { key: name, class: `${style} ${own && own === picked ? "picked" : ""}` },
+      own?.run ? h("a", { href: here({ version: release.version, validator: name }) }, content) : content,
+    );
+  };
+  /** @param {Json} release */
+  const row = (release) => {
+    /** @param {string} name */
+    const total = (name) => release.installations.reduce((/** @type {number} */ sum, /** @type {Json} */ own) => sum + own[name], 0);
+    const isReady = release.state === "VALIDATED" && release.missing_certifiers.includes(app.tenant);
+    return h(
+      "tr",
+      { key: release.version, class: release.retired && "past", "aria-current": release === chosen && "true" },
+      h(
+        "th",
+        { scope: "row" },
+        h("a", { href: here({ version: release.version, validator: null }) }, h("b", null, release.version)),
+        h("span.note", null, clock(release.timeline[0].at)),
+      ),
+      columns.map((column) => cell(release, column)),
+      h(
+        "td.stage",
+        null,
+        isReady
+          ? action("Certify…", "Releases/Certify", () => decide("Certify", release), { class: "small primary" })
+          : state(DECISIONS[release.state], release.state.toLowerCase()),
+      ),
+      h(
+        "td.installed",
+        null,
+        total("clusters")
+          ? [
+              h("span.row", null, number(total("clusters")), total("failed") > 0 && h("span.end.note.fail", null, `${total("failed")} failing`)),
+              meter(
+                [
+                  ["busy", total("running")],
+                  ["fail", total("failed")],
+                ],
+                total("clusters"),
+              ),
+            ]
+          : h("span.dim", null, "None"),
+      ),
+    );
+  };
+  return h(
+    "div.scroll",
+    { tabindex: 0 },
+    h(
+      "table.matrix",
+      null,
+      h(
+        "thead",
+        null,
+        h(
+          "tr",
+          null,
+          h("td"),
+          stages.map(([stage, members]) => h("th.stage", { colspan: members.length }, h("b", null, stage || "No stage"))),
+          h("th.stage", { colspan: 2 }, h("b", null, "Production")),
+        ),
+        h(
+          "tr",
+          null,
+          h("th", null, "Version"),
+          columns.map(({ name, style }) => h("th", { key: name, class: style }, h("span", null, shortName(name)))),
+          h("th.stage", null, "Decision"),
+          h("th", null, "Clusters"),
+        ),
+      ),
+      h("tbody", { "data-steady": true }, releases.map(row)),
+    ),
+  );
+}
+
+/**
+ * @param {Json} release
+ * @param {Json} validation
+ * @param {Json} run
+ */
+function results(release, validation, run) {
+  if (!run) return card(`Results of ${release.version}`, null, empty("No results to show.", sentence(release.unvalidated)));
+  const [[tone, word], validator] = [RUNS[validation.state] ?? ["busy", "is testing"], shortName(validation.validator)];
+  const failed = run.cases.filter((/** @type {Json} */ own) => ["failed", "error"].includes(own.status) && own.change !== "removed");
+  const again = () =>
+    propose({
+      title: `Run ${validator} again`,
+      label: "Run again",
+      method: "Releases/Retry",
+      text: `The validator gets ${release.version} once more.`,
+      change: () => ({
+        calls: [["Releases/Retry", { resource: release.resource, validator: validation.validator }]],
+        command: muster("release", "retry", `${release.product}@${release.version}`, `--validator=${validation.validator}`),
+      }),
+    });
+  /** @param {Json} own */
+  const test = (own) =>
+    h(
+      "tr",
+      null,
+      h("td", null, h("code", null, own.name), h("p.note.clamp", null, own.message)),
+      h("td.right", null, state("fail", own.change === "regressed" ? "regressed" : own.status)),
+    );
+  /** @param {Json} own */
+  const file = (own) =>
+    h(
+      "button.button.small",
+      { type: "button", onclick: () => save(own.name, "Releases/ReadFile", { tenant: app.tenant, resource: run.resource, name: own.name }) },
+      `${own.name.slice(-36)}, ${bytes(own.size_bytes)}`,
+    );
+  return h(
+    "section.card",
+    { key: "results" },
+    h(
+      "header",
+      null,
+      mark(tone),
+      h("h2", null, `${validator}: ${release.version} ${word}`),
+      action("Run again…", "Releases/Retry", again, { class: "small end" }),
+    ),
+    validation.comment && h("p.pad", null, validation.comment),
+    failed.length > 0 &&
+      h(
+        "table.tests",
+        null,
+        h("thead", null, h("tr", null, h("th", null, "Failed tests"), h("th.right", null, "Change"))),
+        h("tbody", null, failed.slice(0, 100).map(test)),
+      ),
+    run.files.length > 0 && h("div.pad.row.wrap", null, run.files.map(file)),
+    run.tests &&
+      h(
+        "footer.note",
+        null,
+        ["passed", "failed", "skipped", "added"].map((name) => h("span", null, h("b", null, number(run.tests[name])), ` ${name}`)),
+      ),
+  );
+}
+
+/** @param {Json} release */
+function timeline(release) {
+  const verbs = /** @type {const} */ (["Certify", "Revoke", "Retire"]);
+  const more = () =>
+    offer(
+      `${release.product}@${release.version}`,
+      verbs.map((verb) => [`${verb}…`, `Releases/${verb}`, () => decide(verb, release)]),
+    );
+  /** @param {Json} note */
+  const entry = (note) =>
+    h("li", null, h("time", null, clock(note.at)), h("p", null, note.text, note.by.startsWith("operator:") && h("span.dim", null, ` by ${author(note.by)}`)));
+  return card(
+    `Timeline of ${release.version}`,
+    action("Decide…", "Releases/Certify", more, { class: "small end" }),
+    h("ol.feed.dated", null, release.timeline.toReversed().map(entry)),
+  );
+}

@@ -1,0 +1,293 @@
+// Small parts that all pages use.
+
+import { details, download } from "../api.js";
+import { app, asked, link, obstacle, toast } from "../app.js";
+import { h } from "../dom.js";
+import { capital, number, pairs, sentence, sum } from "../text.js";
+
+/** @import {Attributes, Child, Json} from "../dom.js" */
+
+/** @type {Record<string, {tone: string, word: string}>} In order of severity. */
+export const HEALTH = {
+  failing: { tone: "fail", word: "failing" },
+  lost: { tone: "lost", word: "out of contact" },
+  degraded: { tone: "warn", word: "degraded" },
+  updating: { tone: "busy", word: "updating" },
+  idle: { tone: "wait", word: "idle" },
+  healthy: { tone: "ok", word: "healthy" },
+};
+
+/** @type {Record<string, string>} The class of a cell by the first letter of its health. */
+const CELLS = { f: "fail", l: "lost", d: "warn", u: "busy", i: "old", h: "" };
+
+/** @param {string} name */
+export const icon = (name) => h("svg.icon", { "aria-hidden": "true" }, h("use", { href: `#${name}` }));
+
+/**
+ * @param {string} tone
+ * @param {string} [meaning] For screen readers, if no word follows.
+ */
+export const mark = (tone, meaning) =>
+  h(
+    "svg.mark",
+    { class: tone === "skip" ? "wait" : tone, role: meaning && "img", "aria-label": meaning, "aria-hidden": !meaning && "true" },
+    h("use", { href: `#is-${tone}` }),
+  );
+
+/**
+ * @param {string} tone
+ * @param {string} word
+ */
+export const state = (tone, word) => h("span.state", null, mark(tone), h("span", null, capital(word)));
+
+/**
+ * @param {string} health
+ * @param {string} [word]
+ */
+export const pill = (health, word) => h("span.state.pill", { class: HEALTH[health].tone }, mark(HEALTH[health].tone), capital(word ?? HEALTH[health].word));
+
+/** @param {Record<string, string>} own */
+export const labels = (own) =>
+  h(
+    "span.labels",
+    null,
+    pairs(own).map((pair) => h("code.label", null, pair)),
+  );
+
+/**
+ * @param {string} title
+ * @param {{pills?: Child, text?: Child, actions?: Child}} [more]
+ */
+export const head = (title, { pills, text, actions } = {}) =>
+  h(
+    "div.head",
+    null,
+    h("div", null, h("div.row.wrap", null, h("h1", null, title), pills), text && h("p", null, text)),
+    actions && h("div.row.wrap.end", null, actions),
+  );
+
+/**
+ * @param {string} title
+ * @param {Child} beside
+ * @param {Child[]} content
+ */
+export const card = (title, beside, ...content) => h("section.card", { key: title }, h("header", null, h("h2", null, title), beside), content);
+
+/**
+ * @param {string} title
+ * @param {Child[]} next The next step.
+ */
+export const empty = (title, ...next) =>
+  h(
+    "div.empty",
+    null,
+    h("b", null, title),
+    next.map((step) => (typeof step === "string" ? h("p", null, step) : step)),
+  );
+
+/** @param {[string, Child][]} rows */
+export const facts = (rows) =>
+  h(
+    "dl.pad.facts",
+    null,
+    rows.filter(([, value]) => value).map(([name, value]) => [h("dt", null, name), h("dd", null, value)]),
+  );
+
+/**
+ * A button that is disabled if the caller may not use `method`, or the page is not live.
+ * @param {Child} label
+ * @param {string} method
+ * @param {(() => void) | string} target A function, or an address.
+ * @param {Attributes} [attributes]
+ */
+export function action(label, method, target, attributes = {}) {
+  const onclick = typeof target === "string" ? () => location.assign(target) : target;
+  return h("button.button", { type: "button", onclick, disabled: Boolean(obstacle(method)), title: obstacle(method) || undefined, ...attributes }, label);
+}
+
+/**
+ * @param {Record<string, string>} choices
+ * @param {string} chosen
+ * @param {(choice: string) => void} choose
+ */
+export function segments(choices, chosen, choose) {
+  /** @param {[string, string]} choice */
+  const button = ([value, label]) => {
+    const onclick = () => {
+      choose(value);
+      app.draw();
+    };
+    return h("button", { type: "button", "aria-pressed": String(value === chosen), onclick }, label);
+  };
+  return h("span.segments", null, Object.entries(choices).map(button));
+}
+
+/**
+ * The first tab has no name in the address.
+ * @param {string[]} names
+ */
+export function tabs(names) {
+  /** @type {(name: string, at: number) => Child} */
+  const tab = (name, at) =>
+    h("a", { href: link(app.path.join("/"), { tab: at ? name : "" }), "aria-current": (asked("tab") || names[0]) === name && "page" }, capital(name));
+  return h("nav.tabs", { "aria-label": "Sections" }, names.map(tab));
+}
+
+/** @param {string} text */
+export function command(text) {
+  const copy = () =>
+    navigator.clipboard.writeText(text).then(
+      () => toast("Copied."),
+      () => toast("The browser does not allow copying. Select the text instead."),
+    );
+  return h(
+    "div.command",
+    null,
+    h("pre", { tabindex: 0 }, text),
+    h("button.button.small", { type: "button", onclick: copy, "aria-label": "Copy" }, icon("copy")),
+  );
+}
+
+/** @param {Json} error */
+export function problem(error) {
+  /** @param {Json} own */
+  const line = (own) =>
+    h(
+      "p",
+      null,
+      own.line > 0 && own.file !== "form" && `${own.file}, line ${own.line}: `,
+      h("b", null, sentence(own.message)),
+      " ",
+      sentence(own.remedy ?? ""),
+    );
+  return h("div.alert", { role: "alert" }, mark("fail"), h("div", null, (error.errors ?? [error]).slice(0, 20).map(line)));
+}
+
+/**
+ * @param {Json[]} changes
+ * @param {number} [most]
+ */
+export function diff(changes, most = 12) {
+  /** @type {(tag: string, sign: string, field: string, value?: string) => Child} */
+  const line = (tag, sign, field, value) =>
+    value !== undefined && h(tag, null, `${sign} ${field.replace(/^spec\./, "")}: ${value.length > 300 ? `${value.slice(0, 300)}…` : value}`);
+  const lines = changes.slice(0, most).map(({ field, before, after }) => [line("del", "-", field, before), line("ins", "+", field, after)]);
+  return changes.length > 0 && [h("pre.diff", null, lines), changes.length > most && h("p.note", null, `and ${changes.length - most} more`)];
+}
+
+/**
+ * @param {[string, number | undefined][]} parts Classes with their sizes.
+ * @param {number} total
+ */
+export function meter(parts, total) {
+  let end = 0;
+  /** @param {[string, number | undefined]} part */
+  const bar = ([tone, size = 0]) => {
+    const width = size && Math.max(0.8, (100 * size) / total);
+    end += width;
+    return h("rect", { class: tone, x: `${Math.min(end, 100) - width}%`, width: `${width}%` });
+  };
+  return h("svg.meter", { "aria-hidden": "true" }, parts.map(bar));
+}
+
+/**
+ * One cell for each cluster of a group. In a large fleet a bar stands for those that need no attention.
+ * @param {Json} group
+ * @param {{isLarge: boolean, healthy?: string, pick: (position: number) => void}} options
+ */
+export function cells({ cells: letters, counts }, { isLarge, healthy = "", pick }) {
+  const classes = { ...CELLS, h: healthy };
+  const positions = () => [...letters].flatMap((letter, at) => (isLarge && "hiu".includes(letter) ? [] : [at])).slice(0, isLarge ? 500 : undefined);
+  /** @param {Event} event */
+  const onclick = ({ target, currentTarget }) => {
+    const at = [.../** @type {Element} */ (currentTarget).children].indexOf(/** @type {Element} */ (target));
+    if (at >= 0) pick(positions()[at]);
+  };
+  const label = Object.entries(counts)
+    .map(([health, total]) => `${total} ${HEALTH[health].word}`)
+    .join(", ");
+  const children = () => positions().map((at) => h("i", { key: "cell", class: Reflect.get(classes, letters[at]) }));
+  const all = h("div.cells", { role: "img", "aria-label": label, "data-picks": true, memo: `${isLarge}${healthy}${letters}`, onclick }, children);
+  const parts = Object.keys(HEALTH)
+    .reverse()
+    .filter((health) => health !== "idle");
+  return isLarge
+    ? h(
+        "div.bulk",
+        null,
+        meter(
+          parts.map((health) => [HEALTH[health].tone, counts[health]]),
+          sum(counts),
+        ),
+        all,
+      )
+    : all;
+}
+
+/**
+ * Each entry opens its clusters as a list, which serves keyboards and touch.
+ * @param {Record<string, number>} counts
+ * @param {(health: string) => string} address
+ * @param {Record<string, string>} [words]
+ */
+export function legend(counts, address, words = {}) {
+  /** @param {string} health */
+  const entry = (health) =>
+    h(
+      "a",
+      { key: health, href: address(health), "aria-current": asked("health") === health && "true" },
+      h("i.cell", { class: health === "healthy" && words.healthy ? "new" : CELLS[health[0]] }),
+      h("b", null, number(counts[health])),
+      words[health] ?? HEALTH[health].word,
+    );
+  return h(
+    "div.legend.end",
+    null,
+    Object.keys(HEALTH)
+      .reverse()
+      .filter((health) => counts[health] || asked("health") === health)
+      .map(entry),
+  );
+}
+
+/** @typedef {[string, (row: Json) => Child, string?]} Column Its heading, its cell and its class. The first one names the row. */
+
+/**
+ * @param {Column[]} columns
+ * @param {Json[]} rows
+ * @param {(row: Json) => string} key
+ */
+export function table(columns, rows, key) {
+  const first = columns[0][2] === "pick" ? 1 : 0;
+  /** @param {Json} row */
+  const line = (row) =>
+    h(
+      "tr",
+      { key: key(row) },
+      columns.map(([name, cell, style], at) => h(at === first ? "th" : "td", { key: name, class: style, scope: at === first && "row" }, cell(row))),
+    );
+  /** @param {Column} column */
+  const heading = ([name, , style]) =>
+    h("th", { key: name, class: style, scope: "col" }, ["Select", "Actions"].includes(name) ? h("span.unseen", null, name) : name);
+  return h(
+    "div.scroll",
+    { tabindex: 0 },
+    h("table.rows", null, h("thead", null, h("tr", null, columns.map(heading))), h("tbody", { "data-steady": true }, rows.map(line))),
+  );
+}
+
+/**
+ * Saves a download as a file.
+ * @param {string} name
+ * @param {string} method
+ * @param {Json} request
+ */
+export async function save(name, method, request) {
+  try {
+    const href = URL.createObjectURL(await download(method, request));
+    Object.assign(document.createElement("a"), { href, download: name }).click();
+    setTimeout(() => URL.revokeObjectURL(href), 60_000);
+  } catch (error) {
+    toast(`${name} was not saved: ${details(error).message}.`);
+  }
+}

@@ -1,0 +1,104 @@
+// Events, and the sections that the pages of deployments, clusters and hosts share.
+
+import { call } from "../api.js";
+import { app, asked, here, link, resource } from "../app.js";
+import { h } from "../dom.js";
+import { author, clock } from "../text.js";
+import { card, diff, empty } from "./basics.js";
+import { filterField, listView, loadList } from "./list.js";
+import { Log } from "./log.js";
+
+/** @import {Child, Json} from "../dom.js" */
+
+/** @type {Record<string, (parts: string[]) => string>} The page of a resource, by its collection. */
+const PAGES = {
+  deployments: ([name]) => `deployments/${name}`,
+  clusters: ([name]) => `clusters/${name}`,
+  hosts: ([name]) => `hosts/${name}`,
+  jobs: (parts) => `jobs/${parts.join("/")}`,
+  packages: ([name, , version]) => `catalog/${name}@${version}`,
+  products: ([name]) => `releases/${name}`,
+  secrets: () => "secrets",
+  images: () => "registry",
+  registries: () => "registry",
+};
+
+/**
+ * @param {Json[]} events
+ * @param {boolean} [isShort]
+ */
+export function feed(events, isShort) {
+  /** @param {Json} event */
+  const entry = (event) => {
+    const [, tenant, collection, ...parts] = event.resource.split("/");
+    const name = collection === "images" ? parts[0].slice(7, 19) : parts.join("/").replace("/versions/", "@") || tenant;
+    const kind = h("span.dim", null, `${(collection ?? "tenant").replace(/ies$/, "y").replace(/s$/, "")} `);
+    const by = event.caller.startsWith("operator:") && h("span.dim", null, ` by ${author(event.caller)}`);
+    return h(
+      "li",
+      { key: `${event.revision} ${event.resource}` },
+      h("time", null, isShort ? clock(event.time).slice(-5) : clock(event.time)),
+      h(
+        "div",
+        null,
+        h("p", { class: isShort && "cut" }, kind, h("a", { href: link(PAGES[collection]?.(parts) ?? "") }, h("b", null, name)), ` ${event.event}`, by),
+        !isShort && diff(event.changes, 6),
+      ),
+    );
+  };
+  return h("ol.feed", { class: !isShort && "dated", "data-steady": true }, events.map(entry));
+}
+
+/** @param {Json} scope */
+export const loadEvents = (scope) => call("Events/List", { tenant: app.tenant, up_to_revision: asked("before") || 0, ...scope });
+
+/**
+ * @param {Json} page
+ * @param {Child} [beside]
+ */
+export const eventsView = ({ events, next_revision }, beside) =>
+  card(
+    "Events",
+    beside,
+    events.length ? feed(events) : empty(next_revision ? "No events in this part of the journal." : "No events."),
+    (next_revision > 0 || asked("before")) &&
+      h(
+        "footer",
+        null,
+        h(
+          "span.row.end",
+          null,
+          asked("before") && h("a.button.small", { key: "new", href: here({ before: null }) }, "Newest"),
+          next_revision > 0 && h("a.button.small", { key: "old", href: here({ before: next_revision }) }, "Older"),
+        ),
+      ),
+  );
+
+/**
+ * The tabs that show lists, logs, events or the manifest of one resource.
+ * @param {"deployment" | "cluster" | "host"} kind
+ * @param {string} name
+ */
+export function sections(kind, name) {
+  const [scope, log] = [{ [kind]: name }, new Log()];
+  return {
+    log,
+    /** @param {string} tab */
+    async load(tab) {
+      if (tab === "activity") return loadEvents(scope);
+      if (tab === "manifest") return call("Fleet/GetManifest", { resource: resource(`${kind}s/${name}`) });
+      return ["clusters", "deployments", "hosts", "jobs", "volumes"].includes(tab) ? loadList(tab === "clusters" ? "targets" : tab, scope) : null;
+    },
+    /**
+     * @param {string} tab
+     * @param {Json} data
+     */
+    view(tab, data) {
+      log.show(tab === "logs" && scope);
+      if (tab === "logs") return card("Logs", h("div.filters.end", null, filterField("search", "Search these lines")), log.view({ search: asked("search") }));
+      if (tab === "activity") return eventsView(data);
+      if (tab === "manifest") return card("Manifest", null, h("pre.log", { tabindex: 0 }, data.text));
+      return data && listView(data, { none: empty(`This ${kind} has no ${tab}.`) });
+    },
+  };
+}

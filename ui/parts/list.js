@@ -1,0 +1,190 @@
+// A list that the node filters, sorts and counts. Its filter, order and offset are in the address.
+
+import { ApiError, call } from "../api.js";
+import { app, asked, here, link, narrow } from "../app.js";
+import { h } from "../dom.js";
+import { age, number } from "../text.js";
+import { empty, HEALTH, icon, labels, legend, problem, state, table } from "./basics.js";
+import { chooser } from "./fields.js";
+
+/** @import {Child, Json} from "../dom.js" */
+/** @import {Column} from "./basics.js" */
+
+const PAGE = 50;
+const FILTERS = ["search", "selector", "health", "problem", "wave", "deployment", "cluster", "host"];
+const ORDERS = { health: "Worst first", name: "By name", "-name": "By name, reversed", since: "Newest first", "-since": "Oldest first" };
+
+/** @type {(kind: string, name?: string) => Child} */
+const reference = (kind, name) => name && h("a", { href: link(`${kind}/${name}`) }, name);
+
+/** @type {(title: string, kind: string) => Column} */
+const named = (title, kind) => [title, (row) => h("b", null, reference(kind, row.name))];
+
+/** @type {(title: string) => Column} */
+const ready = (title) => [title, (row) => `${number(row.ready)} of ${number(row.total)}`, "num roomy"];
+
+/** @type {Record<string, Column>} */
+const COMMON = {
+  state: ["State", (row) => state(HEALTH[row.health].tone, row.state === "lost" ? HEALTH.lost.word : row.state)],
+  detail: ["Detail", (row) => row.detail, "dim text roomy"],
+  since: ["For", (row) => age(row.since), "dim num right roomy"],
+  labels: ["Labels", (row) => labels(row.labels), "text roomy"],
+  host: ["Host", (row) => reference("hosts", row.host), "roomy"],
+  version: ["Version", (row) => row.version, "roomy"],
+};
+
+/** @type {Record<string, Column[]>} */
+const COLUMNS = {
+  hosts: [
+    named("Host", "hosts"),
+    COMMON.state,
+    ["Cluster", (row) => reference("clusters", row.cluster), "roomy"],
+    ["Jobs", (row) => number(row.total), "num roomy"],
+    COMMON.labels,
+    COMMON.detail,
+    COMMON.since,
+  ],
+  clusters: [named("Cluster", "clusters"), COMMON.state, ready("Hosts in contact"), COMMON.labels, COMMON.detail, COMMON.since],
+  deployments: [named("Deployment", "deployments"), COMMON.state, COMMON.version, ready("Jobs running"), COMMON.detail, COMMON.since],
+  targets: [named("Cluster", "clusters"), COMMON.state, COMMON.version, ready("Jobs running"), COMMON.detail, COMMON.since],
+  jobs: [named("Job", "jobs"), COMMON.state, COMMON.host, COMMON.version, COMMON.detail, COMMON.since],
+  volumes: [["Volume", (row) => h("b", null, row.name)], COMMON.state, COMMON.host, COMMON.detail, COMMON.since],
+};
+
+/**
+ * Loads the page of a list that the address names. A mistake in the filter is part of the result.
+ * @param {string} kind
+ * @param {Json} [scope]
+ * @returns {Promise<Json>}
+ */
+export async function loadList(kind, scope = {}) {
+  const filter = Object.fromEntries(FILTERS.filter(asked).map((name) => [name, name === "health" ? asked(name).split(",") : asked(name)]));
+  const request = { tenant: app.tenant, kind, order_by: asked("order") || "health", offset: asked("offset") || 0, page_size: PAGE, ...filter, ...scope };
+  try {
+    return { kind, ...(await call("Fleet/List", request)) };
+  } catch (error) {
+    if (!(error instanceof ApiError) || error.details.code !== "INVALID_ARGUMENT") throw error;
+    return { kind, rows: [], total: 0, counts: {}, error: error.details };
+  }
+}
+
+/**
+ * The row of one resource, which has its health.
+ * @param {string} kind
+ * @param {Json} scope
+ */
+export const loadRow = async (kind, scope) => (await call("Fleet/List", { tenant: app.tenant, kind, ...scope, page_size: 1 })).rows[0];
+
+/**
+ * Opens the cluster at a position of a list.
+ * @param {Json} filter
+ */
+export const openCluster = (filter) => (/** @type {number} */ offset) =>
+  loadRow(filter.kind ?? "clusters", { ...filter, offset }).then(
+    (row) => row && location.assign(link(`clusters/${row.name}`)),
+    () => {},
+  );
+
+/** @type {string[]} Labels of the rows, for the field of the selector. */
+let suggestions = [];
+
+/** @param {string} kind */
+async function suggest(kind) {
+  const { keys } = await call("Fleet/ListLabels", { tenant: app.tenant, kind }).catch(() => ({ keys: [] }));
+  const few = keys.filter((/** @type {Json} */ own) => own.values_total <= 50);
+  suggestions = few.flatMap((/** @type {Json} */ own) => Object.keys(own.values).map((value) => `${own.key}=${value}`)).slice(0, 300);
+  app.draw();
+}
+
+/**
+ * A field of the address.
+ * @param {string} name
+ * @param {string} label
+ * @param {Json} [attributes]
+ */
+export function filterField(name, label, attributes) {
+  /** @param {Event} event */
+  const oninput = ({ target }) => narrow({ [name]: /** @type {HTMLInputElement} */ (target).value });
+  const own = { value: asked(name), placeholder: label, "aria-label": label, autocomplete: "off", spellcheck: "false", oninput, ...attributes };
+  return h("label.input", { key: name }, name === "search" && icon("search"), h("input", own));
+}
+
+/**
+ * @param {Json} list The result of `loadList`.
+ * @param {object} options
+ * @param {Child} options.none The content of a list that is empty without a filter.
+ * @param {Map<string, Json>} [options.selected] The chosen rows by name.
+ * @param {Child} [options.actions] For the chosen rows.
+ * @param {Column[]} [options.more]
+ */
+export function listView({ kind, rows, total, counts, error }, { none, selected, actions, more = [] }) {
+  const [offset, isFiltered] = [Number(asked("offset")) || 0, FILTERS.some(asked)];
+  if (!total && !isFiltered && !error) return h("section.card", null, none);
+  /** @param {Json} row */
+  const toggle = (row) => {
+    if (!selected?.delete(row.name)) selected?.set(row.name, row);
+    app.draw();
+  };
+  /** @type {Column[]} */
+  const pick = selected
+    ? [
+        [
+          "Select",
+          (row) => h("input", { type: "checkbox", "aria-label": `Select ${row.name}`, checked: selected.has(row.name), onchange: () => toggle(row) }),
+          "pick",
+        ],
+      ]
+    : [];
+  const scopes = FILTERS.slice(3).filter(asked);
+  const clear = h("a.button", { href: link(app.path.join("/"), { tab: asked("tab") }) }, "Show all");
+  return [
+    h(
+      "div.filters",
+      { role: "search" },
+      filterField("search", "Search"),
+      filterField("selector", "Labels: region=north, !pilot", { list: "labels", onfocus: () => suggest(kind) }),
+      h(
+        "datalist",
+        { id: "labels" },
+        suggestions.map((value) => h("option", { value })),
+      ),
+    ),
+    error && problem(error),
+    h(
+      "section.card",
+      { key: "list" },
+      h(
+        "header",
+        null,
+        h("h2", null, `${number(total)} ${(kind === "targets" ? "clusters" : kind).slice(0, total === 1 ? -1 : undefined)}`),
+        scopes.map((name) =>
+          h(
+            "a.button.small",
+            { href: here({ [name]: null }), "aria-label": `Remove the filter ${name}` },
+            name === "problem" ? "one problem" : `${name} ${asked(name).slice(0, 63)}`,
+            icon("close"),
+          ),
+        ),
+        selected?.size
+          ? [h("span.dim", null, `${selected.size} selected`), actions]
+          : chooser("Order", ORDERS, asked("order") || "health", (order) => narrow({ order })),
+        legend(counts, (health) => here({ health: asked("health") === health ? null : health })),
+      ),
+      rows.length
+        ? table([...pick, ...COLUMNS[kind], ...more], rows, (row) => `${row.resource} ${kind === "volumes" && row.host}`)
+        : empty("Nothing matches.", clear),
+      total > PAGE &&
+        h(
+          "footer",
+          null,
+          h("span.note", null, `${number(offset + 1)} to ${number(offset + rows.length)} of ${number(total)}`),
+          h(
+            "span.row.end",
+            null,
+            offset > 0 && h("a.button.small", { key: "back", href: here({ offset: Math.max(0, offset - PAGE) }) }, "Previous"),
+            offset + PAGE < total && h("a.button.small", { key: "on", href: here({ offset: offset + PAGE }) }, "Next"),
+          ),
+        ),
+    ),
+  ];
+}

@@ -1,0 +1,306 @@
+// Plans a change with `validate_only`, shows the plan, and applies exactly that plan.
+
+import { ApiError, call, details, requestId } from "../api.js";
+import { app, closeDialog, obstacle, openDialog, toast } from "../app.js";
+import { h } from "../dom.js";
+import { count, number, sentence } from "../text.js";
+import { command, diff, mark, problem } from "./basics.js";
+import { field } from "./fields.js";
+
+/** @import {Child, Json} from "../dom.js" */
+
+/** @typedef {{calls: [string, Json][], command: string}} Change */
+
+/** Methods that reject a change if something that it depends on has changed since its plan. */
+const GUARDED = /^(Apply\/|Deployments\/(Deploy|Scale|Rollback|Delete)|Hosts\/(Cordon|Delete)|Clusters\/Delete)/;
+const TYPING_MS = 400;
+
+/**
+ * Rejects a change whose tags no longer name the images of its plan. Tags of other registries have no revision.
+ * @param {string} method
+ * @param {Json} request
+ * @param {Record<string, string>} [planned]
+ */
+async function checkImages(method, request, planned = {}) {
+  if (!Object.keys(planned).length) return;
+  const { images } = await call(method, { ...request, validate_only: true });
+  const moved = Object.keys(planned).find((name) => images[name] !== planned[name]);
+  if (moved) throw new ApiError({ reason: "CONFLICT", message: `${moved} is another image now` });
+}
+
+export class Plan {
+  /** @type {Change | null} The change that `answers` or `error` are about. */
+  change = null;
+  /** @type {Json[] | null} */
+  answers = null;
+  /** @type {Json} */
+  error = null;
+  note = "";
+  isBusy = false;
+  confirmation = { name: "" };
+  #round = 0;
+  /** @type {string[]} The same for each try of one plan. */
+  #ids = [];
+
+  /** @param {() => Change | null | Promise<Change | null>} describe Returns null while the form is incomplete. */
+  constructor(describe) {
+    this.describe = describe;
+  }
+
+  /** Discards the plan, because the form has changed. */
+  discard() {
+    [this.answers, this.note] = [null, ""];
+    app.draw();
+    return ++this.#round;
+  }
+
+  /** @param {number} [delay] */
+  async renew(delay = TYPING_MS) {
+    const round = this.discard();
+    await new Promise((resolve) => setTimeout(resolve, delay));
+    if (round !== this.#round) return;
+    /** @type {Json[]} */
+    const answers = [];
+    let [change, error] = [/** @type {Change | null} */ (null), null];
+    try {
+      change = await this.describe();
+      for (const [method, request] of change?.calls ?? []) answers.push(await call(method, { ...request, validate_only: true }));
+    } catch (thrown) {
+      error = details(thrown);
+    }
+    if (round !== this.#round) return;
+    [this.change, this.answers, this.error, this.#ids] = [change, change && !error ? answers : null, error, []];
+    app.draw();
+  }
+
+  /** Returns whether it was applied. */
+  async apply() {
+    const { change, answers } = this;
+    if (!change || !answers || this.isBusy) return false;
+    this.isBusy = true;
+    app.draw();
+    let done = 0;
+    try {
+      for (const [method, request] of change.calls) {
+        if (!this.#ids[done]) await checkImages(method, request, answers[done].images);
+        this.#ids[done] ??= requestId();
+        const guard = GUARDED.test(method) && { at_revision: answers[done].revision };
+        await call(method, { ...request, ...guard, ...(method !== "Secrets/Set" && { request_id: this.#ids[done] }) });
+        done++;
+      }
+      return true;
+    } catch (thrown) {
+      const error = details(thrown);
+      const part = done ? `${done} of ${change.calls.length} changes were applied. ` : "";
+      if (error.reason === "CONFLICT") {
+        await this.renew(0);
+        this.note = `${part || "Nothing was applied. "}Somebody changed something first: ${error.message}. This is the new plan.`;
+      } else {
+        const isUnknown = error.mayBeApplied;
+        if (!isUnknown) this.#ids.length = done;
+        [this.error, this.note] = [error, part + (isUnknown ? "It may have been applied. Trying again is safe." : "")];
+      }
+      return false;
+    } finally {
+      this.isBusy = false;
+      app.reload();
+    }
+  }
+
+  /** @param {string} name A count of the forecasts. */
+  total(name) {
+    return (this.answers ?? []).reduce((total, answer) => total + (answer.forecast?.[name] ?? 0), 0);
+  }
+
+  /** The jobs, the obstacles and the changed fields. */
+  view() {
+    /** @type {Json[]} */
+    const answers = this.answers ?? [];
+    const outcomes = answers.flatMap((answer) => answer.outcomes ?? [answer]);
+    const figures = { starts: "jobs start", restarts: "restart", moves: "move", stops: "stop" };
+    /** @param {[string, string]} figure */
+    const figure = ([name, label]) => h("div", null, h("dt.note", null, label), h("dd", { class: !this.total(name) && "dim" }, number(this.total(name))));
+    /** @param {Json} outcome */
+    const changed = (outcome) =>
+      outcome.changes.length > 0 && h("div.pad", null, h("b", null, outcome.resource.split("/").slice(2).join("/") || outcome.resource), diff(outcome.changes));
+    const checks = this.#checks(answers);
+    return [
+      this.note && h("div.pad", { key: "note" }, h("p.alert", { role: "alert" }, mark("warn"), this.note)),
+      this.error && h("div.pad", { key: "error" }, problem(this.error)),
+      this.total("clusters_total") > 0 && h("dl.pad.figures", null, Object.entries(figures).map(figure)),
+      checks.length > 0 &&
+        h(
+          "ul.pad.checks",
+          null,
+          checks.map(([tone, title, text]) => h("li", null, mark(tone), h("div", null, h("b", null, title), h("p.note", null, text)))),
+        ),
+      outcomes.slice(0, 5).map(changed),
+      outcomes.length > 5 && h("p.pad.note", null, `and ${count(outcomes.length - 5, "more resource")}`),
+      outcomes.length > 0 && outcomes.every((outcome) => !outcome.changed) && h("p.pad.dim", null, "This changes nothing."),
+    ];
+  }
+
+  /**
+   * @param {Json[]} answers
+   * @returns {[string, string, string?][]}
+   */
+  #checks(answers) {
+    /** @type {(names: string[], total: number) => string} */
+    const some = (names, total) => names.slice(0, 5).join(", ") + (total > 5 ? ` and ${number(total - 5)} more` : "");
+    const forecasts = answers.map((answer) => answer.forecast).filter(Boolean);
+    const [clusters, troubles, waves] = ["clusters", "troubles", "waves"].map((name) => forecasts.flatMap((forecast) => forecast[name]));
+    const [total, placed] = [this.total("clusters_total"), this.total("starts") + this.total("moves") + this.total("restarts")];
+    const order = waves.length > 1 ? `in waves of ${waves.map(number).join(", ")}` : total > 1 && "all at once";
+    const all = [
+      total > 0 && ["busy", [count(total, "cluster"), order].filter(Boolean).join(", "), some(clusters, total)],
+      this.total("production") > 0 && ["warn", `${number(this.total("production"))} in production`],
+      placed > 0 &&
+        !troubles.length &&
+        !this.total("stays") && ["ok", placed > this.total("checked") ? `The first ${count(this.total("checked"), "job")} have room` : "All jobs have room"],
+      ...troubles.map((own) => [
+        "warn",
+        `${count(own.jobs, "job")} on ${count(own.clusters_total, "cluster")} would wait`,
+        `${own.text} (${some(own.clusters, own.clusters_total)})`,
+      ]),
+      this.total("unreachable") > 0 && ["lost", `${count(this.total("unreachable"), "cluster")} out of contact`, "They follow when a host is in contact."],
+      this.total("stays") > 0 && ["warn", `${count(this.total("stays"), "job")} cannot move`, "No other host has room."],
+      this.total("moves") > 0 && ["warn", "Data does not move", "A job that moves starts without the data on its old host."],
+      ...answers
+        .flatMap((answer) => answer.required ?? [])
+        .map((own) => ["busy", `${own.package} is ${own.change}`, `Required by ${own.required_by.join(", ") || "no other deployment"}.`]),
+      ...answers.flatMap((answer) => answer.warnings).map((own) => ["warn", sentence(own.message)]),
+    ];
+    return /** @type {[string, string, string?][]} */ (all.filter(Boolean));
+  }
+
+  /**
+   * The command and the button. Stopping jobs in production, and a loss of data, ask for `name`.
+   * @param {{label: string, method: string, name: string, destroys?: boolean}} button
+   */
+  footer({ label, method, name, destroys }) {
+    const asks = this.answers && (destroys || (this.total("stops") > 0 && this.total("production") > 0));
+    const clusters = this.total("clusters_total");
+    const disabled = !this.answers || this.isBusy || Boolean(obstacle(method)) || Boolean(asks && this.confirmation.name !== name);
+    /** @param {Event} event */
+    const keep = (event) => event.stopPropagation();
+    return [
+      this.change && this.answers && h("div.pad", { key: "command" }, command(this.change.command)),
+      asks && h("div.pad", { key: "name", oninput: keep, onchange: keep }, field(`Type ${name} to confirm`, this.confirmation, "name")),
+      h(
+        "footer",
+        null,
+        obstacle(method) && h("span.note", null, obstacle(method)),
+        h(
+          "button.button.end",
+          { type: "submit", disabled, class: destroys || this.total("stops") ? "danger" : "primary" },
+          label,
+          clusters > 0 && ` on ${count(clusters, "cluster")}`,
+        ),
+      ),
+    ];
+  }
+}
+
+/**
+ * Opens a dialog that shows the plan of a change, and applies it.
+ * @param {object} options
+ * @param {string} options.title
+ * @param {string} options.label The verb on its button.
+ * @param {string} options.method The method whose permission it needs.
+ * @param {() => Change | null | Promise<Change | null>} options.change
+ * @param {string} [options.name] The word that confirms it.
+ * @param {() => boolean} [options.destroys] Whether data is lost.
+ * @param {string} [options.text]
+ * @param {() => Child} [options.fields]
+ * @param {string} [options.next] The address to go to afterwards.
+ */
+export function propose({ title, label, method, change, name = app.tenant, destroys, text, fields, next }) {
+  const plan = new Plan(change);
+  /** @param {Event} event */
+  const onsubmit = async (event) => {
+    event.preventDefault();
+    if (!(await plan.apply())) return;
+    closeDialog();
+    toast(`${title}: done.`);
+    if (next) location.assign(next);
+  };
+  openDialog(title, () =>
+    h(
+      "form.card",
+      { onsubmit, oninput: () => plan.renew() },
+      (text || fields) && h("div.pad.form-rows", { key: "fields" }, text && h("p.dim", null, text), fields?.()),
+      plan.view(),
+      plan.footer({ label, method, name, destroys: destroys?.() }),
+    ),
+  );
+  plan.renew(0);
+}
+
+/**
+ * Opens a dialog for a call that has no plan and must not be repeated, such as one that creates a token.
+ * @param {object} options
+ * @param {string} options.title
+ * @param {string} options.label
+ * @param {() => Child} options.fields
+ * @param {() => Promise<Child>} options.run Returns the content that replaces the form.
+ */
+export function perform({ title, label, fields, run }) {
+  /** @type {{result: Child, error: Json, isBusy: boolean}} */
+  const own = { result: null, error: null, isBusy: false };
+  /** @param {Event} event */
+  const onsubmit = async (event) => {
+    event.preventDefault();
+    own.isBusy = true;
+    app.draw();
+    await run().then(
+      (result) => Object.assign(own, { result }),
+      (error) => Object.assign(own, { error: details(error) }),
+    );
+    own.isBusy = false;
+    app.reload();
+  };
+  const form = () =>
+    h(
+      "form.card",
+      { onsubmit },
+      h("div.pad.form-rows", null, fields(), own.error && problem(own.error)),
+      h("footer", null, h("button.button.primary.end", { type: "submit", disabled: own.isBusy || app.offlineSince > 0 }, label)),
+    );
+  openDialog(title, () => (own.result ? h("div.pad.form-rows", null, own.result) : form()));
+}
+
+/**
+ * A call that changes only the given fields of resources.
+ * @param {string} kind
+ * @param {string[]} names
+ * @param {{labels?: Json, spec?: Json}} fields
+ * @returns {[string, Json]}
+ */
+export function patch(kind, names, { labels, spec }) {
+  const documents = names.map((name) => JSON.stringify({ apiVersion: "muster/v1", kind, metadata: { name, labels }, spec }));
+  return ["Apply/ApplyManifests", { tenant: app.tenant, mode: "patch", files: [{ name: "form", text: documents.join("\n---\n") }] }];
+}
+
+/**
+ * A call that creates a resource, and fails if it exists.
+ * @param {string} kind
+ * @param {string} name
+ * @param {{labels?: Json, spec?: Json}} fields
+ * @returns {[string, Json]}
+ */
+export function create(kind, name, { labels, spec }) {
+  const text = JSON.stringify({ apiVersion: "muster/v1", kind, metadata: { name, labels, revision: 0 }, spec });
+  return ["Apply/ApplyManifests", { tenant: app.tenant, files: [{ name: "form", text }] }];
+}
+
+/**
+ * Opens a list of actions.
+ * @param {string} title
+ * @param {([string, string, () => void] | false)[]} actions Each with its label and the method whose permission it needs.
+ */
+export function offer(title, actions) {
+  /** @param {[string, string, () => void] | false} own */
+  const entry = (own) =>
+    own && h("li", null, h("button", { type: "button", disabled: Boolean(obstacle(own[1])), title: obstacle(own[1]) || undefined, onclick: own[2] }, own[0]));
+  openDialog(title, () => h("ul.menu-list", null, actions.map(entry)));
+}

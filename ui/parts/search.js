@@ -1,0 +1,79 @@
+// Finds pages and resources by name.
+
+import { call, details } from "../api.js";
+import { app, closeDialog, link, openDialog } from "../app.js";
+import { h } from "../dom.js";
+import { HEALTH, icon, mark } from "./basics.js";
+import { field } from "./fields.js";
+
+/** @import {Json} from "../dom.js" */
+
+/** Path, title, whether it needs a tenant, and icon. */
+export const MENU = [
+  ["", "Overview", "tenant", "overview"],
+  ["deployments", "Deployments", "tenant", "deploy"],
+  ["clusters", "Clusters", "tenant", "cluster"],
+  ["hosts", "Hosts", "tenant", "host"],
+  ["jobs", "Jobs", "tenant", "job"],
+  ["volumes", "Volumes", "tenant", "volume"],
+  ["logs", "Logs", "tenant", "logs"],
+  ["activity", "Activity", "tenant", "activity"],
+  ["catalog", "Catalog", "tenant", "catalog"],
+  ["releases", "Releases", "tenant", "release"],
+  ["registry", "Registry", "tenant", "registry"],
+  ["secrets", "Secrets", "tenant", "secret"],
+  ["access", "Access", "any", "access"],
+  ["control-plane", "Control plane", "any", "control"],
+];
+
+export function openSearch() {
+  /** @type {{words: string, rows: Json[]}} */
+  const own = { words: "", rows: [] };
+  const oninput = async () => {
+    const search = own.words.trim();
+    await new Promise((resolve) => setTimeout(resolve, 150));
+    if (search !== own.words.trim()) return;
+    /** @param {string} kind */
+    const find = async (kind) =>
+      (await call("Fleet/List", { tenant: app.tenant, kind, search, page_size: 5 })).rows.map((/** @type {Json} */ row) => ({ ...row, kind }));
+    const found = search ? await Promise.all(["deployments", "clusters", "hosts"].map(find)).catch((error) => details(error) && []) : [];
+    if (search === own.words.trim()) own.rows = found.flat();
+    app.draw();
+  };
+  /** @param {KeyboardEvent} event */
+  const onkeydown = (event) => {
+    const stops = /** @type {HTMLElement[]} */ ([.../** @type {Element} */ (event.currentTarget).querySelectorAll("input, a")]);
+    const at = stops.indexOf(/** @type {HTMLElement} */ (event.target));
+    const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
+    if (step) stops[at + step]?.focus();
+    else if (event.key === "Enter" && at === 0) stops[1]?.click();
+    else return;
+    event.preventDefault();
+  };
+  openDialog("Find", () => {
+    const pages = MENU.filter(([, title]) => title.toLowerCase().includes(own.words.trim().toLowerCase()));
+    return h(
+      "div",
+      { oninput, onkeydown },
+      h("div.pad", null, field("A page, deployment, cluster or host", own, "words", { maxlength: 200 })),
+      h(
+        "ul.menu-list",
+        null,
+        pages.map(([path, title, , symbol]) => h("li", { key: path }, h("a", { href: link(path), onclick: closeDialog }, icon(symbol), title))),
+        own.rows.map((row) =>
+          h(
+            "li",
+            { key: row.resource },
+            h(
+              "a",
+              { href: link(`${row.kind}/${row.name}`), onclick: closeDialog },
+              mark(HEALTH[row.health].tone, row.health),
+              row.name,
+              h("span.end.note", null, row.kind.slice(0, -1)),
+            ),
+          ),
+        ),
+      ),
+    );
+  });
+}

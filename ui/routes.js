@@ -1,0 +1,53 @@
+// The page for each path.
+
+import { app } from "./app.js";
+import { h } from "./dom.js";
+import { access } from "./pages/access.js";
+import { activity, logs } from "./pages/activity.js";
+import { catalog, catalogEntry } from "./pages/catalog.js";
+import { cluster, clusters } from "./pages/clusters.js";
+import { controlPlane } from "./pages/control-plane.js";
+import { deploy } from "./pages/deploy.js";
+import { deployment, deployments } from "./pages/deployment.js";
+import { host, hosts } from "./pages/hosts.js";
+import { job, jobs, volumes } from "./pages/jobs.js";
+import { newPackage } from "./pages/new-package.js";
+import { overview } from "./pages/overview.js";
+import { registry } from "./pages/registry.js";
+import { product, products } from "./pages/releases.js";
+import { secrets } from "./pages/secrets.js";
+import { empty, head } from "./parts/basics.js";
+
+/** @import {Page} from "./app.js" */
+
+/** @type {Map<string, ((name: string) => Page)[]>} For each first part of a path: its page, and that of one resource. */
+const PAGES = new Map([
+  ["", [overview]],
+  ["deployments", [deployments, deployment]],
+  ["clusters", [clusters, cluster]],
+  ["hosts", [hosts, host]],
+  ["jobs", [jobs, job]],
+  ["volumes", [volumes]],
+  ["logs", [logs]],
+  ["activity", [activity]],
+  ["catalog", [catalog, catalogEntry]],
+  ["new-package", [newPackage]],
+  ["deploy", [() => deploy({}), (name) => deploy({ package: name })]],
+  ["edit", [deployments, (name) => deploy({ deployment: name })]],
+  ["releases", [products, product]],
+  ["registry", [registry]],
+  ["secrets", [secrets]],
+  ["access", [access]],
+  ["control-plane", [controlPlane]],
+]);
+
+/**
+ * @param {string[]} path
+ * @returns {Page}
+ */
+export function pageAt([first = "", ...rest]) {
+  if (!app.tenant) return first === "control-plane" ? controlPlane() : access();
+  const page = PAGES.get(first)?.[rest.length ? 1 : 0];
+  const view = () => [head("There is no such page"), h("section.card", null, empty("Choose one from the menu."))];
+  return page?.(rest.join("/")) ?? { crumbs: [["Not found"]], view };
+}

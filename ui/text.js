@@ -1,0 +1,115 @@
+// Numbers, times and commands as text.
+
+import { now } from "./api.js";
+import { app } from "./app.js";
+
+/** @import {Json} from "./dom.js" */
+
+/** @param {number | undefined} value */
+export const number = (value) => (value ?? 0).toLocaleString("en");
+
+/**
+ * @param {number} value
+ * @param {string} noun
+ */
+export const count = (value, noun) => `${number(value)} ${noun}${value === 1 ? "" : "s"}`;
+
+/** @param {Record<string, number>} counts */
+export const sum = (counts) => Object.values(counts).reduce((total, value) => total + value, 0);
+
+/** @param {string} text */
+export const capital = (text) => text.charAt(0).toUpperCase() + text.slice(1);
+
+/**
+ * A first word that looks like a path or a field keeps its spelling.
+ * @param {string} text
+ */
+export const sentence = (text) => (text ? (/^[a-z]+([ ,]|$)/.test(text) ? capital(text) : text) + (/[.!?]$/.test(text) ? "" : ".") : "");
+
+/** @param {number} ms */
+export function duration(ms) {
+  const seconds = Math.max(0, Math.floor(ms / 1_000));
+  const [minutes, hours] = [Math.floor(seconds / 60), Math.floor(seconds / 3_600)];
+  if (hours >= 48) return `${Math.floor(hours / 24)} days`;
+  if (hours) return minutes % 60 ? `${hours} h ${minutes % 60} min` : `${hours} h`;
+  return minutes ? `${minutes} min` : `${seconds} s`;
+}
+
+/** @param {string} time */
+export const age = (time) => duration(now() - Date.parse(time));
+
+/**
+ * The time of day, with the date unless it is today.
+ * @param {string | number} time
+ */
+export function clock(time) {
+  const date = new Date(time);
+  const day = date.toDateString() === new Date(now()).toDateString() ? {} : /** @type {const} */ ({ day: "numeric", month: "short" });
+  return date.toLocaleString("en-GB", { ...day, hour: "2-digit", minute: "2-digit" });
+}
+
+/** @param {number} size */
+export function bytes(size) {
+  const power = Math.min(4, Math.floor(Math.log2(Math.max(size, 1)) / 10));
+  return `${Number((size / 1_024 ** power).toFixed(1))} ${["B", "KiB", "MiB", "GiB", "TiB"][power]}`;
+}
+
+/** @param {string} caller */
+export const author = (caller) => caller.replace(/^operator:/, "");
+
+/** @param {Record<string, string>} labels */
+export const pairs = (labels) => Object.entries(labels).map(([key, value]) => `${key}=${value}`);
+
+/** @param {string} text */
+export const list = (text) => text.split(/[\s,]+/).filter(Boolean);
+
+/**
+ * Reads `a=b, c=d`. A word that ends with `-` removes its label.
+ * @param {string} text
+ * @returns {Record<string, string | null>}
+ */
+export function labelsOf(text) {
+  /** @param {string} word */
+  const pair = (word) => (/^[^=]*-$/.test(word) ? [word.slice(0, -1), null] : [word.split("=")[0], word.split("=").slice(1).join("=")]);
+  return Object.fromEntries(list(text).map(pair));
+}
+
+/**
+ * A command for a shell, in this tenant. Each word is quoted if it has to be.
+ * @param {(string | number | false | undefined | null)[]} words
+ */
+export function muster(...words) {
+  /** @param {string} word */
+  const quoted = (word) => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
+  const own = words.filter((word) => word || word === 0).map(String);
+  return ["muster", ...(app.tenant && !own.some((word) => /^--(everywhere|tenant=)/.test(word)) ? ["-t", app.tenant] : []), ...own].map(quoted).join(" ");
+}
+
+/**
+ * The command that applies a manifest.
+ * @param {string} text
+ * @param {string} [reason]
+ */
+export function applying(text, reason) {
+  let end = "EOF";
+  while (text.includes(end)) end += "_";
+  return `${muster("apply", "-f", "-", reason && `--reason=${reason}`)} <<'${end}'\n${text.trimEnd()}\n${end}`;
+}
+
+/**
+ * YAML without empty fields. A string is quoted unless it is a plain word.
+ * @param {Json} value
+ * @param {string} [indent]
+ * @returns {string}
+ */
+export function yaml(value, indent = "") {
+  /** @param {Json} own */
+  const scalar = (own) => (/^(?!(true|false|null|yes|no|on|off|y|n)$)[a-z][\w/-]*$/i.test(own) && typeof own === "string" ? own : JSON.stringify(own));
+  if (typeof value !== "object") return `${scalar(value)}\n`;
+  if (Array.isArray(value)) return value.map((item) => `${indent}- ${yaml(item, `${indent}  `).trimStart() || "{}\n"}`).join("");
+  const fields = Object.entries(value).map(([key, item]) => {
+    const text = item === undefined || item === null ? "" : yaml(item, Array.isArray(item) ? indent : `${indent}  `);
+    return text && `${indent}${scalar(key)}:${typeof item === "object" ? "\n" : " "}${text}`;
+  });
+  return fields.join("");
+}
