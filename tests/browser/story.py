@@ -1,0 +1,257 @@
+"""An operator's day in the console. `tests/it/story/console.rs` runs it, and reads its lines: a step, or `! ORDER`."""
+
+import os
+import re
+import time
+
+from console import Tab, answer, chromium, expect, muster
+
+HOSTILE = "<script>alert(1)</script> \"'><img src=x onerror=alert(1)> `$(id)`"
+PAGES = [
+    "", "deployments", "deployments/shop", "deployments/shop?tab=clusters", "deployments/shop?tab=manifest", "clusters", "clusters/north",
+    "hosts", "hosts/till-1", "jobs", "jobs/shop/north/web/0", "volumes", "logs", "activity", "catalog", "catalog/shop", "releases",
+    "releases/shop", "registry", "secrets", "access", "control-plane", "hosts/missing",
+]  # fmt: skip
+
+
+def done(step):
+    print(step, flush=True)
+
+
+def order(text):
+    print(f"! {text}", flush=True)
+    input()
+
+
+def acme(*words, text=None):
+    return muster("-t", "acme", *words, text=text)
+
+
+def shop():
+    return answer("-t", "acme", "get", "deployment", "shop")
+
+
+def sign_in(browser):
+    link = muster("--server", os.environ["PAGE_NODE"], "ui")
+    tab = Tab(browser, link)
+    tab.sees("The cluster is healthy")
+    assert "code=" not in tab.page.url
+    assert tab.page.evaluate("[document.cookie, performance.getEntriesByType('navigation')[0].nextHopProtocol]") == ["", "h2"]
+    again = Tab(browser, link)
+    again.sees("unknown, used, expired or revoked")
+    again.check("sign-in")
+    tab.errors += again.errors
+    again.context.close()
+    done("a link signs one browser in, once")
+    return tab
+
+
+def create_package(tab):
+    tab.open("acme/catalog")
+    tab.press("Create a package")
+    tab.sees("A stored version never changes")
+    for label, text in [("Name", "shop"), ("Description", HOSTILE + "x" * 10_000), ("Application", "web"), ("Image", os.environ["IMAGE"]), ("Replicas", "2")]:
+        tab.fill(label, text)
+    tab.page.get_by_label("Kind").select_option("exec")
+    tab.press("Add profile")
+    tab.fill("Profile", "small")
+    tab.press("Add parameter")
+    tab.fill("Parameter", "SITE")
+    tab.fill("Help", HOSTILE)
+    tab.page.get_by_label("Required", exact=True).check()
+    tab.check("new-package")
+    tab.press("Review")
+    expect(tab.page.locator("dialog [role=alert]")).to_contain_text("4000")
+    tab.press("Close")
+    tab.fill("Description", HOSTILE + "x" * 3_000)
+    tab.press("Review")
+    tab.confirm("Create")
+    tab.sees("Profile small")
+    assert answer("-t", "acme", "get", "package", "shop@1.0")["catalog"]["description"] == HOSTILE + "x" * 3_000
+    done("a package with a profile and a parameter is created in the form")
+
+
+def deploy(tab):
+    tab.press("Deploy", exact=True)
+    tab.sees("The package defines these fields")
+    tab.fill("With all these labels", "region=north")
+    tab.sees("SITE is missing")
+    tab.fill("SITE", f"\x1b[32m{HOSTILE}\x1b[0m\x07")
+    acme("host", "label", "till-1", "rack=1")
+    expect(tab.page.get_by_label("SITE", exact=True)).to_be_focused()
+    tab.sees("All jobs have room")
+    tab.check("deploy")
+    tab.press("Deploy on 1 cluster")
+    tab.sees("1 of 1 cluster running")
+    tab.page.get_by_role("navigation", name="Sections").get_by_text("Logs").click()
+    expect(tab.page.locator(".log .ok").first).to_have_text(HOSTILE)
+    tab.sees("partition 1 of 2")
+    tab.check("deployment-logs")
+    done("it is deployed from the catalog and runs; its hostile output stays text")
+
+
+def break_update(tab):
+    tab.press("Edit")
+    tab.sees("Shown with this generation")
+    tab.press("Add variable")
+    for label, text in [("Variable", "INTERVAL"), ("Value", "never"), ("Reason", HOSTILE)]:
+        tab.fill(label, text)
+    tab.sees("--env=INTERVAL=never '--reason=")
+    acme("cluster", "label", "north", "ring=pilot")
+    tab.press("Apply on 1 cluster")
+    tab.sees("This is the new plan")
+    assert shop()["meta"]["generation"] == 1
+    done("a plan that another change has overtaken is not applied")
+
+    order("kill-leader")
+    tab.press("Apply on 1 cluster")
+    tab.sees("shop 1.0 crashes on north")
+    tab.sees("invalid time interval")
+    assert shop()["meta"]["generation"] == 2 and "SITE" in shop()["spec"]["parameters"]
+    assert "crashes on north" in acme("status") or "failed" in acme("status")
+    tab.check("deployment-failing")
+    order("restart")
+    done("the leader is killed, and the page goes on: a broken update shows its cause and its log")
+
+    tab.press("Roll back")
+    tab.fill("Reason", "it crashes")
+    tab.sees("'--reason=it crashes'")
+    tab.check("rollback")
+    tab.confirm("Roll back")
+    expect(tab.page.locator(".history li").first).to_contain_text(re.compile("ran.*admin.*it crashes.*INTERVAL", re.DOTALL))
+    assert HOSTILE in [row["reason"] for row in answer("-t", "acme", "rollout", "history", "shop")["items"]]
+    done("it is rolled back, and the history has author, reason, result and difference")
+
+
+def drain_and_certify(tab):
+    tab.open("acme/hosts/till-1")
+    tab.press("Drain")
+    tab.sees("muster -t acme drain till-1")
+    expect(tab.page.locator("dialog .figures dd")).to_have_text(["0", "0", "1", "0"])
+    tab.confirm("Drain on 1 cluster")
+    tab.page.mouse.move(0, 0)
+    tab.sees("This host has no jobs")
+    done("a host is drained after its plan")
+
+    acme("product", "create", "shop", "--description", HOSTILE)
+    acme("validator", "create", "ci", "--product", "shop")
+    tab.open("acme/releases/shop")
+    tab.press("Submit a version")
+    tab.sees("release submit shop@1.0")
+    tab.confirm("Submit")
+    order("validate")
+    tab.sees("1.0 is ready to certify")
+    tab.press("Certify")
+    tab.fill("Reason", HOSTILE)
+    tab.confirm("Certify")
+    expect(tab.page.locator(".matrix")).to_contain_text("Certified")
+    done("a release is submitted, validated and certified")
+
+
+def avoid_losses(tab):
+    tab.open("acme/deploy")
+    tab.fill("Image", os.environ["IMAGE"])
+    tab.press("By name")
+    tab.fill("Cluster names", "north")
+    tab.fill("Name", "fresh")
+    expect(tab.page.get_by_role("button", name="Deploy on 1 cluster")).to_be_enabled()
+    tab.fill("Name", "shop")
+    tab.sees("The deployment shop exists")
+    expect(tab.page.locator(".plan footer button")).to_be_disabled()
+
+    tab.open("acme/edit/shop")
+    tab.fill("SITE", "Lima")
+    tab.press("Manifest")
+    tab.sees("Your edits in the form are not part of this plan")
+
+    tab.open("acme/deployments/shop")
+    tab.press("Restart, stop, scale or delete")
+    tab.press("Delete")
+    tab.scope().get_by_label("Also delete its volumes").check()
+    tab.sees(re.compile("This deletes [1-9] volumes? for good"))
+    tab.page.keyboard.press("Escape")
+    done("a plan warns before it replaces a deployment, drops an edit or deletes data")
+
+
+def look_around(tab):
+    tab.open("acme/secrets")
+    tab.press("Set a secret")
+    for label, text in [("Name", "db"), ("Key", "password"), ("Value", "hunter2")]:
+        tab.fill(label, text)
+    tab.confirm("Set")
+    tab.sees("password")
+    assert "hunter2" not in tab.page.content()
+    tab.open("acme/catalog")
+    tab.press("Upload files")
+    manifest = "apiVersion: muster/v1\nkind: Cluster\nmetadata: {name: south}\n".encode("utf-16")
+    tab.page.get_by_label("Files or an archive").set_input_files({"name": "south.yaml", "mimeType": "text/plain", "buffer": manifest})
+    tab.confirm("Apply")
+    tab.page.keyboard.press("/")
+    tab.page.keyboard.type("sout")
+    expect(tab.page.locator("dialog a")).to_have_count(1)
+    expect(tab.page.locator("dialog a")).to_contain_text("south")
+    tab.page.keyboard.press("Enter")
+    tab.sees("has no hosts")
+    tab.open("acme/hosts")
+    tab.press("Add hosts")
+    tab.press("Create token")
+    tab.sees("--join MST")
+    tab.page.keyboard.press("Escape")
+    tab.fill("Search", "till-2")
+    tab.sees("1 host")
+    done("a secret is set, a file uploaded, a cluster found by keyboard, and a join command made")
+
+    for path in PAGES:
+        tab.open(f"acme/{path}")
+        tab.check(re.sub(r"\W", "-", path) or "overview")
+    assert not tab.errors, "\n".join(tab.errors)
+    done(f"{len(PAGES)} pages have no error, no accessibility finding and no sideways scrolling")
+
+
+def lose_the_node(tab):
+    tabs = [tab.context.new_page() for _ in range(7)]
+    for page in tabs:
+        page.goto(f"{tab.base}#/acme/deployments/shop?tab=logs")
+    for page in tabs:
+        expect(page.locator(".log")).to_contain_text("count=")
+        page.close()
+    tab.open("acme/hosts")
+    order("kill-own")
+    tab.sees("Not live since")
+    expect(tab.page.get_by_role("button", name="Add hosts")).to_be_disabled()
+    order("restart")
+    tab.sees("Live at revision")
+    expect(tab.page.get_by_role("button", name="Add hosts")).to_be_enabled()
+    done("eight tabs are live at once; without its node a page says so, and it resumes by itself")
+
+
+def visit_as_viewer(browser, base):
+    muster("tenant", "create", "other")
+    muster("role", "bind", "vera", "viewer", "--tenant", "other")
+    token = answer("token", "create", "--kind", "api", "--name", "vera")
+    tab = Tab(browser, f"{base}#/acme/deployments/shop")
+    tab.fill("Or paste an API token", token["token"])
+    tab.press("Sign in")
+    tab.sees("No clusters yet")
+    expect(tab.page.get_by_role("button", name="Deploy")).to_be_disabled()
+    tab.check("empty")
+    for path in ["activity", "access", "jobs", "logs"]:
+        tab.open(f"other/{path}")
+        assert not re.search("acme|shop|till", tab.page.locator("body").inner_text()), path
+    muster("token", "revoke", token["resource"].split("/")[1])
+    began = time.monotonic()
+    tab.sees("The sign-in has ended", timeout=5_000)
+    assert not tab.errors, "\n".join(tab.errors)
+    done(f"a viewer of another tenant sees nothing of this one; its revoked sign-in ends in {time.monotonic() - began:.1f} s")
+
+
+with chromium() as browser:
+    own = sign_in(browser)
+    try:
+        for part in [create_package, deploy, break_update, drain_and_certify, avoid_losses, look_around, lose_the_node]:
+            part(own)
+    except Exception:
+        done(f"the page says:\n{own.page.locator('body').inner_text()[:4000]}\n{own.errors}")
+        raise
+    assert not own.errors, "\n".join(own.errors)
+    visit_as_viewer(browser, own.base)
