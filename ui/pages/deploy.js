@@ -75,7 +75,11 @@ export function deploy(source) {
   const planned = () => plan.answers?.[0].outcomes.findLast((/** @type {Json} */ own) => own.resource.startsWith(resource("deployments/")));
 
   /** The name of an existing deployment that a new image would replace. */
-  const replaced = () => !form.entry && planned()?.changes.length > 0 && planned().resource.split("/").at(-1);
+  function replaced() {
+    const own = !form.entry && planned();
+    const isNew = own?.changes?.some((/** @type {Json} */ change) => /^(spec\.)?package$/.test(change.field) && change.before === undefined);
+    return own?.changed && !isNew && own.resource.split("/").at(-1);
+  }
 
   /** @param {Event} event */
   async function onsubmit(event) {
