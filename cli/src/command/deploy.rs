@@ -211,7 +211,7 @@ pub(super) async fn run(session: &Session, mut arguments: Arguments) -> Result<E
     })?;
     request.tenant = session.client.tenant().await?;
     if request.source.is_none() {
-        let source = source_of(session, &request.tenant, &arguments);
+        let source = source_of(session, &request, &arguments);
         request.source =
             Some(source.await.map_err(|failure| not_a_file(&arguments.what, failure))?);
     }
@@ -255,16 +255,19 @@ async fn send(
 /// The image for a digest, a name or a path. It is pushed or fetched, except in a dry run.
 async fn source_of(
     session: &Session,
-    tenant: &str,
+    request: &v1::DeployRequest,
     arguments: &Arguments,
 ) -> Result<Source, Failure> {
     let Arguments { what, chart, name, .. } = arguments;
     let is_remote = is_name(what) || chart.has_repository();
     let reference = if is_remote { chart.reference(what)? } else { what.clone() };
-    if session.dry_run && is_remote {
+    // The node first checks whether a bare name with these flags is that of a package.
+    let may_be_package = (request.profile.is_some() || !request.parameters.is_empty())
+        && !reference.contains([':', '/', '@']);
+    if is_remote && (session.dry_run || may_be_package) {
         return Ok(Source::Image(reference));
     }
-    let image = image_of(session, tenant, &reference, name.as_deref()).await?;
+    let image = image_of(session, &request.tenant, &reference, name.as_deref()).await?;
     if reference == *what {
         chart.check_version(what, &image)?;
     }
