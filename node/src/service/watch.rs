@@ -122,6 +122,10 @@ impl<L: Ledger> Service for Watch<L> {
         let (requirement, tenant) = filter.requirement();
         call.require(context, requirement, tenant).await?;
         let slot = self.quota.acquire(&call.caller, tenant)?;
+        let begins = context.ledger.read(|state| {
+            let own = tenant.filter(|_| !call.is_still_allowed(state, &EVERYTHING, None));
+            own.and_then(|name| state.tenants.get(name)).map(|row| row.meta.created_at)
+        });
         let after = match call.request.from_revision {
             Some(revision) => existing(context, Revision(revision), call.deadline).await?,
             None => {
@@ -137,6 +141,7 @@ impl<L: Ledger> Service for Watch<L> {
         let watcher = Watcher {
             context: context.clone(),
             sees_grants: context.ledger.read(|state| call.is_still_allowed(state, &GRANTS, None)),
+            begins,
             call,
             filter,
             config,
@@ -156,6 +161,8 @@ struct Watcher<L: Ledger> {
     call: Granted<v1::WatchRequest>,
     filter: Filter,
     sees_grants: bool,
+    /// For a caller with a role only in the tenant, its creation: an earlier tenant of the same name is another one.
+    begins: Option<model::Timestamp>,
     config: WatchConfig,
     queue: Queue,
     wakeup: watch::Receiver<()>,

@@ -122,7 +122,9 @@ impl<L: Ledger> Watcher<L> {
         let previous = self.call.request.include_previous;
         let mut batch = EventBatch::default();
         for (at, change) in event.changes.iter().enumerate().skip(from) {
-            if !self.filter.passes_change(change, self.sees_grants) {
+            if self.begins.is_some_and(|begins| event.time < begins)
+                || !self.filter.passes_change(change, self.sees_grants)
+            {
                 continue;
             }
             let Some(message) = convert::event(&moment, change, previous) else { continue };

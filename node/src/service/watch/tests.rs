@@ -30,7 +30,8 @@ fn begin(node: &TestNode, quota: &WatchQuota, config: &WatchConfig, after: Revis
     let filter = Filter::read(&call.request).unwrap();
     let (context, pulse) = (node.context.clone(), watch::Sender::new(()));
     let (config, wakeup) = (config.clone(), pulse.subscribe());
-    let watcher = Watcher { context, call, filter, sees_grants: true, config, queue, wakeup };
+    let watcher =
+        Watcher { context, call, filter, sees_grants: true, begins: None, config, queue, wakeup };
     let events = node.context.ledger.watch(after).unwrap();
     let messages = messages(waiting, memory.clone());
     TestWatch { watcher, events, messages, memory, pulse }
@@ -86,6 +87,31 @@ fn watch_filters_by_kind_and_name_and_hides_grants_from_viewers() {
     assert!(!some.passes(&Key::Node(NodeId(1)), true));
     let bad = v1::WatchRequest { kinds: vec![4_711], ..Default::default() };
     assert!(Filter::read(&bad).is_err());
+}
+
+#[tokio::test]
+async fn viewer_of_a_tenant_sees_nothing_of_an_earlier_one_of_its_name() {
+    let node = TestNode::start().await;
+    node.decide(tenant("acme")).await;
+    node.decide(host("acme", "earlier")).await;
+    node.decide(Command::DeleteTenant { tenant: name("acme") }).await;
+    let (deleted, at) = (now(&node).0, node.context.clock.now());
+    while node.context.clock.now() <= at {
+        tokio::task::yield_now().await;
+    }
+    node.decide(tenant("acme")).await;
+    node.bind("ann", Scope::Tenant(name("acme")), Role::Viewer).await;
+    node.bind("root", Scope::Cluster, Role::Viewer).await;
+    for (caller, first) in [("ann", deleted + 1), ("root", deleted - 1)] {
+        let mut client = v1::watch_client::WatchClient::new(node.client(Some(operator(caller))));
+        let asked = v1::WatchRequest {
+            tenant: "acme".into(),
+            from_revision: Some(deleted - 2),
+            ..Default::default()
+        };
+        let mut events = client.watch(asked).await.unwrap().into_inner();
+        assert_eq!(events.message().await.unwrap().unwrap().revision, first, "{caller}");
+    }
 }
 
 #[tokio::test]
