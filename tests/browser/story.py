@@ -108,7 +108,7 @@ def break_update(tab):
     tab.sees("shop 1.0 crashes on north")
     tab.sees("invalid time interval")
     assert shop()["meta"]["generation"] == 2 and "SITE" in shop()["spec"]["parameters"]
-    assert "crashes on north" in acme("status") or "failed" in acme("status")
+    assert re.search("Problems, grouped by cause:.*shop", acme("status"), re.DOTALL)
     tab.check("deployment-failing")
     order("restart")
     done("the leader is killed, and the page goes on: a broken update shows its cause and its log")
