@@ -43,6 +43,10 @@ pub(crate) fn route(state: &State, changes: &[RowChange], route: &mut Route) {
             Key::Job(key) => {
                 route.tenant(&key.tenant).clusters.insert(key.cluster.clone());
             }
+            // Jobs may wait for it, and it may have a deadline.
+            Key::Task(key) => {
+                route.tenant(&key.tenant).clusters.insert(key.cluster.clone());
+            }
             Key::Volume(key) => {
                 route.tenant(&key.tenant).clusters.insert(key.cluster.clone());
             }
@@ -61,7 +65,8 @@ pub(crate) fn route(state: &State, changes: &[RowChange], route: &mut Route) {
             | Key::Object(..)
             | Key::Content(..)
             | Key::Release(_)
-            | Key::Run(_) => {}
+            | Key::Run(_)
+            | Key::TaskRun(..) => {}
         }
     }
 }

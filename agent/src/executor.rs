@@ -60,7 +60,7 @@ pub(crate) struct Executor<D: Disk> {
     pub(crate) driver: Arc<dyn Driver>,
     pub(crate) images: Arc<dyn HostImages>,
     disk: D,
-    data: PathBuf,
+    pub(crate) data: PathBuf,
     tenant: Name,
     config: WorkConfig,
     pub(crate) secrets: HostSecrets<D>,
@@ -78,6 +78,19 @@ enum StartError {
     Image(ImageError),
     Driver(DriverError),
     Stale(StaleStart),
+}
+
+impl StartError {
+    fn failure(self, key: &JobKey) -> Failure {
+        match self {
+            Self::Stale(stale) => failure_of_stale_start(key, stale),
+            Self::Image(error) => failure_of_image(FailureStage::Start, error),
+            Self::Driver(error) if error.cause() == Cause::Lease => {
+                failure_of_driver(FailureStage::Lease, &error)
+            }
+            Self::Driver(error) => failure_of_driver(FailureStage::Start, &error),
+        }
+    }
 }
 
 impl From<StaleStart> for StartError {
@@ -190,7 +203,7 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    async fn fetch(&self, image: Digest) -> Result<(), Failure> {
+    pub(crate) async fn fetch(&self, image: Digest) -> Result<(), Failure> {
         // This semaphore is never closed.
         let _turn = self.fetches.acquire().await;
         let fetched = self.images.fetch(&self.tenant, image).await;
@@ -225,15 +238,7 @@ impl<D: Disk> Executor<D> {
             self.driver.start(&id, &secrets).await?;
             Ok::<_, StartError>(self.point(Failpoint::DriverAfterStart).await?)
         };
-        started.await.map_err(|error| match error {
-            StartError::Stale(stale) => failure_of_stale_start(key, stale),
-            StartError::Image(error) => failure_of_image(FailureStage::Start, error),
-            StartError::Driver(error) => {
-                let lease = error.cause() == Cause::Lease;
-                let stage = if lease { FailureStage::Lease } else { FailureStage::Start };
-                failure_of_driver(stage, &error)
-            }
-        })
+        started.await.map_err(|error| error.failure(key))
     }
 
     /// A failpoint: simulation can fail or delay the driver here.
@@ -301,7 +306,7 @@ impl<D: Disk> Executor<D> {
     }
 }
 
-fn id_of(key: &JobKey) -> Result<JobId, Failure> {
+pub(crate) fn id_of(key: &JobKey) -> Result<JobId, Failure> {
     naming::job_id(key).ok_or_else(|| Failure {
         stage: FailureStage::Start,
         reason: Cause::Spec.code().to_owned(),

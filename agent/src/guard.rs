@@ -51,7 +51,7 @@ pub const GUARD: &str = "guard";
 
 /// Runs the process that the arguments ask for (without the program's name): `guard --dir DIR`, `guard --init`,
 /// `guard --enter`, `guard --join DIR COMMAND`, `guard --joined DIR COMMAND`, `guard --isolation CGROUP_PARENT
-/// AGENT_FOLDER`, `guard --containers FOLDER`, `guard --user-namespace` or `guard --compile WASM MACHINE_CODE`. Returns
+/// AGENT_FOLDER`, `guard --containers FOLDER`, `guard --user-namespace`, `guard --database` or `guard --compile WASM MACHINE_CODE`. Returns
 /// `None` for other arguments.
 ///
 /// Call this first in `main`, before any thread or runtime starts: namespaces need a process
@@ -73,6 +73,7 @@ pub fn dispatch(arguments: impl IntoIterator<Item = OsString>) -> Option<ExitCod
             Some(join::joined_main(Path::new(&dir), command.to_str()?))
         }
         (exec::USER_NAMESPACE, None, None) => Some(exec::user_namespace_main()),
+        (crate::tasks::database::DATABASE, None, None) => Some(crate::tasks::database::main()),
         ("--containers", Some(folder), None) => Some(containers_main(Path::new(&folder))),
         ("--isolation", Some(parent), Some(folder)) => {
             Some(isolation_main(&parent.to_string_lossy(), Path::new(&folder)))

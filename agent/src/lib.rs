@@ -20,6 +20,7 @@ pub mod host_agent;
 pub mod images;
 pub mod reconcile;
 mod run;
+mod tasks;
 pub mod volumes;
 
 pub use config::{

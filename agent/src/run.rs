@@ -46,6 +46,7 @@ use crate::images::{HostImages, ImageError};
 use crate::reconcile::{
     Busy, LeaseState, ObservedJob, ReconcileInput, ReconcilePlan, failed, reconcile,
 };
+use crate::tasks::TaskRunner;
 
 /// After this many failed `Driver::recover` calls the agent probes its known jobs one by one.
 const RECOVERIES_MAX: u32 = 3;
@@ -96,7 +97,7 @@ pub struct AgentDependencies<D: Disk> {
     pub control_nodes: Arc<ControlNodePool>,
     /// Reads the machine's hardware and capacity. Called every `work.discover_every_ms`.
     pub profile: Arc<dyn Fn() -> HostProfile + Send + Sync>,
-    /// Wall clock, only for times that people read.
+    /// Wall clock, for schedules and for times that people read.
     pub clock: Arc<dyn Clock>,
     /// The tenant that owns this host.
     pub tenant: Name,
@@ -153,7 +154,8 @@ pub(crate) async fn run_with_notices<D: Disk>(
     let data_gc = DataGc::open(&deps.disk, config.data_gc_path(), config.data_gc).await;
     let (disk, data) = (deps.disk.clone(), config.data.clone());
     let secrets = HostSecrets::open(disk, data, deps.secrets.clone()).await;
-    let mut agent = AgentLoop::new(config, deps, (log, data_gc, secrets), (hello, control_level));
+    let mut agent =
+        AgentLoop::new(config, deps, (log, data_gc, secrets), (hello, control_level)).await?;
     tokio::pin!(until);
     tokio::select! {
         biased;
@@ -194,21 +196,31 @@ struct AgentLoop<D: Disk> {
     /// Listings of the data folders.
     folder_scans: JoinSet<BTreeSet<DataFolder>>,
     volumes: volumes::VolumeSync,
+    tasks: TaskRunner<D>,
 }
 
 impl<D: Disk> AgentLoop<D> {
-    fn new(
+    async fn new(
         config: Config,
         deps: AgentDependencies<D>,
         (log, data_gc, secrets): (AgentStateLog<D>, DataGc, HostSecrets<D>),
         (hello, control_level): (watch::Sender<HelloInfo>, u32),
-    ) -> Self {
+    ) -> Result<Self, RunError> {
         let work = (deps.driver.clone(), deps.images.clone());
         let (files, data) = ((deps.disk.clone(), secrets), config.data.clone());
         let executor = Executor::new(work, files, data, deps.tenant.clone(), config.work);
         let logs = LogSenders::new(config.logs, deps.driver.clone(), deps.clock.clone());
-        Self {
-            executor: Arc::new(executor),
+        let (executor, boot_id) =
+            (Arc::new(executor), hello.borrow().profile.facts.boot_id.clone());
+        Ok(Self {
+            tasks: TaskRunner::open(
+                executor.clone(),
+                deps.disk.clone(),
+                config.data.join("tasks"),
+                boot_id,
+            )
+            .await?,
+            executor,
             log,
             data_gc,
             hello,
@@ -230,7 +242,7 @@ impl<D: Disk> AgentLoop<D> {
             volumes: volumes::VolumeSync::new(deps.driver.volumes(), deps.tenant.clone()),
             config,
             deps,
-        }
+        })
     }
 
     /// Handles events until `until` resolves. Reconciles after each event.
@@ -245,6 +257,11 @@ impl<D: Disk> AgentLoop<D> {
         let mut discover_at = Instant::now() + discover_every;
         loop {
             let wake_at = self.reconcile().await?;
+            let wake_at = self
+                .tasks
+                .advance(self.deps.clock.now())
+                .await?
+                .map_or(wake_at, |at| at.min(wake_at));
             self.report_full_disk();
             let report_at = self.send_reports();
             let next = wake_at.min(probe_at).min(discover_at).min(report_at);
@@ -262,6 +279,11 @@ impl<D: Disk> AgentLoop<D> {
                     self.delete_unused_data(folders.unwrap_or_default()).await;
                 }
                 Some(finished) = self.volumes.finished() => self.volumes.take(finished),
+                Some(finished) = self.tasks.finished() => {
+                    if self.tasks.take(finished, self.deps.clock.now()) {
+                        self.volumes.job_stopped();
+                    }
+                }
                 () = sleep_until(next) => {}
             }
             let now = Instant::now();

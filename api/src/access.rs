@@ -147,6 +147,7 @@ pub fn like_object(resource: &str) -> &'static str {
         Ok(model::Key::Object(_, kind, _)) if kind.is_of_releases() => {
             "/muster.v1.Releases/Certify"
         }
+        Ok(model::Key::Object(_, model::ObjectKind::Task, _)) => "/muster.v1.Tasks/Cancel",
         _ => "/muster.v1.Deployments/Delete",
     }
 }

@@ -21,6 +21,7 @@ mod released;
 pub mod request_id;
 pub mod resource;
 pub mod rest;
+pub mod schedule;
 mod secret;
 pub mod selector;
 pub mod status;

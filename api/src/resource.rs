@@ -39,6 +39,8 @@ pub fn format(key: &Key) -> Option<String> {
         | Key::RemovedNode(_)
         | Key::Frozen(..)
         | Key::Volume(_)
+        | Key::Task(_)
+        | Key::TaskRun(..)
         | Key::Content(..) => {
             return None;
         }
@@ -167,6 +169,8 @@ pub fn kind(key: &Key) -> v1::Kind {
         | Key::RemovedNode(_)
         | Key::Frozen(..)
         | Key::Volume(_)
+        | Key::Task(_)
+        | Key::TaskRun(..)
         | Key::Content(..) => v1::Kind::Unspecified,
     }
 }

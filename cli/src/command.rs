@@ -29,6 +29,7 @@ mod rollout;
 mod run_state;
 mod secret;
 mod status;
+mod task;
 mod tenant;
 mod token;
 mod validator;
@@ -100,6 +101,13 @@ pub enum Verb {
     Logs(logs::Arguments),
     /// Run a command in a job, with a terminal if there is one
     Exec(exec::Arguments),
+    /// Run a program once on clusters or hosts
+    Run(Box<task::RunArguments>),
+    /// Cancel a task, or the present runs of a schedule or of migrations
+    Cancel(task::CancelArguments),
+    /// Rotate the passwords of databases
+    #[command(subcommand)]
+    Database(task::DatabaseVerb),
     /// Stop placing new jobs on a host
     Cordon(host::CordonArguments),
     /// Allow new jobs on a host again
@@ -250,6 +258,9 @@ async fn carry_out(session: &Session, verb: Verb) -> Result<ExitCode, Failure> {
         Verb::Status(arguments) => return status::run(session, &arguments).await,
         Verb::Logs(arguments) => logs::run(session, &arguments).await?,
         Verb::Exec(arguments) => return exec::run(session, arguments).await,
+        Verb::Run(arguments) => return Box::pin(task::run(session, &arguments)).await,
+        Verb::Cancel(arguments) => task::cancel(session, &arguments).await?,
+        Verb::Database(verb) => task::database(session, verb).await?,
         Verb::Cordon(it) => host::cordon(session, &it.name, host::Cordon::Closed).await?,
         Verb::Uncordon(it) => host::cordon(session, &it.name, host::Cordon::Open).await?,
         Verb::Drain(arguments) => drain::run(session, &arguments).await?,

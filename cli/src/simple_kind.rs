@@ -1,6 +1,6 @@
-//! The simple kinds: a user sets their fields; they have no status.
+//! The simple kinds: a user sets their fields; a status, if any, is computed.
 
-use crate::render::{AGE, Column, NAME, column, word, words};
+use crate::render::{AGE, Column, NAME, column, time_left, word, words};
 
 /// A simple kind.
 pub(crate) struct SimpleKind {
@@ -70,4 +70,34 @@ pub(crate) const SIMPLE_KINDS: &[SimpleKind] = &[
             AGE,
         ],
     },
+    SimpleKind {
+        words: &["task", "tasks"],
+        columns: &[
+            NAME,
+            STATE,
+            column("SCHEDULE", |it| word(&it["spec"]["schedule"]["cron"])),
+            column("NEXT", |it| {
+                time_left(&it["status"]["next_run_at"]).unwrap_or_else(|| "-".to_owned())
+            }),
+            column("BY", |it| word(&it["status"]["by"])),
+            AGE,
+            STATUS,
+        ],
+    },
+    SimpleKind {
+        words: &["database", "databases"],
+        columns: &[
+            NAME,
+            STATE,
+            column("DATABASE", |it| word(&it["spec"]["database"])),
+            column("SCHEMA", |it| word(&it["spec"]["schema"])),
+            column("OWNER", |it| word(&it["spec"]["owner"])),
+            column("USER", |it| word(&it["spec"]["user"])),
+            AGE,
+            STATUS,
+        ],
+    },
 ];
+
+const STATE: Column = column("STATE", |it| word(&it["status"]["state"]));
+const STATUS: Column = column("STATUS", |it| word(&it["status"]["text"]));

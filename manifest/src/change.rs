@@ -171,7 +171,8 @@ pub(crate) fn canonical(schema: &Schema, document: &v1::Document) -> Value {
             })
         }
         Draft::Object(v1::ObjectDraft { labels, annotations, spec, .. }) => {
-            Resource::Object(v1::Object { meta: meta(labels, annotations), spec })
+            let spec = api::convert::object::with_defaults(spec);
+            Resource::Object(v1::Object { meta: meta(labels, annotations), spec, status: None })
         }
         Draft::RoleBinding(v1::RoleBindingDraft { role, more_roles, .. }) => {
             let tenant = (parts.len() > 2).then(|| parts[1].to_owned());

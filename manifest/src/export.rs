@@ -1,6 +1,8 @@
 //! Converts resources to manifests for `muster apply`. The status of a resource is below `status`,
 //! which `apply` ignores.
 
+mod task;
+
 use crate::{Kind, merge::APPLIED, path::camel_case};
 use model::is_template;
 use serde_json::{Map, Value, json};
@@ -11,6 +13,8 @@ pub fn export(kind: Kind, resource: &Value) -> Value {
     let mut take = |field: &str| status.remove(field).unwrap_or_default();
     let mut meta = take("meta");
     let spec = match kind {
+        Kind::Simple(model::ObjectKind::Task) => task::task(&take("spec")),
+        Kind::Simple(model::ObjectKind::Database) => task::database(&take("spec")),
         Kind::Simple(_) => match take("spec") {
             Value::Object(fields) => {
                 fields.into_iter().map(|(name, value)| (camel_case(&name), value)).collect()
@@ -165,6 +169,7 @@ fn flag(value: &Value) -> Option<bool> {
 
 fn application(value: &Value) -> Value {
     let mut fields = common_fields(value);
+    fields["migrations"] = task::migrations(value);
     for more in [container_fields(value), chart_fields(&value["process"]["chart"])] {
         if let (Some(fields), Value::Object(more)) = (fields.as_object_mut(), more) {
             fields.extend(more);
@@ -303,7 +308,10 @@ fn env(values: &Value) -> Value {
             }
             (name.clone(), json!({ "secret": secret }))
         }
-        None => (name.clone(), value.clone()),
+        None => match value.get("database_ref") {
+            Some(database) => (name.clone(), json!({ "database": database })),
+            None => (name.clone(), value.clone()),
+        },
     };
     values.as_object().into_iter().flatten().map(one).collect()
 }

@@ -16,7 +16,8 @@ pub(crate) fn is_whole(field: &str) -> bool {
     let parts: Vec<&str> = field.split('/').skip(1).collect();
     matches!(
         parts[..],
-        ["spec", "targets"]
+        ["spec", "targets" | "server"]
+            | ["spec", "env", _]
             | ["spec", "overrides", _, "limits" | "targets" | "values"]
             | ["spec", "overrides", _, "set", _]
     )

@@ -5,13 +5,18 @@ mod chart;
 mod deployment;
 mod package;
 mod simple;
+mod task;
 
 pub(crate) use catalog::parameter_type;
 pub use catalog::parameters;
 pub use deployment::follow;
 pub use package::on_disconnect;
 
-use crate::{Kind, Target, field::Field, path::quoted};
+use crate::{
+    Kind, Target,
+    field::{Field, Object},
+    path::quoted,
+};
 use api::{
     json::Schema,
     v1::{self, document::Draft},
@@ -155,11 +160,20 @@ pub(crate) fn draft(root: &Field<'_>, schema: &Schema, tenant: &str) -> v1::Docu
             Draft::RoleBinding(v1::RoleBindingDraft { resource, role, more_roles })
         }
         Kind::Simple(kind) => {
-            let spec = simple::spec(&root.get("spec"), kind, schema);
+            let spec = object_spec(&root, kind, schema);
             Draft::Object(v1::ObjectDraft { resource, labels, annotations, if_revision, spec })
         }
     };
     v1::Document { draft: Some(draft) }
+}
+
+fn object_spec(root: &Object<'_>, kind: ObjectKind, schema: &Schema) -> Option<v1::ObjectSpec> {
+    let own = |spec| Some(v1::ObjectSpec { spec: Some(spec) });
+    match kind {
+        ObjectKind::Task => own(task::task(&root.require("spec"))),
+        ObjectKind::Database => own(task::database(&root.require("spec"))),
+        _ => simple::spec(&root.get("spec"), kind, schema),
+    }
 }
 
 /// The display name of a tenant that states none. A name may be longer than a display name.

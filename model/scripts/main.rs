@@ -12,6 +12,7 @@ mod loops;
 mod parse;
 mod release;
 mod show;
+mod task;
 mod verbs;
 mod volume;
 

@@ -162,6 +162,8 @@ fn line(key: &Key, row: &Row) -> String {
             let deleting = if row.deleting { ", deleting" } else { "" };
             format!("{key}: used at {}{}{deleting}", row.used, left.unwrap_or_default())
         }
+        Row::Task(row) => crate::task::line(key, row),
+        Row::TaskRun(row) => format!("{key}: {} by {}", row.progress.state.as_str(), row.by),
         Row::Tombstone(row) => format!("{key}: up to {}", row.assignment),
         Row::Image(row) => format!("{key}: {} bytes", row.size_bytes),
         Row::Package(row) => format!("{key}: {} applications", row.applications.len()),

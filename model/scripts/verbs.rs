@@ -25,6 +25,7 @@ pub(crate) fn run(world: &mut ScriptRunner, words: &mut ScriptWords) -> Parsed<S
         "sync" | "assign" | "explain" | "evict" | "move" => {
             (control(), loops::planner(world, words)?)
         }
+        "task" | "database" | "tasks" | "task-report" => crate::task::command(world, words)?,
         "volume" => crate::volume::command(words)?,
         "report" => loops::report(world, words)?,
         "connect" | "lose" | "advance-time" | "image" | "use-token" | "node" | "mark" | "rules"
@@ -43,7 +44,7 @@ pub(crate) fn run(world: &mut ScriptRunner, words: &mut ScriptWords) -> Parsed<S
 }
 
 /// Name, revision guard and labels; what is left of the pairs is labels.
-fn draft(name: Name, words: &mut ScriptWords) -> Parsed<Draft> {
+pub(crate) fn draft(name: Name, words: &mut ScriptWords) -> Parsed<Draft> {
     let if_revision = words.number("rev")?.map(Revision);
     let annotations = words.take("note").map(|note| ("note".to_owned(), note));
     let kept = ["by", "id"];
@@ -302,6 +303,7 @@ fn process(application: &Name, words: &mut ScriptWords) -> Parsed<Process> {
             name,
         });
     }
+    crate::task::add_to(&mut process, words)?;
     process.container.cap_add.extend(words.take("capability"));
     process.container.privileged = words.take("privileged").is_some();
     Ok(process)
@@ -323,7 +325,7 @@ fn application(name: Name, image: &str, words: &mut ScriptWords) -> Parsed<Appli
             Value::SecretRef { name, key, file: false.into(), path: Default::default() },
         ))
     });
-    let env = env.into_iter().chain(secret.transpose()?);
+    let env = env.into_iter().chain(secret.transpose()?).chain(crate::task::variables(words)?);
     Ok(Application {
         version: words.take("app-version").unwrap_or_else(|| "1".into()),
         driver: parse::driver(&words.take("driver").unwrap_or_else(|| "wasm".into()))?,

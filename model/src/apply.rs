@@ -231,6 +231,8 @@ impl State {
         take(&mut self.releases, &mut changes, Key::Release, Row::Release);
         take(&mut self.runs, &mut changes, Key::Run, Row::Run);
         take(&mut self.volumes, &mut changes, Key::Volume, Row::Volume);
+        take(&mut self.tasks, &mut changes, Key::Task, Row::Task);
+        take(&mut self.task_runs, &mut changes, |(key, n)| Key::TaskRun(key, n), Row::TaskRun);
         changes
     }
 }

@@ -397,4 +397,6 @@ pub enum Command {
     Volume(Box<crate::VolumeCommand>),
     /// A change of the extensions that tenants get.
     Catalog(crate::CatalogCommand),
+    /// A request or report about tasks.
+    Task(Box<crate::TaskCommand>),
 }

@@ -34,6 +34,7 @@ mod secret;
 mod serving;
 mod sync;
 mod targets;
+mod task;
 mod tenant;
 mod unchanged;
 mod volume;
@@ -192,6 +193,7 @@ impl<'a> Decision<'a> {
             Command::Release(command) => self.release_command(command),
             Command::Volume(command) => self.volume_command(command),
             Command::Catalog(command) => self.catalog_command(command),
+            Command::Task(command) => self.task_command(command),
             Command::ExecJob { key, host, command } => self.exec_job(key, host, command),
             Command::ApplyObject { tenant, draft, spec } => self.apply_object(tenant, draft, spec),
             Command::DeleteObject { tenant, kind, name } => self.delete_object(tenant, *kind, name),
@@ -246,6 +248,7 @@ impl Command {
             Self::Release(_) => LEVEL_RELEASES,
             Self::Volume(_) => LEVEL_VOLUMES,
             Self::Catalog(_) => crate::LEVEL_CATALOG,
+            Self::Task(_) => crate::LEVEL_TASKS,
             Self::ExecJob { .. } => LEVEL_EXEC,
             Self::BatchSince { .. } => LEVEL_USER_REVISION,
             Self::AdvanceRollout { .. } | Self::PauseRollout { .. } | Self::MoveJobs { .. } => {

@@ -256,4 +256,14 @@ pub enum Event {
     ExtensionSourceSet { tenant: Option<Name> },
     /// The new spec of a deployment has a reason.
     DeploymentExplained { tenant: Name, deployment: Name, reason: String },
+    /// A task got a target, or its row changed.
+    TaskStored { key: crate::TaskKey, target: Box<crate::TaskTarget> },
+    /// A target is gone, with its runs.
+    TaskRemoved { key: crate::TaskKey },
+    /// A run of a task began or changed.
+    TaskRunStored { key: crate::TaskKey, number: u64, run: Box<crate::TaskRun> },
+    /// A run left the history.
+    TaskRunRemoved { key: crate::TaskKey, number: u64 },
+    /// An operator cancelled or retried a task, or began to drop a database.
+    TaskControlled { tenant: Name, owner: crate::TaskOwner, control: crate::TaskControl },
 }

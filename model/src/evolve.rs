@@ -184,7 +184,15 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
             let before = write.state.objects.get(&at);
             let meta = Meta::written(before.map(|row| &row.meta), written, write.context);
             let previous = before.map(|row| row.previous.clone()).unwrap_or_default();
-            write.state.objects.put(at, Object { meta, spec: ObjectSpec::clone(spec), previous });
+            let mut control = before.map(|row| row.control.clone()).unwrap_or_default();
+            let is_new = before.is_none() || written.respecified;
+            if is_new && matches!(at.1, ObjectKind::Task | ObjectKind::Database) {
+                control.by = write.context.caller.to_string();
+            }
+            write
+                .state
+                .objects
+                .put(at, Object { meta, spec: ObjectSpec::clone(spec), previous, control });
         }
         Event::SecretValuesKept { tenant, name, previous } => {
             let at = (tenant.clone(), ObjectKind::Secret, name.clone());
@@ -193,6 +201,18 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
         }
         Event::VolumeStored { key, volume } => {
             write.state.put_volume(key.clone(), Some(Arc::new(volume.clone())));
+        }
+        Event::TaskStored { key, target } => write.state.put_task(key, Some(target.clone().into())),
+        Event::TaskRemoved { key } => write.state.put_task(key, None),
+        Event::TaskRunStored { key, number, run } => {
+            write.state.put_task_run(key, *number, Some(run.clone().into()))
+        }
+        Event::TaskRunRemoved { key, number } => write.state.put_task_run(key, *number, None),
+        Event::TaskControlled { tenant, owner, control } => {
+            let Some(mut row) = write.state.task_owner(tenant, owner).cloned() else { return };
+            row.control.0.clone_from(control);
+            row.meta.touch(write.context);
+            write.state.objects.put((tenant.clone(), row.spec.kind(), owner.name().clone()), row);
         }
         Event::VolumeRemoved { key } => write.state.put_volume(key.clone(), None),
         Event::DeploymentDeletesVolumes { tenant, deployment } => {

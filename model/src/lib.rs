@@ -27,6 +27,7 @@ mod planted;
 pub mod rejection;
 mod release;
 mod state;
+mod task;
 mod volume;
 
 pub use access::{
@@ -55,7 +56,7 @@ pub use common::added::{Added, FIRST_LEVEL, added_variant, at_level};
 pub use common::digest::{BadDigest, Digest};
 pub use common::feature_level::{
     FEATURE_LEVEL_MAX, LEVEL_CATALOG, LEVEL_CHARTS, LEVEL_CONSOLE, LEVEL_EXEC, LEVEL_GATE,
-    LEVEL_REQUEST_HASH, LEVEL_VOLUMES,
+    LEVEL_REQUEST_HASH, LEVEL_TASKS, LEVEL_VOLUMES,
 };
 pub use common::id::{Assignment, NodeId, Revision, Uid};
 pub use common::meta::{Condition, Deletion, Indicator, Labels, Meta, OwnerRef, Status};
@@ -105,5 +106,6 @@ pub use state::loader::{JobsHash, StateLoader};
 pub use state::read::Order;
 pub use state::table::Table;
 pub use state::{DueItem, Globals, Key, Row, RowChange, State, Tombstone};
+pub use task::*;
 pub use volume::binding::{bound_hosts, hosts_with_copies, sharing_jobs};
 pub use volume::{StoredVolume, VolumeCommand, VolumeId, VolumeKey};

@@ -198,3 +198,29 @@ pub const ICON_MAX_BYTES: usize = 1 << 20;
 pub const REASON_MAX_BYTES: usize = 1_000;
 /// Most sign-ins and links of one operator; a further one ends the oldest.
 pub const SIGN_INS_MAX: usize = 20;
+/// Time after which an attempt of a task is stopped, unless the task says otherwise.
+pub const TASK_TIMEOUT_MS: u64 = 600_000;
+/// Longest timeout, deadline and delay of a task: 366 days.
+pub const TASK_TIME_MAX_MS: u64 = 366 * 86_400_000;
+/// Most retries of a run.
+pub const TASK_RETRIES_MAX: u32 = 100;
+/// Most tasks and databases of a tenant.
+pub const TASKS_MAX: usize = 2_000;
+/// Most orders for tasks that a host has at a time.
+pub const HOST_TASKS_MAX: usize = 64;
+/// Finished temporary tasks that a tenant keeps.
+pub const TEMPORARY_TASKS_KEPT: usize = 100;
+/// Runs that a target keeps.
+pub const TASK_RUNS_KEPT: usize = 10;
+/// Bytes that are kept from the end of a run's output.
+pub const TASK_OUTPUT_MAX_BYTES: usize = 64 << 10;
+/// Most bytes of output that a tenant keeps.
+pub const TENANT_OUTPUT_MAX_BYTES: usize = 64 << 20;
+/// Most migrations of an application.
+pub const MIGRATIONS_MAX: usize = 16;
+/// Migrations of other versions that a deployment remembers for each cluster.
+pub const MIGRATIONS_KEPT: usize = 200;
+/// Longest name in PostgreSQL, which would cut a longer one silently.
+pub const SQL_NAME_MAX_BYTES: usize = 63;
+/// Most bytes of the certificates that a database trusts.
+pub const CA_BYTES_MAX: usize = 64 << 10;

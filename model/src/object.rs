@@ -1,4 +1,4 @@
-//! Resources of simple kinds: a user sets their fields; they have no status.
+//! Resources of simple kinds: a user sets their fields; a status, if any, is computed when they are read.
 //!
 //! All simple kinds share one table, two commands and two events. ARCHITECTURE.md lists the files that a new
 //! kind needs.
@@ -13,7 +13,7 @@ pub use product::{Gate, Product, Stage, Subscription, Validator, ValidatorState}
 pub use registry::{Registry, RegistryType};
 pub use secret::{PreviousValue, SealedValue, Secret, SecretUsers, named_secrets};
 
-use crate::{Added, Meta, Rejection};
+use crate::{Added, Database, Meta, Rejection, Task, TaskControl};
 use serde::{Deserialize, Serialize};
 
 macro_rules! kinds {
@@ -79,6 +79,10 @@ kinds! {
     Validator = 9: "validator", "validators";
     /// The rules for production clusters.
     Policy = 9: "policy", "policies";
+    /// A program that runs to its end, once or by a schedule.
+    Task = 12: "task", "tasks";
+    /// A schema with its roles in a PostgreSQL server.
+    Database = 12: "database", "databases";
 }
 
 impl ObjectKind {
@@ -107,4 +111,6 @@ pub struct Object {
     pub spec: ObjectSpec,
     /// The values that a secret had before, while clusters run specs from that time.
     pub previous: Added<1009, Vec<PreviousValue>>,
+    /// What operators asked of a task or database.
+    pub control: Added<1201, TaskControl>,
 }

@@ -85,6 +85,8 @@ bugs! {
     ConfirmReportUnsent = "confirm-report-unsent",
     /// The agent retries failed jobs without a pause.
     RetryWithoutPause = "retry-without-pause",
+    /// The agent starts a task again when it does not know how the attempt ended.
+    RepeatLostTask = "repeat-lost-task",
     /// The agent acts on records before they are on its disk.
     ActBeforeSync = "act-before-sync",
     /// The agent counts a lease from its receipt instead of from its own request.

@@ -152,7 +152,12 @@ pub(crate) fn operator_of(validator: &Meta) -> Option<Name> {
 }
 
 impl State {
-    fn object(&self, tenant: &Name, kind: ObjectKind, name: &Name) -> Option<&ObjectSpec> {
+    pub(crate) fn object(
+        &self,
+        tenant: &Name,
+        kind: ObjectKind,
+        name: &Name,
+    ) -> Option<&ObjectSpec> {
         self.objects.get(&(tenant.clone(), kind, name.clone())).map(|row| &row.spec)
     }
 

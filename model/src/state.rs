@@ -16,8 +16,8 @@ use crate::{
     Added, Assignment, Cluster, Content, ContentKey, ContentName, ControlNode, Deployment,
     DeploymentCluster, Digest, FrozenPartitions, Host, Image, Job, JobKey, Name, NodeId, Object,
     ObjectKind, Outcome, Package, Release, ReleaseKey, RemovedNode, Repository, RequestId,
-    Revision, RoleBinding, Run, RunKey, Scope, StoredVolume, Table, Tenant, Timestamp, Token,
-    Version, VolumeKey,
+    Revision, RoleBinding, Run, RunKey, Scope, StoredVolume, Table, TaskKey, TaskRun, TaskTarget,
+    Tenant, Timestamp, Token, Version, VolumeKey,
     state::index::{Dirty, Index},
 };
 use serde::{Deserialize, Serialize};
@@ -115,6 +115,10 @@ pub struct State {
     pub runs: Table<RunKey, Run>,
     /// Copies of volumes on hosts.
     pub volumes: Table<VolumeKey, StoredVolume>,
+    /// Tasks on clusters and hosts.
+    pub tasks: Table<TaskKey, TaskTarget>,
+    /// Their runs, by number.
+    pub task_runs: Table<(TaskKey, u64), TaskRun>,
     /// Indexes derived from the rows.
     pub(crate) index: Index,
     /// Written rows that the current command must still check; empty between commands.
@@ -130,6 +134,8 @@ pub enum DueItem {
     Deployment(Name),
     /// A host of the tenant, by name.
     Host(Name),
+    /// A task that has not started.
+    Task(TaskKey),
 }
 
 /// Key of any row. It orders watches, the journal and the stored state. Variants are appended only.
@@ -175,6 +181,10 @@ pub enum Key {
     Run(RunKey),
     /// A copy of a volume.
     Volume(VolumeKey),
+    /// A task on a cluster or host.
+    Task(TaskKey),
+    /// One of its runs.
+    TaskRun(TaskKey, u64),
 }
 
 /// Any row. Variants are appended only.
@@ -220,6 +230,10 @@ pub enum Row {
     Run(Arc<Run>),
     /// A copy of a volume.
     Volume(Arc<StoredVolume>),
+    /// A task on a cluster or host.
+    Task(Arc<TaskTarget>),
+    /// One of its runs.
+    TaskRun(Arc<TaskRun>),
 }
 
 /// The change of one row by a command.

@@ -317,6 +317,8 @@ impl Engine {
                 | Key::RemovedNode(_)
                 | Key::Frozen(..)
                 | Key::Volume(_)
+                | Key::Task(_)
+                | Key::TaskRun(..)
                 | Key::Object(..)
                 | Key::Content(..)
                 | Key::Release(_)

@@ -21,6 +21,10 @@ use crate::host::naming;
 
 mod lines;
 
+mod tail;
+
+pub(crate) use tail::last_output;
+
 type AgentMessages = mpsc::Sender<v1::AgentMessage>;
 
 /// Replaces an unknown time.
@@ -224,6 +228,11 @@ impl LogSender {
         let lines = LineReader::open(&log, &self.selection()).await;
         let mut lines = lines.map_err(|error| rejection_of(&error))?;
         let (mut part, mut is_live) = (Part::default(), !self.asked.follow);
+        // The log of a task ends with its attempt, and its reader has to know if a part is missing.
+        let (is_whole, mut has_ended) = (self.asked.follow && naming::is_task(&self.job), false);
+        if is_whole {
+            lines.rewind();
+        }
         loop {
             if !is_live && lines.is_live() {
                 // An empty part says that the stored output is complete.
@@ -238,13 +247,30 @@ impl LogSender {
                     }
                     part.push(&piece, self.asked.timestamps);
                 }
-                Ok(None) if self.asked.follow => {
+
+                Ok(None) if self.asked.follow && !has_ended => {
                     self.pass(&mut part).await?;
+                    has_ended = is_whole
+                        && self.driver.probe(&self.job).await.is_ok_and(|it| it.exit.is_some());
+                    if has_ended {
+                        lines.stop_following(&log).await.map_err(|error| rejection_of(&error))?;
+                        continue;
+                    }
                     sleep(Duration::from_millis(self.config.follow_every_ms)).await;
+                }
+                Ok(None) if is_whole && lines.has_lost() => {
+                    self.pass(&mut part).await?;
+                    return Err(rejection(
+                        Class::Aborted,
+                        "FAULT",
+                        "a part of the log was deleted",
+                    ));
                 }
                 Ok(None) => return self.pass(&mut part).await,
                 // The job was removed from this host, and its log with it.
-                Err(error) if error.cause() == Cause::Unknown => return self.pass(&mut part).await,
+                Err(error) if error.cause() == Cause::Unknown && !is_whole => {
+                    return self.pass(&mut part).await;
+                }
                 Err(error) => return Err(rejection_of(&error)),
             }
         }

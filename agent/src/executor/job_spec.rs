@@ -6,11 +6,12 @@ use model::{Assignment, CHART_PLACEHOLDER, Copies, Name, Process, Value, Workloa
 use sha2::{Digest, Sha256};
 use storage::Disk;
 
-use super::{Executor, StartError};
+use super::{Executor, StartError, id_of};
 use crate::driver::helm::RESTART;
 use crate::driver::{Cause, DriverError, DriverKind, JobSpec, SecretVariable};
 use crate::guard::spec::{JobLimits, LogLimits};
 use crate::host::naming::{self, DataFolder};
+use crate::reconcile::Failure;
 
 /// Names with this prefix are reserved: the next agent reads them back.
 const RESERVED: &str = "MUSTER_";
@@ -25,12 +26,15 @@ impl<D: Disk> Executor<D> {
         workload: &Workload,
     ) -> Result<JobSpec, StartError> {
         let key = &folder.key;
-        let mut modules = self.images.modules(workload.image).await?;
+        let mut modules = match workload.image {
+            model::OWN_PROGRAM => vec![crate::tasks::database::module()],
+            image => self.images.modules(image).await?,
+        };
         let own = workload.env.iter().filter(|(name, _)| !name.starts_with(RESERVED));
         let mut env: Vec<(String, String)> = own
             .filter_map(|(name, value)| match value {
                 Value::Literal(text) => Some((name.clone(), text.clone())),
-                Value::SecretRef { .. } => None,
+                Value::SecretRef { .. } | Value::DatabaseRef { .. } => None,
             })
             .collect();
         env.extend(naming::environment(key, workload.spec_revision));
@@ -87,6 +91,24 @@ impl<D: Disk> Executor<D> {
         })
     }
 
+    /// Prepares the job of a task's attempt. With `shared` it gets the data folder of an application instead of its own.
+    pub(crate) async fn prepare_task(
+        &self,
+        own: &DataFolder,
+        shared: Option<DataFolder>,
+        assignment: Assignment,
+        workload: &Workload,
+    ) -> Result<(), Failure> {
+        let id = id_of(&own.key)?;
+        let prepared = async {
+            let mut spec = self.spec(own, assignment, workload).await?;
+            self.secrets(workload).await?;
+            spec.data_dir = shared.map_or(spec.data_dir, |folder| folder.path(&self.data));
+            Ok::<_, StartError>(self.driver.prepare(&id, spec).await?)
+        };
+        prepared.await.map_err(|error| error.failure(&own.key))
+    }
+
     /// The settings of a workload, with the stored values of its chart.
     async fn process(&self, workload: &Workload) -> Result<Process, StartError> {
         let mut process = workload.process.0.clone();
@@ -102,7 +124,7 @@ impl<D: Disk> Executor<D> {
     }
 
     /// The secrets of a job. The guard gets them by a pipe.
-    pub(super) async fn secrets(
+    pub(crate) async fn secrets(
         &self,
         workload: &Workload,
     ) -> Result<Vec<SecretVariable>, DriverError> {
@@ -145,7 +167,7 @@ impl<D: Disk> Executor<D> {
 fn literal<'a>(workload: &'a Workload, name: &str) -> Option<&'a str> {
     match workload.env.get(name)? {
         Value::Literal(text) => Some(text),
-        Value::SecretRef { .. } => None,
+        Value::SecretRef { .. } | Value::DatabaseRef { .. } => None,
     }
 }
 

@@ -208,6 +208,11 @@ fn kill_margin_ms() -> u64 {
 }
 
 impl JobSpec {
+    /// Whether the job is an attempt of a task.
+    pub fn is_task(&self) -> bool {
+        matches!(model::Slot::parse(&self.slot), Some(model::Slot::Run(_)))
+    }
+
     /// When a `stop` job must begin to stop, so that it has ended by the lease's deadline. `None`
     /// for other jobs.
     pub fn lease_bound(&self, deadline_boot_ms: u64) -> Option<u64> {

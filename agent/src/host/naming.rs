@@ -27,6 +27,10 @@ const READABLE_BYTES_MAX: usize = 100;
 
 /// The driver's name for a job: readable, and unique by a hash of the key.
 pub fn job_id(key: &JobKey) -> Option<JobId> {
+    // The attempts of all tasks on a host are numbered together.
+    if let Slot::Run(number) = key.slot {
+        return JobId::new(format!("task.{number}")).ok();
+    }
     let mut hash = Sha256::new();
     for part in [&key.tenant, &key.deployment, &key.cluster, &key.application] {
         hash.update(part.as_str());
@@ -37,6 +41,11 @@ pub fn job_id(key: &JobKey) -> Option<JobId> {
     let mut readable = format!("{}.{}.{}", key.deployment, key.application, key.slot);
     readable.truncate(READABLE_BYTES_MAX);
     JobId::new(format!("{readable}.{hash}")).ok()
+}
+
+/// Whether a name is that of a task's attempt. Those of other jobs have more parts.
+pub(crate) fn is_task(job: &JobId) -> bool {
+    job.as_str().strip_prefix("task.").is_some_and(|rest| rest.parse::<u64>().is_ok())
 }
 
 /// The data folder of one job of one deployment. It survives updates of the job, and a later deployment

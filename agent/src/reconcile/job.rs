@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use model::{JobKey, OnDisconnect, Slot, Workload};
+use model::{JobKey, OnDisconnect, Workload};
 
 use super::failure::{count, failure_of_exit};
 use super::report::{report, running};
 use super::{Busy, LeaseState, ObservedJob, ReconcileInput, ReconcilePlan, Step};
 use crate::agent_state::{AcceptedOrder, Launch, Record, RetryState, SavedJob};
-use crate::guard::state::{ExitReason, GuardPhase, ReleaseState};
+use crate::guard::state::{GuardPhase, ReleaseState};
 
 /// Adds the records and steps of one job to `plan`.
 pub(super) fn reconcile(input: &ReconcileInput<'_>, key: &JobKey, plan: &mut ReconcilePlan) {
@@ -117,7 +117,7 @@ impl JobReconciler<'_> {
             () if self.is_starting_or_stopping() => None,
             () if up && self.must_be_killed(&goal) => Some(Step::Kill { key: self.key.clone() }),
             () if up && self.runs(order, &goal) => None,
-            () if self.is_done() => None,
+
             () => self.next_step(order, &goal, up),
         };
         // Read before the launch is recorded: nothing of the new launch runs yet.
@@ -183,7 +183,7 @@ impl JobReconciler<'_> {
         }
         self.note(Record::Ended { key: self.key.clone() });
         let failure = failure_of_exit(found.exit.as_ref());
-        if let Some(failure) = failure.filter(|_| !self.is_done()) {
+        if let Some(failure) = failure {
             let at = (self.input.now_boot_ms, self.input.tuning);
             let retry = count(self.key, &self.job, &order.scheduled, &failure, at);
             self.note(Record::AttemptFailed { key: self.key.clone(), retry });
@@ -248,14 +248,6 @@ impl JobReconciler<'_> {
             launch.assignment == found.assignment
                 && launch.workload.spec_revision == found.spec_revision
         })
-    }
-
-    /// Whether a run-to-completion job has succeeded.
-    pub(super) fn is_done(&self) -> bool {
-        let completed = |found: &ObservedJob| {
-            found.exit.as_ref().is_some_and(|exit| exit.reason == ExitReason::Completed)
-        };
-        matches!(self.key.slot, Slot::Run(_)) && self.found.is_some_and(completed)
     }
 
     /// Whether a start or stop is in progress, which no other step may overlap.

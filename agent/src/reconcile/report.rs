@@ -46,9 +46,6 @@ fn phase(reconciler: &JobReconciler<'_>, order: &AcceptedOrder) -> Phase {
             Phase::Stopped
         };
     }
-    if reconciler.is_done() {
-        return Phase::Stopped;
-    }
     let retry = reconciler.retry(order);
     if retry.is_some_and(|retry| retry.permanent || retry.fell_back) {
         return Phase::Failed;

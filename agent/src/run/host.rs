@@ -33,6 +33,10 @@ impl<D: Disk> AgentLoop<D> {
                             tracing::warn!(job = %recovered.job, "ignoring a job that no agent started");
                             continue;
                         };
+                        if recovered.spec.is_task() {
+                            self.tasks.found(key);
+                            continue;
+                        }
                         let assignment = model::Assignment(recovered.spec.assignment);
                         let found = observed_job((assignment, spec_revision), &recovered.state);
                         tracing::info!(job = %key, phase = ?found.phase, "found a job");
@@ -181,10 +185,15 @@ impl<D: Disk> AgentLoop<D> {
         }
         // The images of a running job without a record are unknown, so no image may be removed.
         let strange = self.found.keys().any(|key| self.log.state().job(key).is_none());
-        if strange || self.busy.values().any(|busy| matches!(busy, Busy::Fetching(_))) {
+        if strange
+            || self.tasks.is_fetching()
+            || self.busy.values().any(|busy| matches!(busy, Busy::Fetching(_)))
+        {
             return;
         }
-        match self.deps.images.retain(in_use(self.log.state())).await {
+        let mut images = in_use(self.log.state());
+        images.extend(self.tasks.workloads().map(|workload| workload.image));
+        match self.deps.images.retain(images).await {
             Ok(left) => self.images = left,
             Err(error) => tracing::warn!(%error, "could not remove unused images"),
         }
@@ -195,6 +204,7 @@ impl<D: Disk> AgentLoop<D> {
         self.log.state().job(key).is_some()
             || self.found.contains_key(key)
             || self.busy.contains_key(key)
+            || self.tasks.uses(key)
     }
 
     /// Deletes the data of stateless jobs that has been unused for `leftovers.data_keep_ms`. See `data_gc`.

@@ -25,6 +25,7 @@ impl<D: Disk> AgentLoop<D> {
                 self.executor.start_validity.session(false);
                 self.data_gc.pause();
                 self.volumes.reset();
+                self.tasks.reset();
                 self.lease.begin_session();
                 self.reporter.reset();
                 self.learn(peers).await;
@@ -35,6 +36,7 @@ impl<D: Disk> AgentLoop<D> {
                 self.executor.start_validity.session(false);
                 self.data_gc.pause();
                 self.volumes.reset();
+                self.tasks.reset();
                 self.reporter.reset();
                 self.logs.clear();
             }
@@ -72,6 +74,7 @@ impl<D: Disk> AgentLoop<D> {
                     self.logs.start(asked, out.bulk.clone());
                 }
             }
+            SessionEvent::Received(Message::TaskReportTaken(_)) => self.tasks.taken(),
             SessionEvent::Received(Message::LogMore(more)) => self.logs.more(&more),
             SessionEvent::Received(Message::Peers(now)) => self.learn(now).await,
             SessionEvent::Received(Message::LogCancel(asked)) => self.logs.cancel(asked.id),
@@ -94,12 +97,14 @@ impl<D: Disk> AgentLoop<D> {
         }
         self.deps.disk.failpoints().reach(Failpoint::AgentBeforeReport);
         self.reporter.send(self.log.state(), out);
+        self.tasks.report(out);
         self.reporter.due(self.log.state()).unwrap_or(far)
     }
 
     /// Writes and syncs new orders before the agent acts on them.
     async fn accept_orders(&mut self, mut orders: v1::Orders) -> Result<(), RunError> {
         let deletions = std::mem::take(&mut orders.delete_volumes);
+        let tasks = orders.tasks.take().or(orders.full.then(Default::default));
         let orders = match order_set_of(orders) {
             Ok(orders) => orders,
             Err(rejection) => {
@@ -119,6 +124,19 @@ impl<D: Disk> AgentLoop<D> {
             check.rejected.iter().any(|stale| matches!(stale, StaleOrders::Set { .. }));
         self.orders_received |= orders.full && !set_refused;
         self.volumes.order(if set_refused { Vec::new() } else { deletions });
+        if let Some(tasks) = tasks.filter(|_| !set_refused) {
+            match tasks
+                .orders
+                .into_iter()
+                .map(api::convert::task::order_from_proto)
+                .collect::<Result<Vec<_>, _>>()
+            {
+                Ok(tasks) => self.tasks.order(&tasks, self.deps.clock.now()),
+                Err(rejection) => {
+                    tracing::error!(%rejection.message, "could not read the orders for tasks")
+                }
+            }
+        }
         self.executor.start_validity.orders(self.log.state());
         self.executor.start_validity.session(self.orders_received);
         for order in &orders.orders {
@@ -154,7 +172,7 @@ impl<D: Disk> AgentLoop<D> {
         let workloads = ordered.flat_map(|(order, job)| {
             [Some(&order.scheduled.workload), job.last_good.as_ref()].into_iter().flatten()
         });
-        let named = workloads.flat_map(|workload| {
+        let named = workloads.chain(self.tasks.workloads()).flat_map(|workload| {
             let named = named_secrets(workload.env.values());
             named.map(|(name, key)| (name.as_str(), key, workload.spec_revision))
         });

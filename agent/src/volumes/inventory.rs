@@ -76,7 +76,9 @@ pub(super) fn list(
         let mut ids: Vec<_> = named_folders(&cluster.folder.join(NAMED))
             .map(|(name, _)| VolumeId::Named(name))
             .collect();
-        for (key, folder) in cluster.jobs() {
+        for (key, folder) in
+            cluster.jobs().into_iter().filter(|(key, _)| !matches!(key.slot, model::Slot::Run(_)))
+        {
             let job = JobFolders::new(root, key.clone());
             let info = job.info().or_else(|| {
                 // If this fails, the next scan tries again.

@@ -198,6 +198,10 @@ impl JobFolders {
             .filter(|other| **other != spec.data_dir)
             .try_for_each(|other| self.detach(other))?;
         let before = self.info();
+        if spec.is_task() && before.is_some() {
+            // The folder is described by the application that a migration runs beside.
+            return Ok(BTreeSet::new());
+        }
         let is_volume = |info: &FolderInfo| super::inventory::is_data_volume(&spec.data_dir, info);
         let container = spec.driver == DriverKind::Container;
         // The whole folder becomes the data folder of a program, with the volumes of the container before it.
@@ -219,7 +223,11 @@ impl JobFolders {
     /// Deletes the data folder of a stateless job that is gone. Volumes beside it stay.
     pub(crate) fn remove_stateless(&self, folder: &Path) -> io::Result<()> {
         if self.info().is_some_and(|info| info.stateless) {
-            match folder.join(UNNAMED).is_dir() && self.info().is_some_and(|info| info.container) {
+            // The unnamed volumes of a task end with its attempt.
+            match !matches!(self.key.slot, model::Slot::Run(_))
+                && folder.join(UNNAMED).is_dir()
+                && self.info().is_some_and(|info| info.container)
+            {
                 true => remove_tree(&folder.join(OWN_DATA))?,
                 false => remove_tree(folder)?,
             }

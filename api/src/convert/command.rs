@@ -54,6 +54,8 @@ pub fn delete(kind: v1::Kind, request: &v1::DeleteRequest) -> Read<Command> {
         | Key::RemovedNode(_)
         | Key::Frozen(..)
         | Key::Volume(_)
+        | Key::Task(_)
+        | Key::TaskRun(..)
         | Key::Content(..)
         | Key::Release(_)
         | Key::Run(_) => {

@@ -93,6 +93,8 @@ fn own_name(key: &Key) -> Option<String> {
         | Key::RemovedNode(_)
         | Key::Frozen(..)
         | Key::Volume(_)
+        | Key::Task(_)
+        | Key::TaskRun(..)
         | Key::Content(..)
         | Key::Release(_)
         | Key::Run(_) => return None,

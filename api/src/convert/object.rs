@@ -25,6 +25,8 @@ fn spec_to_proto(spec: &ObjectSpec) -> v1::ObjectSpec {
         }),
         ObjectSpec::Validator(it) => Spec::Validator(product::validator_to_proto(it)),
         ObjectSpec::Policy(it) => Spec::Policy(product::policy_to_proto(it)),
+        ObjectSpec::Task(it) => Spec::Task(super::task::to_proto(it)),
+        ObjectSpec::Database(it) => Spec::Database(super::database::to_proto(it)),
         ObjectSpec::Secret(secret) => Spec::Secret(v1::SecretSpec {
             keys: secret.values.keys().cloned().collect(),
             memory_only: secret.memory_only,
@@ -44,10 +46,20 @@ fn spec_from_proto(spec: Option<v1::ObjectSpec>) -> Read<ObjectSpec> {
         })),
         Spec::Validator(it) => product::validator_from_proto(&it).map(ObjectSpec::Validator),
         Spec::Policy(it) => product::policy_from_proto(it).map(ObjectSpec::Policy),
+        Spec::Task(it) => super::task::from_proto(it).map(ObjectSpec::Task),
+        Spec::Database(it) => super::database::from_proto(it).map(ObjectSpec::Database),
         Spec::Secret(v1::SecretSpec { keys, memory_only, .. }) => {
             let values = keys.into_iter().map(|key| (key, SealedValue::default())).collect();
             Ok(ObjectSpec::Secret(Secret { values, memory_only }))
         }
+    }
+}
+
+/// The spec of a task or database as it would be stored, so that its defaults do not look like changes.
+pub fn with_defaults(spec: Option<v1::ObjectSpec>) -> Option<v1::ObjectSpec> {
+    match spec_from_proto(spec.clone()) {
+        Ok(read @ (ObjectSpec::Task(_) | ObjectSpec::Database(_))) => Some(spec_to_proto(&read)),
+        _ => spec,
     }
 }
 
@@ -87,7 +99,7 @@ fn registry_from_proto(registry: v1::RegistrySpec) -> Read<Registry> {
 pub fn to_proto(tenant: &Name, object: &Object) -> v1::Object {
     let key = Key::Object(tenant.clone(), object.spec.kind(), object.meta.name.clone());
     let meta = Some(meta::to_proto(&key, &object.meta));
-    v1::Object { meta, spec: Some(spec_to_proto(&object.spec)) }
+    v1::Object { meta, spec: Some(spec_to_proto(&object.spec)), status: None }
 }
 
 /// The key and resource of a message.
@@ -95,9 +107,10 @@ pub(crate) fn from_proto(object: v1::Object) -> Read<(Key, Object)> {
     let (key, meta) = meta::from_proto(object.meta)?;
     let spec = spec_from_proto(object.spec).within("spec")?;
     match &key {
-        Key::Object(_, kind, _) if *kind == spec.kind() => {
-            Ok((key, Object { meta, spec, previous: Default::default() }))
-        }
+        Key::Object(_, kind, _) if *kind == spec.kind() => Ok((
+            key,
+            Object { meta, spec, previous: Default::default(), control: Default::default() },
+        )),
         _ => Err(resource::other_kind("meta.resource", v1::Kind::Object)),
     }
 }

@@ -167,6 +167,9 @@ pub(crate) fn policy_from_proto(field: &str, policy: i32) -> Read<OnDisconnect> 
 pub(crate) fn env_to_proto(env: &BTreeMap<String, Value>) -> BTreeMap<String, v1::Value> {
     let value = |value: &Value| match value {
         Value::Literal(text) => v1::value::Value::Literal(text.clone()),
+        Value::DatabaseRef { name, field } => {
+            v1::value::Value::DatabaseRef(super::database::reference_to_proto(name, *field))
+        }
         Value::SecretRef { name, key, file, path } => v1::value::Value::SecretRef(v1::SecretRef {
             name: name.to_string(),
             key: key.clone(),
@@ -188,6 +191,9 @@ pub(crate) fn values_from_proto(
 ) -> Read<BTreeMap<String, Value>> {
     let read = |value: v1::Value| match field::required("value", value.value)? {
         v1::value::Value::Literal(text) => Ok(Value::Literal(text)),
+        v1::value::Value::DatabaseRef(it) => {
+            super::database::reference_from_proto(&it).within("database")
+        }
         v1::value::Value::SecretRef(secret) => Ok(Value::SecretRef {
             name: field::name("name", &secret.name).within("secret_ref")?,
             key: secret.key,

@@ -4,6 +4,9 @@ use super::field::{self, Read, Within};
 use crate::v1;
 use model::{ContainerOptions, FileOptions, Name, Process, Volume};
 
+/// The beginning of an entry of `after` that names a task.
+const TASK: &str = "task/";
+
 pub(crate) fn to_proto(process: &Process) -> Option<v1::Process> {
     let Process { command, args, user, working_dir, stop_signal, files, .. } = process.clone();
     let volume = |it: Volume| v1::Volume {
@@ -16,6 +19,7 @@ pub(crate) fn to_proto(process: &Process) -> Option<v1::Process> {
         let FileOptions { executable, template } = *options;
         (path.clone(), v1::FileOptions { executable, template })
     };
+    let after_tasks = process.after_tasks.iter().map(|name| format!("{TASK}{name}"));
     let container = process.container.0.clone();
     (*process != Process::default()).then_some(v1::Process {
         command,
@@ -26,7 +30,8 @@ pub(crate) fn to_proto(process: &Process) -> Option<v1::Process> {
         files,
         volumes: process.volumes.iter().cloned().map(volume).collect(),
         devices: process.devices.0.clone(),
-        after: process.after.iter().map(Name::to_string).collect(),
+        after: process.after.iter().map(Name::to_string).chain(after_tasks).collect(),
+        migrations: process.migrations.iter().map(super::task::migration_to_proto).collect(),
         namespace: process.namespace.0.clone(),
         correct_drift: *process.correct_drift,
         without_init: container.without_init,
@@ -62,6 +67,16 @@ pub(crate) fn from_proto(process: Option<v1::Process>) -> Read<Process> {
         shm_size_bytes: process.shm_size_bytes,
         read_only_root: process.read_only_root,
     };
+    let (mut after, mut after_tasks) = (Vec::new(), Vec::new());
+    for (at, text) in process.after.iter().enumerate() {
+        let (list, name) =
+            text.strip_prefix(TASK).map_or((&mut after, &**text), |name| (&mut after_tasks, name));
+        list.push(field::name(&format!("after[{at}]"), name)?);
+    }
+    let migration =
+        |(at, it)| super::task::migration_from_proto(it).within(format_args!("migrations[{at}]"));
+    let migrations: Read<Vec<_>> =
+        process.migrations.into_iter().enumerate().map(migration).collect();
     Ok(Process {
         command: process.command,
         args: process.args,
@@ -71,7 +86,9 @@ pub(crate) fn from_proto(process: Option<v1::Process>) -> Read<Process> {
         files: process.files,
         volumes: volumes?.into(),
         devices: process.devices.into(),
-        after: field::names::<Vec<_>>("after", &process.after)?.into(),
+        after: after.into(),
+        after_tasks: after_tasks.into(),
+        migrations: migrations?.into(),
         namespace: process.namespace.into(),
         correct_drift: process.correct_drift.into(),
         container: container.into(),

@@ -161,6 +161,17 @@ fn probe() -> impl Strategy<Value = Probe> {
     })
 }
 
+fn migration(name: &Name, command: &[String]) -> model::Migration {
+    model::Migration {
+        name: name.clone(),
+        image: None,
+        command: command.to_vec(),
+        args: Vec::new(),
+        env: Default::default(),
+        rules: model::TaskRules { timeout_ms: 5, retries: 2, idempotent: true },
+    }
+}
+
 fn process() -> BoxedStrategy<Process> {
     let words = || vec("[a-z]{0,3}", 0..3);
     let texts =
@@ -203,7 +214,10 @@ fn process() -> BoxedStrategy<Process> {
                 timeout_ms: command.len() as u64,
                 ..Default::default()
             };
+            let migration = |name| migration(name, &command);
             Process {
+                after_tasks: after.iter().skip(1).cloned().collect::<Vec<_>>().into(),
+                migrations: after.iter().map(migration).collect::<Vec<_>>().into(),
                 chart: chart.into(),
                 container: container.into(),
                 file_options: model::Added(

@@ -92,6 +92,14 @@ async fn request_for(session: &Session, path: &Path) -> Result<v1::ApplyManifest
         });
     }
     let files = ManifestFiles::new(path, files, async || session.client.tenant().await).await?;
+    request_of(session, files).await
+}
+
+/// The request for manifests, after the upload of the files that they name.
+pub(super) async fn request_of(
+    session: &Session,
+    files: ManifestFiles,
+) -> Result<v1::ApplyManifestsRequest, Failure> {
     let (images, mut unreadable) = prepare_images(session, &files).await?;
     let mut icons = BTreeMap::new();
     for (document, position) in files.documents.iter().zip(0..) {
@@ -135,24 +143,31 @@ async fn prepare_images(
     let preview = session.dry_run || drafts.iter().any(Result::is_err);
     let (mut images, mut errors) = (Vec::new(), Vec::new());
     for ((draft, source), document) in drafts.into_iter().zip(&files.documents).zip(0..) {
-        let Ok(v1::Document { draft: Some(Draft::Package(package)) }) = draft else { continue };
-        let tenant = package.resource.split('/').nth(1).unwrap_or_default();
-        for (own, application) in package.applications.iter().zip(0..) {
-            let text = own.artifacts.get("main").map_or("", String::as_str);
+        let Ok(mut draft) = draft else { continue };
+        let resource =
+            manifest::Target::of(&draft).map(|target| target.resource).unwrap_or_default();
+        let tenant = resource.split('/').nth(1).unwrap_or_default();
+        let names: Vec<String> = match &draft.draft {
+            Some(Draft::Package(package)) => {
+                package.applications.iter().map(|it| it.name.clone()).collect()
+            }
+            _ => Vec::new(),
+        };
+        for manifest::ImageField { application, migration, path: field, text } in
+            manifest::image_fields(&mut draft)
+        {
+            let (text, own) = (text.as_str(), names.get(application as usize));
             let image = if text.starts_with(['.', '/']) {
                 let path = Path::new(source.file()).with_file_name(text);
-                match image::local(session, tenant, &path, Some(&own.name), preview).await {
+                match image::local(session, tenant, &path, own.map(String::as_str), preview).await {
                     Err(failure) if failure.exit == exit::USAGE => {
-                        errors.push(path_error(
-                            source,
-                            &format!("spec.applications[{application}].image"),
-                            failure,
-                        ));
+                        errors.push(path_error(source, &field, failure));
                         None
                     }
                     image => Some(image.map_err(|failure| failure.with_context(source.file()))?),
                 }
-            } else if !preview && image::is_name(text) {
+            } else if !preview && own.is_some() && image::is_name(text) {
+                // The control node fetches that of a task: the role `exec` may not call this.
                 match image::resolve(session, tenant, text).await {
                     // The control node reports it with its line.
                     Err(failure)
@@ -170,6 +185,7 @@ async fn prepare_images(
             images.extend(image.map(|image| v1::ManifestImage {
                 document,
                 application,
+                migration,
                 image: Some(image),
             }));
         }

@@ -13,7 +13,7 @@ use crate::{
     command::{
         Session,
         status::{DeploymentProgress, POLL_INTERVAL},
-        volume,
+        task, volume,
     },
     failure::{Failure, exit},
     manifest_files::ManifestFiles,
@@ -35,6 +35,7 @@ use tokio::time::Instant;
     muster delete deployment shop --force\n  \
     muster delete deployment shop --volumes --yes\n  \
     muster delete volume shop/north/data --host edge-1 --yes\n  \
+    muster delete database shop --drop --yes\n  \
     muster delete -f shop.yaml\n  \
     muster delete -f shop.yaml --timeout 300\n\
     \n\
@@ -61,6 +62,9 @@ pub struct Arguments {
     /// Host of a volume's copy, if several have one
     #[arg(long, conflicts_with_all = ["file", "volumes", "force"])]
     host: Option<String>,
+    /// Drop the schema of a database with all its data, and its roles
+    #[arg(long, conflicts_with_all = ["file", "volumes", "force", "host"])]
+    drop: bool,
 }
 
 /// Things that can be deleted.
@@ -88,6 +92,16 @@ pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), 
         return documents(session, file, arguments.force).await;
     }
     let (Some(kind), Some(name)) = (arguments.kind, &arguments.name) else { return Ok(()) };
+    if arguments.drop {
+        return match kind {
+            Subject::Resource(task::DATABASE) => {
+                task::act(session, task::Action::Drop, task::DATABASE, name, None).await
+            }
+            _ => {
+                Err(Failure::usage("--drop applies to databases".into(), "omit --drop").at("drop"))
+            }
+        };
+    }
     match (kind, &arguments.host, arguments.volumes) {
         (Subject::Volume, host, false) => volume::delete(session, name, host.clone()).await,
         (Subject::Resource(ResourceKind::Deployment), None, true) => {

@@ -5,6 +5,8 @@ mod container;
 mod parameters;
 mod settings;
 
+pub(super) use settings::volume;
+
 use crate::{
     client::request_id,
     command::{Session, apply, image, status},

@@ -64,6 +64,7 @@ pub struct Arguments {
 #[derive(Clone, Copy, Debug)]
 enum Subject {
     Events,
+    Migrations,
     /// Ports of jobs.
     Endpoints,
     Volumes,
@@ -77,10 +78,11 @@ impl FromStr for Subject {
         match word {
             "event" | "events" | "ev" => Ok(Self::Events),
             "endpoint" | "endpoints" | "ep" => Ok(Self::Endpoints),
+            "migration" | "migrations" => Ok(Self::Migrations),
             "volume" | "volumes" | "vol" => Ok(Self::Volumes),
             word => {
                 let kind = word.parse().map(Self::Resources);
-                kind.map_err(|error: String| format!("{error}, volume, event, endpoint"))
+                kind.map_err(|error: String| format!("{error}, volume, migration, event, endpoint"))
             }
         }
     }
@@ -138,6 +140,9 @@ pub(super) async fn run(session: &Session, arguments: Arguments) -> Result<(), F
             let filter =
                 ListFilter { consistency, deployment, cluster, host, ..ListFilter::default() };
             return volume::print(session, filter, name.as_deref()).await;
+        }
+        (Subject::Migrations, name) => {
+            return super::task::migrations(session, name.clone().or(deployment), cluster).await;
         }
         (Subject::Resources(kind), _) => kind,
     };

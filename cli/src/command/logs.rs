@@ -8,7 +8,12 @@ mod output;
 mod selection;
 mod source;
 
-use crate::{command::Session, failure::Failure, parse};
+use crate::{
+    command::{Session, task},
+    failure::Failure,
+    parse,
+    resource_kind::ResourceKind,
+};
 use merge::Merge;
 pub(super) use selection::Selection;
 use std::time::Duration;
@@ -19,9 +24,11 @@ use std::time::Duration;
     muster logs deployment/shop              all jobs of the deployment, by time\n  \
     muster logs shop -f --tail 10            updates of the deployment included\n  \
     muster logs shop/north --since 10m       its jobs in one cluster\n  \
-    muster logs shop/north/web/3 --stderr    one job")]
+    muster logs shop/north/web/3 --stderr    one job\n  \
+    muster logs task/nightly-dump            the last result of each target\n  \
+    muster logs shop --migrations")]
 pub struct Arguments {
-    /// Deployment, DEPLOYMENT/CLUSTER, or a job as `muster get jobs` names it
+    /// Deployment, DEPLOYMENT/CLUSTER, a job as `muster get jobs` names it, task/NAME or database/NAME
     #[arg(value_name = "NAME")]
     name: String,
     /// Keep printing new lines, including those of jobs that start later
@@ -45,10 +52,68 @@ pub struct Arguments {
     /// Show only copies on this host
     #[arg(long)]
     host: Option<String>,
+    /// Show the output of the deployment's migrations
+    #[arg(long)]
+    migrations: bool,
+    /// Target of a task or migration, as `muster describe` and `muster get migrations` show it
+    #[arg(long)]
+    target: Option<String>,
+    /// Number of a task's run [default: the newest]
+    #[arg(long, value_name = "NUMBER")]
+    run: Option<u64>,
 }
 
 pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), Failure> {
     let tenant = session.client.tenant().await?;
+    if let Some(resource) = task_owner(session, arguments, &tenant).await? {
+        let Arguments {
+            tail, since, stderr, stdout, timestamps, host, follow, run, target, ..
+        } = arguments;
+        if tail.is_some() || since.is_some() || host.is_some() || *stderr || *stdout || *timestamps
+        {
+            return Err(Failure::usage(
+                "the output of a task is shown whole".into(),
+                "use only --follow, --target and --run",
+            ));
+        }
+        let (target, run) = (target.clone().unwrap_or_default(), run.unwrap_or_default());
+        return task::logs(
+            session,
+            api::v1::ReadTaskOutputRequest { resource, target, run, follow: *follow },
+        )
+        .await;
+    }
+    if arguments.target.is_some() || arguments.run.is_some() {
+        return Err(Failure::usage(
+            "--target and --run apply to tasks".into(),
+            "write task/NAME, or add --migrations",
+        )
+        .at("target"));
+    }
     let selection = Selection::parse(tenant, &arguments.name, arguments.host.clone())?;
     Box::pin(Merge::new(session, arguments, selection).run()).await
+}
+
+/// The resource whose tasks are meant, if any.
+async fn task_owner(
+    session: &Session,
+    arguments: &Arguments,
+    tenant: &str,
+) -> Result<Option<String>, Failure> {
+    let (first, kind) = match arguments.name.split_once('/') {
+        _ if arguments.migrations => {
+            return ResourceKind::Deployment.resource(tenant, &arguments.name).map(Some);
+        }
+        Some((first @ "task", _)) => (first, task::TASK),
+        Some((first @ "database", _)) => (first, task::DATABASE),
+        _ => return Ok(None),
+    };
+    // A deployment with that name keeps the meaning DEPLOYMENT/CLUSTER, unless there is such a task.
+    let (own, deployment) = (
+        kind.resource(tenant, &arguments.name)?,
+        ResourceKind::Deployment.resource(tenant, first)?,
+    );
+    let is_deployment = kind.get(&session.client, &own).await.is_err()
+        && ResourceKind::Deployment.get(&session.client, &deployment).await.is_ok();
+    Ok((!is_deployment).then_some(own))
 }

@@ -2,7 +2,10 @@
 
 use crate::{
     client::request_id,
-    command::{Session, print_outcome},
+    command::{
+        Session, print_outcome,
+        task::{self, Action},
+    },
     failure::Failure,
     resource_kind::ResourceKind,
 };
@@ -11,7 +14,7 @@ use api::v1;
 /// Verbs of `muster retry`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Verb {
-    /// Retry the failed and waiting jobs of a deployment now, at most 4,096 at once
+    /// Retry the failed and waiting jobs of a deployment now, at most 4,096 at once, and its migrations
     #[command(after_help = "Examples:\n  \
         muster retry deployment shop\n  \
         muster retry deployment shop --cluster north")]
@@ -29,6 +32,26 @@ pub enum Verb {
         /// Name of the job, as `muster get jobs` shows it
         name: String,
     },
+    /// Run a one-time task again on the targets where it did not succeed
+    #[command(after_help = "Examples:\n  \
+        muster retry task run-7f3a9c1e --cluster north")]
+    Task {
+        /// Name of the task
+        name: String,
+        /// Retry it only on this cluster
+        #[arg(long)]
+        cluster: Option<String>,
+    },
+    /// Set up a database again
+    #[command(after_help = "Examples:\n  \
+        muster retry database shop")]
+    Database {
+        /// Name of the database
+        name: String,
+        /// Set it up only on this cluster
+        #[arg(long)]
+        cluster: Option<String>,
+    },
 }
 
 /// The outcome that is printed.
@@ -38,6 +61,12 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
     let tenant = session.client.tenant().await?;
     let request_id = request_id()?;
     match verb {
+        Verb::Task { name, cluster } => {
+            task::act(session, Action::Retry, task::TASK, &name, cluster).await
+        }
+        Verb::Database { name, cluster } => {
+            task::act(session, Action::Retry, task::DATABASE, &name, cluster).await
+        }
         Verb::Deployment { name, cluster } => {
             let request = v1::RetryDeploymentRequest {
                 resource: ResourceKind::Deployment.resource(&tenant, &name)?,

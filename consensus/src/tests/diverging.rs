@@ -48,7 +48,7 @@ async fn rows(cluster: &TestCluster, id: NodeId) -> (String, bool) {
 }
 
 async fn diverged_node_stops(of_three: impl Fn(NodeId, &TestCluster) -> NodeId) {
-    let mut cluster = TestCluster::start(3, busy()).await;
+    let mut cluster = Box::pin(TestCluster::start(3, busy())).await;
     let leader = cluster.wait_for_leader().await;
     let diverged = of_three(leader, &cluster);
     let others: Vec<_> = cluster.running().into_iter().filter(|id| *id != diverged).collect();

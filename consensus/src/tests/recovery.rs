@@ -26,7 +26,7 @@ async fn recovered(cluster: &TestCluster, id: NodeId) -> Result<RecoveryReport, 
 
 /// Three nodes with rows in the state. All are down, and only the disk of `left` remains.
 async fn left_alone(left: NodeId, store_lost: bool) -> (TestCluster, State) {
-    let mut cluster = TestCluster::start(3, config()).await;
+    let mut cluster = Box::pin(TestCluster::start(3, config())).await;
     for id in cluster.running() {
         let (peer_addr, client_addr) = (format!("p{id}:1"), format!("c{id}:1"));
         let feature_level_max = model::FEATURE_LEVEL_MAX;

@@ -63,6 +63,10 @@ enum Hidden {
         #[serde(default, skip_serializing_if = "String::is_empty")]
         path: String,
     },
+    Database {
+        database: String,
+        field: String,
+    },
 }
 
 impl Given {
@@ -264,6 +268,9 @@ fn replace_set(
             Hidden::Secret { name, key, file, path } => {
                 Value::SecretRef(v1::SecretRef { name, key, file, path })
             }
+            Hidden::Database { database, field } => {
+                Value::DatabaseRef(v1::DatabaseRef { name: database, field })
+            }
         };
         application.env.insert(name, v1::Value { value: Some(value) });
     }
@@ -277,6 +284,9 @@ fn replace_set(
             Some(Value::Literal(text)) => Hidden::Literal(text),
             Some(Value::SecretRef(v1::SecretRef { name, key, file, path })) => {
                 Hidden::Secret { name, key, file, path }
+            }
+            Some(Value::DatabaseRef(v1::DatabaseRef { name, field })) => {
+                Hidden::Database { database: name, field }
             }
             None => continue,
         };

@@ -133,6 +133,7 @@ mod tests {
         let shown = |(key, value): (String, v1::Value)| match value.value.unwrap() {
             Value::Literal(text) => format!("{key}={text}"),
             Value::SecretRef(secret) => format!("{key}@{}/{}", secret.name, secret.key),
+            Value::DatabaseRef(database) => format!("{key}@{}", database.name),
         };
         let read: Vec<_> = parameters(text).unwrap().into_iter().map(shown).collect();
         assert_eq!(read, ["auth.password@s/k", "auth.user=no", "pin=007", "web:tag=1.10"]);

@@ -94,7 +94,7 @@ fn selector(field: &Field<'_>) -> v1::LabelSelector {
     v1::LabelSelector { labels: field.map(|value| value.required().text()) }
 }
 
-fn targets(field: &Field<'_>) -> v1::Targets {
+pub(super) fn targets(field: &Field<'_>) -> v1::Targets {
     use v1::targets::Targets;
     let fields = field.object(&["clusters", "selector", "required"]);
     let (clusters, required) = (fields.get("clusters"), fields.get("required").flag());

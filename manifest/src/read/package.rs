@@ -19,8 +19,7 @@ const APPLICATION_FIELDS: &[&str] = &[
     "ports", "startupProbe", "readinessProbe", "livenessProbe", "stateless", "everyHost", "command", "args", "user",
     "workingDir", "stopSignal", "files", "volumes", "devices", "after", "namespace", "correctDrift",
     "init", "capAdd", "groups", "privileged", "tmpfs", "shmSize", "readOnlyRoot",
-    "values", "set", "setStored", "secretValues", "releaseName", "namespaceLabels", "namespaceAnnotations", "timeout",
-    "ignoredResources",
+    "values", "set", "setStored", "secretValues", "releaseName", "namespaceLabels", "namespaceAnnotations", "timeout", "ignoredResources", "migrations",
 ];
 
 #[rustfmt::skip]
@@ -50,12 +49,18 @@ pub(super) fn spec(field: &Field<'_>) -> (Vec<v1::Application>, Option<v1::Catal
 
 fn application(fields: &Object<'_>) -> v1::Application {
     let policy = fields.get("onDisconnect").parse(on_disconnect);
+    let migrations = super::task::migrations(&fields.get("migrations"));
+    let images =
+        migrations.iter().filter_map(|(it, image)| Some((it.name.clone(), image.clone()?)));
+    let artifacts = images.chain([("main".to_owned(), fields.require("image").text())]).collect();
+    let migrations = migrations.into_iter().map(|(migration, _)| migration).collect();
+    let process = v1::Process { chart: super::chart::chart(fields), migrations, ..process(fields) };
     v1::Application {
         name: fields.require("name").text(),
         version: fields.require("version").text(),
         driver: fields.require("driver").parse(driver).unwrap_or_default().into(),
         num_partitions: fields.require("numPartitions").number().unwrap_or_default(),
-        artifacts: BTreeMap::from([("main".to_owned(), fields.require("image").text())]),
+        artifacts,
         limits: Some(limits(&fields.get("limits"))),
         on_disconnect: policy.unwrap_or(v1::OnDisconnect::KeepRunning).into(),
         stop_grace_ms: duration_ms(&fields.get("stopGrace")).unwrap_or(DEFAULT_STOP_GRACE_MS),
@@ -67,11 +72,12 @@ fn application(fields: &Object<'_>) -> v1::Application {
         liveness_probe: probe(&fields.get("livenessProbe")),
         stateless: fields.get("stateless").flag(),
         every_host: fields.get("everyHost").flag(),
-        process: Some(process(fields)).filter(|process| *process != v1::Process::default()),
+        process: Some(process).filter(|process| *process != v1::Process::default()),
     }
 }
 
-fn process(fields: &Object<'_>) -> v1::Process {
+/// The fields that applications and tasks share.
+pub(super) fn process(fields: &Object<'_>) -> v1::Process {
     let volumes = fields.get("volumes").list(|entry| {
         let entry = entry.object(&["name", "path", "hostPath", "readOnly"]);
         v1::Volume {
@@ -111,7 +117,7 @@ fn process(fields: &Object<'_>) -> v1::Process {
         after: fields.get("after").texts(),
         namespace: fields.get("namespace").text(),
         correct_drift: fields.get("correctDrift").flag(),
-        chart: super::chart::chart(fields),
+        ..Default::default()
     }
 }
 
@@ -148,10 +154,21 @@ pub(super) fn env(field: &Field<'_>) -> BTreeMap<String, v1::Value> {
     field.map(|variable| value(&variable))
 }
 
-/// A string, or a reference to a secret.
+/// A string, or a reference to a secret or a database.
 pub(super) fn value(variable: &Field<'_>) -> v1::Value {
     use v1::value::Value;
-    let value = if variable.is_object() {
+    let value = if variable.is_object() && variable.peek("database").is_set() {
+        let database = variable.object(&["database"]).get("database").object(&["name", "field"]);
+        let words = api::convert::database::FIELDS.map(|(_, word)| word);
+        let known = |word: &str| {
+            words
+                .contains(&word)
+                .then(|| word.to_owned())
+                .ok_or(format!("write one of {}", words.join(", ")))
+        };
+        let field = database.require("field").parse(known).unwrap_or_default();
+        Value::DatabaseRef(v1::DatabaseRef { name: database.require("name").text(), field })
+    } else if variable.is_object() {
         let secret =
             variable.object(&["secret"]).require("secret").object(&["name", "key", "file", "path"]);
         let (name, key) = (secret.require("name").text(), secret.require("key").text());

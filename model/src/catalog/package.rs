@@ -26,6 +26,14 @@ pub enum Value {
         #[serde(default)]
         path: Added<1004, String>,
     },
+    /// A setting of a database on the job's cluster. Control replaces it before a host gets the job.
+    DatabaseRef {
+        /// Name of the database.
+        #[serde(serialize_with = "crate::common::added::added_value::<12, _, _>")]
+        name: Name,
+        /// The setting.
+        field: crate::DatabaseField,
+    },
 }
 
 /// Policy for a running copy when its host loses contact.

@@ -118,6 +118,8 @@ impl Parameter {
             Value::SecretRef { name: secret, key, .. } => {
                 chart.secrets.insert(name, SecretKey { name: secret, key });
             }
+            // `decide` rejects it as the value of a parameter.
+            Value::DatabaseRef { .. } => {}
             Value::Literal(text) => {
                 let is_string = self.kind == ParameterType::String;
                 chart.set.insert(name, if is_string { json_string(&text) } else { text });

@@ -53,6 +53,12 @@ pub struct Process {
     /// Further settings of a chart.
     #[serde(default)]
     pub chart: Added<1012, ChartSpec>,
+    /// Tasks that must succeed on a cluster before it starts there.
+    #[serde(default)]
+    pub after_tasks: Added<1202, Vec<Name>>,
+    /// Its migrations, in the order in which they run.
+    #[serde(default)]
+    pub migrations: Added<1203, Vec<crate::Migration>>,
 }
 
 /// Settings of one of an application's files.

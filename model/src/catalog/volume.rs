@@ -37,7 +37,7 @@ impl Process {
         for (part, number, max) in [
             ("volumes", self.volumes.len(), VOLUMES_MAX),
             ("devices", self.devices.len(), VOLUMES_MAX),
-            ("after", self.after.len(), APPLICATIONS_MAX),
+            ("after", self.after.len() + self.after_tasks.len(), APPLICATIONS_MAX),
         ] {
             if number > max {
                 return Err(check::too_many(&format!("{at}{part}"), number, max));

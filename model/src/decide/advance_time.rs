@@ -22,6 +22,7 @@ impl Decision<'_> {
                         self.step_rollout(tenant, &deployment);
                     }
                 }
+                DueItem::Task(key) => self.sync_target(&key),
                 DueItem::Host(host) => {
                     self.emit(Event::HostGraceEnded { tenant: tenant.clone(), host });
                 }

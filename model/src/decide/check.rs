@@ -185,13 +185,14 @@ pub(super) fn version(text: &str, field: &str) -> Checked {
 }
 
 /// Environment variables: number, size, names.
-pub(super) fn env(env: &BTreeMap<String, Value>, field: &str) -> Checked {
+pub(crate) fn env(env: &BTreeMap<String, Value>, field: &str) -> Checked {
     if env.len() > ENV_MAX {
         return Err(too_many(field, env.len(), ENV_MAX));
     }
     let size = |value: &Value| match value {
         Value::Literal(text) => text.len(),
         Value::SecretRef { name, key, .. } => name.as_str().len() + key.len(),
+        Value::DatabaseRef { name, .. } => name.as_str().len(),
     };
     let bytes: usize = env.iter().map(|(name, value)| name.len() + size(value)).sum();
     if bytes > ENV_MAX_BYTES {
@@ -204,6 +205,7 @@ pub(super) fn env(env: &BTreeMap<String, Value>, field: &str) -> Checked {
         let literal = match value {
             Value::Literal(text) => !text.contains('\0'),
             Value::SecretRef { key, .. } => label_word(key),
+            Value::DatabaseRef { .. } => true,
         };
         if digit || reserved || name.len() > 128 || !name.bytes().all(inner) || !literal {
             return Err(Code::EnvSyntax
@@ -228,7 +230,7 @@ pub(super) fn partitions(number: u32, field: &str) -> Checked {
 }
 
 /// Limits or capacity.
-pub(super) fn resources(resources: Resources, field: &str) -> Checked {
+pub(crate) fn resources(resources: Resources, field: &str) -> Checked {
     range(resources.cpu_millis, 0, CPU_MAX_MILLIS, &format!("{field}.cpu_millis"))?;
     range(resources.memory_bytes, 0, MEMORY_MAX_BYTES, &format!("{field}.memory_bytes"))
 }
@@ -298,6 +300,7 @@ pub(super) fn application(application: &Application, field: &str) -> Checked {
     application.serving.check(application.driver, &format!("{field}."))?;
     application.process.check(application.driver, &format!("{field}."))?;
     crate::catalog::chart::check(application, &format!("{field}."))?;
+    crate::task::spec::check_migrations(application, field)?;
     if application.zones.len() > limits::ZONES_MAX {
         return Err(too_many(&at("zones"), application.zones.len(), limits::ZONES_MAX));
     }

@@ -53,7 +53,9 @@ pub(crate) fn waiting_on(state: &State, key: &Key) -> Vec<String> {
             });
             let volumes =
                 state.volumes_on(tenant, host).filter(|(_, it)| it.deleting && !is_given_up);
-            jobs.chain(volumes.map(|(key, _)| format!("volumes/{key}")))
+            let tasks = state.tasks_on(tenant, host).map(|(key, _)| key.owner.to_string());
+            jobs.chain(tasks)
+                .chain(volumes.map(|(key, _)| format!("volumes/{key}")))
                 .take(WAITING_ON_MAX)
                 .collect()
         }

@@ -7,9 +7,9 @@ use super::{Decision, waiting_on};
 use crate::{
     Assignment, Contact, Counts, DeploymentState, Event, Key, Name, PlantedBug,
     deployment::rollup,
-    state::index::{Pair, Triple},
+    state::index::{Dirty, Pair, Triple},
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 impl Decision<'_> {
     /// Adds all derived events.
@@ -20,6 +20,7 @@ impl Decision<'_> {
             if dirty.is_empty() {
                 return;
             }
+            self.derive_tasks(&dirty);
             for part in dirty.deployment_clusters {
                 self.derive_deployment_cluster(part, &mut sums);
             }
@@ -44,6 +45,30 @@ impl Decision<'_> {
                 }
             }
         }
+    }
+
+    /// Lets tasks follow the rows that they depend on.
+    fn derive_tasks(&mut self, dirty: &Dirty) {
+        dirty.deployment_clusters.iter().for_each(|part| self.sync_migrations(part));
+        let state = &self.state;
+        if state.tasks.is_empty()
+            && dirty.task_owners.is_empty()
+            && dirty.clusters.iter().all(|(tenant, _)| state.task_owners(tenant).next().is_none())
+        {
+            return;
+        }
+        let of_hosts = dirty.hosts.iter().filter_map(|(tenant, host)| {
+            Some((tenant.clone(), state.cluster_of(tenant, host)?.clone()))
+        });
+        let of_parts = dirty
+            .deployment_clusters
+            .iter()
+            .map(|(tenant, _, cluster)| (tenant.clone(), cluster.clone()));
+        let named = dirty.clusters.iter().chain(&dirty.task_clusters).cloned();
+        let clusters: BTreeSet<Pair> = named.chain(of_hosts).chain(of_parts).collect();
+        dirty.hosts.iter().for_each(|(tenant, host)| self.sync_tasks_on(tenant, host));
+        clusters.iter().for_each(|(tenant, cluster)| self.sync_tasks_in(tenant, cluster));
+        dirty.task_owners.iter().for_each(|(tenant, owner)| self.sync_task_queue(tenant, owner));
     }
 
     /// Whether a requested deletion is no longer blocked. Updates `waiting_on` if it is.

@@ -22,6 +22,7 @@ impl Decision<'_> {
             return done(resource, false);
         };
         self.check_references(tenant, &draft.name, spec)?;
+        self.check_task_owner(tenant, &draft.name, spec)?;
         written.respecified = before.as_ref().is_some_and(|row| !row.spec.is_like(spec));
         let nothing = Secret::default();
         let new_values = match spec {
@@ -41,6 +42,7 @@ impl Decision<'_> {
         for row in before.iter().chain(&after) {
             self.object_changed(tenant, row)?;
         }
+        self.task_owner_changed(tenant, kind, &draft.name, before.is_none())?;
         done(resource, true)
     }
 
@@ -61,8 +63,12 @@ impl Decision<'_> {
         {
             return Err(in_use(&format!("the secret {name}"), user).at("resource"));
         }
+        if kind == ObjectKind::Database {
+            self.check_database_unused(tenant, name)?;
+        }
         self.emit(Event::ObjectRemoved { tenant: tenant.clone(), kind, name: name.clone() });
         self.object_changed(tenant, &row)?;
+        self.task_owner_changed(tenant, kind, name, false)?;
         done(resource(tenant, kind, name), true)
     }
 }

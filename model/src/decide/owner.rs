@@ -57,6 +57,12 @@ fn owner(command: &Command) -> (Owner<'_>, &'static str) {
             VolumeCommand::Report { tenant, host, .. } => (Owner::Agent(tenant, host), "volumes"),
             _ => (Owner::Operators, "spec"),
         },
+        Command::Task(command) => match &**command {
+            crate::TaskCommand::Report { tenant, host, .. } => {
+                (Owner::Agent(tenant, host), "tasks")
+            }
+            _ => (Owner::Operators, "spec"),
+        },
         Command::Batch(_)
         | Command::BatchSince { .. }
         | Command::ApplyTenant { .. }

@@ -69,6 +69,11 @@ impl Decision<'_> {
         if let Some(key) = self.runs(tenant, digest) {
             return Err(in_use("the image", &format!("jobs/{key}")).at("digest"));
         }
+        if let Some((owner, _)) =
+            self.state.open_tasks(tenant).find(|(_, task)| task.image == digest)
+        {
+            return Err(in_use("the image", &owner.to_string()).at("digest"));
+        }
         self.emit(Event::ImageRemoved { tenant: tenant.clone(), digest });
         done(format!("tenants/{tenant}/images/{digest}"), true)
     }
@@ -143,6 +148,20 @@ impl Decision<'_> {
                 if !self.state.images.contains(&(tenant.clone(), *digest)) {
                     let field = format!("{at}.artifacts[{role}]");
                     return Err(check::unknown(Code::UnknownImage, "image", digest, &field));
+                }
+            }
+            for (index, migration) in application.process.migrations.iter().enumerate() {
+                let own = application.artifacts.get(&migration.name);
+                let image =
+                    own.and_then(|digest| self.state.images.get(&(tenant.clone(), *digest)));
+                if image.is_some_and(|image| image.application.driver != application.driver) {
+                    let message = format!(
+                        "the image is not for driver {}, as its application is",
+                        application.driver
+                    );
+                    return Err(Code::TaskInvalid
+                        .reject(message)
+                        .at(format!("{at}.migrations[{index}].image")));
                 }
             }
         }

@@ -106,7 +106,10 @@ impl Decision<'_> {
                 }
             }
             ObjectSpec::Policy(_) => self.review_deployments(tenant, None),
-            ObjectSpec::Registry(_) | ObjectSpec::Secret(_) => {}
+            ObjectSpec::Registry(_)
+            | ObjectSpec::Secret(_)
+            | ObjectSpec::Task(_)
+            | ObjectSpec::Database(_) => {}
         }
         Ok(())
     }

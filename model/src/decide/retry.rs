@@ -38,7 +38,12 @@ impl Decision<'_> {
         let here = |key: &&JobKey| cluster.is_none_or(|cluster| key.cluster == *cluster);
         let tried = |key: &&JobKey| self.state.jobs.get(key).is_some_and(is_retryable);
         let keys: Vec<JobKey> = keys.filter(here).filter(tried).take(ITEMS_MAX).cloned().collect();
-        let changed = !keys.is_empty();
+        let migrations = self.restart_targets(
+            tenant,
+            &crate::TaskOwner::Deployment(deployment.clone()),
+            cluster,
+        );
+        let changed = migrations || !keys.is_empty();
         for key in keys {
             self.emit(Event::JobRetried { key });
         }

@@ -93,7 +93,13 @@ impl Decision<'_> {
             let (_, key) = values.intersection(&used).next()?;
             Some((key.clone(), format!("deployments/{}", row.meta.name)))
         });
-        in_deployment.or_else(|| {
+        let mut of_tasks = self.state.secrets_of_tasks(tenant).into_iter();
+        let in_task = || {
+            of_tasks
+                .find(|(_, name, key)| values.contains(&(name.clone(), key.clone())))
+                .map(|(user, _, key)| (key, user.to_string()))
+        };
+        in_deployment.or_else(in_task).or_else(|| {
             let logs_in = |key: &&String| matches!(key.as_str(), "username" | "password");
             let key = values.iter().map(|(_, key)| key).find(logs_in)?;
             let users = self.state.users_of_secrets(tenant).remove(secret)?;

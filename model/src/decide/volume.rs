@@ -31,12 +31,31 @@ impl Decision<'_> {
         let Some(row) = self.state.jobs.get(job) else { return };
         let Some(copy) = row.placements.iter().rfind(|copy| copy.scheduled.active) else { return };
         let (host, workload) = (copy.host.clone(), copy.scheduled.workload.clone());
+        self.claim_volumes_on(job, &workload, host);
+    }
+
+    /// Like [`Self::claim_volumes`], for a task that starts. The agent reports the volumes of a task that runs on each host.
+    pub(super) fn claim_task_volumes(
+        &mut self,
+        key: &crate::TaskKey,
+        order: &crate::TaskOrder,
+        host: &Name,
+    ) {
+        if !matches!(key.part, crate::TaskPart::Host(_)) {
+            self.claim_volumes_on(&order.job, &order.workload, host.clone());
+        }
+    }
+
+    fn claim_volumes_on(&mut self, job: &JobKey, workload: &crate::Workload, host: Name) {
         // An older agent would never confirm a deletion. It reports its volumes after its upgrade.
         let agent = self.state.host(&job.tenant, &host).map_or(0, |row| row.agent.feature_level);
         if self.context.feature_level.min(agent) < LEVEL_VOLUMES {
             return;
         }
-        for id in self.state.volumes_of_job(job, &workload) {
+        for id in self.state.volumes_of_job(job, workload) {
+            if matches!(id, VolumeId::OfJob { slot: Slot::Run(_), .. }) {
+                continue;
+            }
             let key = VolumeKey::of(job, id, &host);
             let current = self.state.current_copy(key.clone()).map(|(at, _)| at.host.clone());
             // A data folder becomes a volume when an agent finds files in it.
@@ -87,6 +106,9 @@ impl Decision<'_> {
         if changed {
             if let Some(job) = self.state.users_of_volume(key).next() {
                 return Err(in_use(&format!("volume {key}"), &format!("jobs/{job}")).at("volume"));
+            }
+            if let Some(task) = self.state.task_with_volume(key) {
+                return Err(in_use(&format!("volume {key}"), &task.owner.to_string()).at("volume"));
             }
             self.store_volume(key.clone(), |copy| copy.deleting = true);
         }

@@ -210,6 +210,9 @@ struct WorstJob {
 
 impl WorstJob {
     fn of(state: &State, (tenant, row): (&Name, &Deployment), cluster: Option<&Name>) -> Self {
+        if let Some(text) = state.blocking_migration(tenant, &row.meta.name, cluster) {
+            return Self { ends: true, text, ..Self::default() };
+        }
         let troubled = troubled(state, (tenant, row), cluster);
         let key = troubled.or_else(|| retried(state, (tenant, row), cluster));
         let Some((key, job)) = key.and_then(|key| Some((key, state.jobs.get(key)?))) else {

@@ -44,6 +44,9 @@ fn workload(application: &Application, spec: &DeploymentSpec) -> Workload {
         Copies::Stateless | Copies::EveryHost => None,
     };
     let mut process = application.process.clone();
+    for migration in process.migrations.iter_mut() {
+        migration.image = application.artifacts.get(&migration.name).copied();
+    }
     if let Some(changes) = changes {
         changes.process.apply(application.driver, &mut process);
     }
@@ -202,8 +205,13 @@ pub fn expected_workload(state: &State, key: &JobKey) -> Option<Arc<Workload>> {
         _ => false,
     };
     let at = (tenant.clone(), deployment.clone(), cluster.clone(), application.clone());
-    (is_wanted && runs_on(state, (tenant, row), (cluster, application), workload))
-        .then(|| state.index.overridden.get(&at).unwrap_or(workload).clone())
+    (is_wanted && runs_on(state, (tenant, row), (cluster, application), workload)).then(|| {
+        state.with_databases(
+            tenant,
+            cluster,
+            state.index.overridden.get(&at).unwrap_or(workload).clone(),
+        )
+    })
 }
 
 /// A step of `SyncJobs` for one job.
@@ -245,7 +253,12 @@ pub(crate) fn step(state: &State, key: &JobKey) -> SyncStep {
         // Before an update: a copy that must leave its host ends whether or not the rollout allows
         // an update.
         (Some(job), _) if !superfluous(state, key, job).is_empty() => SyncStep::Prune,
-        (Some(job), Some(_)) if !job.active => SyncStep::Update,
+        (Some(job), Some(workload)) if !job.active => {
+            match update::waits_for_task(state, key, job, &workload) {
+                true => SyncStep::Nothing,
+                false => SyncStep::Update,
+            }
+        }
         (Some(job), Some(workload)) if job.workload != workload => {
             match update::waits(state, key, job, &workload) {
                 true => SyncStep::Nothing,

@@ -24,6 +24,8 @@ impl fmt::Display for Summary {
 impl fmt::Display for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::Task(key) => write!(f, "{key} of {}", key.tenant),
+            Self::TaskRun(key, number) => write!(f, "run {number} of {key} of {}", key.tenant),
             Self::Tenant(tenant) => write!(f, "tenant {tenant}"),
             Self::Host(tenant, host) => write!(f, "host {tenant}/{host}"),
             Self::Cluster(tenant, cluster) => write!(f, "cluster {tenant}/{cluster}"),
@@ -179,6 +181,13 @@ impl fmt::Display for Event {
             Self::ExtensionSourceSet { tenant: Some(tenant) } => write!(f, "new tenants get the extensions of {tenant}"),
             Self::DeploymentExplained { tenant, deployment, reason } => write!(f, "deployment {tenant}/{deployment} has the reason {reason:?}"),
             Self::ExtensionSourceSet { tenant: None } => f.write_str("new tenants get no extensions"),
+            Self::TaskStored { key, target } if target.reason.is_empty() => write!(f, "{key} is {}", target.state.as_str()),
+            Self::TaskStored { key, target } => write!(f, "{key} is {}: {}", target.state.as_str(), target.reason),
+            Self::TaskRemoved { key } => write!(f, "{key} removed"),
+            Self::TaskRunStored { key, number, run } => write!(f, "run {number} of {key}: {}", run.progress.state.as_str()),
+            Self::TaskRunRemoved { key, number } => write!(f, "run {number} of {key} forgotten"),
+            Self::TaskControlled { owner, control, .. } if control.dropping => write!(f, "{owner} is being dropped"),
+            Self::TaskControlled { owner, control, .. } => write!(f, "{owner} {}", if control.cancelled { "cancelled" } else { "retried" }),
             Self::JobRetried { key } => write!(f, "job {key} is to be tried again at once"),
             Self::JobStalled { key } => write!(f, "job {key} missed its progress deadline"),
             Self::RoleBound { operator, scope, role, more_roles, .. } => {

@@ -104,6 +104,16 @@ impl StateWriter<'_> {
             runs.into_iter().for_each(|run| self.state.put_run(run, None));
             self.state.releases.remove(&release);
         }
+        let first = crate::TaskKey::first(tenant, &crate::TaskOwner::Task(Name::first()), None);
+        let tasks = self
+            .state
+            .tasks
+            .range(first..)
+            .map(|(key, _)| key)
+            .take_while(|key| key.tenant == *tenant);
+        for key in tasks.cloned().collect::<Vec<_>>() {
+            self.state.put_task(&key, None);
+        }
         self.state.tenants.remove(tenant);
     }
 

@@ -110,6 +110,10 @@ impl StateWriter<'_> {
     }
 
     pub(super) fn job_reported(&mut self, key: &JobKey, assignment: Assignment, current: &Current) {
+        if !self.state.index.tasks.live.is_empty() {
+            // It may be the server of a database.
+            self.state.dirty.task_clusters.insert((key.tenant.clone(), key.cluster.clone()));
+        }
         self.change_placement(key, assignment, |placement| {
             if current.order == placement.scheduled.revision {
                 placement.previous.0 = None;

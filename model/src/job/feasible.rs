@@ -42,7 +42,7 @@ pub enum Obstacle {
     DataElsewhere,
     /// One of the job's volumes on this host is being deleted.
     VolumeDeleting,
-    /// Another application, or a required deployment, must run on the cluster first.
+    /// Another application, a required deployment, a database or a task must come first on the cluster.
     Waits,
     /// The host is cordoned.
     Cordoned,
@@ -105,7 +105,9 @@ pub fn feasible(
     able(state, key, workload, host)?;
     let Some(row) = state.host(&key.tenant, host) else { return Err(Obstacle::UnknownHost) };
     binding::allows(state, key, workload, host)?;
-    if waits_for(state, key, workload).is_some() || state.missing_provider(key, workload).is_some()
+    if waits_for(state, key, workload).is_some()
+        || state.missing_provider(key, workload).is_some()
+        || state.task_obstacle(key, workload).is_some()
     {
         return Err(Obstacle::Waits);
     }

@@ -2,7 +2,7 @@
 
 use crate::{
     CHART_PLACEHOLDER, DriverKind, JobKey, LEVEL_CHARTS, Labels, Name, Scheduled, State, Value,
-    common::feature_level::LEVEL_WAVES,
+    Workload, common::feature_level::LEVEL_WAVES,
 };
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -24,10 +24,14 @@ pub(crate) fn resolved(
     let templates: Vec<&String> = templates.map(|(path, _)| path).collect();
     let is_chart =
         scheduled.workload.driver == DriverKind::Helm && globals.feature_level >= LEVEL_CHARTS;
-    if ports.is_none() && !fills && templates.is_empty() && !is_chart {
+    let has_tasks = !(scheduled.workload.process.migrations.is_empty()
+        && scheduled.workload.process.after_tasks.is_empty());
+    if ports.is_none() && !fills && templates.is_empty() && !is_chart && !has_tasks {
         return scheduled.clone();
     }
     let mut workload = scheduled.workload.as_ref().clone();
+    // Only control reads them.
+    (workload.process.0.migrations, workload.process.0.after_tasks) = Default::default();
     let none = Labels::new();
     let of_cluster = state.cluster(&key.tenant, &key.cluster).map_or(&none, |row| &row.meta.labels);
     let of_host = state.host(&key.tenant, host).map_or(&none, |row| &row.meta.labels);
@@ -79,6 +83,18 @@ pub(crate) fn resolved(
         workload.serving.0 = workload.serving.with_numbers(numbers);
     }
     Scheduled { workload: Arc::new(workload), ..scheduled.clone() }
+}
+
+/// The workload of a task as a host gets it.
+pub(crate) fn resolved_workload(
+    state: &State,
+    key: &JobKey,
+    host: &Name,
+    workload: &Arc<Workload>,
+) -> Arc<Workload> {
+    let (revision, ports, ending) = Default::default();
+    let scheduled = Scheduled { active: true, workload: workload.clone(), revision, ports, ending };
+    resolved(state, key, host, &scheduled).workload
 }
 
 /// The environment variable with the number of a port: `PORT_HTTP` for `http`.

@@ -100,7 +100,9 @@ pub fn update_obstacle(
 /// Whether an update has nothing to do now: it is held for a reason that still applies, the update of another copy
 /// is held, other jobs of the deployment are about to make room, or a newly required deployment does not run yet.
 pub(crate) fn waits(state: &State, key: &JobKey, job: &Job, workload: &Workload) -> bool {
-    if state.provider_before_update(key, job, workload).is_some() {
+    if state.provider_before_update(key, job, workload).is_some()
+        || waits_for_task(state, key, job, workload)
+    {
         return true;
     }
     match job.held.as_deref().filter(|held| held.spec_revision == workload.spec_revision) {
@@ -112,6 +114,11 @@ pub(crate) fn waits(state: &State, key: &JobKey, job: &Job, workload: &Workload)
                 || is_room_coming(state, key, &copy.host)
         }),
     }
+}
+
+/// Whether a copy would start the workload before its databases, tasks and migrations. A job without a copy waits for a host.
+pub(crate) fn waits_for_task(state: &State, key: &JobKey, job: &Job, workload: &Workload) -> bool {
+    !job.placements.is_empty() && state.task_obstacle(key, workload).is_some()
 }
 
 /// Whether another job of the deployment is leaving the host, or will give up resources or ports there.

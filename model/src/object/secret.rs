@@ -2,7 +2,7 @@
 
 use crate::{
     Deployment, Digest, Key, Name, Object, ObjectKind, ObjectSpec, Rejection, Revision, State,
-    Value,
+    Task, TaskOwner, Value,
     decide::check,
     limits::{SECRET_KEYS_MAX, SECRET_MAX_BYTES},
     rejection::Code,
@@ -79,7 +79,7 @@ pub fn named_secrets<'a>(
 ) -> impl Iterator<Item = (&'a Name, &'a str)> {
     env.into_iter().filter_map(|value| match value {
         Value::SecretRef { name, key, .. } => Some((name, key.as_str())),
-        Value::Literal(_) => None,
+        Value::Literal(_) | Value::DatabaseRef { .. } => None,
     })
 }
 
@@ -126,6 +126,17 @@ impl State {
         row: &Deployment,
         revision: Revision,
     ) -> BTreeSet<(Name, String)> {
+        let env = self.variables_at(tenant, row, revision);
+        named_secrets(env).map(|(name, key)| (name.clone(), key.to_owned())).collect()
+    }
+
+    /// The values of all variables and parameters of a deployment at a workload revision.
+    pub(crate) fn variables_at<'a>(
+        &'a self,
+        tenant: &Name,
+        row: &'a Deployment,
+        revision: Revision,
+    ) -> Vec<&'a Value> {
         let workloads = self.workloads_of(tenant, &row.meta.name, revision);
         let spec = row.spec_at(revision).1;
         let profiles = self.package_of(tenant, spec).map(|package| spec.profiles(package));
@@ -138,12 +149,43 @@ impl State {
         let changes = overrides.flat_map(BTreeMap::values).map(|it| &it.env);
         let parameters =
             spec.on_clusters.iter().map(|it| &*it.parameters).chain([&*spec.parameters]);
-        let env = workloads
-            .map(|(_, it)| &it.env)
-            .chain(changes)
-            .chain(parameters)
-            .flat_map(BTreeMap::values);
-        named_secrets(env).map(|(name, key)| (name.clone(), key.to_owned())).collect()
+        let own = workloads
+            .flat_map(|(_, it)| it.process.migrations.iter().map(|it| &it.env).chain([&it.env]));
+        own.chain(changes).chain(parameters).flat_map(BTreeMap::values).collect()
+    }
+
+    /// The tasks of a tenant that may still start.
+    pub(crate) fn open_tasks<'a>(
+        &'a self,
+        tenant: &'a Name,
+    ) -> impl Iterator<Item = (TaskOwner, &'a Task)> {
+        self.task_owners(tenant).filter_map(|(owner, row)| match &row.spec {
+            ObjectSpec::Task(task)
+                if task.is_open() || !self.task_counts(tenant, &owner).is_finished() =>
+            {
+                Some((owner, task))
+            }
+            _ => None,
+        })
+    }
+
+    /// The values that tasks and databases need: user, secret and key. The key is empty if it differs by cluster.
+    pub(crate) fn secrets_of_tasks(&self, tenant: &Name) -> Vec<(TaskOwner, Name, String)> {
+        let mut all = Vec::new();
+        for (owner, task) in self.open_tasks(tenant) {
+            all.extend(
+                named_secrets(task.env.values())
+                    .map(|(name, key)| (owner.clone(), name.clone(), key.to_owned())),
+            );
+        }
+        for (owner, row) in self.task_owners(tenant) {
+            let ObjectSpec::Database(database) = &row.spec else { continue };
+            all.extend(
+                database.secret(owner.name()).map(|name| (owner.clone(), name, String::new())),
+            );
+            all.push((owner, database.admin.secret.clone(), database.admin.key.clone()));
+        }
+        all
     }
 
     /// [`users_of_secrets`](Self::users_of_secrets), if the key is that of a secret.
@@ -162,6 +204,9 @@ impl State {
             for (secret, _) in self.secrets_of(tenant, row) {
                 users.entry(secret).or_default().insert(format!("deployments/{name}"));
             }
+        }
+        for (user, secret, _) in self.secrets_of_tasks(tenant) {
+            users.entry(secret).or_default().insert(user.to_string());
         }
         let first = (tenant.clone(), ObjectKind::Registry, Name::first());
         let registries = self.objects.range(first..);

@@ -148,6 +148,9 @@ codes! {
     RequirementCycle, "REQUIREMENT_CYCLE", InvalidArgument, "remove one of these requirements";
     RequirementUnmet, "REQUIREMENT_UNMET", FailedPrecondition, "deploy the required package first";
     NoExtensions, "NO_EXTENSIONS", FailedPrecondition, "name a tenant with `muster catalog source`";
+    TaskInvalid, "TASK_INVALID", InvalidArgument, "correct the field; docs/tasks.md and docs/databases.md have its rule";
+    TaskImmutable, "TASK_IMMUTABLE", AlreadyExists, "use another name, or delete the resource first";
+    NoTargets, "NO_TARGETS", FailedPrecondition, "see `muster get clusters` for names and labels";
 }
 
 impl Code {

@@ -61,6 +61,8 @@ pub(crate) struct Index {
     pub(crate) users: OrdSet<Triple>,
     /// Stored bytes that images and repositories need, by (digest, tenant).
     pub(crate) blobs: OrdMap<(Digest, Name), BlobUse>,
+    /// Shared, so that a fork copies one pointer.
+    pub(crate) tasks: Arc<crate::task::index::TaskIndex>,
 }
 
 /// Written rows whose derived rows and deletions must be checked before the command ends.
@@ -71,6 +73,8 @@ pub(crate) struct Dirty {
     pub(crate) clusters: BTreeSet<Pair>,
     pub(crate) deployments: BTreeSet<Pair>,
     pub(crate) deployment_clusters: BTreeSet<Triple>,
+    pub(crate) task_clusters: BTreeSet<Pair>,
+    pub(crate) task_owners: BTreeSet<(Name, crate::TaskOwner)>,
 }
 
 impl Dirty {
@@ -81,6 +85,8 @@ impl Dirty {
             && self.clusters.is_empty()
             && self.deployments.is_empty()
             && self.deployment_clusters.is_empty()
+            && self.task_clusters.is_empty()
+            && self.task_owners.is_empty()
     }
 }
 

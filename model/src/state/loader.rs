@@ -257,6 +257,8 @@ impl State {
         self.releases.forget_touched();
         self.runs.forget_touched();
         self.volumes.forget_touched();
+        self.tasks.forget_touched();
+        self.task_runs.forget_touched();
     }
 
     fn put_row(&mut self, key: Key, row: Row) {
@@ -288,6 +290,8 @@ impl State {
             (Key::Release(at), Row::Release(row)) => self.releases.put_arc(at, row),
             (Key::Run(at), Row::Run(row)) => self.put_run(at, Some(row)),
             (Key::Volume(at), Row::Volume(row)) => self.put_volume(at, Some(row)),
+            (Key::Task(at), Row::Task(row)) => self.put_task(&at, Some(row)),
+            (Key::TaskRun(at, n), Row::TaskRun(row)) => self.put_task_run(&at, n, Some(row)),
             // Key and row are of different kinds. This is never written; if it was read, the row is
             // missing from the state and the state hash differs.
             (_key, _row) => {}

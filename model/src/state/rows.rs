@@ -53,6 +53,8 @@ impl State {
             (self.releases.is_empty(), self.releases.hash()),
             (self.runs.is_empty(), self.runs.hash()),
             (self.volumes.is_empty(), self.volumes.hash()),
+            (self.tasks.is_empty(), self.tasks.hash()),
+            (self.task_runs.is_empty(), self.task_runs.hash()),
         ];
         later
             .into_iter()
@@ -83,6 +85,8 @@ impl State {
             self.releases.len(),
             self.runs.len(),
             self.volumes.len(),
+            self.tasks.len(),
+            self.task_runs.len(),
         ];
         counts.iter().sum()
     }
@@ -133,6 +137,8 @@ impl State {
             .chain(each(&self.releases, |key| Key::Release(key.clone()), Row::Release))
             .chain(each(&self.runs, |key| Key::Run(key.clone()), Row::Run))
             .chain(each(&self.volumes, |key| Key::Volume(key.clone()), Row::Volume))
+            .chain(each(&self.tasks, |key| Key::Task(key.clone()), Row::Task))
+            .chain(each(&self.task_runs, |(key, n)| Key::TaskRun(key.clone(), *n), Row::TaskRun))
     }
 
     /// One row.
@@ -172,6 +178,10 @@ impl State {
             Key::Release(key) => self.releases.get_arc(key).cloned().map(Row::Release),
             Key::Run(key) => self.runs.get_arc(key).cloned().map(Row::Run),
             Key::Volume(key) => self.volumes.get_arc(key).cloned().map(Row::Volume),
+            Key::Task(key) => self.tasks.get_arc(key).cloned().map(Row::Task),
+            Key::TaskRun(key, n) => {
+                self.task_runs.get_arc(&(key.clone(), *n)).cloned().map(Row::TaskRun)
+            }
             Key::Content(a, b, c) => {
                 let at = (a.clone(), b.clone(), c.clone());
                 self.contents.get_arc(&at).cloned().map(Row::Content)

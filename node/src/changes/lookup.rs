@@ -14,7 +14,7 @@ use api::{
 use consensus::Ledger;
 use futures::{StreamExt, stream};
 use manifest::{
-    ImageDefaults,
+    ImageDefaults, ImageField,
     catalog::{chart_values, icon},
 };
 use model::{Name, Rejection, State, limits::ICON_MAX_BYTES};
@@ -31,6 +31,12 @@ fn package(entry: &mut Entry) -> Option<(Name, &mut v1::PackageDraft)> {
     Some((api::resource::tenant(&target.resource)?, package))
 }
 
+/// The fields that name images in the manifest that was read, with its tenant.
+fn images_of(entry: &mut Entry) -> Option<(Name, Vec<ImageField<'_>>)> {
+    let (target, draft) = entry.read.as_mut().ok()?;
+    Some((api::resource::tenant(&target.resource)?, manifest::image_fields(draft)))
+}
+
 impl<L: Ledger> Changes<L> {
     /// Returns the full names of the images.
     pub(super) async fn put_digests(
@@ -43,25 +49,22 @@ impl<L: Ledger> Changes<L> {
         let preview = options.validate_only
             || !manifests.import.errors.is_empty()
             || manifests.entries.iter().any(|entry| entry.read.is_err());
-        let given = call.request.images.iter();
-        let given: BTreeMap<_, _> = given
-            .filter_map(|given| {
-                Some(((given.document as usize, given.application as usize), given.image.as_ref()?))
-            })
-            .collect();
+        let given = call.request.images.iter().filter_map(|given| {
+            Some((
+                (given.document as usize, given.application, given.migration.clone()),
+                given.image.as_ref()?,
+            ))
+        });
+        let given: BTreeMap<_, _> = given.collect();
         let mut names = BTreeSet::new();
         for (position, entry) in manifests.entries.iter_mut().enumerate() {
-            let Some((tenant, package)) = package(entry) else { continue };
-            let open = package
-                .applications
-                .iter()
-                .enumerate()
-                .filter(|(index, _)| !given.contains_key(&(position, *index)));
-            let texts = open.filter_map(|(_, application)| application.artifacts.get("main"));
+            let Some((tenant, fields)) = images_of(entry) else { continue };
+            let open = fields.into_iter().filter(|it| {
+                !given.contains_key(&(position, it.application, it.migration.clone()))
+            });
             names.extend(
-                texts
-                    .filter(|text| !text.starts_with("sha256:"))
-                    .map(|text| (tenant.clone(), text.clone())),
+                open.filter(|it| !it.text.starts_with("sha256:"))
+                    .map(|it| (tenant.clone(), it.text.clone())),
             );
         }
         let (fetching, remote) =
@@ -75,27 +78,30 @@ impl<L: Ledger> Changes<L> {
             lookups.buffer_unordered(LOOKUPS_MAX).collect().await;
         let mut full_names = BTreeMap::new();
         for (position, entry) in manifests.entries.iter_mut().enumerate() {
-            let Some((tenant, package)) = package(entry) else { continue };
-            let stored =
-                self.store_files(call, (&tenant, position), package, preview, options).await?;
-            let (mut rejections, mut images) = (Vec::from_iter(stored), ImageDefaults::new());
-            for (index, application) in package.applications.iter_mut().enumerate() {
-                let text = application.artifacts.get("main").cloned().unwrap_or_default();
-                let found = match given.get(&(position, index)) {
+            let (mut rejections, mut images) = (Vec::new(), ImageDefaults::new());
+            if let Some((tenant, package)) = package(entry) {
+                rejections.extend(
+                    self.store_files(call, (&tenant, position), package, preview, options).await?,
+                );
+            }
+            let Some((tenant, fields)) = images_of(entry) else { continue };
+            for ImageField { application, migration, path, text } in fields {
+                let is_main = migration.is_empty();
+                let found = match given.get(&(position, application, migration)) {
                     Some(image) => Some(self.described_image(&tenant, image, preview)),
                     None => resolved.get(&(tenant.clone(), text.clone())).cloned(),
                 };
                 match found {
                     Some(Ok(found)) => {
-                        application.artifacts.extend(found.application.artifacts.clone());
-                        images.insert(index, found.application);
+                        full_names
+                            .extend(found.full_name.map(|full_name| (text.clone(), full_name)));
+                        *text =
+                            found.application.artifacts.get("main").cloned().unwrap_or_default();
+                        images.extend(is_main.then_some((application as usize, found.application)));
                         options.warnings.extend(found.warning);
                         options.registrations.extend(found.registration);
-                        full_names.extend(found.full_name.map(|full_name| (text, full_name)));
                     }
-                    Some(Err(status)) => rejections.push(
-                        rejection_of(status)?.at(format!("spec.applications[{index}].image")),
-                    ),
+                    Some(Err(status)) => rejections.push(rejection_of(status)?.at(path)),
                     None => {}
                 }
             }

@@ -4,7 +4,7 @@ use super::{Changes, Plan, trial::Trial};
 use crate::{
     NodeContext,
     access::Granted,
-    service::{rejected, secrets::login_command, unknown},
+    service::{rejected, secrets::set_command, unknown},
 };
 use api::{
     json::Schema,
@@ -87,7 +87,14 @@ impl Manifests {
         self.import
             .logins
             .iter()
-            .map(|(name, login)| login_command(context, state, (&tenant, name), login))
+            .map(|(name, (user, password))| {
+                set_command(
+                    context,
+                    state,
+                    (&tenant, name),
+                    &[("username", user), ("password", password)],
+                )
+            })
             .collect()
     }
 
@@ -207,7 +214,8 @@ impl Plan for Manifests {
             return Err(manifest_errors::status(errors, first.as_ref()));
         }
         let logins = self.logins(&trial.context, trial.state())?;
-        logins.into_iter().try_for_each(|command| trial.add_command(command)).map_err(rejected)
+        logins.into_iter().try_for_each(|command| trial.add_command(command)).map_err(rejected)?;
+        trial.add_passwords()
     }
 
     fn error(&self, position: usize, rejection: Rejection) -> Status {

@@ -3,7 +3,7 @@
 use super::{required, warnings};
 use crate::{
     NodeContext,
-    service::{deleted_releases, forecast, rejected},
+    service::{databases::missing_seeds, deleted_releases, forecast, rejected},
 };
 use api::{json::Schema, v1};
 use consensus::Ledger;
@@ -108,6 +108,12 @@ impl<L: Ledger> Trial<L> {
         self.commands.push(command);
         self.fields.push(Vec::new());
         Ok(())
+    }
+
+    /// Adds the secrets with the generated passwords of its databases.
+    pub(super) fn add_passwords(&mut self) -> Result<(), Status> {
+        let secrets = missing_seeds(&self.context, &self.before, &self.commands)?;
+        secrets.into_iter().try_for_each(|command| self.add_command(command)).map_err(rejected)
     }
 
     /// The command for all resources, and with `validate_only` the outcome that it would have.

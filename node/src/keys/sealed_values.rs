@@ -6,7 +6,11 @@
 use crate::NodeContext;
 use consensus::Ledger;
 use identity::{EntropyError, Secret};
-use model::{Digest, Name, SealedValue};
+use model::{Connection, DatabaseField, Digest, Name, PASSWORD_SEED, SealedValue, TlsMode};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
+
+/// The bytes that a part of a URL has to escape.
+const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
 
 /// A value of a secret: tenant, secret and key.
 pub(crate) type Place<'a> = (&'a Name, &'a Name, &'a str);
@@ -38,5 +42,38 @@ impl<L: Ledger> NodeContext<L> {
         let tenant_key =
             self.authority.sealing_keys().key(&[tenant.as_str(), &value.key.to_string()]);
         tenant_key.open(&format!("{secret}/{key}"), &value.sealed)
+    }
+
+    /// A password or URL of a database. Generated passwords differ by cluster and role, and no host gets their seed.
+    pub(crate) fn database_value(
+        &self,
+        tenant: &Name,
+        cluster: &Name,
+        connection: &Connection,
+        field: DatabaseField,
+    ) -> Option<Secret<Vec<u8>>> {
+        let (role, key, sealed) = connection.login(field);
+        let mut password = self.open((tenant, &connection.secret, key), sealed)?;
+        if key == PASSWORD_SEED {
+            let name = ["database", tenant.as_str(), cluster.as_str(), &hex::encode(role)];
+            let derived = self.authority.sealing_keys().digest(&name, password.expose());
+            password = Secret::new(hex::encode(&derived[..20]).into_bytes());
+        }
+        if !field.is_url() {
+            return Some(password);
+        }
+        let Connection { host, port, tls, database, .. } = connection;
+        let [role, password, database] = [role.as_bytes(), password.expose(), database.as_bytes()]
+            .map(|part| percent_encode(part, RESERVED));
+        // Several clients do not know the word for the default.
+        let query = if *tls == TlsMode::Prefer {
+            String::new()
+        } else {
+            format!("?sslmode={}", tls.as_str())
+        };
+        let address = api::convert::database::address(host, *port);
+        Some(Secret::new(
+            format!("postgresql://{role}:{password}@{address}/{database}{query}").into_bytes(),
+        ))
     }
 }

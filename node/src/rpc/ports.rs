@@ -102,6 +102,8 @@ pub(crate) fn client_routes<L: Ledger>(
             resources.clone(),
             sessions.clone()
         )),
+        tasks_server::TasksServer(service::tasks::Tasks(resources.clone(), sessions.clone())),
+        databases_server::DatabasesServer(service::databases::Databases(resources.clone())),
         exec_server::ExecServer(service::exec::Exec(sessions.clone())),
         watch_server::WatchServer(Watch::new(context.clone())),
         enrol_server::EnrolServer(Enrol(context.clone())),

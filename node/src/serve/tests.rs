@@ -343,7 +343,7 @@ async fn writes_do_not_wait_behind_images_and_snapshots() {
         clock,
         entropy,
     };
-    let mut node = Node::start(config, env, client, peer).await.unwrap();
+    let mut node = Box::pin(Node::start(config, env, client, peer)).await.unwrap();
     node.registered().await;
 
     let pipe = jam(&bulk_disk, place.path()).await;

@@ -4,7 +4,10 @@
 use crate::{
     changes::Changes,
     rpc::grpc_status,
-    service::{ResourceApi, WriteOptions},
+    service::{
+        ResourceApi, WriteOptions,
+        databases::{generates_passwords, missing_seeds},
+    },
 };
 use api::v1::{self, apply_server::Apply as Service};
 use consensus::Ledger;
@@ -31,7 +34,7 @@ impl<L: Ledger> Service for Apply<L> {
         let v1::ApplyRequest { documents, validate_only, request_id, at_revision } =
             call.request.clone();
         // Malformed or too large requests fail before any role check.
-        let command = api::convert::draft::batch(documents).map(|command| match command {
+        let mut command = api::convert::draft::batch(documents).map(|command| match command {
             Command::Batch(commands) if at_revision > 0 => {
                 Command::BatchSince { since: Revision(at_revision), commands }
             }
@@ -43,6 +46,12 @@ impl<L: Ledger> Service for Apply<L> {
                     .map_err(|rejection| grpc_status::of_rejection(&rejection))?;
                 call.require(&self.0.context, requirement, tenant.as_ref()).await?;
             }
+        }
+        if let Ok(Command::Batch(commands) | Command::BatchSince { commands, .. }) = &mut command
+            && commands.iter().any(|command| generates_passwords(command).is_some())
+        {
+            self.0.context.linearize(call.deadline).await?;
+            commands.extend(missing_seeds(&self.0.context, &self.0.context.fork().0, commands)?);
         }
         let options = WriteOptions { validate_only, request_id: &request_id };
         let (outcome, forecast) = self.0.change(&call, command, options).await?;

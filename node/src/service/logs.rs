@@ -64,7 +64,7 @@ impl<L: Ledger> Logs<L> {
     /// Opens a log, without a check of access.
     async fn open(
         &self,
-        mut asked: v1::ReadLogsRequest,
+        asked: v1::ReadLogsRequest,
         deadline: Instant,
     ) -> Result<BoxStream<'static, Result<v1::LogsChunk, Status>>, Status> {
         let context = self.0.context();
@@ -77,13 +77,23 @@ impl<L: Ledger> Logs<L> {
                 .read(|state| former_host(state, &key, asked.host.as_deref()))
                 .ok_or(status)?,
         };
-        if node == context.node_id {
-            return Ok(Box::pin(self.0.read_logs(&host, &asked).await?));
-        }
-        asked.host = Some(host.1.to_string());
-        let mut relay = PeerRelayClient::new(context.peers.channel(node)?);
-        Ok(Box::pin(relay.read_logs(asked).await?.into_inner()))
+        open_on(&self.0, host, node, asked).await
     }
+}
+
+/// Opens a log on a host whose session is at `node`.
+pub(super) async fn open_on<L: Ledger>(
+    sessions: &Sessions<L>,
+    host: HostKey,
+    node: NodeId,
+    mut asked: v1::ReadLogsRequest,
+) -> Result<BoxStream<'static, Result<v1::LogsChunk, Status>>, Status> {
+    if node == sessions.context().node_id {
+        return Ok(Box::pin(sessions.read_logs(&host, &asked).await?));
+    }
+    asked.host = Some(host.1.to_string());
+    let mut relay = PeerRelayClient::new(sessions.context().peers.channel(node)?);
+    Ok(Box::pin(relay.read_logs(asked).await?.into_inner()))
 }
 
 /// The host of a copy of a job, and the node with its session.

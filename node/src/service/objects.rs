@@ -7,7 +7,7 @@ use crate::{
     service::{ResourceApi, first_name, tenant_of},
 };
 use api::{
-    convert::{computed, object},
+    convert::{computed, object, task},
     reason::bad_field,
     selector::Selector,
     v1::{self, objects_server::Objects as Service, resource::Resource},
@@ -31,7 +31,12 @@ impl<L: Ledger> Service for Objects<L> {
     async fn get(&self, request: Request<v1::GetRequest>) -> Result<Response<v1::Object>, Status> {
         let call = self.0.context.granted_in_tenant(request).await?;
         match self.0.get(&call, v1::Kind::Object).await? {
-            Resource::Object(found) => Ok(Response::new(found)),
+            Resource::Object(found) => {
+                let key = api::resource::parse("resource", &call.request.resource)
+                    .map_err(super::rejected)?;
+                let (state, now) = self.0.context.fork();
+                Ok(Response::new(v1::Object { status: task::status(&state, &key, now), ..found }))
+            }
             _ => Err(Status::internal("the row is of another kind")),
         }
     }
@@ -45,6 +50,7 @@ impl<L: Ledger> Service for Objects<L> {
         let kind = ObjectKind::of_plural(&call.request.kind).ok_or_else(not_simple)?;
         let filter = format!("{} {tenant} {selector}", kind.plural());
         let wanted = PageRequest { size: *page_size, token: page_token, filter };
+        let now = self.0.context.clock.now();
         let page = self.0.list(&call, wanted, call.request.consistency()?, |state, after| {
             let tenant = tenant_of(state, tenant)?;
             let of = tenant.clone();
@@ -61,6 +67,7 @@ impl<L: Ledger> Service for Objects<L> {
             Ok(Box::new(rows.map(move |((tenant, kind, name), row)| {
                 let key = Key::Object(tenant.clone(), *kind, name.clone());
                 let mut object = object::to_proto(tenant, row);
+                object.status = task::status(state, &key, now);
                 computed::add_to_object(&users, &key, &mut object);
                 (key, object)
             })))

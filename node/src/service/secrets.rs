@@ -101,15 +101,15 @@ fn set_value<L: Ledger>(
     Ok(())
 }
 
-/// The command that sets the user name and the password of a registry.
-pub(crate) fn login_command<L: Ledger>(
+/// The command that sets values of a secret.
+pub(crate) fn set_command<L: Ledger>(
     context: &NodeContext<L>,
     state: &State,
     (tenant, name): (&Name, &Name),
-    (user, password): &(String, String),
+    values: &[(&str, &str)],
 ) -> Result<Command, Status> {
     command_on(state, (tenant, name), |mut secret, newest| {
-        for (key, value) in [("username", user), ("password", password)] {
+        for (key, value) in values {
             set_value(context, &mut secret, (tenant, name, key), newest, value.as_bytes())?;
         }
         Ok(secret)

@@ -60,6 +60,14 @@ impl<L: Ledger> Sessions<L> {
                     self.check_status(&host);
                     self.wake(&host);
                 }
+                Key::Task(key) => {
+                    for row in [&change.before, &change.after] {
+                        let Some(Row::Task(target)) = row else { continue };
+                        target
+                            .holder()
+                            .inspect(|host| self.wake(&(key.tenant.clone(), (*host).clone())));
+                    }
+                }
                 Key::Volume(key) => self.wake(&(key.tenant.clone(), key.host.clone())),
                 Key::Object(tenant, ObjectKind::Secret, _) => self.wake_tenant(tenant),
                 _ => {}

@@ -18,7 +18,8 @@ use crate::service::enrol::peers_of;
 use api::v1::{self, agent_message, control_message};
 use consensus::Ledger;
 use model::{
-    Assignment, Digest, JobKey, LeaseTimes, Name, Rejection, Report, ReportNumber, Revision, State,
+    Assignment, Digest, JobKey, LeaseTimes, Name, Report, ReportNumber, Revision, State, TaskOrder,
+    TaskReport,
 };
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -36,8 +37,8 @@ use tonic::Streaming;
 /// Version of the agent protocol.
 const PROTOCOL: u32 = 1;
 
-/// Results of reports about jobs, with the sequence number of their message; `None` for volumes.
-type ReportAnswers = Option<(u64, Vec<Result<(), Rejection>>)>;
+/// The answer to a report; `None` for volumes.
+type ReportAnswers = Option<control_message::Message>;
 
 /// The reason why an agent is disconnected.
 enum Disconnect {
@@ -69,6 +70,10 @@ pub(super) struct Session<L: Ledger> {
     /// The deletions of volumes last sent to the agent.
     deletions_sent: Vec<v1::VolumeDeletion>,
     volumes: volumes::ReportedVolumes,
+    /// The orders for tasks last sent to the agent.
+    tasks_sent: Vec<Arc<TaskOrder>>,
+    /// The report on a task that is not proposed yet.
+    task_report: Option<TaskReport>,
     readers: LogReaders,
     /// Reports not proposed yet, by message.
     waiting: VecDeque<(u64, Vec<Report>)>,
@@ -107,6 +112,8 @@ impl<L: Ledger> Session<L> {
             secrets_sent: BTreeMap::new(),
             deletions_sent: Vec::new(),
             volumes: volumes::ReportedVolumes::default(),
+            tasks_sent: Vec::new(),
+            task_report: None,
             readers: LogReaders::default(),
             waiting: VecDeque::new(),
             next: ReportNumber::default(),
@@ -228,6 +235,12 @@ impl<L: Ledger> Session<L> {
             }
             agent_message::Message::VolumeReport(report) => {
                 self.volumes.add(&self.host, &report);
+                self.propose_next();
+                Ok(())
+            }
+            agent_message::Message::TaskReport(report) => {
+                self.task_report =
+                    Some(api::convert::task::report_from_proto(report).map_err(|_| AgentGone)?);
                 self.propose_next();
                 Ok(())
             }

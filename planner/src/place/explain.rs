@@ -21,6 +21,9 @@ pub(super) fn text(state: &State, candidates: &Candidates<'_>, key: &JobKey, job
     if let Some(provider) = state.missing_provider(key, &job.workload) {
         return format!("the required deployment {provider} has to run on the cluster first");
     }
+    if let Some(text) = state.task_obstacle(key, &job.workload) {
+        return text;
+    }
     let bound = bound_hosts(state, key, &job.workload);
     if let (Some(first), Some(last)) = (bound.first(), bound.last()) {
         if first != last {

@@ -181,7 +181,7 @@ impl EdgeMachine {
             let mut config = agent::Config::new(data);
             config.agent_state.rewrite_at_bytes = REWRITE_AT_BYTES;
             let running = agent::run(config, parts, std::future::pending());
-            let ended = with_pauses(running, paused).await;
+            let ended = Box::pin(with_pauses(running, paused)).await;
             if let Err(error) = ended {
                 recorder.line(format_args!("{here} ended: {error}"));
             }

@@ -116,7 +116,7 @@ async fn run_phases(settings: &Settings, recorder: &Recorder) -> PointCounts {
         }
     };
     match &settings.scenario {
-        Some(scenario) => simulation.run_scenario(scenario).await,
+        Some(scenario) => Box::pin(simulation.run_scenario(scenario)).await,
         None => simulation.suffer().await,
     }
     if !recorder.is_broken() {

@@ -23,7 +23,7 @@ const AT_ONCE: Duration = Duration::from_millis(200);
 impl FullSimulation {
     /// Runs a scenario instead of random faults.
     pub(super) async fn run_scenario(&mut self, scenario: &Scenario) {
-        if let Err(why) = run_steps(scenario, self).await {
+        if let Err(why) = Box::pin(run_steps(scenario, self)).await {
             self.recorder().fail("scenario", why);
         }
     }

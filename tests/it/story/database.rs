@@ -1,6 +1,6 @@
 //! PostgreSQL keeps its rows through everything that an operator does to a deployment, and through a reboot.
 
-mod image;
+pub(super) mod image;
 
 use super::{
     Steps,

@@ -14,11 +14,15 @@ use tests::{Cluster, CommandOutput, Settings, until, until_some};
 /// Part of all values. Nobody else writes it.
 const MARKER: &str = "q7XvMarker";
 
-/// Files below a folder that contain the marker as it is, in hexadecimal, or as JSON has bytes.
 fn marked(folder: &Path) -> Vec<String> {
-    let digits: String = MARKER.bytes().map(|byte| format!("{byte:02x}")).collect();
-    let numbers: Vec<_> = MARKER.bytes().map(|byte| byte.to_string()).collect();
-    let forms = ["-e", MARKER, "-e", &digits, "-e", &numbers.join(",")];
+    files_with(folder, MARKER)
+}
+
+/// Files below a folder that contain a text as it is, in hexadecimal, or as JSON has bytes.
+pub(super) fn files_with(folder: &Path, text: &str) -> Vec<String> {
+    let digits: String = text.bytes().map(|byte| format!("{byte:02x}")).collect();
+    let numbers: Vec<_> = text.bytes().map(|byte| byte.to_string()).collect();
+    let forms = ["-e", text, "-e", &digits, "-e", &numbers.join(",")];
     let found = Command::new("grep").arg("-rlaF").args(forms).arg(folder).output().unwrap();
     String::from_utf8(found.stdout).unwrap().lines().map(str::to_owned).collect()
 }

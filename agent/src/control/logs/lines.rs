@@ -248,6 +248,25 @@ impl LineReader {
         self.readers.iter().all(StreamReader::is_live)
     }
 
+    /// Ends the selection at the present end of the log.
+    pub(super) async fn stop_following(&mut self, log: &impl LogFiles) -> Result<(), DriverError> {
+        for reader in &mut self.readers {
+            (reader.end, reader.follow) =
+                (StreamReader::new(reader.stream, &log.ends(reader.stream).await?, 0).end, false);
+        }
+        Ok(())
+    }
+
+    /// Begins where the job began to write, so that files which are deleted already count as lost.
+    pub(super) fn rewind(&mut self) {
+        self.readers.iter_mut().for_each(|reader| (reader.start, reader.next) = Default::default());
+    }
+
+    /// Whether bytes were deleted before they could be read.
+    pub(super) fn has_lost(&self) -> bool {
+        self.readers.iter().any(|reader| reader.has_lost)
+    }
+
     /// Returns the next piece; `None` if there is none at present.
     pub(super) async fn next(&mut self, log: &impl LogFiles) -> Result<Option<Piece>, DriverError> {
         loop {

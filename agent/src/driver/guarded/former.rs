@@ -31,6 +31,10 @@ impl GuardedDriver {
 
 /// Moves the logs out of a job's directory. A failure costs only the logs.
 pub(super) fn keep_logs(root: &Path, job: &JobId, dir: &Path) {
+    // Control has the output of tasks, and a frequent one would displace all other logs.
+    if crate::host::naming::is_task(job) {
+        return;
+    }
     let all = root.join(FOLDER);
     if let Err(error) = move_logs(dir, &all.join(job.as_str())).and_then(|()| prune(&all)) {
         tracing::debug!(%job, %error, "could not keep the logs of a removed job");

@@ -50,16 +50,20 @@ pub(super) async fn of_archive(
             continue;
         };
         for (own, application) in package.applications.into_iter().zip(0..) {
-            let Some(entry) =
-                entries.iter().find(|it| Some(&it.digest) == own.artifacts.get("main"))
-            else {
-                continue;
-            };
-            let image = crate::registry::descriptor(
-                Ok::<_, String>(v1::Application { process: None, ..own }),
-                entry.size,
-            )?;
-            images.push(v1::ManifestImage { document: position, application, image: Some(image) });
+            for (role, digest) in &own.artifacts {
+                let Some(entry) = entries.iter().find(|it| it.digest == *digest) else { continue };
+                let artifacts = [("main".to_owned(), digest.clone())].into();
+                let described = v1::Application { process: None, artifacts, ..own.clone() };
+                let image =
+                    Some(crate::registry::descriptor(Ok::<_, String>(described), entry.size)?);
+                let migration = if role == "main" { String::new() } else { role.clone() };
+                images.push(v1::ManifestImage {
+                    document: position,
+                    application,
+                    migration,
+                    image,
+                });
+            }
         }
     }
     let request = v1::ApplyManifestsRequest { tenant, files, images, ..Default::default() };

@@ -72,7 +72,7 @@ fn port(text: &str) -> Result<(String, u32), Failure> {
 }
 
 /// Reads `[NAME:|HOST_PATH:]PATH[:ro]`. The cluster checks the paths.
-fn volume(text: &str) -> Result<v1::Volume, Failure> {
+pub(in crate::command) fn volume(text: &str) -> Result<v1::Volume, Failure> {
     let mut parts: Vec<&str> = text.split(':').collect();
     let read_only = parts.last() == Some(&"ro");
     if parts.len() > 1 && ["ro", "rw", "z", "Z"].contains(&parts[parts.len() - 1]) {

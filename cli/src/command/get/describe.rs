@@ -4,7 +4,7 @@ mod deployment;
 
 use super::{events, history, read_as};
 use crate::{
-    command::{Session, rollout},
+    command::{Session, rollout, task},
     failure::Failure,
     global::Output,
     render::{
@@ -64,6 +64,7 @@ pub(in crate::command) async fn run(
         ResourceKind::Cluster => filter.cluster = name,
         ResourceKind::Host => filter.host = name,
         ResourceKind::Job => return job(session, one).await,
+        task::TASK | task::DATABASE => return task::describe(session, kind, one).await,
         _ => return session.printer.document(&one),
     }
     filter.tenant = session.client.tenant_as(consistency).await?;

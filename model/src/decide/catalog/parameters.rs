@@ -148,6 +148,7 @@ fn objection(parameter: &Parameter, value: &Value, is_chart: bool) -> Option<Str
     let variable = [("A".to_owned(), value.clone())].into();
     let rule = match value {
         Value::Literal(text) => return parameter.objection(text),
+        Value::DatabaseRef { .. } => "cannot refer to a database: set a variable in `overrides`",
         _ if !parameter.secret
             && (parameter.kind != ParameterType::String || !parameter.validator.is_empty()) =>
         {

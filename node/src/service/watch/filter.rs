@@ -200,6 +200,7 @@ pub(super) fn tenant_of(key: &Key) -> Option<&Name> {
         | Key::Object(tenant, ..)
         | Key::Content(tenant, ..) => Some(tenant),
         Key::Job(key) => Some(&key.tenant),
+        Key::Task(key) | Key::TaskRun(key, _) => Some(&key.tenant),
         Key::Volume(key) => Some(&key.tenant),
         Key::Release(key) => Some(&key.tenant),
         Key::Run(key) => Some(&key.release.tenant),

@@ -12,10 +12,11 @@ impl<L: Ledger> Session<L> {
     pub(super) async fn send_orders(&mut self, full: bool) -> Result<(), AgentGone> {
         let (tenant, host) = &self.host;
         let ledger = &self.sessions.context().ledger;
-        let (revision, orders, secrets, delete_volumes) = ledger.read(|state| {
+        let (revision, orders, tasks, secrets, delete_volumes) = ledger.read(|state| {
             let orders = state.orders(tenant, host);
-            let secrets = secrets::named_by(state, &self.host, &orders);
-            (state.globals.revision, orders, secrets, volumes::deletions(state, &self.host))
+            let tasks = state.task_orders(tenant, host);
+            let secrets = secrets::named_by(state, &self.host, &orders, &tasks);
+            (state.globals.revision, orders, tasks, secrets, volumes::deletions(state, &self.host))
         });
         let mark =
             |order: &Order| (order.assignment, order.scheduled.revision, order.data_elsewhere);
@@ -37,7 +38,12 @@ impl<L: Ledger> Session<L> {
         }
         // Before the orders, so that the jobs can start at once.
         self.send_secrets(secrets).await?;
+        let has_news = tasks != self.tasks_sent || full && !tasks.is_empty();
+        self.tasks_sent = tasks;
+        let tasks = self.tasks_sent.iter().map(|order| api::convert::task::order_to_proto(order));
+        let tasks = has_news.then(|| v1::TaskOrders { orders: tasks.collect() });
         if !full
+            && !has_news
             && changed.is_empty()
             && removed.is_empty()
             && delete_volumes == self.deletions_sent
@@ -47,8 +53,14 @@ impl<L: Ledger> Session<L> {
         self.deletions_sent.clone_from(&delete_volumes);
         let failpoints = self.sessions.context().ledger.failpoints();
         failpoints.pass(Failpoint::OrdersBeforeSend).await;
-        let orders =
-            v1::Orders { full, revision: revision.0, orders: changed, removed, delete_volumes };
+        let orders = v1::Orders {
+            full,
+            revision: revision.0,
+            orders: changed,
+            removed,
+            delete_volumes,
+            tasks,
+        };
         self.send(control_message::Message::Orders(orders)).await
     }
 }

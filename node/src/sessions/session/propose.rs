@@ -6,7 +6,7 @@ use api::v1::{self, control_message};
 use consensus::Ledger;
 use model::{
     Caller, Command, HostProfile, Outcome, PlantedBug, Rejection, Reply, Report, ReportNumber,
-    Revision,
+    Revision, TaskCommand,
 };
 use std::time::Duration;
 use storage::Failpoint;
@@ -52,16 +52,25 @@ impl<L: Ledger> Session<L> {
                     next.item = next.item.saturating_add(count(items));
                     results.extend(propose_reports(&sessions, &host, first, items.to_vec()).await);
                 }
-                Some((sequence, results))
+                Some(control_message::Message::ReportsTaken(api::convert::session::taken_to_proto(
+                    sequence, &results,
+                )))
+            });
+        } else if let Some(report) = self.task_report.take() {
+            let (tenant, host) = host;
+            let caller = Caller::Agent { tenant: tenant.clone(), host: host.clone() };
+            let command = Command::Task(Box::new(TaskCommand::Report { tenant, host, report }));
+            self.proposing.spawn(async move {
+                drop(persist(&sessions, caller, command).await);
+                Some(control_message::Message::TaskReportTaken(v1::TaskReportTaken {}))
             });
         }
     }
 
     pub(super) async fn answer(&mut self, answers: ReportAnswers) -> Result<(), AgentGone> {
         self.propose_next();
-        let Some((sequence, results)) = answers else { return Ok(()) };
-        let taken = api::convert::session::taken_to_proto(sequence, &results);
-        self.send(control_message::Message::ReportsTaken(taken)).await
+        let Some(answer) = answers else { return Ok(()) };
+        self.send(answer).await
     }
 
     /// Proposes the machine's new profile and drops a pending older one.

@@ -4,13 +4,32 @@ use super::{AgentGone, Session};
 use crate::sessions::HostKey;
 use api::v1::{self, control_message};
 use consensus::Ledger;
-use model::{Digest, LEVEL_VOLUMES, Name, Order, Revision, SealedValue, State, named_secrets};
-use std::collections::BTreeMap;
+use model::{
+    Connection, DatabaseField, Digest, LEVEL_VOLUMES, Name, Order, Revision, SealedValue, State,
+    TaskOrder, named_secrets,
+};
+use std::{collections::BTreeMap, sync::Arc};
 
 /// A key of a secret, and for a previous value the revision that replaced it.
 type Entry = (String, Option<Revision>);
 /// The values of a secret that jobs name, and whether the agent keeps them in memory only.
-type Named = (BTreeMap<Entry, SealedValue>, bool);
+type Named = (BTreeMap<Entry, Source>, bool);
+
+/// The origin of a value.
+pub(super) enum Source {
+    Stored(SealedValue),
+    /// A password or URL of a database on a cluster.
+    Database(Name, Box<Connection>, DatabaseField),
+}
+
+impl Source {
+    fn digest(&self) -> Digest {
+        match self {
+            Self::Stored(value) => value.digest,
+            Self::Database(_, connection, field) => connection.login(*field).2.digest,
+        }
+    }
+}
 /// Digests of the values. They differ when a secret changed.
 pub(super) type Mark = (BTreeMap<Entry, Digest>, bool);
 
@@ -19,29 +38,45 @@ pub(super) fn named_by(
     state: &State,
     (tenant, host): &HostKey,
     orders: &[Order],
+    tasks: &[Arc<TaskOrder>],
 ) -> BTreeMap<Name, Named> {
     let knows_previous =
         state.host(tenant, host).is_some_and(|row| row.agent.feature_level >= LEVEL_VOLUMES);
+    let jobs = orders
+        .iter()
+        .filter(|it| it.scheduled.active)
+        .map(|it| (&it.key.cluster, &it.scheduled.workload));
     let mut active: Vec<_> =
-        orders.iter().map(|order| &order.scheduled).filter(|it| it.active).collect();
+        jobs.chain(tasks.iter().map(|it| (&it.job.cluster, &it.workload))).collect();
     // An older agent has one value for each key. It gets that of the newest spec among its jobs.
-    active.sort_by_key(|scheduled| scheduled.workload.spec_revision);
+    active.sort_by_key(|(_, workload)| workload.spec_revision);
     let mut found: BTreeMap<Name, Named> = BTreeMap::new();
-    for workload in active.into_iter().map(|scheduled| &scheduled.workload) {
+    for (cluster, workload) in active {
         for (name, key) in named_secrets(workload.env.values()) {
             let Some(secret) = state.secret(tenant, name) else { continue };
             let (values, memory_only) = found.entry(name.clone()).or_default();
             *memory_only = secret.memory_only;
+            if let Some((connection, field)) = state.database_secret(tenant, cluster, key) {
+                values.insert(
+                    (key.to_owned(), None),
+                    Source::Database(cluster.clone(), Box::new(connection.clone()), field),
+                );
+            }
             let current = match knows_previous {
                 true => secret.values.get(key),
                 false => state.secret_value(tenant, (name, key), workload.spec_revision),
             };
-            values.extend(current.map(|value| ((key.to_owned(), None), value.clone())));
+            values.extend(
+                current.map(|value| ((key.to_owned(), None), Source::Stored(value.clone()))),
+            );
             let previous = state
                 .previous_values(tenant, name)
                 .iter()
                 .filter(|it| knows_previous && it.key == key);
-            values.extend(previous.map(|it| ((key.to_owned(), Some(it.until)), it.value.clone())));
+            values
+                .extend(previous.map(|it| {
+                    ((key.to_owned(), Some(it.until)), Source::Stored(it.value.clone()))
+                }));
         }
     }
     found.retain(|_, (values, _)| !values.is_empty());
@@ -55,7 +90,7 @@ impl<L: Ledger> Session<L> {
         secrets: BTreeMap<Name, Named>,
     ) -> Result<(), AgentGone> {
         let mark = |(values, memory_only): &Named| {
-            let digests = values.iter().map(|(key, value)| (key.clone(), value.digest));
+            let digests = values.iter().map(|(key, value)| (key.clone(), value.digest()));
             (digests.collect(), *memory_only)
         };
         let now: BTreeMap<Name, Mark> =
@@ -67,7 +102,14 @@ impl<L: Ledger> Session<L> {
             }
             let (mut values, mut previous) = (BTreeMap::new(), Vec::new());
             for ((key, until), value) in named.0 {
-                match self.sessions.context().open((&self.host.0, &name, &key), &value) {
+                let (context, tenant) = (self.sessions.context(), &self.host.0);
+                let plain = match &value {
+                    Source::Stored(value) => context.open((tenant, &name, &key), value),
+                    Source::Database(cluster, connection, field) => {
+                        context.database_value(tenant, cluster, connection, *field)
+                    }
+                };
+                match plain {
                     Some(plain) => {
                         let value = plain.expose().clone().into();
                         match until {

@@ -71,8 +71,11 @@ impl ReportedVolumes {
 /// The volumes whose deletion was requested, and that no job uses any more.
 pub(super) fn deletions(state: &State, (tenant, host): &HostKey) -> Vec<v1::VolumeDeletion> {
     let all = state.volumes_on(tenant, host);
-    let due =
-        all.filter(|(key, copy)| copy.deleting && state.users_of_volume(key).next().is_none());
+    let due = all.filter(|(key, copy)| {
+        copy.deleting
+            && state.users_of_volume(key).next().is_none()
+            && state.task_with_volume(key).is_none()
+    });
     due.map(|(key, copy)| v1::VolumeDeletion { name: key.to_string(), revision: copy.revision.0 })
         .collect()
 }

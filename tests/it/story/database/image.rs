@@ -10,20 +10,21 @@ use std::{
 };
 
 pub(super) const PORT: u16 = 23_532;
-pub(super) const DATA: &str = "/var/lib/postgresql/data";
+pub(in crate::story) const DATA: &str = "/var/lib/postgresql/data";
 
 /// Creates a database in an empty volume, so a lost volume shows as missing rows and not as a crash.
 const ENTRYPOINT: &str = r#"#!/bin/sh
 set -e
+[ $# = 0 ] || exec "$@"
 if [ ! -s "$PGDATA/PG_VERSION" ]; then
     initdb --no-sync --auth-host=scram-sha-256 --pwfile="$POSTGRES_PASSWORD_FILE"
     echo "include '$SETTINGS'" >>"$PGDATA/postgresql.conf"
 fi
-exec postgres -h 127.0.0.1 -k /tmp
+exec postgres -h 127.0.0.1 -k /tmp -p "${PORT_SQL:-$PGPORT}"
 "#;
 
 /// The folder with PostgreSQL's programs, as Debian installs them.
-pub(super) fn programs() -> Option<PathBuf> {
+pub(in crate::story) fn programs() -> Option<PathBuf> {
     let versions = fs::read_dir("/usr/lib/postgresql").ok()?.flatten();
     versions
         .map(|version| version.path().join("bin"))
@@ -32,13 +33,19 @@ pub(super) fn programs() -> Option<PathBuf> {
 }
 
 /// One image by the OCI layout for each release. They differ in the file `/release`.
-pub(super) fn build(folder: &Path, releases: &[&str]) -> Vec<PathBuf> {
+pub(in crate::story) fn build(folder: &Path, releases: &[&str]) -> Vec<PathBuf> {
     let bin = programs().unwrap();
     let installed = bin.parent().unwrap();
     let mut files: BTreeSet<String> = BTreeSet::new();
-    for file in
-        ["bin/postgres", "bin/initdb", "bin/pg_isready", "lib/plpgsql.so", "lib/dict_snowball.so"]
-    {
+    for file in [
+        "bin/postgres",
+        "bin/initdb",
+        "bin/pg_isready",
+        "bin/psql",
+        "bin/pg_dump",
+        "lib/plpgsql.so",
+        "lib/dict_snowball.so",
+    ] {
         let file = installed.join(file).display().to_string();
         let libraries = output("ldd", &[&file]);
         files.extend(
@@ -93,7 +100,7 @@ fn base(folder: &Path) -> PathBuf {
         fs::set_permissions(root.join(path), PermissionsExt::from_mode(mode)).unwrap();
     }
     fs::copy(output("sh", &["-c", "command -v busybox"]).trim(), root.join("bin/busybox")).unwrap();
-    for program in ["sh", "cat", "ls", "touch"] {
+    for program in ["sh", "cat", "ls", "touch", "sleep"] {
         symlink("busybox", root.join("bin").join(program)).unwrap();
     }
     fs::write(root.join("bin/entrypoint"), ENTRYPOINT).unwrap();

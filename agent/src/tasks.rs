@@ -1,0 +1,330 @@
+//! Runs the tasks of this host: one-time runs, and schedules, which need no link.
+//!
+//! `journal` and `schedule` decide, without I/O. This file saves the journal, and only then starts what it says and
+//! tells control. `attempt` talks to the driver. Each attempt is a job with a number that is never used again, and the
+//! journal has that number before the job starts. So a restarted agent looks for the job, and never starts it again.
+
+mod attempt;
+pub(crate) mod database;
+mod journal;
+mod schedule;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::v1::agent_message::Message;
+use model::{
+    JobKey, Revision, Slot, TaskOrder, TaskProgress, TaskReport, Timestamp, Uid, Workload,
+};
+use storage::{Disk, Fault};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use self::attempt::Attempt;
+use self::journal::{Journal, Outcome};
+use crate::control::session::{Outbound, message};
+use crate::executor::Executor;
+use crate::reconcile::Failure;
+
+/// Time for which the log of an attempt stays, for a reader that follows it.
+const KEEP_LOGS: Duration = Duration::from_secs(60);
+
+/// Pause before a failed download or removal is repeated.
+const AGAIN: Duration = Duration::from_secs(10);
+
+/// The result of work in the background. Runs are named by their claims.
+pub(crate) enum Finished {
+    Prepared { claim: u64, job: JobKey, slot: u64, result: Result<(), Failure> },
+    Ended { claim: u64, outcome: Outcome },
+    Fetched,
+    NotRemoved(JobKey),
+    Nothing,
+}
+
+/// What this process does about a run.
+enum Activity {
+    Pause(Instant),
+    Preparing,
+    Prepared(u64),
+    /// The sender asks for a stop.
+    Running(watch::Sender<bool>),
+}
+
+/// Carries out the journal.
+pub(crate) struct TaskRunner<D: Disk> {
+    executor: Arc<Executor<D>>,
+    disk: D,
+    path: PathBuf,
+    boot_id: String,
+    journal: Journal,
+    saved: Journal,
+    /// Whether the journal has the orders of the current session.
+    is_current: bool,
+    activities: BTreeMap<u64, Activity>,
+    work: JoinSet<Finished>,
+    /// The reports that control has answered in this session, by target, assignment and run.
+    told: BTreeMap<(Uid, Revision, u64), TaskProgress>,
+    in_flight: Option<TaskReport>,
+    /// Jobs of past attempts, with the time of their removal.
+    leftovers: Vec<(Instant, JobKey)>,
+    /// When the images of schedules are checked next; `None` while they are.
+    fetch_at: Option<Instant>,
+}
+
+impl<D: Disk> TaskRunner<D> {
+    /// Reads the journal.
+    pub(crate) async fn open(
+        executor: Arc<Executor<D>>,
+        disk: D,
+        path: PathBuf,
+        boot_id: String,
+    ) -> Result<Self, Fault> {
+        let journal = Journal::read(&disk, &path).await?;
+        let (is_current, activities, work, told, in_flight, leftovers) = Default::default();
+        let (saved, fetch_at) = (journal.clone(), Some(Instant::now()));
+        Ok(Self {
+            executor,
+            disk,
+            path,
+            boot_id,
+            journal,
+            saved,
+            is_current,
+            activities,
+            work,
+            told,
+            in_flight,
+            leftovers,
+            fetch_at,
+        })
+    }
+
+    /// Takes over a job that the driver found. Unless the journal waits for it, it is removed once it has ended.
+    pub(crate) fn found(&mut self, job: JobKey) {
+        let Slot::Run(slot) = job.slot else { return };
+        self.journal.numbers = self.journal.numbers.max(slot);
+        if !self.journal.runs.iter().any(|run| run.boot_id.is_some() && run.progress.slot == slot) {
+            self.leftovers.push((Instant::now() + KEEP_LOGS, job));
+        }
+    }
+
+    /// Starts anew with the reports, because a session began or ended.
+    pub(crate) fn reset(&mut self) {
+        (self.is_current, self.told, self.in_flight) = Default::default();
+    }
+
+    /// Takes all orders of the host.
+    pub(crate) fn order(&mut self, orders: &[TaskOrder], now: Timestamp) {
+        for run in self.journal.accept(orders, now) {
+            if let Some(Activity::Prepared(slot)) = self.activities.remove(&run.claim) {
+                self.leftovers.push((Instant::now(), run.job(slot)));
+            }
+        }
+        self.told.retain(|(uid, assignment, _), _| {
+            orders.iter().any(|it| (it.uid, it.assignment) == (*uid, *assignment))
+        });
+        self.is_current = true;
+        self.fetch_at = self.fetch_at.map(|_| Instant::now());
+    }
+
+    /// The workloads whose images and secrets have to stay.
+    pub(crate) fn workloads(&self) -> impl Iterator<Item = &Arc<Workload>> {
+        let schedules = self.journal.schedules.iter().map(|it| &it.order);
+        schedules.chain(self.journal.runs.iter().map(|run| &run.order)).map(|order| &order.workload)
+    }
+
+    /// Whether an image may be on its way.
+    pub(crate) fn is_fetching(&self) -> bool {
+        self.fetch_at.is_none()
+            || self.activities.values().any(|it| matches!(it, Activity::Preparing))
+    }
+
+    /// Whether a run may use the data folder of this job.
+    pub(crate) fn uses(&self, job: &JobKey) -> bool {
+        self.journal
+            .runs
+            .iter()
+            .any(|run| run.order.job == *job || run.job(run.progress.slot) == *job)
+    }
+
+    /// Begins all due work. Returns when there is more.
+    pub(crate) async fn advance(&mut self, now: Timestamp) -> Result<Option<Instant>, Fault> {
+        let due = self.journal.begin_due_runs(now);
+        let starts: Vec<usize> =
+            (0..self.journal.runs.len()).filter(|at| self.step(*at, now)).collect();
+        let unstarted = (!starts.is_empty()).then(|| self.journal.clone());
+        for at in &starts {
+            let run = &mut self.journal.runs[*at];
+            if let Some(Activity::Prepared(slot)) = self.activities.get(&run.claim) {
+                run.begin_attempt(*slot, &self.boot_id, now);
+            }
+        }
+        if self.journal != self.saved {
+            match self.journal.write(&self.disk, &self.path).await {
+                Ok(()) => self.saved = self.journal.clone(),
+                Err(Fault::Full { .. }) => {
+                    self.journal = unstarted.unwrap_or_else(|| self.journal.clone());
+                    return Ok(Some(Instant::now() + AGAIN));
+                }
+                Err(fault) => return Err(fault),
+            }
+        }
+        starts.into_iter().for_each(|at| self.follow(at, true));
+        self.clean_up();
+        let pauses = self
+            .activities
+            .values()
+            .filter_map(|it| if let Activity::Pause(until) = it { Some(*until) } else { None });
+        let due = due.map(|at| Instant::now() + Duration::from_millis(at.since_ms(now)));
+        let fetch = self.fetch_at.filter(|_| !self.journal.schedules.is_empty());
+        Ok(pauses.chain(due).chain(fetch).chain(self.leftovers.iter().map(|(at, _)| *at)).min())
+    }
+
+    /// Takes the next step of a run. Returns whether that is the start of an attempt, which the journal needs first.
+    fn step(&mut self, at: usize, now: Timestamp) -> bool {
+        let may_start = self.journal.may_start(at, self.is_current);
+        let run = &mut self.journal.runs[at];
+        let (claim, is_cancelled) = (run.claim, run.is_cancelled());
+        match self.activities.get(&claim) {
+            _ if run.progress.state.is_final() => {}
+            Some(Activity::Running(stop)) => drop(
+                stop.send_if_modified(|stop| std::mem::replace(stop, is_cancelled) != is_cancelled),
+            ),
+            _ if run.boot_id.is_some() => self.follow(at, false),
+            _ if is_cancelled => {
+                run.cancel(now);
+                if let Some(Activity::Prepared(slot)) = self.activities.remove(&claim) {
+                    self.leftovers.push((Instant::now(), run.job(slot)));
+                }
+            }
+            Some(Activity::Prepared(_)) => return may_start,
+            Some(Activity::Preparing) => {}
+            Some(Activity::Pause(until)) if *until > Instant::now() => {}
+            Some(Activity::Pause(_)) | None => {
+                let slot = self.journal.number(now);
+                let attempt = Attempt::new(&self.executor, &self.journal.runs[at], slot);
+                self.activities.insert(claim, Activity::Preparing);
+                let job = self.journal.runs[at].job(slot);
+                self.work.spawn(async move {
+                    Finished::Prepared { claim, job, slot, result: attempt.prepare().await }
+                });
+            }
+        }
+        false
+    }
+
+    /// Follows the attempt in the journal to its end. Only the process that put it there starts it.
+    fn follow(&mut self, at: usize, is_new: bool) {
+        let run = &self.journal.runs[at];
+        let (claim, attempt) = (run.claim, Attempt::new(&self.executor, run, run.progress.slot));
+        let is_same_boot = run.boot_id.as_ref() == Some(&self.boot_id);
+        let (stop, stopped) = watch::channel(run.is_cancelled());
+        self.activities.insert(claim, Activity::Running(stop));
+        self.work.spawn(async move {
+            Finished::Ended { claim, outcome: attempt.run(is_new, is_same_boot, stopped).await }
+        });
+    }
+
+    /// Removes the jobs of past attempts, and fetches the images that schedules will need without a link.
+    fn clean_up(&mut self) {
+        let now = Instant::now();
+        for (_, job) in self.leftovers.extract_if(.., |(at, _)| *at <= now) {
+            let executor = self.executor.clone();
+            self.work.spawn(async move {
+                if attempt::remove(&executor, &job).await {
+                    Finished::Nothing
+                } else {
+                    Finished::NotRemoved(job)
+                }
+            });
+        }
+        if !self.journal.schedules.is_empty() && self.fetch_at.take_if(|at| *at <= now).is_some() {
+            let images: Vec<_> =
+                self.journal.schedules.iter().map(|it| it.order.workload.image).collect();
+            let executor = self.executor.clone();
+            self.work.spawn(async move {
+                for image in images {
+                    // The next round repeats it, and a run reports the reason.
+                    drop(executor.fetch(image).await);
+                }
+                Finished::Fetched
+            });
+        }
+    }
+
+    /// Waits for work in the background, if there is any.
+    pub(crate) async fn finished(&mut self) -> Option<Finished> {
+        self.work.join_next().await?.ok()
+    }
+
+    /// Takes a result. Returns whether an attempt has ended.
+    pub(crate) fn take(&mut self, finished: Finished, now: Timestamp) -> bool {
+        let pause = |ms| Activity::Pause(Instant::now() + Duration::from_millis(ms));
+        match finished {
+            Finished::Prepared { claim, job, slot, result } => {
+                let is_awaited =
+                    matches!(self.activities.remove(&claim), Some(Activity::Preparing));
+                let Some(run) = self.journal.run_mut(claim).filter(|_| is_awaited) else {
+                    self.leftovers.push((Instant::now(), job));
+                    return false;
+                };
+                let next = match result {
+                    Ok(()) => {
+                        run.prepared();
+                        Some(Activity::Prepared(slot))
+                    }
+                    Err(failure) => {
+                        self.leftovers.push((Instant::now(), job));
+                        run.not_prepared(&failure, now).map(pause)
+                    }
+                };
+                self.activities.extend(next.map(|next| (claim, next)));
+            }
+            Finished::Ended { claim, outcome } => {
+                self.activities.remove(&claim);
+                let Some(run) = self.journal.run_mut(claim) else { return true };
+                self.leftovers.push((Instant::now() + KEEP_LOGS, run.job(run.progress.slot)));
+                self.activities.extend(run.end_attempt(outcome, now).map(|ms| (claim, pause(ms))));
+                return true;
+            }
+            Finished::Fetched => self.fetch_at = Some(Instant::now() + AGAIN),
+            Finished::NotRemoved(job) => self.leftovers.push((Instant::now() + AGAIN, job)),
+            Finished::Nothing => {}
+        }
+        false
+    }
+
+    /// Sends the next report, if the journal on the disk has it.
+    pub(crate) fn report(&mut self, out: &Outbound) {
+        if !self.is_current || self.in_flight.is_some() {
+            return;
+        }
+        let is_new = |report: &TaskReport| {
+            self.told.get(&(report.uid, report.assignment, report.run)) != Some(&report.progress)
+        };
+        let Some(report) = self.saved.reports().find(is_new) else { return };
+        if out
+            .urgent
+            .try_send(message(Message::TaskReport(api::convert::task::report_to_proto(&report))))
+            .is_ok()
+        {
+            self.in_flight = Some(report);
+        }
+    }
+
+    /// Notes that the log has answered the last report.
+    pub(crate) fn taken(&mut self) {
+        let Some(report) = self.in_flight.take() else { return };
+        if report.progress.state.is_final() {
+            self.journal.forget(report.claim);
+            self.told.remove(&(report.uid, report.assignment, report.run));
+        } else {
+            self.told.insert((report.uid, report.assignment, report.run), report.progress);
+        }
+    }
+}

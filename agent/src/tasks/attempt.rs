@@ -1,0 +1,176 @@
+//! Carries out one attempt of a run through the driver.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::limits::TASK_OUTPUT_MAX_BYTES;
+use model::{Assignment, JobKey, OWN_PROGRAM, Slot, TaskOrder, TaskProgress, TaskState};
+use storage::{Disk, with_causes};
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+
+use super::journal::{Outcome, Run};
+use crate::control::logs::last_output;
+use crate::driver::{Cause, ExitReason, GuardPhase, JobExit, JobId, JobState};
+use crate::executor::{Executor, id_of};
+use crate::host::naming::DataFolder;
+use crate::reconcile::Failure;
+
+const POLL_FIRST: Duration = Duration::from_millis(20);
+const POLL_MAX: Duration = Duration::from_millis(500);
+
+/// Time after which a guard that an earlier agent started has shown itself.
+const GUARD_APPEARS: Duration = Duration::from_secs(2);
+
+/// Shorter values of secrets stay in the output: hiding them would destroy it.
+const HIDDEN_BYTES_MIN: usize = 4;
+
+pub(super) struct Attempt<D: Disk> {
+    executor: Arc<Executor<D>>,
+    order: TaskOrder,
+    job: JobKey,
+}
+
+fn ended(state: TaskState, message: impl Into<String>) -> TaskProgress {
+    TaskProgress { state, message: message.into(), ..TaskProgress::default() }
+}
+
+impl<D: Disk> Attempt<D> {
+    pub(super) fn new(executor: &Arc<Executor<D>>, run: &Run, slot: u64) -> Self {
+        Self { executor: executor.clone(), order: run.order.clone(), job: run.job(slot) }
+    }
+
+    /// Fetches the image and puts everything in place.
+    pub(super) async fn prepare(self) -> Result<(), Failure> {
+        let TaskOrder { job, deployment, workload, assignment, .. } = &self.order;
+        if workload.image != OWN_PROGRAM {
+            self.executor.fetch(workload.image).await?;
+        }
+        let own = DataFolder { key: self.job.clone(), deployment: None };
+        let shared = (!matches!(job.slot, Slot::Run(_)))
+            .then(|| DataFolder { key: job.clone(), deployment: *deployment });
+        self.executor.prepare_task(&own, shared, Assignment(assignment.0), workload).await
+    }
+
+    /// Starts the job if it `is_new`, and waits for its end.
+    pub(super) async fn run(
+        self,
+        is_new: bool,
+        is_same_boot: bool,
+        stop: watch::Receiver<bool>,
+    ) -> Outcome {
+        let id = match id_of(&self.job) {
+            Ok(id) => id,
+            Err(failure) => return Outcome::Ended(ended(TaskState::Failed, failure.text)),
+        };
+        let secrets = self.executor.secrets(&self.order.workload).await;
+        let error = match &secrets {
+            _ if !is_new => None,
+            Ok(secrets) => self
+                .executor
+                .driver
+                .start(&id, secrets)
+                .await
+                .err()
+                .map(|error| with_causes(&error)),
+            Err(error) => Some(with_causes(error)),
+        };
+        let mut end = match self.wait(&id, stop).await {
+            Some(end) => end,
+            None if is_new => ended(TaskState::Failed, error.unwrap_or_default()),
+            None if is_same_boot => return Outcome::NotStarted,
+            None => ended(TaskState::Unknown, "the host was restarted"),
+        };
+        let secrets: Vec<Vec<u8>> =
+            secrets.into_iter().flatten().map(|secret| secret.value).collect();
+        let output = last_output(&self.executor.driver, &id, 2 * TASK_OUTPUT_MAX_BYTES).await;
+        let text = hidden(String::from_utf8_lossy(&output).into_owned(), &secrets);
+        let start = text.ceil_char_boundary(text.len().saturating_sub(TASK_OUTPUT_MAX_BYTES));
+        (end.output, end.output_cut) =
+            (text[start..].to_owned(), start > 0 || output.len() >= 2 * TASK_OUTPUT_MAX_BYTES);
+        Outcome::Ended(end)
+    }
+
+    /// Waits for the job's end, and stops it on request or after its timeout. `None`: it never started, and no longer can.
+    async fn wait(&self, id: &JobId, mut stop: watch::Receiver<bool>) -> Option<TaskProgress> {
+        let (driver, began, mut poll) = (&self.executor.driver, Instant::now(), POLL_FIRST);
+        let is_late = |state: &JobState| {
+            driver.boottime_ms().saturating_sub(state.started_at_boot_ms)
+                >= self.order.rules.timeout_ms
+        };
+        loop {
+            let is_cancelled = *stop.borrow_and_update();
+            match driver.probe(id).await {
+                Ok(ref state @ JobState { exit: Some(ref exit), .. }) => {
+                    return Some(self.end_of(exit, is_cancelled, is_late(state)));
+                }
+                Ok(state) if state.phase == GuardPhase::Prepared => {
+                    if began.elapsed() >= GUARD_APPEARS && driver.remove(id).await.is_ok() {
+                        return None;
+                    }
+                }
+                Ok(state) if is_cancelled || is_late(&state) => {
+                    // The next probe shows the result.
+                    drop(driver.stop(id, self.order.workload.stop_grace_ms).await);
+                }
+                Err(error) if error.cause() == Cause::Unknown => {
+                    return Some(ended(
+                        TaskState::Unknown,
+                        "its host has lost the files of this attempt",
+                    ));
+                }
+                Ok(_) | Err(_) => {}
+            }
+            drop(timeout(poll, stop.changed()).await);
+            poll = (poll + poll / 4).min(POLL_MAX);
+        }
+    }
+
+    fn end_of(&self, exit: &JobExit, is_cancelled: bool, is_late: bool) -> TaskProgress {
+        let code = exit.code.or(exit.signal.map(|signal| 128 + signal));
+        let (state, exit_code, message) = match exit.reason {
+            ExitReason::Completed => (TaskState::Succeeded, Some(0), String::new()),
+            ExitReason::GuardLost => (TaskState::Unknown, None, exit.message.clone()),
+            ExitReason::Stopped if is_cancelled => {
+                (TaskState::Cancelled, None, "cancelled while it ran".to_owned())
+            }
+            ExitReason::Stopped if is_late => {
+                let timeout = Duration::from_millis(self.order.rules.timeout_ms);
+                (TaskState::Failed, None, format!("stopped after its timeout of {timeout:?}"))
+            }
+            ExitReason::Stopped => (TaskState::Failed, None, "stopped on its host".to_owned()),
+            ExitReason::Oom => (TaskState::Failed, code, "it ran out of memory".to_owned()),
+            ExitReason::Crashed if exit.code.is_some() => {
+                (TaskState::Failed, code, format!("exit code {}", code.unwrap_or_default()))
+            }
+            _ => (TaskState::Failed, code, exit.message.clone()),
+        };
+        TaskProgress { exit_code, ..ended(state, message) }
+    }
+}
+
+/// Replaces the values of secrets, and the passwords in URLs among them. The output goes into the log of the control nodes.
+pub(super) fn hidden(mut text: String, secrets: &[Vec<u8>]) -> String {
+    let values = secrets.iter().filter_map(|value| std::str::from_utf8(value).ok()).map(str::trim);
+    let password = |url: &'_ str| {
+        Some(url.split_once("://")?.1.split_once('@')?.0.split_once(':')?.1.to_owned())
+    };
+    let mut values: Vec<String> =
+        values.flat_map(|value| password(value).into_iter().chain([value.to_owned()])).collect();
+    values.sort_by_key(|value| std::cmp::Reverse(value.len()));
+    for value in values.iter().filter(|value| value.len() >= HIDDEN_BYTES_MIN) {
+        text = text.replace(value, "***");
+    }
+    text
+}
+
+/// Removes the job of a past attempt with its own data folder. Returns `false` if it still runs, or the disk fails.
+pub(super) async fn remove<D: Disk>(executor: &Executor<D>, job: &JobKey) -> bool {
+    let (Ok(id), driver) = (id_of(job), &executor.driver) else { return true };
+    let is_over = match driver.probe(&id).await {
+        Ok(state) => matches!(state.phase, GuardPhase::Prepared | GuardPhase::Exited),
+        Err(error) => error.cause() == Cause::Unknown,
+    };
+    let folder = DataFolder { key: job.clone(), deployment: None }.path(&executor.data);
+    is_over && driver.remove_data(&folder).await.is_ok() && driver.remove(&id).await.is_ok()
+}

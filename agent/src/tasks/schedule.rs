@@ -1,0 +1,135 @@
+//! Turns schedules into runs by this host's clock, with the rules for missed runs, overlaps and clocks that jump.
+
+use std::collections::VecDeque;
+
+use api::schedule::Times;
+use model::{Overlap, TaskOrder, TaskState, Timestamp, limits::TASK_RUNS_KEPT};
+use serde::{Deserialize, Serialize};
+
+use super::journal::Journal;
+
+/// Most runs of one schedule at a time.
+const OVERLAP_MAX: usize = 8;
+
+/// A clock that goes back further than this was wrong. After a smaller step, a schedule waits until it has caught up.
+const WRONG_CLOCK_MS: u64 = 86_400_000;
+
+/// Planned times that stay known, so that none runs again after a wrong clock.
+const RECENT_MAX: usize = 64;
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct SavedSchedule {
+    pub(super) order: TaskOrder,
+    /// All planned times up to this one are dealt with.
+    done_until: Timestamp,
+    /// The first planned time after that.
+    next: Option<Timestamp>,
+    recent: VecDeque<Timestamp>,
+}
+
+impl SavedSchedule {
+    fn times(&self) -> Option<Times> {
+        let times = Times::of(
+            self.order.schedule.as_ref().filter(|it| !it.suspended && !self.order.release)?,
+        );
+        times
+            .inspect_err(
+                |error| tracing::error!(%error, "this agent cannot follow a schedule: upgrade it"),
+            )
+            .ok()
+    }
+
+    fn skip_to(&mut self, time: Timestamp) {
+        (self.done_until, self.next) = (time, self.times().and_then(|times| times.after(time)));
+    }
+
+    /// The first and the last planned time that have come.
+    fn take_due(&mut self, now: Timestamp) -> Option<(Timestamp, Timestamp)> {
+        // A clock that is before the order, as after a start without a battery, is the wrong one.
+        if self.done_until.since_ms(now) > WRONG_CLOCK_MS && now.0 >= self.order.run {
+            self.skip_to(now);
+        }
+        let first = self.next.filter(|next| *next <= now)?;
+        let last = self.times().and_then(|times| times.until(now)).unwrap_or(first).max(first);
+        self.skip_to(last);
+        if self.recent.contains(&last) {
+            return None;
+        }
+        self.recent.push_back(last);
+        self.recent.drain(..self.recent.len().saturating_sub(RECENT_MAX));
+        Some((first, last))
+    }
+}
+
+impl Journal {
+    /// A new or changed schedule begins now: it has missed nothing.
+    pub(super) fn accept_schedules(&mut self, orders: &[TaskOrder], now: Timestamp) {
+        let before = std::mem::take(&mut self.schedules);
+        for order in orders.iter().filter(|order| order.schedule.is_some()) {
+            let new = SavedSchedule {
+                order: order.clone(),
+                done_until: Timestamp(0),
+                next: None,
+                recent: VecDeque::new(),
+            };
+            let known = before.iter().find(|it| it.order.uid == order.uid);
+            let mut saved =
+                known.map_or(new, |it| SavedSchedule { order: order.clone(), ..it.clone() });
+            let times = |it: &TaskOrder| (it.assignment, it.release, it.schedule.clone());
+            if known.is_none_or(|it| times(&it.order) != times(order)) {
+                saved.skip_to(saved.done_until.max(now).max(Timestamp(order.run)));
+            }
+            self.schedules.push(saved);
+        }
+    }
+
+    /// Adds the runs that are due. Returns the next planned time.
+    pub(super) fn begin_due_runs(&mut self, now: Timestamp) -> Option<Timestamp> {
+        for at in 0..self.schedules.len() {
+            if let Some((first, last)) = self.schedules[at].take_due(now) {
+                self.begin_run(&self.schedules[at].order.clone(), first, last, now);
+            }
+        }
+        self.schedules.iter().filter_map(|it| it.next).min()
+    }
+
+    fn begin_run(&mut self, order: &TaskOrder, first: Timestamp, last: Timestamp, now: Timestamp) {
+        let Some(schedule) = &order.schedule else { return };
+        // An earlier cancellation names a time, which a wrong clock may have put into the future.
+        let order = &TaskOrder { cancel: 0, ..order.clone() };
+        let is_late = now.since_ms(last) > schedule.catch_up_ms;
+        if is_late || first < last {
+            let message = "missed, perhaps with others: the agent did not run at that time, or the clock jumped";
+            self.add_run(order, if is_late { last.0 } else { first.0 }, now).end(
+                TaskState::Expired,
+                message,
+                now,
+            );
+        }
+        let open = self
+            .runs
+            .iter_mut()
+            .filter(|run| run.order.uid == order.uid && !run.progress.state.is_final());
+        let open: Vec<_> = open.filter(|_| !is_late).collect();
+        let is_blocked =
+            open.len() >= if schedule.overlap == Overlap::Skip { 1 } else { OVERLAP_MAX };
+        if schedule.overlap == Overlap::Replace {
+            open.into_iter().for_each(|run| run.order.cancel = u64::MAX);
+        }
+        if !is_late {
+            let run = self.add_run(order, last.0, now);
+            if is_blocked {
+                run.end(TaskState::Skipped, "the run before has not ended", now);
+            }
+        }
+        // Control would drop the older ones too.
+        let ended = self
+            .runs
+            .iter()
+            .rev()
+            .filter(|run| run.order.uid == order.uid && run.progress.state.is_final());
+        for claim in ended.skip(TASK_RUNS_KEPT).map(|run| run.claim).collect::<Vec<_>>() {
+            self.forget(claim);
+        }
+    }
+}

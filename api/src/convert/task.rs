@@ -1,0 +1,286 @@
+//! Conversions of tasks and migrations, their status, and the orders and reports of agents.
+
+use super::{
+    deployment::{targets_from_proto, targets_to_proto},
+    field::{self, Read, Within},
+    host::{resources_from_proto, resources_to_proto},
+    job::{key_from_proto, key_to_proto, workload_from_proto, workload_to_proto},
+    package::{env_from_proto, env_to_proto},
+    process,
+};
+use crate::{reason::bad_field, resource, schedule::Times, v1};
+use model::{
+    Key, Migration, Name, Overlap, Revision, Schedule, State, Task, TaskKey, TaskOrder, TaskOwner,
+    TaskProgress, TaskReport, TaskRules, TaskState, TaskTarget, Timestamp, limits::TASK_TIMEOUT_MS,
+};
+
+/// How late a scheduled run may start, unless the task says otherwise.
+const CATCH_UP_MS: u64 = 300_000;
+
+const STATES: [TaskState; 11] = {
+    use TaskState::*;
+    [
+        Waiting, Queued, Pending, Running, Scheduled, Succeeded, Failed, Unknown, Cancelled,
+        Expired, Skipped,
+    ]
+};
+
+/// The number of a state in messages.
+pub fn state_to_proto(state: TaskState) -> i32 {
+    state as i32 + 1
+}
+
+/// The tenant and the owner that a resource name stands for.
+///
+/// # Errors
+/// `FIELD` if it names no task, database or deployment.
+pub fn owner(text: &str) -> Read<(Name, TaskOwner)> {
+    let found = match resource::parse("resource", text)? {
+        Key::Deployment(tenant, name) => Some((tenant, TaskOwner::Deployment(name))),
+        Key::Object(tenant, kind, name) => TaskOwner::of(kind, &name).map(|owner| (tenant, owner)),
+        _ => None,
+    };
+    found.ok_or_else(|| {
+        bad_field(
+            "resource",
+            "it names no task, database or deployment",
+            "write tenants/TENANT/tasks/NAME",
+        )
+    })
+}
+
+fn rules(timeout_ms: u64, retries: u32, idempotent: bool) -> TaskRules {
+    TaskRules {
+        timeout_ms: if timeout_ms == 0 { TASK_TIMEOUT_MS } else { timeout_ms },
+        retries,
+        idempotent,
+    }
+}
+
+fn schedule_to_proto(schedule: &Schedule) -> v1::Schedule {
+    let Schedule { cron, time_zone, overlap, catch_up_ms, suspended } = schedule.clone();
+    v1::Schedule { cron, time_zone, overlap: overlap as i32 + 1, catch_up_ms, suspended }
+}
+
+fn schedule_from_proto(schedule: v1::Schedule) -> Read<Schedule> {
+    let overlap = match v1::Overlap::try_from(schedule.overlap) {
+        Ok(v1::Overlap::Unspecified | v1::Overlap::Skip) => Overlap::Skip,
+        Ok(v1::Overlap::Replace) => Overlap::Replace,
+        Ok(v1::Overlap::Allow) => Overlap::Allow,
+        Err(_) => return field::unknown_word("overlap", "skip, replace, allow"),
+    };
+    let v1::Schedule { cron, time_zone, catch_up_ms, suspended, .. } = schedule;
+    let catch_up_ms = if catch_up_ms == 0 { CATCH_UP_MS } else { catch_up_ms };
+    Ok(Schedule { cron, time_zone, overlap, catch_up_ms, suspended })
+}
+
+pub(super) fn to_proto(task: &Task) -> v1::TaskSpec {
+    let TaskRules { timeout_ms, retries, idempotent } = task.rules;
+    v1::TaskSpec {
+        image: task.image.to_string(),
+        targets: task.targets.as_ref().map(targets_to_proto),
+        hosts: task.hosts.iter().map(Name::to_string).collect(),
+        every_host: task.every_host,
+        include_new: task.include_new,
+        env: env_to_proto(&task.env),
+        limits: task.limits.map(resources_to_proto),
+        process: process::to_proto(&task.process),
+        volumes_from: task.volumes_from.as_ref().map(Name::to_string).unwrap_or_default(),
+        timeout_ms,
+        retries,
+        idempotent,
+        parallel: task.parallel,
+        max_failures: task.max_failures,
+        deadline_ms: task.deadline_ms,
+        schedule: task.schedule.as_ref().map(schedule_to_proto),
+        temporary: task.temporary,
+    }
+}
+
+pub(super) fn from_proto(task: v1::TaskSpec) -> Read<Task> {
+    let schedule = task.schedule.map(schedule_from_proto).transpose()?;
+    schedule.as_ref().map(Times::of).transpose()?;
+    Ok(Task {
+        image: field::digest("image", &task.image)?,
+        targets: task.targets.map(|it| targets_from_proto(Some(it))).transpose()?,
+        hosts: field::name_set("hosts", &task.hosts)?,
+        every_host: task.every_host,
+        include_new: task.include_new,
+        env: env_from_proto(task.env)?,
+        limits: task.limits.map(|it| resources_from_proto("limits", Some(it))).transpose()?,
+        process: Box::new(process::from_proto(task.process).within("process")?),
+        volumes_from: field::optional_name(
+            "volumes_from",
+            Some(&*task.volumes_from).filter(|it| !it.is_empty()),
+        )?,
+        rules: rules(task.timeout_ms, task.retries, task.idempotent),
+        parallel: task.parallel,
+        max_failures: task.max_failures,
+        deadline_ms: task.deadline_ms,
+        schedule,
+        temporary: task.temporary,
+    })
+}
+
+pub(super) fn migration_to_proto(migration: &Migration) -> v1::Migration {
+    let TaskRules { timeout_ms, retries, idempotent } = migration.rules;
+    let (name, env) = (migration.name.to_string(), env_to_proto(&migration.env));
+    let (command, args) = (migration.command.clone(), migration.args.clone());
+    v1::Migration { name, command, args, env, timeout_ms, retries, idempotent }
+}
+
+pub(super) fn migration_from_proto(migration: v1::Migration) -> Read<Migration> {
+    let v1::Migration { name, command, args, env, timeout_ms, retries, idempotent } = migration;
+    let (name, env) = (field::name("name", &name)?, env_from_proto(env)?);
+    Ok(Migration {
+        name,
+        image: None,
+        command,
+        args,
+        env,
+        rules: rules(timeout_ms, retries, idempotent),
+    })
+}
+
+/// The status of the task or database at `key`; `None` for other kinds.
+pub fn status(state: &State, key: &Key, now: Timestamp) -> Option<v1::TaskStatus> {
+    let Key::Object(tenant, kind, name) = key else { return None };
+    let owner = TaskOwner::of(*kind, name)?;
+    let (row, status) = (state.task_owner(tenant, &owner)?, state.task_status(tenant, &owner));
+    let schedule =
+        if let model::ObjectSpec::Task(task) = &row.spec { task.schedule.as_ref() } else { None };
+    let next = schedule.filter(|it| !it.suspended).and_then(|it| Times::of(it).ok()?.after(now));
+    let number = |number: u64| u32::try_from(number).unwrap_or(u32::MAX);
+    let counts = &status.counts;
+    Some(v1::TaskStatus {
+        state: state_to_proto(status.state),
+        targets: number(counts.total()),
+        counts: counts
+            .states
+            .iter()
+            .map(|(state, n)| (state.as_str().to_owned(), number(*n)))
+            .collect(),
+        finished: counts.total() > 0 && counts.is_finished(),
+        by: row.control.by.clone(),
+        next_run_at: next.map(field::time),
+        dropping: row.control.dropping,
+        text: status.text,
+    })
+}
+
+/// A target with its runs, without their output.
+pub fn target_to_proto(state: &State, key: &TaskKey, row: &TaskTarget) -> v1::TaskTarget {
+    let is_task = matches!(key.owner, TaskOwner::Task(_));
+    let is_scheduled = is_task
+        && state.task(&key.tenant, key.owner.name()).is_some_and(|it| it.schedule.is_some());
+    let text = |host: &Option<Name>| host.as_ref().map(Name::to_string).unwrap_or_default();
+    let runs = state.task_runs_of(key).rev().map(|(number, run)| v1::TaskRun {
+        number,
+        scheduled_at: is_scheduled.then(|| field::time(Timestamp(number))),
+        host: text(&run.host),
+        by: run.by.clone(),
+        progress: Some(progress_to_proto(&run.progress, String::new())),
+    });
+    v1::TaskTarget {
+        name: key.target(),
+        cluster: key.cluster.to_string(),
+        host: text(&row.host),
+        state: state_to_proto(row.state),
+        reason: row.reason.clone(),
+        runs: runs.collect(),
+    }
+}
+
+fn progress_to_proto(progress: &TaskProgress, output: String) -> v1::TaskProgress {
+    v1::TaskProgress {
+        state: state_to_proto(progress.state),
+        attempt: progress.attempt,
+        slot: progress.slot,
+        exit_code: progress.exit_code,
+        message: progress.message.clone(),
+        started_at: progress.started_at.map(field::time),
+        finished_at: progress.finished_at.map(field::time),
+        output,
+        output_cut: progress.output_cut,
+    }
+}
+
+/// The message of a report.
+pub fn report_to_proto(report: &TaskReport) -> v1::TaskReport {
+    let TaskReport { uid, assignment, run, claim, progress } = report;
+    let progress = Some(progress_to_proto(progress, progress.output.clone()));
+    v1::TaskReport {
+        uid: uid.to_string(),
+        assignment: assignment.0,
+        run: *run,
+        claim: *claim,
+        progress,
+    }
+}
+
+/// Reads a report.
+///
+/// # Errors
+/// `FIELD` at the first field that is missing, malformed or too large.
+pub fn report_from_proto(report: v1::TaskReport) -> Read<TaskReport> {
+    let progress = field::required("progress", report.progress)?;
+    let v1::TaskProgress { attempt, slot, exit_code, message, output, output_cut, .. } = progress;
+    if output.len() + message.len() > 2 * model::limits::TASK_OUTPUT_MAX_BYTES {
+        return Err(bad_field("output", "the output is too long", "send its last 64 KiB"));
+    }
+    let state = STATES.into_iter().find(|state| state_to_proto(*state) == progress.state);
+    let progress = TaskProgress {
+        state: field::required("state", state)?,
+        started_at: field::read_optional_time("started_at", progress.started_at)?,
+        finished_at: field::read_optional_time("finished_at", progress.finished_at)?,
+        attempt,
+        slot,
+        exit_code,
+        message,
+        output,
+        output_cut,
+    };
+    let (uid, assignment) = (field::uid("uid", &report.uid)?, Revision(report.assignment));
+    Ok(TaskReport { uid, assignment, run: report.run, claim: report.claim, progress })
+}
+
+/// The message of an order.
+pub fn order_to_proto(order: &TaskOrder) -> v1::TaskOrder {
+    let TaskRules { timeout_ms, retries, idempotent } = order.rules;
+    v1::TaskOrder {
+        uid: order.uid.to_string(),
+        assignment: order.assignment.0,
+        run: order.run,
+        job: Some(key_to_proto(&order.job)),
+        deployment_uid: order.deployment.map(|uid| uid.to_string()).unwrap_or_default(),
+        workload: Some(workload_to_proto(&order.workload)),
+        timeout_ms,
+        retries,
+        idempotent,
+        schedule: order.schedule.as_ref().map(schedule_to_proto),
+        claim: order.claim,
+        cancel: order.cancel,
+        release: order.release,
+    }
+}
+
+/// Reads an order.
+///
+/// # Errors
+/// `FIELD` at the first field that is missing or malformed.
+pub fn order_from_proto(order: v1::TaskOrder) -> Read<TaskOrder> {
+    let deployment = Some(&order.deployment_uid).filter(|text| !text.is_empty());
+    Ok(TaskOrder {
+        uid: field::uid("uid", &order.uid)?,
+        assignment: Revision(order.assignment),
+        run: order.run,
+        deployment: deployment.map(|text| field::uid("deployment_uid", text)).transpose()?,
+        job: key_from_proto("job", order.job)?,
+        workload: workload_from_proto(order.workload)?,
+        rules: rules(order.timeout_ms, order.retries, order.idempotent),
+        schedule: order.schedule.map(schedule_from_proto).transpose()?,
+        claim: order.claim,
+        cancel: order.cancel,
+        release: order.release,
+    })
+}

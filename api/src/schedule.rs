@@ -1,0 +1,143 @@
+//! The times of a schedule. Nodes check schedules with it, and agents follow them.
+//!
+//! Daylight saving follows Debian's cron. A schedule with fixed minutes and hours runs once in a repeated hour, and at
+//! the end of a skipped one. A schedule with `*` or a step in either field follows real time.
+
+use crate::reason::bad_field;
+use croner::{
+    Cron,
+    parser::{CronParser, FixedTimeRule, Seconds, Year},
+};
+use jiff::{ZonedDateTime, tz::TimeZone};
+use model::{Rejection, Schedule, Timestamp};
+
+/// A parsed schedule.
+#[derive(Clone, Debug)]
+pub struct Times {
+    cron: Cron,
+    zone: TimeZone,
+}
+
+impl Times {
+    /// Parses a schedule.
+    ///
+    /// # Errors
+    /// `FIELD` at `schedule` or `timeZone`.
+    pub fn of(schedule: &Schedule) -> Result<Self, Rejection> {
+        let zone = match schedule.time_zone.as_str() {
+            "" => Ok(TimeZone::UTC),
+            name => TimeZone::get(name),
+        };
+        let zone = zone.ok().filter(|zone| !zone.is_unknown()).ok_or_else(|| {
+            bad_field(
+                "timeZone",
+                "this time zone is unknown",
+                "write a name such as Europe/Berlin or UTC",
+            )
+        })?;
+        let remedy = "write minute, hour, day of month, month and day of week, such as \"30 2 * * *\", or @daily";
+        let invalid = |message: String| bad_field("schedule", message, remedy);
+        let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed);
+        let parser = parser.sloppy_ranges(true).fixed_time_rule(FixedTimeRule::NoWildcard).build();
+        let cron = parser
+            .parse(&schedule.cron)
+            .map_err(|error| invalid(format!("the schedule is not valid: {error}")))?;
+        let times = Self { cron, zone };
+        times
+            .after(Timestamp(0))
+            .map(|_| times.clone())
+            .ok_or_else(|| invalid("the schedule names no day that exists".to_owned()))
+    }
+
+    /// The first time later than `time`.
+    pub fn after(&self, time: Timestamp) -> Option<Timestamp> {
+        to_time(&self.cron.find_next_occurrence(&self.zoned(time)?, false).ok()?)
+    }
+
+    /// The last time that is not later than `time`.
+    pub fn until(&self, time: Timestamp) -> Option<Timestamp> {
+        to_time(&self.cron.find_previous_occurrence(&self.zoned(time)?, true).ok()?)
+    }
+
+    fn zoned(&self, time: Timestamp) -> Option<ZonedDateTime> {
+        let seconds = i64::try_from(time.0 / 1_000).ok()?;
+        Some(jiff::Timestamp::from_second(seconds).ok()?.to_zoned_datetime(self.zone.clone()))
+    }
+}
+
+fn to_time(zoned: &ZonedDateTime) -> Option<Timestamp> {
+    u64::try_from(zoned.timestamp().as_millisecond()).ok().map(Timestamp)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn times(cron: &str, zone: &str) -> Result<Times, Rejection> {
+        let (cron, time_zone) = (cron.to_owned(), zone.to_owned());
+        Times::of(&Schedule {
+            cron,
+            time_zone,
+            overlap: Default::default(),
+            catch_up_ms: 0,
+            suspended: false,
+        })
+    }
+
+    /// The next times in UTC. An agent that looks back from just after each must find the same.
+    fn next(cron: &str, from: &str, count: usize) -> Vec<String> {
+        let times = times(cron, "Europe/Berlin").unwrap();
+        let mut time = Timestamp(from.parse::<jiff::Timestamp>().unwrap().as_millisecond() as u64);
+        let step = |_| {
+            let next = times.after(time).unwrap();
+            assert_eq!(times.until(next.plus_ms(700)), Some(next), "{cron}");
+            assert!(times.until(Timestamp(next.0 - 1)) <= Some(time), "{cron}");
+            time = next;
+            jiff::Timestamp::from_millisecond(next.0 as i64).unwrap().to_string()[5..16].to_owned()
+        };
+        (0..count).map(step).collect()
+    }
+
+    #[test]
+    fn fixed_time_runs_once_on_the_days_when_clocks_change() {
+        assert_eq!(
+            next("30 2 * * *", "2027-03-27T00:00Z", 3),
+            ["03-27T01:30", "03-28T01:00", "03-29T00:30"]
+        );
+        assert_eq!(
+            next("30 2 * * *", "2027-10-30T00:00Z", 3),
+            ["10-30T00:30", "10-31T00:30", "11-01T01:30"]
+        );
+        assert_eq!(next("30 2,14 * * *", "2027-10-31T00:00Z", 2), ["10-31T00:30", "10-31T13:30"]);
+    }
+
+    #[test]
+    fn interval_follows_real_time_through_a_repeated_hour() {
+        assert_eq!(
+            next("*/30 * * * *", "2027-10-31T00:10Z", 4),
+            ["10-31T00:30", "10-31T01:00", "10-31T01:30", "10-31T02:00"]
+        );
+    }
+
+    #[test]
+    fn schedules_of_crontabs_are_read_and_others_rejected_by_field() {
+        for cron in [
+            "@daily",
+            "0 3 * * MON-FRI",
+            "0 0 * * 7",
+            "0/15 * * * *",
+            " 5  4 * jan *",
+            "0 0 29 2 *",
+        ] {
+            times(cron, "").unwrap();
+        }
+        for cron in
+            ["", "* * * *", "0 * * * * *", "60 * * * *", "0 0 30 2 *", "@reboot", "*/0 * * * *"]
+        {
+            assert_eq!(times(cron, "").unwrap_err().field, "schedule", "{cron}");
+        }
+        for zone in ["Berlin", "+02:00", "../etc/passwd", "Etc/Unknown"] {
+            assert_eq!(times("@daily", zone).unwrap_err().field, "timeZone", "{zone}");
+        }
+    }
+}

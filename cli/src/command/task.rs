@@ -1,0 +1,143 @@
+//! Tasks, migrations and databases: `muster cancel`, `retry task`, `database`, and their part in `get`, `describe` and
+//! `logs`.
+
+mod run;
+mod show;
+
+pub(super) use run::{Arguments as RunArguments, run};
+pub(super) use show::{describe, logs, migrations};
+
+use crate::{
+    client::request_id,
+    command::{Session, print_outcome, volume::need_consent},
+    failure::Failure,
+    resource_kind::ResourceKind,
+};
+use api::v1::{self, databases_client::DatabasesClient, tasks_client::TasksClient};
+
+pub(super) const TASK: ResourceKind = ResourceKind::Simple("task");
+pub(super) const DATABASE: ResourceKind = ResourceKind::Simple("database");
+
+/// Arguments of `muster cancel`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:\n  \
+    muster cancel run-7f3a9c1e\n  \
+    muster cancel task nightly-dump     its present runs; the schedule stays\n  \
+    muster cancel deployment shop       its running migrations")]
+pub struct CancelArguments {
+    /// Name of a task, or task, database or deployment
+    #[arg(value_name = "NAME|KIND")]
+    first: String,
+    /// Name, after a kind
+    name: Option<String>,
+}
+
+/// The verbs of `muster database`.
+#[derive(Debug, clap::Subcommand)]
+pub enum DatabaseVerb {
+    /// Replace the generated passwords; the jobs of each cluster restart once its server has them
+    #[command(after_help = "Examples:\n  \
+        muster database rotate shop")]
+    Rotate {
+        /// Name of the database
+        name: String,
+    },
+}
+
+/// A call that changes a task or database.
+#[derive(Clone, Copy)]
+pub(super) enum Action {
+    Cancel,
+    Retry,
+    Drop,
+    Rotate,
+}
+
+pub(super) async fn cancel(session: &Session, arguments: &CancelArguments) -> Result<(), Failure> {
+    let (kind, name) = match (&arguments.name, arguments.first.split_once('/')) {
+        (Some(name), _) => (&*arguments.first, &**name),
+        (None, parts) => parts.unwrap_or(("task", &arguments.first)),
+    };
+    let kind =
+        kind.parse().ok().filter(|kind| [TASK, DATABASE, ResourceKind::Deployment].contains(kind));
+    let kind = kind.ok_or_else(|| {
+        Failure::usage("this kind has no tasks".into(), "write task, database or deployment")
+            .at("kind")
+    })?;
+    act(session, Action::Cancel, kind, name, None).await
+}
+
+pub(super) async fn database(
+    session: &Session,
+    DatabaseVerb::Rotate { name }: DatabaseVerb,
+) -> Result<(), Failure> {
+    act(session, Action::Rotate, DATABASE, &name, None).await
+}
+
+/// Makes the call, and prints its outcome.
+pub(super) async fn act(
+    session: &Session,
+    action: Action,
+    kind: ResourceKind,
+    name: &str,
+    cluster: Option<String>,
+) -> Result<(), Failure> {
+    let resource = kind.resource(&session.client.tenant().await?, name)?;
+    let done = match action {
+        Action::Cancel => "cancelled",
+        Action::Retry => "retried",
+        Action::Rotate => "rotated",
+        Action::Drop => {
+            // A rejection comes before the question.
+            send(session, action, &resource, None, true).await?;
+            let found = kind.get(&session.client, &resource).await?;
+            let clusters =
+                crate::render::count(crate::render::number(&found["status"]["targets"]), "cluster");
+            let schema = crate::render::word(&found["spec"]["schema"]);
+            need_consent(
+                session,
+                &format!(
+                    "this drops schema {schema} with all its data, and its roles, on {clusters}"
+                ),
+            )?;
+            "deletion requested"
+        }
+    };
+    print_outcome(
+        session,
+        kind,
+        name,
+        send(session, action, &resource, cluster, session.dry_run).await,
+        done,
+    )
+    .await
+}
+
+async fn send(
+    session: &Session,
+    action: Action,
+    resource: &str,
+    cluster: Option<String>,
+    validate_only: bool,
+) -> Result<v1::Outcome, Failure> {
+    let request = v1::TaskRequest {
+        resource: resource.to_owned(),
+        cluster,
+        validate_only,
+        request_id: request_id()?,
+    };
+    let call = session.client.change(|channel| {
+        let request = request.clone();
+        async move {
+            match action {
+                Action::Cancel => TasksClient::new(channel).cancel(request).await,
+                Action::Retry => TasksClient::new(channel).retry(request).await,
+                Action::Drop => {
+                    DatabasesClient::drop(&mut DatabasesClient::new(channel), request).await
+                }
+                Action::Rotate => DatabasesClient::new(channel).rotate_passwords(request).await,
+            }
+        }
+    });
+    call.await
+}

@@ -1,0 +1,177 @@
+//! Verbs about tasks, migrations and databases.
+
+use crate::{
+    ScriptRunner,
+    parse::{self, Parsed, ScriptWords, duration_ms, name},
+    verbs::{draft, operator},
+};
+use model::{
+    Admin, Caller, Command, Database, DatabaseField, DatabaseServer, Key, Migration, Name,
+    ObjectSpec, Process, Schedule, Targets, Task, TaskCommand, TaskOwner, TaskProgress, TaskReport,
+    TaskRules, TaskState, TaskTarget, Value,
+};
+
+pub(crate) fn command(world: &ScriptRunner, words: &mut ScriptWords) -> Parsed<(Caller, Command)> {
+    let action = (words.verb() == "tasks").then(|| words.next()).transpose()?;
+    let (tenant, own) = words.pair()?;
+    let spec = match words.verb() {
+        "task" => ObjectSpec::Task(task(words)?),
+        "database" => ObjectSpec::Database(database(words)?),
+        "task-report" => return report(world, tenant, own, words),
+        // `tasks cancel|retry|drop acme/NAME [database|deployment]`
+        _ => {
+            let owner = match words.rest().first().map(String::as_str) {
+                Some("database") => TaskOwner::Database(own.clone()),
+                Some(_) => TaskOwner::Deployment(own.clone()),
+                None => TaskOwner::Task(own.clone()),
+            };
+            let command = match action.as_deref() {
+                Some("cancel") => TaskCommand::Cancel { tenant, owner },
+                Some("retry") => TaskCommand::Retry { tenant, owner, cluster: None },
+                _ => TaskCommand::DropDatabase { tenant, name: own },
+            };
+            return Ok((operator(), Command::Task(Box::new(command))));
+        }
+    };
+    Ok((
+        operator(),
+        Command::ApplyObject { tenant, draft: draft(own, words)?, spec: Box::new(spec) },
+    ))
+}
+
+fn targets(words: &mut ScriptWords) -> Targets {
+    Targets::Selector([("color".to_owned(), words.take("on").unwrap_or("blue".to_owned()))].into())
+}
+
+fn rules(words: &mut ScriptWords) -> TaskRules {
+    TaskRules { timeout_ms: 60_000, retries: 0, idempotent: words.take("idempotent").is_some() }
+}
+
+/// `task acme/NAME IMAGE parallel=1 failures=0 deadline=1m cron="@daily" volume=data from=shop`.
+fn task(words: &mut ScriptWords) -> Parsed<Task> {
+    let volume = |own: String| -> Parsed<_> {
+        Ok(model::Volume {
+            path: "/data".into(),
+            name: Some(name(&own)?).into(),
+            ..Default::default()
+        })
+    };
+    let volumes = Vec::from_iter(words.take("volume").map(volume).transpose()?).into();
+    let schedule = |cron| Schedule {
+        cron,
+        time_zone: String::new(),
+        overlap: Default::default(),
+        catch_up_ms: 1,
+        suspended: false,
+    };
+    Ok(Task {
+        image: parse::digest(&words.next()?),
+        targets: Some(targets(words)),
+        hosts: Default::default(),
+        every_host: words.flag("every-host"),
+        include_new: words.flag("include-new"),
+        env: variables(words)?.collect(),
+        limits: None,
+        process: Box::new(Process { volumes, ..Process::default() }),
+        volumes_from: words.take("from").map(|it| name(&it)).transpose()?,
+        rules: rules(words),
+        parallel: words.number("parallel")?.unwrap_or(0).try_into()?,
+        max_failures: words.number("failures")?.map(u32::try_from).transpose()?,
+        deadline_ms: words.take("deadline").map(duration_ms).transpose()?.unwrap_or(0),
+        schedule: words.take("cron").map(schedule),
+        temporary: false,
+    })
+}
+
+/// `database acme/NAME schema=app`, in the application `pg` of the deployment `pg`.
+fn database(words: &mut ScriptWords) -> Parsed<Database> {
+    Ok(Database {
+        targets: targets(words),
+        server: DatabaseServer::Application {
+            deployment: name("pg")?,
+            application: name("pg")?,
+            port: None,
+        },
+        tls: Default::default(),
+        ca: String::new(),
+        admin: Admin { user: "postgres".into(), secret: name("admin")?, key: "password".into() },
+        database: "shop".into(),
+        schema: words.take("schema").unwrap_or("app".into()),
+        owner: "owner".into(),
+        user: "user_${cluster.name}".into(),
+        passwords: None,
+    })
+}
+
+/// `task-report acme/HOST OWNER running claim=2 run=60000 output=text`, about the host's first order of that owner.
+fn report(
+    world: &ScriptRunner,
+    tenant: Name,
+    host: Name,
+    words: &mut ScriptWords,
+) -> Parsed<(Caller, Command)> {
+    use TaskState::*;
+    let (owner, word) = (words.name()?, words.next()?.to_uppercase());
+    let state = [Waiting, Running, Succeeded, Failed, Unknown, Cancelled]
+        .into_iter()
+        .find(|it| it.as_str() == word);
+    let found = world.state.tasks_on(&tenant, &host).find(|(key, _)| *key.owner.name() == owner);
+    let order = found.and_then(|(_, row)| row.order.as_deref());
+    let (uid, assignment, run) =
+        order.map_or_else(Default::default, |it| (it.uid, it.assignment, it.run));
+    let output = words.take("output").unwrap_or_default();
+    let progress = TaskProgress {
+        state: state.ok_or("unknown state")?,
+        message: word.to_lowercase(),
+        output,
+        ..Default::default()
+    };
+    let (run, claim) = (words.number("run")?.unwrap_or(run), words.number("claim")?.unwrap_or(1));
+    let report = TaskReport { uid, assignment, run, claim, progress };
+    let caller = Caller::Agent { tenant: tenant.clone(), host: host.clone() };
+    Ok((caller, Command::Task(Box::new(TaskCommand::Report { tenant, host, report }))))
+}
+
+/// `migrations=schema,seed` and `after-task=NAME` of an application.
+pub(crate) fn add_to(process: &mut Process, words: &mut ScriptWords) -> Parsed<()> {
+    let rules = rules(words);
+    for own in words.take("migrations").unwrap_or_default().split(',').filter(|it| !it.is_empty()) {
+        let (command, env) = Default::default();
+        process.migrations.push(Migration {
+            name: name(own)?,
+            image: None,
+            command,
+            args: vec![own.into()],
+            env,
+            rules,
+        });
+    }
+    process.after_tasks.extend(words.take("after-task").map(|it| name(&it)).transpose()?);
+    Ok(())
+}
+
+/// `uses=DATABASE` gives an application or task its user and password.
+pub(crate) fn variables(
+    words: &mut ScriptWords,
+) -> Parsed<impl Iterator<Item = (String, Value)> + use<>> {
+    let database = words.take("uses").map(|it| name(&it)).transpose()?;
+    Ok(database.into_iter().flat_map(|name| {
+        let fields = [("USER", DatabaseField::User), ("PASSWORD", DatabaseField::Password)];
+        fields.map(|(variable, field)| {
+            (variable.to_owned(), Value::DatabaseRef { name: name.clone(), field })
+        })
+    }))
+}
+
+pub(crate) fn line(key: &Key, row: &TaskTarget) -> String {
+    let order = row.order.as_ref().zip(row.host.as_ref()).map(|(order, host)| {
+        let (stop, release) = (
+            if order.cancel > 0 { ", stop" } else { "" },
+            if order.release { ", release" } else { "" },
+        );
+        format!(" at {host} (claim {}{stop}{release})", order.claim)
+    });
+    format!("target {key}: {}{} {}", row.state.as_str(), order.unwrap_or_default(), row.reason)
+        .trim_end()
+        .to_owned()
+}

@@ -1,0 +1,272 @@
+//! Tasks and databases: the commands of operators, and the rules for changing their resources.
+
+mod report;
+mod sync;
+
+use super::{Decided, Decision, check, check::Checked, done, package::in_use};
+use crate::{
+    Database, DriverKind, Event, Name, Object, ObjectKind, ObjectSpec, Rejection, Task,
+    TaskCommand, TaskControl, TaskKey, TaskOwner, TaskState,
+    limits::TASKS_MAX,
+    rejection::Code,
+    task::{database::named_databases, wanted::targets_on},
+};
+use std::sync::Arc;
+
+impl Decision<'_> {
+    pub(super) fn task_command(&mut self, command: &TaskCommand) -> Decided {
+        match command {
+            TaskCommand::Cancel { tenant, owner } => self.cancel_task(tenant, owner),
+            TaskCommand::Retry { tenant, owner, cluster } => {
+                self.retry_task(tenant, owner, cluster.as_ref())
+            }
+            TaskCommand::DropDatabase { tenant, name } => self.drop_database(tenant, name),
+            TaskCommand::Report { tenant, host, report } => self.report_task(tenant, host, report),
+        }
+    }
+
+    /// Rejects a new spec of a task or database that does not fit the state.
+    pub(super) fn check_task_owner(
+        &self,
+        tenant: &Name,
+        name: &Name,
+        spec: &ObjectSpec,
+    ) -> Checked {
+        let Some(owner) = TaskOwner::of(spec.kind(), name) else { return Ok(()) };
+        let before = self.state.task_owner(tenant, &owner);
+        if before.is_some_and(|row| row.control.dropping) {
+            return Err(Code::Deleting
+                .reject(format!("database {name} is being dropped"))
+                .at("metadata.name"));
+        }
+        if before.is_none() && self.state.task_owners(tenant).count() >= TASKS_MAX {
+            let message = format!("a tenant has at most {TASKS_MAX} tasks and databases");
+            return Err(Code::TooMany.reject(message).at("metadata.name").with("max", TASKS_MAX));
+        }
+        match (spec, before.map(|row| &row.spec)) {
+            (spec, Some(was)) if spec == was => Ok(()),
+            (ObjectSpec::Task(task), _) => self.check_task(tenant, &owner, task),
+            (ObjectSpec::Database(database), _) => self.check_database(tenant, name, database),
+            _ => Ok(()),
+        }
+    }
+
+    fn check_task(&self, tenant: &Name, owner: &TaskOwner, task: &Task) -> Checked {
+        let (state, name) = (&self.state, owner.name());
+        let before = state.task(tenant, name);
+        if before.is_some_and(|was| was.schedule.is_none() || task.schedule.is_none()) {
+            let message = format!(
+                "task {name} exists with other settings, and only a schedule can be changed"
+            );
+            return Err(Code::TaskImmutable.reject(message).at("spec"));
+        }
+        let leftover = state.targets_of(tenant, owner, None).find_map(|(_, row)| row.holder());
+        if let Some(host) = leftover.filter(|_| task.schedule.is_none()) {
+            let message = format!("host {host} has not stopped an earlier task {name} yet");
+            return Err(Code::Deleting.reject(message).at("metadata.name"));
+        }
+        let Some(image) = state.images.get(&(tenant.clone(), task.image)) else {
+            return Err(check::unknown(Code::UnknownImage, "image", task.image, "spec.image"));
+        };
+        if image.application.driver == DriverKind::Helm {
+            return Err(Code::TaskInvalid.reject("a chart cannot run as a task").at("spec.image"));
+        }
+        if let Some(release) = state.revoked_with(tenant, task.image) {
+            let message = format!("this is an image of {release}, which was revoked");
+            return Err(Code::NotCertified.reject(message).at("spec.image"));
+        }
+        task.process.check(image.application.driver, "spec.")?;
+        if let Some(targets) = &task.targets {
+            self.check_targets(tenant, targets, "spec.targets")?;
+        }
+        match task.hosts.iter().find(|host| state.cluster_of(tenant, host).is_none()) {
+            Some(host) => {
+                Err(check::unknown(Code::UnknownHost, "cluster with a host", host, "spec.hosts"))
+            }
+            None => Ok(()),
+        }
+    }
+
+    fn check_database(&self, tenant: &Name, name: &Name, database: &Database) -> Checked {
+        if database.secret(name).is_none() {
+            let message =
+                "the name of a database with generated passwords has at most 53 characters";
+            return Err(Code::TaskInvalid.reject(message).at("metadata.name"));
+        }
+        let before = self.state.database(tenant, name).into_iter().flat_map(Database::names);
+        if let Some(((field, _), _)) = before.zip(database.names()).find(|(was, is)| was != is) {
+            let message = format!("the {field} of database {name} cannot be renamed");
+            return Err(Code::TaskImmutable.reject(message).at(format!("spec.{field}")));
+        }
+        self.check_targets(tenant, &database.targets, "spec.targets")
+    }
+
+    /// Follows a new, changed or deleted resource of a simple kind.
+    pub(super) fn task_owner_changed(
+        &mut self,
+        tenant: &Name,
+        kind: ObjectKind,
+        name: &Name,
+        is_new: bool,
+    ) -> Checked {
+        if kind == ObjectKind::Secret {
+            let users = self.state.task_owners(tenant).filter(|(owner, row)| match &row.spec {
+                ObjectSpec::Database(it) => {
+                    it.admin.secret == *name || it.secret(owner.name()).as_ref() == Some(name)
+                }
+                _ => false,
+            });
+            let users: Vec<TaskOwner> = users.map(|(owner, _)| owner).collect();
+            users.iter().for_each(|owner| self.sync_owner(tenant, owner, false));
+        }
+        let Some(owner) = TaskOwner::of(kind, name) else { return Ok(()) };
+        self.sync_owner(tenant, &owner, is_new);
+        let is_closed = matches!(self.state.task_owner(tenant, &owner), Some(Object { spec: ObjectSpec::Task(it), .. }) if !it.is_open());
+        if is_new && is_closed && self.state.task_counts(tenant, &owner).total() == 0 {
+            return Err(Code::NoTargets.reject("no cluster or host matches").at("spec.targets"));
+        }
+        Ok(())
+    }
+
+    /// Updates all targets of an owner. A one-time task gets its targets only when it `is_new`.
+    fn sync_owner(&mut self, tenant: &Name, owner: &TaskOwner, is_new: bool) {
+        let mut keys = self.target_keys(tenant, owner, None);
+        if let Some(row) =
+            self.state.task_owner(tenant, owner).filter(|row| is_new || sync::is_open(row))
+        {
+            let clusters = self.state.clusters.range((tenant.clone(), Name::first())..);
+            let clusters = clusters.take_while(|((of, _), _)| of == tenant);
+            keys.extend(clusters.flat_map(|(_, cluster)| targets_on(tenant, owner, row, cluster)));
+        }
+        keys.sort_unstable();
+        keys.dedup();
+        keys.iter().for_each(|key| self.sync_target(key));
+    }
+
+    fn target_keys(
+        &self,
+        tenant: &Name,
+        owner: &TaskOwner,
+        cluster: Option<&Name>,
+    ) -> Vec<TaskKey> {
+        self.state.targets_of(tenant, owner, cluster).map(|(key, _)| key.clone()).collect()
+    }
+
+    /// Rejects the deletion of a database that a deployment or an unfinished task refers to.
+    pub(super) fn check_database_unused(&self, tenant: &Name, name: &Name) -> Checked {
+        let state = &self.state;
+        let deployment = state.deployments_of(tenant).find(|row| {
+            row.specs().any(|(at, ..)| {
+                named_databases(state.variables_at(tenant, row, at)).any(|it| it == name)
+            })
+        });
+        let task = || {
+            state
+                .open_tasks(tenant)
+                .find(|(_, task)| named_databases(task.env.values()).any(|it| it == name))
+        };
+        let user = deployment.map(|row| format!("deployments/{}", row.meta.name));
+        match user.or_else(|| task().map(|(owner, _)| owner.to_string())) {
+            Some(user) => Err(in_use(&format!("the database {name}"), &user).at("resource")),
+            None => Ok(()),
+        }
+    }
+
+    /// The control fields of an owner; `None` for a deployment.
+    fn need_owner(
+        &self,
+        tenant: &Name,
+        owner: &TaskOwner,
+    ) -> Result<Option<TaskControl>, Rejection> {
+        self.need_tenant(tenant)?;
+        let name = owner.name();
+        match (owner.kind(), self.state.task_owner(tenant, owner)) {
+            (_, Some(row)) => Ok(Some(row.control.0.clone())),
+            (Some(kind), None) => {
+                Err(check::unknown(Code::UnknownObject, kind.word(), name, "resource"))
+            }
+            _ if self.state.deployment(tenant, name).is_some() => Ok(None),
+            _ => Err(check::unknown(Code::UnknownDeployment, "deployment", name, "resource")),
+        }
+    }
+
+    fn control(&mut self, tenant: &Name, owner: &TaskOwner, control: TaskControl) {
+        self.emit(Event::TaskControlled { tenant: tenant.clone(), owner: owner.clone(), control });
+    }
+
+    fn cancel_task(&mut self, tenant: &Name, owner: &TaskOwner) -> Decided {
+        let control = self.need_owner(tenant, owner)?;
+        let events = self.events.len();
+        let task =
+            self.state.task(tenant, owner.name()).filter(|_| matches!(owner, TaskOwner::Task(_)));
+        if let Some((task, control)) = task.zip(control).filter(|(task, _)| task.schedule.is_none())
+        {
+            let has_work = task.include_new || !self.state.task_counts(tenant, owner).is_finished();
+            if has_work && !control.cancelled {
+                self.control(tenant, owner, TaskControl { cancelled: true, ..control });
+                self.sync_owner(tenant, owner, false);
+            }
+        } else {
+            for key in self.target_keys(tenant, owner, None) {
+                let runs =
+                    self.state.task_runs_of(&key).rfind(|(_, run)| !run.progress.state.is_final());
+                let Some((number, mut row)) =
+                    runs.map(|(number, _)| number).zip(self.state.tasks.get(&key).cloned())
+                else {
+                    continue;
+                };
+                row.order.iter_mut().for_each(|order| Arc::make_mut(order).cancel = number);
+                self.store_target(&key, row);
+            }
+        }
+        done(format!("tenants/{tenant}/{owner}"), self.events.len() > events)
+    }
+
+    fn retry_task(&mut self, tenant: &Name, owner: &TaskOwner, cluster: Option<&Name>) -> Decided {
+        let control = self.need_owner(tenant, owner)?;
+        if let Some(name) = cluster.filter(|name| self.state.cluster(tenant, name).is_none()) {
+            return Err(check::unknown(Code::UnknownCluster, "cluster", name, "cluster"));
+        }
+        let changed = self.restart_targets(tenant, owner, cluster);
+        if let Some(control) = control.filter(|_| changed) {
+            let by = self.context.caller.to_string();
+            self.control(tenant, owner, TaskControl { by, cancelled: false, ..control });
+        }
+        done(format!("tenants/{tenant}/{owner}"), changed)
+    }
+
+    /// Gives the targets that did not succeed another run, and all those of a database. Returns whether there were any.
+    pub(super) fn restart_targets(
+        &mut self,
+        tenant: &Name,
+        owner: &TaskOwner,
+        cluster: Option<&Name>,
+    ) -> bool {
+        let due = self.state.targets_of(tenant, owner, cluster).filter(|(_, row)| match owner {
+            TaskOwner::Task(_) => row.state.is_failure(),
+            TaskOwner::Database(_) => row.state.is_final(),
+            TaskOwner::Deployment(_) => row.blocks() && row.state != TaskState::Pending,
+        });
+        let due: Vec<_> = due.map(|(key, row)| (key.clone(), row.clone())).collect();
+        let changed = !due.is_empty();
+        for (key, mut row) in due {
+            self.await_run(&key, &mut row);
+            self.store_target(&key, row);
+        }
+        changed
+    }
+
+    fn drop_database(&mut self, tenant: &Name, name: &Name) -> Decided {
+        let owner = TaskOwner::Database(name.clone());
+        let control = self.need_owner(tenant, &owner)?.unwrap_or_default();
+        self.check_database_unused(tenant, name)?;
+        let changed = !control.dropping;
+        if changed {
+            let by = self.context.caller.to_string();
+            self.control(tenant, &owner, TaskControl { by, dropping: true, ..control });
+            self.sync_owner(tenant, &owner, false);
+            self.sync_task_queue(tenant, &owner);
+        }
+        done(format!("tenants/{tenant}/{owner}"), changed)
+    }
+}

@@ -1,0 +1,159 @@
+//! Reports of hosts on tasks, and the history of runs.
+
+use crate::{
+    Event, Name, TaskKey, TaskOwner, TaskProgress, TaskReport, TaskRun, TaskState, TaskTarget,
+    decide::{Decided, Decision, check, done},
+    limits::{TASK_OUTPUT_MAX_BYTES, TASK_RUNS_KEPT, TENANT_OUTPUT_MAX_BYTES, TEXT_MAX_BYTES},
+    rejection::Code,
+};
+use std::sync::Arc;
+
+/// Bytes of a failed run's output in the reason of its target.
+const EXCERPT_BYTES: usize = 500;
+
+/// The end of a text, at a character's start.
+fn tail(text: &str, max: usize) -> &str {
+    &text[text.ceil_char_boundary(text.len().saturating_sub(max))..]
+}
+
+/// A run's message with the last lines of its output, as one line.
+fn reason(progress: &TaskProgress) -> String {
+    let lines = tail(&progress.output, EXCERPT_BYTES)
+        .lines()
+        .map(str::trim)
+        .filter(|line| !line.is_empty());
+    let mut parts: Vec<&str> = lines.rev().take(3).collect();
+    parts.push(&progress.message);
+    parts.reverse();
+    parts.join(" | ").replace(char::is_control, " ")
+}
+
+impl Decision<'_> {
+    pub(super) fn report_task(
+        &mut self,
+        tenant: &Name,
+        host: &Name,
+        report: &TaskReport,
+    ) -> Decided {
+        self.need_trusted_host(tenant, host)?;
+        let found = self.state.tasks_on(tenant, host).find_map(|(key, row)| {
+            let order = row
+                .order
+                .clone()
+                .filter(|it| (it.uid, it.assignment) == (report.uid, report.assignment))?;
+            (order.schedule.is_some() || order.run == report.run)
+                .then(|| (key.clone(), row.clone(), order))
+        });
+        let Some((key, mut row, mut order)) = found else {
+            return Err(Code::StaleReport
+                .reject("the order of this report is not in force")
+                .at("assignment"));
+        };
+        let (events, progress) = (self.events.len(), report.progress.clone());
+        match progress.state {
+            TaskState::Waiting if order.release => {
+                (row.order, row.state) = (None, TaskState::Waiting)
+            }
+            TaskState::Pending if row.state == TaskState::Pending => {
+                row.set(TaskState::Pending, &reason(&progress))
+            }
+            TaskState::Running if order.schedule.is_some() => {
+                self.claim_task_volumes(&key, &order, host);
+                self.record_run(&key, &mut row, report.run, progress);
+            }
+            TaskState::Running if report.claim != 0 && [0, report.claim].contains(&order.claim) => {
+                Arc::make_mut(&mut order).claim = report.claim;
+                self.claim_task_volumes(&key, &order, host);
+                row.order = Some(order);
+                self.record_run(&key, &mut row, report.run, progress);
+            }
+            state if state.is_final() => self.record_run(&key, &mut row, report.run, progress),
+            _ => {}
+        }
+        self.store_target(&key, row);
+        self.sync_target(&key);
+        done(format!("tenants/{tenant}/{}", key.owner), self.events.len() > events)
+    }
+
+    /// Stores the state of a run, and changes its target to match.
+    pub(super) fn record_run(
+        &mut self,
+        key: &TaskKey,
+        row: &mut TaskTarget,
+        number: u64,
+        mut progress: TaskProgress,
+    ) {
+        let before = self.state.task_runs.get(&(key.clone(), number)).cloned();
+        if before.as_ref().is_some_and(|run| run.progress.state.is_final()) {
+            return;
+        }
+        let (state, now) = (progress.state, self.context.time);
+        progress.output_cut |= progress.output.len() > TASK_OUTPUT_MAX_BYTES;
+        progress.output = tail(&progress.output, TASK_OUTPUT_MAX_BYTES).to_owned();
+        progress.message =
+            check::cut(&progress.message, TEXT_MAX_BYTES / 2).replace(char::is_control, " ");
+        let reason = if state == TaskState::Succeeded { String::new() } else { reason(&progress) };
+        row.succeeded |= state == TaskState::Succeeded;
+        if row.state == TaskState::Scheduled {
+            row.run = number;
+            if state.is_final() {
+                (row.last, row.reason) = (Some(state), reason);
+            }
+        } else {
+            // The clock of a host may be wrong. Only schedules need it, because they are reported late.
+            progress.started_at = before.as_ref().map_or(Some(now), |run| run.progress.started_at);
+            progress.finished_at = state.is_final().then_some(now);
+            row.set(state, &reason);
+            row.order.take_if(|_| state.is_final());
+            if let Some(provision) =
+                row.provision.as_mut().filter(|_| state == TaskState::Succeeded)
+            {
+                provision.ready = Some(provision.asked.clone());
+            }
+        }
+        let by = match &key.owner {
+            TaskOwner::Deployment(name) => {
+                self.state.deployment(&key.tenant, name).map(|it| &it.note.by)
+            }
+            owner => self.state.task_owner(&key.tenant, owner).map(|it| &it.control.by),
+        };
+        let (revision, by) = (self.context.revision, by.cloned().unwrap_or_default());
+        let first =
+            TaskRun { revision, host: row.host.clone(), by, progress: TaskProgress::default() };
+        let run = TaskRun { progress, ..before.clone().unwrap_or(first) };
+        if before.as_ref() != Some(&run) {
+            self.emit(Event::TaskRunStored { key: key.clone(), number, run: Box::new(run) });
+            self.prune_runs(key);
+        }
+    }
+
+    /// Keeps the history of a target, and the output of a tenant, within their bounds. The oldest go first.
+    fn prune_runs(&mut self, key: &TaskKey) {
+        let runs = self
+            .state
+            .task_runs_of(key)
+            .map(|(number, run)| (!run.progress.state.is_final(), run.revision, number));
+        let mut runs: Vec<_> = runs.collect();
+        runs.sort_unstable();
+        for (.., number) in runs.into_iter().rev().skip(TASK_RUNS_KEPT) {
+            self.emit(Event::TaskRunRemoved { key: key.clone(), number });
+        }
+        while self
+            .state
+            .index
+            .tasks
+            .output_bytes
+            .get(&key.tenant)
+            .is_some_and(|it| *it > TENANT_OUTPUT_MAX_BYTES)
+        {
+            let oldest =
+                self.state.index.tasks.outputs.get(&key.tenant).and_then(|all| all.get_min());
+            let Some((_, key, number)) = oldest.cloned() else { return };
+            let Some(mut run) = self.state.task_runs.get(&(key.clone(), number)).cloned() else {
+                return;
+            };
+            (run.progress.output, run.progress.output_cut) = (String::new(), true);
+            self.emit(Event::TaskRunStored { key, number, run: Box::new(run) });
+        }
+    }
+}

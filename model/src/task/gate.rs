@@ -1,0 +1,108 @@
+//! What a job waits for before it starts or updates: its databases, the tasks in `after`, and its migrations.
+
+use super::{Migration, TaskKey, TaskOwner, TaskPart, TaskState, database::named_databases};
+use crate::{Job, JobKey, Name, State, Workload, retry::stable_hash};
+
+/// The target of one of a job's migrations.
+pub(crate) fn migration_key(job: &JobKey, workload: &Workload, migration: &Migration) -> TaskKey {
+    let image = migration.image.unwrap_or(workload.image).to_string();
+    let words = migration.command.iter().chain([&image]).chain(&migration.args);
+    TaskKey {
+        tenant: job.tenant.clone(),
+        owner: TaskOwner::Deployment(job.deployment.clone()),
+        cluster: job.cluster.clone(),
+        part: TaskPart::Migration {
+            application: job.application.clone(),
+            name: migration.name.clone(),
+            version: workload.version.clone(),
+            fingerprint: stable_hash(words.map(String::as_str)),
+        },
+    }
+}
+
+impl State {
+    /// Why a job cannot run this workload yet, as far as databases and tasks decide that.
+    pub fn task_obstacle(&self, job: &JobKey, workload: &Workload) -> Option<String> {
+        let migration = || self.open_migration(job, workload, &workload.process.migrations);
+        self.missing_input(job, workload).or_else(migration)
+    }
+
+    /// The first database that is not ready, or task that has not succeeded.
+    pub(super) fn missing_input(&self, job: &JobKey, workload: &Workload) -> Option<String> {
+        let (tenant, cluster) = (&job.tenant, Some(&job.cluster));
+        if let Some(name) = named_databases(workload.env.values()).next() {
+            let row = self.tasks.get(&TaskKey::first(
+                tenant,
+                &TaskOwner::Database(name.clone()),
+                cluster,
+            ));
+            return Some(match row {
+                Some(row) if row.reason.is_empty() => format!("database {name} is not ready"),
+                Some(row) => format!("database {name} is not ready: {}", row.reason),
+                None => format!("there is no database {name} on this cluster"),
+            });
+        }
+        // A job that has started after a task no longer needs it, so the task may be deleted.
+        let is_past = |task: &Name| {
+            let has_started = |row: &&Job| row.data_on.is_some() || !row.placements.is_empty();
+            self.jobs
+                .get(job)
+                .filter(has_started)
+                .is_some_and(|row| row.workload.process.after_tasks.contains(task))
+        };
+        let has_succeeded = |task: &Name| {
+            let owner = TaskOwner::Task(task.clone());
+            let mut rows = self.targets_of(tenant, &owner, cluster).peekable();
+            rows.peek().is_some() && rows.all(|(_, row)| row.succeeded)
+        };
+        let task = workload
+            .process
+            .after_tasks
+            .iter()
+            .find(|task| !is_past(task) && !has_succeeded(task))?;
+        Some(format!("task {task} has to succeed on the cluster first"))
+    }
+
+    /// The first of these migrations that has not succeeded.
+    pub(super) fn open_migration(
+        &self,
+        job: &JobKey,
+        workload: &Workload,
+        all: &[Migration],
+    ) -> Option<String> {
+        let is_done = |it: &&Migration| {
+            self.tasks.get(&migration_key(job, workload, it)).is_some_and(|row| row.succeeded)
+        };
+        let open = all.iter().find(|it| !is_done(it))?;
+        Some(format!("migration {} has to succeed first", open.name))
+    }
+
+    /// The text about a migration that keeps a deployment from running its spec, on any cluster or on one.
+    pub(crate) fn blocking_migration(
+        &self,
+        tenant: &Name,
+        deployment: &Name,
+        cluster: Option<&Name>,
+    ) -> Option<String> {
+        if self.index.tasks.blocking.is_empty() {
+            return None;
+        }
+        let first = TaskKey::first(tenant, &TaskOwner::Deployment(deployment.clone()), cluster);
+        let key = self.index.tasks.blocking.range(first.clone()..).next().filter(|key| {
+            (&key.tenant, &key.owner) == (tenant, &first.owner)
+                && cluster.is_none_or(|it| key.cluster == *it)
+        })?;
+        let TaskPart::Migration { application, name, version, .. } = &key.part else { return None };
+        let row = self.tasks.get(key)?;
+        let what = match row.state {
+            TaskState::Failed => "failed",
+            TaskState::Unknown => "has an unknown outcome",
+            TaskState::Cancelled => "was cancelled",
+            _ => "has not started within the progress deadline",
+        };
+        Some(format!(
+            "app {application}: migration {name} of version {version} {what}: {}",
+            row.reason
+        ))
+    }
+}

@@ -1,0 +1,110 @@
+//! Chooses the host of a task.
+
+use super::{TaskKey, TaskPart, wanted::Work};
+use crate::{
+    LEVEL_TASKS, Name, Obstacle, Resources, State, VolumeId, VolumeKey, bound_hosts,
+    expected_workload,
+    job::feasible::{able, fits},
+    limits::HOST_TASKS_MAX,
+    state::index::in_contact,
+};
+use std::collections::BTreeSet;
+
+/// The only host that may have the task, if there is such a rule.
+fn pinned(state: &State, key: &TaskKey, work: &Work) -> Result<Option<Name>, String> {
+    let job = &work.job;
+    let own = if let TaskPart::Host(host) = &key.part { Some(host) } else { None };
+    let mut hosts: BTreeSet<Name> = own.cloned().into_iter().collect();
+    if state.task(&key.tenant, key.owner.name()).is_some_and(|it| it.volumes_from.is_some())
+        && key.owner.kind() == Some(crate::ObjectKind::Task)
+    {
+        // A backup of a new, empty folder would look like a success.
+        let names = work.workload.process.volumes.iter().filter_map(|volume| volume.name.0.clone());
+        let volumes = names
+            .map(|name| VolumeKey::of(job, VolumeId::Named(name), own.unwrap_or(&key.cluster)));
+        let found: BTreeSet<Name> = match own {
+            Some(_) => volumes.filter(|it| state.volumes.contains(it)).map(|it| it.host).collect(),
+            None => volumes.filter_map(|it| Some(state.current_copy(it)?.0.host.clone())).collect(),
+        };
+        if found.is_empty() {
+            return Err(format!("deployment {} has none of its volumes here", job.deployment));
+        }
+        hosts.extend(found);
+    } else if own.is_none() {
+        let copy = state.jobs.get(job).and_then(|row| row.placements.last());
+        hosts = copy
+            .map_or_else(|| bound_hosts(state, job, &work.workload), |it| [it.host.clone()].into());
+    }
+    match hosts.len() {
+        0 | 1 => Ok(hosts.pop_first()),
+        _ => Err("its volumes are on several hosts".to_owned()),
+    }
+}
+
+/// Whether a host can run the work at all.
+fn is_able(state: &State, work: &Work, host: &Name) -> Result<(), Obstacle> {
+    able(state, &work.job, &work.workload, host)?;
+    let row = state.host(&work.job.tenant, host).ok_or(Obstacle::UnknownHost)?;
+    if row.agent.feature_level < LEVEL_TASKS {
+        return Err(Obstacle::AgentTooOld);
+    }
+    let is_deleted =
+        |id| state.volumes.get(&VolumeKey::of(&work.job, id, host)).is_some_and(|it| it.deleting);
+    if state.volumes_of_job(&work.job, &work.workload).into_iter().any(is_deleted) {
+        return Err(Obstacle::VolumeDeleting);
+    }
+    // Tasks reserve nothing: a migration has to run beside the version that fills its host.
+    fits(work.workload.limits, Resources::default(), row.capacity)
+}
+
+/// Whether a host may keep a schedule. Being out of contact does not matter.
+pub(crate) fn may_keep(state: &State, key: &TaskKey, work: &Work, host: &Name) -> bool {
+    let is_drained = state.host(&key.tenant, host).is_some_and(|row| *row.draining);
+    is_able(state, work, host).is_ok()
+        && pinned(state, key, work).is_ok_and(|pinned| pinned.is_none_or(|it| it == *host))
+        && !(is_drained && choose(state, key, work).is_ok_and(|other| other != *host))
+}
+
+/// The host for a task, or why there is none.
+pub(crate) fn choose(state: &State, key: &TaskKey, work: &Work) -> Result<Name, String> {
+    let (tenant, pinned) = (&key.tenant, pinned(state, key, work)?);
+    let members = state.cluster(tenant, &key.cluster).into_iter().flat_map(|row| &row.spec.members);
+    let mut hosts: Vec<&Name> =
+        pinned.as_ref().map_or_else(|| members.collect(), |host| vec![host]);
+    hosts.sort_by_key(|host| {
+        (work.near.as_ref() != Some(host), state.number_of_jobs_on(tenant, host))
+    });
+    // The data of a first migration binds its application to the host.
+    let application = expected_workload(state, &work.job).filter(|_| pinned.is_none());
+    let can_take = |host: &Name| {
+        let row = state.host(tenant, host).ok_or(Obstacle::UnknownHost.as_str())?;
+        if !in_contact(row) {
+            return Err(Obstacle::NotConnected.as_str());
+        }
+        is_able(state, work, host).map_err(Obstacle::as_str)?;
+        if row.cordoned && pinned.is_none() && work.near.as_ref() != Some(host) {
+            return Err(Obstacle::Cordoned.as_str());
+        }
+        if let Some(application) = &application {
+            let room = || fits(application.limits, state.usage(tenant, host), row.capacity);
+            able(state, &work.job, application, host)
+                .and_then(|()| room())
+                .map_err(Obstacle::as_str)?;
+        }
+        if state.tasks_on(tenant, host).count() >= HOST_TASKS_MAX {
+            Err("too many tasks")
+        } else {
+            Ok(())
+        }
+    };
+    let mut reasons = Vec::new();
+    for host in hosts {
+        match can_take(host) {
+            Ok(()) => return Ok(host.clone()),
+            Err(reason) => reasons.push(format!("{host}: {reason}")),
+        }
+    }
+    reasons.sort_unstable();
+    reasons.truncate(3);
+    Err(if reasons.is_empty() { "the cluster has no hosts".to_owned() } else { reasons.join("; ") })
+}

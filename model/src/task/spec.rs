@@ -1,0 +1,202 @@
+//! The fields that users set for tasks, schedules and migrations, and their rules.
+
+use crate::{
+    Application, Copies, Digest, DriverKind, Name, Process, Rejection, Resources, Targets, Value,
+    decide::check::{self, Checked},
+    limits::{MIGRATIONS_MAX, TARGETS_MAX, TASK_RETRIES_MAX, TASK_TIME_MAX_MS, TEXT_MAX_BYTES},
+    rejection::Code,
+};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A program that runs to its end on clusters or hosts, once or by a schedule.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Task {
+    /// The image.
+    pub image: Digest,
+    /// The clusters. With `None`, those of `hosts`.
+    pub targets: Option<Targets>,
+    /// The only hosts on which it runs, once on each.
+    pub hosts: BTreeSet<Name>,
+    /// Whether it runs on each host of a cluster, and not on one.
+    pub every_host: bool,
+    /// Whether a one-time task also runs on targets that appear later.
+    pub include_new: bool,
+    /// Variables beside those of the image.
+    pub env: BTreeMap<String, Value>,
+    /// Limits instead of the image's.
+    pub limits: Option<Resources>,
+    /// How the program is started.
+    pub process: Box<Process>,
+    /// The deployment whose named volumes it mounts. With `None` they are its own.
+    pub volumes_from: Option<Name>,
+    /// Timeout and retries.
+    pub rules: TaskRules,
+    /// Most targets that run at a time; 0: all.
+    pub parallel: u32,
+    /// No further target starts once more than these have failed.
+    pub max_failures: Option<u32>,
+    /// Time within which a target has to start, in ms; 0: any.
+    pub deadline_ms: u64,
+    /// Its schedule; `None`: it runs once.
+    pub schedule: Option<Schedule>,
+    /// Whether it is deleted when newer ones have finished.
+    pub temporary: bool,
+}
+
+/// The rules for the attempts of one run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct TaskRules {
+    /// Time after which an attempt is stopped, in ms.
+    pub timeout_ms: u64,
+    /// Further attempts after failures.
+    pub retries: u32,
+    /// Whether an attempt with an unknown outcome may be repeated.
+    pub idempotent: bool,
+}
+
+/// The times at which a task runs. Only agents and the API interpret them: `decide` reads no time zone data.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Schedule {
+    /// Five fields of cron.
+    pub cron: String,
+    /// A name of the IANA database; empty: UTC.
+    pub time_zone: String,
+    /// What happens while the run before has not ended.
+    pub overlap: Overlap,
+    /// How late a run may still start, in ms.
+    pub catch_up_ms: u64,
+    /// Whether no run starts.
+    pub suspended: bool,
+}
+
+/// The rule for a scheduled run that is due while the one before has not ended.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Overlap {
+    /// The new one is left out.
+    #[default]
+    Skip,
+    /// The old one is stopped first.
+    Replace,
+    /// Both run.
+    Allow,
+}
+
+/// A task that runs once on each cluster before a version of an application starts there.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Migration {
+    /// Its name. The application's artifact of this role is its image; without one, `main` is.
+    pub name: Name,
+    /// That artifact, in a workload.
+    pub image: Option<Digest>,
+    /// The program with its first arguments, for containers.
+    pub command: Vec<String>,
+    /// The arguments.
+    pub args: Vec<String>,
+    /// Variables beside those of the application.
+    pub env: BTreeMap<String, Value>,
+    /// Timeout and retries.
+    pub rules: TaskRules,
+}
+
+pub(super) fn invalid(field: &str, message: impl Into<String>) -> Rejection {
+    Code::TaskInvalid.reject(message.into()).at(field)
+}
+
+impl TaskRules {
+    fn check(self, at: &str) -> Checked {
+        check::range(self.timeout_ms, 1, TASK_TIME_MAX_MS, &format!("{at}.timeout"))?;
+        check::range(self.retries.into(), 0, TASK_RETRIES_MAX.into(), &format!("{at}.retries"))
+    }
+}
+
+impl Task {
+    /// Whether it has a target for each host.
+    pub(crate) fn is_per_host(&self) -> bool {
+        self.every_host || !self.hosts.is_empty()
+    }
+
+    /// Whether it gets targets after its creation.
+    pub(crate) fn is_open(&self) -> bool {
+        self.include_new || self.schedule.is_some()
+    }
+
+    pub(crate) fn check(&self) -> Checked {
+        if self.targets.is_none() && self.hosts.is_empty()
+            || self.targets == Some(Targets::Required)
+        {
+            return Err(invalid("spec.targets", "a task needs clusters, a selector or hosts"));
+        }
+        if self.hosts.len() > TARGETS_MAX {
+            return Err(check::too_many("spec.hosts", self.hosts.len(), TARGETS_MAX));
+        }
+        check::env(&self.env, "spec.env")?;
+        check::resources(self.limits.unwrap_or_default(), "spec.limits")?;
+        self.rules.check("spec")?;
+        check::range(self.deadline_ms, 0, TASK_TIME_MAX_MS, "spec.deadline")?;
+        let process = &self.process;
+        if !(process.after.is_empty()
+            && process.after_tasks.is_empty()
+            && process.migrations.is_empty())
+            || *process.chart != Default::default()
+        {
+            return Err(invalid("spec", "after, migrations and charts are for applications"));
+        }
+        if self.volumes_from.is_some() && process.volumes.iter().all(|it| it.name.is_none()) {
+            return Err(invalid("spec.volumesFrom", "volumesFrom needs a volume with a name"));
+        }
+        let Some(schedule) = &self.schedule else { return Ok(()) };
+        let one_time = [
+            ("parallel", self.parallel > 0),
+            ("maxFailures", self.max_failures.is_some()),
+            ("deadline", self.deadline_ms > 0),
+            ("includeNew", self.include_new),
+            ("temporary", self.temporary),
+        ];
+        if let Some((field, _)) = one_time.iter().find(|(_, is_set)| *is_set) {
+            let message = format!("{field} is for one-time tasks, not for schedules");
+            return Err(invalid(&format!("spec.{field}"), message));
+        }
+        let bytes = schedule.cron.len() + schedule.time_zone.len();
+        if bytes > TEXT_MAX_BYTES {
+            return Err(check::too_large("spec.schedule", bytes, TEXT_MAX_BYTES));
+        }
+        check::range(schedule.catch_up_ms, 0, TASK_TIME_MAX_MS, "spec.catchUp")
+    }
+}
+
+/// Checks the migrations of an application at the field `at`.
+pub(crate) fn check_migrations(application: &Application, at: &str) -> Checked {
+    let (all, field) = (&*application.process.migrations, format!("{at}.migrations"));
+    if all.is_empty() {
+        return Ok(());
+    }
+    if all.len() > MIGRATIONS_MAX {
+        return Err(check::too_many(&field, all.len(), MIGRATIONS_MAX));
+    }
+    if application.driver == DriverKind::Helm {
+        return Err(invalid(&field, "a chart has Helm hooks instead of migrations"));
+    }
+    if application.serving.copies == Copies::EveryHost {
+        return Err(invalid(&field, "a migration runs once on a cluster, so not with everyHost"));
+    }
+    check::distinct(all, |migration| &migration.name, &field)?;
+    for (position, migration) in all.iter().enumerate() {
+        let at = format!("{field}[{position}]");
+        if migration.name.as_str() == "main" {
+            return Err(invalid(&format!("{at}.name"), "main names the application's own image"));
+        }
+        let (command, args) = (migration.command.clone(), migration.args.clone());
+        if command.is_empty()
+            && args.is_empty()
+            && !application.artifacts.contains_key(&migration.name)
+        {
+            return Err(invalid(&at, "a migration needs an image, a command or args"));
+        }
+        Process { command, args, ..Process::default() }
+            .check(application.driver, &format!("{at}."))?;
+        check::env(&migration.env, &format!("{at}.env"))?;
+        migration.rules.check(&at)?;
+    }
+    Ok(())
+}
