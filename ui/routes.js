@@ -7,6 +7,7 @@ import { activity, logs } from "./pages/activity.js";
 import { catalog, catalogEntry } from "./pages/catalog.js";
 import { cluster, clusters } from "./pages/clusters.js";
 import { controlPlane } from "./pages/control-plane.js";
+import { database, databases } from "./pages/databases.js";
 import { deploy } from "./pages/deploy.js";
 import { deployment, deployments } from "./pages/deployment.js";
 import { host, hosts } from "./pages/hosts.js";
@@ -16,6 +17,7 @@ import { overview } from "./pages/overview.js";
 import { registry } from "./pages/registry.js";
 import { product, products } from "./pages/releases.js";
 import { secrets } from "./pages/secrets.js";
+import { task, tasks } from "./pages/tasks.js";
 import { empty, head } from "./parts/basics.js";
 
 /** @import {Page} from "./app.js" */
@@ -27,6 +29,8 @@ const PAGES = new Map([
   ["clusters", [clusters, cluster]],
   ["hosts", [hosts, host]],
   ["jobs", [jobs, job]],
+  ["tasks", [tasks, task]],
+  ["databases", [databases, database]],
   ["volumes", [volumes]],
   ["logs", [logs]],
   ["activity", [activity]],

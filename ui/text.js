@@ -75,14 +75,18 @@ export function labelsOf(text) {
 }
 
 /**
- * A command for a shell, in this tenant. Each word is quoted if it has to be.
+ * Words for a shell. Each is quoted if it has to be.
+ * @param {string[]} words
+ */
+export const shell = (words) => words.map((word) => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`)).join(" ");
+
+/**
+ * A command for a shell, in this tenant.
  * @param {(string | number | false | undefined | null)[]} words
  */
 export function muster(...words) {
-  /** @param {string} word */
-  const quoted = (word) => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
   const own = words.filter((word) => word || word === 0).map(String);
-  return ["muster", ...(app.tenant && !own.some((word) => /^--(everywhere|tenant=)/.test(word)) ? ["-t", app.tenant] : []), ...own].map(quoted).join(" ");
+  return shell(["muster", ...(app.tenant && !own.some((word) => /^--(everywhere|tenant=)/.test(word)) ? ["-t", app.tenant] : []), ...own]);
 }
 
 /**

@@ -11,6 +11,7 @@ PAGES = [
     "", "deployments", "deployments/shop", "deployments/shop?tab=clusters", "deployments/shop?tab=manifest", "clusters", "clusters/north",
     "hosts", "hosts/till-1", "jobs", "jobs/shop/north/web/0", "volumes", "logs", "activity", "catalog", "catalog/shop", "releases",
     "releases/shop", "registry", "secrets", "access", "control-plane", "hosts/missing",
+    "tasks", "tasks/once", "databases",
 ]  # fmt: skip
 
 
@@ -173,6 +174,56 @@ def avoid_losses(tab):
     done("a plan warns before it replaces a deployment, drops an edit or deletes data")
 
 
+def run_task(tab):
+    tab.open("acme/tasks")
+    tab.press("Run a task")
+    for label, text in [("Image", os.environ["IMAGE"]), ("Cluster names", "north"), ("Name", "once")]:
+        tab.fill(label, text)
+    for name, value in [("SITE", HOSTILE), ("INTERVAL", "never")]:
+        tab.press("Add variable")
+        tab.fill("Variable", name)
+        tab.fill("Value", value)
+    tab.sees("INTERVAL: never")
+    tab.check("run-task")
+    tab.confirm("Run")
+    expect(tab.page.locator(".result .log")).to_contain_text(HOSTILE)
+    tab.press("Retry")
+    tab.confirm("Retry task")
+    tab.page.get_by_role("link", name="north").first.click()
+    tab.sees("Output of run 2")
+    expect(tab.page.locator(".log")).to_contain_text("invalid time interval")
+    tab.check("task-runs")
+    done("a task runs from the form, fails and is retried; its hostile output stays text")
+
+
+def keep_database(tab):
+    acme("secret", "set", "pg", "password=hunter3")
+    tab.open("acme/databases")
+    tab.press("Create a database")
+    server = [("Name", "sales"), ("Cluster names", "north"), ("Deployment", "pg"), ("Application", "pg"), ("Administrator's secret", "pg")]
+    for label, text in [*server, ("Database", "shop"), ("Schema", "<b>sales</b>"), ("Owner", "owner"), ("User", "till")]:
+        tab.fill(label, text)
+    tab.sees("kind: Database")
+    tab.check("new-database")
+    tab.confirm("Create")
+    tab.sees("its server pg/pg does not run on the cluster")
+    tab.open("acme/databases")
+    tab.sees("shop.<b>sales</b>")
+    tab.page.get_by_role("link", name="sales").click()
+    tab.sees("Administrator")
+    tab.check("database")
+    tab.press("Delete or drop")
+    tab.press("Drop with all data")
+    tab.sees("Type sales to confirm")
+    expect(tab.scope().get_by_role("button", name="Drop")).to_be_disabled()
+    tab.press("Close")
+    tab.press("Delete or drop")
+    tab.press("Delete, and keep the data")
+    tab.confirm("Delete")
+    tab.sees("No databases yet")
+    done("a database is created, listed, opened and deleted; dropping it asks for its name")
+
+
 def look_around(tab):
     tab.open("acme/secrets")
     tab.press("Set a secret")
@@ -235,7 +286,7 @@ def visit_as_viewer(browser, base):
     tab.sees("No clusters yet")
     expect(tab.page.get_by_role("button", name="Deploy")).to_be_disabled()
     tab.check("empty")
-    for path in ["activity", "access", "jobs", "logs"]:
+    for path in ["activity", "access", "jobs", "logs", "tasks", "databases"]:
         tab.open(f"other/{path}")
         assert not re.search("acme|shop|till", tab.page.locator("body").inner_text()), path
     muster("token", "revoke", token["resource"].split("/")[1])
@@ -248,7 +299,7 @@ def visit_as_viewer(browser, base):
 with chromium() as browser:
     own = sign_in(browser)
     try:
-        for part in [create_package, deploy, break_update, drain_and_certify, avoid_losses, look_around, lose_the_node]:
+        for part in [create_package, deploy, break_update, drain_and_certify, avoid_losses, run_task, look_around, keep_database, lose_the_node]:
             part(own)
     except Exception:
         done(f"the page says:\n{own.page.locator('body').inner_text()[:4000]}\n{own.errors}")

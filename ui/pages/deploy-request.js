@@ -52,7 +52,7 @@ export function keyOf(form, { name, application }) {
 }
 
 /** @param {Json} values */
-function targetsOf({ by, selector, clusters }) {
+export function targetsOf({ by, selector, clusters }) {
   if (by === "required") return { required: true };
   if (by === "selector") return list(selector).length ? { selector: labelsOf(selector) } : null;
   return list(clusters).length ? { clusters: list(clusters) } : null;
@@ -73,7 +73,7 @@ function parametersOf(form) {
 }
 
 /** @type {(values: Json) => Record<string, string>} */
-const variablesOf = ({ variables }) =>
+export const variablesOf = ({ variables }) =>
   Object.fromEntries(variables.filter((/** @type {Json} */ own) => own.name).map((/** @type {Json} */ own) => [own.name, own.value ?? ""]));
 
 /**

@@ -55,7 +55,7 @@ export const retry = ({ meta: { name, resource } }) =>
     title: `Retry ${name}`,
     label: "Retry",
     method: "Deployments/Retry",
-    text: "Failed and waiting jobs are tried again now. Running jobs are not affected.",
+    text: "Failed and waiting jobs, and failed migrations, are tried again now. Running jobs are not affected.",
     change: () => ({ calls: [["Deployments/Retry", { resource }]], command: muster("retry", "deployment", name) }),
   });
 

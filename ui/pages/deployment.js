@@ -3,9 +3,10 @@
 import { call } from "../api.js";
 import { app, asked, link, resource } from "../app.js";
 import { h } from "../dom.js";
-import { action, card, cells, diff, empty, facts, HEALTH, head, icon, labels, legend, mark, pill, table, tabs } from "../parts/basics.js";
+import { action, card, cells, diff, empty, facts, HEALTH, head, icon, legend, mark, pill, table, tabs } from "../parts/basics.js";
 import { sections } from "../parts/events.js";
 import { listView, loadList, loadRow, openCluster } from "../parts/list.js";
+import { hasFailed, resultsView, targetParts, targetsText, targetsView } from "../parts/targets.js";
 import { author, clock, count, duration, number, sum } from "../text.js";
 import { more, pause, retry, rollBack } from "./deployment-actions.js";
 import { CELLS_MAX, sharedLabels } from "./overview.js";
@@ -32,28 +33,26 @@ export function deployments() {
  */
 export function deployment(name) {
   const parts = sections("deployment", name);
+  const migrations = targetParts(resource(`deployments/${name}`));
   return {
     crumbs: [["Deployments", "deployments"], [name]],
     async load() {
       const [tab, own] = [asked("tab"), { resource: resource(`deployments/${name}`) }];
-      const [found, report, row, part] = await Promise.all([
+      const [found, report, row, part, targets] = await Promise.all([
         call("Deployments/Get", own),
         call("Fleet/GetRollout", own),
         loadRow("deployments", { deployment: name }),
         parts.load(tab),
+        !tab && migrations.load(),
       ]);
-      return { found, report, row, tab, part };
+      return { found, report, row, tab, part, targets };
     },
-    view({ found, report, row, tab, part }) {
-      return [header(found, report, row), tabs(TABS), tab ? parts.view(tab, part) : rollout(found, report, parts.log)];
+    view({ found, report, row, tab, part, targets }) {
+      const runs = migrations.runs(targets);
+      if (runs) parts.log.show(null);
+      return [header(found, report, row), tabs(TABS), tab ? parts.view(tab, part) : runs || rollout(found, report, parts.log, targets)];
     },
   };
-}
-
-/** @param {Json} targets */
-function targetsText({ clusters, selector }) {
-  if (selector) return ["all clusters with ", labels(selector)];
-  return clusters ? (clusters.length > 3 ? count(clusters.length, "cluster") : clusters.join(", ")) : "the clusters that require it";
 }
 
 /**
@@ -89,8 +88,9 @@ function header(found, { progress, generations }, row) {
  * @param {Json} found
  * @param {Json} report
  * @param {import("../parts/log.js").Log} log
+ * @param {Json} targets Those of its migrations.
  */
-function rollout(found, { progress, waves, problems, generations }, log) {
+function rollout(found, { progress, waves, problems, generations }, log, targets) {
   const [name, total] = [found.meta.name, sum(progress.clusters)];
   const title = `${number(progress.clusters.healthy)} of ${count(total, "cluster")} ${found.rollout ? "updated" : "running"}`;
   const words = found.rollout ? { healthy: `on generation ${found.meta.generation}`, idle: "waiting" } : undefined;
@@ -129,6 +129,7 @@ function rollout(found, { progress, waves, problems, generations }, log) {
           )
         : empty("No cluster matches.", "Label a cluster, or edit the targets."),
     ),
+    !targets.isEmpty && migrationsView(found, targets),
     h(
       "div.split",
       null,
@@ -149,6 +150,16 @@ function rollout(found, { progress, waves, problems, generations }, log) {
       card("History", null, h("ol.history", null, generations.map(generation))),
     ),
   ];
+}
+
+/**
+ * @param {Json} found
+ * @param {Json} targets
+ */
+function migrationsView(found, { page, results }) {
+  const failed = results.filter(hasFailed);
+  const again = failed.length > 0 && action("Retry…", "Deployments/Retry", () => retry(found), { class: "small end" });
+  return card("Migrations", again, resultsView(failed), targetsView(page, "Migration"));
 }
 
 /**

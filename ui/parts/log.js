@@ -34,7 +34,7 @@ const COLOURS = {
  * Keeps colour codes as classes, and drops all other control codes.
  * @param {string} text
  */
-function coloured(text) {
+export function coloured(text) {
   let colour = "";
   return text.split(ESCAPE).map((part, at) => {
     const [code = "", numbers, letter] = (at > 0 && /^\[([\d;?]*)([@-~])/.exec(part)) || [];

@@ -212,7 +212,7 @@ export class Plan {
  * @param {() => boolean} [options.destroys] Whether data is lost.
  * @param {string} [options.text]
  * @param {() => Child} [options.fields]
- * @param {string} [options.next] The address to go to afterwards.
+ * @param {string | (() => string)} [options.next] The address to go to afterwards.
  */
 export function propose({ title, label, method, change, name = app.tenant, destroys, text, fields, next }) {
   const plan = new Plan(change);
@@ -222,7 +222,7 @@ export function propose({ title, label, method, change, name = app.tenant, destr
     if (!(await plan.apply())) return;
     closeDialog();
     toast(`${title}: done.`);
-    if (next) location.assign(next);
+    if (next) location.assign(typeof next === "string" ? next : next());
   };
   openDialog(title, () =>
     h(

@@ -15,6 +15,8 @@ export const MENU = [
   ["clusters", "Clusters", "tenant", "cluster"],
   ["hosts", "Hosts", "tenant", "host"],
   ["jobs", "Jobs", "tenant", "job"],
+  ["tasks", "Tasks", "tenant", "task"],
+  ["databases", "Databases", "tenant", "database"],
   ["volumes", "Volumes", "tenant", "volume"],
   ["logs", "Logs", "tenant", "logs"],
   ["activity", "Activity", "tenant", "activity"],
