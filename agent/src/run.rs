@@ -14,6 +14,7 @@
 
 mod host;
 mod session_events;
+mod surroundings;
 #[cfg(test)]
 mod tests;
 mod volumes;
@@ -22,27 +23,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use identity::{Entropy, SealingKey};
-use model::{Clock, Digest, HostProfile, JobKey, Name, PlantedBug, Revision};
-use storage::{Disk, Failpoint, Fault};
+use model::{Digest, JobKey, PlantedBug, Revision};
+use storage::{Disk, Failpoint};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
+pub use self::surroundings::{AgentDependencies, RunError};
 use crate::agent_state::log::AgentStateLog;
 use crate::config::Config;
 use crate::control::lease::LeaseTracker;
 use crate::control::logs::LogSenders;
-use crate::control::nodes::ControlNodePool;
 use crate::control::report::Reporter;
 use crate::control::session::{HelloInfo, Outbound, SessionClient, SessionEvent};
 use crate::credentials::host_secrets::HostSecrets;
 use crate::credentials::rejoin::AcceptanceNotice;
-use crate::driver::{Driver, DriverError};
 use crate::executor::{Executor, FinishedStep, IMAGE, ProbeResult, observed_job};
 use crate::host::data_gc::DataGc;
 use crate::host::naming::DataFolder;
-use crate::images::{HostImages, ImageError};
 use crate::reconcile::{
     Busy, LeaseState, ObservedJob, ReconcileInput, ReconcilePlan, failed, reconcile,
 };
@@ -54,60 +52,6 @@ const RECOVERIES_MAX: u32 = 3;
 const PLANS_MAX: u32 = 8;
 /// The longest the agent sleeps, in ms.
 const SLEEP_MS_MAX: u64 = 60_000;
-
-/// Reasons for the agent to exit by itself.
-#[derive(Debug, thiserror::Error)]
-pub enum RunError {
-    /// The state file or the agent's folder failed. The agent must not act on orders it could
-    /// forget.
-    #[error("could not use the agent's folder")]
-    Disk(#[from] Fault),
-    /// Other users can read the agent's folder, and the agent cannot change its mode.
-    #[error("could not set mode 0700 on {}", path.display())]
-    Folder {
-        /// The folder.
-        path: std::path::PathBuf,
-        /// The system's error.
-        #[source]
-        source: std::io::Error,
-    },
-    /// The agent has no identity.
-    #[error(transparent)]
-    Enrol(#[from] crate::credentials::enrol::EnrolError),
-    /// TLS does not accept the agent's certificate.
-    #[error("could not configure TLS")]
-    Tls(#[from] identity::TlsError),
-    /// The driver cannot be opened.
-    #[error("could not open the driver")]
-    Driver(#[from] DriverError),
-    /// The images of this host cannot be listed.
-    #[error("could not list the images of this host")]
-    Images(#[from] ImageError),
-}
-
-/// Everything an agent needs from its surroundings.
-pub struct AgentDependencies<D: Disk> {
-    /// Holds the state file. Its folder must exist.
-    pub disk: D,
-    /// Runs the jobs.
-    pub driver: Arc<dyn Driver>,
-    /// Images on this host.
-    pub images: Arc<dyn HostImages>,
-    /// Known control nodes.
-    pub control_nodes: Arc<ControlNodePool>,
-    /// Reads the machine's hardware and capacity. Called every `work.discover_every_ms`.
-    pub profile: Arc<dyn Fn() -> HostProfile + Send + Sync>,
-    /// Wall clock, for schedules and for times that people read.
-    pub clock: Arc<dyn Clock>,
-    /// The tenant that owns this host.
-    pub tenant: Name,
-    /// This host's name.
-    pub host: Name,
-    /// Encrypts the file with the secrets of this host's jobs.
-    pub secrets: (Arc<SealingKey>, Arc<dyn Entropy>),
-    /// Distinguishes this run of the agent from other runs on the same host.
-    pub run_id: u64,
-}
 
 /// Runs an agent until `until` resolves. Its jobs keep running.
 ///

@@ -32,7 +32,7 @@ use crate::executor::Executor;
 use crate::reconcile::Failure;
 
 /// Time for which the log of an attempt stays, for a reader that follows it.
-const KEEP_LOGS: Duration = Duration::from_secs(60);
+const KEEP_LOGS: Duration = Duration::from_secs(30);
 
 /// Pause before a failed download or removal is repeated.
 const AGAIN: Duration = Duration::from_secs(10);
@@ -46,7 +46,7 @@ pub(crate) enum Finished {
     Nothing,
 }
 
-/// What this process does about a run.
+/// This process's present work on a run.
 enum Activity {
     Pause(Instant),
     Preparing,

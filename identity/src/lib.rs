@@ -13,6 +13,7 @@
 mod api_token;
 mod authority;
 mod certificate;
+mod database_trust;
 mod entropy;
 mod error;
 mod file;
@@ -33,6 +34,7 @@ mod x509;
 pub use crate::api_token::{ApiToken, basic_authorization, password_of};
 pub use crate::authority::{Authority, Config, Issue};
 pub use crate::certificate::{CertificateBundle, CertificateRequest};
+pub use crate::database_trust::database_config;
 pub use crate::entropy::{Entropy, EntropyError, SystemEntropy, random_serial};
 pub use crate::error::{Error, PEM_BYTES_MAX};
 pub use crate::principal::{IDENTITY_BYTES_MAX, Identity, Principal, PrincipalError};

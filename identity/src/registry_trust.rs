@@ -17,6 +17,10 @@ use crate::tls::provider;
 /// # Errors
 /// A text for people, if `pem` cannot be read or no certificate is trusted.
 pub fn registry_config(pem: &str) -> Result<ClientConfig, String> {
+    trusting(pem, true)
+}
+
+pub(crate) fn trusting(pem: &str, system_too: bool) -> Result<ClientConfig, String> {
     let own: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
     let mut trusted = own.map_err(|error| format!("its ca is not PEM: {error}"))?;
     let mut roots = RootCertStore::empty();
@@ -25,7 +29,8 @@ pub fn registry_config(pem: &str) -> Result<ClientConfig, String> {
             .add(certificate.clone())
             .map_err(|error| format!("its ca is not a certificate: {error}"))?;
     }
-    let system = rustls_native_certs::load_native_certs().certs;
+    let system =
+        if system_too { rustls_native_certs::load_native_certs().certs } else { Vec::new() };
     roots.add_parsable_certificates(system.iter().cloned());
     trusted.extend(system);
     let builder =

@@ -4,17 +4,15 @@
 pub(crate) mod batch_depth;
 mod parts;
 
-pub use parts::{Assign, Context, Draft, HostProfile, Report, RequestId};
-
+pub use self::parts::{Assign, Context, Draft, HostProfile, Report, RequestId};
 use crate::{
     Added, Application, Assignment, ClusterSpec, ContentName, ContentValue, DeploymentSpec, Digest,
     ImageParts, JobKey, MoreRoles, Name, NodeId, ObjectKind, ObjectSpec, ReportNumber, Repository,
     Revision, Role, Scope, Timestamp, TokenKind, Version,
 };
-use serde::{Deserialize, Serialize};
 
 /// A command.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 pub enum Command {
     /// Applies all commands or none, in order, at one revision. Answers have the same order.
     Batch(#[serde(deserialize_with = "crate::command::batch_depth::items")] Vec<Command>),

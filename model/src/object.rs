@@ -111,6 +111,6 @@ pub struct Object {
     pub spec: ObjectSpec,
     /// The values that a secret had before, while clusters run specs from that time.
     pub previous: Added<1009, Vec<PreviousValue>>,
-    /// What operators asked of a task or database.
+    /// Requests of operators to a task or database.
     pub control: Added<1201, TaskControl>,
 }

@@ -131,6 +131,8 @@ pub struct TaskTarget {
     pub overdue: bool,
     /// Revision of the spec that needs a migration; `None` while the cluster is to run another.
     pub needed_by: Option<Revision>,
+    /// Whether an operator lets a migration with an unknown outcome run again when it is needed next.
+    pub may_repeat: bool,
     /// The settings of a database.
     pub provision: Option<Box<Provision>>,
 }
@@ -148,7 +150,7 @@ pub struct TaskRun {
     pub progress: TaskProgress,
 }
 
-/// What a host knows about a run.
+/// A host's knowledge of a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct TaskProgress {
     /// State.
@@ -213,7 +215,7 @@ pub struct TaskReport {
     pub progress: TaskProgress,
 }
 
-/// What operators asked of a task or database, beside its spec.
+/// Requests of operators to a task or database, beside its spec.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct TaskControl {
     /// The caller that applied or retried it last.

@@ -57,6 +57,7 @@ mod secrets;
 mod session_stream;
 mod settings;
 mod simulation;
+mod task_starts;
 mod trace;
 mod users;
 mod watcher;

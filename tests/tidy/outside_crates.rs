@@ -19,6 +19,8 @@ const ALLOWED_IN: &[(&str, &[&str])] = &[
     ("tokio-rustls", &["identity"]),
     ("wasmtime", &["agent"]),
     ("wasmtime-wasi", &["agent"]),
+    // Control nodes never speak SQL.
+    ("tokio-postgres", &["agent"]),
     ("landlock", &["agent"]),
     // The agent uses it, `api` for sockets, and `muster dev` to stop the processes that it started: those are
     // children of the binary, not of an agent.

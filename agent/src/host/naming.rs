@@ -44,7 +44,7 @@ pub fn job_id(key: &JobKey) -> Option<JobId> {
 }
 
 /// Whether a name is that of a task's attempt. Those of other jobs have more parts.
-pub(crate) fn is_task(job: &JobId) -> bool {
+pub fn is_task(job: &JobId) -> bool {
     job.as_str().strip_prefix("task.").is_some_and(|rest| rest.parse::<u64>().is_ok())
 }
 

@@ -4,12 +4,13 @@ use api::v1::control_message::Message;
 use api::{Tcp, v1};
 use identity::{Authority, CertificateRequest, Issue, Principal, SealingKeys, SystemEntropy};
 use model::{
-    Assignment, DriverKind, OnDisconnect, Order, Resources, Scheduled, Slot, Timestamp, Uid,
-    Workload,
+    Assignment, Clock, DriverKind, HostProfile, Name, OnDisconnect, Order, Resources, Scheduled,
+    Slot, Timestamp, Uid, Workload,
 };
 use storage::disk::real::{RealDisk, RealDiskConfig};
 
 use super::*;
+use crate::control::nodes::ControlNodePool;
 use crate::driver::fake::{FakeHost, JobScript};
 use crate::images::FakeImages;
 use crate::reconcile::FailureStage;

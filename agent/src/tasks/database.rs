@@ -75,8 +75,8 @@ impl From<tokio_postgres::Error> for Error {
         ];
         let cause =
             std::error::Error::source(&error).and_then(|source| source.downcast_ref::<io::Error>());
-        let is_network = cause
-            .is_some_and(|cause| !cause.get_ref().is_some_and(|inner| inner.is::<rustls::Error>()));
+        // A failed TLS handshake is invalid data.
+        let is_network = cause.is_some_and(|cause| cause.kind() != io::ErrorKind::InvalidData);
         match error.as_db_error() {
             Some(said) if RETRYABLE.contains(said.code()) => {
                 Self::Unreachable(said.message().to_owned())

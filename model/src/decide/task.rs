@@ -1,6 +1,7 @@
 //! Tasks and databases: the commands of operators, and the rules for changing their resources.
 
 mod report;
+mod step;
 mod sync;
 
 use super::{Decided, Decision, check, check::Checked, done, package::in_use};
@@ -245,12 +246,19 @@ impl Decision<'_> {
         let due = self.state.targets_of(tenant, owner, cluster).filter(|(_, row)| match owner {
             TaskOwner::Task(_) => row.state.is_failure(),
             TaskOwner::Database(_) => row.state.is_final(),
+            TaskOwner::Deployment(_) if row.needed_by.is_none() => {
+                row.state == TaskState::Unknown && !row.may_repeat
+            }
             TaskOwner::Deployment(_) => row.blocks() && row.state != TaskState::Pending,
         });
         let due: Vec<_> = due.map(|(key, row)| (key.clone(), row.clone())).collect();
         let changed = !due.is_empty();
         for (key, mut row) in due {
-            self.await_run(&key, &mut row);
+            if matches!(owner, TaskOwner::Deployment(_)) && row.needed_by.is_none() {
+                row.may_repeat = true;
+            } else {
+                self.await_run(&key, &mut row);
+            }
             self.store_target(&key, row);
         }
         changed

@@ -1,4 +1,4 @@
-//! What a job waits for before it starts or updates: its databases, the tasks in `after`, and its migrations.
+//! The conditions for a job to start or update: its databases, the tasks in `after`, and its migrations.
 
 use super::{Migration, TaskKey, TaskOwner, TaskPart, TaskState, database::named_databases};
 use crate::{Job, JobKey, Name, State, Workload, retry::stable_hash};
@@ -96,7 +96,9 @@ impl State {
         let row = self.tasks.get(key)?;
         let what = match row.state {
             TaskState::Failed => "failed",
-            TaskState::Unknown => "has an unknown outcome",
+            TaskState::Unknown => {
+                "has an unknown outcome (check its data, then use `muster retry`)"
+            }
             TaskState::Cancelled => "was cancelled",
             _ => "has not started within the progress deadline",
         };

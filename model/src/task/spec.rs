@@ -62,7 +62,7 @@ pub struct Schedule {
     pub cron: String,
     /// A name of the IANA database; empty: UTC.
     pub time_zone: String,
-    /// What happens while the run before has not ended.
+    /// The rule for a run that is due before the last one has ended.
     pub overlap: Overlap,
     /// How late a run may still start, in ms.
     pub catch_up_ms: u64,

@@ -15,7 +15,7 @@ use agent::{
         Capability, Driver, DriverError, JobId, JobSpec, JobState, LogChunk, LogPosition,
         LogStream, RecoveredJob, SecretVariable, fake::FakeDriver,
     },
-    host::naming::job_id,
+    host::naming::{is_task, job_id},
 };
 use futures::{FutureExt as _, future::BoxFuture};
 use std::{
@@ -134,9 +134,17 @@ impl Driver for CheckedDriver {
         job: &'a JobId,
         secrets: &'a [SecretVariable],
     ) -> BoxFuture<'a, Result<JobState, DriverError>> {
-        self.judge_start(job);
+        if !is_task(job) {
+            self.judge_start(job);
+        }
         async move {
             let _moving = self.moves(job);
+            if is_task(job) {
+                let known = self.driver.recover().await?;
+                for it in known.iter().filter(|it| it.job == *job) {
+                    self.observers.judge_task_start(self.place, job, &it.spec);
+                }
+            }
             let started = self.driver.start(job, secrets).await;
             self.observers.judge_start(job);
             started

@@ -11,6 +11,7 @@ use super::{
     net::Endpoint,
     session_stream::{AgentTransport, client_addr},
     settings::{self, EnvironmentBug, Settings, Wire},
+    task_starts,
 };
 use agent::{
     AgentDependencies, ControlNodePool,
@@ -18,7 +19,7 @@ use agent::{
         Driver as _, JobId, JobSpec,
         fake::{FakeHost, JobScript},
     },
-    host::naming::job_id,
+    host::naming::{is_task, job_id},
     images::FakeImages,
 };
 use identity::{Peer, Principal, SealingKeys};
@@ -103,6 +104,7 @@ impl EdgeMachine {
         let disk_config = settings::disk(seed);
         let host = FakeHost::new();
         host.script(APPLICATION, usual_script());
+        task_starts::script(&host);
         Self {
             number,
             at,
@@ -242,13 +244,14 @@ impl EdgeMachine {
         }
     }
 
-    /// Checks that the machine keeps nothing of jobs that are not in its orders.
-    pub(super) async fn left_over(&self, state: &State) -> Result<(), String> {
+    /// Checks that the machine keeps nothing of jobs that are not in its orders. Tasks keep their logs for a while.
+    pub(super) async fn left_over(&self, state: &State, tasks_too: bool) -> Result<(), String> {
         let (tenant, host) = &self.at;
         let known = self.host.driver().recover().await.map_err(|error| error.to_string())?;
         let orders = state.orders(tenant, host);
         let asked: BTreeSet<_> = orders.iter().filter_map(|order| job_id(&order.key)).collect();
-        match known.iter().find(|known| !asked.contains(&known.job)) {
+        let mut known = known.iter().filter(|known| tasks_too || !is_task(&known.job));
+        match known.find(|known| !asked.contains(&known.job)) {
             Some(known) => Err(format!("{host} still keeps data of the removed job {}", known.job)),
             None => Ok(()),
         }

@@ -7,6 +7,7 @@ use super::{
     faults::ScheduledAction,
     journals::{self, Journals},
     simulation::FullSimulation,
+    task_starts,
 };
 use crate::{
     names::name,
@@ -133,8 +134,9 @@ impl FullSimulation {
             return Err(format!("there is still {command:?} to do"));
         }
         for edge in &self.edges {
-            edge.left_over(&state).await?;
+            edge.left_over(&state, false).await?;
         }
+        task_starts::all_ended(&state)?;
         self.hosts_agree(&state)
     }
 
@@ -236,6 +238,9 @@ impl FullSimulation {
         if let Some(ledger) = self.members().find_map(ControlMachine::ledger) {
             let state = ledger.read(State::clone);
             self.common.observers.judge_all_changes(&state);
+            for edge in &self.edges {
+                self.recorder().judge("orphans", edge.left_over(&state, true).await);
+            }
             for (oracle, found) in at_the_end(&state) {
                 self.recorder().judge(oracle, found);
             }

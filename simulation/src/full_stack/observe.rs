@@ -4,10 +4,10 @@
 //! a revision has one state and one event, on every node, whether replayed from the log, loaded from the
 //! store or installed from a snapshot.
 
-use super::recorder::Recorder;
+use super::{net::Endpoint, recorder::Recorder, task_starts::TaskStarts};
 use crate::oracle::{Shadow, after, follow, make_the_state};
 use agent::{
-    driver::{JobId, fake::FakeHost},
+    driver::{JobId, JobSpec, fake::FakeHost},
     guard::spec::OnDisconnect,
 };
 use consensus::{Ledger as _, RaftLedger, WatchError, WatchEvent};
@@ -35,6 +35,7 @@ struct ObservedHistory {
     leaders: BTreeSet<(u64, NodeId)>,
     /// The newest revision whose state was checked.
     judged: Revision,
+    task_starts: TaskStarts,
 }
 
 impl ObservedHistory {
@@ -255,6 +256,12 @@ impl Observers {
         if places.len() > 1 {
             self.recorder.fail("exclusive", format!("{job} starts, and runs on {places:?}"));
         }
+    }
+
+    /// Checks that a task which is about to start has not started before.
+    pub(super) fn judge_task_start(&self, place: Endpoint, job: &JobId, spec: &JobSpec) {
+        let found = self.seen().task_starts.add(place, job, spec);
+        self.recorder.judge("task once", found);
     }
 
     /// Checks that a host which control declares lost has no lease left, so that its `stop` jobs have ended.

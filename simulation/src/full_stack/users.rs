@@ -5,12 +5,13 @@
 //! newer one.
 //!
 //! Most users call a node's ledger directly; some use the API like a console ([`console_users`]). One user
-//! removes and restores hosts, clusters and tenants ([`fleet_changes`]). [`initial_fleet`] has the resources
-//! at the start.
+//! removes and restores hosts, clusters and tenants ([`fleet_changes`]), and one runs [`tasks`].
+//! [`initial_fleet`] has the resources at the start.
 
 mod console_users;
 mod fleet_changes;
 mod initial_fleet;
+mod tasks;
 
 use super::{
     clock::EPOCH_MS,
@@ -140,7 +141,8 @@ impl Users {
         let at_consoles = |it| tokio::spawn(self.clone().sits_at_a_console(rng(200 + it)));
         let upkeep = || tokio::spawn(self.clone().tends_the_fleet(rng(300)));
         let many = writers.chain(readers).chain((0..CONSOLES).map(at_consoles));
-        many.chain(std::iter::once_with(upkeep)).collect()
+        let tasks = || tokio::spawn(self.clone().runs_tasks(rng(400)));
+        many.chain(std::iter::once_with(upkeep)).chain(std::iter::once_with(tasks)).collect()
     }
 
     async fn writes(self, number: u64, mut rng: Rng) {

@@ -126,8 +126,7 @@ fn kill_all(cluster: &mut Cluster) {
 }
 
 fn install(cluster: &mut Cluster, steps: &mut Steps) {
-    run(cluster, &["secret", "set", "pg", "--from-literal", &format!("password={ADMIN_PASSWORD}")])
-        .ok();
+    run(cluster, &["secret", "set", "pg", &format!("password={ADMIN_PASSWORD}")]).ok();
     let manifests = format!("{SERVER}---{}", SERVICE.replace("VERSION", "1"));
     assert!(apply(cluster, &manifests).ok().contains("secret/shop-passwords"));
     kill_all(cluster);
@@ -240,7 +239,7 @@ fn dump_without_link(cluster: &mut Cluster, steps: &mut Steps) {
 
 #[test]
 fn service_gets_its_database_and_migrations() {
-    if !prerequisites::require_programs(&["skopeo", "busybox", "tar"])
+    if !prerequisites::require_programs(&["skopeo", "busybox", "tar", "openssl"])
         || !prerequisites::require(image::programs().is_some(), "install PostgreSQL")
     {
         return;

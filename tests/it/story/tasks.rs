@@ -100,7 +100,7 @@ fn on_one_target(cluster: &Cluster, steps: &mut Steps) {
     );
     steps.done("a timeout stops it, a retry finds its named volume, and no other volume is left");
 
-    run(cluster, &["secret", "set", "api", "--from-literal", "token=t0ps3cret"]).ok();
+    run(cluster, &["secret", "set", "api", "token=t0ps3cret"]).ok();
     sh(
         cluster,
         "--cluster s1 --name secret --env-secret T=api/token",
@@ -112,7 +112,7 @@ fn on_one_target(cluster: &Cluster, steps: &mut Steps) {
         cluster.cli(&["role", "bind", name, role, "--tenant", "acme"]).ok();
         let (token, identity) =
             (cluster.token(&["--kind", "operator", "--name", name]), cluster.root().join(name));
-        cluster.run(&identity, &cluster.client_addr(0), &["login", &token]).ok();
+        cluster.run(&identity, &cluster.client_addr(0), &["login", "--token", &token]).ok();
         let said = cluster.run(
             &identity,
             &cluster.client_addr(0),

@@ -1,6 +1,7 @@
 //! A server by its address, as a provider hosts it: an admin that is no superuser, and objects of other owners.
 
 use super::{ADMIN_PASSWORD, Steps, apply, image, run};
+use crate::story::containers::output;
 use serde_json::json;
 use std::process::Command;
 use tests::{Cluster, until, until_some};
@@ -61,11 +62,7 @@ impl Server<'_> {
     }
 
     fn set_admin_password(&self, password: &str) {
-        run(
-            self.cluster,
-            &["secret", "set", "hosted", "--from-literal", &format!("password={password}")],
-        )
-        .ok();
+        run(self.cluster, &["secret", "set", "hosted", &format!("password={password}")]).ok();
     }
 }
 
@@ -80,19 +77,7 @@ pub(super) fn run_all(cluster: &Cluster, steps: &mut Steps) {
         "postgres",
         "create role hosted login createrole createdb password 'right'; create role theirs",
     );
-    run(
-        cluster,
-        &[
-            "secret",
-            "set",
-            "given",
-            "--from-literal",
-            "owner=o w'n%",
-            "--from-literal",
-            "s2.user=üser",
-        ],
-    )
-    .ok();
+    run(cluster, &["secret", "set", "given", "owner=o w'n%", "s2.user=üser"]).ok();
     server.set_admin_password("wrong");
     server.apply("a", &[("server", json!({ "address": "127.0.0.1:1" }))]);
     server.wait_for("a", "RUNNING", "127.0.0.1:1 is not available");
@@ -105,7 +90,37 @@ pub(super) fn run_all(cluster: &Cluster, steps: &mut Steps) {
     server.psql("a_owner", "o w'n%", "books", "create table pages (id serial)").unwrap();
     server.psql("a_s2", "üser", "books", "insert into pages default values").unwrap();
     steps.done("an unreachable server is retried; a wrong password stops with the reason until the secret changes");
+    with_tls(&server, steps);
+    reject_and_drop(&server, steps);
+}
 
+fn with_tls(server: &Server<'_>, steps: &mut Steps) {
+    let self_signed = || {
+        let request = "req -x509 -newkey rsa:2048 -nodes -keyout - -subj /CN=pg -addext subjectAltName=IP:127.0.0.1";
+        let pem = output("openssl", &request.split(' ').collect::<Vec<_>>());
+        (pem[pem.find("-----BEGIN CERTIFICATE").unwrap()..].to_owned(), pem)
+    };
+    let (own, with_key) = self_signed();
+    let script = format!(
+        "umask 077; echo '{with_key}' >$PGDATA/server.key; echo '{own}' >$PGDATA/server.crt"
+    );
+    run(server.cluster, &["exec", "pg/s2/pg/0", "--", "sh", "-c", &script]).ok();
+    server.sql("postgres", "alter system set ssl = on");
+    server.sql("postgres", "select pg_reload_conf()");
+    until("the server has TLS", 10, || server.sql("postgres", "show ssl") == "on\n");
+    let verified =
+        |ca: &str| server.apply("a", &[("tls", json!("verify-full")), ("ca", json!(ca))]);
+    verified(&self_signed().0);
+    server.wait_for("a", "FAILED", "invalid peer certificate");
+    server.apply("a", &[("tls", json!("require"))]);
+    server.wait_for("a", "SUCCEEDED", "");
+    verified(&own);
+    server.wait_for("a", "SUCCEEDED", "");
+    steps.done("TLS works, and verify-full rejects another certificate");
+}
+
+fn reject_and_drop(server: &Server<'_>, steps: &mut Steps) {
+    let cluster = server.cluster;
     server.sql("books", "create schema c authorization theirs");
     let others = [
         ("b", "user", "theirs", "role theirs exists, and muster did not create it"),
