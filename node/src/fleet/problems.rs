@@ -131,22 +131,28 @@ impl<'a> View<'a> {
                 found.add(self, Item::Job(key, job), job.progress_since);
             }
         }
-        let titled =
-            |((revision, application, reason), found): ((Revision, &Name, &str), Found<'a>)| {
-                let has_several =
-                    self.state.workloads_of(self.tenant, name, revision).nth(1).is_some();
-                let subject =
-                    if has_several { format!("{application} of {name}") } else { name.to_string() };
-                Found {
-                    title: format!(
-                        "{subject} {} {} on {}",
-                        row.spec_at(revision).1.version,
-                        verb(reason),
-                        found.places()
-                    ),
-                    ..found
-                }
-            };
+        let titled = |((revision, application, reason), found): (
+            (Revision, &Name, &str),
+            Found<'a>,
+        )| {
+            let has_several = self.state.workloads_of(self.tenant, name, revision).nth(1).is_some();
+            let subject =
+                if has_several { format!("{application} of {name}") } else { name.to_string() };
+            let waits = matches!(found.cases.first(), Some(Item::Job(key, job)) if reason == "UNSCHEDULABLE" && self.state.task_obstacle(key, &job.workload).is_some());
+            Found {
+                title: format!(
+                    "{subject} {} {} on {}",
+                    row.spec_at(revision).1.version,
+                    if waits {
+                        "waits for a database, migration or task".to_owned()
+                    } else {
+                        verb(reason)
+                    },
+                    found.places()
+                ),
+                ..found
+            }
+        };
         groups.into_iter().map(titled).collect()
     }
 

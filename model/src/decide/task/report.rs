@@ -25,7 +25,18 @@ fn reason(progress: &TaskProgress) -> String {
     let mut parts: Vec<&str> = lines.rev().take(3).collect();
     parts.push(&progress.message);
     parts.reverse();
-    parts.join(" | ").replace(char::is_control, " ")
+    without_colours(&parts.join(" | ")).replace(char::is_control, " ")
+}
+
+/// A text without the escape sequences that colour a terminal.
+fn without_colours(text: &str) -> String {
+    let is_parameter = |c: char| c.is_ascii_digit() || ";:?".contains(c);
+    let mut parts = text.split("\x1b[");
+    let first = parts.next();
+    let rest = parts
+        .map(|part| part.trim_start_matches(is_parameter))
+        .map(|part| part.strip_prefix(|c: char| c.is_ascii_alphabetic()).unwrap_or(part));
+    first.into_iter().chain(rest).collect()
 }
 
 impl Decision<'_> {

@@ -67,7 +67,14 @@ impl Decision<'_> {
                 && counts.of(&[TaskState::Succeeded]) == counts.total()
                 && self.state.targets_of(tenant, owner, None).all(is_dropped)
             {
+                let generated =
+                    self.state.database(tenant, owner.name()).filter(|it| it.passwords.is_none());
+                let generated = generated.and_then(|it| it.secret(owner.name()));
                 self.remove_owner(tenant, ObjectKind::Database, owner);
+                if let Some(secret) = generated {
+                    // It stays if something else uses it.
+                    drop(self.delete_object(tenant, ObjectKind::Secret, &secret));
+                }
             }
             return;
         };
