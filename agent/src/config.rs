@@ -360,6 +360,11 @@ impl Config {
         self.data.join("memory")
     }
 
+    /// The journal of tasks.
+    pub fn tasks_path(&self) -> PathBuf {
+        self.data.join("tasks")
+    }
+
     /// File that tracks unused data.
     pub fn data_gc_path(&self) -> PathBuf {
         self.data.join("leftovers.json")

@@ -160,7 +160,7 @@ impl<D: Disk> AgentLoop<D> {
             tasks: TaskRunner::open(
                 executor.clone(),
                 deps.disk.clone(),
-                config.data.join("tasks"),
+                config.tasks_path(),
                 boot_id,
             )
             .await?,

@@ -39,9 +39,12 @@ impl Times {
         let invalid = |message: String| bad_field("schedule", message, remedy);
         let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed);
         let parser = parser.sloppy_ranges(true).fixed_time_rule(FixedTimeRule::NoWildcard).build();
-        let cron = parser
-            .parse(&schedule.cron)
-            .map_err(|error| invalid(format!("the schedule is not valid: {error}")))?;
+        let cron = parser.parse(&schedule.cron).map_err(|error| {
+            invalid(format!(
+                "the schedule {:.80} is not valid: {error}",
+                schedule.cron.escape_debug().to_string()
+            ))
+        })?;
         let times = Self { cron, zone };
         times
             .after(Timestamp(0))

@@ -275,6 +275,7 @@ pub(crate) async fn install_next_identity<D: Disk>(
         outdated.push(config.servers_path());
     }
     if before.is_none_or(|it| it.identity() != bundle.identity()) {
+        outdated.push(config.tasks_path());
         end_jobs(driver).await?;
         detach_all(&config.data).map_err(|source| storage::Fault::Io {
             attempted: "detach the data of earlier jobs in",

@@ -81,8 +81,16 @@ impl<D: Disk> Attempt<D> {
             None if is_same_boot => return Outcome::NotStarted,
             None => ended(TaskState::Unknown, "the host was restarted"),
         };
-        let secrets: Vec<Vec<u8>> =
-            secrets.into_iter().flatten().map(|secret| secret.value).collect();
+        // A restarted agent may have got them only now. Without them it cannot hide them.
+        let secrets = if secrets.is_ok() {
+            secrets
+        } else {
+            self.executor.secrets(&self.order.workload).await
+        };
+        let Ok(secrets) = secrets else {
+            return Outcome::Ended(TaskProgress { output_cut: !is_new, ..end });
+        };
+        let secrets: Vec<Vec<u8>> = secrets.into_iter().map(|secret| secret.value).collect();
         let output = last_output(&self.executor.driver, &id, 2 * TASK_OUTPUT_MAX_BYTES).await;
         let text = hidden(String::from_utf8_lossy(&output).into_owned(), &secrets);
         let start = text.ceil_char_boundary(text.len().saturating_sub(TASK_OUTPUT_MAX_BYTES));

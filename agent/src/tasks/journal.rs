@@ -174,12 +174,11 @@ impl Journal {
     /// current session: an operator may have given the host up since an older one.
     pub(super) fn may_start(&self, at: usize, is_current: bool) -> bool {
         let run = &self.runs[at];
-        if run.order.schedule.is_none() {
-            return run.order.claim == run.claim && (is_current || run.progress.attempt > 0);
-        }
-        !self.runs[..at].iter().any(|older| {
+        let is_stopping = self.runs[..at].iter().any(|older| {
             older.order.uid == run.order.uid && older.is_cancelled() && older.boot_id.is_some()
-        })
+        });
+        let is_claimed = run.order.claim == run.claim && (is_current || run.progress.attempt > 0);
+        !is_stopping && (is_claimed || run.order.schedule.is_some())
     }
 
     /// All that control should know, in the order in which it has to learn it.

@@ -98,6 +98,23 @@ fn run_starts_only_with_its_own_claim_in_a_current_order() {
 }
 
 #[test]
+fn next_run_waits_until_the_one_that_was_given_up_has_stopped() {
+    let mut journal = journal(&once(true, 0));
+    journal.runs[0].prepared();
+    journal.runs[0].begin_attempt(1, "boot", at(0));
+    let next = TaskOrder { run: 2, ..once(true, 0) };
+    journal.accept(std::slice::from_ref(&next), at(0));
+    let claim = journal.runs[1].claim;
+    journal.accept(&[TaskOrder { claim, ..next }], at(0));
+    assert!(!journal.may_start(1, true));
+    journal.runs[0].end_attempt(
+        Outcome::Ended(TaskProgress { state: Cancelled, ..Default::default() }),
+        at(0),
+    );
+    assert!(journal.may_start(1, true));
+}
+
+#[test]
 fn result_is_told_again_to_control_that_was_restored() {
     let mut journal = journal(&once(false, 0));
     attempt(&mut journal, Succeeded);

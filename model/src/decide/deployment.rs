@@ -39,6 +39,7 @@ impl Decision<'_> {
         let frozen = numbers.iter().filter(|(_, _, copies)| *copies == Copies::Partitions);
         let frozen: Vec<_> = frozen.map(|(name, number, _)| (name.clone(), *number)).collect();
         self.check_frozen(tenant, name, &frozen)?;
+        self.check_volumes_of_task(tenant, name)?;
         let resource = resource(tenant, name);
         let respecified = before.as_ref().is_some_and(|row| row.spec != *spec);
         let Some(written) = self.written(meta, draft, respecified) else {

@@ -11,16 +11,21 @@ use crate::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
+/// More rounds than tasks ever need. A target that never settles must not stop every control node.
+const TASK_ROUNDS_MAX: usize = 256;
+
 impl Decision<'_> {
     /// Adds all derived events.
     pub(super) fn derive(&mut self) {
         let mut sums: BTreeMap<Pair, rollup::CountsDelta> = BTreeMap::new();
-        loop {
+        for round in 0.. {
             let dirty = std::mem::take(&mut self.state.dirty);
             if dirty.is_empty() {
                 return;
             }
-            self.derive_tasks(&dirty);
+            if round < TASK_ROUNDS_MAX {
+                self.derive_tasks(&dirty);
+            }
             for part in dirty.deployment_clusters {
                 self.derive_deployment_cluster(part, &mut sums);
             }
@@ -67,7 +72,7 @@ impl Decision<'_> {
         let named = dirty.clusters.iter().chain(&dirty.task_clusters).cloned();
         let clusters: BTreeSet<Pair> = named.chain(of_hosts).chain(of_parts).collect();
         dirty.hosts.iter().for_each(|(tenant, host)| self.sync_tasks_on(tenant, host));
-        clusters.iter().for_each(|(tenant, cluster)| self.sync_tasks_in(tenant, cluster));
+        self.sync_tasks_in(&clusters);
         dirty.task_owners.iter().for_each(|(tenant, owner)| self.sync_task_queue(tenant, owner));
     }
 

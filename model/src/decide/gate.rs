@@ -206,6 +206,7 @@ impl Decision<'_> {
             self.flag(tenant, &deployment);
             self.follow(tenant, &deployment);
         }
+        self.review_tasks(tenant);
     }
 
     /// Renews the flags of the deployments that a changed cluster concerns, in one of its forms.

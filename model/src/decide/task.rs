@@ -10,7 +10,10 @@ use crate::{
     TaskCommand, TaskControl, TaskKey, TaskOwner, TaskState,
     limits::TASKS_MAX,
     rejection::Code,
-    task::{database::named_databases, wanted::targets_on},
+    task::{
+        database::named_databases,
+        wanted::{missing_secret, targets_on},
+    },
 };
 use std::sync::Arc;
 
@@ -72,9 +75,20 @@ impl Decision<'_> {
         if image.application.driver == DriverKind::Helm {
             return Err(Code::TaskInvalid.reject("a chart cannot run as a task").at("spec.image"));
         }
-        if let Some(release) = state.revoked_with(tenant, task.image) {
-            let message = format!("this is an image of {release}, which was revoked");
-            return Err(Code::NotCertified.reject(message).at("spec.image"));
+        if task.has_own_volumes() && state.deployment(tenant, name).is_some() {
+            let message = format!(
+                "its volumes would be those of deployment {name}: choose another name, or set volumesFrom"
+            );
+            return Err(Code::TaskInvalid.reject(message).at("metadata.name"));
+        }
+        // A misspelled name in a command must not leave it waiting for a day.
+        let database =
+            named_databases(task.env.values()).find(|it| state.database(tenant, it).is_none());
+        let missing = database
+            .map(|it| format!("there is no database {it}"))
+            .or_else(|| missing_secret(state, tenant, task));
+        if let Some(message) = missing.filter(|_| task.temporary) {
+            return Err(Code::TaskInvalid.reject(message).at("spec.env"));
         }
         task.process.check(image.application.driver, "spec.")?;
         if let Some(targets) = &task.targets {
@@ -86,6 +100,18 @@ impl Decision<'_> {
             }
             None => Ok(()),
         }
+    }
+
+    /// Rejects a new deployment that would get the volumes of a task.
+    pub(super) fn check_volumes_of_task(&self, tenant: &Name, name: &Name) -> Checked {
+        if self.state.task(tenant, name).is_some_and(Task::has_own_volumes) {
+            return Err(in_use(
+                &format!("the name {name}, which volumes have too,"),
+                &format!("tasks/{name}"),
+            )
+            .at("metadata.name"));
+        }
+        Ok(())
     }
 
     fn check_database(&self, tenant: &Name, name: &Name, database: &Database) -> Checked {
@@ -114,6 +140,9 @@ impl Decision<'_> {
             let users = self.state.task_owners(tenant).filter(|(owner, row)| match &row.spec {
                 ObjectSpec::Database(it) => {
                     it.admin.secret == *name || it.secret(owner.name()).as_ref() == Some(name)
+                }
+                ObjectSpec::Task(it) => {
+                    crate::named_secrets(it.env.values()).any(|(secret, _)| secret == name)
                 }
                 _ => false,
             });

@@ -41,7 +41,13 @@ impl Decision<'_> {
         order: &crate::TaskOrder,
         host: &Name,
     ) {
-        if !matches!(key.part, crate::TaskPart::Host(_)) {
+        // It may be an old order of a host that was away, and must not make an old copy the current one.
+        let is_guest = order.job.deployment != *key.owner.name()
+            || self
+                .state
+                .task(&key.tenant, key.owner.name())
+                .is_some_and(|it| it.volumes_from.is_some() && key.owner.kind().is_some());
+        if !matches!(key.part, crate::TaskPart::Host(_)) && !is_guest && !order.release {
             self.claim_volumes_on(&order.job, &order.workload, host.clone());
         }
     }

@@ -1,7 +1,7 @@
 //! The conditions for a job to start or update: its databases, the tasks in `after`, and its migrations.
 
 use super::{Migration, TaskKey, TaskOwner, TaskPart, TaskState, database::named_databases};
-use crate::{Job, JobKey, Name, State, Workload, retry::stable_hash};
+use crate::{Cluster, Digest, Job, JobKey, Name, PolicyMode, State, Workload, retry::stable_hash};
 
 /// The target of one of a job's migrations.
 pub(crate) fn migration_key(job: &JobKey, workload: &Workload, migration: &Migration) -> TaskKey {
@@ -18,6 +18,13 @@ pub(crate) fn migration_key(job: &JobKey, workload: &Workload, migration: &Migra
             fingerprint: stable_hash(words.map(String::as_str)),
         },
     }
+}
+
+/// The numbers of a version such as 1.20.3. A long number alone may be the hash of a commit, which has no order.
+fn numbers(version: &str) -> Option<Vec<u64>> {
+    let version = version.strip_prefix('v').unwrap_or(version);
+    let parts = version.split('.').map(|part| part.parse().ok());
+    (version.contains('.') || version.len() < 7).then(|| parts.collect())?
 }
 
 impl State {
@@ -75,6 +82,59 @@ impl State {
         };
         let open = all.iter().find(|it| !is_done(it))?;
         Some(format!("migration {} has to succeed first", open.name))
+    }
+
+    /// The text about a higher version whose migration has succeeded on the cluster, as before a rollback.
+    pub(super) fn higher_migration(&self, key: &TaskKey) -> Option<String> {
+        let TaskPart::Migration { application: own, version, .. } = &key.part else { return None };
+        let own_version = numbers(version)?;
+        let mut all = self.targets_of(&key.tenant, &key.owner, Some(&key.cluster));
+        all.find_map(|(other, row)| match &other.part {
+            TaskPart::Migration { application, version, .. }
+                if application == own
+                    && row.state == TaskState::Succeeded
+                    && numbers(version)? > own_version =>
+            {
+                Some(format!("not needed: the data was migrated to version {version}"))
+            }
+            _ => None,
+        })
+    }
+
+    fn is_enforced(&self, key: &TaskKey) -> bool {
+        self.cluster(&key.tenant, &key.cluster).is_some_and(Cluster::is_production)
+            && self.policy(&key.tenant).mode == PolicyMode::Enforce
+    }
+
+    /// Why the gate before production keeps the image of a task from its cluster.
+    pub(super) fn barred_image(&self, key: &TaskKey, image: Digest) -> Option<String> {
+        let tenant = self.is_enforced(key).then_some(&key.tenant)?;
+        if let Some(release) = self.revoked_with(tenant, image) {
+            return Some(format!("this is production, and {release} with its image was revoked"));
+        }
+        let is_certified = || {
+            let mut all = self.releases_of(tenant, None);
+            all.any(|(at, release)| {
+                release.images.contains(&image) && self.uncertified(at).is_none()
+            })
+        };
+        (self.policy(tenant).all_packages && !is_certified())
+            .then(|| "this is production, and no certified version has its image".to_owned())
+    }
+
+    /// Why the gate before production keeps the migrations of a workload from their cluster.
+    pub(super) fn revoked_version(&self, key: &TaskKey, workload: &Workload) -> Option<String> {
+        let tenant = self.is_enforced(key).then_some(&key.tenant)?;
+        let own = self
+            .deployment(tenant, key.owner.name())?
+            .spec_at(workload.spec_revision)
+            .1
+            .release(tenant);
+        let revoked = match self.releases.get(&own) {
+            Some(release) => release.is_revoked().then_some(&own),
+            None => self.revoked_with(tenant, workload.image),
+        };
+        Some(format!("this is production, and {} was revoked", revoked?))
     }
 
     /// The text about a migration that keeps a deployment from running its spec, on any cluster or on one.

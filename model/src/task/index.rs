@@ -44,7 +44,7 @@ fn mark_in<K: Ord + Clone, T: Ord + Clone>(
 impl TaskTarget {
     /// Whether a migration keeps its cluster from running its spec until somebody acts.
     pub(crate) fn blocks(&self) -> bool {
-        self.needed_by.is_some() && (self.overdue || self.state.is_failure())
+        self.needed_by.is_some() && !self.succeeded && (self.overdue || self.state.is_failure())
     }
 
     /// The host that has its order.

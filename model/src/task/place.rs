@@ -91,7 +91,8 @@ pub(crate) fn choose(state: &State, key: &TaskKey, work: &Work) -> Result<Name, 
                 .and_then(|()| room())
                 .map_err(Obstacle::as_str)?;
         }
-        if state.tasks_on(tenant, host).count() >= HOST_TASKS_MAX {
+        if state.tasks_on(tenant, host).filter(|(other, _)| *other != key).count() >= HOST_TASKS_MAX
+        {
             Err("too many tasks")
         } else {
             Ok(())

@@ -116,6 +116,11 @@ impl Task {
         self.every_host || !self.hosts.is_empty()
     }
 
+    /// Whether it has named volumes that belong to no deployment.
+    pub(crate) fn has_own_volumes(&self) -> bool {
+        self.volumes_from.is_none() && self.process.volumes.iter().any(|it| it.name.is_some())
+    }
+
     /// Whether it gets targets after its creation.
     pub(crate) fn is_open(&self) -> bool {
         self.include_new || self.schedule.is_some()
@@ -179,6 +184,10 @@ pub(crate) fn check_migrations(application: &Application, at: &str) -> Checked {
     }
     if application.serving.copies == Copies::EveryHost {
         return Err(invalid(&field, "a migration runs once on a cluster, so not with everyHost"));
+    }
+    if application.driver != DriverKind::Container && !application.process.files.is_empty() {
+        let message = "a migration would share the files of the version that runs: put them into the image, or use a container";
+        return Err(invalid(&format!("{at}.files"), message));
     }
     check::distinct(all, |migration| &migration.name, &field)?;
     for (position, migration) in all.iter().enumerate() {

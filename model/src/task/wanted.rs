@@ -1,13 +1,14 @@
 //! Derives what a target should run from its owner; pure functions.
 
+mod database;
+
 use super::{
-    Connection, Database, DatabaseField, DatabaseServer, Migration, OWN_PROGRAM, PASSWORD_SEED,
-    Provision, Schedule, Task, TaskKey, TaskOwner, TaskPart, TaskRules, gate::migration_key,
+    Migration, Provision, Schedule, Task, TaskKey, TaskOwner, TaskPart, TaskRules,
+    gate::migration_key,
 };
 use crate::{
-    Added, Cluster, Copies, DriverKind, JobKey, Name, Object, ObjectSpec, OnDisconnect, Phase,
-    Process, Revision, Serving, Slot, State, Uid, Value, Workload, expected_workload, filled,
-    retry::stable_hash, waits_for,
+    Added, Cluster, Copies, DriverKind, JobKey, Name, Object, ObjectSpec, OnDisconnect, Process,
+    Revision, Serving, Slot, State, Uid, Value, Workload, expected_workload, waits_for,
 };
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -15,8 +16,6 @@ use std::{collections::BTreeMap, sync::Arc};
 const NEWEST: Revision = Revision(u64::MAX);
 
 const STOP_GRACE_MS: u64 = 10_000;
-
-const DATABASE_RULES: TaskRules = TaskRules { timeout_ms: 300_000, retries: 0, idempotent: true };
 
 /// A target as its owner wants it.
 pub(crate) struct Wanted {
@@ -27,6 +26,10 @@ pub(crate) struct Wanted {
     pub(crate) work: Result<Work, String>,
     /// Whether it waits for another migration, whose own limits count.
     pub(crate) is_in_line: bool,
+    /// Why the work may not start, although it is known.
+    pub(crate) obstacle: Option<String>,
+    /// Why a migration need not run.
+    pub(crate) is_past: Option<String>,
 }
 
 /// The parts of an order that do not depend on its host.
@@ -131,10 +134,21 @@ pub(crate) fn wanted(state: &State, key: &TaskKey) -> Option<Wanted> {
     let work = match &row.spec {
         // The targets of a one-time task stay when labels change.
         ObjectSpec::Task(it) if it.schedule.is_none() || matching.is_some() => task(state, key, it),
-        ObjectSpec::Database(it) => database(state, key, matching?, it, row.control.dropping),
+        ObjectSpec::Database(it) => database::work(state, key, matching?, it, row.control.dropping),
         _ => return None,
     };
-    Some(Wanted { of: row.meta.uid, needed_by: None, work, is_in_line: false })
+    let obstacle = match &row.spec {
+        ObjectSpec::Task(it) => state.barred_image(key, it.image),
+        _ => work.as_ref().ok().and_then(|work| database::rotation_obstacle(state, key, work)),
+    };
+    Some(Wanted {
+        of: row.meta.uid,
+        needed_by: None,
+        work,
+        is_in_line: false,
+        obstacle,
+        is_past: None,
+    })
 }
 
 fn plain_workload(
@@ -172,7 +186,17 @@ fn task(state: &State, key: &TaskKey, task: &Task) -> Result<Work, String> {
     let data_of = task.volumes_from.as_ref().unwrap_or(key.owner.name());
     let work =
         Work { schedule: task.schedule.clone(), ..Work::new(key, data_of, workload, task.rules) };
-    state.missing_input(&work.job, &work.workload).map_or(Ok(work), Err)
+    let missing = state.missing_input(&work.job, &work.workload);
+    missing.or_else(|| missing_secret(state, &key.tenant, task)).map_or(Ok(work), Err)
+}
+
+/// The first value of a secret that a task needs and that is not set.
+pub(crate) fn missing_secret(state: &State, tenant: &Name, task: &Task) -> Option<String> {
+    let is_set = |(name, key): &(&Name, &str)| {
+        state.secret(tenant, name).is_some_and(|it| it.values.contains_key(*key))
+    };
+    let (name, key) = crate::named_secrets(task.env.values()).find(|it| !is_set(it))?;
+    Some(format!("secret {name} has no value {key}"))
 }
 
 fn migration(state: &State, key: &TaskKey) -> Option<Wanted> {
@@ -209,7 +233,16 @@ fn migration(state: &State, key: &TaskKey) -> Option<Wanted> {
             ..Work::new(key, deployment, workload, own.rules)
         }),
     };
-    Some(Wanted { of, needed_by: Some(application.spec_revision), work, is_in_line })
+    let (obstacle, is_past) =
+        (state.revoked_version(key, &application), state.higher_migration(key));
+    Some(Wanted {
+        of,
+        needed_by: Some(application.spec_revision),
+        work,
+        is_in_line,
+        obstacle,
+        is_past,
+    })
 }
 
 /// The application's workload with another program, and without ports and probes.
@@ -232,128 +265,4 @@ fn migration_workload(application: &Workload, migration: &Migration) -> Workload
     workload.serving.0 = Serving { copies: application.serving.copies, ..Serving::default() };
     workload.on_disconnect = OnDisconnect::KeepRunning;
     workload
-}
-
-/// Address and port of a server. If it is an application, also its host and the uid of its job.
-type Server = (String, u16, Option<(Name, Uid)>);
-
-fn server(
-    state: &State,
-    key: &TaskKey,
-    cluster: &Cluster,
-    server: &DatabaseServer,
-) -> Result<Server, String> {
-    let (deployment, application, port) = match server {
-        DatabaseServer::Address { host, port } => return Ok((on(cluster, host), *port, None)),
-        DatabaseServer::Application { deployment, application, port } => {
-            (deployment, application, port)
-        }
-    };
-    let mut jobs = state.jobs_of_deployment_cluster(&key.tenant, deployment, &key.cluster);
-    let job = jobs.find(|(job, _)| job.application == *application).map(|(_, job)| job);
-    let copy = job.and_then(|job| job.placements.iter().rfind(|copy| copy.scheduled.active));
-    let copy =
-        copy.filter(|copy| copy.current.as_ref().is_some_and(|it| it.phase == Phase::Running));
-    let Some((job, copy)) = job.zip(copy) else {
-        return Err(format!("its server {deployment}/{application} does not run on the cluster"));
-    };
-    if job.workload.driver == DriverKind::Helm {
-        return Err(format!("{deployment}/{application} is a chart: set server.address"));
-    }
-    let ports = copy.scheduled.ports.as_deref().cloned().unwrap_or_default();
-    let port = match port {
-        Some(name) => {
-            *ports.get(name).ok_or(format!("{deployment}/{application} has no port {name}"))?
-        }
-        None if ports.is_empty() || ports.values().any(|number| *number == 5432) => 5432,
-        None => *ports
-            .values()
-            .next()
-            .filter(|_| ports.len() == 1)
-            .ok_or("its server has several ports: set server.port")?,
-    };
-    // On the only host, the address stays valid when the host gets another one.
-    let host = state.host(&key.tenant, &copy.host).filter(|_| cluster.spec.members.len() > 1);
-    let address =
-        host.and_then(|host| host.agent.addresses.first()).map_or("127.0.0.1", String::as_str);
-    Ok((address.to_owned(), port, Some((copy.host.clone(), job.uid))))
-}
-
-/// A text with the name and the labels of a cluster.
-fn on(cluster: &Cluster, text: &str) -> String {
-    filled(text, |name| match name.strip_prefix("cluster.")? {
-        "name" => Some(cluster.meta.name.as_str()),
-        rest => Some(cluster.label(rest.strip_prefix("labels.")?).unwrap_or_default()),
-    })
-}
-
-fn database(
-    state: &State,
-    key: &TaskKey,
-    cluster: &Cluster,
-    spec: &Database,
-    drops: bool,
-) -> Result<Work, String> {
-    let (tenant, name, admin) = (&key.tenant, key.owner.name(), &spec.admin);
-    let value = |secret: &Name, key: &str| state.secret(tenant, secret)?.values.get(key);
-    let missing = |secret: &Name, key: &str| format!("secret {secret} has no value {key}");
-    let admin_value =
-        value(&admin.secret, &admin.key).ok_or_else(|| missing(&admin.secret, &admin.key))?;
-    let secret = spec.secret(name).ok_or("its name is too long")?;
-    let login = |role: &str, word: &str| {
-        let shared = if spec.passwords.is_some() { word } else { PASSWORD_SEED };
-        let keys = [format!("{}.{word}", key.cluster), shared.to_owned()];
-        let found = keys
-            .into_iter()
-            .find_map(|key| Some((on(cluster, role), value(&secret, &key)?.clone(), key)));
-        found.map(|(role, value, key)| (role, key, value)).ok_or_else(|| missing(&secret, shared))
-    };
-    let logins = [login(&spec.owner, "owner")?, login(&spec.user, "user")?];
-    let (host, port, job) = server(state, key, cluster, &spec.server)?;
-    let (database, schema) = (on(cluster, &spec.database), on(cluster, &spec.schema));
-    let asked = Connection { host, port, tls: spec.tls, database, schema, secret, logins };
-
-    use DatabaseField::{Host, Owner, OwnerPassword, Password, Port, User};
-    let fields = [
-        ("HOST", Host),
-        ("PORT", Port),
-        ("NAME", DatabaseField::Database),
-        ("SCHEMA", DatabaseField::Schema),
-        ("OWNER", Owner),
-        ("OWNER_PASSWORD", OwnerPassword),
-        ("USER", User),
-        ("PASSWORD", Password),
-    ];
-    let texts = [
-        ("ACTION", if drops { "drop" } else { "create" }.to_owned()),
-        ("MARK", format!("muster: {tenant}/{name} on {}", key.cluster)),
-        ("TLS", spec.tls.as_str().to_owned()),
-        ("CA", spec.ca.clone()),
-        ("ADMIN", on(cluster, &admin.user)),
-    ];
-    let (file, path) = Default::default();
-    let password =
-        Value::SecretRef { name: admin.secret.clone(), key: admin.key.clone(), file, path };
-    let env = fields
-        .map(|(word, field)| (word, asked.value(name, field)))
-        .into_iter()
-        .chain(texts.map(|(word, text)| (word, Value::Literal(text))))
-        .chain([("ADMIN_PASSWORD", password)]);
-    let env: BTreeMap<String, Value> =
-        env.map(|(word, value)| (format!("DATABASE_{word}"), value)).collect();
-    let values = env.values().map(|value| match value {
-        Value::Literal(text) | Value::SecretRef { key: text, .. } => text.as_str(),
-        Value::DatabaseRef { .. } => "",
-    });
-    // A server that was deployed again may be empty.
-    let (admin, server) =
-        (admin_value.digest.to_string(), job.as_ref().map(|(_, uid)| uid.to_string()));
-    let inputs = stable_hash(values.chain([&*admin]).chain(server.as_deref()));
-    let workload = Arc::new(plain_workload(DriverKind::Exec, OWN_PROGRAM, env));
-    let provision = Some(Provision { asked, inputs, drops, ready: None });
-    Ok(Work {
-        provision,
-        near: job.map(|(host, _)| host),
-        ..Work::new(key, name, workload, DATABASE_RULES)
-    })
 }

@@ -151,6 +151,8 @@ fn has_no_other_end(path: &str) -> bool {
         "Artifacts/Resolve",
         "Releases/",
         "Validations/",
+        "Tasks/",
+        "Databases/",
         "Volumes/D",
         "Volumes/Upload",
     ]

@@ -227,7 +227,10 @@ impl Users {
         }
         let mut history = self.history();
         history.floor = history.floor.max(revision);
-        history.answered.push(Answered { id, outcome: outcome.clone() });
+        // A command that needs a higher feature level is rejected before the log.
+        if !outcome.result.as_ref().is_err_and(|it| it.code == "RULES_UNKNOWN") {
+            history.answered.push(Answered { id, outcome: outcome.clone() });
+        }
     }
 
     fn pick(&self, rng: &mut Rng) -> Option<RaftLedger> {

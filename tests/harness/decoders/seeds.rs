@@ -410,6 +410,7 @@ fn texts() -> Vec<File> {
         ("good-role", "admin".to_owned()),
         ("good-bytes", "64MiB".to_owned()),
         ("good-span", "250ms".to_owned()),
+        ("good-cron", "*/15 2-4 1,31 jan-jun mon".to_owned()),
         ("good-cpu", "250m".to_owned()),
         ("good-set", "a in (b, c),!d,e!=f".to_owned()),
         ("bad-selector", "a in (b, c".to_owned()),

@@ -25,6 +25,7 @@ pub(super) fn texts(bytes: &[u8]) -> bool {
         page_token(text),
         resource::is_version(text),
         typed(text),
+        cron(text),
     ];
     assert_eq!(read[1], read[7], "model and artifact agree on what is a digest: {text:?}");
     read.contains(&true)
@@ -34,6 +35,21 @@ pub(super) fn texts(bytes: &[u8]) -> bool {
 fn plain<T: FromStr + Display>(text: &str) -> bool {
     let Ok(value) = text.parse::<T>() else { return false };
     assert_eq!(value.to_string(), text, "one value, one text");
+    true
+}
+
+fn cron(text: &str) -> bool {
+    let (overlap, time_zone) = (Default::default(), "Europe/Oslo".to_owned());
+    let schedule = model::Schedule {
+        cron: text.to_owned(),
+        time_zone,
+        overlap,
+        catch_up_ms: 1,
+        suspended: false,
+    };
+    let Ok(times) = api::schedule::Times::of(&schedule) else { return false };
+    let now = model::Timestamp(1_800_000_000_000);
+    assert!(times.after(now).is_some_and(|next| next > now), "{text:?} has a next time");
     true
 }
 

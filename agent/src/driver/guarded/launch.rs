@@ -273,10 +273,6 @@ fn write_files(spec: &JobSpec) -> io::Result<()> {
         let (folder, name) = path.rsplit_once('/').unwrap_or(("", path));
         let folder = root.folder(Path::new(folder))?;
         let (part, at) = (folder.path().join(format!(".{name}.partial")), folder.path().join(name));
-        // A migration shares this folder with the version that runs.
-        if spec.is_task() && at.symlink_metadata().is_ok() {
-            continue;
-        }
         removed(fs::remove_file(&part))?;
         let is_program = spec.process.file_options.get(path).is_some_and(|file| file.executable);
         let mode = if is_program { 0o777 } else { 0o666 };

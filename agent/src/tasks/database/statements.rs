@@ -1,5 +1,7 @@
 //! The SQL that creates and drops a schema with its roles. All of it but the database itself is one transaction.
 
+use std::collections::BTreeSet;
+
 use postgres_protocol::escape::{escape_identifier as quoted, escape_literal as literal};
 use postgres_protocol::password::scram_sha_256;
 use tokio_postgres::{Client, GenericClient, Transaction, error::SqlState};
@@ -17,6 +19,23 @@ const IS_EMPTY: &str = "
     SELECT NOT EXISTS (SELECT FROM own WHERE nspname <> 'public')
        AND NOT EXISTS (SELECT FROM pg_depend WHERE refclassid = 'pg_namespace'::regclass AND refobjid IN (SELECT oid FROM own))
        AND NOT EXISTS (SELECT FROM pg_largeobject_metadata)";
+
+/// Describes everything outside the schema `$1` that dropping it with `CASCADE` could take along.
+const OUTSIDE: &str = "
+    WITH spaces AS (SELECT oid FROM pg_namespace WHERE nspname !~ '^pg_' AND nspname NOT IN ('information_schema', $1)),
+         tables AS (SELECT oid, relkind FROM pg_class WHERE relnamespace IN (TABLE spaces)),
+         own AS (SELECT oid FROM tables)
+    SELECT pg_describe_object(class, id, part) FROM (
+        SELECT 'pg_class'::regclass AS class, oid AS id, 0 AS part FROM tables
+        UNION ALL SELECT 'pg_class'::regclass, attrelid, attnum FROM pg_attribute
+            WHERE attrelid IN (SELECT oid FROM tables WHERE relkind IN ('r', 'p', 'f', 'c')) AND attnum > 0 AND NOT attisdropped
+        UNION ALL SELECT 'pg_constraint'::regclass, oid, 0 FROM pg_constraint WHERE connamespace IN (TABLE spaces)
+        UNION ALL SELECT 'pg_proc'::regclass, oid, 0 FROM pg_proc WHERE pronamespace IN (TABLE spaces)
+        UNION ALL SELECT 'pg_type'::regclass, oid, 0 FROM pg_type WHERE typnamespace IN (TABLE spaces) AND typtype IN ('d', 'r')
+        UNION ALL SELECT 'pg_attrdef'::regclass, oid, 0 FROM pg_attrdef WHERE adrelid IN (TABLE own)
+        UNION ALL SELECT 'pg_policy'::regclass, oid, 0 FROM pg_policy WHERE polrelid IN (TABLE own)
+        UNION ALL SELECT 'pg_trigger'::regclass, oid, 0 FROM pg_trigger WHERE tgrelid IN (TABLE own) AND NOT tgisinternal
+    ) AS objects";
 
 /// A connection to a database that every server has.
 async fn server(request: &Request) -> Result<Client, Error> {
@@ -70,7 +89,7 @@ async fn has_role(
                 "muster did not create it".to_owned()
             };
             Err(Error::Rejected(format!(
-                "the role {role} exists, and {whose}: choose another name"
+                "the role {role} exists, and {whose}: choose another name, with ${{cluster.name}} if sites share the server"
             )))
         }
         mark => Ok(mark.is_some()),
@@ -199,9 +218,7 @@ pub(super) async fn drop_all(request: &Request) -> Result<String, Error> {
         }
         join(&transaction, role).await?;
         if schema_owner(&transaction, &request.schema).await?.as_ref() == Some(role) {
-            transaction
-                .batch_execute(&format!("DROP SCHEMA {} CASCADE", quoted(&request.schema)))
-                .await?;
+            drop_schema(&transaction, &request.schema).await?;
             dropped.push(format!("schema {}", request.schema));
         }
         dropped.push(format!("role {role}"));
@@ -222,6 +239,25 @@ pub(super) async fn drop_all(request: &Request) -> Result<String, Error> {
     } else {
         format!("dropped {}", dropped.join(", "))
     })
+}
+
+/// Drops a schema with its contents. Fails if that has changed another schema, so that the transaction is not committed.
+async fn drop_schema(transaction: &Transaction<'_>, schema: &str) -> Result<(), Error> {
+    let outside = || async {
+        let rows = transaction.query(OUTSIDE, &[&schema]).await?;
+        rows.iter().map(|row| row.try_get(0)).collect::<Result<BTreeSet<Option<String>>, _>>()
+    };
+    let before = outside().await?;
+    transaction.batch_execute(&format!("DROP SCHEMA {} CASCADE", quoted(schema))).await?;
+    let after = outside().await?;
+    let lost: Vec<&str> = before.difference(&after).flatten().map(String::as_str).take(5).collect();
+    match lost.is_empty() {
+        true => Ok(()),
+        false => Err(Error::Rejected(format!(
+            "nothing was dropped, because other schemas depend on {schema}: {}; remove that, then use `muster retry database`",
+            lost.join(", ")
+        ))),
+    }
 }
 
 /// Drops the database if muster created it, it is empty, and nobody is connected to it.

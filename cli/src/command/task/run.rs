@@ -268,7 +268,7 @@ async fn follow(
     };
     Ok(ExitCode::from(match (&results.results[..], output) {
         ([only], output) if status["targets"] == 1 => {
-            if only.exit_code.is_none() {
+            if !only.message.is_empty() && !only.message.starts_with("exit code ") {
                 say(format!("{}: {}", word(&status["state"]), only.message));
             }
             let lost = output.and_then(Result::err).inspect(|lost| {

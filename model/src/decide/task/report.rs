@@ -61,6 +61,7 @@ impl Decision<'_> {
                 .at("assignment"));
         };
         let (events, progress) = (self.events.len(), report.progress.clone());
+        let is_first = !self.state.task_runs.contains(&(key.clone(), report.run));
         match progress.state {
             TaskState::Waiting if order.release => {
                 (row.order, row.state) = (None, TaskState::Waiting)
@@ -69,12 +70,16 @@ impl Decision<'_> {
                 row.set(TaskState::Pending, &reason(&progress))
             }
             TaskState::Running if order.schedule.is_some() => {
-                self.claim_task_volumes(&key, &order, host);
+                if is_first {
+                    self.claim_task_volumes(&key, &order, host);
+                }
                 self.record_run(&key, &mut row, report.run, progress);
             }
             TaskState::Running if report.claim != 0 && [0, report.claim].contains(&order.claim) => {
                 Arc::make_mut(&mut order).claim = report.claim;
-                self.claim_task_volumes(&key, &order, host);
+                if is_first {
+                    self.claim_task_volumes(&key, &order, host);
+                }
                 row.order = Some(order);
                 self.record_run(&key, &mut row, report.run, progress);
             }

@@ -135,13 +135,19 @@ impl Decision<'_> {
 
     /// The step of a target without an order.
     fn find_host(&mut self, key: &TaskKey, row: &mut TaskTarget, wanted: &Wanted) {
+        if let Some(why) = wanted.is_past.as_ref().filter(|_| !row.succeeded) {
+            row.succeeded = true;
+            return row.set(TaskState::Skipped, why);
+        }
         if row.state.is_final() {
             // A migration with an unknown outcome waits for an operator, unless it may be repeated.
             let may_repeat = row.state != TaskState::Unknown
                 || row.may_repeat
                 || wanted.work.as_ref().is_ok_and(|it| it.rules.idempotent);
-            let is_asked_again =
-                row.state.is_failure() && row.needed_by != wanted.needed_by && may_repeat;
+            let is_asked_again = !row.succeeded
+                && row.state.is_failure()
+                && row.needed_by != wanted.needed_by
+                && may_repeat;
             if is_asked_again || has_other_inputs(row, wanted) {
                 self.await_run(key, row);
             }
@@ -156,7 +162,8 @@ impl Decision<'_> {
             return row.set(state, &format!("{reason}{why}"));
         }
         self.watch_progress(key, row, wanted);
-        let placed = wanted.work.as_ref().map_err(String::clone);
+        let placed =
+            wanted.obstacle.clone().map_or(wanted.work.as_ref().map_err(String::clone), Err);
         let (host, work) =
             match placed.and_then(|work| Ok((place::choose(&self.state, key, work)?, work))) {
                 Ok(placed) => placed,
@@ -226,7 +233,7 @@ impl Decision<'_> {
             };
             let stays =
                 is_seen && work.is_some_and(fits) && self.end_before_start(key, row).is_none();
-            match wanted.filter(|wanted| stays && !has_other_inputs(row, wanted)) {
+            match wanted.filter(|it| stays && it.obstacle.is_none() && !has_other_inputs(row, it)) {
                 Some(wanted) => self.watch_progress(key, row, wanted),
                 None => (row.order, row.state) = (None, TaskState::Waiting),
             }
@@ -251,7 +258,7 @@ impl Decision<'_> {
                 self.await_run(key, row);
             }
         } else if order.schedule.is_some() {
-            let stays = wanted.is_some()
+            let stays = wanted.is_some_and(|it| it.obstacle.is_none())
                 && !is_leaving
                 && work.is_none_or(|it| place::may_keep(&self.state, key, it, &name));
             let mut next = work

@@ -5,9 +5,10 @@ use crate::{
     TaskTarget,
     decide::Decision,
     limits::{MIGRATIONS_KEPT, TEMPORARY_TASKS_KEPT},
-    state::index::Triple,
+    state::index::{Pair, Triple},
     task::wanted::{migrations_on, targets_on},
 };
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Whether an owner gets targets on clusters that begin to match.
 pub(super) fn is_open(row: &Object) -> bool {
@@ -15,16 +16,30 @@ pub(super) fn is_open(row: &Object) -> bool {
 }
 
 impl Decision<'_> {
-    /// Follows a change of a cluster, its hosts, its jobs or its tasks.
-    pub(in crate::decide) fn sync_tasks_in(&mut self, tenant: &Name, cluster: &Name) {
-        let live = self.state.index.tasks.live.get(&(tenant.clone(), cluster.clone()));
-        let mut keys: Vec<TaskKey> = live.into_iter().flatten().cloned().collect();
-        if let Some(here) = self.state.cluster(tenant, cluster) {
-            let open = self.state.task_owners(tenant).filter(|(_, row)| is_open(row));
-            let targets = open.flat_map(|(owner, row)| targets_on(tenant, &owner, row, here));
-            keys.extend(targets.filter(|key| !self.state.tasks.contains(key)));
+    /// Follows changes of clusters, their hosts, their jobs or their tasks.
+    pub(in crate::decide) fn sync_tasks_in(&mut self, clusters: &BTreeSet<Pair>) {
+        let mut open: BTreeMap<&Name, Vec<(TaskOwner, Object)>> = BTreeMap::new();
+        for at @ (tenant, cluster) in clusters {
+            let live = self.state.index.tasks.live.get(at);
+            let mut keys: Vec<TaskKey> = live.into_iter().flatten().cloned().collect();
+            if let Some(here) = self.state.cluster(tenant, cluster) {
+                let open = open.entry(tenant).or_insert_with(|| {
+                    let all = self.state.task_owners(tenant).filter(|(_, row)| is_open(row));
+                    all.map(|(owner, row)| (owner, row.clone())).collect()
+                });
+                let targets =
+                    open.iter().flat_map(|(owner, row)| targets_on(tenant, owner, row, here));
+                keys.extend(targets.filter(|key| !self.state.tasks.contains(key)));
+            }
+            keys.iter().for_each(|key| self.sync_target(key));
         }
-        keys.iter().for_each(|key| self.sync_target(key));
+    }
+
+    /// Follows a change of a tenant's releases or policy.
+    pub(in crate::decide) fn review_tasks(&mut self, tenant: &Name) {
+        let live = self.state.index.tasks.live.range((tenant.clone(), Name::first())..);
+        let live = live.take_while(|((of, _), _)| of == tenant).flat_map(|(_, keys)| keys);
+        live.cloned().collect::<Vec<_>>().iter().for_each(|key| self.sync_target(key));
     }
 
     /// Follows a change of a host. It may have left the cluster of its tasks.
@@ -71,7 +86,12 @@ impl Decision<'_> {
                     self.state.database(tenant, owner.name()).filter(|it| it.passwords.is_none());
                 let generated = generated.and_then(|it| it.secret(owner.name()));
                 self.remove_owner(tenant, ObjectKind::Database, owner);
-                if let Some(secret) = generated {
+                let is_only_seed = |name: &Name| {
+                    self.state
+                        .secret(tenant, name)
+                        .is_some_and(|it| it.values.keys().eq([crate::PASSWORD_SEED]))
+                };
+                if let Some(secret) = generated.filter(is_only_seed) {
                     // It stays if something else uses it.
                     drop(self.delete_object(tenant, ObjectKind::Secret, &secret));
                 }

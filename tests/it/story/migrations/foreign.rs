@@ -153,7 +153,15 @@ fn reject_and_drop(server: &Server<'_>, steps: &mut Steps) {
     server.wait_for("a", "SUCCEEDED", "");
     assert!(run(cluster, &["delete", "database", "a", "--drop"]).stderr.contains("--yes"));
     assert_eq!(server.sql("books", "select count(*) from a.pages; drop schema c"), "1\n");
-    drop("a");
+    server.sql(
+        "books",
+        "create type a.colour as enum ('red'); create table public.paint (c a.colour)",
+    );
+    run(cluster, &["delete", "database", "a", "--drop", "--yes"]).ok();
+    server.wait_for("a", "FAILED", "column c of table public.paint");
+    server.sql("books", "select c from public.paint, a.pages; drop table public.paint");
+    run(cluster, &["retry", "database", "a"]).ok();
+    until("it is dropped", 60, || run(cluster, &["get", "database", "a"]).code == 1);
     assert_eq!(
         (roles(), server.sql("postgres", "select 1 from pg_database where datname = 'books'")),
         ("theirs\n".into(), String::new())

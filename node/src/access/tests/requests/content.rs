@@ -207,6 +207,30 @@ pub(super) async fn volumes(path: &str, channel: Channel) -> Result<(), Status> 
     }
 }
 
+pub(super) async fn tasks(path: &str, channel: Channel) -> Result<(), Status> {
+    let kind = if path.contains("Databases") { "databases" } else { "tasks" };
+    let resource = format!("tenants/acme/{kind}/missing");
+    let asked = v1::TaskRequest { resource: resource.clone(), ..Default::default() };
+    match path.rsplit('/').next().unwrap() {
+        "ListTargets" => {
+            let asked = v1::ListTaskTargetsRequest { resource, ..Default::default() };
+            ask!(channel, tasks_client::TasksClient.list_targets(asked))
+        }
+        "ListResults" => {
+            let asked = v1::ListTaskResultsRequest { resource, ..Default::default() };
+            ask!(channel, tasks_client::TasksClient.list_results(asked))
+        }
+        "ReadOutput" => {
+            let asked = v1::ReadTaskOutputRequest { resource, ..Default::default() };
+            ask!(channel, tasks_client::TasksClient.read_output(asked))
+        }
+        "Cancel" => ask!(channel, tasks_client::TasksClient.cancel(asked)),
+        "Retry" => ask!(channel, tasks_client::TasksClient.retry(asked)),
+        "Drop" => ask!(channel, databases_client::DatabasesClient.drop(asked)),
+        _ => ask!(channel, databases_client::DatabasesClient.rotate_passwords(asked)),
+    }
+}
+
 pub(super) async fn catalog(path: &str, channel: Channel) -> Result<(), Status> {
     let (tenant, package) = ("acme".to_owned(), "missing".to_owned());
     match path.trim_start_matches("/muster.v1.Catalog/") {

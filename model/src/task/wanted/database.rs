@@ -1,0 +1,183 @@
+//! The work of a database's target: its setup, or its removal.
+
+use super::{Work, plain_workload};
+use crate::{
+    Cluster, DriverKind, Name, Phase, State, Uid, Value, expected_workload, filled,
+    job::update::waits_for_task,
+    retry::stable_hash,
+    task::{
+        Connection, Database, DatabaseField, DatabaseServer, OWN_PROGRAM, PASSWORD_SEED, Provision,
+        TaskKey, TaskRules,
+    },
+};
+use std::{collections::BTreeMap, sync::Arc};
+
+const DATABASE_RULES: TaskRules = TaskRules { timeout_ms: 300_000, retries: 0, idempotent: true };
+
+/// Address and port of a server. If it is an application, also its host and the uid of its job.
+type Server = (String, u16, Option<(Name, Uid)>);
+
+fn server(
+    state: &State,
+    key: &TaskKey,
+    cluster: &Cluster,
+    server: &DatabaseServer,
+) -> Result<Server, String> {
+    let (deployment, application, port) = match server {
+        DatabaseServer::Address { host, port } => return Ok((on(cluster, host)?, *port, None)),
+        DatabaseServer::Application { deployment, application, port } => {
+            (deployment, application, port)
+        }
+    };
+    let mut jobs = state.jobs_of_deployment_cluster(&key.tenant, deployment, &key.cluster);
+    let job = jobs.find(|(job, _)| job.application == *application).map(|(_, job)| job);
+    let copy = job.and_then(|job| job.placements.iter().rfind(|copy| copy.scheduled.active));
+    let copy =
+        copy.filter(|copy| copy.current.as_ref().is_some_and(|it| it.phase == Phase::Running));
+    let Some((job, copy)) = job.zip(copy) else {
+        return Err(format!("its server {deployment}/{application} does not run on the cluster"));
+    };
+    if job.workload.driver == DriverKind::Helm {
+        return Err(format!("{deployment}/{application} is a chart: set server.address"));
+    }
+    let ports = copy.scheduled.ports.as_deref().cloned().unwrap_or_default();
+    let port = match port {
+        Some(name) => {
+            *ports.get(name).ok_or(format!("{deployment}/{application} has no port {name}"))?
+        }
+        None if ports.is_empty() || ports.values().any(|number| *number == 5432) => 5432,
+        None => *ports
+            .values()
+            .next()
+            .filter(|_| ports.len() == 1)
+            .ok_or("its server has several ports: set server.port")?,
+    };
+    // On the only host, the address stays valid when the host gets another one.
+    let host = state.host(&key.tenant, &copy.host).filter(|_| cluster.spec.members.len() > 1);
+    let address =
+        host.and_then(|host| host.agent.addresses.first()).map_or("127.0.0.1", String::as_str);
+    Ok((address.to_owned(), port, Some((copy.host.clone(), job.uid))))
+}
+
+/// A text with the name and the labels of a cluster.
+fn on(cluster: &Cluster, text: &str) -> Result<String, String> {
+    let made = filled(text, |name| match name.strip_prefix("cluster.")? {
+        "name" => Some(cluster.meta.name.as_str()),
+        rest => cluster.label(rest.strip_prefix("labels.")?),
+    });
+    match made.contains("${cluster.") {
+        true => Err(format!("the cluster has no value for {made}")),
+        false => Ok(made),
+    }
+}
+
+fn ready<'a>(state: &'a State, key: &TaskKey) -> Option<&'a Connection> {
+    state.tasks.get(key)?.provision.as_ref()?.ready.as_ref()
+}
+
+/// Database, schema, owner and user on a cluster. Once they exist, other labels do not rename them.
+fn names(
+    state: &State,
+    key: &TaskKey,
+    cluster: &Cluster,
+    spec: &Database,
+) -> Result<[String; 4], String> {
+    Ok(match ready(state, key) {
+        Some(it) => [&it.database, &it.schema, &it.logins[0].0, &it.logins[1].0].map(String::clone),
+        None => [
+            on(cluster, &spec.database)?,
+            on(cluster, &spec.schema)?,
+            on(cluster, &spec.owner)?,
+            on(cluster, &spec.user)?,
+        ],
+    })
+}
+
+/// Why new passwords have to wait: a job that has the old ones cannot be updated now.
+pub(super) fn rotation_obstacle(state: &State, key: &TaskKey, work: &Work) -> Option<String> {
+    let (before, after) = (ready(state, key)?, work.provision.as_ref().filter(|it| !it.drops)?);
+    if before.logins.iter().zip(&after.asked.logins).all(|(was, is)| was.2.digest == is.2.digest) {
+        return None;
+    }
+    let prefix = format!("{}/", key.owner.name());
+    let is_password = |value: &Value| matches!(value, Value::SecretRef { name, key, .. } if *name == before.secret && key.starts_with(&prefix));
+    let hosts = &state.cluster(&key.tenant, &key.cluster)?.spec.members;
+    let (job, _) =
+        hosts.iter().flat_map(|host| state.jobs_on(&key.tenant, host)).find(|(at, job)| {
+            job.workload.env.values().any(is_password)
+                && expected_workload(state, at)
+                    .is_some_and(|next| waits_for_task(state, at, job, &next))
+        })?;
+    Some(format!("the new passwords wait for the update of deployment {}", job.deployment))
+}
+
+pub(super) fn work(
+    state: &State,
+    key: &TaskKey,
+    cluster: &Cluster,
+    spec: &Database,
+    drops: bool,
+) -> Result<Work, String> {
+    let (tenant, name, admin) = (&key.tenant, key.owner.name(), &spec.admin);
+    let value = |secret: &Name, key: &str| state.secret(tenant, secret)?.values.get(key);
+    let missing = |secret: &Name, key: &str| format!("secret {secret} has no value {key}");
+    let admin_value =
+        value(&admin.secret, &admin.key).ok_or_else(|| missing(&admin.secret, &admin.key))?;
+    let secret = spec.secret(name).ok_or("its name is too long")?;
+    let login = |role: &str, word: &str| {
+        let shared = if spec.passwords.is_some() { word } else { PASSWORD_SEED };
+        let keys = [format!("{}.{word}", key.cluster), shared.to_owned()];
+        let found = keys
+            .into_iter()
+            .find_map(|key| Some((role.to_owned(), value(&secret, &key)?.clone(), key)));
+        found.map(|(role, value, key)| (role, key, value)).ok_or_else(|| missing(&secret, shared))
+    };
+    let [database, schema, owner, user] = names(state, key, cluster, spec)?;
+    let logins = [login(&owner, "owner")?, login(&user, "user")?];
+    let (host, port, job) = server(state, key, cluster, &spec.server)?;
+    let asked = Connection { host, port, tls: spec.tls, database, schema, secret, logins };
+
+    use DatabaseField::{Host, Owner, OwnerPassword, Password, Port, User};
+    let fields = [
+        ("HOST", Host),
+        ("PORT", Port),
+        ("NAME", DatabaseField::Database),
+        ("SCHEMA", DatabaseField::Schema),
+        ("OWNER", Owner),
+        ("OWNER_PASSWORD", OwnerPassword),
+        ("USER", User),
+        ("PASSWORD", Password),
+    ];
+    let texts = [
+        ("ACTION", if drops { "drop" } else { "create" }.to_owned()),
+        ("MARK", format!("muster: {tenant}/{name} on {}", key.cluster)),
+        ("TLS", spec.tls.as_str().to_owned()),
+        ("CA", spec.ca.clone()),
+        ("ADMIN", on(cluster, &admin.user)?),
+    ];
+    let (file, path) = Default::default();
+    let password =
+        Value::SecretRef { name: admin.secret.clone(), key: admin.key.clone(), file, path };
+    let env = fields
+        .map(|(word, field)| (word, asked.value(name, field)))
+        .into_iter()
+        .chain(texts.map(|(word, text)| (word, Value::Literal(text))))
+        .chain([("ADMIN_PASSWORD", password)]);
+    let env: BTreeMap<String, Value> =
+        env.map(|(word, value)| (format!("DATABASE_{word}"), value)).collect();
+    let values = env.values().map(|value| match value {
+        Value::Literal(text) | Value::SecretRef { key: text, .. } => text.as_str(),
+        Value::DatabaseRef { .. } => "",
+    });
+    // A server that was deployed again may be empty.
+    let (admin, server) =
+        (admin_value.digest.to_string(), job.as_ref().map(|(_, uid)| uid.to_string()));
+    let inputs = stable_hash(values.chain([&*admin]).chain(server.as_deref()));
+    let workload = Arc::new(plain_workload(DriverKind::Exec, OWN_PROGRAM, env));
+    let provision = Some(Provision { asked, inputs, drops, ready: None });
+    Ok(Work {
+        provision,
+        near: job.map(|(host, _)| host),
+        ..Work::new(key, name, workload, DATABASE_RULES)
+    })
+}
