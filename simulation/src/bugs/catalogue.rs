@@ -109,7 +109,7 @@ pub const CATALOGUE: &[BugEntry] = {
         row(KeepDroppedOrder, MODEL, "a host runs a job without an order"),
         row(ConfirmReportUnsent, MODEL, "control never learns the state of a job"),
         row(RetryWithoutPause, MODEL, "failures in a row are counted"),
-        row(RepeatLostTask, FULL, "hosts lose power while a task runs, and all starts are counted"),
+        row(RepeatLostTask, AWAY, "hosts lose power while a task runs, and all starts are counted"),
         row(ActBeforeSync, FULL, "each start is compared with the disk"),
         row(LeaseFromReceipt, FULL, "guards get longer leases than control grants"),
         row(GuardIgnoresDeadline, AWAY, "jobs go on at agents that are away"),

@@ -81,12 +81,14 @@ pub(super) fn usual_script() -> JobScript {
 }
 
 fn profile() -> HostProfile {
-    HostProfile {
+    let mut profile = HostProfile {
         capacity: Resources { cpu_millis: 1_600, memory_bytes: 4 << 30 },
         drivers: BTreeSet::from([DriverKind::Exec, DriverKind::Wasm]),
         fenced: true,
         ..HostProfile::default()
-    }
+    };
+    profile.agent.feature_level = model::FEATURE_LEVEL_MAX;
+    profile
 }
 
 impl EdgeMachine {

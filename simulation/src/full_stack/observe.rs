@@ -260,6 +260,7 @@ impl Observers {
 
     /// Checks that a task which is about to start has not started before.
     pub(super) fn judge_task_start(&self, place: Endpoint, job: &JobId, spec: &JobSpec) {
+        self.recorder.line(format_args!("{place} starts {job} {:?}", spec.process.args));
         let found = self.seen().task_starts.add(place, job, spec);
         self.recorder.judge("task once", found);
     }
