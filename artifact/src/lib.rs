@@ -2,7 +2,7 @@
 //!
 //! [`app_image`] defines the application image: its format, its rules, and how to pack and unpack
 //! it, and [`container`] reads container images. [`Digest`] identifies content, [`Store`] keeps it on a disk, and [`Inspector`] validates the
-//! images in a store. [`junit`] reads test results. This crate handles only bytes and files. Other crates handle tenants and
+//! images in a store. [`junit`] reads test results, and [`npm`] packages of npm. This crate handles only bytes and files. Other crates handle tenants and
 //! deployments.
 
 pub mod app_image;
@@ -11,6 +11,7 @@ pub mod chart;
 pub mod container;
 pub mod defaults;
 pub mod junit;
+pub mod npm;
 
 mod digest;
 mod inspect;

@@ -194,6 +194,10 @@ pub fn role(word: &str) -> Result<v1::Role, String> {
         "exec" => Ok(v1::Role::Exec),
         "release-manager" | "release_manager" => Ok(v1::Role::ReleaseManager),
         "validator" => Ok(v1::Role::Validator),
-        _ => Err("write viewer, secrets, exec, release-manager, operator or admin".to_owned()),
+        "publisher" => Ok(v1::Role::Publisher),
+        _ => {
+            Err("write viewer, secrets, exec, publisher, release-manager, operator or admin"
+                .to_owned())
+        }
     }
 }

@@ -25,11 +25,14 @@ pub enum Role {
     /// Takes versions and reports on them. Reads nothing else.
     #[serde(serialize_with = "crate::added_variant::<9, _>")]
     Validator,
+    /// Pushes and pulls images and npm packages. Reads nothing else.
+    #[serde(serialize_with = "crate::added_variant::<12, _>")]
+    Publisher,
 }
 
 impl Role {
     /// All roles.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::Viewer,
         Self::Secrets,
         Self::Exec,
@@ -37,6 +40,7 @@ impl Role {
         Self::Validator,
         Self::Operator,
         Self::Admin,
+        Self::Publisher,
     ];
 
     /// Whether this role has all rights of `other`.
@@ -46,7 +50,7 @@ impl Role {
             Self::Secrets => matches!(other, Self::Viewer | Self::Secrets),
             Self::Exec => matches!(other, Self::Viewer | Self::Exec),
             Self::ReleaseManager => matches!(other, Self::Viewer | Self::ReleaseManager),
-            Self::Validator => matches!(other, Self::Validator),
+            Self::Validator | Self::Publisher => other == self,
             Self::Operator => {
                 !matches!(other, Self::Admin | Self::ReleaseManager | Self::Validator)
             }
@@ -62,6 +66,7 @@ impl Role {
             Self::Exec => "exec",
             Self::ReleaseManager => "release-manager",
             Self::Validator => "validator",
+            Self::Publisher => "publisher",
             Self::Operator => "operator",
             Self::Admin => "admin",
         }

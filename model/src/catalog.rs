@@ -4,6 +4,7 @@ pub(crate) mod chart;
 pub(crate) mod container;
 pub(crate) mod content;
 pub(crate) mod extension;
+pub(crate) mod npm;
 pub(crate) mod package;
 pub(crate) mod parameter;
 pub(crate) mod process;

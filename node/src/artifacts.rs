@@ -20,6 +20,7 @@ mod errors;
 mod export;
 mod finish;
 mod local_store;
+pub(crate) mod npm;
 mod peers;
 mod pull;
 mod repair;
@@ -326,7 +327,9 @@ impl<K: Ord + Clone, V: Default> KeyedLocks<K, V> {
     clippy::disallowed_methods,
     reason = "pure functions of files, which no simulated cluster has"
 )]
-async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {
+pub(crate) async fn aside<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Status> {
     tokio::task::spawn_blocking(work).await.map_err(|error| Status::internal(error.to_string()))
 }
 

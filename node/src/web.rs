@@ -3,12 +3,13 @@
 //! If it cannot be opened, the node runs on without it.
 //!
 //! Reading order: `port` (connections), [`Web::answer`] (paths), `headers`, `credentials` and `sign_in` (callers), `registry`,
-//! `rest`, `console`, `metrics`.
+//! `npm`, `rest`, `console`, `metrics`.
 
 mod console;
 mod credentials;
 mod headers;
 mod metrics;
+mod npm;
 mod port;
 mod registry;
 mod rest;
@@ -42,6 +43,7 @@ pub(crate) struct Web<L: Ledger, D: Disk> {
     raft_group: Arc<dyn RaftGroup>,
     sessions: Sessions,
     registry: Registry<L, D>,
+    npm: npm::Npm<L, D>,
     rest: rest::Rest<L>,
 }
 
@@ -54,7 +56,8 @@ impl<L: Ledger, D: Disk> Web<L, D> {
     ) -> Self {
         let context = artifacts.context().clone();
         let rest = rest::Rest::new(context.clone(), routes);
-        Self { context, rest, raft_group, sessions, registry: Registry::new(artifacts) }
+        let npm = npm::Npm::new(artifacts.clone());
+        Self { context, npm, rest, raft_group, sessions, registry: Registry::new(artifacts) }
     }
 
     async fn respond(&self, request: Request<Body>) -> Response<Body> {
@@ -72,6 +75,9 @@ impl<L: Ledger, D: Disk> Web<L, D> {
     async fn route(&self, path: &str, request: Request<Body>) -> Response<Body> {
         if path == "/v1" || path.starts_with("/v1/") {
             return self.rest.answer(request).await;
+        }
+        if path.starts_with("/npm/") {
+            return self.npm.answer(request).await;
         }
         let (head, body) = request.into_parts();
         match (&head.method, path) {
@@ -92,7 +98,7 @@ impl<L: Ledger, D: Disk> Web<L, D> {
                 console::file(&self.context.config.web, &path["/ui/".len()..], &head.headers).await
             }
             _ => {
-                let known = "this is a control node of muster: its console (/ui/), its API (/v1/, /openapi.json), a registry (/v2/), /healthz, /readyz and /metrics\n";
+                let known = "this is a control node of muster: its console (/ui/), its API (/v1/, /openapi.json), registries (/v2/, /npm/TENANT/), /healthz, /readyz and /metrics\n";
                 text(StatusCode::NOT_FOUND, known)
             }
         }

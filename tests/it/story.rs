@@ -9,6 +9,7 @@ mod containers;
 mod database;
 mod docker;
 mod migrations;
+mod npm;
 mod release;
 mod secrets;
 mod tasks;

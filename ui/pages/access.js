@@ -12,7 +12,7 @@ import { deleteButton } from "./registry.js";
 /** @import {Json} from "../dom.js" */
 /** @import {Column} from "../parts/basics.js" */
 
-const ROLES = ["viewer", "secrets", "exec", "release_manager", "operator", "admin"];
+const ROLES = ["viewer", "secrets", "exec", "publisher", "release_manager", "operator", "admin"];
 const ROWS_MAX = 200;
 
 /** @param {string} role */

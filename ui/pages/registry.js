@@ -37,7 +37,7 @@ function addRegistry() {
     fields: () => [
       field("Name", values, "name", { required: true }),
       field("Address", values, "address", { required: true, placeholder: "registry.example.com" }),
-      field("It holds", values, "type", { choices: { image: "Images", helm: "Helm charts" } }),
+      field("It holds", values, "type", { choices: { image: "Images", helm: "Helm charts", npm: "npm packages" } }),
       field("Secret with the login", values, "credentials", { note: "It has the values username and password." }),
     ],
     change() {
@@ -59,6 +59,14 @@ const IMAGES = [
   ["Size", (row) => bytes(row.size_bytes), "num roomy"],
   ["Age", (row) => age(row.meta.created_at), "dim num roomy"],
   ["Actions", (row) => [deployButton(row.digest), " ", deleteButton("image", "Images/Delete", { ...row.meta, name: row.digest.slice(0, 19) })], "right"],
+];
+
+/** @type {Column[]} */
+const NPM_PACKAGES = [
+  ["Package", (row) => h("b", null, row.name)],
+  ["Source", (row) => (row.is_copy ? "another registry" : "published here")],
+  ["Versions", (row) => number(row.versions), "num"],
+  ["Changed", (row) => age(row.changed_at), "dim num roomy"],
 ];
 
 /** @type {Column[]} */
@@ -85,10 +93,11 @@ export const registry = () => ({
     const matches = (text) => text.toLowerCase().includes(asked("search").toLowerCase());
     const names = pushed.names.filter(matches);
     const found = images.filter((/** @type {Json} */ own) => matches(`${own.application?.name} ${own.application?.version} ${own.digest}`));
+    const packages = pushed.npm_packages.filter((/** @type {Json} */ own) => matches(own.name));
     /** @param {Json[]} rows */
     const rest = (rows) => rows.length > ROWS_MAX && h("footer.note", null, `${number(rows.length - ROWS_MAX)} more; search to find them`);
     return [
-      head("Registry", { text: "Every control node serves these to docker, helm and the agents." }),
+      head("Registry", { text: "Every control node serves these to docker, helm, npm and the agents." }),
       h("div.filters", { role: "search" }, filterField("search", "Search")),
       card(
         "Pushed tags",
@@ -110,6 +119,13 @@ export const registry = () => ({
         null,
         found.length ? table(IMAGES, found.slice(0, ROWS_MAX), (row) => row.digest) : empty("No images.", command(muster("image", "push", "FOLDER"))),
         rest(found),
+      ),
+      card(
+        "npm packages",
+        null,
+        packages.length > 0 && table(NPM_PACKAGES, packages.slice(0, ROWS_MAX), (row) => row.name),
+        rest(packages),
+        h("div.pad", null, command(`npm publish --registry ${location.origin}/npm/${app.tenant}/`)),
       ),
       card(
         "Other registries",

@@ -169,6 +169,7 @@ pub fn role_to_proto(role: Role) -> v1::Role {
         Role::Exec => v1::Role::Exec,
         Role::ReleaseManager => v1::Role::ReleaseManager,
         Role::Validator => v1::Role::Validator,
+        Role::Publisher => v1::Role::Publisher,
     }
 }
 
@@ -181,6 +182,7 @@ pub(crate) fn role_from_proto(field: &str, role: i32) -> Read<Role> {
         Ok(v1::Role::Exec) => Ok(Role::Exec),
         Ok(v1::Role::ReleaseManager) => Ok(Role::ReleaseManager),
         Ok(v1::Role::Validator) => Ok(Role::Validator),
+        Ok(v1::Role::Publisher) => Ok(Role::Publisher),
         Ok(v1::Role::Unspecified) | Err(_) => {
             field::unknown_word(field, "viewer, secrets, exec, operator, admin")
         }

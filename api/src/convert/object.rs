@@ -68,6 +68,7 @@ fn registry_to_proto(registry: &Registry) -> v1::RegistrySpec {
         RegistryType::Image => v1::RegistryType::Image,
         RegistryType::Helm => v1::RegistryType::Helm,
         RegistryType::Object => v1::RegistryType::Object,
+        RegistryType::Npm => v1::RegistryType::Npm,
     };
     v1::RegistrySpec {
         address: registry.address.clone(),
@@ -83,6 +84,7 @@ fn registry_from_proto(registry: v1::RegistrySpec) -> Read<Registry> {
         Ok(v1::RegistryType::Unspecified | v1::RegistryType::Image) => RegistryType::Image,
         Ok(v1::RegistryType::Helm) => RegistryType::Helm,
         Ok(v1::RegistryType::Object) => RegistryType::Object,
+        Ok(v1::RegistryType::Npm) => RegistryType::Npm,
         Err(_unknown) => return field::unknown_word("type", "image, helm, object"),
     };
     let credentials = field::optional_name("credentials", registry.credentials.as_deref())?;

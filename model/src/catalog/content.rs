@@ -41,6 +41,16 @@ impl Repository {
         &self.0
     }
 
+    /// The repository of an npm package.
+    pub fn of_npm(package: &str) -> Self {
+        Self(format!("{}{package}", super::npm::PREFIX).into())
+    }
+
+    /// The name of the npm package that it holds.
+    pub fn npm_package(&self) -> Option<&str> {
+        self.0.strip_prefix(super::npm::PREFIX)
+    }
+
     /// The lowest path in order, for the start of ranges.
     pub fn first() -> Self {
         Self("".into())
@@ -192,6 +202,21 @@ impl Content {
             ContentValue::Tag(_) => None,
         }
     }
+}
+
+/// A change of a repository by compare-and-set.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct ContentReplacement {
+    /// Tenant.
+    pub tenant: Name,
+    /// Repository.
+    pub repository: Repository,
+    /// A tag, and the manifest that it has to name.
+    pub unchanged: (String, Option<ContentDigest>),
+    /// Content to remove.
+    pub remove: Vec<ContentName>,
+    /// Content to name after that.
+    pub items: Vec<(ContentName, ContentValue)>,
 }
 
 /// After all tags: none has a character above `~`.

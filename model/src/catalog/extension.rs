@@ -7,13 +7,16 @@ use std::collections::BTreeMap;
 /// Key and value of the label that makes a package an extension.
 pub const EXTENSION_LABEL: (&str, &str) = ("kind", "extension");
 
-/// A command about extensions. Variants are appended only.
+/// A command about extensions or content. Variants are appended only.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum CatalogCommand {
     /// Name the tenant whose extensions new tenants get, or none.
     SetSource(Option<Name>),
     /// Copy the extensions that this tenant lacks.
     Sync(Name),
+    /// Remove content of a repository and name other content, unless a tag has changed.
+    #[serde(serialize_with = "crate::common::added::added_value::<12, _, _>")]
+    ReplaceContent(Box<crate::ContentReplacement>),
 }
 
 impl Package {

@@ -29,6 +29,18 @@ impl Decision<'_> {
         done(resource(tenant, repository), true)
     }
 
+    pub(super) fn replace_content(&mut self, change: &crate::ContentReplacement) -> Decided {
+        let crate::ContentReplacement { tenant, repository, unchanged: (tag, seen), remove, items } =
+            change;
+        if self.state.tagged(tenant, repository, tag).map(|(digest, _)| digest) != seen.as_ref() {
+            return Err(Code::Conflict
+                .reject(format!("tag {tag} of {repository} has changed"))
+                .at("name"));
+        }
+        self.remove_content(tenant, repository, (remove, None))?;
+        self.put_content(tenant, repository, items)
+    }
+
     fn check_content(
         &self,
         tenant: &Name,

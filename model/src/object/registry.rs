@@ -18,6 +18,9 @@ pub enum RegistryType {
     Helm,
     /// Files by name.
     Object,
+    /// npm packages.
+    #[serde(serialize_with = "crate::added_variant::<12, _>")]
+    Npm,
 }
 
 /// A registry.

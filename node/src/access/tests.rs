@@ -37,7 +37,8 @@ struct TestCaller {
     tenant: Option<&'static str>,
 }
 
-const ROLES: [(Role, &str); 7] = [
+const ROLES: [(Role, &str); 8] = [
+    (Role::Publisher, "publisher"),
     (Role::Viewer, "viewer"),
     (Role::Secrets, "secrets"),
     (Role::Exec, "exec"),

@@ -72,7 +72,11 @@ impl<L: Ledger> Service for Images<L> {
         let tenant = tenant_of(&state, &call.request.tenant).map_err(rejected)?;
         let mut names = pushed(&state, &tenant);
         let first = names.by_ref().take(PUSHED_MAX).collect();
-        Ok(Response::new(v1::PushedImages { names: first, more: names.next().is_some() }))
+        Ok(Response::new(v1::PushedImages {
+            names: first,
+            more: names.next().is_some(),
+            npm_packages: npm_packages(&state, &tenant),
+        }))
     }
 
     async fn delete(
@@ -84,13 +88,32 @@ impl<L: Ledger> Service for Images<L> {
     }
 }
 
+fn npm_packages(state: &State, tenant: &Name) -> Vec<v1::NpmPackage> {
+    const MOST: usize = 1_000;
+    let all = state.npm_packages(tenant).filter_map(|repository| {
+        let versions = state.tags_after(tenant, &repository, model::NPM_METADATA).count();
+        let (_, metadata) =
+            state.tagged(tenant, &repository, model::NPM_METADATA).filter(|_| versions > 0)?;
+        Some(v1::NpmPackage {
+            name: repository.npm_package()?.to_owned(),
+            versions: u32::try_from(versions).unwrap_or(u32::MAX),
+            is_copy: crate::artifacts::npm::is_copy(state, tenant, &repository),
+            changed_at: api::convert::time_to_proto(metadata.since),
+        })
+    });
+    let mut all: Vec<_> = all.collect();
+    all.sort_by_key(|it| it.is_copy);
+    all.truncate(MOST);
+    all
+}
+
 /// The tags of a tenant's repositories whose manifest is no registered image.
 fn pushed<'a>(state: &'a State, tenant: &'a Name) -> impl Iterator<Item = String> + 'a {
     let all = std::iter::successors(state.repository_after(None), |last| {
         state.repository_after(Some(last))
     });
     let own = all.skip_while(move |(of, _)| of < tenant).take_while(move |(of, _)| of == tenant);
-    own.flat_map(move |(_, repository)| {
+    own.filter(|(_, it)| it.npm_package().is_none()).flat_map(move |(_, repository)| {
         state.tags_after(tenant, &repository, "").filter_map(move |tag| {
             let value = |name| {
                 Some(&state.contents.get(&(tenant.clone(), repository.clone(), name))?.value)

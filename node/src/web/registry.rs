@@ -65,13 +65,30 @@ impl Access {
 
 /// Kinds of access to a repository.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Right {
+pub(super) enum Right {
     Pull,
     Push,
     Delete,
 }
 
 impl Right {
+    /// Checks that a caller has it in a tenant. Pushing includes pulling, because clients look before they push.
+    pub(super) async fn check<L: Ledger>(
+        self,
+        context: &NodeContext<L>,
+        (caller, tenant): (&Principal, &Name),
+        deadline: Instant,
+    ) -> Result<(), tonic::Status> {
+        let check =
+            |right: Self| context.authorize_caller(caller, (right.like(), Some(tenant)), deadline);
+        match check(self).await {
+            Err(denied) if self == Self::Pull && denied.code() == tonic::Code::PermissionDenied => {
+                check(Self::Push).await.map_err(|_| denied)
+            }
+            checked => checked,
+        }
+    }
+
     /// The call that needs the same right.
     fn like(self) -> &'static str {
         match self {
@@ -178,9 +195,7 @@ impl<L: Ledger, D: Disk> Registry<L, D> {
         (tenant, repository): (Name, Repository),
         right: Right,
     ) -> Result<Access, Failure> {
-        let context = self.context();
-        let need = (right.like(), Some(&tenant));
-        context.authorize_caller(&caller, need, self.deadline()).await?;
+        right.check(self.context(), (&caller, &tenant), self.deadline()).await?;
         Ok(Access { caller, tenant, repository })
     }
 

@@ -24,6 +24,7 @@ impl Decision<'_> {
                     changed,
                 )
             }
+            CatalogCommand::ReplaceContent(change) => self.replace_content(change),
             CatalogCommand::Sync(tenant) => {
                 self.need_live_tenant(tenant)?;
                 if self.state.globals.extension_source.is_none() {

@@ -61,7 +61,11 @@ impl<L: Ledger, D: Disk> Registry<L, D> {
             let visible = crate::access::visible_to(state, caller, Role::Viewer);
             let first = state.repository_after(last.as_ref());
             let all = std::iter::successors(first, |last| state.repository_after(Some(last)));
-            Page::of(query, all.filter(|(tenant, _)| visible.contains(tenant)).map(join))
+            Page::of(
+                query,
+                all.filter(|(tenant, it)| visible.contains(tenant) && it.npm_package().is_none())
+                    .map(join),
+            )
         });
         page?.answer("/v2/_catalog", |names| json!({ "repositories": names }))
     }

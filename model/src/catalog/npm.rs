@@ -1,0 +1,60 @@
+//! The place of npm packages among the content of repositories.
+//!
+//! Each package is a repository whose name no client of the OCI registry can write. One tag names its metadata, and one
+//! the tarball of each version.
+
+use crate::{
+    Blob, Content, ContentDigest, ContentName, ContentValue, Name, ObjectKind, ObjectSpec,
+    Registry, RegistryType, Repository, State,
+};
+
+/// After every other repository of a tenant.
+pub(super) const PREFIX: &str = "~npm/";
+
+/// The tag of a package's metadata.
+pub const NPM_METADATA: &str = "metadata";
+
+/// The tag of a version's tarball.
+pub fn npm_tag(version: &str) -> String {
+    format!("v{}", version.replace(|c: char| !c.is_ascii_alphanumeric() && !".-".contains(c), "_"))
+}
+
+impl State {
+    /// The manifest that a tag names.
+    pub fn tagged(
+        &self,
+        tenant: &Name,
+        repository: &Repository,
+        tag: &str,
+    ) -> Option<(&ContentDigest, &Content)> {
+        let row = |name| self.contents.get(&(tenant.clone(), repository.clone(), name));
+        let ContentValue::Tag(digest) = &row(ContentName::Tag(tag.to_owned()))?.value else {
+            return None;
+        };
+        Some((digest, row(ContentName::Manifest(digest.clone()))?))
+    }
+
+    /// The stored tarball of a version.
+    pub fn npm_tarball(&self, tenant: &Name, package: &Repository, version: &str) -> Option<Blob> {
+        self.tagged(tenant, package, &npm_tag(version))?.1.blob()
+    }
+
+    /// The other npm registries of a tenant, by name.
+    pub fn npm_registries(&self, tenant: &Name) -> Vec<&Registry> {
+        let all = self.objects.range((tenant.clone(), ObjectKind::Registry, Name::first())..);
+        let own =
+            all.take_while(|((of, kind, _), _)| of == tenant && *kind == ObjectKind::Registry);
+        own.filter_map(|(_, row)| match &row.spec {
+            ObjectSpec::Registry(it) if it.kind == RegistryType::Npm => Some(it),
+            _ => None,
+        })
+        .collect()
+    }
+
+    /// The npm packages of a tenant, by name.
+    pub fn npm_packages<'a>(&'a self, tenant: &'a Name) -> impl Iterator<Item = Repository> + 'a {
+        let first = self.repository_after(Some(&(tenant.clone(), Repository::of_npm(""))));
+        let all = std::iter::successors(first, |last| self.repository_after(Some(last)));
+        all.take_while(move |(of, _)| of == tenant).map(|(_, repository)| repository)
+    }
+}

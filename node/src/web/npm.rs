@@ -1,0 +1,247 @@
+//! The npm registry of each tenant, at `/npm/TENANT/`. It has the tokens, roles and content store of the OCI registry.
+
+mod path;
+mod search;
+
+use super::{
+    Body,
+    credentials::{Unproven, caller},
+    full,
+    registry::Right,
+    whole,
+};
+use crate::artifacts::{
+    Artifacts, aside,
+    npm::{NpmPlace, NpmStore, of_npm},
+};
+use artifact::npm::{Publication, TARBALL_BYTES_MAX};
+use consensus::Ledger;
+use futures::StreamExt;
+use http_body_util::{BodyExt, StreamBody};
+use hyper::{
+    HeaderMap, Method, Request, Response, StatusCode,
+    body::Frame,
+    header::{AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, HOST, HeaderValue, WWW_AUTHENTICATE},
+    http::request::Parts,
+};
+use identity::Principal;
+use model::Name;
+use path::{Part, Target};
+use serde_json::{Value, json};
+use storage::Disk;
+use tonic::{Code, Status};
+
+/// A tarball in base64, with its manifest.
+const DOCUMENT_BYTES_MAX: usize = TARBALL_BYTES_MAX / 2 * 3;
+/// A login, which anybody may send, or a dist-tag.
+const SMALL_BYTES_MAX: usize = 16 << 10;
+
+type Answer = Result<Response<Body>, Status>;
+
+pub(super) struct Npm<L: Ledger, D: Disk>(NpmStore<L, D>);
+
+fn answer(status: StatusCode, value: &Value) -> Response<Body> {
+    let mut response = Response::new(full(value.to_string()));
+    *response.status_mut() = status;
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    response
+}
+
+fn ok(value: &Value) -> Answer {
+    Ok(answer(StatusCode::OK, value))
+}
+
+/// Clients print the field `error`, and repeat requests that get 429 or 5xx.
+fn failure(status: Status) -> Response<Body> {
+    let code = match status.code() {
+        Code::Unauthenticated => StatusCode::UNAUTHORIZED,
+        Code::PermissionDenied => StatusCode::FORBIDDEN,
+        Code::NotFound => StatusCode::NOT_FOUND,
+        Code::InvalidArgument | Code::FailedPrecondition => StatusCode::BAD_REQUEST,
+        Code::AlreadyExists => StatusCode::CONFLICT,
+        Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
+        Code::Unavailable | Code::DeadlineExceeded => StatusCode::SERVICE_UNAVAILABLE,
+        _ => StatusCode::INTERNAL_SERVER_ERROR,
+    };
+    let mut response = answer(code, &json!({ "error": status.message() }));
+    if code == StatusCode::UNAUTHORIZED {
+        response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+    }
+    response
+}
+
+fn unsupported() -> Status {
+    Status::not_found("this registry does not have that function of npm")
+}
+
+async fn document(body: Body, most: usize) -> Result<Value, Status> {
+    let bytes = whole(body, most).await;
+    let bytes = bytes.ok_or_else(|| {
+        Status::invalid_argument(
+            "the request is too large or broke off; a tarball has up to 256 MiB",
+        )
+    })?;
+    aside(move || {
+        serde_json::from_slice(&bytes)
+            .map_err(|error| Status::invalid_argument(format!("the request is not JSON: {error}")))
+    })
+    .await?
+}
+
+impl<L: Ledger, D: Disk> Npm<L, D> {
+    pub(super) fn new(artifacts: Artifacts<L, D>) -> Self {
+        Self(NpmStore::new(artifacts))
+    }
+
+    pub(super) async fn answer(&self, request: Request<Body>) -> Response<Body> {
+        self.route(request).await.unwrap_or_else(failure)
+    }
+
+    async fn caller(&self, headers: &HeaderMap) -> Result<Principal, Status> {
+        let found = caller(self.0.artifacts().context(), headers, None, self.0.deadline()).await;
+        found.map_err(|unproven| match unproven {
+            Unproven::Unauthenticated => {
+                Status::unauthenticated("log in with an API token of muster as the password")
+            }
+            Unproven::Failed(status) => status,
+        })
+    }
+
+    async fn route(&self, request: Request<Body>) -> Answer {
+        let (head, body) = request.into_parts();
+        let (tenant, target) = path::read(head.uri.path()).ok_or_else(unsupported)?;
+        if (&head.method, &target) == (&Method::PUT, &Target::Login) {
+            return self.log_in(&document(body, SMALL_BYTES_MAX).await?).await;
+        }
+        let principal = self.caller(&head.headers).await?;
+        let right = match (&head.method, &target) {
+            (&Method::GET | &Method::HEAD, _) | (_, Target::Logout) => Right::Pull,
+            (_, Target::Package(_, Part::Revision(_) | Part::RemovedTarball)) => Right::Delete,
+            _ => Right::Push,
+        };
+        right.check(self.0.artifacts().context(), (&principal, &tenant), self.0.deadline()).await?;
+        let by = if let Principal::Operator { name } = &principal {
+            name.to_string()
+        } else {
+            principal.to_string()
+        };
+        match (&head.method, target) {
+            (&Method::GET, Target::Ping) | (&Method::DELETE, Target::Logout) => ok(&json!({})),
+            (&Method::GET, Target::WhoAmI) => ok(&json!({ "username": by })),
+            (&Method::GET, Target::Search) => {
+                ok(&self.search(&tenant, head.uri.query().unwrap_or_default()).await?)
+            }
+            (method, Target::Package(name, part)) => {
+                let at = NpmPlace { caller: crate::access::caller_of(&principal), tenant, name };
+                match *method {
+                    Method::GET | Method::HEAD => self.read(&at, &part, &head).await,
+                    _ => self.write(&at, (method, part), (body, by)).await,
+                }
+            }
+            _ => Err(unsupported()),
+        }
+    }
+
+    /// The password is an API token, and goes back as the token.
+    async fn log_in(&self, sent: &Value) -> Answer {
+        let password = sent["password"].as_str().unwrap_or_default();
+        let proof = HeaderValue::from_str(&format!("Bearer {password}"))
+            .unwrap_or(HeaderValue::from_static(""));
+        self.caller(&HeaderMap::from_iter([(AUTHORIZATION, proof)])).await?;
+        Ok(answer(StatusCode::CREATED, &json!({ "ok": true, "token": password })))
+    }
+
+    /// The address under which the client reached a tenant's registry. It sends its token only there.
+    fn address(&self, tenant: &Name, head: &Parts) -> String {
+        let header =
+            |name: &str| head.headers.get(name)?.to_str().ok()?.split(',').next().map(str::trim);
+        let own = if self.0.artifacts().context().config.web.tls { "https" } else { "http" };
+        let scheme =
+            header("x-forwarded-proto").filter(|it| ["http", "https"].contains(it)).unwrap_or(own);
+        let host = header("x-forwarded-host")
+            .or(header(HOST.as_str()))
+            .or(head.uri.authority().map(|it| it.as_str()));
+        format!("{scheme}://{}/npm/{tenant}", host.unwrap_or_default())
+    }
+
+    async fn read(&self, at: &NpmPlace, part: &Part, head: &Parts) -> Answer {
+        let address = self.address(&at.tenant, head);
+        match part {
+            Part::Whole => ok(&self.0.package(at).await?.document(&address)),
+            Part::Tags => ok(&json!(self.0.package(at).await?.tags)),
+            Part::Version(version) => {
+                let manifest = self.0.package(at).await?.manifest(version, &address);
+                ok(&manifest.ok_or_else(|| {
+                    Status::not_found(format!("{} has no version {version:.100}", at.name))
+                })?)
+            }
+            Part::Tarball(version) => {
+                let blob = self.0.tarball(at, version).await?;
+                let bytes =
+                    self.0.artifacts().content(&at.tenant, blob, (0, blob.size_bytes)).await?;
+                let frames = bytes.map(|part| part.map(Frame::data).map_err(Into::into));
+                let mut response = Response::new(StreamBody::new(frames).boxed_unsync());
+                response.headers_mut().insert(CONTENT_LENGTH, blob.size_bytes.into());
+                response
+                    .headers_mut()
+                    .insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
+                Ok(response)
+            }
+            Part::Tag(_) | Part::Revision(_) | Part::RemovedTarball => Err(unsupported()),
+        }
+    }
+
+    async fn write(
+        &self,
+        at: &NpmPlace,
+        request: (&Method, Part),
+        (body, by): (Body, String),
+    ) -> Answer {
+        let store = &self.0;
+        match request {
+            (&Method::PUT, Part::Whole) => {
+                let sent = document(body, DOCUMENT_BYTES_MAX).await?;
+                if Publication::is_in(&sent) {
+                    return self.publish(at, sent, by).await;
+                }
+                let revision = sent["_rev"].as_str();
+                store
+                    .edit(at, |it| {
+                        revision
+                            .map_or(Ok(()), |own| it.check_revision(own))
+                            .and_then(|()| it.deprecate(&sent))
+                    })
+                    .await?
+            }
+            (&Method::PUT | &Method::POST, Part::Tag(tag)) => {
+                let version = document(body, SMALL_BYTES_MAX).await?;
+                store.edit(at, |it| it.set_tag(&tag, version.as_str().unwrap_or_default())).await?
+            }
+            (&Method::DELETE, Part::Tag(tag)) => store.edit(at, |it| it.remove_tag(&tag)).await?,
+            (method @ (&Method::PUT | &Method::DELETE), Part::Revision(revision)) => {
+                let kept = match *method {
+                    Method::PUT => document(body, DOCUMENT_BYTES_MAX).await?,
+                    _ => json!({ "versions": {} }),
+                };
+                store
+                    .edit(at, |it| it.check_revision(&revision).and_then(|()| it.unpublish(&kept)))
+                    .await?
+            }
+            // It went with its version, in the request before.
+            (&Method::DELETE, Part::RemovedTarball) => return ok(&json!({ "ok": true })),
+            _ => return Err(unsupported()),
+        };
+        ok(&json!({ "ok": true }))
+    }
+
+    async fn publish(&self, at: &NpmPlace, sent: Value, by: String) -> Answer {
+        let name = at.name.clone();
+        let new = aside(move || Publication::read(&name, &sent, &by).map_err(of_npm)).await??;
+        let blob = self.0.publish(at, &new).await?;
+        let id = format!("{}@{}", at.name, new.version);
+        Ok(answer(
+            StatusCode::CREATED,
+            &json!({ "ok": true, "id": id, "digest": blob.digest.to_string(), "size": blob.size_bytes }),
+        ))
+    }
+}

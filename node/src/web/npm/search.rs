@@ -1,0 +1,54 @@
+//! `npm search`, among the packages that a tenant has published.
+
+use super::Npm;
+use consensus::Ledger;
+use model::Name;
+use serde_json::{Value, json};
+use storage::Disk;
+use tonic::Status;
+
+const SIZE: usize = 20;
+const SIZE_MAX: usize = 250;
+
+impl<L: Ledger, D: Disk> Npm<L, D> {
+    /// The packages with all words of the query in their name, description or keywords.
+    pub(super) async fn search(&self, tenant: &Name, query: &str) -> Result<Value, Status> {
+        let field = |name: &str| {
+            form_urlencoded::parse(query.as_bytes())
+                .find(|(key, _)| key == name)
+                .map(|(_, value)| value)
+        };
+        let number = |name: &str| field(name).and_then(|value| value.parse::<usize>().ok());
+        let words = field("text").unwrap_or_default().to_lowercase();
+        let (state, mut found) = (self.0.state().await?, Vec::new());
+        let published: Vec<_> = state
+            .npm_packages(tenant)
+            .filter(|it| !crate::artifacts::npm::is_copy(&state, tenant, it))
+            .collect();
+        for repository in published {
+            let Some(package) = self.0.stored(&state, tenant, &repository).await? else { continue };
+            let latest = package.latest();
+            let keywords: Vec<&str> = latest["keywords"]
+                .as_array()
+                .into_iter()
+                .flatten()
+                .filter_map(Value::as_str)
+                .collect();
+            let description = latest["description"].as_str().unwrap_or_default();
+            let text =
+                format!("{} {description} {}", package.name, keywords.join(" ")).to_lowercase();
+            if !latest.is_null() && words.split_whitespace().all(|word| text.contains(word)) {
+                let publisher = json!({ "username": latest["_npmUser"]["name"] });
+                found.push(json!({ "package": {
+                    "name": package.name, "version": latest["version"], "description": description, "keywords": keywords,
+                    "date": package.modified(), "publisher": publisher, "maintainers": [publisher], "links": {},
+                }}));
+            }
+        }
+        let page = found
+            .iter()
+            .skip(number("from").unwrap_or(0))
+            .take(number("size").unwrap_or(SIZE).min(SIZE_MAX));
+        Ok(json!({ "objects": page.collect::<Vec<_>>(), "total": found.len() }))
+    }
+}
