@@ -34,8 +34,8 @@ impl Developer {
 
     /// Runs a shell command in a folder of its home.
     fn sh(&self, folder: &str, script: &str) -> CommandOutput {
-        let mut shell = Command::new("sh");
-        shell.args(["-ec", script]).current_dir(self.home.join(folder)).env_clear();
+        let mut shell = Command::new("timeout");
+        shell.args(["120", "sh", "-ec", script]).current_dir(self.home.join(folder)).env_clear();
         shell
             .env("PATH", std::env::var("PATH").unwrap())
             .env("HOME", &self.home)
@@ -78,7 +78,7 @@ impl Developer {
     /// Installs a package into a new project without a cache, and prints what it exports.
     fn install(&self, project: &str, command: &str, name: &str) -> String {
         let folder = self.write(&format!("{project}@1.0.0"), json!({ name: "*" }), "0");
-        self.sh(&folder, &format!("rm -rf ~/.npm; {command} >&2; node -p 'require(\"{name}\")'"))
+        self.sh(&folder, &format!("rm -rf ~/.npm; ({command}) >&2; node -p 'require(\"{name}\")'"))
             .ok()
     }
 }
@@ -93,8 +93,8 @@ fn log_in(ci: &Developer, steps: &mut Steps) {
     // npm asks on a terminal only, and reads each answer after its question.
     let log_in = |password: &str| {
         format!(
-            "mkfifo in; : >out; (until grep -q Username out; do sleep .1; done; echo ci; until grep -q Password out; do sleep .1; done; \
-             echo {password}; cat in) | (script -qefc 'npm login' out; code=$?; : >in; rm in; exit $code) >&2"
+            "asked() {{ until grep -q $1 out; do sleep .1; done; }}; : >out; \
+             (asked Username; echo ci; asked Password; echo {password}; asked EXIT_CODE) | script -qefc 'npm login' out >&2"
         )
     };
     ci.sh("", "npm logout").ok();
