@@ -213,7 +213,7 @@ impl Packument {
                 return invalid(format!("version {version:.100} has no tarball: use npm publish"));
             };
             match manifest["deprecated"].as_str().filter(|text| !text.is_empty()) {
-                Some(text) => own.insert("deprecated".to_owned(), text.into()),
+                Some(text) => own.insert("deprecated".to_owned(), format!("{text:.4096}").into()),
                 None => own.remove("deprecated"),
             };
         }
@@ -238,6 +238,27 @@ impl Packument {
         Ok(())
     }
 
+    /// Reads the document of another registry, without the large fields of versions that no install needs.
+    pub fn read_foreign(bytes: &[u8]) -> Option<Value> {
+        const UNUSED: [&str; 7] = [
+            "readme",
+            "devDependencies",
+            "maintainers",
+            "contributors",
+            "exports",
+            "_npmOperationalInternal",
+            "_npmUser",
+        ];
+        let mut document: Value = serde_json::from_slice(bytes).ok()?;
+        let versions = document.get_mut("versions").and_then(Value::as_object_mut);
+        for manifest in
+            versions.into_iter().flat_map(|all| all.values_mut()).filter_map(Value::as_object_mut)
+        {
+            manifest.retain(|key, _| !UNUSED.contains(&key.as_str()));
+        }
+        Some(document)
+    }
+
     /// Takes the document of another registry. Versions in `served` stay as they are, even if it changed or lost them.
     ///
     /// # Errors
@@ -253,7 +274,7 @@ impl Packument {
             else {
                 continue;
             };
-            own.retain(|key, _| key != "readme" && key != "deprecated");
+            own.remove("deprecated");
             own.extend(
                 manifest.get("deprecated").map(|text| ("deprecated".to_owned(), text.clone())),
             );

@@ -11,6 +11,8 @@ pub const TARBALL_BYTES_MAX: usize = 256 << 20;
 /// Most bytes that are unpacked in the search for `package.json`.
 const UNPACKED_BYTES_MAX: u64 = 4 << 30;
 const MANIFEST_BYTES_MAX: u64 = 1 << 20;
+/// The tarball has the rest.
+const README_CHARS_MAX: usize = 64 << 10;
 const VERSION_BYTES_MAX: usize = 100;
 
 /// A new version whose tarball was checked.
@@ -69,6 +71,9 @@ impl Publication {
             .remove("readme")
             .filter(Value::is_string)
             .unwrap_or_else(|| sent["readme"].clone());
+        if serde_json::to_vec(&manifest).map_or(true, |it| it.len() as u64 > MANIFEST_BYTES_MAX) {
+            return invalid("the manifest of a version has up to 1 MiB");
+        }
         let dist = json!({
             "integrity": format!("sha512-{}", BASE64_STANDARD.encode(digest(&SHA512, &tarball))),
             "shasum": hex::encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, &tarball)),
@@ -87,7 +92,7 @@ impl Publication {
             tarball,
             manifest: manifest.into(),
             tags: tags.map(|(tag, _)| tag.clone()).collect(),
-            readme: readme.as_str().unwrap_or_default().to_owned(),
+            readme: readme.as_str().unwrap_or_default().chars().take(README_CHARS_MAX).collect(),
         })
     }
 }
@@ -126,12 +131,15 @@ pub fn verify(dist: &Value, tarball: &[u8]) -> Result<(), NpmError> {
 fn package_json(tarball: &[u8]) -> Option<Value> {
     let mut archive =
         tar::Archive::new(flate2::read::GzDecoder::new(tarball).take(UNPACKED_BYTES_MAX));
-    let entry = archive.entries().ok()?.map_while(Result::ok).find(|entry| {
+    // Raw, because the reader would hold a long name of any size in memory.
+    let entry = archive.entries().ok()?.raw(true).map_while(Result::ok).find(|entry| {
         let path = entry.path_bytes();
         let path = String::from_utf8_lossy(&path);
-        path.trim_start_matches("./")
-            .split_once('/')
-            .is_some_and(|(_, file)| file == "package.json")
+        entry.header().entry_type().is_file()
+            && path
+                .trim_start_matches("./")
+                .split_once('/')
+                .is_some_and(|(_, file)| file == "package.json")
     })?;
     let mut text = String::new();
     entry.take(MANIFEST_BYTES_MAX).read_to_string(&mut text).ok()?;

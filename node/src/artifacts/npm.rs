@@ -2,7 +2,7 @@
 
 mod upstream;
 
-use super::Artifacts;
+use super::{Artifacts, aside};
 use artifact::npm::{NpmError, Packument, Publication};
 use consensus::Ledger;
 use futures::TryStreamExt;
@@ -19,6 +19,8 @@ use tonic::{Code, Status};
 const PUBLISHED: &str = "application/vnd.muster.npm.published+json";
 const COPIED: &str = "application/vnd.muster.npm.copied+json";
 const TARBALL: &str = "application/gzip";
+
+const METADATA_BYTES_MAX: usize = 64 << 20;
 
 /// Attempts of a change while other nodes change the same package.
 const ATTEMPTS: u32 = 64;
@@ -117,15 +119,37 @@ impl<L: Ledger, D: Disk> NpmStore<L, D> {
         else {
             return Ok(None);
         };
+        // After a restore the bytes may be gone. A copy is then fetched again.
+        if is_copy(state, tenant, repository) && !self.artifacts.is_available(tenant, blob).await {
+            return Ok(None);
+        }
         let parts: Vec<_> =
             self.artifacts.content(tenant, blob, (0, blob.size_bytes)).await?.try_collect().await?;
-        serde_json::from_slice(&parts.concat()).map_err(|error| Status::internal(error.to_string()))
+        aside(move || serde_json::from_slice(&parts.concat()))
+            .await?
+            .map_err(|error| Status::internal(error.to_string()))
     }
 
     async fn keep(&self, tenant: &Name, bytes: &[u8]) -> Result<Blob, Status> {
         let mut staging = self.artifacts.stage(self.artifacts.push_id()?).await?;
         staging.append(bytes).await.map_err(super::of_store)?;
         self.artifacts.keep_content(tenant, staging).await
+    }
+
+    async fn keep_metadata(
+        &self,
+        tenant: &Name,
+        package: Packument,
+    ) -> Result<(Packument, Blob), Status> {
+        let (bytes, package) = aside(move || (serde_json::to_vec(&package), package)).await?;
+        let bytes = bytes.map_err(|error| Status::internal(error.to_string()))?;
+        if bytes.len() > METADATA_BYTES_MAX {
+            return Err(Status::failed_precondition(format!(
+                "the metadata of {} would have more than 64 MiB",
+                package.name
+            )));
+        }
+        Ok((package, self.keep(tenant, &bytes).await?))
     }
 
     /// Adds a version. Returns its tarball.
@@ -192,17 +216,26 @@ impl<L: Ledger, D: Disk> NpmStore<L, D> {
                 .into_iter()
                 .flat_map(|(version, blob)| tagged(npm_tag(version), blob, TARBALL))
                 .collect();
-            if new != old {
+            // A tarball moves the metadata's tag too: others decide by the tarballs that they saw.
+            if new != old || !items.is_empty() {
                 new.touch(&self.now());
-                let bytes = serde_json::to_vec(&new)
-                    .map_err(|error| Status::internal(error.to_string()))?;
-                let kind = if new.is_copy { COPIED } else { PUBLISHED };
+                let blob;
+                (new, blob) = self.keep_metadata(tenant, new).await?;
                 items.extend(tagged(
                     NPM_METADATA.to_owned(),
-                    self.keep(tenant, &bytes).await?,
-                    kind,
+                    blob,
+                    if new.is_copy { COPIED } else { PUBLISHED },
                 ));
-                remove.extend(before.clone().map(ContentName::Manifest));
+                // A backup may name the old metadata. Named again, it stays as long as other unused content.
+                match state.tagged(tenant, &repository, NPM_METADATA) {
+                    Some((digest, _)) if old.is_copy => {
+                        remove.push(ContentName::Manifest(digest.clone()))
+                    }
+                    Some((digest, row)) => {
+                        items.push((ContentName::Manifest(digest.clone()), row.value.clone()))
+                    }
+                    None => {}
+                }
             }
             if items.is_empty() {
                 return Ok(new);

@@ -36,9 +36,14 @@ const DOCUMENT_BYTES_MAX: usize = TARBALL_BYTES_MAX / 2 * 3;
 /// A login, which anybody may send, or a dist-tag.
 const SMALL_BYTES_MAX: usize = 16 << 10;
 
+/// Each value takes more memory than its text.
+const VALUES_MAX: usize = 2_000_000;
+/// Requests of more than 1 MiB that are in memory at a time.
+const LARGE_REQUESTS: usize = 2;
+
 type Answer = Result<Response<Body>, Status>;
 
-pub(super) struct Npm<L: Ledger, D: Disk>(NpmStore<L, D>);
+pub(super) struct Npm<L: Ledger, D: Disk>(NpmStore<L, D>, tokio::sync::Semaphore);
 
 fn answer(status: StatusCode, value: &Value) -> Response<Body> {
     let mut response = Response::new(full(value.to_string()));
@@ -82,6 +87,9 @@ async fn document(body: Body, most: usize) -> Result<Value, Status> {
         )
     })?;
     aside(move || {
+        if bytes.iter().filter(|byte| b",[".contains(byte)).count() > VALUES_MAX {
+            return Err(Status::invalid_argument("the request has too many values"));
+        }
         serde_json::from_slice(&bytes)
             .map_err(|error| Status::invalid_argument(format!("the request is not JSON: {error}")))
     })
@@ -90,7 +98,7 @@ async fn document(body: Body, most: usize) -> Result<Value, Status> {
 
 impl<L: Ledger, D: Disk> Npm<L, D> {
     pub(super) fn new(artifacts: Artifacts<L, D>) -> Self {
-        Self(NpmStore::new(artifacts))
+        Self(NpmStore::new(artifacts), tokio::sync::Semaphore::new(LARGE_REQUESTS))
     }
 
     pub(super) async fn answer(&self, request: Request<Body>) -> Response<Body> {
@@ -167,7 +175,10 @@ impl<L: Ledger, D: Disk> Npm<L, D> {
     async fn read(&self, at: &NpmPlace, part: &Part, head: &Parts) -> Answer {
         let address = self.address(&at.tenant, head);
         match part {
-            Part::Whole => ok(&self.0.package(at).await?.document(&address)),
+            Part::Whole => {
+                let package = self.0.package(at).await?;
+                aside(move || ok(&package.document(&address))).await?
+            }
             Part::Tags => ok(&json!(self.0.package(at).await?.tags)),
             Part::Version(version) => {
                 let manifest = self.0.package(at).await?.manifest(version, &address);
@@ -198,6 +209,9 @@ impl<L: Ledger, D: Disk> Npm<L, D> {
         (body, by): (Body, String),
     ) -> Answer {
         let store = &self.0;
+        let is_small =
+            hyper::body::Body::size_hint(&body).upper().is_some_and(|bytes| bytes <= 1 << 20);
+        let _turn = if is_small { None } else { self.1.acquire().await.ok() };
         match request {
             (&Method::PUT, Part::Whole) => {
                 let sent = document(body, DOCUMENT_BYTES_MAX).await?;

@@ -2,7 +2,7 @@
 
 use super::{NpmPlace, NpmStore};
 use crate::artifacts::{
-    lock,
+    aside, lock,
     upstream::{self, UpstreamError, place},
 };
 use artifact::npm::{Packument, TARBALL_BYTES_MAX, verify};
@@ -18,6 +18,7 @@ use tonic::Status;
 const FRESH: Duration = Duration::from_secs(300);
 /// Most packages for which a node remembers that time.
 const ASKED_MAX: usize = 100_000;
+const REDIRECTS_MAX: usize = 10;
 
 fn failed(registry: &Registry, problem: impl std::fmt::Display) -> Status {
     Status::unavailable(format!("the registry {} failed: {problem}", registry.address))
@@ -56,8 +57,9 @@ impl<L: Ledger, D: Disk> NpmStore<L, D> {
             else {
                 continue;
             };
-            let other: serde_json::Value = serde_json::from_slice(&bytes)
-                .map_err(|_| failed(registry, "its answer is not JSON"))?;
+            let other = aside(move || Packument::read_foreign(&bytes))
+                .await?
+                .ok_or_else(|| failed(registry, "its answer is not JSON"))?;
             if other["time"]["unpublished"].is_object() {
                 return Ok(None);
             }
@@ -95,7 +97,10 @@ impl<L: Ledger, D: Disk> NpmStore<L, D> {
             let stated = dist["tarball"].as_str().and_then(|url| url.strip_prefix(&own));
             let path = stated.map_or_else(|| package.tarball_path(version), str::to_owned);
             let Some(bytes) = self.get(&at.tenant, registry, &path).await? else { continue };
-            verify(dist, &bytes).map_err(|error| failed(registry, error))?;
+            let sums = dist.clone();
+            let bytes = aside(move || verify(&sums, &bytes).map(|()| bytes))
+                .await?
+                .map_err(|error| failed(registry, error))?;
             let blob = self.keep(&at.tenant, &bytes).await?;
             let is_same = |now: &mut Packument, _: &dyn Fn(&str) -> bool| {
                 now.versions
@@ -116,25 +121,7 @@ impl<L: Ledger, D: Disk> NpmStore<L, D> {
         registry: &Registry,
         path: &str,
     ) -> Result<Option<Vec<u8>>, Status> {
-        let (address, all) = (place::url(&registry.address), &self.artifacts);
-        let host = place::host(&address);
-        if address.starts_with("http://")
-            && !all.inner.config.http_registries.iter().any(|it| it == host)
-        {
-            return Err(failed(
-                registry,
-                "it has no HTTPS, and is not among artifacts.http_registries",
-            ));
-        }
-        let of_upstream = |error: UpstreamError| failed(registry, error);
-        let client = self.client(host, &registry.ca).map_err(of_upstream)?;
-        let mut request =
-            client.get(format!("{address}/{path}")).header(ACCEPT, "application/json, */*");
-        if let Some(secret) = &registry.credentials {
-            let (user, password) = all.login(tenant, secret)?;
-            request = request.basic_auth(user, Some(password));
-        }
-        let mut response = upstream::send(host, request).await.map_err(of_upstream)?;
+        let mut response = self.follow(tenant, registry, path).await?;
         match response.status() {
             StatusCode::NOT_FOUND => return Ok(None),
             status if !status.is_success() => {
@@ -143,8 +130,10 @@ impl<L: Ledger, D: Disk> NpmStore<L, D> {
             _ => {}
         }
         let mut bytes = Vec::new();
-        while let Some(part) =
-            response.chunk().await.map_err(|error| of_upstream(upstream::failed(host, &error)))?
+        while let Some(part) = response
+            .chunk()
+            .await
+            .map_err(|error| failed(registry, upstream::failed("its download", &error)))?
         {
             bytes.extend_from_slice(&part);
             if bytes.len() > TARBALL_BYTES_MAX {
@@ -154,13 +143,52 @@ impl<L: Ledger, D: Disk> NpmStore<L, D> {
         Ok(Some(bytes))
     }
 
+    /// Follows redirects itself, so that only the registry gets its credentials.
+    async fn follow(
+        &self,
+        tenant: &Name,
+        registry: &Registry,
+        path: &str,
+    ) -> Result<reqwest::Response, Status> {
+        let first = reqwest::Url::parse(&format!("{}/{path}", place::url(&registry.address)));
+        let (all, mut url) = (&self.artifacts, first.map_err(|error| failed(registry, error))?);
+        let own = url.origin();
+        for _ in 0..REDIRECTS_MAX {
+            let host = place::host(url.as_str()).to_owned();
+            if url.scheme() != "https" && !all.inner.config.http_registries.contains(&host) {
+                return Err(failed(
+                    registry,
+                    format!("{host} has no HTTPS, and is not among artifacts.http_registries"),
+                ));
+            }
+            let client =
+                self.client(&host, &registry.ca).map_err(|error| failed(registry, error))?;
+            let mut request = client.get(url.clone()).header(ACCEPT, "application/json, */*");
+            if let Some(secret) = registry.credentials.as_ref().filter(|_| url.origin() == own) {
+                let (user, password) = all.login(tenant, secret)?;
+                request = request.basic_auth(user, Some(password));
+            }
+            let response =
+                upstream::send(&host, request).await.map_err(|error| failed(registry, error))?;
+            let next = response
+                .headers()
+                .get(reqwest::header::LOCATION)
+                .filter(|_| response.status().is_redirection());
+            match next.and_then(|it| url.join(it.to_str().ok()?).ok()) {
+                Some(next) => url = next,
+                None => return Ok(response),
+            }
+        }
+        Err(failed(registry, "it redirects too often"))
+    }
+
     /// An install asks for hundreds of files, so the client of the last certificates keeps its connections.
     fn client(&self, host: &str, ca: &str) -> Result<reqwest::Client, UpstreamError> {
         let mut last = lock(&self.client);
         match &*last {
             Some((trusted, client)) if trusted == ca => Ok(client.clone()),
             _ => Ok(last
-                .insert((ca.to_owned(), upstream::client(host, ca, Policy::default())?))
+                .insert((ca.to_owned(), upstream::client(host, ca, Policy::none())?))
                 .1
                 .clone()),
         }
