@@ -43,7 +43,7 @@ pub use catalog::container::{
 };
 pub use catalog::content::*;
 pub use catalog::extension::{CatalogCommand, EXTENSION_LABEL};
-pub use catalog::npm::{NPM_METADATA, npm_tag};
+pub use catalog::npm::{ContentReplacement, NPM_METADATA, npm_tag};
 pub use catalog::package::{
     Application, Image, ImageOrigin, ImageParts, OnDisconnect, Package, Value, Version,
 };

@@ -204,21 +204,6 @@ impl Content {
     }
 }
 
-/// A change of a repository by compare-and-set.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct ContentReplacement {
-    /// Tenant.
-    pub tenant: Name,
-    /// Repository.
-    pub repository: Repository,
-    /// A tag, and the manifest that it has to name.
-    pub unchanged: (String, Option<ContentDigest>),
-    /// Content to remove.
-    pub remove: Vec<ContentName>,
-    /// Content to name after that.
-    pub items: Vec<(ContentName, ContentValue)>,
-}
-
 /// After all tags: none has a character above `~`.
 const TAGS_END: &str = "\u{7f}";
 

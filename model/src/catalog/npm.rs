@@ -7,6 +7,7 @@ use crate::{
     Blob, Content, ContentDigest, ContentName, ContentValue, Name, ObjectKind, ObjectSpec,
     Registry, RegistryType, Repository, State,
 };
+use serde::{Deserialize, Serialize};
 
 /// After every other repository of a tenant.
 pub(super) const PREFIX: &str = "~npm/";
@@ -17,6 +18,21 @@ pub const NPM_METADATA: &str = "metadata";
 /// The tag of a version's tarball.
 pub fn npm_tag(version: &str) -> String {
     format!("v{}", version.replace(|c: char| !c.is_ascii_alphanumeric() && !".-".contains(c), "_"))
+}
+
+/// A change of a repository by compare-and-set.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct ContentReplacement {
+    /// Tenant.
+    pub tenant: Name,
+    /// Repository.
+    pub repository: Repository,
+    /// A tag, and the manifest that it has to name.
+    pub unchanged: (String, Option<ContentDigest>),
+    /// Content to remove.
+    pub remove: Vec<ContentName>,
+    /// Content to name after that.
+    pub items: Vec<(ContentName, ContentValue)>,
 }
 
 impl State {
