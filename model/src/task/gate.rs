@@ -84,10 +84,17 @@ impl State {
         Some(format!("migration {} has to succeed first", open.name))
     }
 
-    /// The text about a higher version whose migration has succeeded on the cluster, as before a rollback.
-    pub(super) fn higher_migration(&self, key: &TaskKey) -> Option<String> {
+    /// The text about a higher version whose migration has succeeded on the cluster, if the workload returns to a
+    /// version that has run before. A new version may have a lower number, and needs its migrations.
+    pub(super) fn higher_migration(&self, key: &TaskKey, workload: &Workload) -> Option<String> {
         let TaskPart::Migration { application: own, version, .. } = &key.part else { return None };
-        let own_version = numbers(version)?;
+        let deployment = self.deployment(&key.tenant, key.owner.name())?;
+        let spec = deployment.spec_at(workload.spec_revision).1;
+        let has_run = deployment
+            .revisions
+            .iter()
+            .any(|it| it.note.ran_at.is_some() && it.spec.has_version_of(spec));
+        let own_version = numbers(version).filter(|_| has_run)?;
         let mut all = self.targets_of(&key.tenant, &key.owner, Some(&key.cluster));
         all.find_map(|(other, row)| match &other.part {
             TaskPart::Migration { application, version, .. }

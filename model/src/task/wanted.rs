@@ -234,7 +234,7 @@ fn migration(state: &State, key: &TaskKey) -> Option<Wanted> {
         }),
     };
     let (obstacle, is_past) =
-        (state.revoked_version(key, &application), state.higher_migration(key));
+        (state.revoked_version(key, &application), state.higher_migration(key, &application));
     Some(Wanted {
         of,
         needed_by: Some(application.spec_revision),
