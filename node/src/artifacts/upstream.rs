@@ -1,32 +1,26 @@
 //! A client of other registries, such as Docker Hub.
 
+mod http;
 pub(super) mod place;
 
+pub(super) use http::{ATTEMPTS, client, failed, follow, pause_after, send};
 pub(super) use place::Place;
 
 use artifact::{Digest, container::DOCUMENT_BYTES_MAX};
 use place::{host, repository, root, url};
 use reqwest::{
-    Client, RequestBuilder, Response, StatusCode,
-    header::{ACCEPT, CONTENT_TYPE, LINK, RANGE, RETRY_AFTER, WWW_AUTHENTICATE},
-    redirect::Policy,
+    Client, Response, StatusCode, Url,
+    header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderName, LINK, RANGE, WWW_AUTHENTICATE},
 };
 use serde::Deserialize;
-use std::{collections::BTreeMap, error::Error, sync::Mutex, time::Duration};
+use std::{collections::BTreeMap, sync::Mutex};
 
 const MANIFESTS: &str = "application/vnd.oci.image.index.v1+json, \
     application/vnd.docker.distribution.manifest.list.v2+json, \
     application/vnd.oci.image.manifest.v1+json, \
     application/vnd.docker.distribution.manifest.v2+json";
-const CONNECT: Duration = Duration::from_secs(10);
 /// Most pages of a list of tags.
 const TAG_PAGES_MAX: usize = 200;
-/// Attempts of a request that gets 429 or 5xx.
-pub(super) const ATTEMPTS: u32 = 5;
-/// The wait before the second attempt. It doubles each time.
-const FIRST_PAUSE: Duration = Duration::from_millis(500);
-/// A registry that asks for a longer wait is not tried again.
-const PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// Why another registry did not send something.
 #[derive(Debug, thiserror::Error)]
@@ -105,7 +99,7 @@ impl Upstream {
             );
             return Err(UpstreamError::Failed { registry: place.registry, problem });
         }
-        let client = client(&place.registry, &place.ca, Policy::default())?;
+        let client = client(&place.registry, &place.ca)?;
         Ok(Self { client, place, login, proof: Mutex::default() })
     }
 
@@ -199,15 +193,11 @@ impl Upstream {
         let registry = host(address);
         let url =
             format!("{}/v2/{}/{path}", root(address), repository(address, &self.place.repository));
+        let url = Url::parse(&url).map_err(|_| UpstreamError::Missing(registry.to_owned()))?;
         let ask = async |proof: Option<String>| {
-            let mut request = self.client.get(&url).header(ACCEPT, accept);
-            if let Some(proof) = proof {
-                request = request.header(reqwest::header::AUTHORIZATION, proof);
-            }
-            if offset > 0 {
-                request = request.header(RANGE, format!("bytes={offset}-"));
-            }
-            send(registry, request).await
+            let range = (offset > 0).then(|| (RANGE, format!("bytes={offset}-")));
+            let headers = [(ACCEPT, accept.to_owned())].into_iter().chain(range);
+            self.follow(registry, url.clone(), headers.collect(), proof).await
         };
         let known = self.proofs().get(address).cloned();
         let mut response = ask(known).await?;
@@ -229,6 +219,29 @@ impl Upstream {
                 Err(UpstreamError::Failed { registry: registry.to_owned(), problem })
             }
         }
+    }
+
+    /// Gets a URL through its redirects. Only its own origin gets `proof`.
+    async fn follow(
+        &self,
+        registry: &str,
+        url: Url,
+        headers: Vec<(HeaderName, String)>,
+        proof: Option<String>,
+    ) -> Result<Response, UpstreamError> {
+        let own = url.origin();
+        let get = |url: Url| {
+            let proof =
+                proof.clone().filter(|_| url.origin() == own).map(|proof| (AUTHORIZATION, proof));
+            let headers = headers.iter().cloned().chain(proof);
+            send(
+                registry,
+                headers.fold(self.client.get(url), |request, (name, value)| {
+                    request.header(name, value)
+                }),
+            )
+        };
+        follow(url, get).await
     }
 
     fn proofs(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, String>> {
@@ -254,16 +267,12 @@ impl Upstream {
         };
         let realm =
             field("realm").filter(|realm| realm.starts_with("https://") || host(realm) == registry);
-        let mut request = self.client.get(realm.ok_or_else(missing)?);
+        let mut url = realm.and_then(|realm| Url::parse(&realm).ok()).ok_or_else(missing)?;
         let scope = format!("repository:{}:pull", self.place.repository);
-        request = request.query(&[("scope", field("scope").unwrap_or(scope))]);
-        if let Some(service) = field("service") {
-            request = request.query(&[("service", service)]);
-        }
-        if let Some((user, password)) = login {
-            request = request.basic_auth(user, Some(password));
-        }
-        let answer = send(registry, request).await?;
+        url.query_pairs_mut().append_pair("scope", &field("scope").unwrap_or(scope));
+        url.query_pairs_mut().extend_pairs(field("service").map(|service| ("service", service)));
+        let proof = login.map(|(user, password)| identity::basic_authorization(user, password));
+        let answer = self.follow(registry, url, Vec::new(), proof).await?;
         if !answer.status().is_success() {
             return Err(missing());
         }
@@ -271,74 +280,6 @@ impl Upstream {
         let token: Token = serde_json::from_slice(&bytes).map_err(|_| missing())?;
         let token = token.token.or(token.access_token).ok_or_else(missing)?;
         Ok(format!("Bearer {token}"))
-    }
-}
-
-/// A client that trusts the certificates `ca` too.
-pub(super) fn client(registry: &str, ca: &str, redirects: Policy) -> Result<Client, UpstreamError> {
-    let tls = identity::registry_config(ca)
-        .map_err(|problem| UpstreamError::Failed { registry: registry.to_owned(), problem })?;
-    Client::builder()
-        .use_preconfigured_tls(tls)
-        .redirect(redirects)
-        .connect_timeout(CONNECT)
-        .read_timeout(CONNECT * 6)
-        .user_agent(concat!("muster/", env!("CARGO_PKG_VERSION")))
-        .build()
-        .map_err(|error| failed(registry, &error))
-}
-
-/// The wait after the attempt with this number, from 1.
-pub(super) fn pause_after(attempt: u32) -> Duration {
-    FIRST_PAUSE * 2_u32.pow(attempt.clamp(1, ATTEMPTS) - 1)
-}
-
-/// Sends a request, and repeats it while the answer is 429 or 5xx.
-pub(super) async fn send(
-    registry: &str,
-    request: RequestBuilder,
-) -> Result<Response, UpstreamError> {
-    let mut attempt = 0;
-    loop {
-        attempt += 1;
-        // A request without a body can always be cloned.
-        let again =
-            request.try_clone().ok_or_else(|| UpstreamError::Missing(registry.to_owned()))?;
-        let response = again.send().await.map_err(|error| failed(registry, &error))?;
-        let problem = match response.status() {
-            StatusCode::TOO_MANY_REQUESTS => {
-                "it answered 429, its pull rate limit has been reached: log in, or configure a mirror".to_owned()
-            }
-            status if status.is_server_error() => format!("it answered {status}"),
-            _ => return Ok(response),
-        };
-        let asked =
-            response.headers().get(RETRY_AFTER).and_then(|it| it.to_str().ok()?.parse().ok());
-        let pause = pause_after(attempt).max(Duration::from_secs(asked.unwrap_or(0)));
-        if attempt == ATTEMPTS || pause > PAUSE_MAX {
-            return Err(UpstreamError::Failed { registry: registry.to_owned(), problem });
-        }
-        tokio::time::sleep(pause).await;
-    }
-}
-
-/// The innermost cause: the outer ones name the URL, which may have a token.
-pub(super) fn failed(registry: &str, error: &reqwest::Error) -> UpstreamError {
-    let mut cause: &dyn Error = error;
-    while let Some(next) = cause.source() {
-        cause = next;
-    }
-    let problem = match error.source() {
-        Some(_) => cause.to_string(),
-        None => "it did not answer".to_owned(),
-    };
-    let registry = registry.to_owned();
-    match problem.contains("certificate") {
-        true => {
-            let problem = format!("{problem}; to trust its authority, apply a Registry with `ca`");
-            UpstreamError::Failed { registry, problem }
-        }
-        false => UpstreamError::Unreachable { registry, problem },
     }
 }
 
@@ -371,6 +312,48 @@ mod tests {
         };
         assert_eq!(address(None), "http://reg.local:5000");
         assert_eq!(address(Some(("ann".into(), "hush".into()))), "https://reg.local:5000");
+    }
+
+    /// Answers requests by a rule on their lines in lower case, and returns its address.
+    async fn serve(answer: impl Fn(&str) -> String + Send + 'static) -> String {
+        use tokio::io::{AsyncReadExt, AsyncWriteExt};
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        tokio::spawn(async move {
+            while let Ok((mut stream, _)) = listener.accept().await {
+                let mut request = Vec::new();
+                while !request.ends_with(b"\r\n\r\n") {
+                    request.push(stream.read_u8().await.unwrap());
+                }
+                let head = answer(&String::from_utf8_lossy(&request).to_lowercase());
+                let text =
+                    format!("HTTP/1.1 {head}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n");
+                stream.write_all(text.as_bytes()).await.unwrap();
+            }
+        });
+        address
+    }
+
+    #[tokio::test]
+    async fn login_stays_with_its_registry_however_often_a_download_is_redirected() {
+        let storage = serve(|request| {
+            match (request.contains("authorization:"), request.contains("/first")) {
+                (true, _) => "400 Has a login".to_owned(),
+                (false, true) => "307 Moved\r\nLocation: /second".to_owned(),
+                (false, false) => "200 OK".to_owned(),
+            }
+        });
+        let storage = storage.await;
+        let registry = serve(move |request| match request.contains("authorization: basic") {
+            true => format!("307 Moved\r\nLocation: http://{storage}/first"),
+            false => "401 No\r\nWWW-Authenticate: Basic realm=x".to_owned(),
+        });
+        let registry = registry.await;
+        let place =
+            Place { address: format!("http://{registry}"), ..place(&format!("{registry}/web")) };
+        let upstream =
+            Upstream::new(place, Some(("ann".into(), "hush".into())), &[registry]).unwrap();
+        assert_eq!(upstream.blob(&Digest::of(b""), 0).await.unwrap().url().path(), "/second");
     }
 
     #[test]

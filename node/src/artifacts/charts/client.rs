@@ -9,12 +9,10 @@ use crate::artifacts::{
 };
 use consensus::Ledger;
 use model::{Name, RegistryType, Rejection, rejection::Code};
-use reqwest::{Response, StatusCode, Url, header::LOCATION, redirect::Policy};
+use reqwest::{Response, StatusCode, Url};
 use std::sync::atomic::Ordering;
 use storage::Disk;
 use tonic::Status;
-
-const REDIRECTS_MAX: usize = 10;
 
 fn failed(host: &str, problem: String) -> Status {
     of_upstream(UpstreamError::Failed { registry: host.to_owned(), problem })
@@ -31,57 +29,46 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         &self,
         tenant: &Name,
         source: &Classic,
-        mut url: Url,
+        url: Url,
         (bytes_max, progress): (usize, &Progress),
     ) -> Result<Vec<u8>, Status> {
-        for _ in 0..=REDIRECTS_MAX {
-            let (host, mut response) = (host_of(&url), self.request(tenant, source, &url).await?);
-            let next =
-                response.headers().get(LOCATION).and_then(|it| url.join(it.to_str().ok()?).ok());
-            match (response.status(), next) {
-                (status, Some(next)) if status.is_redirection() => url = next,
-                (
-                    status @ (StatusCode::NOT_FOUND
-                    | StatusCode::UNAUTHORIZED
-                    | StatusCode::FORBIDDEN),
-                    _,
-                ) => {
-                    let missing = Code::UnknownContent
-                        .reject(format!("{host} answered {status} for {}", url.path()));
-                    let remedy = match status {
-                        StatusCode::NOT_FOUND => "correct the URL",
-                        _ => {
-                            "apply a Registry of type helm with credentials for this host, or correct the username and password in its secret"
-                        }
-                    };
-                    return Err(crate::service::rejected(Rejection {
-                        remedy: remedy.to_owned(),
-                        ..missing.at("reference")
-                    }));
-                }
-                (StatusCode::OK, _) => {
-                    progress
-                        .total
-                        .fetch_add(response.content_length().unwrap_or(0), Ordering::Relaxed);
-                    let (mut bytes, lost) = (Vec::new(), |error| {
-                        of_upstream(upstream::failed(&host, &error).after_answer())
-                    });
-                    while let Some(part) = response.chunk().await.map_err(lost)? {
-                        progress.fetched.fetch_add(part.len() as u64, Ordering::Relaxed);
-                        bytes.extend_from_slice(&part);
-                        if bytes.len() > bytes_max {
-                            return Err(failed(
-                                &host,
-                                format!("{} has more than {} MiB", url.path(), bytes_max >> 20),
-                            ));
-                        }
+        let get = |url| async move { self.request(tenant, source, &url).await };
+        let mut response = upstream::follow(url, get).await?;
+        let (host, url) = (host_of(response.url()), response.url().clone());
+        match response.status() {
+            status @ (StatusCode::NOT_FOUND | StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => {
+                let missing = Code::UnknownContent
+                    .reject(format!("{host} answered {status} for {}", url.path()));
+                let remedy = match status {
+                    StatusCode::NOT_FOUND => "correct the URL",
+                    _ => {
+                        "apply a Registry of type helm with credentials for this host, or correct the username and password in its secret"
                     }
-                    return Ok(bytes);
-                }
-                (status, _) => return Err(failed(&host, format!("it answered {status}"))),
+                };
+                Err(crate::service::rejected(Rejection {
+                    remedy: remedy.to_owned(),
+                    ..missing.at("reference")
+                }))
             }
+            StatusCode::OK => {
+                progress.total.fetch_add(response.content_length().unwrap_or(0), Ordering::Relaxed);
+                let (mut bytes, lost) = (Vec::new(), |error| {
+                    of_upstream(upstream::failed(&host, &error).after_answer())
+                });
+                while let Some(part) = response.chunk().await.map_err(lost)? {
+                    progress.fetched.fetch_add(part.len() as u64, Ordering::Relaxed);
+                    bytes.extend_from_slice(&part);
+                    if bytes.len() > bytes_max {
+                        return Err(failed(
+                            &host,
+                            format!("{} has more than {} MiB", url.path(), bytes_max >> 20),
+                        ));
+                    }
+                }
+                Ok(bytes)
+            }
+            status => Err(failed(&host, format!("it answered {status}"))),
         }
-        Err(failed(&host_of(&url), "it redirects without end".to_owned()))
     }
 
     async fn request(
@@ -111,8 +98,7 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         let registry =
             registry.filter(|it| url.scheme() == "https" || it.address.starts_with("http://"));
         let ca = registry.as_ref().map_or("", |it| it.ca.as_str());
-        let mut request =
-            upstream::client(&host, ca, Policy::none()).map_err(of_upstream)?.get(url.clone());
+        let mut request = upstream::client(&host, ca).map_err(of_upstream)?.get(url.clone());
         if let Some(secret) = registry.and_then(|it| it.credentials) {
             let (user, password) = self.login(tenant, &secret)?;
             request = request.basic_auth(user, Some(password));

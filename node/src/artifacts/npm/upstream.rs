@@ -8,7 +8,7 @@ use crate::artifacts::{
 use artifact::npm::{Packument, TARBALL_BYTES_MAX, verify};
 use consensus::Ledger;
 use model::{Blob, Name, Registry, State};
-use reqwest::{StatusCode, header::ACCEPT, redirect::Policy};
+use reqwest::{StatusCode, header::ACCEPT};
 use std::time::Duration;
 use storage::Disk;
 use tokio::time::Instant;
@@ -18,7 +18,6 @@ use tonic::Status;
 const FRESH: Duration = Duration::from_secs(300);
 /// Most packages for which a node remembers that time.
 const ASKED_MAX: usize = 100_000;
-const REDIRECTS_MAX: usize = 10;
 
 fn failed(registry: &Registry, problem: impl std::fmt::Display) -> Status {
     Status::unavailable(format!("the registry {} failed: {problem}", registry.address))
@@ -151,9 +150,9 @@ impl<L: Ledger, D: Disk> NpmStore<L, D> {
         path: &str,
     ) -> Result<reqwest::Response, Status> {
         let first = reqwest::Url::parse(&format!("{}/{path}", place::url(&registry.address)));
-        let (all, mut url) = (&self.artifacts, first.map_err(|error| failed(registry, error))?);
-        let own = url.origin();
-        for _ in 0..REDIRECTS_MAX {
+        let (all, url) = (&self.artifacts, first.map_err(|error| failed(registry, error))?);
+        let own = &url.origin();
+        let get = |url: reqwest::Url| async move {
             let host = place::host(url.as_str()).to_owned();
             if url.scheme() != "https" && !all.inner.config.http_registries.contains(&host) {
                 return Err(failed(
@@ -164,22 +163,13 @@ impl<L: Ledger, D: Disk> NpmStore<L, D> {
             let client =
                 self.client(&host, &registry.ca).map_err(|error| failed(registry, error))?;
             let mut request = client.get(url.clone()).header(ACCEPT, "application/json, */*");
-            if let Some(secret) = registry.credentials.as_ref().filter(|_| url.origin() == own) {
+            if let Some(secret) = registry.credentials.as_ref().filter(|_| url.origin() == *own) {
                 let (user, password) = all.login(tenant, secret)?;
                 request = request.basic_auth(user, Some(password));
             }
-            let response =
-                upstream::send(&host, request).await.map_err(|error| failed(registry, error))?;
-            let next = response
-                .headers()
-                .get(reqwest::header::LOCATION)
-                .filter(|_| response.status().is_redirection());
-            match next.and_then(|it| url.join(it.to_str().ok()?).ok()) {
-                Some(next) => url = next,
-                None => return Ok(response),
-            }
-        }
-        Err(failed(registry, "it redirects too often"))
+            upstream::send(&host, request).await.map_err(|error| failed(registry, error))
+        };
+        upstream::follow(url, get).await
     }
 
     /// An install asks for hundreds of files, so the client of the last certificates keeps its connections.
@@ -187,10 +177,7 @@ impl<L: Ledger, D: Disk> NpmStore<L, D> {
         let mut last = lock(&self.client);
         match &*last {
             Some((trusted, client)) if trusted == ca => Ok(client.clone()),
-            _ => Ok(last
-                .insert((ca.to_owned(), upstream::client(host, ca, Policy::none())?))
-                .1
-                .clone()),
+            _ => Ok(last.insert((ca.to_owned(), upstream::client(host, ca)?)).1.clone()),
         }
     }
 }

@@ -1,0 +1,104 @@
+//! Requests to other registries and repositories: trust, retries and redirects.
+
+use super::UpstreamError;
+use reqwest::{
+    Client, RequestBuilder, Response, StatusCode, Url,
+    header::{LOCATION, RETRY_AFTER},
+    redirect::Policy,
+};
+use std::{error::Error, time::Duration};
+
+const CONNECT: Duration = Duration::from_secs(10);
+const REDIRECTS_MAX: usize = 10;
+/// Attempts of a request that gets 429 or 5xx.
+pub(in crate::artifacts) const ATTEMPTS: u32 = 5;
+/// The wait before the second attempt. It doubles each time.
+const FIRST_PAUSE: Duration = Duration::from_millis(500);
+/// A registry that asks for a longer wait is not tried again.
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+
+/// A client that trusts the certificates `ca` too.
+pub(in crate::artifacts) fn client(registry: &str, ca: &str) -> Result<Client, UpstreamError> {
+    let tls = identity::registry_config(ca)
+        .map_err(|problem| UpstreamError::Failed { registry: registry.to_owned(), problem })?;
+    Client::builder()
+        .use_preconfigured_tls(tls)
+        .redirect(Policy::none())
+        .connect_timeout(CONNECT)
+        .read_timeout(CONNECT * 6)
+        .user_agent(concat!("muster/", env!("CARGO_PKG_VERSION")))
+        .build()
+        .map_err(|error| failed(registry, &error))
+}
+
+/// The wait after the attempt with this number, from 1.
+pub(in crate::artifacts) fn pause_after(attempt: u32) -> Duration {
+    FIRST_PAUSE * 2_u32.pow(attempt.clamp(1, ATTEMPTS) - 1)
+}
+
+/// Sends a request, and repeats it while the answer is 429 or 5xx.
+pub(in crate::artifacts) async fn send(
+    registry: &str,
+    request: RequestBuilder,
+) -> Result<Response, UpstreamError> {
+    let mut attempt = 0;
+    loop {
+        attempt += 1;
+        // A request without a body can always be cloned.
+        let again =
+            request.try_clone().ok_or_else(|| UpstreamError::Missing(registry.to_owned()))?;
+        let response = again.send().await.map_err(|error| failed(registry, &error))?;
+        let problem = match response.status() {
+            StatusCode::TOO_MANY_REQUESTS => {
+                "it answered 429, its pull rate limit has been reached: log in, or configure a mirror".to_owned()
+            }
+            status if status.is_server_error() => format!("it answered {status}"),
+            _ => return Ok(response),
+        };
+        let asked =
+            response.headers().get(RETRY_AFTER).and_then(|it| it.to_str().ok()?.parse().ok());
+        let pause = pause_after(attempt).max(Duration::from_secs(asked.unwrap_or(0)));
+        if attempt == ATTEMPTS || pause > PAUSE_MAX {
+            return Err(UpstreamError::Failed { registry: registry.to_owned(), problem });
+        }
+        tokio::time::sleep(pause).await;
+    }
+}
+
+/// The innermost cause: the outer ones name the URL, which may have a token.
+pub(in crate::artifacts) fn failed(registry: &str, error: &reqwest::Error) -> UpstreamError {
+    let mut cause: &dyn Error = error;
+    while let Some(next) = cause.source() {
+        cause = next;
+    }
+    let problem = match error.source() {
+        Some(_) => cause.to_string(),
+        None => "it did not answer".to_owned(),
+    };
+    let registry = registry.to_owned();
+    match problem.contains("certificate") {
+        true => {
+            let problem = format!("{problem}; to trust its authority, apply a Registry with `ca`");
+            UpstreamError::Failed { registry, problem }
+        }
+        false => UpstreamError::Unreachable { registry, problem },
+    }
+}
+
+/// Calls `get` for a URL and each one that it is redirected to, so that the caller chooses the credentials of each.
+/// reqwest would send them again once a second redirect stays on the other host. If the redirects do not end, the
+/// answer is the last of them.
+pub(in crate::artifacts) async fn follow<E, F: Future<Output = Result<Response, E>>>(
+    url: Url,
+    get: impl Fn(Url) -> F,
+) -> Result<Response, E> {
+    let mut response = get(url).await?;
+    for _ in 0..REDIRECTS_MAX {
+        let next = response.headers().get(LOCATION).filter(|_| response.status().is_redirection());
+        match next.and_then(|next| response.url().join(next.to_str().ok()?).ok()) {
+            Some(next) => response = get(next).await?,
+            None => break,
+        }
+    }
+    Ok(response)
+}
