@@ -115,7 +115,21 @@ impl<L: Ledger, D: Disk> Web<L, D> {
 
 impl<L: Ledger, D: Disk> WebService for Web<L, D> {
     fn answer(self: Arc<Self>, request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
-        Box::pin(async move { self.respond(request).await })
+        let id = headers::request_id(request.headers(), &*self.context.entropy);
+        let span = tracing::info_span!("request", id = id.to_str().unwrap_or_default());
+        let (method, path) = (request.method().clone(), request.uri().path().to_owned());
+        let answer = async move {
+            let mut response = self.respond(request).await;
+            let status = response.status().as_u16();
+            if response.status().is_server_error() && path != "/readyz" {
+                tracing::info!(%method, path, status, "could not serve a request");
+            } else {
+                tracing::debug!(%method, path, status, "answered");
+            }
+            response.headers_mut().insert(headers::REQUEST_ID, id);
+            response
+        };
+        Box::pin(tracing::Instrument::instrument(answer, span))
     }
 
     fn tidy(&self) -> BoxFuture<'_, ()> {

@@ -1,4 +1,4 @@
-//! The rules for all answers of the web port: their content policy, and compression.
+//! The rules for all answers of the web port: their content policy, request id and compression.
 
 use super::{Body, full, whole};
 use flate2::{Compression, write::GzEncoder};
@@ -12,6 +12,7 @@ use hyper::{
 };
 use std::{io::Write, ops::RangeInclusive};
 
+pub(super) const REQUEST_ID: &str = "x-request-id";
 /// Answers of these sizes are compressed. Smaller ones gain nothing, and larger ones would hold up the runtime.
 const COMPRESSED_BYTES: RangeInclusive<u64> = 1_024..=(2 << 20);
 
@@ -22,6 +23,24 @@ pub(super) fn protect(headers: &mut HeaderMap) {
         .or_insert(HeaderValue::from_static("sandbox; default-src 'none'"));
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     headers.insert(REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
+}
+
+/// The id of a request in its answer and in the node's log: the caller's own if it is plain, otherwise a new one.
+pub(super) fn request_id(headers: &HeaderMap, entropy: &dyn identity::Entropy) -> HeaderValue {
+    let is_plain = |id: &&HeaderValue| {
+        (1..=128).contains(&id.len())
+            && id
+                .as_bytes()
+                .iter()
+                .all(|byte| byte.is_ascii_alphanumeric() || b"-_.:=+/".contains(byte))
+    };
+    headers.get(REQUEST_ID).filter(is_plain).cloned().unwrap_or_else(|| {
+        let mut id = [0; 16];
+        if let Err(error) = entropy.fill(&mut id) {
+            tracing::warn!(%error, "a request gets an id of zeros");
+        }
+        HeaderValue::from_str(&hex::encode(id)).unwrap_or(HeaderValue::from_static("0"))
+    })
 }
 
 pub(super) fn accepts_gzip(headers: &HeaderMap) -> bool {

@@ -26,7 +26,15 @@ impl<L: Ledger, D: Disk> Npm<L, D> {
             .filter(|it| !crate::artifacts::npm::is_copy(&state, tenant, it))
             .collect();
         for repository in published {
-            let Some(package) = self.0.stored(&state, tenant, &repository).await? else { continue };
+            let package = match self.0.stored(&state, tenant, &repository).await {
+                Ok(Some(package)) => package,
+                Ok(None) => continue,
+                // One package whose bytes are lost must not hide all others.
+                Err(status) => {
+                    tracing::warn!(%tenant, %repository, error = status.message(), "could not search a package");
+                    continue;
+                }
+            };
             let latest = package.latest();
             let keywords: Vec<&str> = latest["keywords"]
                 .as_array()

@@ -132,3 +132,19 @@ async fn large_body_gets_a_clear_error() {
     let body = " ".repeat(api::limits::REQUEST_BYTES_MAX + 1);
     assert_eq!(viewer.send(("POST", "/v1/Apply/Apply"), &[], body).await.status, 413);
 }
+
+#[tokio::test]
+async fn answers_have_the_callers_request_id_or_a_new_one() {
+    let node = start().await;
+    let anonymous = Client { node: &node, password: None };
+    let id = async |sent| {
+        anonymous
+            .send(("GET", "/v2/"), &[("x-request-id", sent)], "")
+            .await
+            .header("x-request-id")
+            .to_owned()
+    };
+    assert_eq!(id("build-17").await, "build-17");
+    let (first, second) = (id("not \"plain\"").await, id("").await);
+    assert!(first.len() == 32 && first != second, "{first} {second}");
+}
