@@ -16,6 +16,7 @@ import { newPackage } from "./pages/new-package.js";
 import { overview } from "./pages/overview.js";
 import { registry } from "./pages/registry.js";
 import { product, products } from "./pages/releases.js";
+import { routes } from "./pages/routes.js";
 import { secrets } from "./pages/secrets.js";
 import { task, tasks } from "./pages/tasks.js";
 import { empty, head } from "./parts/basics.js";
@@ -29,6 +30,7 @@ const PAGES = new Map([
   ["clusters", [clusters, cluster]],
   ["hosts", [hosts, host]],
   ["jobs", [jobs, job]],
+  ["routes", [routes]],
   ["tasks", [tasks, task]],
   ["databases", [databases, database]],
   ["volumes", [volumes]],

@@ -301,6 +301,8 @@ pub struct OrderSpec {
     pub policy: OnDisconnect,
     pub active: bool,
     pub elsewhere: bool,
+    /// Number of its port `http`.
+    pub port: Option<u16>,
     /// Revision of the deployment's uid.
     pub deployment: Option<u64>,
 }
@@ -324,7 +326,15 @@ pub fn order(spec: OrderSpec) -> Order {
                 stop_grace_ms: 3_000,
                 env: BTreeMap::new(),
                 zones: Vec::new(),
-                serving: Default::default(),
+                serving: model::Serving {
+                    ports: spec
+                        .port
+                        .iter()
+                        .map(|port| (model::Name::new("http").unwrap(), Some(*port)))
+                        .collect(),
+                    ..Default::default()
+                }
+                .into(),
                 process: Default::default(),
             }),
             ports: Default::default(),

@@ -56,7 +56,7 @@ impl Runner for HostScript {
         let mut out = String::new();
         match command.name.as_str() {
             // order PARTITION assignment=N revision=N spec=N image=N [policy=stop|replace]
-            // [active=false] [elsewhere=true] [deployment=N]: control's order from the next `hear`
+            // [active=false] [elsewhere=true] [deployment=N] [port=N]: control's order from the next `hear`
             // on.
             "order" => {
                 let spec = spec(&mut args)?;
@@ -200,6 +200,9 @@ fn describe_report(report: &Report) -> String {
     if *restarts > 0 {
         text.push_str(&format!(" restarts={restarts}"));
     }
+    if *report.still_ready {
+        text.push_str(" still_ready");
+    }
     if report.data_left_behind {
         text.push_str(" data_left_behind");
     }
@@ -261,6 +264,7 @@ fn spec(args: &mut goldenscript::ArgumentConsumer<'_>) -> Result<OrderSpec, Box<
     };
     let active = args.take_key("active") != Some("false");
     let elsewhere = args.take_key("elsewhere") == Some("true");
+    let port = args.take_key("port").map(str::parse).transpose()?;
     let deployment = args.take_key("deployment").map(str::parse).transpose()?;
     let partition = args.next_pos().ok_or("no partition")?.parse()?;
     let image = u8::try_from(image)?;
@@ -273,6 +277,7 @@ fn spec(args: &mut goldenscript::ArgumentConsumer<'_>) -> Result<OrderSpec, Box<
         policy,
         active,
         elsewhere,
+        port,
         deployment,
     })
 }

@@ -170,6 +170,7 @@ impl HostRun {
             policy: policy(partition),
             active,
             elsewhere: moved,
+            port: None,
             // Some orders come without the deployment.
             deployment: (image > 1).then_some(u64::from(image) + u64::from(moved)),
         };
@@ -338,6 +339,7 @@ fn state_stays_within_its_bounds() {
             policy: OnDisconnect::KeepRunning,
             active: true,
             elsewhere: false,
+            port: None,
             deployment: Some(1),
         };
         let order = agent::agent_state::AcceptedOrder::from(&order(spec));
@@ -358,6 +360,7 @@ fn state_stays_within_its_bounds() {
         image: model::Digest([1; 32]),
         restarts,
         data_left_behind: false,
+        still_ready: false.into(),
         error: None,
     };
     for (partition, restarts) in [(0, 0), (1, 0), (0, 1), (0, 2)] {

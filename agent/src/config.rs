@@ -157,6 +157,8 @@ pub struct WorkConfig {
     pub download_idle_ms: u64,
     /// Unused images to keep per application.
     pub images_kept: usize,
+    /// Time between a copy leaving its routes and its stop, in ms.
+    pub route_drain_ms: u64,
 }
 
 impl Default for WorkConfig {
@@ -175,6 +177,7 @@ impl Default for WorkConfig {
             retry_ms: 1_000,
             download_idle_ms: 30_000,
             images_kept: 1,
+            route_drain_ms: 5_000,
         }
     }
 }

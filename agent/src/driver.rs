@@ -314,6 +314,16 @@ pub trait Driver: Send + Sync + 'static {
         None
     }
 
+    /// The routing table that was written last.
+    fn saved_routes(&self) -> model::RoutingTable {
+        model::RoutingTable::default()
+    }
+
+    /// Gives the routing table to the jobs of this host, if this driver's jobs can read it. Errors: `Disk`.
+    fn write_routes(&self, _table: model::RoutingTable) -> BoxFuture<'_, Result<(), DriverError>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
+
     /// Deletes the data folder of a stateless job, and no volume. No job of this driver may use it. Succeeds if it does not exist.
     /// Errors: `Spec` permanent if it is not a job's data directory; `Disk`.
     fn remove_data<'a>(&'a self, data_dir: &'a Path) -> BoxFuture<'a, Result<(), DriverError>>;

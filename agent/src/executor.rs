@@ -144,6 +144,22 @@ impl<D: Disk> Executor<D> {
         self.driver.hide(&mut self.secrets.values().iter().map(|value| &value.expose()[..]));
     }
 
+    /// Carries out a step after its job has had `drain` to finish its requests.
+    pub(crate) async fn carry_out_after(
+        self: Arc<Self>,
+        drain: Duration,
+        step: Step,
+    ) -> FinishedStep {
+        if !drain.is_zero() {
+            // Without its secrets the new copy cannot start, and the running one stays.
+            let stays = matches!(&step, Step::Replace { workload, .. } if self.secrets(workload).await.is_err());
+            if !stays {
+                tokio::time::sleep(drain).await;
+            }
+        }
+        self.carry_out(step).await
+    }
+
     /// Carries out one step to its end or failure.
     pub(crate) async fn carry_out(self: Arc<Self>, step: Step) -> FinishedStep {
         let (key, busy) = (step.key().clone(), step.busy());

@@ -4,5 +4,6 @@ pub(crate) mod addresses;
 pub mod cgroup;
 pub(crate) mod data_gc;
 pub mod discover;
+pub(crate) mod interpreters;
 pub mod local;
 pub mod naming;

@@ -8,6 +8,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use api::network::ProxiedTcp;
+use artifact::app_image::Interpreter;
 use futures::future::LocalBoxFuture;
 use identity::{Entropy, RotatingCertificate};
 use model::{AgentOffer, Clock, Component, FEATURE_LEVEL_MAX, HostProfile, Resources};
@@ -152,6 +153,15 @@ async fn run_identities(
                 paths: containers.host_paths.clone().into(),
                 privileges: containers.privileges().into(),
             };
+            for interpreter in Interpreter::ALL {
+                let Some(path) = crate::host::interpreters::find(interpreter) else { continue };
+                add_component(
+                    &mut profile.facts,
+                    Component::INTERPRETER,
+                    interpreter.name(),
+                    &path.to_string_lossy(),
+                );
+            }
             add_component(&mut profile.facts, Component::FOLDER, Component::FOLDER, &folder);
             profile
         };

@@ -106,10 +106,7 @@ impl HostImages for FakeImages {
         let module = ModuleSpec {
             name: "main".to_owned(),
             path: PathBuf::from(format!("/{image}/main")),
-            compiled: None,
-            static_dir: None,
-            args: Vec::new(),
-            env: Vec::new(),
+            ..ModuleSpec::default()
         };
         futures::future::ready(Ok(vec![module])).boxed()
     }

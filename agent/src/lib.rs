@@ -19,6 +19,7 @@ pub mod host;
 pub mod host_agent;
 pub mod images;
 pub mod reconcile;
+mod routes;
 mod run;
 mod tasks;
 pub mod volumes;

@@ -99,6 +99,13 @@ pub struct ObservedJob {
 }
 
 impl ObservedJob {
+    /// Whether the job accepts requests, and `busy` is not about to end it.
+    pub fn is_ready(&self, busy: Option<Busy>) -> bool {
+        self.phase == GuardPhase::Running
+            && self.unready.is_none()
+            && !matches!(busy, Some(Busy::Starting | Busy::Stopping))
+    }
+
     /// Whether any process of the job may still run.
     pub fn is_up(&self) -> bool {
         match self.phase {

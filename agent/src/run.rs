@@ -13,6 +13,7 @@
 //! guards.
 
 mod host;
+mod routes;
 mod session_events;
 mod surroundings;
 #[cfg(test)]
@@ -44,6 +45,7 @@ use crate::host::naming::DataFolder;
 use crate::reconcile::{
     Busy, LeaseState, ObservedJob, ReconcileInput, ReconcilePlan, failed, reconcile,
 };
+use crate::routes::Routes;
 use crate::tasks::TaskRunner;
 
 /// After this many failed `Driver::recover` calls the agent probes its known jobs one by one.
@@ -141,6 +143,7 @@ struct AgentLoop<D: Disk> {
     folder_scans: JoinSet<BTreeSet<DataFolder>>,
     volumes: volumes::VolumeSync,
     tasks: TaskRunner<D>,
+    routes: Routes,
 }
 
 impl<D: Disk> AgentLoop<D> {
@@ -183,6 +186,7 @@ impl<D: Disk> AgentLoop<D> {
             steps: JoinSet::new(),
             probes: JoinSet::new(),
             folder_scans: JoinSet::new(),
+            routes: Routes::new(deps.host.clone(), deps.driver.saved_routes()),
             volumes: volumes::VolumeSync::new(deps.driver.volumes(), deps.tenant.clone()),
             config,
             deps,
@@ -201,6 +205,7 @@ impl<D: Disk> AgentLoop<D> {
         let mut discover_at = Instant::now() + discover_every;
         loop {
             let wake_at = self.reconcile().await?;
+            self.publish_routes().await;
             let wake_at = self
                 .tasks
                 .advance(self.deps.clock.now())
@@ -267,7 +272,8 @@ impl<D: Disk> AgentLoop<D> {
                     self.executor.start_validity.begun(step.key(), fence);
                 }
                 self.bump_version(step.key());
-                self.steps.spawn(self.executor.clone().carry_out(step));
+                let drain = self.drain_time(&step);
+                self.steps.spawn(self.executor.clone().carry_out_after(drain, step));
             }
             if early {
                 self.log.remember(&plan.records).await?;

@@ -27,6 +27,7 @@ mod product;
 pub mod rejection;
 pub mod release;
 pub mod rollout;
+pub mod route;
 mod serving;
 pub mod session;
 pub mod task;

@@ -5,6 +5,7 @@
 //! <folder>/package.json       a module; the folder's name has no meaning
 //! <folder>/package.wasm         its payload: a WASI command module,
 //! <folder>/package.exe.<arch>   or an executable for each architecture
+//! <folder>/package.lua, .jar    or a file for an interpreter of the host
 //! <folder>/<folder>/...         templates and static folders may lie in a module's folder
 //! <folder>/wstemplate.json    a workspace template and its data files
 //! <folder>/static.json        a folder of static files
@@ -43,7 +44,8 @@ pub use self::{
     application::VERSION_BYTES_MAX,
     extract::{ExtractError, extract},
     manifest::{
-        Architecture, File, Manifest, Module, Payload, ResourceLimits, StaticFolder, Template,
+        Architecture, File, Interpreter, Manifest, Module, Payload, ResourceLimits, StaticFolder,
+        Template,
     },
     pack::{PackError, Packed, pack},
     violation::{Violation, ViolationCode, Warning, WarningCode},
@@ -77,6 +79,25 @@ pub enum Invalid {
 /// # Errors
 /// `Invalid::Violations` with all violations, `Invalid::Read` if `reader` fails.
 pub fn validate<R: Read + Seek>(reader: R, limits: &ImageLimits) -> Result<Validated, Invalid> {
+    validate_as(reader, limits, false)
+}
+
+/// Like [`validate`], for a package image: its modules may depend on modules that an application adds.
+///
+/// # Errors
+/// As [`validate`].
+pub fn validate_package<R: Read + Seek>(
+    reader: R,
+    limits: &ImageLimits,
+) -> Result<Validated, Invalid> {
+    validate_as(reader, limits, true)
+}
+
+fn validate_as<R: Read + Seek>(
+    reader: R,
+    limits: &ImageLimits,
+    is_package: bool,
+) -> Result<Validated, Invalid> {
     let mut source = archive::FallibleReader::new(reader);
     let mut findings = violation::Findings::new(limits.violations_max);
     let scan = archive::scan(&mut source, limits, &mut findings);
@@ -91,6 +112,9 @@ pub fn validate<R: Read + Seek>(reader: R, limits: &ImageLimits) -> Result<Valid
         return Err(Invalid::Violations(findings.finish().err().unwrap_or_default()));
     };
     let manifest = assemble::assemble(&scan, &mut findings);
+    if is_package {
+        findings.excuse(ViolationCode::DependencyMissing);
+    }
     let warnings = findings.finish().map_err(Invalid::Violations)?;
     let files = scan.files.iter();
     let index = files.filter_map(|(path, scanned)| Some(scanned.as_ref()?.file(path))).collect();

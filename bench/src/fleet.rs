@@ -259,6 +259,7 @@ pub fn report(key: &JobKey, job: &Job, phase: Phase) -> Option<Report> {
         image: scheduled.workload.image,
         restarts: 0,
         data_left_behind: false,
+        still_ready: false.into(),
         error: None,
     })
 }

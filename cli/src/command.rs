@@ -26,6 +26,7 @@ mod release;
 mod retry;
 mod role;
 mod rollout;
+mod route;
 mod run_state;
 mod secret;
 mod status;
@@ -108,6 +109,9 @@ pub enum Verb {
     /// Rotate the passwords of databases
     #[command(subcommand)]
     Database(task::DatabaseVerb),
+    /// Find the copies that serve a request
+    #[command(subcommand)]
+    Route(route::Verb),
     /// Stop placing new jobs on a host
     Cordon(host::CordonArguments),
     /// Allow new jobs on a host again
@@ -190,24 +194,46 @@ pub(crate) async fn run(verb: Verb, global: &Global) -> Result<ExitCode, Failure
             Failure::usage("this command does not support --dry-run".into(), remedy).at("dry_run")
         );
     }
-    if let Verb::Validator(validator::Verb::Run(arguments)) = verb {
-        return crate::runner::run(&arguments, global).await;
+    match verb {
+        Verb::Validator(validator::Verb::Run(arguments)) => {
+            crate::runner::run(&arguments, global).await
+        }
+        Verb::Image(image::Verb::Build(arguments)) => {
+            Box::pin(image::build(&arguments, global)).await.map(|()| ExitCode::SUCCESS)
+        }
+        Verb::Image(image::Verb::Push(arguments)) => {
+            Box::pin(image::push_as_asked(&arguments, global)).await.map(|()| ExitCode::SUCCESS)
+        }
+        verb => {
+            let global = &Global {
+                dry_run: global.dry_run || matches!(verb, Verb::Plan(_)),
+                ..global.clone()
+            };
+            Session::with(global, async |session| carry_out(session, verb).await).await
+        }
     }
-    let dry_run = global.dry_run || matches!(verb, Verb::Plan(_));
-    let yes = global.yes;
-    let session = Session {
-        client: Client::open(global)?,
-        printer,
-        dry_run,
-        yes,
-        named_tenant: global.tenant.clone(),
-    };
-    let (done, ()) = tokio::join!(carry_out(&session, verb), session.client.renew());
-    // --server applies to this command only, so its addresses are not stored.
-    if done.is_ok() && global.server.is_empty() {
-        session.client.save_servers().await;
+}
+
+impl Session {
+    /// Does work with the control nodes, and meanwhile renews the operator's certificate if that is due.
+    async fn with<T>(
+        global: &Global,
+        work: impl AsyncFnOnce(&Self) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let session = Self {
+            client: Client::open(global)?,
+            printer: Printer::new(global),
+            dry_run: global.dry_run,
+            yes: global.yes,
+            named_tenant: global.tenant.clone(),
+        };
+        let (done, ()) = tokio::join!(work(&session), session.client.renew());
+        // --server applies to this command only, so its addresses are not stored.
+        if done.is_ok() && global.server.is_empty() {
+            session.client.save_servers().await;
+        }
+        done
     }
-    done
 }
 
 /// Whether `--dry-run` has a meaning for a verb.
@@ -222,7 +248,7 @@ fn can_be_tried(verb: &Verb) -> bool {
         | Verb::Catalog(catalog::Verb::Export(_))
         | Verb::Volume(volume::Verb::Export(_) | volume::Verb::Import(_))
         | Verb::Validator(validator::Verb::Run(_) | validator::Verb::Token { .. })
-        | Verb::Image(image::Verb::Push(_)) => false,
+        | Verb::Image(image::Verb::Push(_) | image::Verb::Build(_)) => false,
         Verb::Control(verb) | Verb::Cluster(cluster::Verb::Nodes(verb)) => !matches!(
             verb,
             Control::Add { .. }
@@ -261,6 +287,7 @@ async fn carry_out(session: &Session, verb: Verb) -> Result<ExitCode, Failure> {
         Verb::Run(arguments) => return Box::pin(task::run(session, &arguments)).await,
         Verb::Cancel(arguments) => task::cancel(session, &arguments).await?,
         Verb::Database(verb) => task::database(session, verb).await?,
+        Verb::Route(verb) => route::run(session, verb).await?,
         Verb::Cordon(it) => host::cordon(session, &it.name, host::Cordon::Closed).await?,
         Verb::Uncordon(it) => host::cordon(session, &it.name, host::Cordon::Open).await?,
         Verb::Drain(arguments) => drain::run(session, &arguments).await?,

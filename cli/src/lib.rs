@@ -18,6 +18,7 @@ mod digest;
 mod failure;
 mod global;
 mod manifest_files;
+mod oci;
 mod pages;
 pub mod parse;
 mod profile;

@@ -98,6 +98,16 @@ impl Registry {
         format!("{}/{}/{repository}:{tag}", self.address(), self.tenant)
     }
 
+    /// One of the tenant's repositories.
+    pub(crate) fn repository(self, name: &str) -> Result<crate::oci::Repository, Failure> {
+        let name = format!(
+            "{}/{}",
+            self.tenant,
+            name.strip_prefix(&format!("{}/", self.tenant)).unwrap_or(name)
+        );
+        crate::oci::Repository::with_token(self.http, &self.base, &name, self.pass.expose())
+    }
+
     /// `host:port`.
     pub(crate) fn address(&self) -> &str {
         self.base.split_once("://").map_or("", |(_, address)| address)

@@ -97,6 +97,28 @@ pub(crate) const SIMPLE_KINDS: &[SimpleKind] = &[
             STATUS,
         ],
     },
+    SimpleKind {
+        words: &["route", "routes"],
+        columns: &[
+            NAME,
+            column("HOST", |it| {
+                it["spec"]["host"]
+                    .as_str()
+                    .filter(|host| !host.is_empty())
+                    .unwrap_or("*")
+                    .to_owned()
+            }),
+            column("PATH", |it| word(&it["spec"]["path"])),
+            column("BACKEND", |it| {
+                let (spec, deployment) = (&it["spec"], word(&it["spec"]["deployment"]));
+                let application = spec["application"].as_str().unwrap_or(&deployment);
+                format!("{deployment}/{application}:{}", word(&spec["port"]))
+            }),
+            column("TLS", |it| word(&it["spec"]["tls_secret"])),
+            AGE,
+            column("PROBLEM", |it| word(&it["problem"])),
+        ],
+    },
 ];
 
 const STATE: Column = column("STATE", |it| word(&it["status"]["state"]));

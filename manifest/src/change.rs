@@ -172,7 +172,11 @@ pub(crate) fn canonical(schema: &Schema, document: &v1::Document) -> Value {
         }
         Draft::Object(v1::ObjectDraft { labels, annotations, spec, .. }) => {
             let spec = api::convert::object::with_defaults(spec);
-            Resource::Object(v1::Object { meta: meta(labels, annotations), spec, status: None })
+            Resource::Object(v1::Object {
+                meta: meta(labels, annotations),
+                spec,
+                ..Default::default()
+            })
         }
         Draft::RoleBinding(v1::RoleBindingDraft { role, more_roles, .. }) => {
             let tenant = (parts.len() > 2).then(|| parts[1].to_owned());

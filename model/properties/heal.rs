@@ -105,6 +105,7 @@ fn carry_out(state: &State, tenant: &Name, host: &Name) -> Vec<Report> {
             image: order.scheduled.workload.image,
             restarts: 0,
             data_left_behind: false,
+            still_ready: false.into(),
             error: None,
         })
         .filter(news)

@@ -104,6 +104,7 @@ pub(crate) fn report(world: &ScriptRunner, words: &mut ScriptWords) -> Parsed<(C
         image: scheduled.map_or(parse::digest("x"), |it| it.workload.image),
         restarts: u32::try_from(words.number("restarts")?.unwrap_or(0))?,
         data_left_behind: words.flag("data-left"),
+        still_ready: words.flag("still-ready").into(),
         error,
     };
     let next = world.state.next_report(&tenant, &host);
@@ -146,6 +147,7 @@ pub(crate) fn agent(world: &mut ScriptRunner, words: &mut ScriptWords) -> Parsed
             image: order.scheduled.workload.image,
             restarts: 0,
             data_left_behind: order.data_elsewhere,
+            still_ready: false.into(),
             error: None,
         })
         .collect();

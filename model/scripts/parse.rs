@@ -188,7 +188,13 @@ pub(crate) fn profile(words: &mut ScriptWords) -> Parsed<HostProfile> {
     let drivers = words.take("drivers").unwrap_or_else(|| "wasm,exec".into());
     let drivers = drivers.split(',').filter(|it| !it.is_empty()).map(driver);
     let os = words.take("os").unwrap_or_else(|| "linux".into());
-    let facts = model::Facts { os, ..model::Facts::default() };
+    let interpreter = |name| model::Component {
+        kind: model::Component::INTERPRETER.into(),
+        name,
+        detail: String::new(),
+    };
+    let components = words.take("interpreter").map(interpreter).into_iter().collect();
+    let facts = model::Facts { os, components, ..model::Facts::default() };
     Ok(HostProfile {
         facts,
         capacity,

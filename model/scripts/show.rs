@@ -15,6 +15,7 @@ pub(crate) fn show(world: &ScriptRunner, words: &mut ScriptWords) -> Parsed<Opti
     let (state, mut out) = (&world.state, String::new());
     match words.next()?.as_str() {
         "orders" => out = orders(state, words)?,
+        "routing" => out = routing(state, words)?,
         "secret-values" => out = secret_values(state, words)?,
         "upcoming" => {
             let (tenant, deployment) = words.pair()?;
@@ -66,6 +67,20 @@ pub(crate) fn show(world: &ScriptRunner, words: &mut ScriptWords) -> Parsed<Opti
         }
     }
     Ok(Some(out))
+}
+
+/// The routes that a host gets, each with its backends and its problem.
+fn routing(state: &model::State, words: &mut ScriptWords) -> Parsed<String> {
+    let (tenant, host) = words.pair()?;
+    let table = state.routing_table(&tenant, &host);
+    let mut out = format!("applications: {}\n", table.applications.len());
+    for (name, route) in &table.routes {
+        let backends: Vec<_> =
+            table.backends(route).into_iter().map(|(_, address)| address).collect();
+        let problem = state.route_problem(&tenant, route).map(|text| format!(" ({text})"));
+        writeln!(out, "{name} -> [{}]{}", backends.join(", "), problem.unwrap_or_default())?;
+    }
+    Ok(out)
 }
 
 /// The orders of a host, with their variables and the single values of charts.

@@ -479,14 +479,10 @@ fn node(world: &ScriptRunner, words: &mut ScriptWords) -> Parsed<Command> {
             let size_bytes = words.number("size")?.unwrap_or(1_000);
             let app = words.take("app").unwrap_or_else(|| "web".into());
             let main = words.take("main").unwrap_or_else(|| image.to_string());
+            let interpreters = model::Added(words.take("needs").into_iter().collect());
+            let parts = model::ImageParts { interpreters, ..Default::default() };
             let application = Box::new(application(parse::name(&app)?, &main, words)?);
-            Command::RegisterImage {
-                tenant,
-                digest,
-                size_bytes,
-                application,
-                parts: Default::default(),
-            }
+            Command::RegisterImage { tenant, digest, size_bytes, application, parts: parts.into() }
         }
         "use-token" => Command::UseToken {
             id: words.name()?,

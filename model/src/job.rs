@@ -272,6 +272,8 @@ pub struct Current {
     pub data_left_behind: bool,
     /// Last error; boxed: healthy copies have none.
     pub error: Option<Box<JobError>>,
+    /// See [`Report::still_ready`](crate::Report).
+    pub still_ready: Added<1301, bool>,
 }
 
 /// Number of a host's report. The later report has the greater number.

@@ -26,6 +26,7 @@ mod object;
 mod planted;
 pub mod rejection;
 mod release;
+mod route;
 mod state;
 mod task;
 mod volume;
@@ -57,7 +58,7 @@ pub use common::added::{Added, FIRST_LEVEL, added_variant, at_level};
 pub use common::digest::{BadDigest, Digest};
 pub use common::feature_level::{
     FEATURE_LEVEL_MAX, LEVEL_CATALOG, LEVEL_CHARTS, LEVEL_CONSOLE, LEVEL_EXEC, LEVEL_GATE,
-    LEVEL_REQUEST_HASH, LEVEL_TASKS, LEVEL_VOLUMES,
+    LEVEL_REQUEST_HASH, LEVEL_ROUTES, LEVEL_TASKS, LEVEL_VOLUMES,
 };
 pub use common::id::{Assignment, NodeId, Revision, Uid};
 pub use common::meta::{Condition, Deletion, Indicator, Labels, Meta, OwnerRef, Status};
@@ -102,6 +103,7 @@ pub use object::*;
 pub use planted::PlantedBug;
 pub use rejection::{Class, Outcome, Rejection, Reply};
 pub use release::*;
+pub use route::{Endpoint, Route, RoutingTable, Service, changes_endpoints, socket_address};
 pub use state::hash::HASH_FORMAT;
 pub use state::loader::{JobsHash, StateLoader};
 pub use state::read::Order;

@@ -224,3 +224,9 @@ pub const MIGRATIONS_KEPT: usize = 200;
 pub const SQL_NAME_MAX_BYTES: usize = 63;
 /// Most bytes of the certificates that a database trusts.
 pub const CA_BYTES_MAX: usize = 64 << 10;
+/// Most routes of a tenant.
+pub const ROUTES_MAX: usize = 10_000;
+/// Longest path prefix of a route, in bytes.
+pub const ROUTE_PATH_MAX_BYTES: usize = 512;
+/// Most ports in the routing table of a cluster, which has to fit into one message.
+pub const ROUTED_PORTS_MAX: usize = 50_000;

@@ -13,7 +13,7 @@ pub use product::{Gate, Product, Stage, Subscription, Validator, ValidatorState}
 pub use registry::{Registry, RegistryType};
 pub use secret::{PreviousValue, SealedValue, Secret, SecretUsers, named_secrets};
 
-use crate::{Added, Database, Meta, Rejection, Task, TaskControl};
+use crate::{Added, Database, Meta, Rejection, Route, Task, TaskControl};
 use serde::{Deserialize, Serialize};
 
 macro_rules! kinds {
@@ -83,6 +83,8 @@ kinds! {
     Task = 12: "task", "tasks";
     /// A schema with its roles in a PostgreSQL server.
     Database = 12: "database", "databases";
+    /// A host name and path prefix that lead to a port of an application.
+    Route = 13: "route", "routes";
 }
 
 impl ObjectKind {

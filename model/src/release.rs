@@ -152,12 +152,8 @@ pub(crate) fn operator_of(validator: &Meta) -> Option<Name> {
 }
 
 impl State {
-    pub(crate) fn object(
-        &self,
-        tenant: &Name,
-        kind: ObjectKind,
-        name: &Name,
-    ) -> Option<&ObjectSpec> {
+    /// The fields of a resource of a simple kind.
+    pub fn object(&self, tenant: &Name, kind: ObjectKind, name: &Name) -> Option<&ObjectSpec> {
         self.objects.get(&(tenant.clone(), kind, name.clone())).map(|row| &row.spec)
     }
 

@@ -32,6 +32,7 @@ pub(crate) mod peer_artifacts;
 pub(crate) mod raft;
 pub(crate) mod relay;
 pub(crate) mod releases;
+pub(crate) mod routes;
 pub(crate) mod secrets;
 pub(crate) mod standard;
 pub(crate) mod tasks;

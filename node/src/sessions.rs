@@ -74,6 +74,8 @@ struct SessionEntry {
     session: u64,
     /// Notified when the state of the host may have changed.
     wake: Arc<Notify>,
+    /// Notified when the routing table of its cluster may have changed.
+    reroute: Arc<Notify>,
     end: watch::Sender<Option<EndReason>>,
     /// Requests for job logs and commands; `None` after the agent disconnected.
     commands: Option<mpsc::Sender<SessionCommand>>,

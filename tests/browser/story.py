@@ -11,7 +11,7 @@ PAGES = [
     "", "deployments", "deployments/shop", "deployments/shop?tab=clusters", "deployments/shop?tab=manifest", "clusters", "clusters/north",
     "hosts", "hosts/till-1", "jobs", "jobs/shop/north/web/0", "volumes", "logs", "activity", "catalog", "catalog/shop", "releases",
     "releases/shop", "registry", "secrets", "access", "control-plane", "hosts/missing",
-    "tasks", "tasks/once", "databases",
+    "tasks", "tasks/once", "databases", "routes",
 ]  # fmt: skip
 
 
@@ -224,6 +224,23 @@ def keep_database(tab):
     done("a database is created, listed, opened and deleted; dropping it asks for its name")
 
 
+def add_route(tab):
+    tab.open("acme/routes")
+    tab.press("Create a route")
+    for label, text in [("Name", "till"), ("Host", "till.example.com"), ("Path prefix", "/api"), ("Deployment", "till")]:
+        tab.fill(label, text)
+    tab.sees("kind: Route")
+    tab.check("new-route")
+    tab.confirm("Create")
+    tab.sees("till.example.com/api")
+    tab.sees("there is no deployment till")
+    tab.check("route")
+    tab.press("Delete route till")
+    tab.confirm("Delete")
+    tab.sees("No routes yet")
+    done("a route is created, shows what it lacks, and is deleted")
+
+
 def look_around(tab):
     tab.open("acme/secrets")
     tab.press("Set a secret")
@@ -299,7 +316,7 @@ def visit_as_viewer(browser, base):
 with chromium() as browser:
     own = sign_in(browser)
     try:
-        for part in [create_package, deploy, break_update, drain_and_certify, avoid_losses, run_task, look_around, keep_database, lose_the_node]:
+        for part in [create_package, deploy, break_update, drain_and_certify, avoid_losses, run_task, look_around, keep_database, add_route, lose_the_node]:
             part(own)
     except Exception:
         done(f"the page says:\n{own.page.locator('body').inner_text()[:4000]}\n{own.errors}")

@@ -7,6 +7,7 @@ mod charts;
 mod console;
 mod containers;
 mod database;
+mod developer;
 mod docker;
 mod migrations;
 mod npm;

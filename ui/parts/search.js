@@ -15,6 +15,7 @@ export const MENU = [
   ["clusters", "Clusters", "tenant", "cluster"],
   ["hosts", "Hosts", "tenant", "host"],
   ["jobs", "Jobs", "tenant", "job"],
+  ["routes", "Routes", "tenant", "route"],
   ["tasks", "Tasks", "tenant", "task"],
   ["databases", "Databases", "tenant", "database"],
   ["volumes", "Volumes", "tenant", "volume"],

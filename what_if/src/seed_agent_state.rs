@@ -96,6 +96,7 @@ fn reported(order: &Order, current: &Current) -> Report {
         image: current.image,
         restarts: current.restarts,
         data_left_behind: current.data_left_behind,
+        still_ready: current.still_ready.0.into(),
         error: current.error.as_deref().cloned(),
     }
 }

@@ -30,6 +30,7 @@ use crate::guard::control::GuardRequest;
 use crate::guard::files::{self, LeaseFile, removed};
 use crate::guard::logs;
 use crate::host::cgroup::Cgroups;
+use crate::routes::RouteFolder;
 use crate::volumes::VolumeStore;
 
 use self::detect::{detect_containers, detect_isolation};
@@ -342,6 +343,15 @@ impl Driver for GuardedDriver {
 
     fn volumes(&self) -> Option<Arc<VolumeStore>> {
         Some(self.volumes.clone())
+    }
+
+    fn saved_routes(&self) -> model::RoutingTable {
+        RouteFolder::of(&self.config.root).read()
+    }
+
+    fn write_routes(&self, table: model::RoutingTable) -> BoxFuture<'_, Result<(), DriverError>> {
+        let folder = RouteFolder::of(&self.config.root);
+        blocking("write the routes", move || folder.write(&table)).boxed()
     }
 
     fn remove_data<'a>(&'a self, data_dir: &'a Path) -> BoxFuture<'a, Result<(), DriverError>> {

@@ -50,6 +50,8 @@ pub(crate) const DESCRIPTION: &str = "container.json";
 pub(crate) const LAYERS: &str = "layers";
 /// The job's data, as the program sees it.
 const DATA: &str = "/muster";
+/// The routes, as the program sees them. No volume lies above this path.
+pub(super) const ROUTES: &str = "/muster-routes";
 
 /// An unpacked container image.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -90,6 +92,9 @@ pub(crate) struct Container {
     pub(crate) secrets: Vec<SecretVariable>,
     #[serde(default)]
     pub(crate) options: ContainerOptions,
+    /// The folder with the routes.
+    #[serde(default)]
+    pub(crate) routes: PathBuf,
 }
 
 /// The image's process, with the job's changes. A command replaces the image's arguments too.
@@ -137,6 +142,7 @@ impl Container {
             file_options: spec.process.file_options.0.clone(),
             secrets: spec.secret_files.clone(),
             options: spec.process.container.0.clone(),
+            routes: spec.routes_dir(),
             image,
         })
     }
@@ -227,7 +233,7 @@ fn environment(
     let own = own.map(|(name, value)| (name.to_owned(), value.to_owned()));
     let all = usual.into_iter().chain(own).chain(module.env.iter().cloned());
     let mut env: Vec<(String, String)> = Vec::new();
-    for (name, value) in all.chain(spec.environment(DATA)) {
+    for (name, value) in all.chain(spec.environment(DATA)).chain([spec.routes_variable()]) {
         env.retain(|(known, _)| *known != name);
         env.push((name, value));
     }

@@ -224,11 +224,20 @@ fn program(spec: &JobSpec, module: &ModuleSpec) -> Program {
     if let Some(folder) = &module.static_dir {
         env.push(("MUSTER_STATIC_DIR".to_owned(), folder.display().to_string()));
     }
+    env.extend(module.template_variables(|_, folder| folder.display().to_string()));
+    env.push(spec.routes_variable());
     env.extend(spec.environment(&spec.data_dir.display().to_string()));
+    let (path, mut args) = match module.interpreter.split_first() {
+        Some((program, options)) => {
+            (program.into(), [options, &[module.path.display().to_string()]].concat())
+        }
+        None => (module.path.clone(), Vec::new()),
+    };
+    args.extend(module.args.iter().cloned());
     Program {
         module: module.name.clone(),
-        path: module.path.clone(),
-        args: module.args.clone(),
+        path,
+        args,
         env,
         directory: spec.data_dir.clone(),
         ids: None,

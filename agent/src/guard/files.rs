@@ -69,11 +69,24 @@ pub(crate) fn write_json_volatile<T: Serialize>(path: &Path, value: &T) -> io::R
 
 /// Replaces a file by renaming.
 pub(crate) fn write_whole(path: &Path, bytes: &[u8], durable: bool) -> io::Result<()> {
+    write_with_mode(path, bytes, durable, None)
+}
+
+/// Like `write_whole`, with a mode that does not depend on the umask.
+pub(crate) fn write_with_mode(
+    path: &Path,
+    bytes: &[u8],
+    durable: bool,
+    mode: Option<u32>,
+) -> io::Result<()> {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let aside = path.with_file_name(format!(".{name}.{}", std::process::id()));
     let write = || {
         let mut file = File::create(&aside)?;
         file.write_all(bytes)?;
+        if let Some(mode) = mode {
+            file.set_permissions(std::os::unix::fs::PermissionsExt::from_mode(mode))?;
+        }
         if durable {
             file.sync_all()?;
         }

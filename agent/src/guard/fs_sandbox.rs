@@ -64,7 +64,7 @@ pub(crate) struct FsAccess {
 type Allowed = (File, BitFlags<AccessFs>);
 
 impl FsAccess {
-    /// Access to the job's data and to the images of its modules.
+    /// Access to the job's data, the images of its modules, and the routes.
     pub(crate) fn of(spec: &JobSpec) -> Self {
         // The lease file lies directly in the agent's folder.
         let folder = spec.lease.parent().map(Path::to_owned).unwrap_or_default();
@@ -74,7 +74,7 @@ impl FsAccess {
             let image = folder.join(inside.iter().take(2).collect::<PathBuf>());
             (image != module.path).then_some(image)
         };
-        let images = spec.modules.iter().filter_map(image).collect();
+        let images = spec.modules.iter().filter_map(image).chain([spec.routes_dir()]).collect();
         Self { folder, data: BTreeSet::from([spec.data_dir.clone()]), images }
     }
 
@@ -279,7 +279,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn job_gets_only_its_data_and_images() {
+    fn job_gets_only_its_data_its_images_and_the_routes() {
         let module = |path: &str| json!({ "name": "main", "path": path });
         let spec: JobSpec = serde_json::from_value(json!({
             "tenant": "acme", "deployment": "shop", "app": "till", "slot": "0", "assignment": 1,
@@ -295,7 +295,7 @@ mod tests {
         let wanted = FsAccess {
             folder: "/agent".into(),
             data: paths("/agent/data/acme/0"),
-            images: paths("/agent/unpacked/ab"),
+            images: ["/agent/unpacked/ab", "/agent/routes"].map(PathBuf::from).into(),
         };
         assert_eq!(FsAccess::of(&spec), wanted);
     }

@@ -56,9 +56,11 @@ impl JobSpec {
             };
             env.push((name, value));
         }
+        let routes = self.routes_variable();
         for module in &mut self.modules {
             module.env.extend(env.iter().cloned());
-            module.args = module.args.iter().map(|it| naming::filled(it, &module.env)).collect();
+            let known = [&module.env[..], std::slice::from_ref(&routes)].concat();
+            module.args = module.args.iter().map(|it| naming::filled(it, &known)).collect();
         }
         Ok(())
     }

@@ -5,8 +5,9 @@
 //! are ignored and new fields have defaults, because agent and guard may come from different
 //! releases.
 
+use std::collections::BTreeMap;
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use model::PlantedBug;
 pub use model::{DriverKind, OnDisconnect};
@@ -71,7 +72,7 @@ impl fmt::Display for JobId {
 }
 
 /// One module of an application image. A guard runs all modules of a partition.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ModuleSpec {
     /// The module's name. Messages about the module start with it.
     pub name: String,
@@ -90,6 +91,24 @@ pub struct ModuleSpec {
     /// Environment variables. The `MUSTER_*` variables override them.
     #[serde(default)]
     pub env: Vec<(String, String)>,
+    /// The program of the host that runs `path`, with its options; empty if `path` runs by itself.
+    #[serde(default)]
+    pub interpreter: Vec<String>,
+    /// The folders of the image's workspace templates, by name.
+    #[serde(default)]
+    pub templates: BTreeMap<String, PathBuf>,
+}
+
+impl ModuleSpec {
+    /// A variable for each template, such as `MUSTER_TEMPLATE_EMPTY_SHOP`, with the path that the module sees.
+    pub(crate) fn template_variables(
+        &self,
+        seen: impl Fn(&str, &Path) -> String,
+    ) -> Vec<(String, String)> {
+        let variable =
+            |name: &str| format!("MUSTER_TEMPLATE_{}", name.to_ascii_uppercase().replace('-', "_"));
+        self.templates.iter().map(|(name, folder)| (variable(name), seen(name, folder))).collect()
+    }
 }
 
 /// Resource limits of a job; `None` means no limit.
@@ -211,6 +230,20 @@ impl JobSpec {
     /// Whether the job is an attempt of a task.
     pub fn is_task(&self) -> bool {
         matches!(model::Slot::parse(&self.slot), Some(model::Slot::Run(_)))
+    }
+
+    /// The folder with the routes. Like the lease file it lies directly in the agent's folder.
+    pub(crate) fn routes_dir(&self) -> PathBuf {
+        self.lease.with_file_name(crate::routes::FOLDER)
+    }
+
+    /// The variable with that folder, as an executable or a container sees it.
+    pub(crate) fn routes_variable(&self) -> (String, String) {
+        let seen = match self.driver {
+            DriverKind::Container => super::container::ROUTES.to_owned(),
+            _ => self.routes_dir().display().to_string(),
+        };
+        ("MUSTER_ROUTES_DIR".to_owned(), seen)
     }
 
     /// When a `stop` job must begin to stop, so that it has ended by the lease's deadline. `None`

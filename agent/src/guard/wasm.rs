@@ -165,6 +165,11 @@ fn wasi(
     if let Some(folder) = &module.static_dir {
         builder.preopened_dir(folder, "/static", FsPerms::ReadOnly).map_err(other)?;
     }
+    let seen = |name: &str| format!("/templates/{name}");
+    builder.envs(&module.template_variables(|name, _| seen(name)));
+    for (name, folder) in &module.templates {
+        builder.preopened_dir(folder, seen(name), FsPerms::ReadOnly).map_err(other)?;
+    }
     Ok(builder.build_p1())
 }
 

@@ -20,14 +20,7 @@ pub(super) enum Description {
 
 /// The only module of a container image, whose guard reads the rest from the file, or of a chart.
 pub(super) fn lone_module(folder: &Path, file: &str) -> ModuleSpec {
-    ModuleSpec {
-        name: "main".to_owned(),
-        path: folder.join(file),
-        compiled: None,
-        static_dir: None,
-        args: Vec::new(),
-        env: Vec::new(),
-    }
+    ModuleSpec { name: "main".to_owned(), path: folder.join(file), ..ModuleSpec::default() }
 }
 
 /// A module's program, and its description for the driver.
@@ -37,7 +30,7 @@ pub(super) fn spec_of<'a>(
     folder: &Path,
 ) -> Result<(&'a File, ModuleSpec), ImageError> {
     let file = match &module.payload {
-        Payload::Wasm(file) => file,
+        Payload::Wasm(file) | Payload::Interpreted(_, file) => file,
         Payload::Exec(files) => Architecture::from_name(std::env::consts::ARCH)
             .and_then(|here| files.get(&here))
             .ok_or_else(|| {
@@ -52,11 +45,21 @@ pub(super) fn spec_of<'a>(
     let inside = manifest.statics.iter().find(|found| found.folder.starts_with(&below));
     let beside = || manifest.statics.iter().find(|found| !found.folder.contains('/'));
     let static_dir = inside.or_else(beside).map(|found| folder.join(&found.folder));
+    let interpreter = match &module.payload {
+        Payload::Interpreted(interpreter, _) => crate::host::interpreters::command(*interpreter),
+        Payload::Wasm(_) | Payload::Exec(_) => Vec::new(),
+    };
     let spec = ModuleSpec {
         name: module.name.clone(),
         path: folder.join(&file.path),
         compiled: None,
         static_dir,
+        interpreter,
+        templates: manifest
+            .templates
+            .iter()
+            .map(|found| (found.name.clone(), folder.join(&found.folder)))
+            .collect(),
         args: module.args.clone(),
         env: module.env.iter().map(|(name, value)| (name.clone(), value.clone())).collect(),
     };

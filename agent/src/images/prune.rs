@@ -68,7 +68,7 @@ pub(super) fn prune(
     }
     let wasm = modules.into_iter().filter_map(|module| match &module.payload {
         Payload::Wasm(file) => Some(file.digest.to_hex()),
-        Payload::Exec(_) => None,
+        Payload::Exec(_) | Payload::Interpreted(..) => None,
     });
     prune_code(compiled, &wasm.collect())?;
     Ok(left.into_keys().collect())

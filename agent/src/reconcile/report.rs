@@ -17,20 +17,35 @@ pub(super) fn report(
 ) {
     let (spec_revision, image) = running;
     let launch = reconciler.job.launch.as_ref().filter(|last| last.assignment == order.assignment);
+    let phase = phase(reconciler, order);
     let report = Report {
         key: reconciler.key.clone(),
         assignment: order.assignment,
         order: order.scheduled.revision,
-        phase: phase(reconciler, order),
+        phase,
         spec_revision,
         image,
         restarts: launch.map_or(0, |last| last.starts.saturating_sub(1)),
         data_left_behind: launch.is_some_and(|last| last.data_left_behind),
         error: error(reconciler, order),
+        still_ready: (phase != Phase::Running && is_ready_on_ordered_ports(reconciler, order))
+            .into(),
     };
     if reconciler.job.reported.as_ref() != Some(&report) {
         reconciler.note(Record::Reported { report });
     }
+}
+
+fn is_ready_on_ordered_ports(reconciler: &JobReconciler<'_>, order: &AcceptedOrder) -> bool {
+    let ports = &order.scheduled.workload.serving.ports;
+    order.scheduled.active
+        && !ports.is_empty()
+        && reconciler.found.is_some_and(|found| {
+            found.is_ready(reconciler.busy)
+                && reconciler
+                    .launch_of(found)
+                    .is_none_or(|launch| launch.workload.serving.ports == *ports)
+        })
 }
 
 /// The job's phase, from the driver's answer and the step in progress.

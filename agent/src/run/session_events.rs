@@ -105,6 +105,7 @@ impl<D: Disk> AgentLoop<D> {
     async fn accept_orders(&mut self, mut orders: v1::Orders) -> Result<(), RunError> {
         let deletions = std::mem::take(&mut orders.delete_volumes);
         let tasks = orders.tasks.take().or(orders.full.then(Default::default));
+        let routing = orders.routing.take().or(orders.full.then(Default::default));
         let orders = match order_set_of(orders) {
             Ok(orders) => orders,
             Err(rejection) => {
@@ -124,6 +125,9 @@ impl<D: Disk> AgentLoop<D> {
             check.rejected.iter().any(|stale| matches!(stale, StaleOrders::Set { .. }));
         self.orders_received |= orders.full && !set_refused;
         self.volumes.order(if set_refused { Vec::new() } else { deletions });
+        if let Some(routing) = routing.filter(|_| !set_refused) {
+            self.accept_routing(routing);
+        }
         if let Some(tasks) = tasks.filter(|_| !set_refused) {
             match tasks
                 .orders

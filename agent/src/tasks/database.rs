@@ -21,10 +21,8 @@ pub(crate) fn module() -> ModuleSpec {
     ModuleSpec {
         name: "database".to_owned(),
         path: "/proc/self/exe".into(),
-        compiled: None,
-        static_dir: None,
         args: vec![crate::guard::GUARD.to_owned(), DATABASE.to_owned()],
-        env: Vec::new(),
+        ..ModuleSpec::default()
     }
 }
 

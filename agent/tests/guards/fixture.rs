@@ -78,10 +78,8 @@ impl GuardedFixture {
             modules: vec![ModuleSpec {
                 name: "main".into(),
                 path,
-                compiled: None,
-                static_dir: None,
-                args: Vec::new(),
                 env: vec![("COLOUR".into(), "green".into())],
+                ..ModuleSpec::default()
             }],
             data_dir: self.path("data"),
             limits: JobLimits::default(),

@@ -2,7 +2,7 @@
 
 use super::host::resources_to_proto;
 use crate::v1::{self, resource::Resource};
-use model::{Key, SecretUsers, State};
+use model::{Key, ObjectSpec, SecretUsers, State};
 
 /// The message of the row at `key` with its computed fields; `None` if there is no such resource.
 pub fn read(state: &State, key: &Key) -> Option<Resource> {
@@ -18,14 +18,19 @@ pub fn read(state: &State, key: &Key) -> Option<Resource> {
             }
             add_deletion(state, key, it.meta.as_ref(), &mut it.status);
         }
-        Resource::Object(it) => add_to_object(&state.users_of_secrets_at(key), key, it),
+        Resource::Object(it) => add_to_object(state, &state.users_of_secrets_at(key), key, it),
         _ => {}
     }
     Some(found)
 }
 
-/// Adds the resources that use a secret, if it is one.
-pub fn add_to_object(users: &SecretUsers, key: &Key, object: &mut v1::Object) {
+/// Adds the resources that use a secret, or the problem of a route.
+pub fn add_to_object(state: &State, users: &SecretUsers, key: &Key, object: &mut v1::Object) {
+    if let Key::Object(tenant, kind, name) = key
+        && let Some(ObjectSpec::Route(route)) = state.object(tenant, *kind, name)
+    {
+        object.problem = state.route_problem(tenant, route).unwrap_or_default();
+    }
     let spec = object.spec.as_mut().and_then(|spec| spec.spec.as_mut());
     if let (Key::Object(_, _, name), Some(v1::object_spec::Spec::Secret(secret))) = (key, spec) {
         secret.used_by = users.get(name).into_iter().flatten().cloned().collect();

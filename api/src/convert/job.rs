@@ -274,6 +274,7 @@ fn current_to_proto(key: &JobKey, current: &Current) -> v1::Current {
         restarts: current.restarts,
         settled: current.stable,
         data_left_behind: current.data_left_behind,
+        still_ready: *current.still_ready,
         error: current.error.as_deref().map(error_to_proto),
         next_retry_at: model::retry::next_retry_at(key, current).map(field::time),
     }
@@ -293,6 +294,7 @@ fn current_from_proto(current: v1::Current) -> Read<Current> {
         restarts: current.restarts,
         stable: current.settled,
         data_left_behind: current.data_left_behind,
+        still_ready: current.still_ready.into(),
         error: current.error.map(|error| Box::new(error_from_proto(error))),
     })
 }

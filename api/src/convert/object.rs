@@ -27,6 +27,7 @@ fn spec_to_proto(spec: &ObjectSpec) -> v1::ObjectSpec {
         ObjectSpec::Policy(it) => Spec::Policy(product::policy_to_proto(it)),
         ObjectSpec::Task(it) => Spec::Task(super::task::to_proto(it)),
         ObjectSpec::Database(it) => Spec::Database(super::database::to_proto(it)),
+        ObjectSpec::Route(route) => Spec::Route(super::route::to_proto(route)),
         ObjectSpec::Secret(secret) => Spec::Secret(v1::SecretSpec {
             keys: secret.values.keys().cloned().collect(),
             memory_only: secret.memory_only,
@@ -48,6 +49,7 @@ fn spec_from_proto(spec: Option<v1::ObjectSpec>) -> Read<ObjectSpec> {
         Spec::Policy(it) => product::policy_from_proto(it).map(ObjectSpec::Policy),
         Spec::Task(it) => super::task::from_proto(it).map(ObjectSpec::Task),
         Spec::Database(it) => super::database::from_proto(it).map(ObjectSpec::Database),
+        Spec::Route(route) => super::route::from_proto(route).map(ObjectSpec::Route),
         Spec::Secret(v1::SecretSpec { keys, memory_only, .. }) => {
             let values = keys.into_iter().map(|key| (key, SealedValue::default())).collect();
             Ok(ObjectSpec::Secret(Secret { values, memory_only }))
@@ -55,10 +57,12 @@ fn spec_from_proto(spec: Option<v1::ObjectSpec>) -> Read<ObjectSpec> {
     }
 }
 
-/// The spec of a task or database as it would be stored, so that its defaults do not look like changes.
+/// The spec of a task, database or route as it would be stored, so that its defaults do not look like changes.
 pub fn with_defaults(spec: Option<v1::ObjectSpec>) -> Option<v1::ObjectSpec> {
     match spec_from_proto(spec.clone()) {
-        Ok(read @ (ObjectSpec::Task(_) | ObjectSpec::Database(_))) => Some(spec_to_proto(&read)),
+        Ok(read @ (ObjectSpec::Task(_) | ObjectSpec::Database(_) | ObjectSpec::Route(_))) => {
+            Some(spec_to_proto(&read))
+        }
         _ => spec,
     }
 }
@@ -85,7 +89,7 @@ fn registry_from_proto(registry: v1::RegistrySpec) -> Read<Registry> {
         Ok(v1::RegistryType::Helm) => RegistryType::Helm,
         Ok(v1::RegistryType::Object) => RegistryType::Object,
         Ok(v1::RegistryType::Npm) => RegistryType::Npm,
-        Err(_unknown) => return field::unknown_word("type", "image, helm, object"),
+        Err(_unknown) => return field::unknown_word("type", "image, helm, object, npm"),
     };
     let credentials = field::optional_name("credentials", registry.credentials.as_deref())?;
     Ok(Registry {
@@ -101,7 +105,7 @@ fn registry_from_proto(registry: v1::RegistrySpec) -> Read<Registry> {
 pub fn to_proto(tenant: &Name, object: &Object) -> v1::Object {
     let key = Key::Object(tenant.clone(), object.spec.kind(), object.meta.name.clone());
     let meta = Some(meta::to_proto(&key, &object.meta));
-    v1::Object { meta, spec: Some(spec_to_proto(&object.spec)), status: None }
+    v1::Object { meta, spec: Some(spec_to_proto(&object.spec)), ..Default::default() }
 }
 
 /// The key and resource of a message.

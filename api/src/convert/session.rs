@@ -64,6 +64,7 @@ pub fn report_to_proto(report: &Report) -> v1::Report {
         image: report.image.to_string(),
         restarts: report.restarts,
         data_left_behind: report.data_left_behind,
+        still_ready: *report.still_ready,
         error: report.error.as_ref().map(error_to_proto),
     }
 }
@@ -101,6 +102,7 @@ pub fn report_from_proto(report: v1::Report) -> Read<Report> {
         image: field::digest("image", &report.image)?,
         restarts: report.restarts,
         data_left_behind: report.data_left_behind,
+        still_ready: report.still_ready.into(),
         error: report.error.map(error_from_proto),
     })
 }

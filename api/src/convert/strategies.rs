@@ -697,6 +697,7 @@ pub(super) fn report() -> impl Strategy<Value = Report> {
                 image,
                 restarts,
                 data_left_behind,
+                still_ready: (restarts % 2 == 1).into(),
                 error,
             }
         },
@@ -717,6 +718,7 @@ fn placement() -> impl Strategy<Value = Placement> {
         restarts: report.restarts,
         stable,
         data_left_behind: report.data_left_behind,
+        still_ready: report.still_ready.0.into(),
         error: report.error.map(Box::new),
     });
     (any::<u64>(), name(), scheduled(), option::of(current)).prop_map(
@@ -939,6 +941,7 @@ pub(super) fn a_report() -> Report {
         image: Digest([0; 32]),
         restarts: 0,
         data_left_behind: false,
+        still_ready: false.into(),
         error: None,
     }
 }

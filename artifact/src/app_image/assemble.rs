@@ -299,7 +299,7 @@ fn agree_on_driver(
         .iter()
         .map(|module| match module.payload {
             Payload::Wasm(_) => DriverKind::Wasm,
-            Payload::Exec(_) => DriverKind::Exec,
+            Payload::Exec(_) | Payload::Interpreted(..) => DriverKind::Exec,
         })
         .collect();
     if drivers.len() > 1 {
@@ -333,7 +333,7 @@ fn common_architectures(
         .into_iter()
         .filter(|architecture| {
             modules.iter().all(|module| match &module.payload {
-                Payload::Wasm(_) => true,
+                Payload::Wasm(_) | Payload::Interpreted(..) => true,
                 Payload::Exec(by_architecture) => by_architecture.contains_key(architecture),
             })
         })

@@ -2,8 +2,8 @@
 //!
 //! Writes only paths of the validated index, and checks the size and digest of each file. The files
 //! are written and synced in a temporary folder, which is then renamed, so the destination is
-//! complete or absent. This module uses the host's file system directly: only the agents' real
-//! drivers run it, and simulation replaces them.
+//! complete or absent. This module uses the host's file system directly: only the CLI and the
+//! agents' real drivers run it, and simulation replaces them.
 
 use std::{
     ffi::OsString,

@@ -3,7 +3,10 @@
 //! `num_partitions`, `limits`, `on_disconnect` and `stop_grace_ms` are the image's defaults. A
 //! deployment may override them. All fields are derived from the image's bytes alone.
 
-use std::{collections::BTreeMap, fmt};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
 use model::{DriverKind, OnDisconnect, Serving};
 use semver::{Version, VersionReq};
@@ -132,6 +135,52 @@ pub enum Payload {
     Wasm(File),
     /// One executable for each architecture.
     Exec(BTreeMap<Architecture, File>),
+    /// One file that a program of the host runs.
+    Interpreted(Interpreter, File),
+}
+
+/// A program of the host that runs modules.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Interpreter {
+    /// Runs `package.lua`.
+    Lua,
+    /// Runs `package.jar`.
+    Java,
+}
+
+impl Interpreter {
+    /// Every interpreter.
+    pub const ALL: [Self; 2] = [Self::Lua, Self::Java];
+
+    /// The name of the program.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Lua => "lua",
+            Self::Java => "java",
+        }
+    }
+
+    /// The name of the payload that it runs.
+    #[must_use]
+    pub const fn payload(self) -> &'static str {
+        match self {
+            Self::Lua => "package.lua",
+            Self::Java => "package.jar",
+        }
+    }
+}
+
+impl Manifest {
+    /// The programs that a host needs to run the modules.
+    pub fn interpreters(&self) -> BTreeSet<String> {
+        let needed = self.modules.iter().filter_map(|module| match module.payload {
+            Payload::Interpreted(interpreter, _) => Some(interpreter.name().to_owned()),
+            Payload::Wasm(_) | Payload::Exec(_) => None,
+        });
+        needed.collect()
+    }
 }
 
 /// A workspace template: opaque data files that the application finds by name.

@@ -8,7 +8,7 @@
 //!   "allow_unknown_imports": false        // wasm only: see `import-unknown`; default false
 //! }
 //! ```
-//! The payload is `package.wasm`, or one or more of `package.exe.<arch>`, which count as one.
+//! The payload is `package.wasm`, `package.lua`, `package.jar`, or one or more of `package.exe.<arch>`, which count as one.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ use crate::app_image::{
     assemble::{self, FolderFiles},
     descriptor::{self, Fields},
     executable,
-    manifest::{Architecture, File, Payload},
+    manifest::{Architecture, File, Interpreter, Payload},
     violation::{Findings, ViolationCode, WarningCode, printable},
     wasm,
 };
@@ -30,8 +30,7 @@ const PACKAGE_WASM: &str = "package.wasm";
 /// Prefix of an executable's file name. The architecture follows.
 pub(crate) const PACKAGE_EXE: &str = "package.exe.";
 /// Names of payloads that muster does not support.
-const PACKAGE_OTHER: [&str; 5] =
-    ["package.lua", "package.jar", "package.container", "package.container.json", "package.exe"];
+const PACKAGE_OTHER: [&str; 3] = ["package.container", "package.container.json", "package.exe"];
 
 /// The host functions that every module may import.
 const WASI: &str = "wasi_snapshot_preview1";
@@ -68,13 +67,26 @@ pub(crate) fn read(folder: &str, files: &FolderFiles<'_>, findings: &mut Finding
     if let Some(fields) = scanned.and_then(|scanned| assemble::parse(&path, scanned, findings)) {
         read_package_json(fields, &mut draft, findings);
     }
+    read_payload(files, &mut draft, findings);
+    draft
+}
+
+fn read_payload(files: &FolderFiles<'_>, draft: &mut ModuleDraft, findings: &mut Findings) {
+    let folder = draft.folder.clone();
     let mut executables = BTreeMap::new();
     let mut wasm = None;
+    let mut interpreted = Vec::new();
     let mut other = false;
     for (name, scanned) in files.iter().filter(|(name, _)| **name != PACKAGE_JSON) {
         let path = format!("{folder}/{name}");
         if *name == PACKAGE_WASM {
             wasm = Some((path, *scanned));
+        } else if let Some(interpreter) =
+            Interpreter::ALL.into_iter().find(|found| found.payload() == *name)
+        {
+            interpreted.push(
+                scanned.map(|scanned| Payload::Interpreted(interpreter, scanned.file(&path))),
+            );
         } else if PACKAGE_OTHER.contains(name) {
             findings.add(
                 ViolationCode::UnsupportedPayload,
@@ -96,29 +108,35 @@ pub(crate) fn read(folder: &str, files: &FolderFiles<'_>, findings: &mut Finding
         }
     }
     let place = format!("{folder}/");
-    match (&wasm, executables.is_empty()) {
-        (Some(_), false) => {
-            let detail = "the module has package.wasm and executables";
-            findings.add(ViolationCode::ModuleWithSeveralPayloads, &place, detail);
-        }
-        (None, true) if !other => {
-            let detail = "the module has no payload";
-            findings.add(ViolationCode::ModuleWithoutPayload, &place, detail);
+    match usize::from(wasm.is_some()) + usize::from(!executables.is_empty()) + interpreted.len() {
+        2.. => findings.add(
+            ViolationCode::ModuleWithSeveralPayloads,
+            &place,
+            "the module has several kinds of payloads",
+        ),
+        0 if !other => {
+            findings.add(ViolationCode::ModuleWithoutPayload, &place, "the module has no payload")
         }
         _ => {}
     }
     if let Some((path, Some(scanned))) = wasm {
-        check_wasm(&draft, &path, &scanned.content, findings);
+        check_wasm(draft, &path, &scanned.content, findings);
         draft.payload = Some(Payload::Wasm(scanned.file(&path)));
-    } else if !executables.is_empty() {
-        let payload = read_executables(executables, findings);
-        draft.payload = Some(Payload::Exec(payload));
-        if !draft.exports.is_empty() {
-            let detail = "the module is an executable";
-            findings.add_field(ViolationCode::ExportsWithoutWasm, &path, "exports", detail);
-        }
+        return;
     }
-    draft
+    draft.payload = match executables.is_empty() {
+        true => interpreted.pop().flatten(),
+        false => Some(Payload::Exec(read_executables(executables, findings))),
+    };
+    if draft.payload.is_some() && !draft.exports.is_empty() {
+        let path = format!("{folder}/{PACKAGE_JSON}");
+        findings.add_field(
+            ViolationCode::ExportsWithoutWasm,
+            &path,
+            "exports",
+            "the module is not WebAssembly",
+        );
+    }
 }
 
 fn read_package_json(mut fields: Fields<'_>, draft: &mut ModuleDraft, findings: &mut Findings) {

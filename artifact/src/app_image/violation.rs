@@ -117,9 +117,9 @@ codes! {
         DuplicateModuleName "duplicate-module-name" "Module names are unique in an image." "Rename one of the modules in its package.json.";
         DuplicateTemplateName "duplicate-template-name" "Template names are unique in an image." "Rename one of the templates in its wstemplate.json.";
         DuplicateStaticName "duplicate-static-name" "Names of static folders are unique in an image." "Rename one of them in its static.json.";
-        ModuleWithoutPayload "module-without-payload" "A module has package.wasm or package.exe.<arch>." "Build the module into its folder.";
-        ModuleWithSeveralPayloads "module-with-several-payloads" "A module has either package.wasm or executables, not both." "Make two modules of it.";
-        UnsupportedPayload "unsupported-payload" "A payload is package.wasm or package.exe.<arch>; other kinds are not run yet." "Build the module to wasm or to an executable.";
+        ModuleWithoutPayload "module-without-payload" "A module has package.wasm, package.exe.<arch>, package.lua or package.jar." "Build the module into its folder.";
+        ModuleWithSeveralPayloads "module-with-several-payloads" "A module has one kind of payload." "Make two modules of it.";
+        UnsupportedPayload "unsupported-payload" "A payload is package.wasm, package.exe.<arch>, package.lua or package.jar." "Build the module to wasm or to an executable.";
         UnknownArchitecture "unknown-architecture" "<arch> in package.exe.<arch> is x86_64 or aarch64." "Rename or remove the file.";
         DependencyMissing "dependency-missing" "Every dependency is a module of the same image." "Add that module to the image.";
         DependencyVersion "dependency-version" "The module in the image satisfies the required version." "Put an acceptable version into the image, or widen the requirement.";
@@ -232,6 +232,14 @@ impl Findings {
     pub(crate) fn warn(&mut self, code: WarningCode, path: &str, detail: impl Into<String>) {
         if self.warnings.len() < self.max {
             self.warnings.push(Warning { path: printable(path), code, detail: detail.into() });
+        }
+    }
+
+    /// Drops the violations with this code.
+    pub(crate) fn excuse(&mut self, code: ViolationCode) {
+        // A list that was cut may have lost others.
+        if !self.cut {
+            self.violations.retain(|violation| violation.code != code);
         }
     }
 

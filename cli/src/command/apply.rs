@@ -79,6 +79,20 @@ pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), 
     print(session, &response)
 }
 
+/// Applies manifests that were read from `path`. Prints the result, or returns it for output to programs.
+pub(super) async fn texts(
+    session: &Session,
+    path: &Path,
+    files: Vec<v1::ManifestFile>,
+) -> Result<serde_json::Value, Failure> {
+    let files = ManifestFiles::new(path, files, async || session.client.tenant().await).await?;
+    let response = send_manifests(session, request_of(session, files).await?).await?;
+    if !session.printer.is_structured() {
+        print(session, &response)?;
+    }
+    session.client.json(&response)
+}
+
 async fn request_for(session: &Session, path: &Path) -> Result<v1::ApplyManifestsRequest, Failure> {
     if let Some(request) = Box::pin(import::of_archive(session, path)).await? {
         return Ok(request);

@@ -139,6 +139,8 @@ pub struct ImageParts {
     pub volumes: Added<1010, Option<BTreeSet<String>>>,
     /// Where it was copied from, if that registry has it for further architectures.
     pub origin: Added<1011, Option<ImageOrigin>>,
+    /// The programs of the host that run its modules, such as `java`.
+    pub interpreters: Added<1303, BTreeSet<String>>,
 }
 
 /// An image in another registry.

@@ -86,6 +86,9 @@ pub struct Report {
     pub data_left_behind: bool,
     /// Last error.
     pub error: Option<JobError>,
+    /// Whether an earlier version is ready on the order's ports, although the phase is not `Running`.
+    #[serde(default)]
+    pub still_ready: Added<1302, bool>,
 }
 
 /// An agent's description of its machine.

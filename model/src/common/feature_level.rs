@@ -60,10 +60,13 @@ pub const LEVEL_REQUEST_HASH: u32 = 10;
 pub const LEVEL_CATALOG: u32 = 11;
 
 /// The highest feature level that this build supports.
-pub const FEATURE_LEVEL_MAX: u32 = 12;
+pub const FEATURE_LEVEL_MAX: u32 = 13;
 
 /// From this level on browsers sign in, generations have notes, and clusters know their wave.
 pub const LEVEL_CONSOLE: u32 = 11;
 
 /// From this level on there are tasks, schedules, migrations and databases.
 pub const LEVEL_TASKS: u32 = 12;
+
+/// From this level on there are routes, and images that need an interpreter.
+pub const LEVEL_ROUTES: u32 = 13;

@@ -122,6 +122,7 @@ mod tests {
             restarts: 2,
             stable: false,
             data_left_behind: false,
+            still_ready: false.into(),
             error: Some(Box::new(error.clone())),
         };
         let at = next_retry_at(&key, &failing).unwrap();

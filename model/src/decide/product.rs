@@ -61,6 +61,7 @@ impl Decision<'_> {
                     None => Ok(()),
                 }
             }
+            ObjectSpec::Route(route) => self.state.check_route(tenant, name, route),
             ObjectSpec::Policy(_) if name.as_str() != PRODUCTION => Err(Code::ObjectField
                 .reject(format!("a tenant has one policy, named {PRODUCTION}"))
                 .at("name")),
@@ -109,7 +110,8 @@ impl Decision<'_> {
             ObjectSpec::Registry(_)
             | ObjectSpec::Secret(_)
             | ObjectSpec::Task(_)
-            | ObjectSpec::Database(_) => {}
+            | ObjectSpec::Database(_)
+            | ObjectSpec::Route(_) => {}
         }
         Ok(())
     }

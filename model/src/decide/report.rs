@@ -134,6 +134,7 @@ impl Decision<'_> {
             restarts: item.restarts,
             stable: goes_on.is_some_and(|before| before.stable),
             data_left_behind: item.data_left_behind,
+            still_ready: item.still_ready.0.into(),
             error,
         })
     }

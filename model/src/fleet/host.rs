@@ -122,6 +122,8 @@ impl Component {
     pub const PROBLEM: &str = "problem";
     /// Kind and name of the agent's data folder. The detail differs between copies of a folder.
     pub const FOLDER: &str = "agent-folder";
+    /// Kind of a program that runs modules, such as `java`. The detail is its path.
+    pub const INTERPRETER: &str = "interpreter";
 }
 
 /// Knowledge and offers of a host's agent, beside its runtimes.

@@ -2,8 +2,8 @@
 //! what-if and the simulation all call it, so they cannot disagree.
 
 use crate::{
-    Added, Contact, HostState, JobKey, Name, OnDisconnect, PlantedBug, PortNumbers, Process,
-    Resources, Serving, Slot, State, Value, Workload,
+    Added, Component, Contact, HostState, JobKey, Name, OnDisconnect, PlantedBug, PortNumbers,
+    Process, Resources, Serving, Slot, State, Value, Workload,
     common::feature_level::{LEVEL_EXEC, LEVEL_REPOSITORIES, LEVEL_SERVING, LEVEL_VOLUMES},
     job::ports,
     volume::binding,
@@ -28,6 +28,8 @@ pub enum Obstacle {
     NoDriver,
     /// The job's image is not built for the host.
     WrongArchitecture,
+    /// The host lacks a program that the image needs, such as `java`.
+    NoInterpreter,
     /// The host's agent does not know what the job needs.
     AgentTooOld,
     /// The host does not offer a path that the job uses.
@@ -68,6 +70,7 @@ impl Obstacle {
             Self::OtherHost => "another host",
             Self::NoDriver => "driver not offered",
             Self::WrongArchitecture => "image built for another architecture",
+            Self::NoInterpreter => "lua or java not installed",
             Self::AgentTooOld => "agent too old",
             Self::PathNotOffered => "host path not offered",
             Self::PrivilegeNotAllowed => "capability, group or privileged mode not allowed",
@@ -145,6 +148,15 @@ pub(crate) fn able(
     let built_for = image.map_or(&[][..], |image| &image.parts.architectures);
     if !built_for.is_empty() && !built_for.contains(&row.facts.arch) {
         return Err(Obstacle::WrongArchitecture);
+    }
+    let mut interpreters = image.into_iter().flat_map(|image| &*image.parts.interpreters);
+    if !interpreters.all(|name| {
+        row.facts
+            .components
+            .iter()
+            .any(|found| found.kind == Component::INTERPRETER && found.name == *name)
+    }) {
+        return Err(Obstacle::NoInterpreter);
     }
     let in_file = |value: &Value| matches!(value, Value::SecretRef { file: Added(true), .. });
     let needs_new = *workload.serving != Serving::default() || workload.env.values().any(in_file);

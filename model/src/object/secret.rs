@@ -208,6 +208,11 @@ impl State {
         for (user, secret, _) in self.secrets_of_tasks(tenant) {
             users.entry(secret).or_default().insert(user.to_string());
         }
+        for (name, route) in self.routes(tenant) {
+            if let Some(secret) = &route.tls_secret {
+                users.entry(secret.clone()).or_default().insert(format!("routes/{name}"));
+            }
+        }
         let first = (tenant.clone(), ObjectKind::Registry, Name::first());
         let registries = self.objects.range(first..);
         for ((_, _, name), row) in registries

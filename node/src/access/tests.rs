@@ -154,6 +154,7 @@ fn has_no_other_end(path: &str) -> bool {
         "Validations/",
         "Tasks/",
         "Databases/",
+        "Routes/",
         "Volumes/D",
         "Volumes/Upload",
     ]

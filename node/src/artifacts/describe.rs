@@ -190,8 +190,8 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
             }
             _ => self.ensure(&item).await?,
         }
-        let application = self.application_of(&item).await?;
-        Ok(Described { blob, application, parts: ImageParts::default() })
+        let (application, parts) = self.application_of(&item).await?;
+        Ok(Described { blob, application, parts })
     }
 
     async fn config(

@@ -11,11 +11,18 @@ use artifact::{
 };
 use consensus::Ledger;
 use futures::{StreamExt, stream::FuturesUnordered};
-use model::{Application, Command, NodeId, RequestId};
+use model::{Application, Command, ImageParts, NodeId, RequestId};
 use std::time::Duration;
 use storage::Disk;
 use tokio::time::Instant;
 use tonic::Status;
+
+/// The application of a valid image, and what it needs of a host.
+fn described(valid: &Validated, item: &Item) -> Result<(Application, ImageParts), Status> {
+    let parts =
+        ImageParts { interpreters: valid.manifest.interpreters().into(), ..ImageParts::default() };
+    Ok((errors::application(&valid.manifest, item.digest)?, parts))
+}
 
 impl<L: Ledger, D: Disk> Artifacts<L, D> {
     /// Finishes a tenant's upload, even if the caller disconnects.
@@ -61,37 +68,38 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
             return Err(api::status::upload_offset(survey.sent));
         }
         self.touch(&item.digest);
-        let (application, warnings) = self.described(&item).await?;
+        let valid = self.valid_or_removed(&item).await?;
+        let (application, parts) = described(&valid, &item)?;
+        let warnings = valid.warnings.iter().map(errors::warning).collect();
         self.keep_at_majority(&item, (true, None)).await?;
         let (tenant, size_bytes) = (item.tenant.clone(), item.size_bytes);
         let digest = model::Digest(*item.digest.as_bytes());
-        let parts = Default::default();
-        let command = Command::RegisterImage { tenant, digest, size_bytes, application, parts };
+        let application = Box::new(application);
+        let command =
+            Command::RegisterImage { tenant, digest, size_bytes, application, parts: parts.into() };
         let image = self.register(&item, request_id, command, deadline).await?;
         Ok(v1::FinishUploadResponse { image: Some(image), warnings })
     }
 
-    /// The application that an image on this node describes. An invalid image is removed everywhere.
-    pub(super) async fn described(
-        &self,
-        item: &Item,
-    ) -> Result<(Box<Application>, Vec<v1::ImageWarning>), Status> {
-        let valid = match self.validate(item).await {
-            Ok(valid) => valid,
+    /// Validates an image on this node. An invalid image is removed everywhere.
+    async fn valid_or_removed(&self, item: &Item) -> Result<Validated, Status> {
+        match self.validate(item).await {
+            Ok(valid) => Ok(valid),
             Err(ValidationFailure::Invalid(status)) => {
                 self.remove_everywhere(item).await;
-                return Err(status);
+                Err(status)
             }
-            Err(ValidationFailure::Inconclusive(status)) => return Err(status),
-        };
-        let application = Box::new(errors::application(&valid.manifest, item.digest)?);
-        Ok((application, valid.warnings.iter().map(errors::warning).collect()))
+            Err(ValidationFailure::Inconclusive(status)) => Err(status),
+        }
     }
 
     /// The application of an image in a repository. Invalid content stays, because the repository names it.
-    pub(super) async fn application_of(&self, item: &Item) -> Result<Application, Status> {
+    pub(super) async fn application_of(
+        &self,
+        item: &Item,
+    ) -> Result<(Application, ImageParts), Status> {
         match self.validate(item).await {
-            Ok(valid) => errors::application(&valid.manifest, item.digest),
+            Ok(valid) => described(&valid, item),
             Err(ValidationFailure::Invalid(status) | ValidationFailure::Inconclusive(status)) => {
                 Err(status)
             }

@@ -89,6 +89,7 @@ impl<L: Ledger> Trial<L> {
         let resource =
             Target::of(&change.document).map(|target| target.resource).unwrap_or_default();
         let mut command = api::convert::draft::command(change.document.clone())?;
+        check_restart(&self.after, &command)?;
         let (outcome, _) = self.context.try_on(&mut self.after, self.caller.clone(), &command);
         outcome.result.map_err(|rejection| change.in_written_order(rejection))?;
         if !self.resources.insert(resource) {
@@ -135,6 +136,16 @@ impl<L: Ledger> Trial<L> {
             }
             _ => None,
         });
+        let routed = self.commands.iter().filter_map(|command| match command {
+            Command::ApplyObject { tenant, .. } => Some(tenant),
+            other => deployment_of(other).map(|(tenant, _)| tenant),
+        });
+        let routed: std::collections::BTreeSet<_> = routed.collect();
+        let warnings = warnings.chain(
+            routed
+                .into_iter()
+                .flat_map(|tenant| warnings::of_routes(&self.before, &self.after, tenant)),
+        );
         let of_charts = self
             .commands
             .iter()
@@ -175,4 +186,30 @@ fn deployment_of(command: &Command) -> Option<(&Name, &Name)> {
         Command::ApplyDeployment { tenant, draft, .. } => Some((tenant, &draft.name)),
         _ => None,
     }
+}
+
+/// Rejects the restart of a deployment whose update is held. It would try that update again, and not restart the
+/// version that runs.
+fn check_restart(state: &State, command: &Command) -> Result<(), Rejection> {
+    let Command::ApplyDeployment { tenant, draft, spec } = command else { return Ok(()) };
+    let Some(row) = state.deployment(tenant, &draft.name) else { return Ok(()) };
+    let held = row.rollout.as_ref().filter(|rollout| rollout.phase == model::RolloutPhase::Held);
+    let is_restart = (spec.restarts, &spec.restarts_of)
+        != (row.spec.restarts, &row.spec.restarts_of)
+        && spec.runs_like(&row.spec);
+    if !is_restart || held.is_none_or(|rollout| row.spec_at(rollout.stable).1.runs_like(&row.spec))
+    {
+        return Ok(());
+    }
+    let name = &draft.name;
+    let message = format!("an update of {name} is held, and a restart would try it again");
+    let remedy = format!(
+        "run `muster rollback {name}` first, or try the update again with `muster rollout resume {name}`"
+    );
+    Err(crate::rpc::grpc_status::rejection(
+        model::Class::FailedPrecondition,
+        "UPDATE_IS_HELD",
+        &message,
+        &remedy,
+    ))
 }

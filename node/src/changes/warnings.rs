@@ -2,7 +2,7 @@
 
 use crate::service::of_tenant;
 use api::v1;
-use model::{Deployment, Labels, Name, State, Targets, VolumeId};
+use model::{Deployment, Labels, Name, ObjectKind, ObjectSpec, State, Targets, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The warnings about a deployment in the state after a change.
@@ -60,6 +60,21 @@ pub(super) fn of_cluster(
         code: "NOT_GATED".to_owned(),
         message,
     })
+}
+
+/// Names the routes that a change leaves without their application or certificate.
+pub(super) fn of_routes(before: &State, state: &State, tenant: &Name) -> Vec<v1::Warning> {
+    let warnings = state.routes(tenant).filter_map(|(name, route)| {
+        let problem = state.route_problem(tenant, route)?;
+        let was_known = matches!(before.object(tenant, ObjectKind::Route, name), Some(ObjectSpec::Route(was)) if was == route)
+            && before.route_problem(tenant, route).is_some();
+        (!was_known).then(|| v1::Warning {
+            resource: format!("tenants/{tenant}/routes/{name}"),
+            code: "ROUTE_BROKEN".to_owned(),
+            message: format!("route {name} cannot work: {problem}"),
+        })
+    });
+    warnings.collect()
 }
 
 /// Names the volumes that jobs use now, and that the deployment's newest spec does not mount.

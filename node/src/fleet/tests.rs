@@ -128,6 +128,7 @@ impl Fleet {
                 image: copy.scheduled.workload.image,
                 restarts: 0,
                 data_left_behind: false,
+                still_ready: false.into(),
                 error: fails.then_some(error),
             };
             let (host, first) = (copy.host.clone(), self.state.next_report(&tenant, &copy.host));

@@ -162,7 +162,8 @@ fn add_host_facts(state: &State, tenant: Option<&Name>, job: &mut v1::Job) {
         }
         let address = host.agent.addresses.first().map(String::as_str).unwrap_or_default();
         let ports = placement.scheduled.iter().flat_map(|scheduled| &scheduled.ports);
-        let endpoint = |(name, port): (&String, &u32)| (name.clone(), endpoint(address, *port));
+        let endpoint =
+            |(name, port): (&String, &u32)| (name.clone(), model::socket_address(address, port));
         placement.endpoints = ports.map(endpoint).collect();
     }
     job.set_phase(convert::job::phase_of(job));
@@ -178,12 +179,4 @@ fn volumes_left_on(state: &State, key: &JobKey) -> Vec<String> {
         state.data_left_on(&volume, state.volumes.get(&volume)?).map(Name::to_string)
     });
     hosts.collect::<BTreeSet<_>>().into_iter().collect()
-}
-
-/// Address and port, as programs take them.
-fn endpoint(address: &str, port: u32) -> String {
-    match address.contains(':') {
-        true => format!("[{address}]:{port}"),
-        false => format!("{address}:{port}"),
-    }
 }

@@ -68,7 +68,7 @@ impl<L: Ledger> Service for Objects<L> {
                 let key = Key::Object(tenant.clone(), *kind, name.clone());
                 let mut object = object::to_proto(tenant, row);
                 object.status = task::status(state, &key, now);
-                computed::add_to_object(&users, &key, &mut object);
+                computed::add_to_object(state, &users, &key, &mut object);
                 (key, object)
             })))
         });

@@ -2,8 +2,8 @@
 
 use super::{EndReason, HostKey, Sessions};
 use consensus::{Ledger, WatchEvent};
-use model::{Key, Name, ObjectKind, Row, session_status};
-use std::time::Duration;
+use model::{Job, Key, Name, ObjectKind, Row, RowChange, changes_endpoints, session_status};
+use std::{collections::BTreeSet, time::Duration};
 use tokio::time::sleep;
 
 /// Wakes the sessions affected by each revision, until the node stops.
@@ -41,10 +41,12 @@ impl<L: Ledger> Sessions<L> {
     fn wake_all(&self) {
         for entry in self.entries().values() {
             entry.wake.notify_one();
+            entry.reroute.notify_one();
         }
     }
 
     fn notify(&self, event: &WatchEvent) {
+        self.reroute(event);
         for change in event.changes.iter() {
             match &change.key {
                 Key::Job(key) => {
@@ -72,6 +74,58 @@ impl<L: Ledger> Sessions<L> {
                 Key::Object(tenant, ObjectKind::Secret, _) => self.wake_tenant(tenant),
                 _ => {}
             }
+        }
+    }
+
+    /// Tells the sessions of the clusters whose routing tables may have changed.
+    fn reroute(&self, event: &WatchEvent) {
+        let (mut clusters, mut hosts, mut tenants) =
+            (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+        let mut neighbours = Vec::new();
+        for RowChange { key, before, after } in event.changes.iter() {
+            match (key, before, after) {
+                (Key::Job(key), ..) if changes_endpoints(job_of(before), job_of(after)) => {
+                    clusters.insert((&key.tenant, key.cluster.clone()));
+                }
+                (Key::DeploymentCluster(tenant, _, cluster), None, _)
+                | (Key::DeploymentCluster(tenant, _, cluster), _, None) => {
+                    clusters.insert((tenant, cluster.clone()));
+                }
+                (Key::Host(tenant, host), Some(Row::Host(was)), Some(Row::Host(is)))
+                    if (&was.agent, was.contact, was.state)
+                        != (&is.agent, is.contact, is.state) =>
+                {
+                    neighbours.push((tenant, host));
+                }
+                (Key::Cluster(tenant, _), ..) => {
+                    let (was, is) = (members_of(before), members_of(after));
+                    hosts.extend(
+                        was.symmetric_difference(&is).map(|host| (tenant.clone(), (*host).clone())),
+                    );
+                }
+                (Key::Object(tenant, ObjectKind::Route, _), ..) => _ = tenants.insert(tenant),
+                _ => {}
+            }
+        }
+        self.context().ledger.read(|state| {
+            let own = neighbours.into_iter().filter_map(|(tenant, host)| {
+                Some((tenant, state.cluster_of(tenant, host)?.clone()))
+            });
+            clusters.extend(own);
+            for (tenant, cluster) in clusters {
+                let members =
+                    state.cluster(tenant, &cluster).into_iter().flat_map(|row| &row.spec.members);
+                hosts.extend(members.map(|host| (tenant.clone(), host.clone())));
+            }
+        });
+        let entries = self.entries();
+        hosts
+            .iter()
+            .filter_map(|host| entries.get(host))
+            .for_each(|entry| entry.reroute.notify_one());
+        if !tenants.is_empty() {
+            let own = entries.iter().filter(|((tenant, _), _)| tenants.contains(tenant));
+            own.for_each(|(_, entry)| entry.reroute.notify_one());
         }
     }
 
@@ -103,5 +157,19 @@ impl<L: Ledger> Sessions<L> {
             *said = end.or(*said);
             end.is_some()
         });
+    }
+}
+
+fn job_of(row: &Option<Row>) -> Option<&Job> {
+    match row {
+        Some(Row::Job(job)) => Some(job),
+        _ => None,
+    }
+}
+
+fn members_of(row: &Option<Row>) -> BTreeSet<&Name> {
+    match row {
+        Some(Row::Cluster(cluster)) => cluster.spec.members.iter().collect(),
+        _ => BTreeSet::new(),
     }
 }

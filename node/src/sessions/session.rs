@@ -7,6 +7,7 @@
 mod begin;
 mod orders;
 mod propose;
+mod routing;
 mod secrets;
 mod volumes;
 
@@ -70,6 +71,7 @@ pub(super) struct Session<L: Ledger> {
     /// The deletions of volumes last sent to the agent.
     deletions_sent: Vec<v1::VolumeDeletion>,
     volumes: volumes::ReportedVolumes,
+    routing: routing::SentTable,
     /// The orders for tasks last sent to the agent.
     tasks_sent: Vec<Arc<TaskOrder>>,
     /// The report on a task that is not proposed yet.
@@ -89,6 +91,7 @@ pub(super) struct Session<L: Ledger> {
 struct SessionChannels {
     session: u64,
     wake: Arc<Notify>,
+    reroute: Arc<Notify>,
     end: watch::Receiver<Option<EndReason>>,
     commands: mpsc::Receiver<SessionCommand>,
 }
@@ -112,6 +115,7 @@ impl<L: Ledger> Session<L> {
             secrets_sent: BTreeMap::new(),
             deletions_sent: Vec::new(),
             volumes: volumes::ReportedVolumes::default(),
+            routing: routing::SentTable::default(),
             tasks_sent: Vec::new(),
             task_report: None,
             readers: LogReaders::default(),
@@ -196,6 +200,11 @@ impl<L: Ledger> Session<L> {
                     }
                     self.send_orders(false).await
                 }
+                () = channels.reroute.notified() => {
+                    self.routing.mark_outdated();
+                    Ok(())
+                }
+                () = self.routing.due() => self.send_orders(false).await,
                 Some(ask) = channels.commands.recv() => self.handle_command(ask).await,
                 () = sleep_until(silent_at) => return Disconnect::Silent,
             };
@@ -273,6 +282,7 @@ impl<L: Ledger> Session<L> {
             return Ok(());
         }
         self.told.clone_from(&now);
+        self.routing.mark_outdated();
         self.send(control_message::Message::Peers(now)).await
     }
 

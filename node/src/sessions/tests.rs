@@ -349,6 +349,7 @@ async fn changed_orders_are_sent_and_stale_reports_are_rejected() {
         image: order.scheduled.workload.image,
         restarts: 0,
         data_left_behind: false,
+        still_ready: false.into(),
         error: None,
     };
     let stale = Report { assignment: model::Assignment(1), ..report.clone() };

@@ -321,6 +321,7 @@ pub(super) fn is_about_capacity(obstacle: Obstacle) -> bool {
         | Obstacle::OtherHost
         | Obstacle::NoDriver
         | Obstacle::WrongArchitecture
+        | Obstacle::NoInterpreter
         | Obstacle::AgentTooOld
         | Obstacle::PathNotOffered
         | Obstacle::PrivilegeNotAllowed

@@ -354,6 +354,7 @@ impl TestState {
             image: order.scheduled.workload.image,
             restarts: 0,
             data_left_behind: false,
+            still_ready: false.into(),
             error: None,
         };
         let items: Vec<Report> =

@@ -131,6 +131,7 @@ pub(super) fn reports(state: &State) -> Vec<Command> {
                     image: copy.scheduled.workload.image,
                     restarts: 0,
                     data_left_behind: false,
+                    still_ready: false.into(),
                     error: None,
                 })
             });

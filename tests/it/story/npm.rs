@@ -7,15 +7,15 @@ use std::{fs, path::PathBuf, process::Command};
 use tests::{Cluster, CommandOutput, Settings};
 
 /// A developer's machine, with a token for the tenant `acme` on one control node.
-struct Developer {
-    home: PathBuf,
-    registry: String,
-    ca: PathBuf,
-    token: String,
+pub(super) struct Developer {
+    pub(super) home: PathBuf,
+    pub(super) registry: String,
+    pub(super) ca: PathBuf,
+    pub(super) token: String,
 }
 
 impl Developer {
-    fn new(cluster: &Cluster, node: usize, role: &str) -> Self {
+    pub(super) fn new(cluster: &Cluster, node: usize, role: &str) -> Self {
         let name = format!("{role}-{node}");
         cluster.cli(&["role", "bind", &name, role, "--tenant", "acme"]).ok();
         let token = cluster.token(&["--kind", "api", "--name", &name]);
@@ -33,7 +33,7 @@ impl Developer {
     }
 
     /// Runs a shell command in a folder of its home.
-    fn sh(&self, folder: &str, script: &str) -> CommandOutput {
+    pub(super) fn sh(&self, folder: &str, script: &str) -> CommandOutput {
         let mut shell = Command::new("timeout");
         shell.args(["120", "sh", "-ec", script]).current_dir(self.home.join(folder)).env_clear();
         shell
@@ -51,13 +51,13 @@ impl Developer {
         CommandOutput::of(&shell.output().unwrap())
     }
 
-    fn fails(&self, folder: &str, script: &str, text: &str) {
+    pub(super) fn fails(&self, folder: &str, script: &str, text: &str) {
         let said = self.sh(folder, script);
         assert!(said.code != 0 && said.stderr.contains(text), "{said:?}");
     }
 
     /// Writes a package whose module exports a value of JavaScript. Returns its folder.
-    fn write(&self, id: &str, dependencies: Value, exported: &str) -> String {
+    pub(super) fn write(&self, id: &str, dependencies: Value, exported: &str) -> String {
         let ((name, version), folder) = (id.rsplit_once('@').unwrap(), id.replace('/', "-"));
         let manifest = json!({ "name": name, "version": version, "description": "for a till", "dependencies": dependencies });
         fs::create_dir_all(self.home.join(&folder)).unwrap();
@@ -67,7 +67,7 @@ impl Developer {
         folder
     }
 
-    fn publish(&self, id: &str, dependencies: Value, exported: &str) -> CommandOutput {
+    pub(super) fn publish(&self, id: &str, dependencies: Value, exported: &str) -> CommandOutput {
         self.sh(&self.write(id, dependencies, exported), "npm publish")
     }
 
@@ -83,7 +83,7 @@ impl Developer {
     }
 }
 
-fn tenant(nodes: usize) -> Cluster {
+pub(super) fn tenant(nodes: usize) -> Cluster {
     let cluster = Cluster::start(BINARY, Settings::new(nodes));
     cluster.cli(&["tenant", "create", "acme"]).ok();
     cluster
@@ -203,4 +203,38 @@ fn packages_are_published_and_installed() {
     steps.done(
         "the API lists the packages, the OCI registry does not, and a publisher reads nothing else",
     );
+}
+
+/// `MUSTER_NPM_PACKAGES` makes it a benchmark.
+#[test]
+fn many_packages_are_published_and_installed() {
+    if !prerequisites::require_programs(&["npm", "pnpm"]) {
+        return;
+    }
+    let count = std::env::var("MUSTER_NPM_PACKAGES").map_or(10, |text| text.parse().unwrap());
+    let cluster = tenant(3);
+    let [ci, reader] =
+        [(0, "publisher"), (1, "viewer")].map(|(node, role)| Developer::new(&cluster, node, role));
+    let names: Vec<String> = (0..count).map(|number: usize| format!("lib{number}")).collect();
+    for name in &names {
+        ci.write(&format!("{name}@1.0.0"), json!({}), "1");
+    }
+    fs::write(
+        ci.home.join("package.json"),
+        json!({ "private": true, "workspaces": ["lib*"] }).to_string(),
+    )
+    .unwrap();
+    ci.sh("", "for folder in lib*; do head -c 50000 /dev/urandom >$folder/data; done").ok();
+    let mut steps = Steps::begin("npm");
+    ci.sh("", "npm publish --workspaces").ok();
+    steps.done(&format!("npm publishes {count} packages of 50 kB"));
+    let all: Value = names.iter().map(|name| (name.clone(), json!("*"))).collect();
+    for client in ["npm", "pnpm"] {
+        let folder = reader.write(&format!("by-{client}@1.0.0"), all.clone(), "0");
+        let bytes = reader
+            .sh(&folder, &format!("{client} install >&2; cat node_modules/lib*/data | wc -c"))
+            .ok();
+        assert_eq!(bytes.trim(), (count * 50_000).to_string());
+        steps.done(&format!("{client} installs them from another node, without a cache"));
+    }
 }

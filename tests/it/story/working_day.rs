@@ -103,6 +103,7 @@ fn a_working_day() {
     let status = run(&cluster, &["rollout", "status", "shop"]).ok();
     println!("{status}");
     assert!(status.contains("is held, and generation 3 runs"), "{status}");
+    assert!(run(&cluster, &["restart", "shop"]).stderr.contains("UPDATE_IS_HELD"));
     steps.done(&format!(
         "a bad release touches {touched} of {sites} sites, which returns by itself"
     ));

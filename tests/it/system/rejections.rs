@@ -100,7 +100,7 @@ const BREAKS: &[fn(&Image)] = &[
     |it| it.put("main/package.wasm", "no module"),
     |it| it.put("main/package.exe.x86_64", "neither a script nor a program"),
     |it| it.put("main/package.exe.vax", "#!/bin/sh\n"),
-    |it| it.put("main/package.lua", "print(1)"),
+    |it| it.put("main/package.container", "print(1)"),
     |it| it.put("main/stray.bin", "x"),
     |it| it.put("main/package.json", r#"{"name": "main"}"#),
     |it| {

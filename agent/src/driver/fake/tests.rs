@@ -24,10 +24,7 @@ pub(crate) fn spec(app: &str, assignment: u64) -> JobSpec {
         modules: vec![ModuleSpec {
             name: "main".into(),
             path: "/bin/true".into(),
-            compiled: None,
-            static_dir: None,
-            args: Vec::new(),
-            env: Vec::new(),
+            ..ModuleSpec::default()
         }],
         data_dir: "/data".into(),
         limits: Default::default(),

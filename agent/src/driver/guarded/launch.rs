@@ -55,6 +55,8 @@ impl GuardedDriver {
         let _volumes_stay = self.volumes.starts.read().await;
         blocking(format!("write the specification of {named}"), move || {
             private_dir(&dir)?;
+            // The job mounts it, perhaps before the first table is written.
+            fs::create_dir_all(root.join(crate::routes::FOLDER))?;
             let folders = DataFolder::of_path(&root, &spec.data_dir)
                 .map(|own| JobFolders::new(&root, own.key));
             let earlier_files = folders.map(|folders| folders.adopt(&spec)).transpose()?;

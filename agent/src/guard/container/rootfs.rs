@@ -9,10 +9,10 @@ use std::path::{Path, PathBuf};
 
 use nix::mount::{MsFlags, mount};
 
-use super::Container;
 use super::files::MountPoints;
 use super::folder::{ROOT, UPPER, WORK};
 use super::mounts::{Mounts, quiet, remount, separate_mounts, trying};
+use super::{Container, ROUTES};
 use crate::images::in_root::Root;
 
 /// Size of `/dev/shm` unless the package gives one, as under Docker.
@@ -62,6 +62,11 @@ impl Container {
         self.mount_name_resolution(&root)?;
         let mut mount_points = self.mount_data(&root)?;
         self.mount_devices(&root)?;
+        // An agent of an earlier release may have prepared the job.
+        if self.routes.is_dir() {
+            root.bind_host(&self.routes, ROUTES)?;
+            root.restrict(Path::new(ROUTES), quiet() | MsFlags::MS_RDONLY)?;
+        }
         self.mount_files(&root, &mut mount_points)?;
         root.0.folder(Path::new("proc"))?;
         root.0.folder(self.directory())?;

@@ -10,10 +10,9 @@ fn module(args: &[&str]) -> ModuleSpec {
     ModuleSpec {
         name: "main".into(),
         path: PathBuf::new(),
-        compiled: None,
-        static_dir: None,
         args: args.iter().map(|it| (*it).to_owned()).collect(),
         env: vec![("A".into(), "job".into())],
+        ..ModuleSpec::default()
     }
 }
 

@@ -48,15 +48,21 @@ impl<L: Ledger> Session<L> {
         };
         let (end, ended) = watch::channel(None);
         let (commands, asked) = mpsc::channel(self.sessions.config().queue_messages_max.max(1));
-        let wake = Arc::new(Notify::new());
-        let entry = SessionEntry { session, wake: wake.clone(), end, commands: Some(commands) };
+        let (wake, reroute) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
+        let entry = SessionEntry {
+            session,
+            wake: wake.clone(),
+            reroute: reroute.clone(),
+            end,
+            commands: Some(commands),
+        };
         if !self.sessions.register(&self.host, entry) {
             self.send_goodbye("SUPERSEDED", "a newer session of this host is open").await;
             return Ok(None);
         }
         let (tenant, host) = &self.host;
         tracing::info!(%tenant, %host, session, "session open");
-        let channels = SessionChannels { session, wake, end: ended, commands: asked };
+        let channels = SessionChannels { session, wake, reroute, end: ended, commands: asked };
         let deadline = self.deadline();
         let caught_up = self.sessions.context().ledger.wait_for(revision, deadline).await;
         let greeted = match caught_up {

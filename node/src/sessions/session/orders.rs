@@ -3,7 +3,7 @@
 use super::{AgentGone, Session, secrets, volumes};
 use api::v1::{self, control_message};
 use consensus::Ledger;
-use model::{Order, PlantedBug};
+use model::{Order, PlantedBug, State};
 use std::collections::BTreeMap;
 use storage::Failpoint;
 
@@ -18,6 +18,9 @@ impl<L: Ledger> Session<L> {
             let secrets = secrets::named_by(state, &self.host, &orders, &tasks);
             (state.globals.revision, orders, tasks, secrets, volumes::deletions(state, &self.host))
         });
+        let table = (full || self.routing.is_due())
+            .then(|| ledger.read(State::clone).routing_table(tenant, host));
+        let routing = table.and_then(|table| self.routing.replace(table, full));
         let mark =
             |order: &Order| (order.assignment, order.scheduled.revision, order.data_elsewhere);
         let now: BTreeMap<_, _> =
@@ -44,6 +47,7 @@ impl<L: Ledger> Session<L> {
         let tasks = has_news.then(|| v1::TaskOrders { orders: tasks.collect() });
         if !full
             && !has_news
+            && routing.is_none()
             && changed.is_empty()
             && removed.is_empty()
             && delete_volumes == self.deletions_sent
@@ -60,6 +64,7 @@ impl<L: Ledger> Session<L> {
             removed,
             delete_volumes,
             tasks,
+            routing,
         };
         self.send(control_message::Message::Orders(orders)).await
     }

@@ -24,7 +24,12 @@ impl<L: Ledger> Session<L> {
             return Err(AgentGone);
         }
         let sequence = reports.sequence;
-        let items = api::convert::session::reports_from_proto(reports).map_err(|_| AgentGone)?;
+        let mut items =
+            api::convert::session::reports_from_proto(reports).map_err(|_| AgentGone)?;
+        // The log would reject all of these reports for a field that its level lacks.
+        if super::begin::level_of(self.sessions.context()) < model::LEVEL_ROUTES {
+            items.iter_mut().for_each(|item| *item.still_ready = false);
+        }
         self.waiting.push_back((sequence, items));
         self.propose_next();
         Ok(())

@@ -231,6 +231,15 @@ pub(super) async fn tasks(path: &str, channel: Channel) -> Result<(), Status> {
     }
 }
 
+pub(super) async fn routes(channel: Channel) -> Result<(), Status> {
+    let asked = v1::ResolveRouteRequest {
+        tenant: "acme".to_owned(),
+        url: "/".to_owned(),
+        ..Default::default()
+    };
+    ask!(channel, routes_client::RoutesClient.resolve(asked))
+}
+
 pub(super) async fn catalog(path: &str, channel: Channel) -> Result<(), Status> {
     let (tenant, package) = ("acme".to_owned(), "missing".to_owned());
     match path.trim_start_matches("/muster.v1.Catalog/") {

@@ -1,0 +1,89 @@
+use std::os::unix::fs::PermissionsExt;
+
+use model::Slot;
+use serde_json::json;
+
+use super::*;
+
+fn name(text: &str) -> Name {
+    Name::new(text).unwrap()
+}
+
+/// `shop/web` with a route, and partitions 0 and 1 on the hosts `h0` and `h1`.
+fn table() -> RoutingTable {
+    let copy = |n: u16| {
+        json!({
+            "slot": n.to_string(), "host": format!("h{n}"), "address": format!("10.0.0.{n}"),
+            "ports": { "http": 80 }, "ready": true, "host_lost": false,
+        })
+    };
+    let route = json!({ "host": "", "path": "/", "deployment": "shop", "application": "web", "port": "http", "strip_prefix": false });
+    let applications = json!({ "shop/web": { "partitions": 2, "copies": [copy(0), copy(1)] } });
+    serde_json::from_value(json!({ "routes": { "shop": route }, "applications": applications }))
+        .unwrap()
+}
+
+fn job() -> JobKey {
+    JobKey {
+        tenant: name("acme"),
+        deployment: name("shop"),
+        cluster: name("north"),
+        application: name("web"),
+        slot: Slot::Partition(0),
+    }
+}
+
+fn addresses(routes: &mut Routes) -> Option<Vec<String>> {
+    let table = routes.take_unwritten()?;
+    Some(
+        table
+            .backends(&table.routes[&name("shop")])
+            .into_iter()
+            .map(|(_, address)| address)
+            .collect(),
+    )
+}
+
+#[test]
+fn own_copies_follow_the_agent_without_control() {
+    let mut routes = Routes::new(name("h0"), table());
+    routes.set_own(ReadyCopies::new());
+    assert_eq!(addresses(&mut routes).unwrap(), ["10.0.0.1:80"]);
+    routes.set_own(ReadyCopies::new());
+    assert_eq!(addresses(&mut routes), None, "nothing is written twice");
+    let own = ReadyCopies::from([(place_of(&job()), Some([(name("http"), 81)].into()))]);
+    routes.set_own(own.clone());
+    assert_eq!(addresses(&mut routes).unwrap(), ["10.0.0.0:81", "10.0.0.1:80"]);
+    routes.receive(table());
+    routes.set_own(own);
+    assert_eq!(addresses(&mut routes).unwrap(), ["10.0.0.0:81", "10.0.0.1:80"]);
+}
+
+#[test]
+fn only_a_routed_copy_with_a_substitute_is_drained() {
+    let can_drain = |change: fn(&mut RoutingTable)| {
+        let mut table = table();
+        change(&mut table);
+        Routes::new(name("h0"), table).can_drain(&job())
+    };
+    assert!(can_drain(|_| {}));
+    assert!(!can_drain(|table| table.routes.clear()));
+    assert!(!can_drain(
+        |table| table.applications.get_mut("shop/web").unwrap().copies[0].ready = false
+    ));
+    assert!(!can_drain(
+        |table| table.applications.get_mut("shop/web").unwrap().copies[1].ready = false
+    ));
+}
+
+#[test]
+fn files_outlast_the_agent_and_any_user_reads_them() {
+    let root = tempfile::tempdir().unwrap();
+    assert_eq!(RouteFolder::of(root.path()).read(), RoutingTable::default());
+    RouteFolder::of(root.path()).write(&table()).unwrap();
+    assert_eq!(RouteFolder::of(root.path()).read(), table());
+    let files = std::fs::read_dir(root.path().join(FOLDER)).unwrap();
+    let modes: Vec<_> =
+        files.map(|file| file.unwrap().metadata().unwrap().permissions().mode() & 0o777).collect();
+    assert_eq!(modes, [0o644; 3]);
+}

@@ -1,0 +1,97 @@
+//! The table as a dynamic configuration of Traefik 3, for its file provider.
+//!
+//! Traefik reads the file as a Go template, which finds the secret files of its own job by their variables.
+
+use std::collections::BTreeSet;
+
+use model::{Name, Route, RoutingTable};
+use serde_json::{Value, json};
+
+/// Attempts to connect. Traefik repeats no request of which it has sent a byte.
+const ATTEMPTS: u32 = 4;
+
+pub(super) fn configuration(table: &RoutingTable) -> String {
+    let mut text = "# Written by muster, which replaces any change.\n".to_owned();
+    // Traefik rejects empty sections, so a table without routes has only this one.
+    let mut http = json!({ "serversTransports": { "muster": { "forwardingTimeouts": { "dialTimeout": "2s" } } } });
+    let mut routes: Vec<_> = table.routes.iter().collect();
+    routes.sort_by_key(|(_, route)| route.precedence());
+    for ((name, route), priority) in routes.into_iter().zip(1..) {
+        add_route(&mut http, table, (name, route), priority);
+    }
+    // JSON is YAML.
+    text += &format!("http: {http:#}\n").replace('\n', "\n ");
+    text += "\n";
+    let certificates: BTreeSet<_> =
+        table.routes.values().filter_map(Route::tls_variables).collect();
+    if !certificates.is_empty() {
+        text += "{{ $section := \"tls:\\n  certificates:\" }}\n";
+    }
+    for [(certificate, _), (key, _)] in certificates {
+        let (certificate, key) = (format!("env \"{certificate}\""), format!("env \"{key}\""));
+        text += &format!(
+            "{{{{ if and ({certificate}) ({key}) }}}}{{{{ $section }}}}{{{{ $section = \"\" }}}}\n"
+        );
+        text += &format!(
+            "  - certFile: {{{{ {certificate} | quote }}}}\n    keyFile: {{{{ {key} | quote }}}}\n"
+        );
+        text += "{{ end }}\n";
+    }
+    text
+}
+
+/// No name of a route has `_`, so the names that are derived from it are unique.
+fn add_route(
+    http: &mut Value,
+    table: &RoutingTable,
+    (name, route): (&Name, &Route),
+    priority: u32,
+) {
+    let mut middleware = |suffix: &str, settings: Value| {
+        let own = format!("{name}_{suffix}");
+        http["middlewares"][&own] = settings;
+        own
+    };
+    let backends = table.backends(route);
+    let mut balancer = json!({ "serversTransport": "muster" });
+    let mut chain = Vec::new();
+    if route.strip_prefix && route.path != "/" {
+        chain.push(middleware("strip", json!({ "stripPrefix": { "prefixes": [route.path] } })));
+    }
+    if backends.is_empty() {
+        chain.push(middleware(
+            "later",
+            json!({ "headers": { "customResponseHeaders": { "Retry-After": "5" } } }),
+        ));
+    } else {
+        chain.push(middleware("retry", json!({ "retry": { "attempts": ATTEMPTS } })));
+        balancer["servers"] = backends
+            .iter()
+            .map(|(_, address)| json!({ "url": format!("http://{address}") }))
+            .collect();
+    }
+    let mut plain =
+        json!({ "rule": rule(route), "priority": priority, "service": name, "middlewares": chain });
+    let mut secure = plain.clone();
+    secure["tls"] = json!({});
+    if route.tls_secret.is_some() {
+        let redirect =
+            json!({ "redirectScheme": { "scheme": "https", "port": "{{ env `PORT_HTTPS` }}" } });
+        plain["middlewares"] = json!([middleware("https", redirect)]);
+    }
+    http["services"][name.as_str()] = json!({ "loadBalancer": balancer });
+    http["routers"][name.as_str()] = plain;
+    http["routers"][format!("{name}_tls")] = secure;
+}
+
+fn rule(route: &Route) -> String {
+    let path = match route.path.as_str() {
+        "/" => "PathPrefix(`/`)".to_owned(),
+        path => format!("(Path(`{path}`) || PathPrefix(`{path}/`))"),
+    };
+    match route.host.strip_prefix('*') {
+        Some(domain) => format!("HostRegexp(`^.+{}$`) && {path}", domain.replace('.', "[.]")),
+        None if route.host.is_empty() => path,
+        None => format!("Host(`{}`) && {path}", route.host),
+    }
+}

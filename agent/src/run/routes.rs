@@ -1,0 +1,60 @@
+//! Keeps the files of the routing table in step with the jobs of this host.
+
+use std::time::Duration;
+
+use api::v1;
+use storage::Disk;
+
+use super::AgentLoop;
+use crate::reconcile::Step;
+use crate::routes::{ReadyCopies, place_of};
+
+impl<D: Disk> AgentLoop<D> {
+    pub(super) fn accept_routing(&mut self, table: v1::RoutingTable) {
+        match api::convert::route::table_from_proto(table) {
+            Ok(table) => self.routes.receive(table),
+            Err(rejection) => tracing::error!(%rejection.message, "could not read the routes"),
+        }
+    }
+
+    /// Writes the files if the table or a copy on this host has changed.
+    pub(super) async fn publish_routes(&mut self) {
+        if self.routes.has_copies() {
+            self.routes.set_own(self.ready_copies());
+        }
+        let Some(table) = self.routes.take_unwritten() else { return };
+        if let Err(error) = self.deps.driver.write_routes(table).await {
+            tracing::warn!(%error, "could not write the routes");
+            self.routes.mark_unwritten();
+        }
+    }
+
+    fn ready_copies(&self) -> ReadyCopies {
+        let ready =
+            self.found.iter().filter(|(key, found)| found.is_ready(self.busy.get(key).copied()));
+        let copies = ready.filter_map(|(key, found)| {
+            let job = self.log.state().job(key)?;
+            job.order.as_ref().filter(|order| order.scheduled.active)?;
+            let launch = job
+                .launch
+                .as_ref()
+                .filter(|launch| launch.workload.spec_revision == found.spec_revision);
+            let ports = launch.map(|launch| {
+                let ports = launch.workload.serving.ports.iter();
+                ports.filter_map(|(name, number)| Some((name.clone(), (*number)?))).collect()
+            });
+            Some((place_of(key), ports))
+        });
+        copies.collect()
+    }
+
+    /// The time for which a step waits, so that all proxies stop sending requests to its job first.
+    pub(super) fn drain_time(&self, step: &Step) -> Duration {
+        match step {
+            Step::Stop { key, .. } | Step::Replace { key, .. } if self.routes.can_drain(key) => {
+                Duration::from_millis(self.config.work.route_drain_ms)
+            }
+            _ => Duration::ZERO,
+        }
+    }
+}

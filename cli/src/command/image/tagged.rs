@@ -1,0 +1,99 @@
+//! Application images as artifacts of OCI registries: a manifest whose only layer is the zip.
+
+use super::LocalImage;
+use crate::{
+    command::Session,
+    failure::Failure,
+    global::Global,
+    oci::{Access, Repository, local_failure},
+    registry::Registry,
+};
+use artifact::{
+    APP_IMAGE_MEDIA_TYPE, Digest, ImageLimits, Reference, chart::MANIFEST, container::Document,
+};
+use serde_json::json;
+use std::{fs::File, io::Write};
+
+/// Media type of the configuration, which has the application's name and version.
+const CONFIG: &str = "application/vnd.muster.appimage.config.v1+json";
+
+/// Reads the name that an image gets.
+pub(super) fn parse(text: &str) -> Result<Reference, String> {
+    let name = Reference::read(text).ok().filter(|name| name.digest.is_none());
+    name.ok_or_else(|| {
+        "write [REGISTRY/]REPOSITORY[:TAG], with the repository in lower case".to_owned()
+    })
+}
+
+/// A name without a registry means the tenant's own.
+async fn repository(
+    name: &Reference,
+    access: &Access,
+    global: &Global,
+) -> Result<Repository, Failure> {
+    if let Some(host) = &name.registry {
+        return Repository::open(host, name, access);
+    }
+    let own = async |session: &Session| {
+        Registry::open(&session.client, &session.client.tenant().await?).await
+    };
+    Session::with(global, own).await?.repository(&name.repository)
+}
+
+/// Pushes an image, and returns its full name with the digest of the manifest.
+pub(super) async fn push(
+    local: &mut LocalImage,
+    name: &Reference,
+    access: &Access,
+    global: &Global,
+) -> Result<String, Failure> {
+    let mut repository = repository(name, access, global).await?;
+    let config = local
+        .manifest
+        .as_ref()
+        .map(|own| json!({ "name": own.name, "version": own.version.to_string() }));
+    let config = config.unwrap_or_default().to_string();
+    let mut file = tempfile::tempfile().map_err(local_failure)?;
+    file.write_all(config.as_bytes()).map_err(local_failure)?;
+    let parts = [
+        (CONFIG, Digest::of(config.as_bytes()), config.len() as u64, &file),
+        (APP_IMAGE_MEDIA_TYPE, local.digest, local.size_bytes, &local.file),
+    ];
+    for (_, digest, size_bytes, content) in parts {
+        repository.push_blob(&digest, size_bytes, content).await?;
+    }
+    let [config, layer] = parts.map(|(kind, digest, size, _)| json!({ "mediaType": kind, "digest": digest.to_string(), "size": size }));
+    let manifest =
+        json!({ "schemaVersion": 2, "mediaType": MANIFEST, "config": config, "layers": [layer] })
+            .to_string();
+    repository.push_manifest(&name.tag, &manifest).await?;
+    Ok(format!("{}:{}@{}", repository.full_name(), name.tag, Digest::of(manifest.as_bytes())))
+}
+
+/// Downloads the zip of an image, and returns it with the digest of the manifest.
+pub(super) async fn pull(
+    name: &Reference,
+    access: &Access,
+    global: &Global,
+) -> Result<(File, Digest), Failure> {
+    let mut repository = repository(name, access, global).await?;
+    let text = repository.manifest(name.digest.as_deref().unwrap_or(&name.tag)).await?;
+    let layers = match Document::read(&text) {
+        Ok(Document::Manifest(manifest)) => manifest.layers,
+        _ => Vec::new(),
+    };
+    match &layers[..] {
+        [layer]
+            if layer.media_type == APP_IMAGE_MEDIA_TYPE
+                && layer.size_bytes <= ImageLimits::default().image_bytes_max =>
+        {
+            let mut file = tempfile::tempfile().map_err(local_failure)?;
+            repository.blob(&layer.digest, layer.size_bytes, &mut file).await?;
+            Ok((file, Digest::of(&text)))
+        }
+        _ => Err(Failure::usage(
+            format!("{name} is not a package image"),
+            "push one with `muster image build --push --tag`",
+        )),
+    }
+}

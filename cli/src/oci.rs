@@ -1,0 +1,306 @@
+//! A client of any OCI registry, for artifacts with one layer.
+
+mod login;
+
+use crate::failure::{Failure, exit};
+use artifact::{Digest, Hasher, Reference, chart::MANIFEST, container::DOCUMENT_BYTES_MAX};
+use identity::Secret;
+use reqwest::{
+    Body, Client, Method, RequestBuilder, Response, StatusCode, Url,
+    header::{ACCEPT, AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, LOCATION, WWW_AUTHENTICATE},
+    redirect::Policy,
+};
+use serde_json::Value;
+use std::{
+    fs::{self, File},
+    io::{self, Read, Seek, Write},
+    path::PathBuf,
+    time::Duration,
+};
+
+/// Time for a connection, and for a request without content.
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// Slowest useful transfer, in bytes per second.
+const RATE_MIN: u64 = 50_000;
+const REDIRECTS_MAX: usize = 10;
+
+/// Flags for registries other than the cluster's.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Access {
+    /// Certificates in PEM to trust for other registries [default: those that Docker has for them]
+    #[arg(long, value_name = "FILE")]
+    ca_file: Option<PathBuf>,
+    /// Use HTTP instead of HTTPS for other registries
+    #[arg(long)]
+    plain_http: bool,
+}
+
+/// A repository of a registry.
+pub(crate) struct Repository {
+    http: Client,
+    /// `SCHEME://HOST/v2/NAME/`.
+    base: Url,
+    /// The registry as names state it, and the repository.
+    host: String,
+    name: String,
+    /// The header `Authorization`.
+    proof: Option<Secret<String>>,
+}
+
+fn failure(host: &str, problem: impl std::fmt::Display, remedy: &str) -> Failure {
+    Failure::of(exit::ERROR, "REGISTRY", format!("the registry {host} {problem}"), remedy)
+}
+
+impl Repository {
+    /// A repository of another registry, with the credentials of `docker login`.
+    pub(crate) fn open(
+        host: &str,
+        reference: &Reference,
+        access: &Access,
+    ) -> Result<Self, Failure> {
+        let unusable = |problem: String| {
+            Failure::usage(problem, "name a file with certificates in PEM").at("ca_file")
+        };
+        let ca = match &access.ca_file {
+            Some(path) => fs::read_to_string(path)
+                .map_err(|error| unusable(format!("{}: {error}", path.display())))?,
+            None => {
+                fs::read_to_string(format!("/etc/docker/certs.d/{host}/ca.crt")).unwrap_or_default()
+            }
+        };
+        let builder = Client::builder()
+            .use_preconfigured_tls(identity::registry_config(&ca).map_err(unusable)?);
+        let http = builder.redirect(Policy::none()).connect_timeout(TIMEOUT).build();
+        let http = http.map_err(|error| unusable(error.to_string()))?;
+        let scheme = if access.plain_http { "http" } else { "https" };
+        let address = if host == "docker.io" { "registry-1.docker.io" } else { host };
+        Ok(Self {
+            host: host.to_owned(),
+            ..Self::new(http, &format!("{scheme}://{address}"), &reference.repository)?
+        })
+    }
+
+    /// A repository for which the caller has a token.
+    pub(crate) fn with_token(
+        http: Client,
+        root: &str,
+        name: &str,
+        token: &str,
+    ) -> Result<Self, Failure> {
+        Ok(Self {
+            proof: Some(Secret::new(format!("Bearer {token}"))),
+            ..Self::new(http, root, name)?
+        })
+    }
+
+    fn new(http: Client, root: &str, name: &str) -> Result<Self, Failure> {
+        let host = root.split_once("://").map_or(root, |(_, host)| host).to_owned();
+        let base = Url::parse(&format!("{root}/v2/{name}/"))
+            .map_err(|error| failure(&host, error, "correct its name"))?;
+        Ok(Self { http, base, host, name: name.to_owned(), proof: None })
+    }
+
+    /// `HOST/REPOSITORY`.
+    pub(crate) fn full_name(&self) -> String {
+        format!("{}/{}", self.host, self.name)
+    }
+
+    /// Uploads a blob, unless the repository has it.
+    pub(crate) async fn push_blob(
+        &mut self,
+        digest: &Digest,
+        size_bytes: u64,
+        content: &File,
+    ) -> Result<(), Failure> {
+        // The first request that needs the right to push has no content, so that a login does not repeat the upload.
+        if self
+            .send(Method::HEAD, self.url(&format!("blobs/{digest}"))?, Ok)
+            .await?
+            .status()
+            .is_success()
+        {
+            return Ok(());
+        }
+        let begun = self
+            .send(Method::POST, self.url("blobs/uploads/")?, |request| {
+                Ok(request.header(CONTENT_LENGTH, 0))
+            })
+            .await?;
+        let begun = self.accepted(begun).await?;
+        let mut place = location(&begun).ok_or_else(|| {
+            failure(&self.host, "names no place for the upload", "check that it is an OCI registry")
+        })?;
+        place.query_pairs_mut().append_pair("digest", &digest.to_string());
+        let complete = |request: RequestBuilder| {
+            let request = request
+                .header(CONTENT_TYPE, "application/octet-stream")
+                .header(CONTENT_LENGTH, size_bytes);
+            Ok(request.timeout(time_for(size_bytes)).body(body_of(content)?))
+        };
+        let answer = self.send(Method::PUT, place, complete).await?;
+        self.accepted(answer).await.map(drop)
+    }
+
+    /// Gives a manifest a tag.
+    pub(crate) async fn push_manifest(&mut self, tag: &str, manifest: &str) -> Result<(), Failure> {
+        let complete = |request: RequestBuilder| {
+            Ok(request.header(CONTENT_TYPE, MANIFEST).body(manifest.to_owned()))
+        };
+        let answer =
+            self.send(Method::PUT, self.url(&format!("manifests/{tag}"))?, complete).await?;
+        self.accepted(answer).await.map(drop)
+    }
+
+    /// A manifest by tag or digest.
+    pub(crate) async fn manifest(&mut self, reference: &str) -> Result<Vec<u8>, Failure> {
+        let mut text = Vec::new();
+        let digest =
+            self.download(&format!("manifests/{reference}"), DOCUMENT_BYTES_MAX, &mut text).await?;
+        self.check(&digest, reference)?;
+        Ok(text)
+    }
+
+    /// Writes a blob.
+    pub(crate) async fn blob(
+        &mut self,
+        digest: &Digest,
+        size_bytes: u64,
+        output: &mut File,
+    ) -> Result<(), Failure> {
+        let found = self.download(&format!("blobs/{digest}"), size_bytes, output).await?;
+        self.check(&found, &digest.to_string())
+    }
+
+    fn check(&self, found: &Digest, reference: &str) -> Result<(), Failure> {
+        if reference.contains(':') && found.to_string() != reference {
+            return Err(failure(
+                &self.host,
+                format!("sent other content than {reference}"),
+                "push it again",
+            ));
+        }
+        Ok(())
+    }
+
+    async fn download(
+        &mut self,
+        path: &str,
+        bytes_max: u64,
+        output: &mut impl Write,
+    ) -> Result<Digest, Failure> {
+        let complete = |request: RequestBuilder| {
+            Ok(request.header(ACCEPT, format!("{MANIFEST}, */*")).timeout(time_for(bytes_max)))
+        };
+        let answer = self.send(Method::GET, self.url(path)?, complete).await?;
+        let (mut answer, mut hasher) = (self.accepted(answer).await?, Hasher::new());
+        while let Some(part) = answer.chunk().await.map_err(|error| self.unreachable(&error))? {
+            hasher.update(&part);
+            if hasher.length_bytes() > bytes_max {
+                return Err(failure(
+                    &self.host,
+                    format!("sent more than {bytes_max} bytes for {path}"),
+                    "push it again",
+                ));
+            }
+            output.write_all(&part).map_err(local_failure)?;
+        }
+        Ok(hasher.finish())
+    }
+
+    fn url(&self, path: &str) -> Result<Url, Failure> {
+        self.base
+            .join(&format!("./{path}"))
+            .map_err(|error| failure(&self.host, error, "correct the name"))
+    }
+
+    /// Sends a request through redirects, and logs in when the registry asks. No other host gets the credentials.
+    async fn send(
+        &mut self,
+        method: Method,
+        mut url: Url,
+        complete: impl Fn(RequestBuilder) -> io::Result<RequestBuilder>,
+    ) -> Result<Response, Failure> {
+        let mut may_log_in = true;
+        for _ in 0..REDIRECTS_MAX {
+            let is_own = url.origin() == self.base.origin();
+            let mut request = self.http.request(method.clone(), url.clone()).timeout(TIMEOUT);
+            if let Some(proof) = self.proof.as_ref().filter(|_| is_own) {
+                request = request.header(AUTHORIZATION, proof.expose());
+            }
+            let answer = complete(request).map_err(local_failure)?.send().await;
+            let answer = answer.map_err(|error| self.unreachable(&error))?;
+            let challenge =
+                answer.headers().get(WWW_AUTHENTICATE).and_then(|text| text.to_str().ok());
+            match (answer.status(), location(&answer), challenge) {
+                (status, Some(next), _) if status.is_redirection() => url = next,
+                (StatusCode::UNAUTHORIZED, _, Some(challenge)) if is_own && may_log_in => {
+                    may_log_in = false;
+                    match self.log_in(challenge, method == Method::GET).await? {
+                        Some(proof) => self.proof = Some(proof),
+                        None => return Ok(answer),
+                    }
+                }
+                _ => return Ok(answer),
+            }
+        }
+        Err(failure(&self.host, "redirects without end", "check its proxy"))
+    }
+
+    async fn accepted(&self, mut answer: Response) -> Result<Response, Failure> {
+        let status = answer.status();
+        if status.is_success() {
+            return Ok(answer);
+        }
+        let text = answer.chunk().await.ok().flatten().unwrap_or_default();
+        let errors: Value = serde_json::from_slice(&text).unwrap_or_default();
+        let said = errors["errors"][0]["message"]
+            .as_str()
+            .map(|text| format!(": {text}"))
+            .unwrap_or_default();
+        let remedy = match status {
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
+                format!("run `docker login {}` as a user with this right", self.host)
+            }
+            StatusCode::NOT_FOUND => "correct the name".to_owned(),
+            _ => "see the log of the registry".to_owned(),
+        };
+        Err(failure(&self.host, format!("answers {status} for {}{said}", self.name), &remedy))
+    }
+
+    /// Names the innermost cause: the outer ones have the URL, which may have a token.
+    fn unreachable(&self, error: &reqwest::Error) -> Failure {
+        let cause =
+            std::iter::successors(std::error::Error::source(error), |cause| cause.source()).last();
+        let cause = cause.map(ToString::to_string).unwrap_or_default();
+        let remedy = "check its address; use --ca-file for its own authority, or --plain-http if it has no HTTPS";
+        failure(&self.host, format!("does not answer: {cause}"), remedy)
+    }
+}
+
+fn location(answer: &Response) -> Option<Url> {
+    answer.url().join(answer.headers().get(LOCATION)?.to_str().ok()?).ok()
+}
+
+fn time_for(size_bytes: u64) -> Duration {
+    TIMEOUT + Duration::from_secs(size_bytes / RATE_MIN)
+}
+
+/// The failure of a temporary file.
+pub(crate) fn local_failure(error: io::Error) -> Failure {
+    Failure::usage(
+        format!("a temporary file cannot be used: {error}"),
+        "free space in the folder of TMPDIR",
+    )
+}
+
+/// The whole file, read as it is sent.
+fn body_of(file: &File) -> io::Result<Body> {
+    let mut file = file.try_clone()?;
+    file.rewind()?;
+    let parts = std::iter::from_fn(move || {
+        let mut part = Vec::new();
+        let read = (&mut file).take(1 << 20).read_to_end(&mut part);
+        read.map(|length| (length > 0).then_some(part)).transpose()
+    });
+    Ok(Body::wrap_stream(tokio_stream::iter(parts)))
+}

@@ -1,0 +1,36 @@
+# .github/workflows/release.yml of a repository with the folders lib (an npm package), service (a Dockerfile) and
+# app (an application repository). The runner has muster, with an operator's login, and trusts the registry.
+name: release
+on:
+  push:
+    branches: [main]
+concurrency: release
+env:
+  MUSTER_TENANT: acme
+  REGISTRY: ${{ vars.MUSTER_REGISTRY }} # HOST:7402
+jobs:
+  release:
+    runs-on: [self-hosted, linux]
+    environment: production
+    env:
+      TOKEN: ${{ secrets.MUSTER_API_TOKEN }} # of an operator with the role publisher
+    steps:
+      - uses: actions/checkout@v4
+      - name: Publish the library, if its version is new
+        working-directory: lib
+        run: |
+          export NPM_CONFIG_USERCONFIG="$RUNNER_TEMP/npmrc"
+          printf '%s\n' "registry=https://$REGISTRY/npm/$MUSTER_TENANT/" "//$REGISTRY/npm/$MUSTER_TENANT/:_authToken=$TOKEN" >"$NPM_CONFIG_USERCONFIG"
+          id="$(node -p 'const own = require("./package.json"); own.name + "@" + own.version')"
+          [ -n "$(npm view "$id" version 2>/dev/null)" ] || npm publish
+      - name: Build and push the service
+        run: |
+          docker login "$REGISTRY" --username ci --password-stdin <<<"$TOKEN"
+          docker build --secret "id=npmrc,src=$RUNNER_TEMP/npmrc" --tag "$REGISTRY/$MUSTER_TENANT/service:$GITHUB_SHA" service
+          docker push "$REGISTRY/$MUSTER_TENANT/service:$GITHUB_SHA"
+      - name: Deploy the service
+        run: muster deploy "service:$GITHUB_SHA" --name service --selector ring=test --yes --wait=10m
+      - name: Build, push and deploy the application
+        run: |
+          muster image build app --locked --push --tag "app:$GITHUB_SHA" --deploy app/deploy.yaml --yes
+          muster rollout status app --wait=10m

@@ -1,0 +1,185 @@
+//! The routing table of a cluster: its routes, and the addresses of all copies with ports.
+
+use super::{Route, is_host_name};
+use crate::{
+    Contact, Copies, HostState, Job, JobKey, LEVEL_ROUTES, Name, OnDisconnect, Phase, Placement,
+    State, limits::ROUTED_PORTS_MAX,
+};
+use serde::{Deserialize, Serialize};
+use std::{collections::BTreeMap, net::IpAddr};
+
+/// The table. Its JSON form is the file `endpoints.json`, which jobs read.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RoutingTable {
+    /// The routes by name.
+    pub routes: BTreeMap<Name, Route>,
+    /// The applications by `DEPLOYMENT/APPLICATION`.
+    pub applications: BTreeMap<String, Service>,
+}
+
+/// The copies of an application on a cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Service {
+    /// Number of partitions; 0 if any copy can answer any request.
+    pub partitions: u32,
+    /// The copies, in the order of their slots.
+    pub copies: Vec<Endpoint>,
+}
+
+/// One copy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Endpoint {
+    /// Its slot, such as the number of its partition.
+    pub slot: String,
+    /// Its host.
+    pub host: Name,
+    /// The host's address.
+    pub address: String,
+    /// Its ports by name.
+    pub ports: BTreeMap<Name, u16>,
+    /// Whether it accepts requests, as far as known.
+    pub ready: bool,
+    /// Whether the host is out of contact with the control nodes.
+    pub host_lost: bool,
+}
+
+impl RoutingTable {
+    /// The key of an application.
+    pub fn key(deployment: &Name, application: &Name) -> String {
+        format!("{deployment}/{application}")
+    }
+
+    /// The copies that get the requests of a route, with their addresses.
+    pub fn backends(&self, route: &Route) -> Vec<(&Endpoint, String)> {
+        let service = self.applications.get(&Self::key(&route.deployment, route.application()));
+        service.map(|service| service.backends(&route.port, None)).unwrap_or_default()
+    }
+}
+
+impl Service {
+    /// The ready copies with this port, of one partition or of all, with their addresses.
+    pub fn backends(&self, port: &Name, partition: Option<u32>) -> Vec<(&Endpoint, String)> {
+        let slot = partition.map(|number| number.to_string());
+        let ready = self
+            .copies
+            .iter()
+            .filter(|copy| copy.ready && slot.as_ref().is_none_or(|slot| *slot == copy.slot));
+        let mut ready: Vec<_> = ready
+            .filter_map(|copy| Some((copy, socket_address(&copy.address, *copy.ports.get(port)?))))
+            .collect();
+        // A lost host may lack only its link to the control nodes, so its copies are the last resort.
+        if ready.iter().any(|(copy, _)| !copy.host_lost) {
+            ready.retain(|(copy, _)| !copy.host_lost);
+        }
+        ready
+    }
+}
+
+/// Address and port, as programs take them.
+pub fn socket_address(address: &str, port: impl std::fmt::Display) -> String {
+    if address.contains(':') { format!("[{address}]:{port}") } else { format!("{address}:{port}") }
+}
+
+fn is_ready(copy: &Placement) -> bool {
+    let current = copy.current.as_ref();
+    copy.scheduled.active
+        && current.is_some_and(|current| current.phase == Phase::Running || *current.still_ready)
+}
+
+/// Whether a change of a job can change the table of its cluster.
+pub fn changes_endpoints(before: Option<&Job>, after: Option<&Job>) -> bool {
+    let facts = |job: Option<&Job>| -> Vec<_> {
+        let copies = job.into_iter().flat_map(|job| &job.placements);
+        let facts = copies.filter_map(|copy| {
+            let (ports, workload) = (copy.scheduled.ports.0.clone()?, &copy.scheduled.workload);
+            Some((copy.host.clone(), ports, is_ready(copy), workload.spec_revision))
+        });
+        facts.collect()
+    };
+    facts(before) != facts(after)
+}
+
+impl State {
+    /// The table of a host's cluster; empty if the host is not trusted, or its agent cannot keep it.
+    pub fn routing_table(&self, tenant: &Name, host: &Name) -> RoutingTable {
+        let row = self.host(tenant, host).filter(|row| {
+            row.state != HostState::Untrusted
+                && row.agent.feature_level.min(self.globals.feature_level) >= LEVEL_ROUTES
+        });
+        let Some(cluster) = row.and(self.cluster_of(tenant, host)) else {
+            return RoutingTable::default();
+        };
+        let routes =
+            self.routes_on(tenant, cluster).map(|(name, route)| (name.clone(), route.clone()));
+        let mut table = RoutingTable { routes: routes.collect(), applications: BTreeMap::new() };
+        let mut deployments: Vec<&Name> = self
+            .deployments_on(tenant, cluster)
+            .filter(|name| self.has_ports(tenant, name))
+            .collect();
+        // If the table is too large, those without routes are left out.
+        deployments.sort_by_cached_key(|name| {
+            table.routes.values().all(|route| route.deployment != **name)
+        });
+        let mut room = ROUTED_PORTS_MAX;
+        for deployment in deployments {
+            for (key, job) in self.jobs_of_deployment_cluster(tenant, deployment, cluster) {
+                for copy in self.endpoints_of(key, job) {
+                    let Some(left) = room.checked_sub(copy.ports.len()) else { return table };
+                    room = left;
+                    let service = table
+                        .applications
+                        .entry(RoutingTable::key(deployment, &key.application))
+                        .or_default();
+                    service.partitions = partitions(job);
+                    service.copies.push(copy);
+                }
+            }
+        }
+        table
+    }
+
+    /// The copies of a route's application on a cluster.
+    pub fn service_of(&self, tenant: &Name, cluster: &Name, route: &Route) -> Service {
+        let mut service = Service::default();
+        let jobs = self.jobs_of_deployment_cluster(tenant, &route.deployment, cluster);
+        for (key, job) in jobs.filter(|(key, _)| key.application == *route.application()) {
+            service.partitions = partitions(job);
+            service.copies.extend(self.endpoints_of(key, job));
+        }
+        service
+    }
+
+    fn has_ports(&self, tenant: &Name, deployment: &Name) -> bool {
+        let specs = self.deployment(tenant, deployment).into_iter().flat_map(|row| row.specs());
+        let mut workloads =
+            specs.flat_map(|(revision, ..)| self.workloads_of(tenant, deployment, revision));
+        workloads.any(|(_, workload)| !workload.serving.ports.is_empty())
+    }
+
+    fn endpoints_of<'a>(&'a self, key: &'a JobKey, job: &'a Job) -> impl Iterator<Item = Endpoint> {
+        job.placements.iter().filter_map(|copy| {
+            let host = self
+                .host(&key.tenant, &copy.host)
+                .filter(|host| host.state != HostState::Untrusted)?;
+            // An agent may report any text, and other hosts write it into their files.
+            let address = host.agent.addresses.first()?.to_ascii_lowercase();
+            let address = Some(address)
+                .filter(|text| text.parse::<IpAddr>().is_ok() || is_host_name(text))?;
+            let host_lost = !matches!(host.contact, Contact::Connected { .. });
+            let has_ended =
+                host_lost && copy.scheduled.workload.on_disconnect == OnDisconnect::Stop;
+            Some(Endpoint {
+                slot: key.slot.to_string(),
+                host: copy.host.clone(),
+                address,
+                ports: copy.scheduled.ports.as_deref()?.clone(),
+                ready: is_ready(copy) && !has_ended,
+                host_lost,
+            })
+        })
+    }
+}
+
+fn partitions(job: &Job) -> u32 {
+    if job.workload.serving.copies == Copies::Partitions { job.workload.num_partitions } else { 0 }
+}
