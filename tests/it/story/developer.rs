@@ -156,6 +156,7 @@ fn update_under_load(
 }
 
 fn without_control(cluster: &mut Cluster, proxy: &str) {
+    run(cluster, &["rollout", "status", "shop", "--wait=60s"]).ok();
     let (_, address) = endpoints(cluster).remove(0);
     let host = run(cluster, &["get", "endpoints", "shop", "-o", "json"]).json()["items"][0]["host"]
         .clone();
@@ -167,6 +168,7 @@ fn without_control(cluster: &mut Cluster, proxy: &str) {
     let guards = cluster.guard_pids(agent);
     let guard = guards.iter().find(|(job, _)| job.starts_with("shop.web.0")).unwrap().1;
     output("sh", &["-c", &format!("kill -9 {guard}")]);
+    until("the copy has ended", 30, || fetch(&address, "/").is_none());
     // Traefik tries the other copy while nobody can change its file.
     assert!((0..4).all(|_| get_shop(proxy) == "hello-2 200"));
     cluster.start_agent(agent);
