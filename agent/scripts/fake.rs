@@ -81,6 +81,7 @@ impl ScriptedHost {
 
     pub fn plan(&self) -> ReconcilePlan {
         reconcile(&ReconcileInput {
+            control_level: model::LEVEL_ROUTES,
             agent_state: &self.agent_state,
             orders_received: self.orders_received,
             found: &self.found,

@@ -152,10 +152,15 @@ impl<D: Disk> Executor<D> {
     ) -> FinishedStep {
         if !drain.is_zero() {
             // Without its secrets the new copy cannot start, and the running one stays.
-            let stays = matches!(&step, Step::Replace { workload, .. } if self.secrets(workload).await.is_err());
-            if !stays {
-                tokio::time::sleep(drain).await;
+            if let Step::Replace { workload, .. } = &step
+                && let Err(error) = self.secrets(workload).await
+            {
+                let failure = failure_of_driver(FailureStage::Fetch, &error);
+                let probe = self.probe(step.key()).await;
+                let (key, busy) = (step.key().clone(), step.busy());
+                return FinishedStep { key, busy, result: Err(failure), placed: None, probe };
             }
+            tokio::time::sleep(drain).await;
         }
         self.carry_out(step).await
     }

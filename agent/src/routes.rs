@@ -9,17 +9,23 @@ mod nginx;
 mod tests;
 mod traefik;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use model::{JobKey, Name, RoutingTable};
 
 pub(crate) use folder::{FOLDER, RouteFolder};
 
+/// Longer than any useful time to drain.
+const REMEMBERED_MS: u64 = 3_600_000;
+
+/// Application and slot of a copy.
+type Place = (String, String);
+
 /// The ready copies on this host by application and slot, with their ports if those are known.
-pub(crate) type ReadyCopies = BTreeMap<(String, String), Option<BTreeMap<Name, u16>>>;
+pub(crate) type ReadyCopies = BTreeMap<Place, Option<BTreeMap<Name, u16>>>;
 
 /// The place of a job in [`ReadyCopies`].
-pub(crate) fn place_of(key: &JobKey) -> (String, String) {
+pub(crate) fn place_of(key: &JobKey) -> Place {
     (RoutingTable::key(&key.deployment, &key.application), key.slot.to_string())
 }
 
@@ -30,11 +36,17 @@ pub(crate) struct Routes {
     own: ReadyCopies,
     /// Whether the files have the table.
     is_written: bool,
+    /// The own copies that the files last had in a route, beside another copy. Without that one, waiting would only
+    /// prolong the outage.
+    routed: BTreeSet<Place>,
+    /// When copies ceased to be such, in ms since boot. Proxies may follow later.
+    left: BTreeMap<Place, u64>,
 }
 
 impl Routes {
     pub(crate) fn new(host: Name, table: RoutingTable) -> Self {
-        Self { host, table, own: ReadyCopies::new(), is_written: false }
+        let (routed, left) = Default::default();
+        Self { host, table, own: ReadyCopies::new(), is_written: false, routed, left }
     }
 
     /// Takes a table from control. [`Routes::set_own`] has to follow.
@@ -64,26 +76,34 @@ impl Routes {
     }
 
     /// The table, if the files lack it. The caller writes it.
-    pub(crate) fn take_unwritten(&mut self) -> Option<RoutingTable> {
-        (!std::mem::replace(&mut self.is_written, true)).then(|| self.table.clone())
+    pub(crate) fn take_unwritten(&mut self, now_ms: u64) -> Option<RoutingTable> {
+        if std::mem::replace(&mut self.is_written, true) {
+            return None;
+        }
+        let mut routed = BTreeSet::new();
+        for route in self.table.routes.values() {
+            let backends = self.table.backends(route);
+            let own =
+                backends.iter().filter(|(copy, _)| backends.len() > 1 && copy.host == self.host);
+            let application = RoutingTable::key(&route.deployment, route.application());
+            routed.extend(own.map(|(copy, _)| (application.clone(), copy.slot.clone())));
+        }
+        self.left.retain(|_, at| now_ms.saturating_sub(*at) < REMEMBERED_MS);
+        self.left.extend(self.routed.difference(&routed).map(|place| (place.clone(), now_ms)));
+        self.routed = routed;
+        Some(self.table.clone())
     }
 
     pub(crate) fn mark_unwritten(&mut self) {
         self.is_written = false;
     }
 
-    /// Whether a job gets requests that another copy can take over. Without one, waiting would only prolong the outage.
-    pub(crate) fn can_drain(&self, key: &JobKey) -> bool {
-        let slot = key.slot.to_string();
-        let routes = self.table.routes.values();
-        routes
-            .filter(|route| {
-                route.deployment == key.deployment && *route.application() == key.application
-            })
-            .any(|route| {
-                let backends = self.table.backends(route);
-                backends.len() > 1
-                    && backends.iter().any(|(copy, _)| copy.host == self.host && copy.slot == slot)
-            })
+    /// The part of `drain_ms` for which a job may still get requests.
+    pub(crate) fn drain_ms(&self, key: &JobKey, drain_ms: u64, now_ms: u64) -> u64 {
+        let place = place_of(key);
+        if self.routed.contains(&place) {
+            return drain_ms;
+        }
+        self.left.get(&place).map_or(0, |at| (at + drain_ms).saturating_sub(now_ms))
     }
 }

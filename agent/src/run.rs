@@ -290,6 +290,7 @@ impl<D: Disk> AgentLoop<D> {
     fn plan(&mut self) -> ReconcilePlan {
         let now_boot_ms = self.deps.driver.boottime_ms();
         reconcile(&ReconcileInput {
+            control_level: self.control_level,
             agent_state: self.log.state(),
             orders_received: self.orders_received,
             found: &self.found,

@@ -93,7 +93,8 @@ impl Call {
     pub fn find(schema: &Schema, verb: &Method, path: &str) -> Option<Self> {
         let (service, name, fields) = match path.split_once('/') {
             Some((service, name)) if service.starts_with(|c: char| c.is_ascii_uppercase()) => {
-                let reads = READING.iter().any(|it| name.starts_with(it));
+                let reads =
+                    READING.iter().any(|it| name.starts_with(it)) || path == "Routes/Resolve";
                 (verb == Method::POST || verb == Method::GET && reads)
                     .then(|| (service.to_owned(), name, json!({})))?
             }

@@ -138,7 +138,7 @@ impl Repository {
             Ok(request.timeout(time_for(size_bytes)).body(body_of(content)?))
         };
         let answer = self.send(Method::PUT, place, complete).await?;
-        self.accepted(answer).await.map(drop)
+        self.created(answer).await
     }
 
     /// Gives a manifest a tag.
@@ -148,7 +148,19 @@ impl Repository {
         };
         let answer =
             self.send(Method::PUT, self.url(&format!("manifests/{tag}"))?, complete).await?;
-        self.accepted(answer).await.map(drop)
+        self.created(answer).await
+    }
+
+    /// A login page or a plain web server answers 200 to anything.
+    async fn created(&self, answer: Response) -> Result<(), Failure> {
+        match self.accepted(answer).await?.status() {
+            StatusCode::CREATED => Ok(()),
+            status => Err(failure(
+                &self.host,
+                format!("answers {status} to an upload, not 201"),
+                "check that it is an OCI registry",
+            )),
+        }
     }
 
     /// A manifest by tag or digest.

@@ -29,6 +29,16 @@ impl WebCertificate {
         Ok(Self(Arc::new(RwLock::new(Arc::new(read(chain_pem, key_pem)?)))))
     }
 
+    /// Whether both can be read, and the key is not that of the certificate.
+    pub fn is_mismatch(chain_pem: &[u8], key_pem: &[u8]) -> bool {
+        let chain = CertificateDer::from_pem_slice(chain_pem);
+        let (Ok(first), Ok(key)) = (chain, PrivateKeyDer::from_pem_slice(key_pem)) else {
+            return false;
+        };
+        let mismatch = rustls::Error::InconsistentKeys(rustls::InconsistentKeys::KeyMismatch);
+        CertifiedKey::from_der(vec![first], key, &provider()).err() == Some(mismatch)
+    }
+
     /// Presents another certificate from the next handshake on.
     ///
     /// # Errors

@@ -226,6 +226,8 @@ pub const SQL_NAME_MAX_BYTES: usize = 63;
 pub const CA_BYTES_MAX: usize = 64 << 10;
 /// Most routes of a tenant.
 pub const ROUTES_MAX: usize = 10_000;
+/// Hosts of a tenant's routes times its routes without an exact host, which nginx needs once for each host.
+pub const SHARED_ROUTES_MAX: usize = 100_000;
 /// Longest path prefix of a route, in bytes.
 pub const ROUTE_PATH_MAX_BYTES: usize = 512;
 /// Most ports in the routing table of a cluster, which has to fit into one message.

@@ -7,10 +7,11 @@ pub use table::{Endpoint, RoutingTable, Service, changes_endpoints, socket_addre
 use crate::{
     Name, ObjectKind, ObjectSpec, Rejection, State, Value,
     decide::check,
-    limits::{ROUTE_PATH_MAX_BYTES, ROUTES_MAX},
+    limits::{ROUTE_PATH_MAX_BYTES, ROUTES_MAX, SHARED_ROUTES_MAX},
     rejection::Code,
 };
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// A route. It applies on the clusters of its deployment.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -140,6 +141,16 @@ impl State {
             let remedy = "choose another host or path, or delete that route".to_owned();
             return Err(Rejection { remedy, ..Code::Exists.reject(message).at("spec.path") });
         }
+        let all = || others().map(|(_, other)| other).chain([route]);
+        let hosts: BTreeSet<_> = all().map(|route| &route.host).collect();
+        let shared = all().filter(|route| !route.precedence().0).count() * hosts.len();
+        if shared > SHARED_ROUTES_MAX {
+            return Err(check::too_many(
+                "pairs of a host and a route without an exact host",
+                shared,
+                SHARED_ROUTES_MAX,
+            ));
+        }
         match others().count() {
             count @ ROUTES_MAX.. => Err(check::too_many("routes", count + 1, ROUTES_MAX)),
             _ => Ok(()),
@@ -167,7 +178,7 @@ impl State {
             ));
         }
         let (secret, variables) = route.tls_secret.as_ref().zip(route.tls_variables())?;
-        variables.into_iter().find_map(|(variable, key)| {
+        variables.iter().find_map(|&(ref variable, key)| {
             if !self.secret(tenant, secret).is_some_and(|found| found.values.contains_key(key)) {
                 return Some(format!("there is no secret {secret} with a value {key}"));
             }
@@ -177,8 +188,9 @@ impl State {
             let mut workloads = self
                 .deployments_of(tenant)
                 .flat_map(|row| self.workloads_of(tenant, &row.meta.name, row.workload_revision));
-            (!workloads.any(|(_, workload)| workload.env.get(&variable).is_some_and(is_file))).then(|| {
-                format!("no proxy gets the certificate: deploy it with --secret-file {variable}={secret}/{key}")
+            (!workloads.any(|(_, workload)| workload.env.get(variable).is_some_and(is_file))).then(|| {
+                let flags = variables.iter().map(|(variable, key)| format!(" --secret-file {variable}={secret}/{key}"));
+                format!("no proxy gets the certificate: deploy it with{}", flags.collect::<String>())
             })
         })
     }

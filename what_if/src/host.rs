@@ -303,6 +303,7 @@ impl Engine {
             }
             agent.needs_reconcile = false;
             let round = reconcile(&ReconcileInput {
+                control_level: model::LEVEL_ROUTES,
                 agent_state: &it.memory,
                 orders_received: agent.heard,
                 found: &agent.found,

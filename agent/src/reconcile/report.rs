@@ -39,6 +39,7 @@ pub(super) fn report(
 fn is_ready_on_ordered_ports(reconciler: &JobReconciler<'_>, order: &AcceptedOrder) -> bool {
     let ports = &order.scheduled.workload.serving.ports;
     order.scheduled.active
+        && reconciler.input.control_level >= model::LEVEL_ROUTES
         && !ports.is_empty()
         && reconciler.found.is_some_and(|found| {
             found.is_ready(reconciler.busy)

@@ -18,7 +18,10 @@ const PROXY_SETTINGS: &str = "  include muster-listen.conf;
   proxy_set_header Upgrade $http_upgrade;
   proxy_set_header Connection $muster_connection;
   proxy_set_header X-Forwarded-For $remote_addr;
+  proxy_set_header X-Forwarded-Host $http_host;
+  proxy_set_header X-Forwarded-Port $server_port;
   proxy_set_header X-Forwarded-Proto $scheme;
+  proxy_set_header X-Real-IP $remote_addr;
 ";
 
 pub(super) fn configuration(table: &RoutingTable) -> String {

@@ -34,7 +34,7 @@ fn job() -> JobKey {
 }
 
 fn addresses(routes: &mut Routes) -> Option<Vec<String>> {
-    let table = routes.take_unwritten()?;
+    let table = routes.take_unwritten(0)?;
     Some(
         table
             .backends(&table.routes[&name("shop")])
@@ -64,7 +64,9 @@ fn only_a_routed_copy_with_a_substitute_is_drained() {
     let can_drain = |change: fn(&mut RoutingTable)| {
         let mut table = table();
         change(&mut table);
-        Routes::new(name("h0"), table).can_drain(&job())
+        let mut routes = Routes::new(name("h0"), table);
+        routes.take_unwritten(0);
+        routes.drain_ms(&job(), 5_000, 0) == 5_000
     };
     assert!(can_drain(|_| {}));
     assert!(!can_drain(|table| table.routes.clear()));
@@ -74,6 +76,16 @@ fn only_a_routed_copy_with_a_substitute_is_drained() {
     assert!(!can_drain(
         |table| table.applications.get_mut("shop/web").unwrap().copies[1].ready = false
     ));
+}
+
+#[test]
+fn copy_that_left_its_route_before_its_stop_gets_the_rest_of_the_time() {
+    let mut routes = Routes::new(name("h0"), table());
+    routes.take_unwritten(0);
+    routes.receive(RoutingTable::default());
+    assert_eq!(routes.drain_ms(&job(), 5_000, 60_000), 5_000);
+    routes.take_unwritten(60_000);
+    assert_eq!([61_000, 70_000].map(|now| routes.drain_ms(&job(), 5_000, now)), [4_000, 0]);
 }
 
 #[test]

@@ -7,8 +7,10 @@ use std::collections::BTreeSet;
 use model::{Name, Route, RoutingTable};
 use serde_json::{Value, json};
 
-/// Attempts to connect. Traefik repeats no request of which it has sent a byte.
-const ATTEMPTS: u32 = 4;
+/// Attempts to connect, for each copy that may have ended. All requests share one round robin, so under load each
+/// attempt picks a copy by chance. Traefik repeats no request of which it has sent a byte.
+const ATTEMPTS_PER_COPY: usize = 20;
+const ATTEMPTS_MAX: usize = 100;
 
 pub(super) fn configuration(table: &RoutingTable) -> String {
     let mut text = "# Written by muster, which replaces any change.\n".to_owned();
@@ -64,7 +66,8 @@ fn add_route(
             json!({ "headers": { "customResponseHeaders": { "Retry-After": "5" } } }),
         ));
     } else {
-        chain.push(middleware("retry", json!({ "retry": { "attempts": ATTEMPTS } })));
+        let attempts = (ATTEMPTS_PER_COPY * (backends.len() - 1)).clamp(1, ATTEMPTS_MAX);
+        chain.push(middleware("retry", json!({ "retry": { "attempts": attempts } })));
         balancer["servers"] = backends
             .iter()
             .map(|(_, address)| json!({ "url": format!("http://{address}") }))

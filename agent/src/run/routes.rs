@@ -22,7 +22,9 @@ impl<D: Disk> AgentLoop<D> {
         if self.routes.has_copies() {
             self.routes.set_own(self.ready_copies());
         }
-        let Some(table) = self.routes.take_unwritten() else { return };
+        let Some(table) = self.routes.take_unwritten(self.deps.driver.boottime_ms()) else {
+            return;
+        };
         if let Err(error) = self.deps.driver.write_routes(table).await {
             tracing::warn!(%error, "could not write the routes");
             self.routes.mark_unwritten();
@@ -51,8 +53,10 @@ impl<D: Disk> AgentLoop<D> {
     /// The time for which a step waits, so that all proxies stop sending requests to its job first.
     pub(super) fn drain_time(&self, step: &Step) -> Duration {
         match step {
-            Step::Stop { key, .. } | Step::Replace { key, .. } if self.routes.can_drain(key) => {
-                Duration::from_millis(self.config.work.route_drain_ms)
+            Step::Stop { key, .. } | Step::Replace { key, .. } => {
+                let (longest, now) =
+                    (self.config.work.route_drain_ms, self.deps.driver.boottime_ms());
+                Duration::from_millis(self.routes.drain_ms(key, longest, now))
             }
             _ => Duration::ZERO,
         }

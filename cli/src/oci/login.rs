@@ -73,7 +73,7 @@ fn stored(host: &str) -> Result<Option<(String, String)>, Failure> {
     })?;
     let key = if host == "docker.io" { "https://index.docker.io/v1/" } else { host };
     let helper = config["credHelpers"][key].as_str().or(config["credsStore"].as_str());
-    if let Some(found) = helper.and_then(|helper| ask(helper, key)) {
+    if let Some(found) = helper.map(|helper| ask(helper, key)).transpose()?.flatten() {
         return Ok(Some(found));
     }
     let host_of = |name: &str| {
@@ -86,9 +86,20 @@ fn stored(host: &str) -> Result<Option<(String, String)>, Failure> {
     }))
 }
 
-fn ask(helper: &str, key: &str) -> Option<(String, String)> {
-    let mut command = Command::new(format!("docker-credential-{helper}"));
-    let mut child = command.arg("get").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().ok()?;
+fn ask(helper: &str, key: &str) -> Result<Option<(String, String)>, Failure> {
+    let program = format!("docker-credential-{helper}");
+    let child =
+        Command::new(&program).arg("get").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
+    let child = child.map_err(|error| {
+        Failure::usage(
+            format!("cannot start {program}: {error}"),
+            "install it, or remove it from Docker's config.json",
+        )
+    })?;
+    Ok(answer_of(child, key))
+}
+
+fn answer_of(mut child: std::process::Child, key: &str) -> Option<(String, String)> {
     let written = child.stdin.take().map(|mut input| input.write_all(key.as_bytes()));
     let answer: Value = serde_json::from_slice(&child.wait_with_output().ok()?.stdout).ok()?;
     written?.ok()?;

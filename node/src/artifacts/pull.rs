@@ -349,7 +349,7 @@ pub(super) fn of_upstream(error: UpstreamError) -> Status {
         }
         UpstreamError::Failed { .. } | UpstreamError::Unreachable { .. } => {
             let message = format!("cannot fetch the image: {error}");
-            let remedy = "correct the name, connect the control nodes with that registry, or push the image here";
+            let remedy = "correct the name, connect the control nodes with that registry (artifacts.http_registries if it has no HTTPS), or push the image here";
             let class = model::Class::FailedPrecondition;
             let rejection =
                 crate::rpc::grpc_status::rejection(class, REGISTRY_FAILED, &message, remedy);

@@ -201,7 +201,9 @@ impl Upstream {
         };
         let known = self.proofs().get(address).cloned();
         let mut response = ask(known).await?;
-        if response.status() == StatusCode::UNAUTHORIZED {
+        // The challenge of a host that the registry redirects to would name who gets the login.
+        if response.status() == StatusCode::UNAUTHORIZED && response.url().origin() == url.origin()
+        {
             let challenge = response.headers().get(WWW_AUTHENTICATE);
             let challenge =
                 challenge.and_then(|it| it.to_str().ok()).unwrap_or_default().to_owned();

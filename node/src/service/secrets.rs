@@ -173,6 +173,21 @@ impl<L: Ledger> Secrets<L> {
         Ok(secret)
     }
 
+    /// Rejects a key that is not that of the certificate: a proxy would start with it, and fail every handshake.
+    fn check_tls(&self, (tenant, name): (&Name, &Name), secret: Secret) -> Result<Secret, Status> {
+        let open = |key| self.0.context.open((tenant, name, key), secret.values.get(key)?);
+        match open("tls.crt").zip(open("tls.key")) {
+            Some((chain, key))
+                if identity::WebCertificate::is_mismatch(chain.expose(), key.expose()) =>
+            {
+                let remedy =
+                    "set both in one command, with the server's certificate first in tls.crt";
+                Err(refused(&bad_field("values", "tls.key is not the key of tls.crt", remedy)))
+            }
+            _ => Ok(secret),
+        }
+    }
+
     /// The secret, encrypted with another key of its tenant.
     fn sealed_anew(
         &self,
@@ -205,7 +220,17 @@ impl<L: Ledger> Service for Secrets<L> {
         let call = self.0.context.granted_in_tenant(request).await?;
         let (tenant, name) = named(&call.request.resource).map_err(|bad| refused(&bad))?;
         let at = (&tenant, &name);
-        let merge = |before, newest| self.merged(at, &call.request, (before, newest));
+        let is_routed = |state: &State| {
+            state.routes(&tenant).any(|(_, route)| route.tls_secret.as_ref() == Some(&name))
+        };
+        // Programs may set the two one after the other, unless a proxy serves them.
+        let is_checked =
+            ["tls.crt", "tls.key"].iter().all(|key| call.request.values.contains_key(*key))
+                || self.0.context.ledger.read(is_routed);
+        let merge = |before, newest| {
+            let secret = self.merged(at, &call.request, (before, newest))?;
+            if is_checked { self.check_tls(at, secret) } else { Ok(secret) }
+        };
         if call.request.validate_only {
             let command = Ok(self.command(&call, at, merge).await?);
             let options = WriteOptions { validate_only: true, request_id: "" };

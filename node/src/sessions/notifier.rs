@@ -79,7 +79,7 @@ impl<L: Ledger> Sessions<L> {
 
     /// Tells the sessions of the clusters whose routing tables may have changed.
     fn reroute(&self, event: &WatchEvent) {
-        let (mut clusters, mut hosts, mut tenants) =
+        let (mut clusters, mut hosts, mut routed) =
             (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
         let mut neighbours = Vec::new();
         for RowChange { key, before, after } in event.changes.iter() {
@@ -103,7 +103,14 @@ impl<L: Ledger> Sessions<L> {
                         was.symmetric_difference(&is).map(|host| (tenant.clone(), (*host).clone())),
                     );
                 }
-                (Key::Object(tenant, ObjectKind::Route, _), ..) => _ = tenants.insert(tenant),
+                (Key::Object(tenant, ObjectKind::Route, _), ..) => {
+                    routed.extend(
+                        [before, after]
+                            .into_iter()
+                            .filter_map(routed_by)
+                            .map(|name| (tenant, name)),
+                    );
+                }
                 _ => {}
             }
         }
@@ -112,6 +119,10 @@ impl<L: Ledger> Sessions<L> {
                 Some((tenant, state.cluster_of(tenant, host)?.clone()))
             });
             clusters.extend(own);
+            for (tenant, deployment) in routed {
+                let own = state.deployment_clusters_of(tenant, deployment);
+                clusters.extend(own.map(|((.., cluster), _)| (tenant, cluster.clone())));
+            }
             for (tenant, cluster) in clusters {
                 let members =
                     state.cluster(tenant, &cluster).into_iter().flat_map(|row| &row.spec.members);
@@ -123,10 +134,6 @@ impl<L: Ledger> Sessions<L> {
             .iter()
             .filter_map(|host| entries.get(host))
             .for_each(|entry| entry.reroute.notify_one());
-        if !tenants.is_empty() {
-            let own = entries.iter().filter(|((tenant, _), _)| tenants.contains(tenant));
-            own.for_each(|(_, entry)| entry.reroute.notify_one());
-        }
     }
 
     fn wake_tenant(&self, tenant: &Name) {
@@ -165,6 +172,12 @@ fn job_of(row: &Option<Row>) -> Option<&Job> {
         Some(Row::Job(job)) => Some(job),
         _ => None,
     }
+}
+
+fn routed_by(row: &Option<Row>) -> Option<&Name> {
+    let Some(Row::Object(object)) = row else { return None };
+    let model::ObjectSpec::Route(route) = &object.spec else { return None };
+    Some(&route.deployment)
 }
 
 fn members_of(row: &Option<Row>) -> BTreeSet<&Name> {

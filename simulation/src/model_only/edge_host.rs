@@ -232,6 +232,7 @@ impl ModelSimulation {
             agent.stirred = false;
             let lease = agent.lease.at(now_boot_ms);
             let round = reconcile(&ReconcileInput {
+                control_level: model::LEVEL_ROUTES,
                 agent_state: &agent.memory,
                 orders_received: agent.heard,
                 found: &agent.found,

@@ -170,7 +170,16 @@ fn without_control(cluster: &mut Cluster, proxy: &str) {
     output("sh", &["-c", &format!("kill -9 {guard}")]);
     until("the copy has ended", 30, || fetch(&address, "/").is_none());
     // Traefik tries the other copy while nobody can change its file.
-    assert!((0..4).all(|_| get_shop(proxy) == "hello-2 200"));
+    let many = curl(&[
+        "--parallel",
+        "--parallel-immediate",
+        "--parallel-max",
+        "16",
+        "--header",
+        "Host: shop.example.com",
+        &format!("http://{proxy}/?[1-400]"),
+    ]);
+    assert_eq!(many.matches(" 200").count(), 400, "{many}");
     cluster.start_agent(agent);
     until("the copy leaves the file", 60, || !is_listed());
     until("the copy runs again, and returns", 60, is_listed);

@@ -7,6 +7,8 @@ use tokio::time::{Instant, sleep_until};
 
 /// Each copy in a table delays the next one this long, because all hosts of a large cluster get every change.
 const PAUSE_PER_COPY: Duration = Duration::from_millis(2);
+/// Holds for an empty table too: each host that connects outdates the tables of its cluster.
+const PAUSE_MIN: Duration = Duration::from_millis(100);
 /// Well below the time for which a copy outlives its routes.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
@@ -41,7 +43,7 @@ impl SentTable {
     pub(super) fn replace(&mut self, table: RoutingTable, full: bool) -> Option<v1::RoutingTable> {
         let copies: usize = table.applications.values().map(|service| service.copies.len()).sum();
         let pause = PAUSE_PER_COPY.saturating_mul(u32::try_from(copies).unwrap_or(u32::MAX));
-        self.pause_until = (copies > 0).then(|| Instant::now() + pause.min(PAUSE_MAX));
+        self.pause_until = Some(Instant::now() + pause.clamp(PAUSE_MIN, PAUSE_MAX));
         self.is_outdated = false;
         let is_new = if full { table != RoutingTable::default() } else { table != self.table };
         self.table = table;

@@ -84,6 +84,12 @@ fn apply_routes(cluster: &Cluster) {
     );
     assert!(apply(cluster, &manifests).ok().lines().all(|line| line.contains("unchanged")));
     assert!(run(cluster, &["get", "routes"]).ok().contains("no port missing"));
+    let key =
+        output("openssl", &["genpkey", "-algorithm", "EC", "-pkeyopt", "ec_paramgen_curve:P-256"]);
+    let file = cluster.root().join("tls.key");
+    fs::write(&file, key).unwrap();
+    let other = run(cluster, &["secret", "set", "bank-tls", "--from-file", file.to_str().unwrap()]);
+    assert!(other.code != 0 && other.stderr.contains("not the key of tls.crt"), "{other:?}");
     let twice = apply(
         cluster,
         &manifest(

@@ -177,6 +177,17 @@ impl Stage {
             copy(&folder.join(name), &module.path().join(name))?;
         }
         copy(output.path(), module.path())?;
+        let own = descriptor_of(module.path());
+        if let Some(field) = ["scripts", "devDependencies", "main", "private"]
+            .iter()
+            .find(|field| own.get(field).is_some())
+        {
+            let remedy = "let build.sh write the module's own to $MUSTER_OUT, or list only the packages in sources.json";
+            return Err(failed(
+                format!("{label}: {DESCRIPTOR} has `{field}`, so it belongs to npm"),
+                remedy,
+            ));
+        }
         self.add_module(module.path())
     }
 
