@@ -49,7 +49,10 @@ const COLUMNS = [
   ["Requests", ({ spec: { route } }) => `${route.tls_secret ? "https://" : ""}${route.host || "*"}${route.path}`, "text"],
   [
     "Backend",
-    ({ spec: { route } }) => [h("a", { href: link(`deployments/${route.deployment}`) }, route.deployment), `/${route.application ?? route.deployment}, port ${route.port}`],
+    ({ spec: { route } }) => [
+      h("a", { href: link(`deployments/${route.deployment}`) }, route.deployment),
+      `/${route.application ?? route.deployment}, port ${route.port}`,
+    ],
     "text roomy",
   ],
   ["Problem", ({ problem }) => problem || h("span.dim", null, "none"), "text"],
