@@ -11,6 +11,7 @@ import { database, databases } from "./pages/databases.js";
 import { deploy } from "./pages/deploy.js";
 import { deployment, deployments } from "./pages/deployment.js";
 import { host, hosts } from "./pages/hosts.js";
+import { operation, operations, sites, windows } from "./pages/infrastructure.js";
 import { job, jobs, volumes } from "./pages/jobs.js";
 import { newPackage } from "./pages/new-package.js";
 import { overview } from "./pages/overview.js";
@@ -29,6 +30,9 @@ const PAGES = new Map([
   ["deployments", [deployments, deployment]],
   ["clusters", [clusters, cluster]],
   ["hosts", [hosts, host]],
+  ["sites", [sites]],
+  ["windows", [windows]],
+  ["operations", [operations, operation]],
   ["jobs", [jobs, job]],
   ["routes", [routes]],
   ["tasks", [tasks, task]],

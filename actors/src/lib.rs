@@ -24,6 +24,7 @@ mod cluster;
 mod config;
 mod context;
 mod job;
+mod maintenance;
 pub mod ownership;
 mod root;
 mod route;

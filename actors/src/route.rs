@@ -1,7 +1,7 @@
 //! Maps changed rows to the actors that must run. Only this module knows which kind of resource
 //! concerns which actor.
 
-use model::{Key, Name, RowChange, State};
+use model::{Key, Name, ObjectKind, RowChange, State};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The actors that must run after a change.
@@ -55,6 +55,12 @@ pub(crate) fn route(state: &State, changes: &[RowChange], route: &mut Route) {
                 let all = state.clusters.iter().filter(|((of, _), _)| of == tenant);
                 route.tenant(tenant).clusters.extend(all.map(|((_, name), _)| name.clone()));
             }
+            // Jobs may get other proxies, and updates may have waited for it.
+            Key::Object(
+                tenant,
+                ObjectKind::Site | ObjectKind::Window | ObjectKind::Operation,
+                _,
+            ) => route.tenant(tenant).own = true,
             Key::Image(..)
             | Key::Binding(..)
             | Key::Token(_)

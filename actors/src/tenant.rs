@@ -5,6 +5,7 @@ use crate::{
     children::Children,
     cluster::{ClusterActor, ClusterArguments, ClusterMessage},
     context::{ActorContext, RunResult},
+    maintenance,
     ownership::{cluster_owner, clusters_of, is_cluster, live_nodes, tenant_owner},
     status::ActorPath,
     wakeups::{Touched, Wakeups},
@@ -143,6 +144,7 @@ impl<L: Ledger> TenantState<L> {
             let plan = self.plan(&fork, &touched).await?;
             report = plan.report.to_string();
             run = self.context.propose(&self.path, plan.commands).await;
+            again = again.min(maintenance::next_look(&fork, &self.tenant).unwrap_or(again));
             if let Some(due) = fork.next_due(&self.tenant) {
                 again = again.min(self.context.until(due));
             }
@@ -183,6 +185,7 @@ impl<L: Ledger> TenantState<L> {
         }
         let mut plan = due.into_plan();
         let now = self.context.state_time();
+        plan.commands.extend(maintenance::plan(fork, &self.tenant, now));
         plan.commands.extend(planner::advance_rollouts(fork, &self.tenant, now));
         if let Some(command) = planner::advance_time(fork, &self.tenant, now) {
             plan.commands.push(command);

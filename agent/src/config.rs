@@ -1,8 +1,10 @@
 //! All settings of an agent. The defaults suit a small edge machine.
 
 mod containers;
+mod machine;
 
 pub use containers::ContainersConfig;
+pub use machine::MachineConfig;
 
 use std::path::PathBuf;
 
@@ -27,6 +29,8 @@ pub struct Config {
     pub network: NetworkConfig,
     /// Parts of this host that containers may use.
     pub containers: ContainersConfig,
+    /// The operations that this machine allows.
+    pub machine: MachineConfig,
     /// The Kubernetes cluster on which this agent installs charts, in place of running jobs on this machine.
     pub kubernetes: Option<KubernetesConfig>,
     /// Times and limits of reconciling.
@@ -266,6 +270,7 @@ impl Config {
             capacity: Capacity::default(),
             network: NetworkConfig::default(),
             containers: ContainersConfig::default(),
+            machine: MachineConfig::default(),
             kubernetes: None,
             tuning: Tuning::default(),
             agent_state: AgentStateConfig::default(),
@@ -296,6 +301,8 @@ impl Config {
     /// The first invalid setting and the reason.
     pub fn validate(&self) -> Result<(), (&'static str, &'static str)> {
         let positive = [
+            ("host.check_every_ms", self.machine.check_every_ms),
+            ("host.handover_ms", self.machine.handover_ms),
             ("session.welcome_ms", self.session.welcome_ms),
             ("session.retry_first_ms", self.session.retry_first_ms),
             ("session.retry_max_ms", self.session.retry_max_ms),

@@ -29,6 +29,7 @@ use crate::driver::helm::{HelmDriver, Kubernetes, PullSecrets};
 use crate::host::addresses::addresses;
 use crate::host::discover::{HostFacts, discover};
 use crate::images::{HostImages, StoredImages};
+use crate::machine::{Handover, Operator};
 use crate::run::{AgentDependencies, RunError, run_with_notices};
 
 /// Maximum size of the saved list of control nodes, in bytes.
@@ -53,16 +54,32 @@ pub fn run_host_agent(
     entropy: Arc<dyn Entropy>,
     until: LocalBoxFuture<'static, ()>,
 ) -> LocalBoxFuture<'static, Result<(), RunError>> {
-    Box::pin(run(config, join, clock, entropy, until))
+    Box::pin(async move {
+        let mut until = until;
+        while let Some(handover) =
+            run(config.clone(), join.clone(), clock.clone(), entropy.clone(), &mut until).await?
+        {
+            tokio::select! {
+                biased;
+                () = &mut until => break,
+                () = handover.carry_out() => {}
+            }
+        }
+        Ok(())
+    })
 }
 
+/// Returns with a handover if another program is to take over.
 async fn run(
     mut config: Config,
     join: Option<JoinOptions>,
     clock: Arc<dyn Clock>,
     entropy: Arc<dyn Entropy>,
-    until: LocalBoxFuture<'static, ()>,
-) -> Result<(), RunError> {
+    until: &mut LocalBoxFuture<'static, ()>,
+) -> Result<Option<Handover>, RunError> {
+    if config.kubernetes.is_none() {
+        config.machine.identify();
+    }
     let disk = RealDisk::start(&RealDiskConfig::new())?;
     disk.create_dir(&config.data).await?;
     keep_private(&config.data)?;
@@ -80,7 +97,7 @@ async fn run(
     }
     let bundle = tokio::select! {
         biased;
-        () = &mut until => return Ok(()),
+        () = &mut until => return Ok(None),
         bundle = enrol::identity(&tcp, &config, join.as_ref(), (&clock, &*entropy)) => bundle?,
     };
     let certificate = RotatingCertificate::new(bundle);
@@ -99,7 +116,7 @@ async fn run(
         }
         None => tokio::select! {
             biased;
-            () = &mut until => return Ok(()),
+            () = &mut until => return Ok(None),
             driver = GuardedDriver::open(guards(&config)) => Arc::new(driver?),
         },
     };
@@ -134,44 +151,26 @@ async fn run_identities(
     renewal: CertificateRenewal<ProxiedTcp, RealDisk>,
     (driver, images): (Arc<dyn Driver>, Arc<dyn HostImages>),
     mut until: Pin<&mut impl Future<Output = ()>>,
-) -> Result<(), RunError> {
+) -> Result<Option<Handover>, RunError> {
     loop {
         let (tenant, host) =
             enrol::tenant_and_host(&renewal.certificate.current(), &renewal.config)?;
-        let (capabilities, capacity) = (driver.capabilities(), renewal.config.capacity);
-        let folder = folder_id(&renewal.config.data, Path::new("/sys/class/net"));
-        let (network, servers) = (renewal.config.network.clone(), renewal.control_nodes.clone());
-        let containers = renewal.config.containers.clone();
-        let profile = move || {
-            let found = discover(Path::new("/"), capabilities.clone());
-            let mut profile = profile_of(&found, capacity);
-            profile.agent.0 = AgentOffer {
-                feature_level: FEATURE_LEVEL_MAX,
-                addresses: addresses(&network.address, &servers.known()),
-                port_from: network.port_from,
-                port_to: network.port_to,
-                paths: containers.host_paths.clone().into(),
-                privileges: containers.privileges().into(),
-            };
-            for interpreter in Interpreter::ALL {
-                let Some(path) = crate::host::interpreters::find(interpreter) else { continue };
-                add_component(
-                    &mut profile.facts,
-                    Component::INTERPRETER,
-                    interpreter.name(),
-                    &path.to_string_lossy(),
-                );
-            }
-            add_component(&mut profile.facts, Component::FOLDER, Component::FOLDER, &folder);
-            profile
-        };
+        let (operator, link) = Operator::new(
+            renewal.config.machine.clone(),
+            &renewal.config.data,
+            (images.clone(), tenant.clone()),
+        );
         let secrets_key = renewal.certificate.current().sealing_keys().key(&[]);
         let deps = AgentDependencies {
             disk: renewal.disk.clone(),
             driver: driver.clone(),
             images: images.clone(),
             control_nodes: renewal.control_nodes.clone(),
-            profile: Arc::new(profile),
+            profile: Arc::new(profile_reader(
+                &renewal.config,
+                &*driver,
+                renewal.control_nodes.clone(),
+            )),
             clock: renewal.clock.clone(),
             tenant,
             host,
@@ -182,18 +181,20 @@ async fn run_identities(
         let mut tasks = JoinSet::new();
         tasks.spawn(renewal.clone().run());
         let (notices, joined) = renewal.watch_acceptance(&mut tasks).await;
-        let mut rejoined = false;
+        let (mut rejoined, mut handover) = (false, None);
         let ends = async {
             tokio::select! {
-                biased;
-                () = &mut until => {}
-                Ok(()) = joined => rejoined = true,
-            }
+                            biased;
+                            () = &mut until => {}
+                            Ok(()) = joined => rejoined = true,
+            next = operator.run() => handover = Some(next),
+                        }
         };
-        run_with_notices(renewal.config.clone(), (deps, notices), ends).await?;
+        Box::pin(run_with_notices(renewal.config.clone(), (deps, notices, Some(link)), ends))
+            .await?;
         tasks.shutdown().await;
         if !rejoined {
-            return Ok(());
+            return Ok(handover);
         }
         if let Some(bundle) =
             install_next_identity(&renewal.disk, &*driver, &renewal.config).await?
@@ -201,6 +202,40 @@ async fn run_identities(
             renewal.certificate.replace(bundle);
             renewal.control_nodes.reset(known_addresses(&renewal.disk, &renewal.config).await);
         }
+    }
+}
+
+/// Reads the machine's description anew with each call.
+fn profile_reader(
+    config: &Config,
+    driver: &dyn Driver,
+    servers: Arc<ControlNodePool>,
+) -> impl Fn() -> HostProfile + use<> {
+    let (capabilities, capacity) = (driver.capabilities(), config.capacity);
+    let folder = folder_id(&config.data, Path::new("/sys/class/net"));
+    let (network, containers) = (config.network.clone(), config.containers.clone());
+    move || {
+        let found = discover(Path::new("/"), capabilities.clone());
+        let mut profile = profile_of(&found, capacity);
+        profile.agent.0 = AgentOffer {
+            feature_level: FEATURE_LEVEL_MAX,
+            addresses: addresses(&network.address, &servers.known()),
+            port_from: network.port_from,
+            port_to: network.port_to,
+            paths: containers.host_paths.clone().into(),
+            privileges: containers.privileges().into(),
+        };
+        for interpreter in Interpreter::ALL {
+            let Some(path) = crate::host::interpreters::find(interpreter) else { continue };
+            add_component(
+                &mut profile.facts,
+                Component::INTERPRETER,
+                interpreter.name(),
+                &path.to_string_lossy(),
+            );
+        }
+        add_component(&mut profile.facts, Component::FOLDER, Component::FOLDER, &folder);
+        profile
     }
 }
 

@@ -18,6 +18,7 @@ pub mod guard;
 pub mod host;
 pub mod host_agent;
 pub mod images;
+pub mod machine;
 pub mod reconcile;
 mod routes;
 mod run;
@@ -26,7 +27,7 @@ pub mod volumes;
 
 pub use config::{
     Capacity, Config, ContainersConfig, DataGcConfig, GuardsConfig, KubernetesConfig,
-    LogSendConfig, NetworkConfig, SessionConfig, WorkConfig,
+    LogSendConfig, MachineConfig, NetworkConfig, SessionConfig, WorkConfig,
 };
 pub use control::nodes::ControlNodePool;
 pub use credentials::enrol::JoinOptions;

@@ -13,6 +13,7 @@
 //! guards.
 
 mod host;
+mod machine;
 mod routes;
 mod session_events;
 mod surroundings;
@@ -64,13 +65,17 @@ pub fn run<D: Disk>(
     deps: AgentDependencies<D>,
     until: impl Future<Output = ()>,
 ) -> impl Future<Output = Result<(), RunError>> {
-    run_with_notices(config, (deps, None), until)
+    run_with_notices(config, (deps, None, None), until)
 }
 
 /// Like [`run`], and sends `notices` whether control accepts this machine as its host.
 pub(crate) async fn run_with_notices<D: Disk>(
     config: Config,
-    (deps, notices): (AgentDependencies<D>, Option<mpsc::Sender<AcceptanceNotice>>),
+    (deps, notices, link): (
+        AgentDependencies<D>,
+        Option<mpsc::Sender<AcceptanceNotice>>,
+        Option<crate::machine::Link>,
+    ),
     until: impl Future<Output = ()>,
 ) -> Result<(), RunError> {
     let log = AgentStateLog::open_or_replace(
@@ -102,6 +107,7 @@ pub(crate) async fn run_with_notices<D: Disk>(
     let secrets = HostSecrets::open(disk, data, deps.secrets.clone()).await;
     let mut agent =
         AgentLoop::new(config, deps, (log, data_gc, secrets), (hello, control_level)).await?;
+    agent.machine.link = link;
     tokio::pin!(until);
     tokio::select! {
         biased;
@@ -144,6 +150,7 @@ struct AgentLoop<D: Disk> {
     volumes: volumes::VolumeSync,
     tasks: TaskRunner<D>,
     routes: Routes,
+    machine: machine::MachineWork,
 }
 
 impl<D: Disk> AgentLoop<D> {
@@ -186,6 +193,7 @@ impl<D: Disk> AgentLoop<D> {
             steps: JoinSet::new(),
             probes: JoinSet::new(),
             folder_scans: JoinSet::new(),
+            machine: Default::default(),
             routes: Routes::new(deps.host.clone(), deps.driver.saved_routes()),
             volumes: volumes::VolumeSync::new(deps.driver.volumes(), deps.tenant.clone()),
             config,
@@ -212,6 +220,7 @@ impl<D: Disk> AgentLoop<D> {
                 .await?
                 .map_or(wake_at, |at| at.min(wake_at));
             self.report_full_disk();
+            self.follow_machine();
             let report_at = self.send_reports();
             let next = wake_at.min(probe_at).min(discover_at).min(report_at);
             tokio::select! {

@@ -155,7 +155,7 @@ pub fn like_object(resource: &str) -> &'static str {
 /// The requirement for a new join token, and its tenant: a host's token needs the role that registers the host.
 pub fn token(kind: &TokenKind) -> Option<(&'static Requirement, Option<Name>)> {
     let (path, tenant) = match kind {
-        TokenKind::Agent { tenant } => ("/muster.v1.Hosts/Apply", Some(tenant.clone())),
+        TokenKind::Agent { tenant, .. } => ("/muster.v1.Hosts/Apply", Some(tenant.clone())),
         TokenKind::Node | TokenKind::Operator { .. } | TokenKind::Api { .. } => {
             ("/muster.v1.Tokens/Revoke", None)
         }

@@ -25,6 +25,8 @@ pub const STATE_DISPUTED: &str = "STATE_DISPUTED";
 /// UNAVAILABLE: no answer in time. The request may have had its effect: repeat it with the same
 /// request id.
 pub const UNKNOWN_OUTCOME: &str = "UNKNOWN_OUTCOME";
+/// FAILED_PRECONDITION: an operator has to approve the joining machine.
+pub const WAITING_FOR_APPROVAL: &str = "WAITING_FOR_APPROVAL";
 /// OUT_OF_RANGE: revisions before `oldest` are compacted: list, then watch from the list's
 /// revision.
 pub const COMPACTED: &str = "COMPACTED";

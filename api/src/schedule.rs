@@ -3,6 +3,11 @@
 //! Daylight saving follows Debian's cron. A schedule with fixed minutes and hours runs once in a repeated hour, and at
 //! the end of a skipped one. A schedule with `*` or a step in either field follows real time.
 
+mod calendar;
+
+pub use calendar::calendar;
+pub(crate) use calendar::{local_text, zone_name};
+
 use crate::reason::bad_field;
 use croner::{
     Cron,
@@ -24,25 +29,19 @@ impl Times {
     /// # Errors
     /// `FIELD` at `schedule` or `timeZone`.
     pub fn of(schedule: &Schedule) -> Result<Self, Rejection> {
-        let zone = match schedule.time_zone.as_str() {
-            "" => Ok(TimeZone::UTC),
-            name => TimeZone::get(name),
-        };
-        let zone = zone.ok().filter(|zone| !zone.is_unknown()).ok_or_else(|| {
-            bad_field(
-                "timeZone",
-                "this time zone is unknown",
-                "write a name such as Europe/Berlin or UTC",
-            )
-        })?;
+        Self::new(&schedule.cron, &schedule.time_zone)
+    }
+
+    fn new(text: &str, zone: &str) -> Result<Self, Rejection> {
+        let zone = zone_of(zone)?;
         let remedy = "write minute, hour, day of month, month and day of week, such as \"30 2 * * *\", or @daily";
         let invalid = |message: String| bad_field("schedule", message, remedy);
         let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed);
         let parser = parser.sloppy_ranges(true).fixed_time_rule(FixedTimeRule::NoWildcard).build();
-        let cron = parser.parse(&schedule.cron).map_err(|error| {
+        let cron = parser.parse(text).map_err(|error| {
             invalid(format!(
                 "the schedule {:.80} is not valid: {error}",
-                schedule.cron.escape_debug().to_string()
+                text.escape_debug().to_string()
             ))
         })?;
         let times = Self { cron, zone };
@@ -66,6 +65,18 @@ impl Times {
         let seconds = i64::try_from(time.0 / 1_000).ok()?;
         Some(jiff::Timestamp::from_second(seconds).ok()?.to_zoned_datetime(self.zone.clone()))
     }
+}
+
+fn zone_of(name: &str) -> Result<TimeZone, Rejection> {
+    let zone = if name.is_empty() { Ok(TimeZone::UTC) } else { TimeZone::get(name) };
+    let unknown = || {
+        bad_field(
+            "timeZone",
+            "this time zone is unknown",
+            "write a name such as Europe/Berlin or UTC",
+        )
+    };
+    zone.ok().filter(|zone| !zone.is_unknown()).ok_or_else(unknown)
 }
 
 fn to_time(zoned: &ZonedDateTime) -> Option<Timestamp> {

@@ -21,6 +21,7 @@ mod login;
 mod logs;
 mod members;
 mod patch;
+mod place;
 mod product;
 mod release;
 mod retry;
@@ -68,6 +69,12 @@ pub enum Verb {
     /// Manage hosts, the edge machines that run jobs
     #[command(subcommand)]
     Host(host::Verb),
+    /// Manage regions, which contain sites and other regions
+    #[command(subcommand)]
+    Region(place::RegionVerb),
+    /// Manage sites, the places of hosts
+    #[command(subcommand)]
+    Site(place::SiteVerb),
     /// Manage clusters of hosts
     #[command(subcommand)]
     Cluster(cluster::Verb),
@@ -243,6 +250,7 @@ fn can_be_tried(verb: &Verb) -> bool {
         Verb::Login(_)
         | Verb::Ui
         | Verb::Token(token::Verb::Create(_))
+        | Verb::Host(host::Verb::Add(_))
         | Verb::Secret(secret::Verb::RotateKeys)
         | Verb::Exec(_)
         | Verb::Catalog(catalog::Verb::Export(_))
@@ -269,7 +277,9 @@ async fn carry_out(session: &Session, verb: Verb) -> Result<ExitCode, Failure> {
         Verb::Find(arguments) => fleet::find(session, arguments).await?,
         Verb::Token(verb) => token::run(session, verb).await?,
         Verb::Tenant(verb) => tenant::run(session, verb).await?,
-        Verb::Host(verb) => host::run(session, verb).await?,
+        Verb::Host(verb) => Box::pin(host::run(session, verb)).await?,
+        Verb::Region(verb) => place::region(session, verb).await?,
+        Verb::Site(verb) => place::site(session, verb).await?,
         Verb::Cluster(verb) => cluster::run(session, verb).await?,
         Verb::Control(verb) => members::run(session, verb).await?,
         Verb::Image(verb) => image::run(session, verb).await?,

@@ -1,6 +1,6 @@
 //! The simple kinds: a user sets their fields; a status, if any, is computed.
 
-use crate::render::{AGE, Column, NAME, column, time_left, word, words};
+use crate::render::{AGE, Column, NAME, column, pairs, time_left, word, words};
 
 /// A simple kind.
 pub(crate) struct SimpleKind {
@@ -119,7 +119,64 @@ pub(crate) const SIMPLE_KINDS: &[SimpleKind] = &[
             column("PROBLEM", |it| word(&it["problem"])),
         ],
     },
+    SimpleKind {
+        words: &["region", "regions"],
+        columns: &[NAME, column("PARENT", |it| word(&it["spec"]["parent"])), LABELS, AGE],
+    },
+    SimpleKind {
+        words: &["site", "sites"],
+        columns: &[
+            NAME,
+            column("REGION", |it| word(&it["spec"]["region"])),
+            column("TIME ZONE", |it| word(&it["spec"]["time_zone"])),
+            LABELS,
+            AGE,
+        ],
+    },
+    SimpleKind {
+        words: &["window", "windows"],
+        columns: &[
+            NAME,
+            column("TYPE", |it| {
+                if it["spec"]["freeze"] == true { "freeze" } else { "window" }.to_owned()
+            }),
+            column("PLACE", |it| {
+                let named = |kind| Some(format!("{kind}/{}", it["spec"][kind].as_str()?));
+                ["region", "site", "cluster", "host"]
+                    .into_iter()
+                    .find_map(named)
+                    .unwrap_or_else(|| "all".to_owned())
+            }),
+            column("TIMES", |it| {
+                match ["schedule", "duration", "start", "end"]
+                    .map(|field| it["spec"][field].as_str().unwrap_or_default())
+                {
+                    ["", _, start, end] => format!("{start} to {end}"),
+                    [schedule, duration, ..] => format!("{schedule} for {duration}"),
+                }
+            }),
+            column("NEXT", |it| words(&it["upcoming"]).replace(',', "; ")),
+        ],
+    },
+    SimpleKind {
+        words: &["operation", "operations"],
+        columns: &[
+            NAME,
+            column("ACTION", |it| word(&it["spec"]["action"])),
+            column("STATE", |it| word(&it["operation"]["state"])),
+            column("HOSTS", |it| {
+                let counts = it["operation"]["counts"].as_object().into_iter().flatten();
+                counts
+                    .map(|(state, count)| format!("{count} {}", state.to_lowercase()))
+                    .collect::<Vec<_>>()
+                    .join(", ")
+            }),
+            AGE,
+            column("STATUS", |it| word(&it["operation"]["text"])),
+        ],
+    },
 ];
 
+const LABELS: Column = column("LABELS", |it| pairs(&it["meta"]["labels"]));
 const STATE: Column = column("STATE", |it| word(&it["status"]["state"]));
 const STATUS: Column = column("STATUS", |it| word(&it["status"]["text"]));

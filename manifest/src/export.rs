@@ -83,6 +83,7 @@ fn deployment_spec(spec: &Value) -> Value {
             "waves": waves.collect::<Vec<_>>(),
             // The default is left out.
             "onFailure": strategy["on_failure"].as_str().filter(|word| *word == "pause"),
+            "respectMaintenance": flag(&strategy["respect_maintenance"]),
         },
         "stopped": Some(true).filter(|stopped| spec["stopped"] == *stopped),
         "restarts": spec["restarts"].as_u64().filter(|restarts| *restarts > 0),

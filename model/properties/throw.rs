@@ -346,7 +346,7 @@ fn access(state: &State, [_, a, b, c, d, _]: Dice) -> Command {
         1 => Command::UnbindRole { operator: name("root"), scope },
         2 => Command::CreateToken {
             id: name(pick(b, &["t1", "t2"])),
-            kind: TokenKind::Agent { tenant },
+            kind: TokenKind::Agent { rules: Default::default(), tenant },
             secret_hash: "a".repeat(64),
             expires_at: state.globals.time.plus_ms(u64::from(c % 100_000)),
             uses: 1 + c % 2,

@@ -8,6 +8,7 @@
 
 mod catalog;
 mod content;
+mod infrastructure;
 mod loops;
 mod parse;
 mod release;

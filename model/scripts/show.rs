@@ -15,6 +15,9 @@ pub(crate) fn show(world: &ScriptRunner, words: &mut ScriptWords) -> Parsed<Opti
     let (state, mut out) = (&world.state, String::new());
     match words.next()?.as_str() {
         "orders" => out = orders(state, words)?,
+        what @ ("labels" | "runs-of" | "admission") => {
+            out = crate::infrastructure::show(state, what, words)?
+        }
         "routing" => out = routing(state, words)?,
         "secret-values" => out = secret_values(state, words)?,
         "upcoming" => {

@@ -26,6 +26,9 @@ pub(crate) fn run(world: &mut ScriptRunner, words: &mut ScriptWords) -> Parsed<S
             (control(), loops::planner(world, words)?)
         }
         "task" | "database" | "tasks" | "task-report" => crate::task::command(world, words)?,
+        "calendar" | "operate" | "retry-operation" | "update-now" | "host-report" => {
+            crate::infrastructure::command(world, words)?
+        }
         "volume" => crate::volume::command(words)?,
         "report" => loops::report(world, words)?,
         "connect" | "lose" | "advance-time" | "image" | "use-token" | "node" | "mark" | "rules"
@@ -65,12 +68,7 @@ fn person(words: &mut ScriptWords) -> Parsed<Command> {
             let display_name = words.take("display").unwrap_or_else(|| name.to_string());
             Command::ApplyTenant { draft: draft(name, words)?, display_name }
         }
-        "host" => {
-            let (tenant, name) = words.pair()?;
-            let site = words.take("site").map(|it| parse::name(&it)).transpose()?;
-            let zone = words.take("zone").map(|it| parse::name(&it)).transpose()?;
-            Command::ApplyHost { tenant, draft: draft(name, words)?, site, zone }
-        }
+        "host" => host(words)?,
         "cordon" | "uncordon" | "drain" => {
             let (tenant, host) = words.pair()?;
             let drain = (words.verb() == "drain").into();
@@ -111,7 +109,9 @@ fn person(words: &mut ScriptWords) -> Parsed<Command> {
         "token" => Command::CreateToken {
             id: words.name()?,
             kind: match (words.take("tenant"), words.take("operator")) {
-                (Some(tenant), _) => TokenKind::Agent { tenant: parse::name(&tenant)? },
+                (Some(tenant), _) => {
+                    TokenKind::Agent { rules: Default::default(), tenant: parse::name(&tenant)? }
+                }
                 (None, Some(name)) => TokenKind::Operator { name: parse::name(&name)? },
                 (None, None) => TokenKind::Node,
             },
@@ -125,6 +125,18 @@ fn person(words: &mut ScriptWords) -> Parsed<Command> {
         verb if ObjectKind::ALL.iter().any(|kind| kind.word() == verb) => object(words)?,
         verb => return Err(format!("unknown verb {verb}").into()),
     })
+}
+
+fn host(words: &mut ScriptWords) -> Parsed<Command> {
+    let (tenant, name) = words.pair()?;
+    let site = words.take("site").map(|it| parse::name(&it)).transpose()?;
+    let zone = words.take("zone").map(|it| parse::name(&it)).transpose()?;
+    let ids = [(model::SERIAL, words.take("serial")), (model::UUID, words.take("uuid"))];
+    let mut draft = draft(name, words)?;
+    draft
+        .annotations
+        .extend(ids.into_iter().filter_map(|(key, text)| Some((key.to_owned(), text?))));
+    Ok(Command::ApplyHost { tenant, draft, site, zone })
 }
 
 /// Requests about running jobs.
@@ -363,6 +375,7 @@ fn package(words: &mut ScriptWords) -> Parsed<Command> {
 fn strategy(words: &mut ScriptWords) -> Parsed<Strategy> {
     let mut strategy = Strategy::new(u32::try_from(words.number("max")?.unwrap_or(1))?);
     strategy.waves.0 = waves(words)?;
+    strategy.respect_maintenance.0 = words.flag("in-window");
     if words.take("on-failure").is_some_and(|it| it == "pause") {
         strategy.on_failure.0 = OnFailure::Pause;
     }

@@ -171,6 +171,9 @@ pub enum TokenKind {
     Agent {
         /// The tenant.
         tenant: Name,
+        /// How machines join.
+        #[serde(default)]
+        rules: crate::Added<1308, crate::JoinRules>,
     },
     /// An operator with this name. The token gives no role: bindings do.
     Operator {

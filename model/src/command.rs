@@ -1,9 +1,6 @@
-//! Commands: every change that callers can request, one variant per intent. `decide` rejects a command or returns events;
-//! only events change the state. Variants are appended, never reordered: the log stores their position.
-
+//! Commands: every change that callers can request. Variants are appended only: the log stores their position.
 pub(crate) mod batch_depth;
 mod parts;
-
 pub use self::parts::{Assign, Context, Draft, HostProfile, Report, RequestId};
 use crate::{
     Added, Application, Assignment, ClusterSpec, ContentName, ContentValue, DeploymentSpec, Digest,
@@ -397,4 +394,6 @@ pub enum Command {
     Catalog(crate::CatalogCommand),
     /// A request or report about tasks.
     Task(Box<crate::TaskCommand>),
+    /// A step of maintenance, or of an operation on hosts.
+    Infrastructure(Box<crate::InfrastructureCommand>),
 }

@@ -18,6 +18,7 @@ mod derive;
 mod follow;
 mod gate;
 mod host;
+mod infrastructure;
 mod job;
 mod node;
 mod object;
@@ -166,7 +167,7 @@ impl<'a> Decision<'a> {
             Command::DeleteImage { tenant, digest } => self.delete_image(tenant, *digest),
             Command::ApplyPackage { tenant, draft, version, applications, catalog } => self.apply_package(tenant, draft, version, applications, catalog),
             Command::DeletePackage { tenant, package, version } => self.delete_package(tenant, package, version),
-            Command::ApplyDeployment { tenant, draft, spec } => self.apply_with_reason(tenant, draft, spec),
+            Command::ApplyDeployment { tenant, draft, spec } => self.apply_with_notes(tenant, draft, spec),
             Command::DeleteDeployment { tenant, deployment, force } => self.delete_deployment(tenant, deployment, *force),
             Command::SyncJobs { keys } => self.sync_jobs(keys),
             Command::AssignJobs { items } => self.assign_jobs(items),
@@ -194,6 +195,7 @@ impl<'a> Decision<'a> {
             Command::Volume(command) => self.volume_command(command),
             Command::Catalog(command) => self.catalog_command(command),
             Command::Task(command) => self.task_command(command),
+            Command::Infrastructure(command) => self.infrastructure_command(command),
             Command::ExecJob { key, host, command } => self.exec_job(key, host, command),
             Command::ApplyObject { tenant, draft, spec } => self.apply_object(tenant, draft, spec),
             Command::DeleteObject { tenant, kind, name } => self.delete_object(tenant, *kind, name),
@@ -249,6 +251,7 @@ impl Command {
             Self::Volume(_) => LEVEL_VOLUMES,
             Self::Catalog(_) => crate::LEVEL_CATALOG,
             Self::Task(_) => crate::LEVEL_TASKS,
+            Self::Infrastructure(_) => crate::LEVEL_INFRASTRUCTURE,
             Self::ExecJob { .. } => LEVEL_EXEC,
             Self::BatchSince { .. } => LEVEL_USER_REVISION,
             Self::AdvanceRollout { .. } | Self::PauseRollout { .. } | Self::MoveJobs { .. } => {

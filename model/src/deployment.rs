@@ -1,6 +1,7 @@
 //! Deployments: a package version wanted on a set of clusters.
 
 pub(crate) mod generation;
+pub(crate) mod queue;
 pub(crate) mod remaining;
 pub(crate) mod requirements;
 pub(crate) mod rollout;
@@ -83,12 +84,19 @@ pub struct Strategy {
     pub waves: Added<601, Vec<Wave>>,
     /// The end of an update that fails on a cluster.
     pub on_failure: Added<602, OnFailure>,
+    /// Whether a cluster gets an update only inside a maintenance window.
+    pub respect_maintenance: Added<1309, bool>,
 }
 
 impl Strategy {
     /// The defaults, with this many partitions at once.
     pub fn new(max_unavailable: u32) -> Self {
-        Self { max_unavailable, waves: Added::default(), on_failure: Added::default() }
+        Self {
+            max_unavailable,
+            waves: Added::default(),
+            on_failure: Added::default(),
+            respect_maintenance: Added::default(),
+        }
     }
 }
 
@@ -251,6 +259,8 @@ pub struct DeploymentCluster {
     pub awaited: Added<608, bool>,
     /// The wave in which it got its last update.
     pub wave: Added<1111, u32>,
+    /// Why it does not have the update yet, although its wave has begun.
+    pub queued: Added<1310, Option<Box<crate::Wait>>>,
 }
 
 /// Numbers of partitions on clusters that the deployment has left. Hosts there may still hold data

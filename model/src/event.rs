@@ -266,4 +266,12 @@ pub enum Event {
     TaskRunRemoved { key: crate::TaskKey, number: u64 },
     /// An operator cancelled or retried a task, or began to drop a database.
     TaskControlled { tenant: Name, owner: crate::TaskOwner, control: crate::TaskControl },
+    /// A host got other labels from its site.
+    HostInherits { tenant: Name, host: Name, labels: crate::InheritedLabels },
+    /// A cluster got other labels from its sites.
+    ClusterInherits { tenant: Name, cluster: Name, labels: crate::InheritedLabels },
+    /// A window got its next times in a time zone.
+    CalendarSet { tenant: Name, window: Name, zone: String, calendar: crate::Calendar },
+    /// An operation was queued on a host, or went on there.
+    HostRunsChanged { tenant: Name, host: Name, runs: Vec<crate::HostRun> },
 }

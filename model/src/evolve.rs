@@ -189,10 +189,27 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
             if is_new && matches!(at.1, ObjectKind::Task | ObjectKind::Database) {
                 control.by = write.context.caller.to_string();
             }
-            write
-                .state
-                .objects
-                .put(at, Object { meta, spec: ObjectSpec::clone(spec), previous, control });
+            let calendars =
+                before.filter(|_| !is_new).map(|row| row.calendars.clone()).unwrap_or_default();
+            write.state.objects.put(
+                at,
+                Object { meta, spec: ObjectSpec::clone(spec), previous, control, calendars },
+            );
+        }
+        Event::CalendarSet { tenant, window, zone, calendar } => {
+            let at = (tenant.clone(), ObjectKind::Window, window.clone());
+            let Some(mut row) = write.state.objects.get(&at).cloned() else { return };
+            row.calendars.insert(zone.clone(), calendar.clone());
+            write.state.objects.put(at, row);
+        }
+        Event::HostInherits { tenant, host, labels } => {
+            write.change_host(tenant, host, |row| row.inherited.0.clone_from(labels))
+        }
+        Event::HostRunsChanged { tenant, host, runs } => {
+            write.change_host(tenant, host, |row| row.runs.0.clone_from(runs))
+        }
+        Event::ClusterInherits { tenant, cluster, labels } => {
+            write.change_cluster(tenant, cluster, |row| row.inherited.0.clone_from(labels))
         }
         Event::SecretValuesKept { tenant, name, previous } => {
             let at = (tenant.clone(), ObjectKind::Secret, name.clone());

@@ -110,7 +110,7 @@ impl Violations {
         }
         for (id, row) in state.tokens.iter() {
             let held = match &row.kind {
-                TokenKind::Agent { tenant: name } => tenant(name),
+                TokenKind::Agent { tenant: name, .. } => tenant(name),
                 TokenKind::Node
                 | TokenKind::Operator { .. }
                 | TokenKind::Api { .. }

@@ -19,6 +19,7 @@ mod deployment;
 mod event;
 mod evolve;
 mod fleet;
+mod infrastructure;
 pub mod invariants;
 mod job;
 pub mod limits;
@@ -58,7 +59,7 @@ pub use common::added::{Added, FIRST_LEVEL, added_variant, at_level};
 pub use common::digest::{BadDigest, Digest};
 pub use common::feature_level::{
     FEATURE_LEVEL_MAX, LEVEL_CATALOG, LEVEL_CHARTS, LEVEL_CONSOLE, LEVEL_EXEC, LEVEL_GATE,
-    LEVEL_REQUEST_HASH, LEVEL_ROUTES, LEVEL_TASKS, LEVEL_VOLUMES,
+    LEVEL_INFRASTRUCTURE, LEVEL_REQUEST_HASH, LEVEL_ROUTES, LEVEL_TASKS, LEVEL_VOLUMES,
 };
 pub use common::id::{Assignment, NodeId, Revision, Uid};
 pub use common::meta::{Condition, Deletion, Indicator, Labels, Meta, OwnerRef, Status};
@@ -68,7 +69,7 @@ pub use common::time::{Clock, Timestamp};
 pub use decide::{
     PARAMETER_DETAIL, ParameterProblem, decide, is_evictable, is_placeable, rollout_allowance,
 };
-pub use deployment::generation::{GenerationNote, REASON_ANNOTATION};
+pub use deployment::generation::{GenerationNote, NOW_ANNOTATION, REASON_ANNOTATION};
 pub use deployment::remaining::RemainingJobs;
 pub use deployment::requirements::Links;
 pub use deployment::rollout::{
@@ -92,6 +93,7 @@ pub use fleet::host::{
 };
 pub use fleet::lease::{Heartbeats, LeaseTimes, SessionStatus, session_status};
 pub use fleet::tenant::Tenant;
+pub use infrastructure::*;
 pub use job::feasible::{Obstacle, feasible, waits_for};
 pub use job::resolve::filled;
 pub use job::update::update_obstacle;

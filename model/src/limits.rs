@@ -232,3 +232,7 @@ pub const SHARED_ROUTES_MAX: usize = 100_000;
 pub const ROUTE_PATH_MAX_BYTES: usize = 512;
 /// Most ports in the routing table of a cluster, which has to fit into one message.
 pub const ROUTED_PORTS_MAX: usize = 50_000;
+/// Deepest nesting of regions.
+pub const REGION_DEPTH_MAX: usize = 5;
+/// Most runs of operations that a host keeps. The oldest that has ended goes first.
+pub const HOST_RUNS_MAX: usize = 20;

@@ -13,7 +13,10 @@ pub use product::{Gate, Product, Stage, Subscription, Validator, ValidatorState}
 pub use registry::{Registry, RegistryType};
 pub use secret::{PreviousValue, SealedValue, Secret, SecretUsers, named_secrets};
 
-use crate::{Added, Database, Meta, Rejection, Route, Task, TaskControl};
+use crate::{
+    Added, Calendars, Database, Meta, Operation, Region, Rejection, Route, Site, Task, TaskControl,
+    Window,
+};
 use serde::{Deserialize, Serialize};
 
 macro_rules! kinds {
@@ -85,6 +88,14 @@ kinds! {
     Database = 12: "database", "databases";
     /// A host name and path prefix that lead to a port of an application.
     Route = 13: "route", "routes";
+    /// A group of sites and other regions.
+    Region = 13: "region", "regions";
+    /// A place with hosts.
+    Site = 13: "site", "sites";
+    /// Times in which updates may begin, or must not.
+    Window = 13: "window", "windows";
+    /// A reboot, OS update or agent upgrade of hosts.
+    Operation = 13: "operation", "operations";
 }
 
 impl ObjectKind {
@@ -115,4 +126,6 @@ pub struct Object {
     pub previous: Added<1009, Vec<PreviousValue>>,
     /// Requests of operators to a task or database.
     pub control: Added<1201, TaskControl>,
+    /// The next times of a window.
+    pub calendars: Added<1304, Calendars>,
 }

@@ -148,6 +148,7 @@ fn run_agent(run: RunArguments, global: &cli::Global) -> Result<()> {
     let ticket = ticket(run.join.as_deref(), run.host.as_deref())?;
     let format = if run.log_format == "json" { LogFormat::Json } else { LogFormat::Text };
     node::start_logs(format, env::var(node::LOG_VARIABLE).ok().as_deref())?;
+    agent::machine::switch_program(&run.folder.data);
     let mut config = settings.into_config(run.folder.data, global.server.clone());
     let (registries, keep_in) = (run.registries, run.keep_in);
     config.kubernetes =

@@ -5,6 +5,7 @@ mod dev;
 mod environment;
 mod errors;
 mod guard_verb;
+mod manual_verb;
 #[cfg(test)]
 mod released;
 mod serve_verb;
@@ -43,6 +44,10 @@ enum Verb {
     Agent(agent_verb::Arguments),
     /// Supervise one job; started by agents
     Guard(guard_verb::Arguments),
+    /// Print the completion script of a shell
+    Completion(manual_verb::CompletionArguments),
+    /// Write the man pages
+    Manual(manual_verb::ManualArguments),
     #[command(flatten)]
     Cli(cli::Verb),
 }
@@ -61,7 +66,14 @@ fn main() -> ExitCode {
         Ok(muster) => Muster { global: muster.global.without_empty(), ..muster },
         Err(error) => return report_usage(&error),
     };
+    let ended = |done: anyhow::Result<()>| {
+        done.map_or_else(|error| errors::report(&error, &muster.global), |()| ExitCode::SUCCESS)
+    };
     match muster.verb {
+        Verb::Completion(arguments) => {
+            ended(manual_verb::completion(&arguments, Muster::command()))
+        }
+        Verb::Manual(arguments) => ended(manual_verb::manual(&arguments, Muster::command())),
         Verb::Dev(arguments) => dev::run(&arguments, &muster.global),
         Verb::Serve(arguments) => serve_verb::run(arguments, &muster.global),
         Verb::Storage(arguments) => storage_verb::run(&arguments, &muster.global),

@@ -55,6 +55,8 @@ struct Options {
     at_revision: u64,
     /// The reason for the changes of deployments.
     reason: String,
+    /// Whether their updates ignore windows.
+    now: bool,
     /// For `validate_only`: the images that the real request would have registered.
     registrations: Vec<Command>,
     /// Warnings about the images.
@@ -93,6 +95,7 @@ impl<L: Ledger> Changes<L> {
             request_id,
             at_revision,
             reason: String::new(),
+            now: false,
             registrations: Vec::new(),
             warnings: Vec::new(),
         })
@@ -155,7 +158,7 @@ impl<L: Ledger> Changes<L> {
                         let mut trial =
                             Trial::new(changes.context.clone(), caller, state, &own.registrations)?;
                         plan.build(changes.schema()?, &mut trial)?;
-                        Ok(trial.finish(own.at_revision, own.validate_only, &own.reason))
+                        Ok(trial.finish(own.at_revision, own.validate_only, (&own.reason, own.now)))
                     });
                     let (command, outcome, details) = built.await?;
                     let outcome = match outcome {

@@ -1,11 +1,12 @@
 //! Views of one tenant for people: pure functions of a fork of the state.
 //!
 //! Reading order: `health` (of jobs, hosts and clusters), `rows` and `list` (short lists), `problems` (grouped by cause),
-//! `summary`, `rollout`, and `events` (changes in words).
+//! `summary`, `places`, `rollout`, and `events` (changes in words).
 
 pub(crate) mod events;
 mod health;
 mod list;
+mod places;
 mod problems;
 mod rollout;
 mod rows;

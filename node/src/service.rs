@@ -21,6 +21,7 @@ pub(crate) mod fleet;
 pub(crate) mod forecast;
 pub(crate) mod hosts;
 pub(crate) mod images;
+pub(crate) mod infrastructure;
 pub(crate) mod inspect;
 pub(crate) mod jobs;
 pub(crate) mod join;

@@ -197,7 +197,7 @@ impl TestNode {
     pub(crate) async fn join(&self, papers: &CertificateBundle) {
         let Principal::Agent { tenant, host } = papers.identity().principal.clone() else { return };
         let (id, secret_hash) = (name(&format!("machine-of-{tenant}")), "0".repeat(64));
-        let (kind, uses) = (TokenKind::Agent { tenant }, 1);
+        let (kind, uses) = (TokenKind::Agent { rules: Default::default(), tenant }, 1);
         let expires_at = self.context.clock.now().plus_ms(60_000);
         let (token, hash) = (id.clone(), secret_hash.clone());
         self.decide(Command::CreateToken { id, kind, secret_hash, expires_at, uses }).await;

@@ -8,6 +8,7 @@
 mod console;
 mod credentials;
 mod headers;
+mod install;
 mod metrics;
 mod npm;
 mod port;
@@ -85,6 +86,10 @@ impl<L: Ledger, D: Disk> Web<L, D> {
             (&Method::GET | &Method::HEAD, "/readyz") => self.ready(),
             (&Method::GET, "/metrics") => self.metrics(&head.headers).await,
             (&Method::GET, "/openapi.json") => self.rest.openapi(),
+            (&Method::GET, "/install.sh") => install::script().await.unwrap_or_else(rest::error),
+            (&Method::GET, "/install/muster") => {
+                install::program().await.unwrap_or_else(rest::error)
+            }
             (&Method::POST, "/auth/sign-in") => {
                 sign_in::begin(&self.context, Request::from_parts(head, body))
                     .await

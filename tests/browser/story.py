@@ -11,7 +11,7 @@ PAGES = [
     "", "deployments", "deployments/shop", "deployments/shop?tab=clusters", "deployments/shop?tab=manifest", "clusters", "clusters/north",
     "hosts", "hosts/till-1", "jobs", "jobs/shop/north/web/0", "volumes", "logs", "activity", "catalog", "catalog/shop", "releases",
     "releases/shop", "registry", "secrets", "access", "control-plane", "hosts/missing",
-    "tasks", "tasks/once", "databases", "routes",
+    "tasks", "tasks/once", "databases", "routes", "sites", "windows", "operations",
 ]  # fmt: skip
 
 
@@ -224,6 +224,35 @@ def keep_database(tab):
     done("a database is created, listed, opened and deleted; dropping it asks for its name")
 
 
+def maintain(tab):
+    tab.open("acme/sites")
+    for kind, fields in [("region", [("Name", "europe"), ("Labels", "tax=eu")]), ("site", [("Name", "berlin"), ("In region", "europe")])]:
+        tab.press(f"Create a {kind}")
+        for label, text in fields:
+            tab.fill(label, text)
+        tab.sees(f"name: {fields[0][1]}")
+        tab.confirm("Create")
+    tab.sees("berlin")
+    tab.check("site-tree")
+    tab.open("acme/windows")
+    tab.press("Create a window")
+    for label, text in [("Name", "leap-day"), ("Schedule", "0 2 29 2 *"), ("Duration", "1m")]:
+        tab.fill(label, text)
+    tab.sees("duration: ")
+    tab.check("new-window")
+    tab.confirm("Create")
+    tab.sees("from 02:00 UTC")
+    tab.check("window")
+    tab.open("acme/operations")
+    tab.press("Start an operation")
+    tab.fill("Host names", "till-1")
+    tab.sees("kind: Operation")
+    tab.confirm("Start")
+    tab.sees("waiting for the window at 02:00 UTC")
+    tab.check("operation")
+    done("a site and a window are created, and a reboot waits for the window")
+
+
 def add_route(tab):
     tab.open("acme/routes")
     tab.press("Create a route")
@@ -316,7 +345,19 @@ def visit_as_viewer(browser, base):
 with chromium() as browser:
     own = sign_in(browser)
     try:
-        for part in [create_package, deploy, break_update, drain_and_certify, avoid_losses, run_task, look_around, keep_database, add_route, lose_the_node]:
+        for part in [
+            create_package,
+            deploy,
+            break_update,
+            drain_and_certify,
+            avoid_losses,
+            run_task,
+            look_around,
+            keep_database,
+            add_route,
+            maintain,
+            lose_the_node,
+        ]:
             part(own)
     except Exception:
         done(f"the page says:\n{own.page.locator('body').inner_text()[:4000]}\n{own.errors}")

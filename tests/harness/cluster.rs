@@ -364,23 +364,41 @@ impl Cluster {
     /// # Panics
     /// The agent is not up within a minute.
     pub fn add_agent(&mut self, tenant: &str, host: &str, flags: &[&str]) {
+        let token = self.token(&["--kind", "agent", "--tenant", tenant]);
+        self.launch_agent((tenant, host), (&token, host), flags);
+        until("the host is in contact", 60, || {
+            let host = self.cli(&["-t", tenant, "get", "host", host, "-o", "json"]);
+            host.code == 0 && host.stdout.contains("\"CONNECTED\"")
+        });
+    }
+
+    /// Starts the agent of a new host, which asks for a name with a token.
+    ///
+    /// # Panics
+    /// Its folder cannot be made.
+    pub fn launch_agent(
+        &mut self,
+        (tenant, host): (&str, &str),
+        (token, asked): (&str, &str),
+        flags: &[&str],
+    ) {
         let mut folder = self.root.path().join(format!("agent-{host}"));
         if self.agents.iter().any(|agent| agent.host == host) {
             folder.set_extension(tenant);
         }
         fs::create_dir(&folder).unwrap();
-        let token = self.token(&["--kind", "agent", "--tenant", tenant]);
         let servers: Vec<_> = (0..self.nodes.len()).map(|index| self.client_addr(index)).collect();
-        let mut join = vec!["--join".into(), token, "--server".into(), servers.join(",")];
-        join.extend(["--host".into(), host.to_owned()]);
-        join.extend(flags.iter().map(|flag| (*flag).to_owned()));
-        self.agents.push(Agent { process: None, folder, host: host.to_owned(), join });
-        let index = self.agents.len() - 1;
-        self.start_agent(index);
-        until("the host is in contact", 60, || {
-            let host = self.cli(&["-t", tenant, "get", "host", host, "-o", "json"]);
-            host.code == 0 && host.stdout.contains("\"CONNECTED\"")
+        let servers = servers.join(",");
+        let join = ["--join", token, "--server", &servers, "--host", asked]
+            .into_iter()
+            .chain(flags.iter().copied());
+        self.agents.push(Agent {
+            process: None,
+            folder,
+            host: host.to_owned(),
+            join: join.map(str::to_owned).collect(),
         });
+        self.start_agent(self.agents.len() - 1);
     }
 
     /// Starts an agent on its folder.

@@ -9,9 +9,32 @@ import { field } from "../parts/fields.js";
 import { listView, loadList, loadRow } from "../parts/list.js";
 import { offer, patch, perform, propose } from "../parts/plan.js";
 import { bytes, clock, count, labelsOf, list, muster } from "../text.js";
+import { operate } from "./infrastructure.js";
 
 /** @import {Json} from "../dom.js" */
 /** @import {Page} from "../app.js" */
+
+const APPROVAL = "muster/approval";
+
+/** @param {Json} host */
+const inherited = (host) =>
+  Object.entries(host.inherited)
+    .filter(([key]) => !(key in host.meta.labels))
+    .map(([key, { value, from }]) => `${key}=${value} (${from})`)
+    .join(", ");
+
+/** @param {string} name */
+function approve(name) {
+  const text = JSON.stringify({ apiVersion: "muster/v1", kind: "Host", metadata: { name, annotations: { [APPROVAL]: null } } });
+  const request = { tenant: app.tenant, mode: "patch", files: [{ name: "form", text }] };
+  propose({
+    title: `Approve ${name}`,
+    label: "Approve",
+    method: "Hosts/Apply",
+    text: "Its machine joins with its next attempt.",
+    change: () => ({ calls: [["Apply/ApplyManifests", request]], command: muster("host", "approve", name) }),
+  });
+}
 
 export function addHosts() {
   const values = { uses: "1", hours: "24" };
@@ -137,6 +160,7 @@ function more({ meta: { name, resource: own }, cordoned, contact, declared_lost 
     ["Label…", "Hosts/Apply", () => label("Host", [name])],
     !cordoned && ["Cordon…", "Hosts/Cordon", () => cordon("Cordon", [name])],
     contact.state === "LOST" && !declared_lost && ["Declare lost…", "Hosts/DeclareLost", lost],
+    contact.state !== "NEVER" && ["Reboot or update…", "Hosts/Apply", () => operate(name)],
     ["Delete…", "Hosts/Delete", remove],
   ]);
 }
@@ -161,6 +185,7 @@ export function host(name) {
     view({ found, row, tab, part }) {
       const { facts: known, used, capacity } = found;
       const actions = [
+        APPROVAL in found.meta.annotations && action("Approve…", "Hosts/Apply", () => approve(name), { class: "primary" }),
         found.cordoned && action("Uncordon…", "Hosts/Cordon", () => cordon("Uncordon", [name])),
         !found.draining && action("Drain…", "Hosts/Cordon", () => cordon("Drain", [name])),
         action(icon("more"), "Hosts/Apply", () => more(found), { class: "square", "aria-label": "Label, cordon or delete" }),
@@ -169,10 +194,13 @@ export function host(name) {
         head(name, { pills: row && pill(row.health, row.state), text: found.status.text, actions }),
         card(
           "Facts",
-          null,
+          found.facts_stale && h("span.dim", null, "stale: the host is out of contact"),
           facts([
             ["Cluster", row?.cluster ? h("a", { href: link(`clusters/${row.cluster}`) }, row.cluster) : "none"],
             ["Labels", Object.keys(found.meta.labels).length > 0 && labels(found.meta.labels)],
+            ["Inherited", inherited(found)],
+            ["Serial number", found.meta.annotations["muster/serial"]],
+            ["Updates", known.components.find((/** @type {Json} */ part) => part.kind === "updates")?.name],
             ["Place", [found.site, found.zone].filter(Boolean).join(", ")],
             [
               "Reserved",

@@ -50,6 +50,7 @@ pub(crate) struct Outbound {
 
 /// Events that the session sends to the agent's main loop.
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "nearly all events are messages")]
 pub(crate) enum SessionEvent {
     /// A session started.
     Opened(Outbound, v1::Peers),

@@ -172,16 +172,21 @@ pub(crate) async fn enrol<F: Network>(
     if config.servers.is_empty() {
         return Err(EnrolError::NoServer);
     }
-    let mut unique = [0; 16];
-    entropy.fill(&mut unique)?;
-    let id = RequestId::new(clock.now(), u128::from_be_bytes(unique));
-    let asked = v1::EnrolRequest {
+    let new_id = || {
+        let mut unique = [0; 16];
+        entropy.fill(&mut unique).map(|()| {
+            api::request_id::format(&RequestId::new(clock.now(), u128::from_be_bytes(unique)))
+        })
+    };
+    let mut asked = v1::EnrolRequest {
         token: join.token.to_string(),
         csr_pem: request.request_pem().to_owned(),
         kind: v1::EnrolKind::Agent.into(),
         host: Some(join.host.to_string()),
         server_names: Vec::new(),
-        request_id: api::request_id::format(&id),
+        request_id: new_id()?,
+        serial: config.machine.serial.clone(),
+        uuid: config.machine.uuid.clone(),
         ..v1::EnrolRequest::default()
     };
     let sha256 = join.token.authority_sha256();
@@ -199,7 +204,10 @@ pub(crate) async fn enrol<F: Network>(
                 }
                 Err(status) => {
                     let error = api::status::ClientError::from(status.clone());
-                    if !error.is_worth_repeating() && !error.reason.is_empty() {
+                    if error.reason == api::reason::WAITING_FOR_APPROVAL {
+                        // Nothing was spent, and the approval may come after the id has expired.
+                        asked.request_id = new_id()?;
+                    } else if !error.is_worth_repeating() && !error.reason.is_empty() {
                         let (addr, status) = (addr.clone(), Box::new(status));
                         return Err(EnrolError::Rejected { addr, status });
                     }

@@ -385,10 +385,7 @@ fn private_dir(dir: &Path) -> io::Result<()> {
 }
 
 /// Runs blocking file operations on another thread.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "drivers are one of the seams behind which threads live"
-)]
+#[expect(clippy::disallowed_methods, reason = "threads live behind drivers")]
 async fn blocking<T: Send + 'static>(
     attempt: impl Into<String>,
     work: impl FnOnce() -> io::Result<T> + Send + 'static,

@@ -1,3 +1,5 @@
+//! The table of a host, and its files.
+
 use std::os::unix::fs::PermissionsExt;
 
 use model::Slot;

@@ -169,6 +169,7 @@ impl<D: Disk> AgentLoop<D> {
             );
             add_component(&mut profile.facts, Component::PROBLEM, DISK_FULL, &detail);
         }
+        self.machine.add_facts(&mut profile.facts);
         self.hello.send_if_modified(|hello_info| {
             let changed = hello_info.profile != profile;
             hello_info.profile = profile;
@@ -191,7 +192,9 @@ impl<D: Disk> AgentLoop<D> {
         {
             return;
         }
+        let Some(upcoming) = self.machine.images() else { return };
         let mut images = in_use(self.log.state());
+        images.extend(upcoming);
         images.extend(self.tasks.workloads().map(|workload| workload.image));
         match self.deps.images.retain(images).await {
             Ok(left) => self.images = left,

@@ -21,6 +21,7 @@ impl<D: Disk> AgentLoop<D> {
         match event {
             SessionEvent::Opened(out, peers) => {
                 self.out = Some(out);
+                self.machine.told = None;
                 self.orders_received = false;
                 self.executor.start_validity.session(false);
                 self.data_gc.pause();
@@ -105,6 +106,7 @@ impl<D: Disk> AgentLoop<D> {
     async fn accept_orders(&mut self, mut orders: v1::Orders) -> Result<(), RunError> {
         let deletions = std::mem::take(&mut orders.delete_volumes);
         let tasks = orders.tasks.take().or(orders.full.then(Default::default));
+        let machine = orders.machine.take().or(orders.full.then(Default::default));
         let routing = orders.routing.take().or(orders.full.then(Default::default));
         let orders = match order_set_of(orders) {
             Ok(orders) => orders,
@@ -125,6 +127,9 @@ impl<D: Disk> AgentLoop<D> {
             check.rejected.iter().any(|stale| matches!(stale, StaleOrders::Set { .. }));
         self.orders_received |= orders.full && !set_refused;
         self.volumes.order(if set_refused { Vec::new() } else { deletions });
+        if let Some(machine) = machine.filter(|_| !set_refused) {
+            self.machine.accept(&machine);
+        }
         if let Some(routing) = routing.filter(|_| !set_refused) {
             self.accept_routing(routing);
         }

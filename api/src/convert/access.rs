@@ -78,9 +78,11 @@ pub fn token_from_proto(token: v1::Token) -> Read<Token> {
 pub fn token_kind_to_proto(kind: &TokenKind) -> v1::TokenKind {
     let kind = match kind {
         TokenKind::Node => v1::token_kind::Kind::Node(v1::NodeToken {}),
-        TokenKind::Agent { tenant } => {
-            v1::token_kind::Kind::Agent(v1::AgentToken { tenant: tenant.to_string() })
-        }
+        TokenKind::Agent { tenant, rules } => v1::token_kind::Kind::Agent(v1::AgentToken {
+            tenant: tenant.to_string(),
+            approval: rules.approval,
+            cluster_per_host: rules.cluster_per_host,
+        }),
         TokenKind::Operator { name } => {
             v1::token_kind::Kind::Operator(v1::OperatorToken { name: name.to_string() })
         }
@@ -105,9 +107,14 @@ pub fn token_kind_to_proto(kind: &TokenKind) -> v1::TokenKind {
 pub fn token_kind_from_proto(kind: Option<v1::TokenKind>) -> Read<TokenKind> {
     Ok(match field::required("kind", kind.and_then(|kind| kind.kind))? {
         v1::token_kind::Kind::Node(v1::NodeToken {}) => TokenKind::Node,
-        v1::token_kind::Kind::Agent(agent) => {
-            TokenKind::Agent { tenant: field::name("tenant", &agent.tenant).within("kind.agent")? }
-        }
+        v1::token_kind::Kind::Agent(agent) => TokenKind::Agent {
+            tenant: field::name("tenant", &agent.tenant).within("kind.agent")?,
+            rules: model::JoinRules {
+                approval: agent.approval,
+                cluster_per_host: agent.cluster_per_host,
+            }
+            .into(),
+        },
         v1::token_kind::Kind::Operator(operator) => TokenKind::Operator {
             name: field::name("name", &operator.name).within("kind.operator")?,
         },

@@ -14,6 +14,7 @@ pub fn to_proto(tenant: &Name, cluster: &Cluster) -> v1::Cluster {
         meta: Some(meta::to_proto(&key, &cluster.meta)),
         spec: Some(spec_to_proto(&cluster.spec)),
         status: Some(meta::status_to_proto(&cluster.status)),
+        inherited: super::infrastructure::labels_to_proto(&cluster.inherited),
         ..Default::default()
     }
 }
@@ -30,6 +31,7 @@ pub fn from_proto(cluster: v1::Cluster) -> Read<(Name, Cluster)> {
         meta,
         spec: spec_from_proto(cluster.spec)?,
         status: meta::status_from_proto(cluster.status)?,
+        inherited: super::infrastructure::labels_from_proto(cluster.inherited).into(),
     };
     Ok((tenant, cluster))
 }

@@ -87,6 +87,15 @@ pub fn add_reason(command: &mut Command, reason: &str, state: &model::State) {
     }
 }
 
+/// Lets the update of a command that applies a deployment ignore windows and freezes.
+pub fn add_now(command: &mut Command, state: &model::State) {
+    if let Command::ApplyDeployment { draft, .. } = command
+        && state.globals.feature_level >= model::LEVEL_INFRASTRUCTURE
+    {
+        draft.annotations.insert(model::NOW_ANNOTATION.to_owned(), String::new());
+    }
+}
+
 /// The command for `Hosts.Cordon`.
 ///
 /// # Errors
@@ -140,7 +149,16 @@ pub fn retry_deployment(request: &v1::RetryDeploymentRequest) -> Read<Command> {
 pub fn pause_rollout(request: &v1::PauseRolloutRequest) -> Read<Command> {
     match resource::parse("resource", &request.resource)? {
         Key::Deployment(tenant, deployment) => {
-            Ok(Command::PauseRollout { tenant, deployment, paused: request.paused })
+            let now = model::InfrastructureCommand::UpdateNow {
+                tenant: tenant.clone(),
+                deployment: deployment.clone(),
+            };
+            let pause = Command::PauseRollout { tenant, deployment, paused: request.paused };
+            Ok(if request.now && !request.paused {
+                Command::Infrastructure(Box::new(now))
+            } else {
+                pause
+            })
         }
         _ => Err(resource::other_kind("resource", v1::Kind::Deployment)),
     }

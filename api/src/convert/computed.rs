@@ -61,3 +61,29 @@ pub fn add_deletion(
         status.waits_for_lost_hosts = remaining.has_lost_hosts;
     }
 }
+
+/// Adds the fields that depend on the time: the status of a task or an operation with `runs_max` of its runs, and the
+/// next times of a window. Adds the labels that a place inherits too.
+pub fn add_status(
+    state: &State,
+    key: &Key,
+    now: model::Timestamp,
+    runs_max: usize,
+    object: &mut v1::Object,
+) {
+    object.status = super::task::status(state, key, now);
+    let Key::Object(tenant, kind, name) = key else { return };
+    let Some(row) = state.objects.get(&(tenant.clone(), *kind, name.clone())) else { return };
+    if let ObjectSpec::Operation(operation) = &row.spec {
+        object.operation =
+            Some(super::operation::status(state, tenant, (row, operation), now, runs_max));
+    }
+    object.upcoming = super::infrastructure::upcoming(state, tenant, row, now);
+    if let Some(region) = row.region() {
+        object.inherited = super::infrastructure::labels_to_proto(&state.labels_below(
+            tenant,
+            model::ObjectKind::Region,
+            region,
+        ));
+    }
+}

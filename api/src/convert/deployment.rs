@@ -123,6 +123,13 @@ pub fn part_to_proto(
         awaited: *part.awaited,
         generation: 0,
         wave: *part.wave,
+        waiting: part.queued.as_ref().map(|wait| wait.text.clone()).unwrap_or_default(),
+        waits_until: part
+            .queued
+            .as_ref()
+            .map(|wait| wait.until)
+            .filter(|until| (1..u64::MAX).contains(&until.0))
+            .map(field::time),
     }
 }
 
@@ -137,7 +144,12 @@ pub fn part_from_proto(
     let Key::DeploymentCluster(tenant, deployment, cluster) = key else {
         return Err(resource::other_kind("resource", v1::Kind::DeploymentCluster));
     };
+    let until =
+        field::read_optional_time("waits_until", part.waits_until)?.unwrap_or(Timestamp(u64::MAX));
     let part = DeploymentCluster {
+        queued: (!part.waiting.is_empty())
+            .then(|| Box::new(model::Wait { until, text: part.waiting }))
+            .into(),
         targeted: part.targeted,
         num_partitions: field::name_map("num_partitions", part.num_partitions, Ok)?,
         state: state_from_proto(part.state)?,

@@ -43,6 +43,13 @@ pub fn to_proto(tenant: &Name, host: &Host) -> v1::Host {
         ports: range_to_proto(&host.agent),
         paths: host.agent.paths.0.clone(),
         privileges: privileges_to_proto(&host.agent.privileges),
+        inherited: super::infrastructure::labels_to_proto(&host.inherited),
+        runs: host
+            .runs
+            .iter()
+            .map(|run| super::operation::run_to_proto(&host.meta.name, run))
+            .collect(),
+        facts_stale: matches!(host.contact, Contact::Lost { .. }),
     }
 }
 
@@ -86,6 +93,9 @@ pub fn from_proto(host: v1::Host) -> Read<(Name, Host)> {
         )?
         .into(),
         draining: host.draining.into(),
+        inherited: super::infrastructure::labels_from_proto(host.inherited).into(),
+        // Their messages are for people, and lack the uids.
+        runs: Default::default(),
     };
     Ok((tenant, host))
 }

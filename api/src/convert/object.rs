@@ -3,7 +3,7 @@
 use super::{
     draft::DraftMeta,
     field::{self, Read, Within},
-    meta, product,
+    infrastructure, meta, operation, product,
 };
 use crate::{
     reason::bad_field,
@@ -28,6 +28,12 @@ fn spec_to_proto(spec: &ObjectSpec) -> v1::ObjectSpec {
         ObjectSpec::Task(it) => Spec::Task(super::task::to_proto(it)),
         ObjectSpec::Database(it) => Spec::Database(super::database::to_proto(it)),
         ObjectSpec::Route(route) => Spec::Route(super::route::to_proto(route)),
+        ObjectSpec::Region(region) => {
+            Spec::Region(v1::RegionSpec { parent: region.parent.as_ref().map(Name::to_string) })
+        }
+        ObjectSpec::Site(site) => Spec::Site(infrastructure::site_to_proto(site)),
+        ObjectSpec::Window(window) => Spec::Window(infrastructure::window_to_proto(window)),
+        ObjectSpec::Operation(it) => Spec::Operation(operation::to_proto(it)),
         ObjectSpec::Secret(secret) => Spec::Secret(v1::SecretSpec {
             keys: secret.values.keys().cloned().collect(),
             memory_only: secret.memory_only,
@@ -50,6 +56,12 @@ fn spec_from_proto(spec: Option<v1::ObjectSpec>) -> Read<ObjectSpec> {
         Spec::Task(it) => super::task::from_proto(it).map(ObjectSpec::Task),
         Spec::Database(it) => super::database::from_proto(it).map(ObjectSpec::Database),
         Spec::Route(route) => super::route::from_proto(route).map(ObjectSpec::Route),
+        Spec::Region(region) => Ok(ObjectSpec::Region(model::Region {
+            parent: field::optional_name("parent", region.parent.as_deref())?,
+        })),
+        Spec::Site(site) => infrastructure::site_from_proto(site).map(ObjectSpec::Site),
+        Spec::Window(window) => infrastructure::window_from_proto(window).map(ObjectSpec::Window),
+        Spec::Operation(it) => operation::from_proto(it).map(ObjectSpec::Operation),
         Spec::Secret(v1::SecretSpec { keys, memory_only, .. }) => {
             let values = keys.into_iter().map(|key| (key, SealedValue::default())).collect();
             Ok(ObjectSpec::Secret(Secret { values, memory_only }))
@@ -57,12 +69,17 @@ fn spec_from_proto(spec: Option<v1::ObjectSpec>) -> Read<ObjectSpec> {
     }
 }
 
-/// The spec of a task, database or route as it would be stored, so that its defaults do not look like changes.
+/// The spec of a kind with defaults as it would be stored, so that its defaults do not look like changes.
 pub fn with_defaults(spec: Option<v1::ObjectSpec>) -> Option<v1::ObjectSpec> {
     match spec_from_proto(spec.clone()) {
-        Ok(read @ (ObjectSpec::Task(_) | ObjectSpec::Database(_) | ObjectSpec::Route(_))) => {
-            Some(spec_to_proto(&read))
-        }
+        Ok(
+            read @ (ObjectSpec::Task(_)
+            | ObjectSpec::Database(_)
+            | ObjectSpec::Route(_)
+            | ObjectSpec::Site(_)
+            | ObjectSpec::Window(_)
+            | ObjectSpec::Operation(_)),
+        ) => Some(spec_to_proto(&read)),
         _ => spec,
     }
 }
@@ -115,7 +132,13 @@ pub(crate) fn from_proto(object: v1::Object) -> Read<(Key, Object)> {
     match &key {
         Key::Object(_, kind, _) if *kind == spec.kind() => Ok((
             key,
-            Object { meta, spec, previous: Default::default(), control: Default::default() },
+            Object {
+                meta,
+                spec,
+                previous: Default::default(),
+                control: Default::default(),
+                calendars: Default::default(),
+            },
         )),
         _ => Err(resource::other_kind("meta.resource", v1::Kind::Object)),
     }

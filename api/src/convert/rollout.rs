@@ -29,6 +29,7 @@ pub(crate) fn strategy_to_proto(strategy: &Strategy) -> v1::Strategy {
     v1::Strategy {
         max_unavailable: strategy.max_unavailable,
         waves: strategy.waves.iter().map(wave).collect(),
+        respect_maintenance: *strategy.respect_maintenance,
         on_failure: match *strategy.on_failure {
             OnFailure::Rollback => v1::OnFailure::Rollback,
             OnFailure::Pause => v1::OnFailure::Pause,
@@ -59,6 +60,7 @@ pub(crate) fn strategy_from_proto(strategy: Option<v1::Strategy>) -> Read<Strate
         max_unavailable: strategy.max_unavailable,
         waves: strategy.waves.into_iter().enumerate().map(wave).collect::<Read<Vec<_>>>()?.into(),
         on_failure: on_failure.into(),
+        respect_maintenance: strategy.respect_maintenance.into(),
     })
 }
 
@@ -109,6 +111,8 @@ pub fn to_proto(rollout: &Rollout) -> v1::Rollout {
         reason: rollout.reason.clone(),
         soaks_until: soaks_until.map(field::time),
         stable_revision: rollout.stable.0,
+        now: *rollout.now,
+        waiting: if *rollout.now { String::new() } else { rollout.waiting.0.clone() },
         earlier: rollout.earlier.iter().map(earlier).collect(),
         waves_began: rollout.began.iter().map(|(wave, at)| (*wave, field::time(*at))).collect(),
     }
@@ -144,6 +148,8 @@ pub(crate) fn from_proto(rollout: v1::Rollout) -> Read<Rollout> {
         wave: rollout.wave,
         phase,
         reason: rollout.reason,
+        now: rollout.now.into(),
+        waiting: rollout.waiting.into(),
         began: began.collect::<Read<BTreeMap<_, _>>>()?.into(),
     })
 }

@@ -264,7 +264,12 @@ fn update() -> impl Strategy<Value = Rollout> {
     let wave = (clusters, any::<u64>()).prop_map(|(clusters, soak_ms)| Wave { clusters, soak_ms });
     let on_failure = select(vec![OnFailure::Rollback, OnFailure::Pause]);
     (any::<u32>(), vec(wave, 0..3), on_failure).prop_map(|(max_unavailable, waves, on_failure)| {
-        Rollout { max_unavailable, waves: waves.into(), on_failure: on_failure.into() }
+        Rollout {
+            max_unavailable,
+            waves: waves.into(),
+            on_failure: on_failure.into(),
+            respect_maintenance: (max_unavailable % 2 == 0).into(),
+        }
     })
 }
 
@@ -279,6 +284,8 @@ fn rollout() -> impl Strategy<Value = model::Rollout> {
         .prop_map(|(revision, generation, spec)| EarlierSpec { revision, generation, spec });
     (vec(earlier, 0..2), revision(), any::<u32>(), phase, text()).prop_map(
         |(earlier, stable, wave, phase, reason)| model::Rollout {
+            now: (wave % 2 == 0).into(),
+            waiting: Default::default(),
             earlier,
             stable,
             wave,
@@ -319,6 +326,8 @@ fn host() -> BoxedStrategy<Host> {
         .prop_map(
             |(meta, (site, zone, state), flags, contact, profile, capacity_revision, status)| {
                 Host {
+                    inherited: Default::default(),
+                    runs: Default::default(),
                     meta,
                     site,
                     zone,
@@ -604,6 +613,7 @@ fn part() -> impl Strategy<Value = DeploymentCluster> {
     (any::<bool>(), btree_map(name(), any::<u32>(), 0..3), state(), counts(), status(), runs)
         .prop_map(|(targeted, num_partitions, state, counts, status, (runs, awaited))| {
             DeploymentCluster {
+                queued: Default::default(),
                 targeted,
                 num_partitions,
                 state,
@@ -791,7 +801,7 @@ fn scope() -> impl Strategy<Value = Scope> {
 fn token_kind() -> impl Strategy<Value = TokenKind> {
     prop_oneof![
         Just(TokenKind::Node),
-        name().prop_map(|tenant| TokenKind::Agent { tenant }),
+        name().prop_map(|tenant| TokenKind::Agent { rules: Default::default(), tenant }),
         name().prop_map(|name| TokenKind::Operator { name }),
         name().prop_map(|name| TokenKind::Api { name }),
     ]
@@ -808,7 +818,7 @@ pub(super) fn row() -> BoxedStrategy<(Key, Row)> {
     });
     let cluster = (name(), meta(name()), cluster_spec(), status());
     let cluster = cluster.prop_map(|(tenant, meta, spec, status)| {
-        let row = Cluster { meta, spec, status };
+        let row = Cluster { meta, spec, status, inherited: Default::default() };
         (Key::Cluster(tenant, row.meta.name.clone()), Row::Cluster(Arc::new(row)))
     });
     let image = (name(), meta(name()), digest(), any::<u64>(), application());

@@ -42,6 +42,9 @@ pub struct Arguments {
     /// Reason for the change, for `muster rollout history`
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
+    /// Ignore maintenance windows and freezes
+    #[arg(long)]
+    now: bool,
 }
 
 /// Flags of `muster plan`.
@@ -59,7 +62,8 @@ pub struct PlanArguments {
 }
 
 pub(super) async fn plan(session: &Session, arguments: PlanArguments) -> Result<(), Failure> {
-    run(session, &Arguments { file: arguments.file, at_revision: 0, reason: None }).await
+    run(session, &Arguments { file: arguments.file, at_revision: 0, reason: None, now: false })
+        .await
 }
 
 pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), Failure> {
@@ -67,6 +71,7 @@ pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), 
     let response = send_manifests(
         session,
         v1::ApplyManifestsRequest {
+            now: arguments.now,
             at_revision: arguments.at_revision,
             reason: arguments.reason.clone().unwrap_or_default(),
             ..request

@@ -111,6 +111,9 @@ pub struct Arguments {
     /// Reason for the change, for `muster rollout history`
     #[arg(long, value_name = "TEXT", help_heading = "Options")]
     reason: Option<String>,
+    /// Ignore maintenance windows and freezes
+    #[arg(long, help_heading = "Options")]
+    now: bool,
     /// Wait until the deployment runs, at most this long [default: 10m]
     #[arg(long, value_name = "DURATION", value_parser = parse::span, num_args = 0..=1,
         default_missing_value = "10m", require_equals = true, help_heading = "Options")]
@@ -178,6 +181,7 @@ impl Arguments {
             unset: self.unset.clone(),
             at_revision: self.at_revision,
             reason: self.reason.clone().unwrap_or_default(),
+            now: self.now,
             follows_certified: self.follow,
             profile: self.parameters.profile.clone(),
             parameters: self.parameters.values()?,

@@ -1,5 +1,9 @@
 //! `muster host`, `muster cordon` and `muster uncordon`: edge machines.
 
+mod add;
+mod import;
+pub(super) mod operation;
+
 use crate::{
     client::request_id,
     command::{
@@ -15,6 +19,13 @@ use crate::{
     resource_kind::{ListFilter, ResourceKind},
 };
 use api::v1;
+use serde_json::json;
+
+/// The annotations with which a machine is registered.
+const SERIAL: &str = "muster/serial";
+const UUID: &str = "muster/uuid";
+/// The annotation of a host that waits for approval.
+const APPROVAL: &str = "muster/approval";
 
 /// Verbs of `muster host`.
 #[derive(Debug, clap::Subcommand)]
@@ -32,12 +43,58 @@ pub enum Verb {
         /// Failure zone of the host
         #[arg(long)]
         zone: Option<String>,
+        /// Serial number of the machine that becomes this host
+        #[arg(long)]
+        serial: Option<String>,
+        /// UUID of its firmware
+        #[arg(long)]
+        uuid: Option<String>,
         /// Label for selectors; repeat for more
         #[arg(long = "label", value_name = "K=V", value_parser = parse::pair)]
         labels: Vec<(String, String)>,
         /// Remove a field: site, zone or label.KEY; repeat for more
         #[arg(long, value_name = "FIELD")]
         unset: Vec<String>,
+    },
+    /// Register the hosts of a CSV file, with their sites, regions and clusters
+    Import(import::Arguments),
+    /// Print a line that makes a host of a Linux machine
+    Add(add::Arguments),
+    /// Let a machine join that waits for approval
+    #[command(after_help = "Examples:\n  \
+        muster host approve till-17 --site store-4")]
+    Approve {
+        /// Name of the host, as `muster get hosts` shows it
+        name: String,
+        /// Site of the host
+        #[arg(long)]
+        site: Option<String>,
+    },
+    /// Reboot hosts, one first and then in waves
+    #[command(after_help = "Examples:\n  \
+        muster host reboot till-17 --now --wait\n  \
+        muster host reboot -l ring=early --parallel 20")]
+    Reboot(operation::Arguments),
+    /// Install the updates of the operating system, and reboot if they need it
+    #[command(after_help = "Examples:\n  \
+        muster host update -l ring=early --wait\n  \
+        muster host update --all --repeat --name nightly")]
+    Update {
+        #[command(flatten)]
+        arguments: operation::Arguments,
+        /// Keep it as a policy, which updates hosts in their windows whenever they have updates
+        #[arg(long, conflicts_with_all = ["wait", "now"])]
+        repeat: bool,
+    },
+    /// Replace the program of agents, while their jobs keep running
+    #[command(after_help = "Examples:\n  \
+        muster host upgrade -l ring=early --to 0.2.0 --wait")]
+    Upgrade {
+        #[command(flatten)]
+        arguments: operation::Arguments,
+        /// Version or digest of a pushed image with the name muster
+        #[arg(long, value_name = "VERSION")]
+        to: String,
     },
     /// Set labels of a host, and remove those written as KEY-
     #[command(after_help = "Examples:\n  \
@@ -129,12 +186,35 @@ pub(super) enum Cordon {
 
 pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
     match verb {
-        Verb::Register { name, site, zone, labels, unset } => {
+        Verb::Register { name, site, zone, serial, uuid, labels, unset } => {
             let patch = Patch::new(ResourceKind::Host, &name)
                 .set("site", site)
                 .set("zone", zone)
+                .annotation(SERIAL, serial)
+                .annotation(UUID, uuid)
                 .labels(&labels);
             patch.unset(&unset, &["site", "zone"])?.create_or_update(session).await
+        }
+        Verb::Import(arguments) => import::run(session, &arguments).await,
+        Verb::Add(arguments) => add::run(session, &arguments).await,
+        Verb::Approve { name, site } => {
+            Patch::new(ResourceKind::Host, &name)
+                .set("site", site)
+                .annotation(APPROVAL, Some(serde_json::Value::Null))
+                .update(session)
+                .await
+        }
+        Verb::Reboot(arguments) => {
+            operation::start(session, &arguments, json!({ "action": "reboot" })).await
+        }
+        Verb::Update { arguments, repeat } => {
+            operation::start(session, &arguments, json!({ "action": "update", "repeat": repeat }))
+                .await
+        }
+        Verb::Upgrade { arguments, to } => {
+            let image = operation::program(session, &to).await?;
+            operation::start(session, &arguments, json!({ "action": "upgrade", "image": image }))
+                .await
         }
         Verb::Label(arguments) => change_labels(session, ResourceKind::Host, &arguments).await,
         Verb::List { selector } => {

@@ -42,6 +42,14 @@ impl Patch {
         self
     }
 
+    /// Sets an annotation, if there is a value; null removes it.
+    pub(super) fn annotation(mut self, key: &str, value: Option<impl Into<Value>>) -> Self {
+        if let Some(value) = value {
+            self.manifest["metadata"]["annotations"][key] = value.into();
+        }
+        self
+    }
+
     /// Removes the fields of `--unset`: those of `spec` in `known`, and `label.KEY`.
     pub(super) fn unset(mut self, fields: &[String], known: &[&str]) -> Result<Self, Failure> {
         for field in fields {

@@ -42,6 +42,13 @@ pub enum Verb {
         #[arg(long)]
         cluster: Option<String>,
     },
+    /// Run an operation again on the hosts where it has failed or was skipped
+    #[command(after_help = "Examples:\n  \
+        muster retry operation reboot-7f3a9c1e")]
+    Operation {
+        /// Name of the operation
+        name: String,
+    },
     /// Set up a database again
     #[command(after_help = "Examples:\n  \
         muster retry database shop")]
@@ -64,6 +71,7 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         Verb::Task { name, cluster } => {
             task::act(session, Action::Retry, task::TASK, &name, cluster).await
         }
+        Verb::Operation { name } => super::host::operation::retry(session, &name).await,
         Verb::Database { name, cluster } => {
             task::act(session, Action::Retry, task::DATABASE, &name, cluster).await
         }

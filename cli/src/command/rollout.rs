@@ -37,8 +37,12 @@ pub enum Verb {
     },
     /// Resume a paused update, or retry a held one
     #[command(after_help = "Examples:\n  \
-        muster rollout resume shop")]
+        muster rollout resume shop\n  \
+        muster rollout resume shop --now")]
     Resume {
+        /// Instead, let a waiting update ignore maintenance windows and freezes
+        #[arg(long)]
+        now: bool,
         /// Name of the deployment
         name: String,
     },
@@ -84,8 +88,8 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<ExitCode, Failu
     match verb {
         Verb::Status { name, wait: Some(span) } => return status::wait(session, &name, span).await,
         Verb::Status { name, wait: None } => show(session, &name).await?,
-        Verb::Pause { name } => pause(session, &name, true).await?,
-        Verb::Resume { name } => pause(session, &name, false).await?,
+        Verb::Pause { name } => pause(session, &name, true, false).await?,
+        Verb::Resume { name, now } => pause(session, &name, false, now).await?,
         Verb::History { name } => history(session, &name).await?,
     }
     Ok(ExitCode::SUCCESS)
@@ -151,6 +155,9 @@ pub(super) fn summary(deployment: &Value) -> String {
             let left = time_left(&rollout["soaks_until"]).unwrap_or_else(|| "0s".to_owned());
             format!("{update} runs in wave {}; the next begins in {left}", number(&rollout["wave"]))
         }
+        Some(_) if rollout["waiting"].as_str().is_some_and(|text| !text.is_empty()) => {
+            format!("{update}: {}", word(&rollout["waiting"]))
+        }
         Some(_) => match number(&rollout["wave"]) {
             0 => format!("{update} begins"),
             wave => format!("{update} is in progress, in wave {wave}"),
@@ -158,12 +165,12 @@ pub(super) fn summary(deployment: &Value) -> String {
     }
 }
 
-async fn pause(session: &Session, name: &str, paused: bool) -> Result<(), Failure> {
+async fn pause(session: &Session, name: &str, paused: bool, now: bool) -> Result<(), Failure> {
     let tenant = session.client.tenant().await?;
     let resource = ResourceKind::Deployment.resource(&tenant, name)?;
     let call = session.change(async |validate_only| {
         let (resource, request_id) = (resource.clone(), request_id()?);
-        let request = v1::PauseRolloutRequest { resource, paused, validate_only, request_id };
+        let request = v1::PauseRolloutRequest { resource, paused, now, validate_only, request_id };
         let call = session.client.change(|channel| {
             let request = request.clone();
             async move { DeploymentsClient::new(channel).pause_rollout(request).await }

@@ -50,6 +50,29 @@ pub struct Create {
     /// Lifetime of the token [default: 24h; 90d for kind api]
     #[arg(long, value_name = "DURATION", value_parser = parse::span)]
     ttl: Option<Duration>,
+    #[command(flatten)]
+    rules: JoinRules,
+}
+
+/// The flags of a token for agents.
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub(super) struct JoinRules {
+    /// Let machines that are not registered wait for `muster host approve`
+    #[arg(long)]
+    approval: bool,
+    /// Give each host without a cluster one of its own name
+    #[arg(long)]
+    cluster_per_host: bool,
+}
+
+impl JoinRules {
+    pub(super) fn kind(self, tenant: String) -> v1::token_kind::Kind {
+        v1::token_kind::Kind::Agent(v1::AgentToken {
+            tenant,
+            approval: self.approval,
+            cluster_per_host: self.cluster_per_host,
+        })
+    }
 }
 
 /// The kinds of members that join with tokens.
@@ -80,7 +103,14 @@ async fn make(session: &Session, create: Create) -> Result<(), Failure> {
     use v1::token_kind::Kind as Shape;
     let kind = match create.kind {
         Kind::Node => Shape::Node(v1::NodeToken {}),
-        Kind::Agent => Shape::Agent(v1::AgentToken { tenant: session.client.tenant().await? }),
+        Kind::Agent => create.rules.kind(session.client.tenant().await?),
+        _ if create.rules.approval || create.rules.cluster_per_host => {
+            return Err(Failure::usage(
+                "--approval and --cluster-per-host are for agents".into(),
+                "use --kind agent",
+            )
+            .at("kind"));
+        }
         Kind::Operator => {
             Shape::Operator(v1::OperatorToken { name: create.name.unwrap_or_default() })
         }

@@ -73,7 +73,14 @@ const HOST_WIDE: &[Column] = &[
 ];
 const CLUSTER: &[Column] = &[
     NAME,
-    column("ENVIRONMENT", |it| word(&it["spec"]["environment"])),
+    column("ENVIRONMENT", |it| {
+        let all = [
+            &it["spec"]["environment"],
+            &it["meta"]["labels"]["environment"],
+            &it["inherited"]["environment"]["value"],
+        ];
+        word(all.into_iter().find(|own| own.is_string()).unwrap_or(all[0]))
+    }),
     column("HOSTS", |it| count(&it["spec"]["members"])),
     column("HEALTH", |it| word(&it["health"])),
     STATUS,

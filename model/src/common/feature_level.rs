@@ -70,3 +70,6 @@ pub const LEVEL_TASKS: u32 = 12;
 
 /// From this level on there are routes, and images that need an interpreter.
 pub const LEVEL_ROUTES: u32 = 13;
+
+/// From this level on there are regions, sites, maintenance windows, registered machines and operations on hosts.
+pub const LEVEL_INFRASTRUCTURE: u32 = 13;

@@ -77,7 +77,7 @@ impl Decision<'_> {
         secret_hash: &str,
         (expires_at, uses): (Timestamp, u32),
     ) -> Decided {
-        if let TokenKind::Agent { tenant } = kind {
+        if let TokenKind::Agent { tenant, .. } = kind {
             self.need_live_tenant(tenant)?;
         }
         check::hash(secret_hash, "secret_hash")?;
@@ -150,9 +150,22 @@ impl Decision<'_> {
             return refused(Code::TokenSpent, "the token was used up");
         }
         let resource = match (&token.kind, host) {
-            (TokenKind::Agent { tenant }, Some(host)) => {
+            (TokenKind::Agent { tenant, rules }, Some(host)) => {
+                let is_approved = self
+                    .state
+                    .host(tenant, host)
+                    .map_or(!rules.approval, |row| !row.awaits_approval());
+                if !is_approved && self.context.feature_level >= crate::LEVEL_INFRASTRUCTURE {
+                    return refused(
+                        Code::TokenKind,
+                        "the token is for hosts that are registered and approved",
+                    );
+                }
                 self.register_host(tenant, host)?;
                 self.enrol_host(tenant, host, key)?;
+                if rules.cluster_per_host {
+                    self.give_own_cluster(tenant, host)?;
+                }
                 format!("tenants/{tenant}/hosts/{host}")
             }
             (TokenKind::Api { .. } | TokenKind::SignIn(_), _) => {
@@ -168,6 +181,34 @@ impl Decision<'_> {
         };
         self.emit(Event::TokenUsed { id: id.clone() });
         done(resource, true)
+    }
+
+    /// A machine chooses its name, so it never enters a cluster that exists: it would get the secrets of its jobs.
+    fn give_own_cluster(&mut self, tenant: &Name, host: &Name) -> Result<(), Rejection> {
+        if self.state.cluster_of(tenant, host).is_some() {
+            return Ok(());
+        }
+        if self.state.cluster(tenant, host).is_some() {
+            let remedy = format!(
+                "run `muster cluster add-host {host} {host}` after `muster host register {host}`, or choose another name"
+            );
+            return Err(Rejection {
+                remedy,
+                ..Code::Exists.reject(format!("cluster {host} exists without this host")).at("host")
+            });
+        }
+        let draft = crate::Draft {
+            name: host.clone(),
+            labels: Default::default(),
+            annotations: Default::default(),
+            if_revision: None,
+        };
+        self.apply_cluster(
+            tenant,
+            &draft,
+            &crate::ClusterSpec { environment: None, members: [host.clone()].into() },
+        )
+        .map(drop)
     }
 
     /// Registers a joining host if it is unknown.

@@ -30,14 +30,42 @@ impl Decision<'_> {
             return done(resource, false);
         };
         self.emit(Event::ClusterApplied { tenant: tenant.clone(), written, spec: spec.clone() });
-        let was_production = before.as_ref().is_some_and(Cluster::is_production);
-        let after = self.state.cluster(tenant, &draft.name).cloned();
-        if !was_production && after.as_ref().is_some_and(Cluster::is_production) {
-            self.check_runs_certified(tenant, &draft.name)?;
-        }
-        self.retarget_cluster(tenant, &draft.name);
-        self.flag_on(tenant, &[before, after]);
+        self.inherit_from_sites(tenant, &draft.name);
+        self.cluster_relabelled(tenant, &draft.name, before)?;
         done(resource, true)
+    }
+
+    /// Lets the deployments and the gate follow the labels of a cluster.
+    pub(super) fn cluster_relabelled(
+        &mut self,
+        tenant: &Name,
+        cluster: &Name,
+        before: Option<Cluster>,
+    ) -> Result<(), Rejection> {
+        let was_production = before.as_ref().is_some_and(Cluster::is_production);
+        let after = self.state.cluster(tenant, cluster).cloned();
+        if !was_production && after.as_ref().is_some_and(Cluster::is_production) {
+            self.check_runs_certified(tenant, cluster)?;
+        }
+        self.retarget_cluster(tenant, cluster);
+        self.flag_on(tenant, &[before, after]);
+        Ok(())
+    }
+
+    /// Follows a host that has left a cluster. That makes no cluster production, so nothing can be rejected.
+    pub(super) fn host_left(&mut self, tenant: &Name, cluster: Option<Name>) {
+        // Without any site it keeps its labels: otherwise the loss of one host would stop the jobs of the others.
+        let has_site = |name: &Name| {
+            let mut members =
+                self.state.cluster(tenant, name).into_iter().flat_map(|row| &row.spec.members);
+            members.any(|host| {
+                self.state
+                    .host(tenant, host)
+                    .and_then(|row| self.state.site(tenant, row.site.as_ref()?))
+                    .is_some()
+            })
+        };
+        drop(cluster.filter(has_site).map(|cluster| self.follow_sites(tenant, &cluster)));
     }
 
     fn check_member(&self, tenant: &Name, cluster: &Name, host: &Name) -> Result<(), Rejection> {

@@ -41,7 +41,9 @@ impl Decision<'_> {
             for (tenant, host) in dirty.hosts {
                 if self.is_done(&Key::Host(tenant.clone(), host.clone())) {
                     let tombstone = self.tombstone(&tenant, &host);
-                    self.emit(Event::HostRemoved { tenant, host, tombstone });
+                    let cluster = self.state.cluster_of(&tenant, &host).cloned();
+                    self.emit(Event::HostRemoved { tenant: tenant.clone(), host, tombstone });
+                    self.host_left(&tenant, cluster);
                 }
             }
             for tenant in dirty.tenants {
@@ -171,8 +173,7 @@ impl Decision<'_> {
         for operator in operators {
             self.emit(Event::RoleUnbound { operator, scope: scope.clone() });
         }
-        let kind = TokenKind::Agent { tenant: tenant.clone() };
-        let tokens = self.state.tokens.iter().filter(|(_, token)| token.kind == kind);
+        let tokens = self.state.tokens.iter().filter(|(_, token)| matches!(&token.kind, TokenKind::Agent { tenant: of, .. } if *of == tenant));
         let tokens: Vec<Name> = tokens.map(|(id, _)| id.clone()).collect();
         for id in tokens {
             self.emit(Event::TokenRevoked { id });

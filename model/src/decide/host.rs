@@ -28,8 +28,16 @@ impl Decision<'_> {
         let Some(written) = self.written(meta, draft, respecified) else {
             return done(resource, false);
         };
+        if self.context.feature_level >= crate::LEVEL_INFRASTRUCTURE {
+            self.state.check_machine(
+                tenant,
+                &draft.name,
+                &crate::MachineId::of(&draft.annotations),
+            )?;
+        }
         let (site, zone) = (site.cloned(), zone.cloned());
         self.emit(Event::HostApplied { tenant: tenant.clone(), written, site, zone });
+        self.inherit(tenant, std::slice::from_ref(&draft.name))?;
         done(resource, true)
     }
 
@@ -70,8 +78,13 @@ impl Decision<'_> {
             return Err(check::too_large("reason", reason.len(), TEXT_MAX_BYTES));
         }
         if changed {
-            let (tenant, host, reason) = (tenant.clone(), host.clone(), reason.into());
-            self.emit(Event::HostDistrusted { tenant, host, reason });
+            let cluster = self.state.cluster_of(tenant, host).cloned();
+            self.emit(Event::HostDistrusted {
+                tenant: tenant.clone(),
+                host: host.clone(),
+                reason: reason.into(),
+            });
+            self.host_left(tenant, cluster);
         }
         done(resource(tenant, host), changed)
     }

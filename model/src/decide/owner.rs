@@ -1,7 +1,9 @@
 //! Field ownership (specification 6.5). The API layer has checked roles before. This check is the
 //! last one: an operator can never write fields of control or of an agent.
 
-use crate::{Caller, Command, Name, Rejection, VolumeCommand, rejection::Code};
+use crate::{
+    Caller, Command, InfrastructureCommand, Name, Rejection, VolumeCommand, rejection::Code,
+};
 
 /// The owner of the fields that a command writes.
 enum Owner<'a> {
@@ -62,6 +64,15 @@ fn owner(command: &Command) -> (Owner<'_>, &'static str) {
                 (Owner::Agent(tenant, host), "tasks")
             }
             _ => (Owner::Operators, "spec"),
+        },
+        Command::Infrastructure(command) => match &**command {
+            InfrastructureCommand::Report { tenant, host, .. } => {
+                (Owner::Agent(tenant, host), "host.runs")
+            }
+            InfrastructureCommand::SetCalendar { .. }
+            | InfrastructureCommand::AdvanceOperation { .. } => (Owner::Control, "status"),
+            InfrastructureCommand::UpdateNow { .. }
+            | InfrastructureCommand::RetryOperation { .. } => (Owner::Operators, "spec"),
         },
         Command::Batch(_)
         | Command::BatchSince { .. }

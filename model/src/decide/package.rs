@@ -74,6 +74,12 @@ impl Decision<'_> {
         {
             return Err(in_use("the image", &owner.to_string()).at("digest"));
         }
+        let is_needed = |row: &&crate::Object| matches!(&row.spec, crate::ObjectSpec::Operation(own) if own.action == crate::HostAction::Upgrade(digest));
+        if let Some(row) =
+            self.state.objects_of(tenant, crate::ObjectKind::Operation).find(is_needed)
+        {
+            return Err(in_use("the image", &format!("operations/{}", row.meta.name)).at("digest"));
+        }
         self.emit(Event::ImageRemoved { tenant: tenant.clone(), digest });
         done(format!("tenants/{tenant}/images/{digest}"), true)
     }

@@ -107,6 +107,10 @@ impl Decision<'_> {
                 }
             }
             ObjectSpec::Policy(_) => self.review_deployments(tenant, None),
+            ObjectSpec::Region(_)
+            | ObjectSpec::Site(_)
+            | ObjectSpec::Window(_)
+            | ObjectSpec::Operation(_) => self.infrastructure_changed(tenant, row)?,
             ObjectSpec::Registry(_)
             | ObjectSpec::Secret(_)
             | ObjectSpec::Task(_)

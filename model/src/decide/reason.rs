@@ -1,4 +1,4 @@
-//! The reason for a change of a deployment.
+//! The reason for a change of a deployment, and its urgency.
 
 use super::{Decided, Decision, check};
 use crate::{
@@ -6,8 +6,27 @@ use crate::{
 };
 
 impl Decision<'_> {
+    /// Applies a deployment. With the annotation for it, its update does not wait for windows.
+    pub(super) fn apply_with_notes(
+        &mut self,
+        tenant: &Name,
+        draft: &Draft,
+        spec: &DeploymentSpec,
+    ) -> Decided {
+        if self.context.feature_level < crate::LEVEL_INFRASTRUCTURE
+            || !draft.annotations.contains_key(crate::NOW_ANNOTATION)
+        {
+            return self.apply_with_reason(tenant, draft, spec);
+        }
+        let mut draft = draft.clone();
+        draft.annotations.remove(crate::NOW_ANNOTATION);
+        let reply = self.apply_with_reason(tenant, &draft, spec)?;
+        self.update_now(tenant, &draft.name);
+        Ok(reply)
+    }
+
     /// Applies a deployment, and moves the reason from its annotations to the note of a new generation.
-    pub(super) fn apply_with_reason(
+    fn apply_with_reason(
         &mut self,
         tenant: &Name,
         draft: &Draft,

@@ -20,3 +20,6 @@ pub struct GenerationNote {
     /// The last failure of its rollout; may be empty.
     pub failure: String,
 }
+
+/// An annotation of a draft that lets its update ignore maintenance windows. It is not stored.
+pub const NOW_ANNOTATION: &str = "muster/now";

@@ -7,7 +7,7 @@
 use crate::{
     Deployment, DeploymentCluster, DeploymentSpec, DeploymentState, Labels, Name, PlantedBug,
     Revision, State, Targets, Timestamp,
-    deployment::workload,
+    deployment::{queue::Queue, workload},
     state::index::{Triple, in_contact},
 };
 use serde::{Deserialize, Serialize};
@@ -82,6 +82,10 @@ pub struct Rollout {
     pub reason: String,
     /// The begin of each wave so far, by its number.
     pub began: crate::Added<1112, BTreeMap<u32, Timestamp>>,
+    /// Whether it ignores windows and freezes.
+    pub now: crate::Added<1311, bool>,
+    /// The wait of the queued cluster that is next; empty without one.
+    pub waiting: crate::Added<1312, String>,
 }
 
 /// A step of a rollout.
@@ -112,6 +116,15 @@ pub enum RolloutStep {
     Pause,
     /// An operator lets it go on, or lets it begin anew after a failure.
     Resume,
+    /// These clusters of a wave have to wait.
+    Queue {
+        /// Number of the wave.
+        wave: u32,
+        /// The clusters, each with its reason.
+        clusters: Vec<(Name, crate::Wait)>,
+    },
+    /// It no longer waits for windows and freezes.
+    Hurry,
 }
 
 /// The waves of a strategy without any: one cluster, then all others.
@@ -209,7 +222,7 @@ fn is_touched(row: &Deployment, part: &DeploymentCluster) -> bool {
 }
 
 /// Whether a host of the cluster is in contact.
-fn is_reachable(state: &State, (tenant, _, cluster): &Triple) -> bool {
+pub(super) fn is_reachable(state: &State, (tenant, _, cluster): &Triple) -> bool {
     let members = state.cluster(tenant, cluster).map(|row| &row.spec.members);
     members.into_iter().flatten().any(|host| state.host(tenant, host).is_some_and(in_contact))
 }
@@ -268,6 +281,17 @@ pub fn rollout_step(
         let reason = format!("cluster {}: {}", at.2, part.status.text);
         return Some(RolloutStep::Fail { reason });
     }
+    let queue = Queue::new(state, tenant, row, now);
+    let (queued, rest): (Vec<_>, Vec<_>) =
+        rest.into_iter().partition(|(_, part)| part.queued.is_some());
+    if let Some(step) = queue.step(rollout.wave, &queued).filter(|_| !is_barred) {
+        return Some(step);
+    }
+    // Clusters out of contact do not hold up the next wave, but the update is not finished without them.
+    if queued.iter().any(|(at, _)| is_reachable(state, at)) || !queued.is_empty() && rest.is_empty()
+    {
+        return soaks_until.map(|_| RolloutStep::Interrupt);
+    }
     let proofs: Vec<_> = awaited.into_iter().map(|it| Proof::of(state, row, it)).collect();
     let planted = PlantedBug::NextWaveTooEarly.is_planted();
     // Hosts out of contact do not hold the others up, but prove nothing.
@@ -287,7 +311,8 @@ pub fn rollout_step(
             is_over.then_some(RolloutStep::Finish)
         }
         (true, _) if is_barred => None,
-        (true, _) => next_wave(state, row, (updated.len(), proven), &rest),
+        (true, _) => next_wave(state, row, &queue, (updated.len() + queued.len(), proven), &rest)
+            .map(|step| queue.hold_back(step)),
     }
 }
 
@@ -297,6 +322,7 @@ pub fn rollout_step(
 fn next_wave(
     state: &State,
     row: &Deployment,
+    queue: &Queue<'_>,
     (updated, proven): (usize, bool),
     rest: &[(&Triple, &DeploymentCluster)],
 ) -> Option<RolloutStep> {
@@ -306,7 +332,9 @@ fn next_wave(
     if proving.is_empty() && !proven {
         proving = rest.iter().copied().filter(|(at, _)| is_reachable(state, at)).collect();
     }
-    proving.sort_by_key(|(at, part)| (!is_touched(row, part), &at.2));
+    proving.sort_by_cached_key(|(at, part)| {
+        (!is_touched(row, part), queue.wait(&at.2).map(|wait| wait.until), &at.2)
+    });
     let touched = proving.iter().filter(|(_, part)| is_touched(row, part)).count();
     let first = |count: usize| -> Vec<Name> {
         proving.iter().take(count.max(touched)).map(|(at, _)| at.2.clone()).collect()

@@ -102,7 +102,11 @@ pub(crate) fn deployment_cluster(state: &State, at: &Triple) -> Option<Summary> 
     }
     let going = terminating.then(|| "its jobs are going".to_owned());
     let worst = WorstJob::of(state, (tenant, row), Some(cluster));
-    Some(summary((row, None), going, counts, worst))
+    let all = summary((row, None), going, counts, worst);
+    Some(match part.queued.as_deref().filter(|_| all.state == DeploymentState::Running) {
+        Some(wait) => Summary { text: format!("{}; {}", wait.text, all.text), ..all },
+        None => all,
+    })
 }
 
 /// The summary of a deployment with these counts.
@@ -123,6 +127,9 @@ fn rollout_text(row: &Deployment, rollout: &Rollout) -> String {
     let Rollout { wave, reason, stable, .. } = rollout;
     match rollout.phase {
         RolloutPhase::Updating if *wave == 0 => "before the first wave".to_owned(),
+        RolloutPhase::Updating if !rollout.waiting.is_empty() => {
+            format!("wave {wave}, {}", *rollout.waiting)
+        }
         RolloutPhase::Updating => format!("wave {wave}"),
         RolloutPhase::Soaking(_) => format!("wave {wave} runs and is watched"),
         RolloutPhase::Paused => format!("paused in wave {wave}: {reason}"),

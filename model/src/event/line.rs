@@ -96,6 +96,17 @@ impl fmt::Display for RolloutStep {
             Self::Fail { reason } => write!(f, "failed: {reason}"),
             Self::Finish => f.write_str("has reached all clusters"),
             Self::Pause => f.write_str("paused"),
+            Self::Queue { wave, clusters } => write!(
+                f,
+                "waits in wave {wave}: {}",
+                clusters
+                    .iter()
+                    .take(5)
+                    .map(|(name, wait)| format!("{name} is {}", wait.text))
+                    .collect::<Vec<_>>()
+                    .join("; ")
+            ),
+            Self::Hurry => f.write_str("no longer waits for windows"),
             Self::Resume => f.write_str("goes on"),
         }
     }
@@ -188,6 +199,13 @@ impl fmt::Display for Event {
             Self::TaskRunRemoved { key, number } => write!(f, "run {number} of {key} forgotten"),
             Self::TaskControlled { owner, control, .. } if control.dropping => write!(f, "{owner} is being dropped"),
             Self::TaskControlled { owner, control, .. } => write!(f, "{owner} {}", if control.cancelled { "cancelled" } else { "retried" }),
+            Self::HostInherits { tenant, host, labels } => write!(f, "host {tenant}/{host} inherits {}", inherited(labels)),
+            Self::ClusterInherits { tenant, cluster, labels } => write!(f, "cluster {tenant}/{cluster} inherits {}", inherited(labels)),
+            Self::CalendarSet { tenant, window, zone, .. } => write!(f, "window {tenant}/{window} has its next times in {}", if zone.is_empty() { "UTC" } else { zone }),
+            Self::HostRunsChanged { tenant, host, runs } => match runs.iter().max_by_key(|run| run.since) {
+                Some(run) => write!(f, "{} {} on host {tenant}/{host} is {}{}{}", run.action.as_str(), run.operation, run.state.as_str(), if run.text.is_empty() { "" } else { ": " }, run.text),
+                None => write!(f, "host {tenant}/{host} has no operations"),
+            },
             Self::JobRetried { key } => write!(f, "job {key} is to be tried again at once"),
             Self::JobStalled { key } => write!(f, "job {key} missed its progress deadline"),
             Self::RoleBound { operator, scope, role, more_roles, .. } => {
@@ -206,4 +224,12 @@ impl fmt::Display for Event {
             Self::FeatureLevelRaised { level } => write!(f, "feature level {level} is in force"),
         }
     }
+}
+
+fn inherited(labels: &crate::InheritedLabels) -> String {
+    let all: Vec<_> = labels
+        .iter()
+        .map(|(key, label)| format!("{key}={} from {}", label.value, label.from))
+        .collect();
+    if all.is_empty() { "nothing".to_owned() } else { all.join(", ") }
 }

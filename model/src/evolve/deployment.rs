@@ -195,8 +195,10 @@ impl StateWriter<'_> {
             runs: Added::default(),
             awaited: Added::default(),
             wave: Added::default(),
+            queued: Added::default(),
         });
         row.targeted = targeted;
+        row.queued.0 = row.queued.0.filter(|_| targeted);
         let deployment = self.state.deployment(&at.0, &at.1);
         if let Some(deployment) =
             deployment.filter(|_| appears && self.context.feature_level >= LEVEL_WAVES)

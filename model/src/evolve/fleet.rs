@@ -217,6 +217,7 @@ impl StateWriter<'_> {
         let mut row = Cluster {
             meta: Meta::written(before.map(|row| &row.meta), written, self.context),
             spec: spec.clone(),
+            inherited: before.map(|row| row.inherited.clone()).unwrap_or_default(),
             status: before.map(|row| row.status.clone()).unwrap_or_default(),
         };
         say_cluster(&mut row, self.context.time);
@@ -243,6 +244,8 @@ fn new_host(meta: Meta) -> Host {
         status: Status::default(),
         agent: Default::default(),
         draining: Default::default(),
+        inherited: Default::default(),
+        runs: Default::default(),
     }
 }
 
@@ -279,6 +282,9 @@ fn say_host(row: &mut Host, now: Timestamp) {
     }
     let (indicator, text) = match (deleting_text(&row.meta), row.contact) {
         (Some(text), _) => (Indicator::InProgress, text),
+        (None, Contact::Never) if row.awaits_approval() => {
+            (Indicator::InProgress, "waits for `muster host approve`".into())
+        }
         (None, Contact::Never) => (Indicator::InProgress, "registered, never seen".into()),
         (None, Contact::Connected { .. }) if *row.draining => {
             (Indicator::InProgress, "in contact, drained: its jobs move to other hosts".into())

@@ -43,6 +43,8 @@ impl StateWriter<'_> {
                 phase: RolloutPhase::Updating,
                 reason: String::new(),
                 began: Added::default(),
+                now: Added::default(),
+                waiting: Added::default(),
             }));
         }
         for (at, part) in parts {
@@ -59,7 +61,6 @@ impl StateWriter<'_> {
         let Some(mut rollout) = row.rollout.as_deref().cloned() else { return };
         let newest = row.workload_revision;
         let mut parts = self.targeted(tenant, deployment);
-        let updated = |part: &DeploymentCluster| row.revision_on(part) == newest;
         match step {
             RolloutStep::Begin { wave, clusters } => {
                 (rollout.wave, rollout.phase) = (*wave, RolloutPhase::Updating);
@@ -76,6 +77,11 @@ impl StateWriter<'_> {
                     self.set_release(at, part, (newest, Some(is_awaited)));
                 }
             }
+            RolloutStep::Queue { wave, clusters } => {
+                (rollout.wave, rollout.phase) = (*wave, RolloutPhase::Updating);
+                self.queue((tenant, deployment), clusters);
+            }
+            RolloutStep::Hurry => rollout.now.0 = true,
             RolloutStep::Soak { until } => rollout.phase = RolloutPhase::Soaking(*until),
             RolloutStep::Interrupt => rollout.phase = RolloutPhase::Updating,
             RolloutStep::Fail { reason } => {
@@ -97,26 +103,51 @@ impl StateWriter<'_> {
                 (rollout.phase, rollout.reason) = (RolloutPhase::Paused, BY_OPERATOR.into());
             }
             RolloutStep::Resume => {
-                if rollout.phase == RolloutPhase::Held {
-                    (rollout.wave, rollout.began) = Default::default();
-                }
-                rollout.phase = RolloutPhase::Updating;
-                // The operator has seen the failures that paused it.
-                let seen = std::mem::take(&mut rollout.reason) != BY_OPERATOR;
-                parts.retain(|(_, part)| {
-                    seen && updated(part) && part.state == DeploymentState::Error
-                });
-                for (at, part) in parts {
-                    self.set_release(at, part, (newest, Some(false)));
-                }
+                self.resume(&row, &mut rollout, parts);
             }
             RolloutStep::Finish => {
                 self.change_deployment(tenant, deployment, |row| row.rollout = Added::default());
                 return self.mark_deployment_clusters(tenant, deployment);
             }
         }
+        let waits = self
+            .state
+            .deployment_clusters_of(tenant, deployment)
+            .filter_map(|(_, part)| part.queued.as_deref());
+        rollout.waiting.0 = waits.min().map(|wait| wait.text.clone()).unwrap_or_default();
         self.change_deployment(tenant, deployment, |row| row.rollout.0 = Some(Box::new(rollout)));
         self.mark_deployment_clusters(tenant, deployment);
+    }
+
+    fn resume(
+        &mut self,
+        row: &Deployment,
+        rollout: &mut Rollout,
+        mut parts: Vec<(Triple, DeploymentCluster)>,
+    ) {
+        let newest = row.workload_revision;
+        let updated = |part: &DeploymentCluster| row.revision_on(part) == newest;
+        if rollout.phase == RolloutPhase::Held {
+            (rollout.wave, rollout.began) = Default::default();
+        }
+        rollout.phase = RolloutPhase::Updating;
+        // The operator has seen the failures that paused it.
+        let seen = std::mem::take(&mut rollout.reason) != BY_OPERATOR;
+        parts.retain(|(_, part)| seen && updated(part) && part.state == DeploymentState::Error);
+        for (at, part) in parts {
+            self.set_release(at, part, (newest, Some(false)));
+        }
+    }
+
+    fn queue(&mut self, (tenant, deployment): (&Name, &Name), clusters: &[(Name, crate::Wait)]) {
+        for (cluster, wait) in clusters {
+            let at = (tenant.clone(), deployment.clone(), cluster.clone());
+            let Some(part) = self.state.deployment_clusters.get(&at).cloned() else { continue };
+            self.state.put_deployment_cluster(
+                at,
+                Some(DeploymentCluster { queued: Some(Box::new(wait.clone())).into(), ..part }),
+            );
+        }
     }
 
     /// The target clusters of a deployment.
@@ -126,7 +157,7 @@ impl StateWriter<'_> {
         parts.map(|(at, part)| (at.clone(), part.clone())).collect()
     }
 
-    /// Sets the spec that a cluster is to run, and whether the rollout waits for it.
+    /// Sets the spec that a cluster is to run, and whether the rollout waits for it. It is no longer queued.
     fn set_release(
         &mut self,
         at: Triple,
@@ -134,7 +165,7 @@ impl StateWriter<'_> {
         (runs, awaited): (Revision, Option<bool>),
     ) {
         let awaited = awaited.unwrap_or(*part.awaited);
-        if (*part.runs, *part.awaited) != (runs, awaited) {
+        if part.queued.take().is_some() || (*part.runs, *part.awaited) != (runs, awaited) {
             (part.runs.0, part.awaited.0) = (runs, awaited);
             self.state.put_deployment_cluster(at, Some(part));
         }

@@ -23,19 +23,30 @@ pub struct Cluster {
     pub spec: ClusterSpec,
     /// Status.
     pub status: Status,
+    /// The labels on which its sites agree.
+    pub inherited: crate::Added<1307, crate::InheritedLabels>,
 }
 
 impl Cluster {
     /// The value of a label for selectors, which also match its `environment`.
     pub fn label(&self, key: &str) -> Option<&str> {
         let environment = self.spec.environment.as_ref().filter(|_| key == "environment");
-        environment.map(Name::as_str).or_else(|| self.meta.labels.get(key).map(String::as_str))
+        let labelled =
+            || self.meta.labels.get(key).or_else(|| Some(&self.inherited.get(key)?.value));
+        environment.map(Name::as_str).or_else(|| labelled().map(String::as_str))
     }
 
     /// All labels that selectors match.
     pub fn labels(&self) -> impl Iterator<Item = (&str, &str)> {
         let environment = self.spec.environment.as_ref().map(|name| ("environment", name.as_str()));
-        let own = self.meta.labels.iter().map(|(key, value)| (key.as_str(), value.as_str()));
+        let inherited =
+            self.inherited.iter().filter(|(key, _)| !self.meta.labels.contains_key(*key));
+        let own = self
+            .meta
+            .labels
+            .iter()
+            .chain(inherited.map(|(key, label)| (key, &label.value)))
+            .map(|(key, value)| (key.as_str(), value.as_str()));
         own.filter(move |(key, _)| environment.is_none() || *key != "environment")
             .chain(environment)
     }

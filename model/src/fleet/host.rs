@@ -124,6 +124,8 @@ impl Component {
     pub const FOLDER: &str = "agent-folder";
     /// Kind of a program that runs modules, such as `java`. The detail is its path.
     pub const INTERPRETER: &str = "interpreter";
+    /// Kind of the available updates of the operating system. The name is their number.
+    pub const UPDATES: &str = "updates";
 }
 
 /// Knowledge and offers of a host's agent, beside its runtimes.
@@ -228,6 +230,10 @@ pub struct Host {
     pub agent: Added<611, AgentOffer>,
     /// Whether its jobs move to other hosts.
     pub draining: Added<612, bool>,
+    /// The labels of its site and regions.
+    pub inherited: Added<1305, crate::InheritedLabels>,
+    /// Operations on its machine, oldest first.
+    pub runs: Added<1306, Vec<crate::HostRun>>,
 }
 
 impl Host {

@@ -1,8 +1,8 @@
 //! The workload as a host gets it: with the numbers of its ports, and with the values of its cluster and host.
 
 use crate::{
-    CHART_PLACEHOLDER, DriverKind, JobKey, LEVEL_CHARTS, Labels, Name, Scheduled, State, Value,
-    Workload, common::feature_level::LEVEL_WAVES,
+    CHART_PLACEHOLDER, Cluster, DriverKind, Host, JobKey, LEVEL_CHARTS, Labels, Name, Scheduled,
+    State, Value, Workload, common::feature_level::LEVEL_WAVES,
 };
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -26,15 +26,34 @@ pub(crate) fn resolved(
         scheduled.workload.driver == DriverKind::Helm && globals.feature_level >= LEVEL_CHARTS;
     let has_tasks = !(scheduled.workload.process.migrations.is_empty()
         && scheduled.workload.process.after_tasks.is_empty());
-    if ports.is_none() && !fills && templates.is_empty() && !is_chart && !has_tasks {
+    let site =
+        state.host(&key.tenant, host).and_then(|row| state.site(&key.tenant, row.site.as_ref()?));
+    // The variables of a chart are its values.
+    let proxies = site
+        .filter(|_| scheduled.workload.driver != DriverKind::Helm)
+        .map(|site| site.proxy.variables())
+        .unwrap_or_default();
+    if ports.is_none()
+        && proxies.is_empty()
+        && !fills
+        && templates.is_empty()
+        && !is_chart
+        && !has_tasks
+    {
         return scheduled.clone();
     }
     let mut workload = scheduled.workload.as_ref().clone();
     // Only control reads them.
     (workload.process.0.migrations, workload.process.0.after_tasks) = Default::default();
-    let none = Labels::new();
-    let of_cluster = state.cluster(&key.tenant, &key.cluster).map_or(&none, |row| &row.meta.labels);
-    let of_host = state.host(&key.tenant, host).map_or(&none, |row| &row.meta.labels);
+    for (name, value) in proxies {
+        // A variable of the job replaces both spellings.
+        if !scheduled.workload.env.keys().any(|own| own.eq_ignore_ascii_case(&name)) {
+            workload.env.insert(name, Value::Literal(value));
+        }
+    }
+    let of_cluster =
+        &state.cluster(&key.tenant, &key.cluster).map(Cluster::merged_labels).unwrap_or_default();
+    let of_host = &state.host(&key.tenant, host).map(Host::merged_labels).unwrap_or_default();
     let value_of = |name: &str| match name.split_once('.')? {
         ("cluster", "name") => Some(key.cluster.as_str()),
         ("host", "name") => Some(host.as_str()),
@@ -53,27 +72,11 @@ pub(crate) fn resolved(
         }
     }
     if is_chart {
-        // Names and labels have no characters that JSON or YAML would need escaped.
-        let process = &mut workload.process.0;
-        let files =
-            process.files.iter_mut().filter(|(path, _)| !process.file_options.contains_key(*path));
-        for text in process.chart.documents_mut().chain(files.map(|(_, text)| text)) {
-            *text = filled(text, value_of);
-        }
-        // The agent fills the values that it fetches.
-        if process.chart.stored().next().is_some() {
-            for (of, name, labels) in
-                [("cluster", &key.cluster, of_cluster), ("host", host, of_host)]
-            {
-                let labels =
-                    labels.iter().map(|(key, text)| (format!("labels.{key}"), text.clone()));
-                for (field, text) in labels.chain([("name".to_owned(), name.to_string())]) {
-                    workload
-                        .env
-                        .insert(format!("{CHART_PLACEHOLDER}{of}.{field}"), Value::Literal(text));
-                }
-            }
-        }
+        fill_chart(
+            &mut workload,
+            [("cluster", &key.cluster, of_cluster), ("host", host, of_host)],
+            &value_of,
+        );
     }
     if let Some(numbers) = ports {
         for (name, number) in numbers {
@@ -83,6 +86,31 @@ pub(crate) fn resolved(
         workload.serving.0 = workload.serving.with_numbers(numbers);
     }
     Scheduled { workload: Arc::new(workload), ..scheduled.clone() }
+}
+
+fn fill_chart<'a>(
+    workload: &mut Workload,
+    places: [(&str, &Name, &Labels); 2],
+    value_of: &impl Fn(&str) -> Option<&'a str>,
+) {
+    // Names and labels have no characters that JSON or YAML would need escaped.
+    let process = &mut workload.process.0;
+    let files =
+        process.files.iter_mut().filter(|(path, _)| !process.file_options.contains_key(*path));
+    for text in process.chart.documents_mut().chain(files.map(|(_, text)| text)) {
+        *text = filled(text, value_of);
+    }
+    // The agent fills the values that it fetches.
+    if process.chart.stored().next().is_some() {
+        for (of, name, labels) in places {
+            let labels = labels.iter().map(|(key, text)| (format!("labels.{key}"), text.clone()));
+            for (field, text) in labels.chain([("name".to_owned(), name.to_string())]) {
+                workload
+                    .env
+                    .insert(format!("{CHART_PLACEHOLDER}{of}.{field}"), Value::Literal(text));
+            }
+        }
+    }
 }
 
 /// The workload of a task as a host gets it.

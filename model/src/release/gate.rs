@@ -17,6 +17,7 @@ impl Cluster {
     /// Whether its field or its label `environment` says production.
     pub fn is_production(&self) -> bool {
         self.spec.environment.as_ref().is_some_and(|it| it.as_str() == PRODUCTION)
+            || self.inherited.get("environment").is_some_and(|label| label.value == PRODUCTION)
             || self
                 .meta
                 .labels

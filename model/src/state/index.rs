@@ -63,6 +63,7 @@ pub(crate) struct Index {
     pub(crate) blobs: OrdMap<(Digest, Name), BlobUse>,
     /// Shared, so that a fork copies one pointer.
     pub(crate) tasks: Arc<crate::task::index::TaskIndex>,
+    pub(crate) hosts: Arc<crate::infrastructure::HostIndex>,
 }
 
 /// Written rows whose derived rows and deletions must be checked before the command ends.
@@ -243,6 +244,7 @@ impl State {
     /// Writes or removes a host. Recounts its jobs if contact with it changed.
     pub(crate) fn put_host(&mut self, key: Pair, host: Option<Host>) {
         let before = self.hosts.get_arc(&key).cloned();
+        self.index_host(&key, before.as_deref(), host.as_ref());
         let contact_before = before.as_deref().is_some_and(in_contact);
         let contact_after = host.as_ref().is_some_and(in_contact);
         let due_before = before.as_deref().and_then(deadlines::of_host);
@@ -298,7 +300,7 @@ impl State {
         }
         self.dirty.clusters.insert(key.clone());
         let selectable = |row: Option<&Cluster>| {
-            row.map(|row| (row.meta.labels.clone(), row.spec.environment.clone()))
+            row.map(|row| (row.merged_labels(), row.spec.environment.clone()))
         };
         let relabelled = selectable(before.as_deref()) != selectable(cluster.as_ref());
         match cluster {

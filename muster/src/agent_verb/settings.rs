@@ -2,8 +2,9 @@
 //! node's settings.
 
 use agent::{
-    Capacity, Config, ContainersConfig, DataGcConfig, GuardsConfig, LogSendConfig, NetworkConfig,
-    SessionConfig, WorkConfig, agent_state::log::AgentStateConfig, reconcile::Tuning,
+    Capacity, Config, ContainersConfig, DataGcConfig, GuardsConfig, LogSendConfig, MachineConfig,
+    NetworkConfig, SessionConfig, WorkConfig, agent_state::log::AgentStateConfig,
+    reconcile::Tuning,
 };
 use node::config::{AGENT_ENV_PREFIX, ConfigError, foreign, load};
 use serde::{Deserialize, Serialize};
@@ -16,6 +17,7 @@ pub(crate) struct Settings {
     capacity: Capacity,
     network: NetworkConfig,
     containers: ContainersConfig,
+    host: MachineConfig,
     tuning: Tuning,
     session: SessionConfig,
     work: WorkConfig,
@@ -59,6 +61,7 @@ impl Settings {
             capacity: self.capacity,
             network: self.network,
             containers: self.containers,
+            machine: self.host,
             kubernetes: None,
             tuning: self.tuning,
             agent_state: self.agent_state,

@@ -155,6 +155,7 @@ fn has_no_other_end(path: &str) -> bool {
         "Tasks/",
         "Databases/",
         "Routes/",
+        "Infrastructure/Retry",
         "Volumes/D",
         "Volumes/Upload",
     ]
@@ -411,7 +412,9 @@ async fn operator_of_a_tenant_makes_tokens_for_its_hosts_only() {
     seed(&node).await;
     let channel = node.client(Some(operator("acme-operator")));
     let mut tokens = v1::tokens_client::TokensClient::new(channel);
-    let host = |tenant: &str| Kind::Agent(v1::AgentToken { tenant: tenant.to_owned() });
+    let host = |tenant: &str| {
+        Kind::Agent(v1::AgentToken { tenant: tenant.to_owned(), ..Default::default() })
+    };
     let person = Kind::Operator(v1::OperatorToken { name: "eve".to_owned() });
     let expected = [
         (host("acme"), None),

@@ -57,6 +57,7 @@ impl<L: Ledger> Changes<L> {
         let mut options =
             self.options(&call, request.validate_only, &request.request_id, request.at_revision)?;
         options.reason.clone_from(&request.reason);
+        options.now = request.now;
         let tenant = name_in("tenant", &request.tenant)?;
         deploy::check(&request).map_err(rejected)?;
         self.context.linearize(call.deadline).await?;

@@ -259,6 +259,7 @@ impl<L: Ledger> Changes<L> {
             &call.request;
         let mut options = self.options(&call, *validate_only, request_id, *at_revision)?;
         options.reason.clone_from(&call.request.reason);
+        options.now = call.request.now;
         let import = self.sources(&mut call).await?;
         let (tenant, mode) = (call.request.tenant.clone(), call.request.mode);
         let read = move |changes: &Self| Manifests::read(changes.schema()?, import, tenant, mode);

@@ -122,11 +122,14 @@ impl<L: Ledger> Trial<L> {
         mut self,
         at_revision: u64,
         validate_only: bool,
-        reason: &str,
+        (reason, now): (&str, bool),
     ) -> (Command, Option<Outcome>, Details) {
-        self.commands
-            .iter_mut()
-            .for_each(|command| api::convert::command::add_reason(command, reason, &self.before));
+        for command in &mut self.commands {
+            api::convert::command::add_reason(command, reason, &self.before);
+            if now {
+                api::convert::command::add_now(command, &self.before);
+            }
+        }
         let warnings = self.commands.iter().filter_map(deployment_of);
         let warnings =
             warnings.flat_map(|(tenant, name)| warnings::of_deployment(&self.after, tenant, name));
@@ -137,14 +140,18 @@ impl<L: Ledger> Trial<L> {
             _ => None,
         });
         let routed = self.commands.iter().filter_map(|command| match command {
-            Command::ApplyObject { tenant, .. } => Some(tenant),
+            Command::ApplyObject { tenant, .. } | Command::ApplyHost { tenant, .. } => Some(tenant),
             other => deployment_of(other).map(|(tenant, _)| tenant),
         });
         let routed: std::collections::BTreeSet<_> = routed.collect();
         let warnings = warnings.chain(
             routed
                 .into_iter()
-                .flat_map(|tenant| warnings::of_routes(&self.before, &self.after, tenant)),
+                .flat_map(|tenant| {
+                    [warnings::of_routes, warnings::of_places]
+                        .map(|of| of(&self.before, &self.after, tenant))
+                })
+                .flatten(),
         );
         let of_charts = self
             .commands

@@ -62,6 +62,13 @@ pub(super) fn of_cluster(
     })
 }
 
+/// Names the clusters that a change of places takes out of production.
+pub(super) fn of_places(before: &State, state: &State, tenant: &Name) -> Vec<v1::Warning> {
+    let inherited = of_tenant(&before.clusters, tenant, None)
+        .filter(|(_, row)| row.is_production() && row.inherited.contains_key("environment"));
+    inherited.filter_map(|((_, name), _)| of_cluster(before, state, tenant, name)).collect()
+}
+
 /// Names the routes that a change leaves without their application or certificate.
 pub(super) fn of_routes(before: &State, state: &State, tenant: &Name) -> Vec<v1::Warning> {
     let warnings = state.routes(tenant).filter_map(|(name, route)| {
@@ -106,17 +113,18 @@ fn dropped_volumes(state: &State, tenant: &Name, row: &Deployment) -> Option<Str
 
 /// Says that no cluster has the labels of a selector, with the nearest label that clusters have.
 fn no_match(state: &State, tenant: &Name, selector: &Labels) -> Option<String> {
-    let clusters =
-        || of_tenant(&state.clusters, tenant, None).map(|(_, cluster)| &cluster.meta.labels);
-    if clusters().any(|labels| selector.iter().all(|(key, value)| labels.get(key) == Some(value))) {
+    let clusters = || of_tenant(&state.clusters, tenant, None).map(|(_, cluster)| cluster);
+    if clusters()
+        .any(|cluster| selector.iter().all(|(key, value)| cluster.label(key) == Some(value)))
+    {
         return None;
     }
-    let pair = |(key, value)| format!("{key}={value}");
+    let pair = |(key, value): (&str, &str)| format!("{key}={value}");
     let mut counts = BTreeMap::new();
-    for label in clusters().flatten().map(pair) {
+    for label in clusters().flat_map(model::Cluster::labels).map(pair) {
         *counts.entry(label).or_insert(0_u64) += 1;
     }
-    let wanted: Vec<String> = selector.iter().map(pair).collect();
+    let wanted: Vec<String> = selector.iter().map(|(key, value)| pair((key, value))).collect();
     let near = wanted.iter().find(|label| !counts.contains_key(*label)).and_then(|label| {
         let near = manifest::suggest::nearest(label, counts.keys().map(String::as_str))?;
         Some(format!("; {near} matches {}", counts.get(near)?))

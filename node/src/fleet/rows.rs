@@ -66,15 +66,13 @@ impl<'a> Item<'a> {
     }
 
     fn own_labels(self, view: View<'a>) -> Option<&'a Labels> {
-        match self {
-            Self::Host(row) => Some(&row.meta.labels),
-            _ => Some(&view.state.deployment(view.tenant, self.deployment()?)?.meta.labels),
-        }
+        Some(&view.state.deployment(view.tenant, self.deployment()?)?.meta.labels)
     }
 
     pub(super) fn label(self, view: View<'a>, key: &str) -> Option<&'a str> {
         match self {
-            Self::Cluster(row) | Self::Target(_, row, _) => row.label(key),
+            Self::Cluster(row) | Self::Target(_, row, _) => view.label_of(row, key),
+            Self::Host(row) => view.label_of_host(row, key),
             _ => self.own_labels(view)?.get(key).map(String::as_str),
         }
     }
@@ -82,6 +80,7 @@ impl<'a> Item<'a> {
     pub(super) fn labels(self, view: View<'a>) -> Vec<(&'a str, &'a str)> {
         match self {
             Self::Cluster(row) | Self::Target(_, row, _) => row.labels().collect(),
+            Self::Host(row) => row.labels().collect(),
             _ => self
                 .own_labels(view)
                 .into_iter()

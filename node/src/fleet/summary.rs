@@ -44,7 +44,7 @@ impl View<'_> {
         let deployments = || self.state.deployments_of(self.tenant);
         let sum =
             |count: fn(&model::Counts) -> u64| deployments().map(|row| count(&row.counts)).sum();
-        let group_keys = group_keys(&clusters);
+        let group_keys = [group_keys(&clusters), self.place_keys()].concat();
         let usual = USUAL_KEYS.into_iter().find(|key| group_keys.iter().any(|own| own == key));
         let group_by = group_by
             .or(usual)
@@ -77,7 +77,7 @@ impl View<'_> {
                 .map(|found| self.problem(found, &healthy))
                 .collect(),
             updates: updates.map(|row| self.progress(row, &self.cells_by_wave(row))).collect(),
-            groups: groups(&clusters, &group_by),
+            groups: groups(self, &clusters, &group_by),
             group_by,
             group_keys,
         }
@@ -98,19 +98,23 @@ fn group_keys(clusters: &[(&Cluster, Health)]) -> Vec<String> {
     keys.into_iter().take(KEYS_MAX).map(|(.., key)| key.to_owned()).collect()
 }
 
-fn groups(clusters: &[(&Cluster, Health)], key: &str) -> Vec<v1::ClusterGroup> {
+fn groups<'a>(
+    view: View<'a>,
+    clusters: &[(&'a Cluster, Health)],
+    key: &str,
+) -> Vec<v1::ClusterGroup> {
     let mut by_value = BTreeMap::<_, Vec<_>>::new();
     clusters.iter().for_each(|(cluster, health)| {
-        by_value.entry(cluster.label(key)).or_default().push(*health)
+        by_value.entry(view.label_of(cluster, key)).or_default().push(*health)
     });
     let mut all: Vec<_> = by_value.into_iter().collect();
     all.sort_by_key(|(value, members)| (value.is_none(), Reverse(members.len())));
     let rest = (all.len() > GROUPS_MAX).then(|| {
         all.truncate(GROUPS_MAX - 1);
         let named: Vec<_> = all.iter().filter_map(|(value, _)| *value).collect();
-        let others = clusters
-            .iter()
-            .filter(|(cluster, _)| cluster.label(key).is_none_or(|own| !named.contains(&own)));
+        let others = clusters.iter().filter(|(cluster, _)| {
+            view.label_of(cluster, key).is_none_or(|own| !named.contains(&own))
+        });
         group(
             "all others".to_owned(),
             format!("{key} notin ({})", named.join(",")),

@@ -52,7 +52,7 @@ impl Fleet {
             let (host, secret_hash) = (name(&format!("h{number:02}")), "0".repeat(64));
             fleet.user(Command::CreateToken {
                 id: host.clone(),
-                kind: model::TokenKind::Agent { tenant: name("acme") },
+                kind: model::TokenKind::Agent { rules: Default::default(), tenant: name("acme") },
                 secret_hash: secret_hash.clone(),
                 expires_at: fleet.now.plus_ms(60_000),
                 uses: 1,

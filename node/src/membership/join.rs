@@ -123,6 +123,7 @@ impl<F: Network, D: Disk> Joiner<'_, F, D> {
             server_names: server_names(self.config),
             request_id: self.request_id()?,
             rules_max: self.config.raft.feature_level_max,
+            ..Default::default()
         };
         let (asked, sha256) = (&asked, join_options.token.authority_sha256());
         let answer = self.try_in_order(&join_options.servers, |addr| {

@@ -104,6 +104,9 @@ pub(crate) fn client_routes<L: Ledger>(
         )),
         tasks_server::TasksServer(service::tasks::Tasks(resources.clone(), sessions.clone())),
         databases_server::DatabasesServer(service::databases::Databases(resources.clone())),
+        infrastructure_server::InfrastructureServer(service::infrastructure::Infrastructure(
+            resources.clone()
+        )),
         routes_server::RoutesServer(service::routes::Routes(resources.clone())),
         exec_server::ExecServer(service::exec::Exec(sessions.clone())),
         watch_server::WatchServer(Watch::new(context.clone())),

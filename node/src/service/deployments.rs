@@ -235,6 +235,7 @@ fn earlier(state: &State, asked: &v1::RollbackDeploymentRequest) -> Result<Comma
     let spec = Box::new(DeploymentSpec { follows_certified, ..wanted });
     let mut command = Command::ApplyDeployment { tenant, draft, spec };
     convert::command::add_reason(&mut command, &asked.reason, state);
+    convert::command::add_now(&mut command, state);
     Ok(convert::command::at_revision(command, asked.at_revision))
 }
 

@@ -10,6 +10,8 @@
 //! the private key, and the state still recognizes a host's machine by its key. A host that may not
 //! open a session gets no certificate.
 
+mod admission;
+
 use crate::{NodeContext, rpc::grpc_status};
 use api::{
     reason::bad_field,
@@ -46,7 +48,7 @@ impl<L: Ledger> Service for Enrol<L> {
     ) -> Result<Response<v1::EnrolResponse>, Status> {
         let call = self.0.granted(request)?;
         let asked = &call.request;
-        let enrolment = self.enrolment(asked)?;
+        let mut enrolment = self.enrolment(asked)?;
         self.0.linearize(call.deadline).await?;
         let kind = self.kind_of(&enrolment.token, asked.kind())?;
         if matches!(kind, TokenKind::Agent { .. }) != enrolment.host.is_some() {
@@ -58,6 +60,9 @@ impl<L: Ledger> Service for Enrol<L> {
         let certificate = self.sign(asked, Principal::Node { id: 0 })?;
         let key = identity::key_sha256(&certificate);
         let key = key.map_err(|error| Status::internal(error.to_string()))?;
+        if let Some(host) = enrolment.host.take() {
+            enrolment.host = Some(self.admit(&call, &enrolment.id, (host, Digest(key))).await?);
+        }
         let command = Command::UseToken {
             id: enrolment.id,
             secret_hash: enrolment.token.hash().to_string(),
@@ -234,7 +239,7 @@ fn new_principal(
 ) -> Result<(Principal, Option<u64>, Option<String>), Status> {
     Ok(match (kind, host) {
         (TokenKind::Node, None) => (Principal::Node { id: revision.0 }, Some(revision.0), None),
-        (TokenKind::Agent { tenant }, Some(host)) => {
+        (TokenKind::Agent { tenant, .. }, Some(host)) => {
             let principal = Principal::Agent { tenant: tenant.clone(), host };
             (principal, None, Some(tenant.to_string()))
         }

@@ -89,7 +89,7 @@ impl<L: Ledger> Service for Hosts<L> {
                 let tenant = tenant_of(state, &asked.tenant)?;
                 let selector = Selector::parse(&asked.selector)?;
                 let rows = of_tenant(&state.hosts, &tenant, after);
-                let rows = rows.filter(move |(_, row)| selector.matches(&row.meta.labels));
+                let rows = rows.filter(move |(_, row)| selector.matches_by(|key| row.label(key)));
                 Ok(Box::new(rows.map(move |((tenant, name), row)| {
                     let key = Key::Host(tenant.clone(), name.clone());
                     let mut message = convert::host::to_proto(tenant, row);

@@ -7,7 +7,7 @@ use crate::{
     service::{ResourceApi, first_name, tenant_of},
 };
 use api::{
-    convert::{computed, object, task},
+    convert::{computed, object},
     reason::bad_field,
     selector::Selector,
     v1::{self, objects_server::Objects as Service, resource::Resource},
@@ -16,6 +16,9 @@ use consensus::Ledger;
 use model::{Key, ObjectKind};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use tonic::{Request, Response, Status};
+
+/// Hosts in the status of one operation.
+const RUNS_MAX: usize = 1_000;
 
 /// The service.
 pub(crate) struct Objects<L: Ledger>(pub(crate) ResourceApi<L>);
@@ -31,11 +34,12 @@ impl<L: Ledger> Service for Objects<L> {
     async fn get(&self, request: Request<v1::GetRequest>) -> Result<Response<v1::Object>, Status> {
         let call = self.0.context.granted_in_tenant(request).await?;
         match self.0.get(&call, v1::Kind::Object).await? {
-            Resource::Object(found) => {
+            Resource::Object(mut found) => {
                 let key = api::resource::parse("resource", &call.request.resource)
                     .map_err(super::rejected)?;
                 let (state, now) = self.0.context.fork();
-                Ok(Response::new(v1::Object { status: task::status(&state, &key, now), ..found }))
+                computed::add_status(&state, &key, now, RUNS_MAX, &mut found);
+                Ok(Response::new(found))
             }
             _ => Err(Status::internal("the row is of another kind")),
         }
@@ -67,7 +71,7 @@ impl<L: Ledger> Service for Objects<L> {
             Ok(Box::new(rows.map(move |((tenant, kind, name), row)| {
                 let key = Key::Object(tenant.clone(), *kind, name.clone());
                 let mut object = object::to_proto(tenant, row);
-                object.status = task::status(state, &key, now);
+                computed::add_status(state, &key, now, 0, &mut object);
                 computed::add_to_object(state, &users, &key, &mut object);
                 (key, object)
             })))

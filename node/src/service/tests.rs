@@ -56,7 +56,8 @@ fn enrol(token: &JoinToken, kind: v1::EnrolKind) -> (CertificateRequest, v1::Enr
 async fn token_enrols_one_agent_and_registers_its_host() {
     let node = TestNode::start().await;
     node.decide(tenant("acme")).await;
-    let token = token(&node, TokenKind::Agent { tenant: name("acme") }).await;
+    let token =
+        token(&node, TokenKind::Agent { rules: Default::default(), tenant: name("acme") }).await;
     let (request, mut asked) = enrol(&token, v1::EnrolKind::Agent);
     asked.host = Some("h1".to_owned());
     let mut client = v1::enrol_client::EnrolClient::new(node.pinned());

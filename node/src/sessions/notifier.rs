@@ -70,6 +70,15 @@ impl<L: Ledger> Sessions<L> {
                             .inspect(|host| self.wake(&(key.tenant.clone(), (*host).clone())));
                     }
                 }
+                Key::DeploymentCluster(tenant, _, cluster)
+                    if is_queued(&change.before) != is_queued(&change.after) =>
+                {
+                    let members = |state: &model::State| {
+                        Some(state.cluster(tenant, cluster)?.spec.members.clone())
+                    };
+                    let members = self.context().ledger.read(members).unwrap_or_default();
+                    members.into_iter().for_each(|host| self.wake(&(tenant.clone(), host)));
+                }
                 Key::Volume(key) => self.wake(&(key.tenant.clone(), key.host.clone())),
                 Key::Object(tenant, ObjectKind::Secret, _) => self.wake_tenant(tenant),
                 _ => {}
@@ -172,6 +181,11 @@ fn job_of(row: &Option<Row>) -> Option<&Job> {
         Some(Row::Job(job)) => Some(job),
         _ => None,
     }
+}
+
+/// Whether an update waits for a window, so that its hosts download its images.
+fn is_queued(row: &Option<Row>) -> bool {
+    matches!(row, Some(Row::DeploymentCluster(part)) if part.queued.is_some())
 }
 
 fn routed_by(row: &Option<Row>) -> Option<&Name> {

@@ -76,6 +76,10 @@ pub(super) struct Session<L: Ledger> {
     tasks_sent: Vec<Arc<TaskOrder>>,
     /// The report on a task that is not proposed yet.
     task_report: Option<TaskReport>,
+    /// The work on the machine last sent to the agent.
+    machine_sent: v1::MachineOrders,
+    /// The report on an operation that is not proposed yet.
+    run_report: Option<v1::HostRunReport>,
     readers: LogReaders,
     /// Reports not proposed yet, by message.
     waiting: VecDeque<(u64, Vec<Report>)>,
@@ -118,6 +122,8 @@ impl<L: Ledger> Session<L> {
             routing: routing::SentTable::default(),
             tasks_sent: Vec::new(),
             task_report: None,
+            machine_sent: v1::MachineOrders::default(),
+            run_report: None,
             readers: LogReaders::default(),
             waiting: VecDeque::new(),
             next: ReportNumber::default(),
@@ -250,6 +256,11 @@ impl<L: Ledger> Session<L> {
             agent_message::Message::TaskReport(report) => {
                 self.task_report =
                     Some(api::convert::task::report_from_proto(report).map_err(|_| AgentGone)?);
+                self.propose_next();
+                Ok(())
+            }
+            agent_message::Message::RunReport(report) => {
+                self.run_report = Some(report);
                 self.propose_next();
                 Ok(())
             }

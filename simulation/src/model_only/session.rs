@@ -99,7 +99,7 @@ impl ModelSimulation {
         }
         let (id, secret_hash) = (name(&format!("token-{connection}")), "0".repeat(64));
         let expires_at = self.nodes[node].wall(self.now).plus_ms(TOKEN_MS);
-        let kind = TokenKind::Agent { tenant };
+        let kind = TokenKind::Agent { rules: Default::default(), tenant };
         let (token, hash) = (id.clone(), secret_hash.clone());
         let create = Command::CreateToken { id, kind, secret_hash, expires_at, uses: 1 };
         self.propose(node, (operator(), create), Origin::Background);

@@ -105,7 +105,7 @@ pub(super) fn commands() -> Vec<Command> {
         Command::bind_role(name("root"), Scope::Cluster, Role::Admin),
         Command::CreateToken {
             id: name("join"),
-            kind: TokenKind::Agent { tenant: name("acme") },
+            kind: TokenKind::Agent { rules: Default::default(), tenant: name("acme") },
             secret_hash: "ab".repeat(32),
             expires_at: Timestamp(NOW_MS + 3_600_000),
             uses: 2,

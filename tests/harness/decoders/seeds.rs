@@ -249,6 +249,7 @@ fn messages() -> Vec<File> {
         job::workload_to_proto(&order.scheduled.workload).encode_to_vec(),
     );
     let kind = convert::access::token_kind_to_proto(&model::TokenKind::Agent {
+        rules: Default::default(),
         tenant: fleet::name("acme"),
     });
     add("good-token-kind".into(), 9, kind.encode_to_vec());

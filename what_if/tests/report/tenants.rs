@@ -19,7 +19,10 @@ fn two_tenants() -> State {
     put(&mut state, Command::ApplyHost { tenant: owner, draft: draft_of_host, site, zone: None });
     let (id, secret_hash, agent_key) = (name("join"), "0".repeat(64), Digest([9; 32]));
     let expires_at = state.globals.time.plus_ms(60_000);
-    let (kind, hash) = (TokenKind::Agent { tenant: tenant.clone() }, secret_hash.clone());
+    let (kind, hash) = (
+        TokenKind::Agent { rules: Default::default(), tenant: tenant.clone() },
+        secret_hash.clone(),
+    );
     let token = Command::CreateToken { id: id.clone(), kind, secret_hash, expires_at, uses: 1 };
     put(&mut state, token);
     let host_of_token = Some(host.clone());

@@ -131,7 +131,10 @@ pub(super) async fn install(session: &Session, import: &Import) -> Result<(), Fa
         Some(image) => image.clone(),
         None => image::pushed(&registry, &architectures).await?,
     };
-    let kind = v1::token_kind::Kind::Agent(v1::AgentToken { tenant: tenant.clone() });
+    let kind = v1::token_kind::Kind::Agent(v1::AgentToken {
+        tenant: tenant.clone(),
+        ..Default::default()
+    });
     let join = token::created(&session.client, kind, (None, 1)).await?.token;
     import.apply(&account(&registry, &join, &api))?;
     import.apply(&deployment(import, &image, (&session.client.addresses(), registry.address())))?;

@@ -1,10 +1,11 @@
 //! `muster describe`: the state, its reasons and the jobs come first, then the spec in short and recent events.
 
 mod deployment;
+mod machine;
 
 use super::{events, history, read_as};
 use crate::{
-    command::{Session, rollout, task},
+    command::{Session, host::operation, rollout, task},
     failure::Failure,
     global::Output,
     render::{
@@ -65,6 +66,7 @@ pub(in crate::command) async fn run(
         ResourceKind::Host => filter.host = name,
         ResourceKind::Job => return job(session, one).await,
         task::TASK | task::DATABASE => return task::describe(session, kind, one).await,
+        operation::OPERATION => return operation::describe(session, &one),
         _ => return session.printer.document(&one),
     }
     filter.tenant = session.client.tenant_as(consistency).await?;
@@ -272,6 +274,7 @@ fn cluster_spec(it: &Value) -> Vec<Fact> {
     vec![
         ("Environment", word(&it["spec"]["environment"])),
         ("Labels", pairs(&it["meta"]["labels"])),
+        ("Inherited", machine::inherited(it)),
         ("Created", format!("{} ago", age(&it["meta"]["created_at"]))),
     ]
 }
@@ -310,6 +313,7 @@ fn host_spec(it: &Value) -> Vec<Fact> {
         ("Site", word(&it["site"])),
         ("Zone", word(&it["zone"])),
         ("Labels", pairs(&it["meta"]["labels"])),
+        ("Inherited", machine::inherited(it)),
         ("Drivers", format!("{}{fenced}", words(&it["drivers"]))),
         ("Machine", ["os", "kernel", "arch"].map(|fact| word(&machine[fact])).join(", ")),
         (
@@ -319,6 +323,7 @@ fn host_spec(it: &Value) -> Vec<Fact> {
         ("Agent", word(&machine["agent_version"])),
         ("Host paths", words(&it["paths"])),
     ];
+    facts.extend(machine::facts(it));
     // `-o yaml` shows disks, network cards and other components.
     let components = machine["components"].as_array().into_iter().flatten();
     for part in components.filter(|part| part["kind"] == "isolation") {

@@ -35,6 +35,7 @@ pub(super) async fn call(
         "Releases" | "Validations" => releases(path, channel).await,
         "Volumes" => volumes(path, channel).await,
         "Tasks" | "Databases" => content::tasks(path, channel).await,
+        "Infrastructure" => content::infrastructure(path, channel).await,
         "Routes" => content::routes(channel).await,
         "Catalog" => catalog(path, channel).await,
         "ControlPlane" => control_plane(node, path, channel).await,
@@ -218,7 +219,7 @@ async fn cluster_wide(
         }
         "/muster.v1.Tokens/Create" => {
             let tenant = "acme".to_owned();
-            let kind = v1::token_kind::Kind::Agent(v1::AgentToken { tenant });
+            let kind = v1::token_kind::Kind::Agent(v1::AgentToken { tenant, ..Default::default() });
             let kind = Some(v1::TokenKind { kind: Some(kind) });
             let asked = v1::CreateTokenRequest { kind, ..Default::default() };
             ask!(channel, tokens_client::TokensClient.create(asked))

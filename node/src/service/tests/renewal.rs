@@ -47,7 +47,8 @@ async fn certificate_is_renewed_only_for_its_own_key_and_name() {
 
 /// Joins a new machine as host `h1` of `acme`.
 async fn machine(node: &TestNode) -> CertificateBundle {
-    let token = token(node, TokenKind::Agent { tenant: name("acme") }).await;
+    let token =
+        token(node, TokenKind::Agent { rules: Default::default(), tenant: name("acme") }).await;
     let (request, mut asked) = enrol(&token, v1::EnrolKind::Agent);
     asked.host = Some("h1".to_owned());
     let mut client = v1::enrol_client::EnrolClient::new(node.pinned());

@@ -136,6 +136,7 @@ impl Filter {
 
     fn has_labels(&self, row: &Option<Row>) -> bool {
         match row {
+            Some(Row::Host(row)) => self.selector.matches_by(|key| row.label(key)),
             Some(Row::Cluster(row)) => self.selector.matches_by(|key| row.label(key)),
             _ => row.as_ref().and_then(labels).is_some_and(|labels| self.selector.matches(labels)),
         }

@@ -3,39 +3,39 @@
 use super::{AgentGone, Session, secrets, volumes};
 use api::v1::{self, control_message};
 use consensus::Ledger;
-use model::{Order, PlantedBug, State};
+use model::{
+    HostRun, HostState, Maintenance, Name, ObjectKind, ObjectSpec, Order, PlantedBug, State,
+    Timestamp,
+};
 use std::collections::BTreeMap;
 use storage::Failpoint;
+
+/// An operation that reaches its host within this time begins, also if its window has closed meanwhile.
+const PROMPT_MS: u64 = 60_000;
 
 impl<L: Ledger> Session<L> {
     /// Sends all orders (`full`), or only those that changed since the last message.
     pub(super) async fn send_orders(&mut self, full: bool) -> Result<(), AgentGone> {
         let (tenant, host) = &self.host;
         let ledger = &self.sessions.context().ledger;
-        let (revision, orders, tasks, secrets, delete_volumes) = ledger.read(|state| {
+        let now = self.sessions.context().clock.now();
+        let (revision, orders, tasks, secrets, delete_volumes, machine) = ledger.read(|state| {
             let orders = state.orders(tenant, host);
             let tasks = state.task_orders(tenant, host);
             let secrets = secrets::named_by(state, &self.host, &orders, &tasks);
-            (state.globals.revision, orders, tasks, secrets, volumes::deletions(state, &self.host))
+            (
+                state.globals.revision,
+                orders,
+                tasks,
+                secrets,
+                volumes::deletions(state, &self.host),
+                machine_orders(state, (tenant, host), state.time_at(now)),
+            )
         });
         let table = (full || self.routing.is_due())
             .then(|| ledger.read(State::clone).routing_table(tenant, host));
         let routing = table.and_then(|table| self.routing.replace(table, full));
-        let mark =
-            |order: &Order| (order.assignment, order.scheduled.revision, order.data_elsewhere);
-        let now: BTreeMap<_, _> =
-            orders.iter().map(|order| (order.key.clone(), mark(order))).collect();
-        let news = |order: &&Order| full || self.sent.get(&order.key) != Some(&mark(order));
-        let changed: Vec<_> =
-            orders.iter().filter(news).map(api::convert::session::order_to_proto).collect();
-        let forgets = full || PlantedBug::ForgetRemovals.is_planted();
-        let gone = self.sent.iter().filter(|(key, _)| !forgets && !now.contains_key(key));
-        let removed: Vec<_> = gone
-            .map(|(key, (assignment, ..))| {
-                api::convert::session::removed_to_proto(key, *assignment)
-            })
-            .collect();
-        self.sent = now;
+        let (changed, removed) = self.difference(&orders, full);
         if full {
             self.secrets_sent.clear();
         }
@@ -45,8 +45,12 @@ impl<L: Ledger> Session<L> {
         self.tasks_sent = tasks;
         let tasks = self.tasks_sent.iter().map(|order| api::convert::task::order_to_proto(order));
         let tasks = has_news.then(|| v1::TaskOrders { orders: tasks.collect() });
+        let before = std::mem::replace(&mut self.machine_sent, machine.clone());
+        let machine =
+            Some(machine).filter(|now| *now != if full { Default::default() } else { before });
         if !full
             && !has_news
+            && machine.is_none()
             && routing.is_none()
             && changed.is_empty()
             && removed.is_empty()
@@ -59,6 +63,7 @@ impl<L: Ledger> Session<L> {
         failpoints.pass(Failpoint::OrdersBeforeSend).await;
         let orders = v1::Orders {
             full,
+            machine,
             revision: revision.0,
             orders: changed,
             removed,
@@ -67,5 +72,53 @@ impl<L: Ledger> Session<L> {
             routing,
         };
         self.send(control_message::Message::Orders(orders)).await
+    }
+
+    /// The orders that the agent lacks, and those that it has to forget. Notes them as sent.
+    fn difference(
+        &mut self,
+        orders: &[Order],
+        full: bool,
+    ) -> (Vec<v1::Order>, Vec<v1::OrderRemoved>) {
+        let mark =
+            |order: &Order| (order.assignment, order.scheduled.revision, order.data_elsewhere);
+        let now: BTreeMap<_, _> =
+            orders.iter().map(|order| (order.key.clone(), mark(order))).collect();
+        let news = |order: &&Order| full || self.sent.get(&order.key) != Some(&mark(order));
+        let changed =
+            orders.iter().filter(news).map(api::convert::session::order_to_proto).collect();
+        let forgets = full || PlantedBug::ForgetRemovals.is_planted();
+        let gone = self.sent.iter().filter(|(key, _)| !forgets && !now.contains_key(key));
+        let removed = gone
+            .map(|(key, (assignment, ..))| {
+                api::convert::session::removed_to_proto(key, *assignment)
+            })
+            .collect();
+        self.sent = now;
+        (changed, removed)
+    }
+}
+
+fn machine_orders(
+    state: &State,
+    (tenant, host): (&Name, &Name),
+    now: Timestamp,
+) -> v1::MachineOrders {
+    let Some(row) = state.host(tenant, host).filter(|row| row.state == HostState::Onboarded) else {
+        return Default::default();
+    };
+    let is_late = |run: &HostRun| {
+        let ignores = matches!(state.object(tenant, ObjectKind::Operation, &run.operation), Some(ObjectSpec::Operation(own)) if own.now);
+        !ignores
+            && run.since.plus_ms(PROMPT_MS) < now
+            && Maintenance::new(state, tenant, now).of_host(host, false).is_some()
+    };
+    v1::MachineOrders {
+        is_late: row.present_run().is_some_and(is_late),
+        prefetch: state.upcoming_images(tenant, host).iter().map(ToString::to_string).collect(),
+        run: row.present_run().map(|run| v1::HostRun {
+            text: String::new(),
+            ..api::convert::operation::run_to_proto(host, run)
+        }),
     }
 }

@@ -69,6 +69,23 @@ impl<L: Ledger> Session<L> {
                 drop(persist(&sessions, caller, command).await);
                 Some(control_message::Message::TaskReportTaken(v1::TaskReportTaken {}))
             });
+        } else if let Some(report) = self.run_report.take()
+            && let Some(state) = api::convert::operation::state_from_proto(report.state())
+        {
+            let (tenant, host) = host;
+            let caller = Caller::Agent { tenant: tenant.clone(), host: host.clone() };
+            let text = report.text.chars().take(model::limits::TEXT_MAX_BYTES).collect();
+            let report = model::InfrastructureCommand::Report {
+                tenant,
+                host,
+                run: Revision(report.id),
+                state,
+                text,
+            };
+            self.proposing.spawn(async move {
+                drop(persist(&sessions, caller, Command::Infrastructure(Box::new(report))).await);
+                None
+            });
         }
     }
 

@@ -91,7 +91,7 @@ fn secret_hash() -> String {
 fn token(id: &Name, uses: usize) -> Command {
     Command::CreateToken {
         id: id.clone(),
-        kind: TokenKind::Agent { tenant: name("acme") },
+        kind: TokenKind::Agent { rules: Default::default(), tenant: name("acme") },
         secret_hash: secret_hash(),
         expires_at: Timestamp(EPOCH_MS + TOKEN_MS),
         uses: uses.max(1) as u32,

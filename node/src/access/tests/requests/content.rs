@@ -231,6 +231,18 @@ pub(super) async fn tasks(path: &str, channel: Channel) -> Result<(), Status> {
     }
 }
 
+pub(super) async fn infrastructure(path: &str, channel: Channel) -> Result<(), Status> {
+    if path.ends_with("GetTree") {
+        let asked = v1::PlaceTreeRequest { tenant: "acme".to_owned() };
+        return ask!(channel, infrastructure_client::InfrastructureClient.get_tree(asked));
+    }
+    let asked = v1::RetryOperationRequest {
+        resource: "tenants/acme/operations/missing".to_owned(),
+        ..Default::default()
+    };
+    ask!(channel, infrastructure_client::InfrastructureClient.retry_operation(asked))
+}
+
 pub(super) async fn routes(channel: Channel) -> Result<(), Status> {
     let asked = v1::ResolveRouteRequest {
         tenant: "acme".to_owned(),

@@ -1,0 +1,57 @@
+//! Carries out operations on the machine itself: reboots, updates of the operating system, and upgrades of the agent.
+//!
+//! The operator runs beside the main loop, so jobs are looked after meanwhile. Its journal is written before each step
+//! that may end the agent, so the next start goes on with the same run.
+
+mod commands;
+mod journal;
+mod operator;
+mod programs;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use operator::Operator;
+pub(crate) use programs::Handover;
+pub use programs::switch_program;
+
+use api::v1;
+use model::HostAction;
+use std::collections::BTreeSet;
+use tokio::sync::watch;
+
+/// An ordered run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Order {
+    pub(crate) id: u64,
+    pub(crate) action: HostAction,
+    /// Whether it may go on, but not begin.
+    pub(crate) is_late: bool,
+}
+
+/// The knowledge of the main loop.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Situation {
+    pub(crate) order: Option<Order>,
+    /// Whether the present session has delivered all orders.
+    pub(crate) in_contact: bool,
+    /// The ordered jobs that are not ready. Known only while there is an order.
+    pub(crate) unready: BTreeSet<String>,
+    /// Time until jobs would stop without an agent, in ms; `None` if none would.
+    pub(crate) lease_left_ms: Option<u64>,
+}
+
+/// The knowledge of the operator.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Findings {
+    pub(crate) report: Option<v1::HostRunReport>,
+    /// The available updates of the operating system.
+    pub(crate) updates: Vec<String>,
+    /// The image from which this program came, if it is not the installed one.
+    pub(crate) program: Option<String>,
+}
+
+/// The main loop's end of its connection with the operator.
+pub(crate) struct Link {
+    pub(crate) situation: watch::Sender<Situation>,
+    pub(crate) findings: watch::Receiver<Findings>,
+}

@@ -1,0 +1,76 @@
+//! Runs the commands of the host's settings.
+
+use std::{
+    fs::{self, File},
+    io,
+    path::Path,
+    process::{ExitStatus, Stdio},
+    time::Duration,
+};
+use tokio::{
+    process::{Child, Command},
+    time::{sleep, timeout},
+};
+
+/// A command is not killed afterwards: that could leave packages half installed.
+const TIMEOUT: Duration = Duration::from_secs(45 * 60);
+
+/// Output goes to files, so that a command outlives the agent, whose package it may replace.
+fn start(command: &str, output: File, errors: File) -> io::Result<Child> {
+    let mut shell = Command::new("/bin/sh");
+    shell.args(["-c", command]).current_dir("/").env_remove("MUSTER_TOKEN").process_group(0);
+    shell.stdin(Stdio::null()).stdout(output).stderr(errors).spawn()
+}
+
+async fn in_time<T>(work: impl Future<Output = T>, message: &str) -> io::Result<T> {
+    timeout(TIMEOUT, work).await.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, message))
+}
+
+/// Process id and start time of a process that runs.
+fn mark_of(pid: &str) -> Option<String> {
+    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    let fields: Vec<_> = stat.rsplit_once(')')?.1.split_whitespace().collect();
+    Some(format!("{pid} {}", fields.get(19).filter(|_| fields[0] != "Z")?))
+}
+
+/// Runs a command, with its output in `log`. It waits for the one before, so no reboot interrupts an update.
+pub(super) async fn run(command: &str, log: &Path) -> io::Result<ExitStatus> {
+    let mark_file = log.with_extension("pid");
+    let before = fs::read_to_string(&mark_file).unwrap_or_default();
+    let ended = async {
+        while before.split(' ').next().and_then(mark_of).is_some_and(|mark| mark == before) {
+            sleep(Duration::from_secs(1)).await;
+        }
+    };
+    in_time(ended, "an earlier command still runs").await?;
+    let file = File::create(log)?;
+    let mut child = start(command, file.try_clone()?, file)?;
+    fs::write(mark_file, child.id().and_then(|pid| mark_of(&pid.to_string())).unwrap_or_default())?;
+    in_time(child.wait(), "it has not ended within 45 minutes").await?
+}
+
+/// The lines that a command prints; `None` if it fails.
+pub(super) async fn lines(command: &str, data: &Path) -> Option<Vec<String>> {
+    let (output, errors) = (data.join("updates"), data.join("updates.log"));
+    let mut child = start(command, File::create(&output).ok()?, File::create(errors).ok()?).ok()?;
+    let status = timeout(TIMEOUT, child.wait()).await.ok()?.ok()?;
+    let text = fs::read(output).ok().filter(|_| status.success())?;
+    Some(
+        String::from_utf8_lossy(&text)
+            .lines()
+            .map(str::trim)
+            .filter(|line| !line.is_empty())
+            .map(str::to_owned)
+            .collect(),
+    )
+}
+
+/// The last line of a log, behind a colon.
+pub(super) fn last_words(log: &Path) -> String {
+    let text = fs::read(log).unwrap_or_default();
+    let text = String::from_utf8_lossy(&text);
+    text.lines()
+        .rfind(|line| !line.trim().is_empty())
+        .map(|line| format!(": {line:.300}"))
+        .unwrap_or_default()
+}

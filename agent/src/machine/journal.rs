@@ -1,0 +1,60 @@
+//! The progress of the last run, in a file that outlasts the agent and the boot.
+
+use serde::{Deserialize, Serialize};
+use std::{
+    collections::BTreeSet,
+    fs::{self, File},
+    io::{self, Write},
+    path::Path,
+};
+
+const FILE: &str = "operation.json";
+
+/// The end of a run, with its text.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Ending {
+    Succeeded(String),
+    Failed(String),
+    Skipped(String),
+}
+
+/// Other releases read it too, so fields are optional and unknown ones ignored.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Journal {
+    pub(super) id: u64,
+    pub(super) has_begun: bool,
+    /// Whether the updates are installed.
+    pub(super) is_updated: bool,
+    /// The boot in which a reboot was asked for.
+    pub(super) boot_id: Option<String>,
+    /// Reboots that were asked for.
+    pub(super) reboots: u32,
+    /// The jobs that were not ready before.
+    pub(super) unready: BTreeSet<String>,
+    pub(super) ending: Option<Ending>,
+}
+
+impl Journal {
+    /// The journal of a run; an empty one if the file is of another.
+    pub(super) fn of(data: &Path, id: u64) -> Self {
+        let found = fs::read(data.join(FILE))
+            .ok()
+            .and_then(|text| serde_json::from_slice::<Self>(&text).ok());
+        found.filter(|found| found.id == id).unwrap_or(Self { id, ..Self::default() })
+    }
+
+    pub(super) fn save(&self, data: &Path) -> io::Result<()> {
+        replace(&data.join(FILE), &serde_json::to_vec(self)?)
+    }
+}
+
+/// Replaces a file as a whole, also across a loss of power.
+pub(super) fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let new = path.with_extension("new");
+    let mut file = File::create(&new)?;
+    file.write_all(bytes)?;
+    file.sync_all()?;
+    fs::rename(new, path)?;
+    path.parent().map_or(Ok(()), |folder| File::open(folder)?.sync_all())
+}

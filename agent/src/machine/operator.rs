@@ -1,0 +1,297 @@
+//! Takes the steps of the ordered run, and looks for updates in between.
+
+use super::{
+    Findings, Handover, Link, Order, Situation, commands,
+    journal::{Ending, Journal},
+    programs,
+};
+use crate::{config::MachineConfig, images::HostImages};
+use api::v1;
+use model::{Digest, HostAction, Name};
+use std::{
+    io,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, sleep_until, timeout},
+};
+
+/// Attempts of a command or a download.
+const ATTEMPTS: u32 = 3;
+/// Time for the machine to go down, and afterwards for its jobs to run again.
+const REBOOT_TIME: Duration = Duration::from_secs(15 * 60);
+const POLL: Duration = Duration::from_millis(200);
+
+pub(crate) struct Operator {
+    config: MachineConfig,
+    data: PathBuf,
+    images: (Arc<dyn HostImages>, Name),
+    situation: watch::Receiver<Situation>,
+    findings: watch::Sender<Findings>,
+}
+
+/// A step that fails ends its run.
+type Step<T = ()> = Result<T, Ending>;
+
+fn failed(error: &io::Error) -> Ending {
+    Ending::Failed(format!("could not use the agent's folder: {error}"))
+}
+
+fn allowed(is_allowed: bool, setting: &str) -> Step {
+    is_allowed.then_some(()).ok_or_else(|| {
+        Ending::Skipped(format!("the host does not allow it: set host.{setting} of its agent"))
+    })
+}
+
+impl Operator {
+    pub(crate) fn new(
+        config: MachineConfig,
+        data: &Path,
+        images: (Arc<dyn HostImages>, Name),
+    ) -> (Self, Link) {
+        let (tell, situation) = watch::channel(Situation::default());
+        let (findings, found) =
+            watch::channel(Findings { program: programs::running(), ..Findings::default() });
+        (
+            Self { config, data: data.to_owned(), images, situation, findings },
+            Link { situation: tell, findings: found },
+        )
+    }
+
+    /// Ends only if another program is to take over.
+    pub(crate) async fn run(mut self) -> Handover {
+        if let Some(sign) = programs::trial_sign() {
+            if self.situation.wait_for(|now| now.in_contact).await.is_ok() {
+                drop(std::fs::write(sign, ""));
+            }
+            return std::future::pending().await;
+        }
+        let (mut done, mut check_at) = (None, Instant::now());
+        loop {
+            let is_new = |now: &Situation| now.order.is_some_and(|order| Some(order.id) != done);
+            let mut situation = self.situation.clone();
+            let check = async {
+                sleep_until(check_at).await;
+                self.check().await;
+            };
+            let order = tokio::select! {
+                biased;
+                Some(order) = async { situation.wait_for(is_new).await.ok()?.order } => Some(order),
+                () = check => None,
+            };
+            if let Some(order) = order {
+                if let Some(handover) = self.carry_out(order).await {
+                    return handover;
+                }
+                done = Some(order.id);
+            } else {
+                check_at = Instant::now() + Duration::from_millis(self.config.check_every_ms);
+            }
+        }
+    }
+
+    async fn check(&self) {
+        if self.config.check_command.is_empty() {
+            return;
+        }
+        match commands::lines(&self.config.check_command, &self.data).await {
+            Some(updates) => self.findings.send_modify(|found| found.updates = updates),
+            None => tracing::warn!(
+                "host.check_command has failed; updates.log in the agent's folder has its output"
+            ),
+        }
+    }
+
+    fn report(&self, id: u64, state: v1::HostRunState, text: &str) {
+        tracing::info!(?state, text, "operation");
+        let report = v1::HostRunReport { id, state: state.into(), text: text.to_owned() };
+        self.findings.send_modify(|found| found.report = Some(report));
+    }
+
+    async fn carry_out(&mut self, order: Order) -> Option<Handover> {
+        let mut journal = Journal::of(&self.data, order.id);
+        if !std::mem::replace(&mut journal.has_begun, true) {
+            let late = || Ending::Skipped("the order reached the host after its window".to_owned());
+            journal.ending = journal
+                .save(&self.data)
+                .err()
+                .map(|error| failed(&error))
+                .or(order.is_late.then(late));
+        }
+        let ending = match (journal.ending.clone(), order.action) {
+            (Some(ending), _) => Err(ending),
+            (None, HostAction::Reboot) => self.reboot(&mut journal).await.map(|()| "rebooted"),
+            (None, HostAction::Update) => self.update(&mut journal).await,
+            (None, HostAction::Upgrade(image))
+                if programs::running() == Some(image.to_string()) =>
+            {
+                Ok("it runs this program already")
+            }
+            (None, HostAction::Upgrade(image)) => match self.upgrade(&mut journal, image).await {
+                Ok(handover) => return Some(handover),
+                Err(ending) => Err(ending),
+            },
+        };
+        let ending = ending.map_or_else(|ending| ending, |text| Ending::Succeeded(text.to_owned()));
+        journal.ending = Some(ending.clone());
+        if let Err(error) = journal.save(&self.data) {
+            tracing::warn!(%error, "could not save the result of an operation");
+        }
+        match &ending {
+            Ending::Succeeded(text) => self.report(order.id, v1::HostRunState::Succeeded, text),
+            Ending::Failed(text) => self.report(order.id, v1::HostRunState::Failed, text),
+            Ending::Skipped(text) => self.report(order.id, v1::HostRunState::Skipped, text),
+        }
+        None
+    }
+
+    /// Waits before a repeated attempt, and makes sure that the run is still ordered.
+    async fn begin(&self, id: u64, attempt: u32, step: &str) -> Step {
+        if attempt > 0 {
+            sleep(Duration::from_millis(planner::retry::next_delay_ms(id, attempt))).await;
+        }
+        let order = self
+            .situation
+            .clone()
+            .wait_for(|now| now.in_contact)
+            .await
+            .ok()
+            .and_then(|now| now.order);
+        if order.is_none_or(|order| order.id != id) {
+            return Err(Ending::Skipped("the operation was deleted".to_owned()));
+        }
+        self.report(id, v1::HostRunState::Running, step);
+        Ok(())
+    }
+
+    /// Returns the reason if the command has failed and may be tried again.
+    async fn command(&self, setting: &str, command: &str) -> Step<Option<String>> {
+        let log = self.data.join("operation.log");
+        match commands::run(command, &log).await {
+            // The shutdown may kill the command that began it.
+            Ok(status)
+                if status.success() || status.code().is_none() && setting == "reboot_command" =>
+            {
+                Ok(None)
+            }
+            Ok(status) => Ok(Some(format!(
+                "host.{setting} ended with {status}{}",
+                commands::last_words(&log)
+            ))),
+            Err(error) => Err(Ending::Failed(format!("host.{setting}: {error}"))),
+        }
+    }
+
+    fn boot_id(&self) -> Step<String> {
+        let file = &self.config.boot_id_file;
+        let text = std::fs::read_to_string(file).map_err(|error| {
+            Ending::Failed(format!("could not read {}: {error}", file.display()))
+        })?;
+        Ok(text.trim().to_owned())
+    }
+
+    async fn reboot(&mut self, journal: &mut Journal) -> Step {
+        if journal.boot_id.is_none() {
+            allowed(!self.config.reboot_command.is_empty(), "reboot_command")?;
+            (journal.boot_id, journal.unready) =
+                (Some(self.boot_id()?), self.situation.borrow().unready.clone());
+        }
+        let mut problem = "the machine did not reboot".to_owned();
+        while journal.boot_id == Some(self.boot_id()?) {
+            if journal.reboots >= ATTEMPTS {
+                return Err(Ending::Failed(problem));
+            }
+            self.begin(journal.id, journal.reboots, "rebooting").await?;
+            journal.reboots += 1;
+            journal.save(&self.data).map_err(|error| failed(&error))?;
+            match self.command("reboot_command", &self.config.reboot_command).await? {
+                Some(reason) => problem = reason,
+                None => self.wait_for_shutdown(journal).await?,
+            }
+        }
+        self.report(journal.id, v1::HostRunState::Running, "rebooted; waiting for its jobs");
+        let is_over = |now: &Situation| {
+            now.order.is_none_or(|order| order.id != journal.id)
+                || now.in_contact && now.unready.is_subset(&journal.unready)
+        };
+        if timeout(REBOOT_TIME, self.situation.wait_for(is_over)).await.is_ok() {
+            return Ok(());
+        }
+        let missing = self.situation.borrow().unready.difference(&journal.unready).next().cloned();
+        missing.map_or(Ok(()), |job| {
+            Err(Ending::Failed(format!("rebooted, but job {job} does not run again")))
+        })
+    }
+
+    async fn wait_for_shutdown(&self, journal: &Journal) -> Step {
+        let deadline = Instant::now() + REBOOT_TIME;
+        while journal.boot_id == Some(self.boot_id()?) {
+            if Instant::now() > deadline {
+                return Err(Ending::Failed(
+                    "host.reboot_command has succeeded, but the machine did not reboot".to_owned(),
+                ));
+            }
+            sleep(POLL).await;
+        }
+        Ok(())
+    }
+
+    async fn update(&mut self, journal: &mut Journal) -> Step<&'static str> {
+        allowed(!self.config.update_command.is_empty(), "update_command")?;
+        let mut attempt = 0;
+        while !journal.is_updated {
+            self.begin(journal.id, attempt, "installing updates").await?;
+            attempt += 1;
+            match self.command("update_command", &self.config.update_command).await? {
+                None => journal.is_updated = true,
+                Some(reason) if attempt >= ATTEMPTS => return Err(Ending::Failed(reason)),
+                Some(_) => {}
+            }
+        }
+        let text = if journal.boot_id.is_none() && !self.config.reboot_required_file.exists() {
+            "updated"
+        } else if self.config.reboot_command.is_empty() {
+            "updated; it needs a reboot, which the host does not allow"
+        } else {
+            self.reboot(journal).await?;
+            "updated and rebooted"
+        };
+        self.check().await;
+        Ok(text)
+    }
+
+    async fn upgrade(&self, journal: &mut Journal, image: Digest) -> Step<Handover> {
+        allowed(self.config.allow_upgrade, "allow_upgrade")?;
+        let (images, tenant) = &self.images;
+        let unusable = |error| Ending::Failed(format!("could not get the program: {error}"));
+        for attempt in 0..ATTEMPTS {
+            self.begin(journal.id, attempt, "downloading the program").await?;
+            match images.fetch(tenant, image).await {
+                Ok(()) => break,
+                Err(error) if attempt + 1 == ATTEMPTS => return Err(unusable(error)),
+                Err(_) => {}
+            }
+        }
+        let modules = images.modules(image).await.map_err(unusable)?;
+        let [module] = &modules[..] else {
+            return Err(Ending::Failed("the image has more than one module".to_owned()));
+        };
+        let program =
+            programs::keep(&self.data, image, &module.path).map_err(|error| failed(&error))?;
+        programs::check(&program, &self.data).await.map_err(Ending::Failed)?;
+        self.begin(journal.id, 0, "starting the program").await?;
+        // If the power fails meanwhile, this program returns and does not try again.
+        journal.ending = Some(Ending::Failed(
+            "the upgrade was interrupted; the previous program runs".to_owned(),
+        ));
+        journal.save(&self.data).map_err(|error| failed(&error))?;
+        let lease_left_ms = self.situation.borrow().lease_left_ms;
+        let limit = Duration::from_millis(
+            self.config.handover_ms.min(lease_left_ms.map_or(u64::MAX, |left| left / 2)),
+        );
+        Ok(Handover { data: self.data.clone(), image, journal: journal.clone(), limit })
+    }
+}

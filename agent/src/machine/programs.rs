@@ -1,0 +1,187 @@
+//! The programs of upgrades, in `programs/` of the agent's folder, and the change from one to the next.
+//!
+//! The installed program is never touched. At its start it becomes the one that `programs/current.json` names.
+
+use super::{
+    commands,
+    journal::{self, Ending, Journal},
+};
+use model::Digest;
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
+};
+use serde::{Deserialize, Serialize};
+use std::{
+    env,
+    fs::{self, File},
+    io,
+    os::unix::{fs::MetadataExt, process::CommandExt},
+    path::{Path, PathBuf},
+    process::{Command, Stdio},
+    time::Duration,
+};
+use tokio::time::{Instant, sleep, timeout};
+
+/// Has the digest of the image, for a program that came from one.
+const PROGRAM_VARIABLE: &str = "_MUSTER_PROGRAM";
+/// Has the file that a program on trial creates when it has reached a control node.
+const TRIAL_VARIABLE: &str = "_MUSTER_TRIAL";
+/// Time for a program to print its settings, and to end when asked.
+const PATIENCE: Duration = Duration::from_secs(20);
+
+/// The program that replaces the installed one.
+#[derive(Serialize, Deserialize)]
+struct Current {
+    image: String,
+    /// Size and time of the installed program. If a package replaces it, that one wins.
+    installed: (u64, i64),
+}
+
+fn current_file(data: &Path) -> PathBuf {
+    data.join("programs/current.json")
+}
+
+fn current(data: &Path) -> Option<Current> {
+    serde_json::from_slice(&fs::read(current_file(data)).ok()?).ok()
+}
+
+fn own_mark() -> (u64, i64) {
+    fs::metadata("/proc/self/exe").map_or((0, 0), |own| (own.len(), own.mtime()))
+}
+
+fn path_of(data: &Path, image: &str) -> PathBuf {
+    data.join("programs").join(image.trim_start_matches("sha256:")).join("muster")
+}
+
+/// The program of an image, with the arguments of this one.
+fn command(data: &Path, image: &str) -> Command {
+    let mut command = Command::new(path_of(data, image));
+    command.args(env::args_os().skip(1)).env(PROGRAM_VARIABLE, image);
+    command
+}
+
+pub(super) fn running() -> Option<String> {
+    env::var(PROGRAM_VARIABLE).ok()
+}
+
+/// The file that this program has to create, if it is on trial. It then ends with its supervisor.
+pub(super) fn trial_sign() -> Option<PathBuf> {
+    let sign = env::var_os(TRIAL_VARIABLE)?;
+    _ = nix::sys::prctl::set_pdeathsig(Signal::SIGTERM);
+    Some(sign.into())
+}
+
+/// Becomes the program of the last upgrade. Returns if there is none, or it cannot be started.
+pub fn switch_program(data: &Path) {
+    let Some(current) = current(data).filter(|_| running().is_none()) else { return };
+    if current.installed == own_mark() {
+        let error = command(data, &current.image).exec();
+        tracing::error!(%error, "could not start the program of the last upgrade");
+    }
+    drop(fs::remove_file(current_file(data)));
+}
+
+/// Takes a program out of its image, which may be removed later, and removes those of earlier upgrades.
+pub(super) fn keep(data: &Path, image: Digest, source: &Path) -> io::Result<PathBuf> {
+    let program = path_of(data, &image.to_string());
+    let own = running().map(|own| path_of(data, &own));
+    for entry in fs::read_dir(data.join("programs")).into_iter().flatten().flatten() {
+        if entry.path().is_dir() && own != Some(entry.path().join("muster")) {
+            fs::remove_dir_all(entry.path())?;
+        }
+    }
+    let folder = program.parent().unwrap_or(data);
+    fs::create_dir_all(folder)?;
+    fs::hard_link(source, &program).or_else(|_| fs::copy(source, &program).map(drop))?;
+    [&program, folder].into_iter().try_for_each(|path| File::open(path)?.sync_all())?;
+    Ok(program)
+}
+
+/// Finds a program that does not start here, or rejects the settings, while the agent still runs.
+pub(super) async fn check(program: &Path, data: &Path) -> Result<(), String> {
+    let log = data.join("operation.log");
+    let ended = async {
+        let mut trial = tokio::process::Command::new(program);
+        trial.args(env::args_os().skip(1)).arg("--print-config").kill_on_drop(true);
+        timeout(
+            PATIENCE,
+            trial.stdin(Stdio::null()).stdout(Stdio::null()).stderr(File::create(&log)?).status(),
+        )
+        .await?
+    };
+    match ended.await {
+        Ok(status) if status.success() => Ok(()),
+        Ok(status) => Err(format!(
+            "the program does not run here: it ended with {status}{}",
+            commands::last_words(&log)
+        )),
+        Err(error) => Err(format!("the program does not run here: {error}")),
+    }
+}
+
+/// The change to another program.
+pub(crate) struct Handover {
+    pub(super) data: PathBuf,
+    pub(super) image: Digest,
+    pub(super) journal: Journal,
+    pub(super) limit: Duration,
+}
+
+impl Handover {
+    /// Lets the program run as the agent, and becomes it once it has reached a control node. Returns if this program
+    /// has to go on. The agent's folder must not be locked.
+    pub(crate) async fn carry_out(mut self) {
+        let image = self.image.to_string();
+        let before = fs::read(current_file(&self.data));
+        let problem = match self.try_program(&image).await.and_then(|()| self.commit(&image)) {
+            Ok(()) => command(&self.data, &image).exec(),
+            Err(error) => error,
+        };
+        tracing::error!(%problem, "the upgrade has failed");
+        let file = current_file(&self.data);
+        drop(before.map_or_else(|_| fs::remove_file(&file), |text| journal::replace(&file, &text)));
+        self.journal.ending = Some(Ending::Failed(format!("{problem}; the previous program runs")));
+        drop(self.journal.save(&self.data));
+    }
+
+    async fn try_program(&self, image: &str) -> io::Result<()> {
+        let sign = self.data.join("programs/reached");
+        drop(fs::remove_file(&sign));
+        let mut trial = tokio::process::Command::from(command(&self.data, image));
+        let mut child = trial.env(TRIAL_VARIABLE, &sign).kill_on_drop(true).spawn()?;
+        let deadline = Instant::now() + self.limit;
+        while !sign.exists() {
+            if let Some(status) = child.try_wait()? {
+                return Err(io::Error::other(format!("the new program ended with {status}")));
+            }
+            if Instant::now() > deadline {
+                child.kill().await?;
+                return Err(io::Error::other(format!(
+                    "the new program reached no control node within {} s",
+                    self.limit.as_secs()
+                )));
+            }
+            sleep(Duration::from_millis(50)).await;
+        }
+        // The service manager knows this process, so the program has to run in it.
+        if let Some(pid) = child.id().and_then(|pid| i32::try_from(pid).ok()) {
+            _ = kill(Pid::from_raw(pid), Signal::SIGTERM);
+        }
+        if timeout(PATIENCE, child.wait()).await.is_err() {
+            child.kill().await?;
+        }
+        Ok(())
+    }
+
+    fn commit(&mut self, image: &str) -> io::Result<()> {
+        let installed =
+            running().and(current(&self.data)).map_or_else(own_mark, |current| current.installed);
+        journal::replace(
+            &current_file(&self.data),
+            &serde_json::to_vec(&Current { image: image.to_owned(), installed })?,
+        )?;
+        self.journal.ending = Some(Ending::Succeeded("upgraded".to_owned()));
+        self.journal.save(&self.data)
+    }
+}

@@ -1,0 +1,137 @@
+//! Connects the main loop with the operator of the machine, and downloads images before their window.
+
+use super::AgentLoop;
+use crate::host_agent::add_component;
+use crate::machine::{Findings, Link, Order, Situation};
+use crate::reconcile::LeaseState;
+use api::v1::{self, agent_message::Message};
+use model::{Component, Digest, Facts, HostAction, OnDisconnect};
+use std::{collections::BTreeSet, time::Duration};
+use storage::Disk;
+use tokio::{task::JoinSet, time::sleep};
+
+/// Pause after a download that has failed.
+const PREFETCH_PAUSE: Duration = Duration::from_secs(60);
+
+/// The ordered work on the machine.
+#[derive(Default)]
+pub(super) struct MachineWork {
+    /// A simulated host has none.
+    pub(super) link: Option<Link>,
+    order: Option<Order>,
+    findings: Findings,
+    /// The report that the present session has.
+    pub(super) told: Option<v1::HostRunReport>,
+    upcoming: BTreeSet<Digest>,
+    download: JoinSet<Option<Digest>>,
+}
+
+impl MachineWork {
+    pub(super) fn accept(&mut self, orders: &v1::MachineOrders) {
+        self.upcoming = orders.prefetch.iter().filter_map(|text| text.parse().ok()).collect();
+        self.order = orders.run.as_ref().and_then(|run| {
+            Some(Order {
+                id: run.id,
+                is_late: orders.is_late,
+                action: api::convert::operation::action_from_proto(run.action, &run.image).ok()?,
+            })
+        });
+    }
+
+    /// The images to keep; `None` while one may be downloaded.
+    pub(super) fn images(&self) -> Option<&BTreeSet<Digest>> {
+        let is_upgrading =
+            self.order.is_some_and(|order| matches!(order.action, HostAction::Upgrade(_)));
+        (!is_upgrading && self.download.is_empty()).then_some(&self.upcoming)
+    }
+
+    pub(super) fn add_facts(&self, facts: &mut Facts) {
+        let Findings { updates, program, .. } = &self.findings;
+        if !updates.is_empty() {
+            add_component(
+                facts,
+                Component::UPDATES,
+                &updates.len().to_string(),
+                &updates.join(", "),
+            );
+        }
+        if let Some(image) = program {
+            add_component(facts, "program", image, "from an upgrade");
+        }
+    }
+}
+
+impl<D: Disk> AgentLoop<D> {
+    /// Runs after each event, and so at least with each round of probes.
+    pub(super) fn follow_machine(&mut self) {
+        self.prefetch();
+        let situation = self.situation();
+        let Some(link) = &self.machine.link else { return };
+        let findings = link.findings.borrow().clone();
+        link.situation.send_if_modified(|known| std::mem::replace(known, situation) != *known);
+        if std::mem::replace(&mut self.machine.findings, findings) != self.machine.findings {
+            self.refresh_profile();
+        }
+        let work = &mut self.machine;
+        let report = work
+            .findings
+            .report
+            .as_ref()
+            .filter(|report| work.order.is_some_and(|order| order.id == report.id));
+        if let (Some(out), Some(report)) = (&self.out, report)
+            && work.told.as_ref() != Some(report)
+            && out
+                .urgent
+                .try_send(v1::AgentMessage { message: Some(Message::RunReport(report.clone())) })
+                .is_ok()
+        {
+            work.told = Some(report.clone());
+        }
+    }
+
+    fn situation(&mut self) -> Situation {
+        let mut situation = Situation {
+            order: self.machine.order,
+            in_contact: self.orders_received,
+            ..Situation::default()
+        };
+        if situation.order.is_none() {
+            return situation;
+        }
+        let now = self.deps.driver.boottime_ms();
+        for (key, job) in self.log.state().jobs() {
+            let Some(order) = job.order.as_ref().filter(|order| order.scheduled.active) else {
+                continue;
+            };
+            if !self.found.get(key).is_some_and(|found| found.is_ready(self.busy.get(key).copied()))
+            {
+                situation.unready.insert(key.to_string());
+            }
+            if order.scheduled.workload.on_disconnect == OnDisconnect::Stop
+                && let LeaseState::Alive { until_boot_ms } = self.lease.at(now)
+            {
+                situation.lease_left_ms = Some(until_boot_ms.saturating_sub(now));
+            }
+        }
+        situation
+    }
+
+    fn prefetch(&mut self) {
+        let work = &mut self.machine;
+        self.images.extend(work.download.try_join_next().and_then(Result::ok).flatten());
+        let Some(&image) =
+            work.upcoming.difference(&self.images).next().filter(|_| work.download.is_empty())
+        else {
+            return;
+        };
+        let executor = self.executor.clone();
+        work.download.spawn(async move {
+            if let Err(failure) = executor.fetch(image).await {
+                tracing::warn!(%image, error = failure.text, "could not download an image before its window");
+                sleep(PREFETCH_PAUSE).await;
+                return None;
+            }
+            Some(image)
+        });
+    }
+}

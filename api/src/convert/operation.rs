@@ -1,0 +1,148 @@
+//! Converts operations on hosts, and computes their status.
+
+use super::field::{self, Read};
+use crate::{reason::bad_field, v1};
+use model::{
+    HostAction, HostRun, HostRunState, Maintenance, Name, Object, Operation, State, Timestamp,
+};
+
+const USUAL_PARALLEL: u32 = 10;
+/// The order in which runs are shown.
+const STATES: [(HostRunState, v1::HostRunState); 5] = [
+    (HostRunState::Failed, v1::HostRunState::Failed),
+    (HostRunState::Running, v1::HostRunState::Running),
+    (HostRunState::Waiting, v1::HostRunState::Waiting),
+    (HostRunState::Skipped, v1::HostRunState::Skipped),
+    (HostRunState::Succeeded, v1::HostRunState::Succeeded),
+];
+
+fn action_to_proto(action: HostAction) -> (i32, String) {
+    match action {
+        HostAction::Reboot => (v1::HostAction::Reboot.into(), String::new()),
+        HostAction::Update => (v1::HostAction::Update.into(), String::new()),
+        HostAction::Upgrade(image) => (v1::HostAction::Upgrade.into(), image.to_string()),
+    }
+}
+
+/// The work that the fields `action` and `image` name.
+///
+/// # Errors
+/// `FIELD`.
+pub fn action_from_proto(action: i32, image: &str) -> Read<HostAction> {
+    match v1::HostAction::try_from(action) {
+        Ok(v1::HostAction::Upgrade) => field::digest("image", image).map(HostAction::Upgrade),
+        Ok(v1::HostAction::Unspecified) | Err(_) => {
+            field::unknown_word("action", "reboot, update, upgrade")
+        }
+        Ok(_) if !image.is_empty() => {
+            Err(bad_field("image", "only an upgrade has an image", "remove it"))
+        }
+        Ok(v1::HostAction::Reboot) => Ok(HostAction::Reboot),
+        Ok(v1::HostAction::Update) => Ok(HostAction::Update),
+    }
+}
+
+/// The state of a run; `None` if it is unknown.
+pub fn state_from_proto(state: v1::HostRunState) -> Option<HostRunState> {
+    STATES.into_iter().find(|(_, own)| *own == state).map(|(state, _)| state)
+}
+
+pub(super) fn to_proto(operation: &Operation) -> v1::OperationSpec {
+    let (action, image) = action_to_proto(operation.action);
+    v1::OperationSpec {
+        action,
+        image,
+        hosts: operation.hosts.iter().map(Name::to_string).collect(),
+        selector: operation.selector.clone(),
+        all: operation.hosts.is_empty() && operation.selector.is_empty(),
+        parallel: operation.parallel,
+        repeat: operation.repeat,
+        now: operation.now,
+    }
+}
+
+pub(super) fn from_proto(spec: v1::OperationSpec) -> Read<Operation> {
+    // A list that a script left empty must not reboot the fleet.
+    if spec.all != (spec.hosts.is_empty() && spec.selector.is_empty()) {
+        return Err(bad_field(
+            "hosts",
+            "an operation is for some hosts or for all",
+            "set hosts or selector, or else `all: true`",
+        ));
+    }
+    Ok(Operation {
+        action: action_from_proto(spec.action, &spec.image)?,
+        hosts: field::name_set("hosts", &spec.hosts)?,
+        selector: spec.selector,
+        parallel: if spec.parallel == 0 { USUAL_PARALLEL } else { spec.parallel },
+        repeat: spec.repeat,
+        now: spec.now,
+    })
+}
+
+/// The message of a run.
+pub fn run_to_proto(host: &Name, run: &HostRun) -> v1::HostRun {
+    let (action, image) = action_to_proto(run.action);
+    v1::HostRun {
+        operation: run.operation.to_string(),
+        host: host.to_string(),
+        action,
+        image,
+        state: STATES
+            .into_iter()
+            .find(|(own, _)| *own == run.state)
+            .map_or(0, |(_, state)| state.into()),
+        since: Some(field::time(run.since)),
+        id: run.id.0,
+        text: run.text.clone(),
+    }
+}
+
+/// The status, with the `most` most urgent runs.
+pub(super) fn status(
+    state: &State,
+    tenant: &Name,
+    (row, operation): (&Object, &Operation),
+    now: Timestamp,
+    most: usize,
+) -> v1::OperationStatus {
+    let (counts, maintenance) =
+        (state.operation_counts(tenant, row.meta.uid), Maintenance::new(state, tenant, now));
+    let has = |state| counts.contains_key(&state);
+    let all = STATES.into_iter().flat_map(|(own, _)| state.runs_in(tenant, row.meta.uid, own));
+    let mut runs: Vec<_> = all
+        .take(most.max(1))
+        .map(|(host, run)| {
+            let text = match run.state {
+                HostRunState::Waiting if has(HostRunState::Failed) => {
+                    "waiting, because another host has failed".to_owned()
+                }
+                HostRunState::Waiting => state
+                    .obstacle_of_run(tenant, operation, host, &maintenance)
+                    .unwrap_or_else(|| "waiting for its turn".to_owned()),
+                _ => run.text.clone(),
+            };
+            v1::HostRun { text, ..run_to_proto(&host.meta.name, run) }
+        })
+        .collect();
+    let urgent = runs
+        .first()
+        .filter(|run| run.state() != v1::HostRunState::Succeeded && !run.text.is_empty());
+    let text = urgent.map(|run| format!("{}: {}", run.host, run.text)).unwrap_or_default();
+    runs.truncate(most);
+    let word = match STATES.into_iter().map(|(own, _)| own).find(|own| has(*own)) {
+        Some(own @ (HostRunState::Failed | HostRunState::Running | HostRunState::Waiting)) => {
+            own.as_str()
+        }
+        _ if operation.repeat => "ACTIVE",
+        Some(HostRunState::Succeeded) => "SUCCEEDED",
+        Some(HostRunState::Skipped) | None => "INCOMPLETE",
+    };
+    v1::OperationStatus {
+        state: word.to_owned(),
+        finished: !has(HostRunState::Running) && !matches!(word, "WAITING" | "ACTIVE"),
+        counts: counts.iter().map(|(state, count)| (state.as_str().to_owned(), *count)).collect(),
+        text,
+        runs,
+    }
+}

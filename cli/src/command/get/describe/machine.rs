@@ -1,0 +1,50 @@
+//! The lines of `describe` about a host's place, its machine and its operations.
+
+use super::Fact;
+use crate::render::{age, word};
+use serde_json::Value;
+
+/// The inherited labels that apply, each with its origin.
+pub(super) fn inherited(it: &Value) -> String {
+    let all = it["inherited"]
+        .as_object()
+        .into_iter()
+        .flatten()
+        .filter(|(key, _)| it["meta"]["labels"].get(key).is_none());
+    all.map(|(key, label)| format!("{key}={} ({})", word(&label["value"]), word(&label["from"])))
+        .collect::<Vec<_>>()
+        .join(", ")
+}
+
+pub(super) fn facts(host: &Value) -> Vec<Fact> {
+    let annotation = |key: &str| word(&host["meta"]["annotations"][key]);
+    let mut facts =
+        vec![("Serial", annotation("muster/serial")), ("UUID", annotation("muster/uuid"))];
+    for part in host["facts"]["components"].as_array().into_iter().flatten() {
+        match part["kind"].as_str() {
+            Some("updates") => facts
+                .push(("Updates", format!("{}: {}", word(&part["name"]), word(&part["detail"])))),
+            Some("program") => facts.push(("Program", word(&part["name"]))),
+            _ => {}
+        }
+    }
+    if host["facts_stale"] == true {
+        facts.push((
+            "Facts",
+            format!("stale: out of contact for {}", age(&host["contact"]["since"])),
+        ));
+    }
+    for run in host["runs"].as_array().into_iter().flatten().rev().take(5) {
+        facts.push((
+            "Operation",
+            format!(
+                "{} {} for {}: {}",
+                word(&run["operation"]),
+                word(&run["state"]),
+                age(&run["since"]),
+                word(&run["text"])
+            ),
+        ));
+    }
+    facts
+}

@@ -1,0 +1,57 @@
+//! `muster host add`: prints a line that installs and starts an agent.
+
+use crate::{
+    command::{Session, get, token},
+    failure::Failure,
+    parse,
+    registry::Registry,
+    render::word,
+    resource_kind::{ListFilter, ResourceKind},
+};
+use std::time::Duration;
+
+/// Flags of `muster host add`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:\n  \
+    muster host add\n  \
+    muster host add --uses 500 --ttl 30d --approval\n\
+    \n\
+    Run the line as root. It contains a join token.")]
+pub struct Arguments {
+    /// Number of machines that may use the line
+    #[arg(long, default_value_t = 1)]
+    uses: u32,
+    /// Lifetime of its token [default: 24h]
+    #[arg(long, value_name = "DURATION", value_parser = parse::span)]
+    ttl: Option<Duration>,
+    #[command(flatten)]
+    rules: token::JoinRules,
+}
+
+pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), Failure> {
+    let tenant = session.client.tenant().await?;
+    // This machine can verify the node, and the new one cannot: it gets the hash.
+    let (url, script) = Registry::open(&session.client, &tenant).await?.install_script().await?;
+    let mut hasher = artifact::Hasher::new();
+    hasher.update(&script);
+    let sha256 = hasher.finish().to_string().replace("sha256:", "");
+    let nodes = get::rows(session, ResourceKind::Node, ListFilter::default()).await?;
+    let servers = nodes.iter().map(|node| word(&node["client_addr"])).collect::<Vec<_>>().join(",");
+    let token = token::created(
+        &session.client,
+        arguments.rules.kind(tenant),
+        (arguments.ttl, arguments.uses),
+    )
+    .await?
+    .token;
+    let [script, url, servers] = [format!("{url}/install.sh"), url, servers]
+        .map(|text| format!("'{}'", text.replace('\'', "")));
+    let line = format!(
+        "f=$(mktemp) && {{ curl -fsgk {script} || wget -qO- --no-check-certificate {script}; }} >\"$f\" \
+         && echo \"{sha256}  $f\" | sha256sum -c --quiet && MUSTER_TOKEN={token} sh \"$f\" {url} {servers}"
+    );
+    if session.printer.is_structured() {
+        return session.printer.document(&serde_json::json!({ "line": line }));
+    }
+    session.printer.text(&format!("{line}\n"))
+}

@@ -1,0 +1,171 @@
+//! `muster host reboot`, `update` and `upgrade`: create an operation, and follow it.
+
+use crate::{
+    client::request_id,
+    command::{Session, apply, get, print_outcome},
+    failure::{Failure, exit},
+    parse,
+    render::{age, word},
+    resource_kind::{ListFilter, ResourceKind},
+};
+use api::v1::{self, infrastructure_client::InfrastructureClient};
+use serde_json::{Value, json};
+use std::{collections::BTreeMap, time::Duration};
+use tokio::time::{Instant, sleep};
+
+pub(in crate::command) const OPERATION: ResourceKind = ResourceKind::Simple("operation");
+const POLL: Duration = Duration::from_millis(500);
+
+/// The flags that all operations have.
+#[derive(Debug, clap::Args)]
+pub struct Arguments {
+    /// Names of the hosts
+    #[arg(required_unless_present_any = ["selector", "all"])]
+    hosts: Vec<String>,
+    /// The hosts with these labels
+    #[arg(short = 'l', long, value_name = "K=V,..", value_parser = parse::pairs)]
+    selector: Option<BTreeMap<String, String>>,
+    /// All hosts of the tenant
+    #[arg(long, conflicts_with_all = ["hosts", "selector"])]
+    all: bool,
+    /// Hosts at a time, after the first has succeeded
+    #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
+    parallel: u32,
+    /// Ignore maintenance windows and freezes
+    #[arg(long)]
+    now: bool,
+    /// Name of the operation [default: generated]
+    #[arg(long)]
+    name: Option<String>,
+    /// Wait for the result, at most this long [default: 1h]
+    #[arg(long, value_name = "DURATION", value_parser = parse::span, num_args = 0..=1, default_missing_value = "1h", require_equals = true)]
+    wait: Option<Duration>,
+}
+
+/// The digest of the image that `--to` names.
+pub(super) async fn program(session: &Session, to: &str) -> Result<String, Failure> {
+    let images = get::rows(session, ResourceKind::Image, ListFilter::default()).await?;
+    let own: Vec<_> =
+        images.iter().filter(|image| image["application"]["name"] == "muster").collect();
+    let is_meant = |image: &&&Value| {
+        image["application"]["version"] == to
+            || to.starts_with("sha256:") && word(&image["digest"]).starts_with(to)
+    };
+    let failure = |message: String, remedy: &str| Err(Failure::usage(message, remedy).at("to"));
+    match own.iter().filter(is_meant).collect::<Vec<_>>()[..] {
+        [image] => Ok(word(&image["digest"])),
+        [] => failure(
+            format!("no image of muster has the version {to}"),
+            "push it with `muster image push`; `muster image list` shows the versions",
+        ),
+        _ => failure(format!("several images of muster match {to}"), "name one by its digest"),
+    }
+}
+
+pub(super) async fn start(
+    session: &Session,
+    arguments: &Arguments,
+    mut spec: Value,
+) -> Result<(), Failure> {
+    let Arguments { hosts, selector, all, parallel, now, name, wait } = arguments;
+    let unique = request_id()?;
+    let name = name
+        .clone()
+        .unwrap_or_else(|| format!("{}-{}", word(&spec["action"]), &unique[unique.len() - 8..]));
+    let fields = [
+        ("hosts", json!(hosts)),
+        ("selector", json!(selector.clone().unwrap_or_default())),
+        ("all", json!(all)),
+        ("parallel", json!(parallel)),
+        ("now", json!(now)),
+    ];
+    fields.into_iter().for_each(|(field, value)| spec[field] = value);
+    // An operation of this name that has ended would look like this one's success.
+    if spec["repeat"] != true && get::read(session, OPERATION, &name).await.is_ok() {
+        return Err(Failure::usage(
+            format!("operation {name} exists"),
+            "delete it, or choose another name",
+        )
+        .at("name"));
+    }
+    let manifest = json!({ "apiVersion": "muster/v1", "kind": "Operation", "metadata": { "name": name, "revision": 0 }, "spec": spec });
+    let files = vec![v1::ManifestFile { name: String::new(), text: manifest.to_string() }];
+    let request = v1::ApplyManifestsRequest {
+        tenant: session.client.tenant().await?,
+        files,
+        ..Default::default()
+    };
+    let response =
+        apply::send_manifests(session, request).await.map_err(Failure::without_location)?;
+    let wait = wait.filter(|_| !session.dry_run);
+    if wait.is_none() || !session.printer.is_structured() {
+        apply::print(session, &response)?;
+    }
+    match wait {
+        Some(span) => follow(session, &name, Instant::now() + span).await,
+        None => Ok(()),
+    }
+}
+
+async fn follow(session: &Session, name: &str, deadline: Instant) -> Result<(), Failure> {
+    let mut said = String::new();
+    let found = loop {
+        let found = get::read(session, OPERATION, name).await?;
+        if found["operation"]["finished"] == true || Instant::now() >= deadline {
+            break found;
+        }
+        let text = found["operation"]["text"].as_str().unwrap_or_default();
+        if text != said && !text.is_empty() {
+            session.printer.say(text);
+            text.clone_into(&mut said);
+        }
+        sleep(POLL).await;
+    };
+    describe(session, &found)?;
+    let status = &found["operation"];
+    let message =
+        format!("operation {name} is {}: {}", word(&status["state"]), word(&status["text"]));
+    match (status["state"].as_str(), status["finished"] == true) {
+        (Some("SUCCEEDED"), _) => Ok(()),
+        (_, true) => Err(Failure::of(
+            exit::FAILED,
+            "OPERATION_FAILED",
+            message,
+            &format!("correct the host, and run `muster retry operation {name}`"),
+        )),
+        (_, false) => Err(Failure::of(
+            exit::NOT_REACHED,
+            "NOT_REACHED",
+            message,
+            &format!("it goes on: `muster describe operation {name}`"),
+        )),
+    }
+}
+
+/// Prints an operation with its hosts.
+pub(in crate::command) fn describe(session: &Session, found: &Value) -> Result<(), Failure> {
+    if session.printer.is_structured() {
+        return session.printer.document(found);
+    }
+    let runs = found["operation"]["runs"].as_array().into_iter().flatten();
+    let rows = runs.map(|run| {
+        vec![word(&run["host"]), word(&run["state"]), age(&run["since"]), word(&run["text"])]
+    });
+    session.printer.one(OPERATION, found)?;
+    session.printer.text("\n")?;
+    session.printer.cells(&["HOST", "STATE", "FOR", "DETAIL"], rows.collect())
+}
+
+pub(in crate::command) async fn retry(session: &Session, name: &str) -> Result<(), Failure> {
+    let resource = OPERATION.resource(&session.client.tenant().await?, name)?;
+    let request = v1::RetryOperationRequest {
+        resource,
+        validate_only: session.dry_run,
+        request_id: request_id()?,
+    };
+    let call = session.client.change(|channel| {
+        let request = request.clone();
+        async move { InfrastructureClient::new(channel).retry_operation(request).await }
+    });
+    print_outcome(session, OPERATION, name, call.await, "retried").await
+}

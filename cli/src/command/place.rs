@@ -1,0 +1,134 @@
+//! `muster region` and `muster site`.
+
+use crate::{
+    command::{
+        Session,
+        cluster::{LabelArguments, change_labels},
+        patch::Patch,
+    },
+    failure::Failure,
+    parse,
+    resource_kind::ResourceKind,
+};
+use api::v1::{self, infrastructure_client::InfrastructureClient};
+use std::collections::BTreeMap;
+
+const REGION: ResourceKind = ResourceKind::Simple("region");
+const SITE: ResourceKind = ResourceKind::Simple("site");
+
+/// Verbs of `muster region`.
+#[derive(Debug, clap::Subcommand)]
+pub enum RegionVerb {
+    /// Create a region, or change the fields that the flags name
+    #[command(after_help = "Examples:\n  \
+        muster region create north --parent europe --label ring=early")]
+    Create {
+        #[command(flatten)]
+        common: Common,
+        /// The region that contains it
+        #[arg(long, value_name = "REGION")]
+        parent: Option<String>,
+    },
+    /// Set labels of a region, and remove those written as KEY-
+    #[command(after_help = "Examples:\n  \
+        muster region label north ring=late")]
+    Label(LabelArguments),
+    /// Show all regions and sites, with the health of their hosts and clusters
+    #[command(after_help = "Examples:\n  \
+        muster region tree")]
+    Tree,
+}
+
+/// Verbs of `muster site`.
+#[derive(Debug, clap::Subcommand)]
+pub enum SiteVerb {
+    /// Create a site, or change the fields that the flags name
+    #[command(after_help = "Examples:\n  \
+        muster site create store-4 --region north --time-zone Europe/Berlin\n\
+        \n\
+        Proxies are set by a manifest of the kind Site.")]
+    Create {
+        #[command(flatten)]
+        common: Common,
+        /// Its region
+        #[arg(long)]
+        region: Option<String>,
+        /// Time zone of its maintenance windows [default: UTC]
+        #[arg(long, value_name = "ZONE")]
+        time_zone: Option<String>,
+        /// Postal address
+        #[arg(long, value_name = "TEXT")]
+        address: Option<String>,
+        /// Latitude and longitude in degrees
+        #[arg(long, value_name = "LAT,LON", allow_hyphen_values = true)]
+        coordinates: Option<String>,
+    },
+    /// Set labels of a site, and remove those written as KEY-
+    #[command(after_help = "Examples:\n  \
+        muster site label store-4 size=large")]
+    Label(LabelArguments),
+}
+
+/// The flags that regions and sites share.
+#[derive(Debug, clap::Args)]
+pub struct Common {
+    /// Its name
+    name: String,
+    /// Label that all below it inherit; repeat for more
+    #[arg(long = "label", value_name = "K=V", value_parser = parse::pair)]
+    labels: Vec<(String, String)>,
+    /// Remove a field, or label.KEY; repeat for more
+    #[arg(long, value_name = "FIELD")]
+    unset: Vec<String>,
+}
+
+pub(super) async fn region(session: &Session, verb: RegionVerb) -> Result<(), Failure> {
+    match verb {
+        RegionVerb::Create { common, parent } => {
+            let patch =
+                Patch::new(REGION, &common.name).set("parent", parent).labels(&common.labels);
+            patch.unset(&common.unset, &["parent"])?.create_or_update(session).await
+        }
+        RegionVerb::Label(arguments) => change_labels(session, REGION, &arguments).await,
+        RegionVerb::Tree => tree(session).await,
+    }
+}
+
+pub(super) async fn site(session: &Session, verb: SiteVerb) -> Result<(), Failure> {
+    match verb {
+        SiteVerb::Create { common, region, time_zone, address, coordinates } => {
+            let patch = Patch::new(SITE, &common.name)
+                .set("region", region)
+                .set("timeZone", time_zone)
+                .set("address", address);
+            let patch = patch.set("coordinates", coordinates).labels(&common.labels);
+            patch
+                .unset(&common.unset, &["region", "timeZone", "address", "coordinates"])?
+                .create_or_update(session)
+                .await
+        }
+        SiteVerb::Label(arguments) => change_labels(session, SITE, &arguments).await,
+    }
+}
+
+async fn tree(session: &Session) -> Result<(), Failure> {
+    let request = v1::PlaceTreeRequest { tenant: session.client.tenant().await? };
+    let call = session.client.call(|channel| {
+        let request = request.clone();
+        async move { InfrastructureClient::new(channel).get_tree(request).await }
+    });
+    let tree = call.await?;
+    if session.printer.is_structured() {
+        return session.printer.document(&session.client.json(&tree)?);
+    }
+    let counts = |all: &BTreeMap<String, u32>| {
+        all.iter().map(|(health, count)| format!("{count} {health}")).collect::<Vec<_>>().join(", ")
+    };
+    let rows = tree.places.iter().map(|place| {
+        let labels: Vec<_> =
+            place.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
+        let name = format!("{}{}/{}", "· ".repeat(place.depth as usize), place.kind, place.name);
+        vec![name, counts(&place.hosts), counts(&place.clusters), labels.join(",")]
+    });
+    session.printer.cells(&["PLACE", "HOSTS", "CLUSTERS", "LABELS"], rows.collect())
+}

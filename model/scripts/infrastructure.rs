@@ -1,0 +1,107 @@
+//! Verbs about windows, operations and joining machines.
+
+use crate::{
+    ScriptRunner, control,
+    parse::{self, Parsed, ScriptWords},
+    verbs::operator,
+};
+use model::{
+    Calendar, Caller, Command, HostRunState, InfrastructureCommand, Interval, JoinRules, MachineId,
+    ObjectKind, State,
+};
+
+/// `calendar acme/night from=1h to=2h` counts from now. `host-report acme/h1 failed` is about the present run.
+pub(crate) fn command(world: &ScriptRunner, words: &mut ScriptWords) -> Parsed<(Caller, Command)> {
+    let (tenant, name) = words.pair()?;
+    let (caller, command) = match words.verb() {
+        "calendar" => {
+            let row = world
+                .state
+                .objects
+                .get(&(tenant.clone(), ObjectKind::Window, name.clone()))
+                .ok_or("no window")?;
+            let mut time = |key| {
+                Parsed::Ok(world.time.plus_ms(parse::duration_ms(words.take(key).ok_or(key)?)?))
+            };
+            let intervals =
+                vec![Interval { start: time("from")?, end: time("to")?, text: "02:00".to_owned() }];
+            let (zone, calendar) =
+                (words.take("zone").unwrap_or_default(), Calendar { intervals, known_until: None });
+            (
+                control(),
+                InfrastructureCommand::SetCalendar {
+                    tenant,
+                    window: row.meta.uid,
+                    name,
+                    generation: row.meta.generation,
+                    zone,
+                    calendar,
+                },
+            )
+        }
+        "operate" => {
+            (control(), InfrastructureCommand::AdvanceOperation { tenant, operation: name })
+        }
+        "retry-operation" => {
+            (operator(), InfrastructureCommand::RetryOperation { tenant, operation: name })
+        }
+        "update-now" => (operator(), InfrastructureCommand::UpdateNow { tenant, deployment: name }),
+        _ => {
+            let run = world
+                .state
+                .host(&tenant, &name)
+                .and_then(model::Host::present_run)
+                .ok_or("no run")?
+                .id;
+            let state =
+                if words.flag("failed") { HostRunState::Failed } else { HostRunState::Succeeded };
+            let caller = Caller::Agent { tenant: tenant.clone(), host: name.clone() };
+            (
+                caller,
+                InfrastructureCommand::Report {
+                    tenant,
+                    host: name,
+                    run,
+                    state,
+                    text: String::new(),
+                },
+            )
+        }
+    };
+    Ok((caller, Command::Infrastructure(Box::new(command))))
+}
+
+pub(crate) fn show(state: &State, what: &str, words: &mut ScriptWords) -> Parsed<String> {
+    let (tenant, name) = words.pair()?;
+    Ok(match what {
+        "labels" => {
+            let of_host = state.host(&tenant, &name).into_iter().flat_map(model::Host::labels);
+            let all = of_host
+                .chain(state.cluster(&tenant, &name).into_iter().flat_map(model::Cluster::labels));
+            format!(
+                "{name}: {}\n",
+                all.map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(" ")
+            )
+        }
+        "runs-of" => {
+            let row = state
+                .objects
+                .get(&(tenant.clone(), ObjectKind::Operation, name))
+                .ok_or("no operation")?;
+            format!("{:?}\n", state.operation_counts(&tenant, row.meta.uid))
+        }
+        _ => {
+            let machine = MachineId {
+                serial: words.take("serial").unwrap_or_default(),
+                uuid: words.take("uuid").unwrap_or_default(),
+            };
+            let rules = JoinRules { approval: words.flag("approval"), cluster_per_host: false };
+            format!(
+                "{:?}\n",
+                state
+                    .admission(&tenant, rules, (&name, parse::digest("key")), &machine)
+                    .map_err(|rejection| rejection.message)
+            )
+        }
+    })
+}

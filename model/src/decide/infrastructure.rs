@@ -1,0 +1,229 @@
+//! Rules and effects of regions, sites and windows.
+
+mod operation;
+
+use super::{Decided, Decision, check, check::Checked, done, package::in_use};
+use crate::{
+    Cluster, Event, InfrastructureCommand, LEVEL_INFRASTRUCTURE, Name, Object, ObjectKind,
+    ObjectSpec, Place, RolloutStep, limits::REGION_DEPTH_MAX, rejection::Code,
+};
+use std::collections::BTreeSet;
+
+impl Decision<'_> {
+    pub(super) fn infrastructure_command(&mut self, command: &InfrastructureCommand) -> Decided {
+        match command {
+            InfrastructureCommand::SetCalendar {
+                tenant,
+                window,
+                name,
+                generation,
+                zone,
+                calendar,
+            } => {
+                let row =
+                    self.state.objects.get(&(tenant.clone(), ObjectKind::Window, name.clone()));
+                let is_current = row.is_some_and(|row| {
+                    (row.meta.uid, row.meta.generation) == (*window, *generation)
+                });
+                if is_current {
+                    let (tenant, window, zone, calendar) =
+                        (tenant.clone(), name.clone(), zone.clone(), calendar.clone());
+                    self.emit(Event::CalendarSet { tenant, window, zone, calendar });
+                }
+                done("", is_current)
+            }
+            InfrastructureCommand::UpdateNow { tenant, deployment } => {
+                if self.state.deployment(tenant, deployment).is_none() {
+                    return Err(check::unknown(
+                        Code::UnknownDeployment,
+                        "deployment",
+                        deployment,
+                        "deployment",
+                    ));
+                }
+                done(
+                    format!("tenants/{tenant}/deployments/{deployment}"),
+                    self.update_now(tenant, deployment),
+                )
+            }
+            InfrastructureCommand::AdvanceOperation { tenant, operation } => {
+                self.advance_operation(tenant, operation)
+            }
+            InfrastructureCommand::RetryOperation { tenant, operation } => {
+                self.retry_operation(tenant, operation)
+            }
+            InfrastructureCommand::Report { tenant, host, run, state, text } => {
+                self.report_host_run((tenant, host), *run, *state, text)
+            }
+        }
+    }
+
+    /// Lets the present update of a deployment ignore windows. Returns whether it did not before.
+    pub(super) fn update_now(&mut self, tenant: &Name, deployment: &Name) -> bool {
+        let rollout =
+            self.state.deployment(tenant, deployment).and_then(|row| row.rollout.as_ref());
+        let waits = rollout.is_some_and(|rollout| !*rollout.now);
+        if waits {
+            let (tenant, deployment, step) =
+                (tenant.clone(), deployment.clone(), Box::new(RolloutStep::Hurry));
+            self.emit(Event::RolloutStepped { tenant, deployment, step });
+        }
+        waits
+    }
+
+    /// Follows a change or deletion of a region, site, window or operation. `row` is the resource before or after it.
+    pub(super) fn infrastructure_changed(&mut self, tenant: &Name, row: &Object) -> Checked {
+        let (kind, name) = (row.spec.kind(), &row.meta.name);
+        let present = self.state.objects.get(&(tenant.clone(), kind, name.clone())).cloned();
+        match (&row.spec, &present) {
+            (ObjectSpec::Operation(_), _) => {
+                return self.operation_changed(tenant, row, present.as_ref());
+            }
+            (ObjectSpec::Window(_), Some(Object { spec: ObjectSpec::Window(window), .. })) => {
+                return self.check_place(tenant, &window.place);
+            }
+            (ObjectSpec::Region(_) | ObjectSpec::Site(_), Some(present)) => {
+                self.check_region_of(tenant, present)?
+            }
+            (ObjectSpec::Region(_) | ObjectSpec::Site(_), None) => {
+                return self.check_place_unused(tenant, kind, name);
+            }
+            _ => return Ok(()),
+        }
+        let is_below = |site: &&Object| {
+            self.state
+                .ancestry(tenant, ObjectKind::Site, &site.meta.name)
+                .skip(1)
+                .any(|region| region.meta.name == *name)
+        };
+        let sites: Vec<&Name> = match kind {
+            ObjectKind::Site => vec![name],
+            _ => self
+                .state
+                .objects_of(tenant, ObjectKind::Site)
+                .filter(is_below)
+                .map(|site| &site.meta.name)
+                .collect(),
+        };
+        let hosts: Vec<Name> =
+            sites.into_iter().flat_map(|site| self.state.hosts_at(tenant, site)).cloned().collect();
+        self.inherit(tenant, &hosts)
+    }
+
+    /// Rejects a missing region, a cycle, and a tree that is too deep.
+    fn check_region_of(&self, tenant: &Name, row: &Object) -> Checked {
+        let is_site = row.spec.kind() == ObjectKind::Site;
+        let Some(region) = row.region() else { return Ok(()) };
+        let field = if is_site { "spec.region" } else { "spec.parent" };
+        if self.state.object(tenant, ObjectKind::Region, region).is_none() {
+            return Err(check::unknown(Code::UnknownObject, "region", region, field));
+        }
+        let depth =
+            |row: &Object| self.state.ancestry(tenant, ObjectKind::Region, &row.meta.name).count();
+        if !is_site
+            && self
+                .state
+                .objects_of(tenant, ObjectKind::Region)
+                .any(|row| depth(row) > REGION_DEPTH_MAX)
+        {
+            let message = format!(
+                "regions nest at most {REGION_DEPTH_MAX} deep, and none lies inside itself"
+            );
+            return Err(Code::ObjectField.reject(message).at(field));
+        }
+        Ok(())
+    }
+
+    /// A freeze for a misspelled place would protect nothing.
+    fn check_place(&self, tenant: &Name, place: &Place) -> Checked {
+        let (exists, code, noun, name) = match place {
+            Place::Tenant => return Ok(()),
+            Place::Region(name) => (
+                self.state.object(tenant, ObjectKind::Region, name).is_some(),
+                Code::UnknownObject,
+                "region",
+                name,
+            ),
+            Place::Site(name) => {
+                (self.state.site(tenant, name).is_some(), Code::UnknownObject, "site", name)
+            }
+            Place::Cluster(name) => {
+                (self.state.cluster(tenant, name).is_some(), Code::UnknownCluster, "cluster", name)
+            }
+            Place::Host(name) => {
+                (self.state.host(tenant, name).is_some(), Code::UnknownHost, "host", name)
+            }
+        };
+        if exists { Ok(()) } else { Err(check::unknown(code, noun, name, &format!("spec.{noun}"))) }
+    }
+
+    fn check_place_unused(&self, tenant: &Name, kind: ObjectKind, name: &Name) -> Checked {
+        let is_site = kind == ObjectKind::Site;
+        let place = if is_site { Place::Site(name.clone()) } else { Place::Region(name.clone()) };
+        let kinds = if is_site {
+            &[ObjectKind::Window][..]
+        } else {
+            &[ObjectKind::Region, ObjectKind::Site, ObjectKind::Window]
+        };
+        let uses = |row: &&Object| {
+            row.region() == Some(name)
+                || matches!(&row.spec, ObjectSpec::Window(window) if window.place == place)
+        };
+        let user = kinds.iter().flat_map(|kind| self.state.objects_of(tenant, *kind)).find(uses);
+        let user = user.map(|row| format!("{}/{}", row.spec.kind().plural(), row.meta.name));
+        let host = self
+            .state
+            .hosts_at(tenant, name)
+            .next()
+            .filter(|_| is_site)
+            .map(|host| format!("hosts/{host}"));
+        host.or(user).map_or(Ok(()), |user| Err(in_use(&place.to_string(), &user).at("resource")))
+    }
+
+    /// Gives hosts and their clusters the labels of their sites.
+    pub(super) fn inherit(&mut self, tenant: &Name, hosts: &[Name]) -> Checked {
+        let mut clusters = BTreeSet::new();
+        for host in hosts.iter().filter(|_| self.context.feature_level >= LEVEL_INFRASTRUCTURE) {
+            let Some(row) = self.state.host(tenant, host) else { continue };
+            let labels = row
+                .site
+                .as_ref()
+                .map(|site| self.state.labels_below(tenant, ObjectKind::Site, site))
+                .unwrap_or_default();
+            if labels != *row.inherited {
+                self.emit(Event::HostInherits {
+                    tenant: tenant.clone(),
+                    host: host.clone(),
+                    labels,
+                });
+            }
+            clusters.extend(self.state.cluster_of(tenant, host).cloned());
+        }
+        clusters.iter().try_for_each(|cluster| self.follow_sites(tenant, cluster))
+    }
+
+    /// Lets a cluster and its deployments follow a change of its sites.
+    pub(super) fn follow_sites(&mut self, tenant: &Name, cluster: &Name) -> Checked {
+        let before: Option<Cluster> = self.state.cluster(tenant, cluster).cloned();
+        if self.inherit_from_sites(tenant, cluster) {
+            self.cluster_relabelled(tenant, cluster, before)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Returns whether the inherited labels of a cluster have changed.
+    pub(super) fn inherit_from_sites(&mut self, tenant: &Name, cluster: &Name) -> bool {
+        let Some(row) = self.state.cluster(tenant, cluster) else { return false };
+        let labels = self.state.labels_of_sites(tenant, row);
+        let changed = labels != *row.inherited;
+        if changed {
+            self.emit(Event::ClusterInherits {
+                tenant: tenant.clone(),
+                cluster: cluster.clone(),
+                labels,
+            });
+        }
+        changed
+    }
+}

@@ -1,0 +1,202 @@
+//! Operations on hosts: their creation, their steps, and the reports of agents.
+
+use crate::{
+    Event, HostAction, HostRun, HostRunState, HostState, Maintenance, Name, Object, ObjectKind,
+    ObjectSpec, Operation, Rejection, Revision,
+    decide::{Decided, Decision, check, check::Checked, done},
+    limits::{HOST_RUNS_MAX, TEXT_MAX_BYTES},
+    rejection::Code,
+};
+
+impl Decision<'_> {
+    /// `row` is the operation before or after the change, `present` that after it.
+    pub(super) fn operation_changed(
+        &mut self,
+        tenant: &Name,
+        row: &Object,
+        present: Option<&Object>,
+    ) -> Checked {
+        let ObjectSpec::Operation(own) = &row.spec else { return Ok(()) };
+        let Some(Object { spec: ObjectSpec::Operation(now), meta, .. }) = present else {
+            self.forget_operation(tenant, row);
+            return Ok(());
+        };
+        if (own.action, own.repeat) != (now.action, now.repeat)
+            || !now.repeat && (&own.hosts, &own.selector) != (&now.hosts, &now.selector)
+        {
+            let remedy = "create another operation".to_owned();
+            return Err(Rejection {
+                remedy,
+                ..Code::ObjectField
+                    .reject("the action and the hosts of an operation cannot change")
+                    .at("spec")
+            });
+        }
+        let is_new = meta.uid.revision == self.context.revision
+            && self.state.operation_counts(tenant, meta.uid).is_empty();
+        if is_new { self.queue_operation(tenant, row, now) } else { Ok(()) }
+    }
+
+    /// Its hosts are those of this moment: one that joins later is not rebooted.
+    fn queue_operation(&mut self, tenant: &Name, row: &Object, operation: &Operation) -> Checked {
+        for name in &operation.hosts {
+            if self.need_host(tenant, name).map_err(|rejection| rejection.at("spec.hosts"))?.state
+                != HostState::Onboarded
+            {
+                return Err(Code::ObjectField
+                    .reject(format!("host {name} has no trusted agent"))
+                    .at("spec.hosts"));
+            }
+        }
+        if let HostAction::Upgrade(image) = operation.action {
+            let found = self.state.images.get(&(tenant.clone(), image));
+            let found = found
+                .ok_or_else(|| check::unknown(Code::UnknownImage, "image", image, "spec.image"))?;
+            if found.application.name.as_str() != "muster" {
+                return Err(Code::ObjectField
+                    .reject(format!(
+                        "the image has the application {}, not muster",
+                        found.application.name
+                    ))
+                    .at("spec.image"));
+            }
+        }
+        if operation.repeat {
+            return Ok(());
+        }
+        let hosts: Vec<Name> =
+            self.state.hosts_for(tenant, operation).map(|host| host.meta.name.clone()).collect();
+        if hosts.is_empty() {
+            let remedy = "correct the labels; `muster get hosts -l` lists the hosts that have them"
+                .to_owned();
+            return Err(Rejection {
+                remedy,
+                ..Code::UnknownHost.reject("no host that has joined matches").at("spec.selector")
+            });
+        }
+        hosts.iter().try_for_each(|host| self.queue_run(tenant, host, row))
+    }
+
+    fn queue_run(&mut self, tenant: &Name, host: &Name, row: &Object) -> Checked {
+        let ObjectSpec::Operation(operation) = &row.spec else { return Ok(()) };
+        let mut runs = self.need_host(tenant, host)?.runs.0.clone();
+        if runs.len() >= HOST_RUNS_MAX {
+            let oldest = self.state.oldest_spare_run(tenant, self.need_host(tenant, host)?);
+            runs.remove(oldest.ok_or_else(|| {
+                check::too_many(
+                    &format!("operations that wait on host {host}"),
+                    runs.len() + 1,
+                    HOST_RUNS_MAX,
+                )
+            })?);
+        }
+        runs.push(HostRun {
+            operation: row.meta.name.clone(),
+            uid: row.meta.uid,
+            action: operation.action,
+            state: HostRunState::Waiting,
+            since: self.context.time,
+            id: Revision(0),
+            text: String::new(),
+        });
+        self.emit(Event::HostRunsChanged { tenant: tenant.clone(), host: host.clone(), runs });
+        Ok(())
+    }
+
+    /// Ends all its runs. An agent that has begun a command lets it finish, and begins no further one.
+    fn forget_operation(&mut self, tenant: &Name, row: &Object) {
+        let runs = [HostRunState::Waiting, HostRunState::Running]
+            .into_iter()
+            .flat_map(|state| self.state.runs_in(tenant, row.meta.uid, state));
+        for (host, state) in
+            runs.map(|(host, run)| (host.meta.name.clone(), run.state)).collect::<Vec<_>>()
+        {
+            let text = if state == HostRunState::Running {
+                crate::infrastructure::DELETED_WHILE_RUNNING
+            } else {
+                "the operation was deleted"
+            };
+            self.change_run(
+                tenant,
+                &host,
+                |run| run.uid == row.meta.uid,
+                (HostRunState::Skipped, text),
+            );
+        }
+    }
+
+    /// Changes the newest run of a host that is meant. Returns whether it differed.
+    fn change_run(
+        &mut self,
+        tenant: &Name,
+        host: &Name,
+        is_meant: impl Fn(&HostRun) -> bool,
+        (state, text): (HostRunState, &str),
+    ) -> bool {
+        let mut runs =
+            self.state.host(tenant, host).map(|row| row.runs.0.clone()).unwrap_or_default();
+        let Some(run) = runs
+            .iter_mut()
+            .rfind(|run| is_meant(run))
+            .filter(|run| (run.state, run.text.as_str()) != (state, text))
+        else {
+            return false;
+        };
+        if run.state != state {
+            (run.state, run.since) = (state, self.context.time);
+            run.id = if state == HostRunState::Running { self.context.revision } else { run.id };
+        }
+        text.clone_into(&mut run.text);
+        self.emit(Event::HostRunsChanged { tenant: tenant.clone(), host: host.clone(), runs });
+        true
+    }
+
+    fn need_operation(&self, tenant: &Name, name: &Name) -> Result<Object, Rejection> {
+        let row =
+            self.state.objects.get(&(tenant.clone(), ObjectKind::Operation, name.clone())).cloned();
+        row.ok_or_else(|| check::unknown(Code::UnknownObject, "operation", name, "resource"))
+    }
+
+    pub(super) fn advance_operation(&mut self, tenant: &Name, name: &Name) -> Decided {
+        let (row, now) = (self.need_operation(tenant, name)?, self.context.time);
+        let steps = self.state.operation_steps(
+            tenant,
+            &row,
+            &Maintenance::new(&self.state, tenant, now),
+            now,
+        );
+        for (host, state, text) in &steps {
+            if *state == HostRunState::Waiting {
+                // A host with too many waiting operations must not stop the policy for all.
+                drop(self.queue_run(tenant, host, &row));
+            } else {
+                self.change_run(tenant, host, |run| run.uid == row.meta.uid, (*state, text));
+            }
+        }
+        done("", !steps.is_empty())
+    }
+
+    pub(super) fn retry_operation(&mut self, tenant: &Name, name: &Name) -> Decided {
+        let row = self.need_operation(tenant, name)?;
+        let runs = [HostRunState::Failed, HostRunState::Skipped]
+            .into_iter()
+            .flat_map(|state| self.state.runs_in(tenant, row.meta.uid, state));
+        let hosts: Vec<Name> = runs.map(|(host, _)| host.meta.name.clone()).collect();
+        hosts.iter().try_for_each(|host| self.queue_run(tenant, host, &row))?;
+        done(format!("tenants/{tenant}/operations/{name}"), !hosts.is_empty())
+    }
+
+    pub(super) fn report_host_run(
+        &mut self,
+        (tenant, host): (&Name, &Name),
+        id: Revision,
+        state: HostRunState,
+        text: &str,
+    ) -> Decided {
+        self.need_trusted_host(tenant, host)?;
+        let is_meant = |run: &HostRun| {
+            run.id == id && run.state == HostRunState::Running && state != HostRunState::Waiting
+        };
+        done("", self.change_run(tenant, host, is_meant, (state, check::cut(text, TEXT_MAX_BYTES))))
+    }
+}

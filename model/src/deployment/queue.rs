@@ -1,0 +1,119 @@
+//! Keeps the clusters of a wave from their update until their maintenance window opens.
+
+use super::rollout::is_reachable;
+use crate::{
+    Deployment, DeploymentCluster, Digest, Maintenance, Name, RolloutPhase, RolloutStep, State,
+    Timestamp, Wait, state::index::Triple,
+};
+use std::collections::BTreeSet;
+
+/// The windows, as they apply to one deployment.
+pub(super) struct Queue<'a> {
+    state: &'a State,
+    tenant: &'a Name,
+    row: &'a Deployment,
+    maintenance: Maintenance<'a>,
+}
+
+impl<'a> Queue<'a> {
+    pub(super) fn new(
+        state: &'a State,
+        tenant: &'a Name,
+        row: &'a Deployment,
+        now: Timestamp,
+    ) -> Self {
+        Self { state, tenant, row, maintenance: Maintenance::new(state, tenant, now) }
+    }
+
+    /// Why a cluster cannot get the update now.
+    pub(super) fn wait(&self, cluster: &Name) -> Option<Wait> {
+        self.row.rollout.as_ref().filter(|rollout| !*rollout.now)?;
+        let needs_window = *self.row.spec.strategy.respect_maintenance;
+        // Its hosts would take the update whenever they return.
+        if needs_window
+            && !is_reachable(
+                self.state,
+                &(self.tenant.clone(), self.row.meta.name.clone(), cluster.clone()),
+            )
+        {
+            return Some(Wait::open_ended("waiting for its hosts, and then for a window"));
+        }
+        self.maintenance.of_cluster(self.state.cluster(self.tenant, cluster)?, needs_window)
+    }
+
+    /// Queues a wave in which a cluster has to wait. The next step begins the others.
+    pub(super) fn hold_back(&self, step: RolloutStep) -> RolloutStep {
+        match step {
+            RolloutStep::Begin { wave, clusters }
+                if clusters.iter().any(|cluster| self.wait(cluster).is_some()) =>
+            {
+                let wait = |cluster: &Name| {
+                    self.wait(cluster)
+                        .unwrap_or(Wait { until: Timestamp(0), text: "about to begin".to_owned() })
+                };
+                RolloutStep::Queue {
+                    wave,
+                    clusters: clusters
+                        .into_iter()
+                        .map(|cluster| (cluster.clone(), wait(&cluster)))
+                        .collect(),
+                }
+            }
+            step => step,
+        }
+    }
+
+    /// Begins the queued clusters that need not wait any longer, or notes new reasons of the others.
+    pub(super) fn step(
+        &self,
+        wave: u32,
+        queued: &[(&Triple, &DeploymentCluster)],
+    ) -> Option<RolloutStep> {
+        let (mut open, mut changed) = (Vec::new(), Vec::new());
+        for ((.., cluster), part) in queued {
+            match self.wait(cluster) {
+                None => open.push(cluster.clone()),
+                Some(wait) if part.queued.as_deref() != Some(&wait) => {
+                    changed.push((cluster.clone(), wait))
+                }
+                Some(_) => {}
+            }
+        }
+        if !open.is_empty() {
+            return Some(RolloutStep::Begin { wave, clusters: open });
+        }
+        (!changed.is_empty()).then_some(RolloutStep::Queue { wave, clusters: changed })
+    }
+}
+
+impl State {
+    /// The images that a host's jobs get with updates that wait for a window, so that it can download them before.
+    pub fn upcoming_images(&self, tenant: &Name, host: &Name) -> BTreeSet<Digest> {
+        let Some(cluster) = self.cluster_of(tenant, host) else { return BTreeSet::new() };
+        let mut images = BTreeSet::new();
+        for deployment in self.deployments_on(tenant, cluster) {
+            let part = self.deployment_clusters.get(&(
+                tenant.clone(),
+                deployment.clone(),
+                cluster.clone(),
+            ));
+            let Some(row) =
+                part.filter(|part| part.queued.is_some()).and(self.deployment(tenant, deployment))
+            else {
+                continue;
+            };
+            let is_stopped =
+                row.rollout.as_ref().is_none_or(|rollout| rollout.phase == RolloutPhase::Held);
+            for ((.., application), workload) in
+                self.workloads_of(tenant, deployment, row.workload_revision).filter(|_| !is_stopped)
+            {
+                if self.jobs_on(tenant, host).any(|(key, _)| {
+                    key.deployment == *deployment && key.application == *application
+                }) {
+                    images.insert(workload.image);
+                }
+            }
+        }
+        images
+    }
+}

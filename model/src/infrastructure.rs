@@ -1,0 +1,105 @@
+//! The fleet's infrastructure: where hosts are, when they may change, how they join, and work on the machines.
+
+mod maintenance;
+mod onboarding;
+mod operation;
+mod place;
+mod steps;
+mod window;
+
+pub use maintenance::{Maintenance, Wait};
+pub use onboarding::{APPROVAL, Admission, JoinRules, MachineId, SERIAL, UUID};
+pub use operation::{HostAction, HostRun, HostRunState, Operation};
+pub use place::{InheritedLabel, InheritedLabels, Proxy, Region, Site};
+pub(crate) use steps::DELETED_WHILE_RUNNING;
+pub use steps::OperationCounts;
+pub use window::{Calendar, Calendars, Interval, Place, Window, WindowTimes};
+
+use crate::{Host, Name, Revision, State, Uid, state::index::Pair};
+use imbl::OrdSet;
+use serde::{Deserialize, Serialize};
+
+/// A command about windows or operations. Appended only.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the fields name the resources of each variant")]
+pub enum InfrastructureCommand {
+    /// Store the next times of a window's generation in one time zone.
+    SetCalendar {
+        tenant: Name,
+        window: Uid,
+        name: Name,
+        generation: u64,
+        zone: String,
+        calendar: Calendar,
+    },
+    /// Let the present update of a deployment ignore windows and freezes.
+    UpdateNow { tenant: Name, deployment: Name },
+    /// Take the next steps of an operation.
+    AdvanceOperation { tenant: Name, operation: Name },
+    /// Queue an operation again on the hosts where it has failed or was skipped.
+    RetryOperation { tenant: Name, operation: Name },
+    /// An agent's report on the run that began at `run`.
+    Report { tenant: Name, host: Name, run: Revision, state: HostRunState, text: String },
+}
+
+/// Indexes of the hosts.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct HostIndex {
+    /// (tenant, site, host).
+    by_site: OrdSet<(Name, Name, Name)>,
+    /// (tenant, key of a serial number or UUID, host). Below level 13 two hosts may get the same key.
+    by_machine: OrdSet<(Name, String, Name)>,
+    /// The newest run of each operation on each host: (tenant, operation, state, host).
+    runs: OrdSet<(Name, Uid, HostRunState, Name)>,
+}
+
+impl State {
+    pub(crate) fn index_host(
+        &mut self,
+        (tenant, name): &Pair,
+        before: Option<&Host>,
+        after: Option<&Host>,
+    ) {
+        let indexed = |row: Option<&Host>| {
+            let runs = row.into_iter().flat_map(Host::newest_runs).map(|run| (run.uid, run.state));
+            (
+                row.and_then(|row| row.site.clone()),
+                row.map(|row| MachineId::of(&row.meta.annotations).keys()).unwrap_or_default(),
+                runs.collect::<Vec<_>>(),
+            )
+        };
+        let (was, is) = (indexed(before), indexed(after));
+        if was == is {
+            return;
+        }
+        let index = std::sync::Arc::make_mut(&mut self.index.hosts);
+        was.0
+            .into_iter()
+            .for_each(|site| _ = index.by_site.remove(&(tenant.clone(), site, name.clone())));
+        was.1
+            .into_iter()
+            .for_each(|key| _ = index.by_machine.remove(&(tenant.clone(), key, name.clone())));
+        was.2.into_iter().for_each(|(uid, state)| {
+            _ = index.runs.remove(&(tenant.clone(), uid, state, name.clone()))
+        });
+        index.by_site.extend(is.0.map(|site| (tenant.clone(), site, name.clone())));
+        index.by_machine.extend(is.1.into_iter().map(|key| (tenant.clone(), key, name.clone())));
+        index.runs.extend(
+            is.2.into_iter().map(|(uid, state)| (tenant.clone(), uid, state, name.clone())),
+        );
+    }
+
+    /// The resources of one simple kind in a tenant, by name.
+    pub fn objects_of<'a>(
+        &'a self,
+        tenant: &'a Name,
+        kind: crate::ObjectKind,
+    ) -> impl Iterator<Item = &'a crate::Object> {
+        let rows = self.objects.range((tenant.clone(), kind, Name::first())..);
+        rows.take_while(move |((of, own, _), _)| of == tenant && *own == kind).map(|(_, row)| row)
+    }
+}
+
+fn invalid(field: &str, rule: &str) -> Result<(), crate::Rejection> {
+    Err(crate::rejection::Code::ObjectField.reject(rule).at(format!("spec.{field}")))
+}

@@ -1,0 +1,191 @@
+//! Says whether work may begin on a host or cluster now, and otherwise what it waits for.
+
+use super::{Calendar, Place, Window};
+use crate::{Cluster, Name, Object, ObjectKind, ObjectSpec, State, Timestamp};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A reason to wait. It stays equal until the reason changes, so that it is stored only then.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Wait {
+    /// Its expected end.
+    pub until: Timestamp,
+    /// Such as `waiting for the window at 02:00 Europe/Berlin on 2026-12-27`.
+    pub text: String,
+}
+
+impl Wait {
+    /// A wait without a known end.
+    pub(crate) fn open_ended(text: &str) -> Self {
+        Self { until: Timestamp(u64::MAX), text: text.to_owned() }
+    }
+}
+
+/// The windows of a tenant at one moment.
+#[derive(Debug)]
+pub struct Maintenance<'a> {
+    state: &'a State,
+    tenant: &'a Name,
+    pub(super) now: Timestamp,
+    by_place: BTreeMap<&'a Place, Vec<(&'a Object, &'a Window)>>,
+}
+
+/// The effect of all windows of one host.
+#[derive(Default)]
+struct Verdict {
+    has_window: bool,
+    /// `None` if one of its windows is open, or it has none.
+    closed: Option<Wait>,
+    frozen: Option<Wait>,
+}
+
+const NO_WINDOW: &str = "waiting for a window, but none is to come";
+
+impl<'a> Maintenance<'a> {
+    /// Reads the windows.
+    pub fn new(state: &'a State, tenant: &'a Name, now: Timestamp) -> Self {
+        let mut by_place = BTreeMap::<_, Vec<_>>::new();
+        for row in state.objects_of(tenant, ObjectKind::Window) {
+            if let ObjectSpec::Window(window) = &row.spec {
+                by_place.entry(&window.place).or_default().push((row, window));
+            }
+        }
+        Self { state, tenant, now, by_place }
+    }
+
+    /// The wait of an update on a cluster. With `needs_window` each host that has windows has to be in one.
+    pub fn of_cluster(&self, cluster: &Cluster, needs_window: bool) -> Option<Wait> {
+        if self.by_place.is_empty() && !needs_window {
+            return None;
+        }
+        let hosts = cluster
+            .spec
+            .members
+            .iter()
+            .map(Some)
+            .chain(cluster.spec.members.is_empty().then_some(None));
+        let verdicts: Vec<_> =
+            hosts.map(|host| self.verdict(host, Some(&cluster.meta.name))).collect();
+        let lacks = (needs_window && !verdicts.iter().any(|verdict| verdict.has_window))
+            .then(|| Wait::open_ended(NO_WINDOW));
+        let waits = verdicts
+            .into_iter()
+            .flat_map(|verdict| [verdict.frozen, verdict.closed.filter(|_| needs_window)]);
+        waits.flatten().chain(lacks).max()
+    }
+
+    /// The wait of work on a machine. Without `needs_window` a host that has no windows is always open.
+    pub fn of_host(&self, host: &Name, needs_window: bool) -> Option<Wait> {
+        let verdict = self.verdict(Some(host), self.state.cluster_of(self.tenant, host));
+        let lacks = (needs_window && !verdict.has_window).then(|| Wait::open_ended(NO_WINDOW));
+        [verdict.frozen, verdict.closed, lacks].into_iter().flatten().max()
+    }
+
+    fn verdict(&self, host: Option<&Name>, cluster: Option<&Name>) -> Verdict {
+        let site = host.and_then(|host| self.state.host(self.tenant, host)?.site.as_ref());
+        let regions = site
+            .into_iter()
+            .flat_map(|site| self.state.ancestry(self.tenant, ObjectKind::Site, site).skip(1));
+        let own = [
+            host.cloned().map(Place::Host),
+            cluster.cloned().map(Place::Cluster),
+            site.cloned().map(Place::Site),
+            Some(Place::Tenant),
+        ];
+        let places = own
+            .into_iter()
+            .flatten()
+            .chain(regions.map(|row| Place::Region(row.meta.name.clone())));
+        let (mut verdict, mut openings) = (Verdict::default(), Vec::new());
+        for (row, window) in places.filter_map(|place| self.by_place.get(&place)).flatten() {
+            let calendar = row.calendars.get(self.zone(window, site));
+            // Without its times a freeze is in force, and a window is closed.
+            let calendar = calendar
+                .filter(|calendar| calendar.known_until.is_none_or(|until| self.now < until));
+            let name = &row.meta.name;
+            let wait = match calendar {
+                None => Some(Wait {
+                    until: Timestamp(0),
+                    text: format!("waiting for the times of window {name}"),
+                }),
+                Some(calendar) if window.freeze => self.freeze(name, calendar),
+                Some(calendar) => self.opening(calendar),
+            };
+            if window.freeze {
+                verdict.frozen = verdict.frozen.max(wait);
+            } else {
+                openings.push(wait);
+            }
+        }
+        Verdict {
+            has_window: !openings.is_empty(),
+            closed: openings.into_iter().min().flatten(),
+            ..verdict
+        }
+    }
+
+    fn freeze(&self, name: &Name, calendar: &Calendar) -> Option<Wait> {
+        let present = calendar
+            .intervals
+            .iter()
+            .rfind(|interval| (interval.start..interval.end).contains(&self.now))?;
+        Some(Wait {
+            until: present.end,
+            text: format!("waiting for the end of freeze {name} at {}", present.text),
+        })
+    }
+
+    fn opening(&self, calendar: &Calendar) -> Option<Wait> {
+        match calendar.intervals.iter().find(|interval| self.now < interval.end) {
+            Some(next) if next.start <= self.now => None,
+            Some(next) => Some(Wait {
+                until: next.start,
+                text: format!("waiting for the window at {}", next.text),
+            }),
+            None => Some(Wait::open_ended(NO_WINDOW)),
+        }
+    }
+
+    fn zone(&self, window: &'a Window, site: Option<&Name>) -> &'a str {
+        let of_site = || {
+            site.and_then(|site| self.state.site(self.tenant, site))
+                .map_or("", |site| &site.time_zone)
+        };
+        if window.time_zone.is_empty() { of_site() } else { &window.time_zone }
+    }
+
+    /// The windows that lack a calendar or need a new one, each with its time zone.
+    pub fn due_calendars(&self) -> Vec<(&'a Object, &'a Window, &'a str)> {
+        let (state, tenant) = (self.state, self.tenant);
+        let sites =
+            state.objects_of(tenant, ObjectKind::Site).filter(|_| !self.by_place.is_empty());
+        let zones = sites
+            .filter_map(|row| state.site(tenant, &row.meta.name))
+            .map(|site| site.time_zone.as_str());
+        let everywhere: BTreeSet<&str> = zones.chain([""]).collect();
+        let mut due = Vec::new();
+        for &(row, window) in self.by_place.values().flatten() {
+            let of_host = |host| {
+                self.zone(window, state.host(tenant, host).and_then(|row| row.site.as_ref()))
+            };
+            let zones = match &window.place {
+                _ if !window.time_zone.is_empty() => BTreeSet::from([window.time_zone.as_str()]),
+                Place::Tenant | Place::Region(_) => everywhere.clone(),
+                Place::Site(site) => [self.zone(window, Some(site))].into(),
+                Place::Host(host) => [of_host(host)].into(),
+                Place::Cluster(name) => state
+                    .cluster(tenant, name)
+                    .into_iter()
+                    .flat_map(|row| &row.spec.members)
+                    .map(of_host)
+                    .chain([""])
+                    .collect(),
+            };
+            let zones = zones.into_iter().filter(|zone| {
+                row.calendars.get(*zone).is_none_or(|calendar| calendar.needs_renewal(self.now))
+            });
+            due.extend(zones.map(|zone| (row, window, zone)));
+        }
+        due
+    }
+}

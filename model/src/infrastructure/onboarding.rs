@@ -1,0 +1,231 @@
+//! Finds the host that a joining machine is, by the serial number or UUID with which it was registered.
+
+use crate::{Digest, Host, Name, Rejection, State, common::retry::stable_hash, rejection::Code};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The annotation of a host with its machine's serial number.
+pub const SERIAL: &str = "muster/serial";
+/// The annotation with its UUID.
+pub const UUID: &str = "muster/uuid";
+/// The annotation of a host that cannot join until an operator removes it.
+pub const APPROVAL: &str = "muster/approval";
+
+/// Beginnings of the texts that firmware has in place of a serial number.
+const PLACEHOLDERS: [&str; 14] = [
+    "to be filled",
+    "default string",
+    "system serial",
+    "chassis serial",
+    "enter serial",
+    "not specified",
+    "not applicable",
+    "not available",
+    "none",
+    "n/a",
+    "unknown",
+    "invalid",
+    "0123456789",
+    "123456789",
+];
+/// A UUID that many boards share.
+const SHARED_UUID: &str = "03000200040005000006000700080009";
+
+/// The rules of a token for agents.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct JoinRules {
+    /// Whether a machine that is not registered waits for approval.
+    pub approval: bool,
+    /// Whether a host without a cluster gets one of its own name.
+    pub cluster_per_host: bool,
+}
+
+/// The identifiers of a machine, as they were written. An empty one is unknown.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MachineId {
+    /// Its serial number.
+    pub serial: String,
+    /// The UUID of its firmware.
+    pub uuid: String,
+}
+
+impl MachineId {
+    /// Those in the annotations of a host.
+    pub fn of(annotations: &BTreeMap<String, String>) -> Self {
+        let get = |key| annotations.get(key).cloned().unwrap_or_default();
+        Self { serial: get(SERIAL), uuid: get(UUID) }
+    }
+
+    /// The one spelling of the serial number; `None` if it identifies no machine.
+    pub fn serial_key(&self) -> Option<String> {
+        let text = self.serial.trim().to_ascii_lowercase();
+        let is_plain =
+            text.len() <= 128 && text.bytes().all(|byte| byte.is_ascii_graphic() || byte == b' ');
+        let varies = text.chars().any(|c| !text.starts_with(c));
+        (is_plain && varies && !PLACEHOLDERS.iter().any(|start| text.starts_with(start)))
+            .then(|| format!("serial {text}"))
+    }
+
+    /// The same for the UUID.
+    pub fn uuid_key(&self) -> Option<String> {
+        let digits =
+            self.uuid.trim().trim_matches(['{', '}']).replace('-', "").to_ascii_lowercase();
+        let number = u128::from_str_radix(&digits, 16).ok().filter(|_| digits.len() == 32)?;
+        // Tools disagree about the byte order of the first three fields.
+        let mut swapped = number.to_be_bytes();
+        [0..4, 4..6, 6..8].into_iter().for_each(|field| swapped[field].reverse());
+        let spellings = [digits, format!("{:032x}", u128::from_be_bytes(swapped))];
+        let is_shared =
+            number == 0 || number == u128::MAX || spellings.iter().any(|text| text == SHARED_UUID);
+        spellings.into_iter().min().filter(|_| !is_shared).map(|text| format!("uuid {text}"))
+    }
+
+    pub(super) fn keys(&self) -> Vec<String> {
+        if self.serial.is_empty() && self.uuid.is_empty() {
+            return Vec::new();
+        }
+        self.uuid_key().into_iter().chain(self.serial_key()).collect()
+    }
+
+    fn contradicts(&self, other: &Self) -> bool {
+        let differ = |one: Option<String>, other: Option<String>| {
+            one.zip(other).is_some_and(|(one, other)| one != other)
+        };
+        differ(self.serial_key(), other.serial_key()) || differ(self.uuid_key(), other.uuid_key())
+    }
+}
+
+/// The answer to a joining machine.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Admission {
+    /// It joins as this host.
+    Joins(Name),
+    /// It is this host, which is not approved yet.
+    Waits(Name),
+    /// It is unknown, and has to be registered for approval under this name, with these annotations.
+    Unknown(Name, BTreeMap<String, String>),
+}
+
+impl Host {
+    /// Whether an operator has yet to approve it.
+    pub fn awaits_approval(&self) -> bool {
+        self.meta.annotations.contains_key(APPROVAL)
+    }
+}
+
+impl State {
+    fn host_with(&self, tenant: &Name, key: String) -> Option<&Host> {
+        let first = self
+            .index
+            .hosts
+            .by_machine
+            .range((tenant.clone(), key.clone(), Name::first())..)
+            .next();
+        self.host(tenant, &first.filter(|(of, own, _)| of == tenant && *own == key)?.2)
+    }
+
+    /// Rejects identifiers that name no machine, or that another host has.
+    pub(crate) fn check_machine(
+        &self,
+        tenant: &Name,
+        host: &Name,
+        machine: &MachineId,
+    ) -> Result<(), Rejection> {
+        let ids = [
+            (SERIAL, "serial number", &machine.serial, machine.serial_key()),
+            (UUID, "UUID", &machine.uuid, machine.uuid_key()),
+        ];
+        for (annotation, noun, _, key) in ids.into_iter().filter(|(_, _, text, _)| !text.is_empty())
+        {
+            let field = format!("annotations.{annotation}");
+            let Some(key) = key else {
+                let message = format!(
+                    "the {noun} of host {host} is malformed, or a placeholder that many machines share"
+                );
+                return Err(Code::ObjectField.reject(message).at(field));
+            };
+            if let Some(other) =
+                self.host_with(tenant, key).filter(|other| other.meta.name != *host)
+            {
+                let remedy = "correct it, or delete that host".to_owned();
+                let message =
+                    format!("host {} already has the {noun} of host {host}", other.meta.name);
+                return Err(Rejection { remedy, ..Code::Exists.reject(message).at(field) });
+            }
+        }
+        Ok(())
+    }
+
+    /// The host of a machine with this key that asks for a name.
+    ///
+    /// # Errors
+    /// Without approval: its identifiers or its name are those of another machine.
+    pub fn admission(
+        &self,
+        tenant: &Name,
+        rules: JoinRules,
+        (asked, key): (&Name, Digest),
+        machine: &MachineId,
+    ) -> Result<Admission, Rejection> {
+        let of = |row: &Host| MachineId::of(&row.meta.annotations);
+        let answer = |row: &Host| {
+            if row.awaits_approval() {
+                Admission::Waits(row.meta.name.clone())
+            } else {
+                Admission::Joins(row.meta.name.clone())
+            }
+        };
+        let found: Vec<&Host> =
+            machine.keys().into_iter().filter_map(|key| self.host_with(tenant, key)).collect();
+        // A serial number is no secret, so with approval it does not take a host from another machine.
+        let is_free = |row: &Host| {
+            !rules.approval
+                || row.declared_lost
+                || row.contact == crate::Contact::Never
+                || row.agent_key == Some(key)
+        };
+        if let Some(row) = found.iter().find(|row| !of(row).contradicts(machine) && is_free(row)) {
+            return Ok(answer(row));
+        }
+        let named = self.host(tenant, asked);
+        if !rules.approval {
+            return match found.first().copied().or(named.filter(|row| !of(row).keys().is_empty())) {
+                Some(row) => {
+                    let message = format!(
+                        "host {} is registered for another machine; this one has serial number {:?} and UUID {:?}",
+                        row.meta.name, machine.serial, machine.uuid
+                    );
+                    Err(Rejection {
+                        remedy: "correct the registration, or choose another name".to_owned(),
+                        ..Code::HostEnrolled.reject(message).at("host")
+                    })
+                }
+                None => Ok(named.map_or_else(|| Admission::Joins(asked.clone()), answer)),
+            };
+        }
+        // Fresh machines often share a name.
+        let hash = stable_hash([asked.as_str(), &machine.serial, &machine.uuid]);
+        let spare = Name::new(&format!("{:.54}-{:08x}", asked.as_str(), hash >> 32))
+            .unwrap_or_else(|_| asked.clone());
+        let is_own = |row: &&Host| {
+            of(row).keys().is_empty() && row.agent_key.is_none_or(|known| known == key)
+        };
+        if let Some(row) = named.filter(is_own).or(self.host(tenant, &spare).filter(is_own)) {
+            return Ok(answer(row));
+        }
+        let ids = [
+            (SERIAL, &machine.serial, machine.serial_key()),
+            (UUID, &machine.uuid, machine.uuid_key()),
+        ];
+        let free = ids.into_iter().filter(|(.., key)| {
+            key.clone().is_some_and(|key| self.host_with(tenant, key).is_none())
+        });
+        let annotations = free
+            .map(|(name, text, _)| (name.to_owned(), text.trim().to_owned()))
+            .chain([(APPROVAL.to_owned(), "pending".to_owned())]);
+        Ok(Admission::Unknown(
+            if named.is_some() { spare } else { asked.clone() },
+            annotations.collect(),
+        ))
+    }
+}

@@ -1,0 +1,145 @@
+//! Operations: work on the machines themselves. Each host has its runs, which are its desired and its current state.
+
+use super::invalid;
+use crate::{Digest, Host, Labels, Name, Rejection, Revision, Timestamp, Uid, limits::MEMBERS_MAX};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// The work of an operation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum HostAction {
+    /// Reboot, until the boot id has changed and the jobs run again.
+    Reboot,
+    /// Install the updates of the operating system, and reboot if they need it.
+    Update,
+    /// Replace the agent with the program in this image.
+    Upgrade(Digest),
+}
+
+impl HostAction {
+    /// Its word in every interface.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Reboot => "reboot",
+            Self::Update => "update",
+            Self::Upgrade(_) => "upgrade",
+        }
+    }
+
+    /// The time after which a host that has not reported its result counts as failed, in ms.
+    pub(super) fn deadline_ms(self) -> u64 {
+        60_000 * if self == Self::Reboot { 45 } else { 180 }
+    }
+}
+
+/// An operation.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Operation {
+    /// The work.
+    pub action: HostAction,
+    /// Its hosts by name.
+    #[serde(default)]
+    pub hosts: BTreeSet<Name>,
+    /// Its hosts by own and inherited labels. Without names and labels: all.
+    #[serde(default)]
+    pub selector: Labels,
+    /// Hosts at a time, after the first has succeeded.
+    pub parallel: u32,
+    /// Whether it is a policy, which updates its hosts whenever they have updates.
+    #[serde(default)]
+    pub repeat: bool,
+    /// Whether it ignores windows and freezes.
+    #[serde(default)]
+    pub now: bool,
+}
+
+impl Operation {
+    pub(crate) fn check(&self) -> Result<(), Rejection> {
+        if !(1..=10_000).contains(&self.parallel) {
+            return invalid("parallel", "parallel is not between 1 and 10,000");
+        }
+        if self.hosts.len() > MEMBERS_MAX || self.selector.len() > 10 {
+            return invalid("hosts", "an operation names at most 10,000 hosts and 10 labels");
+        }
+        if self.repeat && self.action != HostAction::Update {
+            return invalid("repeat", "only an update can be repeated");
+        }
+        Ok(())
+    }
+
+    /// Whether it is meant for a host whose machine has joined.
+    pub(crate) fn includes(&self, host: &Host) -> bool {
+        host.state == crate::HostState::Onboarded
+            && host.meta.deletion.is_none()
+            && (self.hosts.is_empty() || self.hosts.contains(&host.meta.name))
+            && self.selector.iter().all(|(key, value)| host.label(key) == Some(value))
+    }
+}
+
+/// The state of a run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum HostRunState {
+    /// It waits for its turn, its window or its host.
+    Waiting,
+    /// The agent has the order.
+    Running,
+    /// It is complete.
+    Succeeded,
+    /// It has failed, and no further host begins.
+    Failed,
+    /// The host does not allow it.
+    Skipped,
+}
+
+impl HostRunState {
+    /// Its word in every interface.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Waiting => "WAITING",
+            Self::Running => "RUNNING",
+            Self::Succeeded => "SUCCEEDED",
+            Self::Failed => "FAILED",
+            Self::Skipped => "SKIPPED",
+        }
+    }
+
+    /// Whether the run is over.
+    pub fn has_ended(self) -> bool {
+        self > Self::Running
+    }
+}
+
+/// An operation on one host.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct HostRun {
+    /// Name of the operation.
+    pub operation: Name,
+    /// Its uid: the name may be used again.
+    pub uid: Uid,
+    /// The work.
+    pub action: HostAction,
+    /// State.
+    pub state: HostRunState,
+    /// Start of that state.
+    pub since: Timestamp,
+    /// The revision at which it began, which identifies it to the agent; 0 before.
+    pub id: Revision,
+    /// The agent's last word about it.
+    pub text: String,
+}
+
+impl Host {
+    /// The newest run of each operation.
+    pub fn newest_runs(&self) -> impl Iterator<Item = &HostRun> {
+        let is_newest = |(at, run): &(usize, &HostRun)| {
+            self.runs[at + 1..].iter().all(|later| later.uid != run.uid)
+        };
+        self.runs.iter().enumerate().filter(is_newest).map(|(_, run)| run)
+    }
+
+    /// The run that its agent has to carry out.
+    pub fn present_run(&self) -> Option<&HostRun> {
+        self.runs.iter().find(|run| run.state == HostRunState::Running)
+    }
+}

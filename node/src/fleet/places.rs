@@ -1,0 +1,104 @@
+//! The tree of regions and sites, and the places of hosts and clusters as labels of views.
+
+use super::{View, health, small};
+use api::v1;
+use model::{Cluster, Host, Name, Object, ObjectKind};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Selects and groups by the name of the site.
+const SITE: &str = "muster/site";
+/// The same for the site's region.
+const REGION: &str = "muster/region";
+
+/// The places in each region, and under `None` those in no region.
+type Children<'a> = BTreeMap<Option<&'a Name>, Vec<(ObjectKind, &'a Name)>>;
+
+impl<'a> View<'a> {
+    pub(super) fn label_of_host(self, host: &'a Host, key: &str) -> Option<&'a str> {
+        match key {
+            SITE => host.site.as_ref().map(Name::as_str),
+            REGION => {
+                self.state.site(self.tenant, host.site.as_ref()?)?.region.as_ref().map(Name::as_str)
+            }
+            _ => host.label(key),
+        }
+    }
+
+    /// A cluster is at the place of its first host that has one.
+    pub(super) fn label_of(self, cluster: &'a Cluster, key: &str) -> Option<&'a str> {
+        match key {
+            SITE | REGION => self.members(cluster).find_map(|host| self.label_of_host(host, key)),
+            _ => cluster.label(key),
+        }
+    }
+
+    /// The keys that group by the tree, if the tenant has one.
+    pub(super) fn place_keys(self) -> Vec<String> {
+        let kinds = [(ObjectKind::Region, REGION), (ObjectKind::Site, SITE)].into_iter();
+        kinds
+            .filter(|(kind, _)| self.state.objects_of(self.tenant, *kind).next().is_some())
+            .map(|(_, key)| key.to_owned())
+            .collect()
+    }
+
+    pub(crate) fn tree(self) -> v1::PlaceTree {
+        let mut children = Children::new();
+        let rows = [ObjectKind::Region, ObjectKind::Site]
+            .into_iter()
+            .flat_map(|kind| self.state.objects_of(self.tenant, kind));
+        rows.for_each(|row| {
+            children.entry(row.region()).or_default().push((row.spec.kind(), &row.meta.name))
+        });
+        let words: BTreeSet<_> = self.hosts().filter_map(|host| host.site.as_ref()).collect();
+        let words = words.into_iter().filter(|site| self.state.site(self.tenant, site).is_none());
+        children.entry(None).or_default().extend(words.map(|site| (ObjectKind::Site, site)));
+        let mut places = Vec::new();
+        self.add_places(&children, (None, 0), &mut places);
+        v1::PlaceTree { places }
+    }
+
+    /// Adds all that a region contains, and returns its hosts.
+    fn add_places(
+        self,
+        children: &Children<'a>,
+        (region, depth): (Option<&'a Name>, usize),
+        places: &mut Vec<v1::Place>,
+    ) -> Vec<&'a Host> {
+        let mut all = Vec::new();
+        for &(kind, name) in children.get(&region).into_iter().flatten() {
+            let mut below = Vec::new();
+            let hosts = match kind {
+                ObjectKind::Region => {
+                    self.add_places(children, (Some(name), depth + 1), &mut below)
+                }
+                _ => self
+                    .state
+                    .hosts_at(self.tenant, name)
+                    .filter_map(|host| self.state.host(self.tenant, host))
+                    .collect(),
+            };
+            let clusters: BTreeSet<_> = hosts
+                .iter()
+                .filter_map(|host| self.state.cluster_of(self.tenant, &host.meta.name))
+                .collect();
+            let clusters =
+                clusters.into_iter().filter_map(|name| self.state.cluster(self.tenant, name));
+            let row: Option<&Object> =
+                self.state.objects.get(&(self.tenant.clone(), kind, name.clone()));
+            let site = self.state.site(self.tenant, name).filter(|_| kind == ObjectKind::Site);
+            places.push(v1::Place {
+                kind: kind.word().to_owned(),
+                name: name.to_string(),
+                depth: small(depth),
+                exists: row.is_some(),
+                labels: row.map(|row| row.meta.labels.clone()).unwrap_or_default(),
+                time_zone: site.map(|site| site.time_zone.clone()).unwrap_or_default(),
+                hosts: health::tally(hosts.iter().map(|host| health::of_host(host))),
+                clusters: health::tally(clusters.map(|cluster| self.of_cluster(cluster))),
+            });
+            places.extend(below);
+            all.extend(hosts);
+        }
+        all
+    }
+}

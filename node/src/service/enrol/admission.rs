@@ -1,0 +1,80 @@
+//! Finds the host that a joining machine is, and registers an unknown one for approval.
+
+use super::{Enrol, refused};
+use crate::{access::Granted, rpc::grpc_status::rejection, service::of_tenant};
+use api::{reason::WAITING_FOR_APPROVAL, v1};
+use consensus::Ledger;
+use model::{
+    Admission, Caller, Class, Command, Digest, Draft, LEVEL_INFRASTRUCTURE, MachineId, Name,
+    Revision, TokenKind,
+};
+use tonic::Status;
+
+/// Hosts of a tenant that wait for approval. They spend no token, so nothing else limits them.
+const PENDING_MAX: usize = 1_000;
+
+impl<L: Ledger> Enrol<L> {
+    /// The name under which a machine joins. The secret of its token has been checked.
+    pub(super) async fn admit(
+        &self,
+        call: &Granted<v1::EnrolRequest>,
+        token: &Name,
+        (asked, key): (Name, Digest),
+    ) -> Result<Name, Status> {
+        let (state, now) = self.0.fork();
+        let token =
+            state.tokens.get(token).filter(|_| state.globals.feature_level >= LEVEL_INFRASTRUCTURE);
+        let Some((token, TokenKind::Agent { tenant, rules })) =
+            token.map(|token| (token, &token.kind))
+        else {
+            return Ok(asked);
+        };
+        let short = |text: &str| text.chars().take(200).collect();
+        let machine =
+            MachineId { serial: short(&call.request.serial), uuid: short(&call.request.uuid) };
+        let host = match state
+            .admission(tenant, **rules, (&asked, key), &machine)
+            .map_err(refused)?
+        {
+            Admission::Joins(host) => return Ok(host),
+            // The log rejects the token with its reason.
+            Admission::Waits(host) | Admission::Unknown(host, _)
+                if token.uses_left == 0 || token.expires_at <= now =>
+            {
+                return Ok(host);
+            }
+            Admission::Waits(host) => host,
+            Admission::Unknown(name, annotations) => {
+                if of_tenant(&state.hosts, tenant, None)
+                    .filter(|(_, row)| row.awaits_approval())
+                    .count()
+                    >= PENDING_MAX
+                {
+                    return Err(waiting(
+                        &format!("{PENDING_MAX} other hosts wait for approval"),
+                        "approve or delete some",
+                    ));
+                }
+                let draft = Draft {
+                    name: name.clone(),
+                    labels: Default::default(),
+                    annotations,
+                    if_revision: Some(Revision(0)),
+                };
+                let command =
+                    Command::ApplyHost { tenant: tenant.clone(), draft, site: None, zone: None };
+                // If another machine took the name meanwhile, the next request finds a free one.
+                self.0.propose(Caller::Node(self.0.node_id), None, command, call.deadline).await?;
+                name
+            }
+        };
+        Err(waiting(
+            &format!("host {host} waits for approval"),
+            &format!("run `muster host approve {host}`"),
+        ))
+    }
+}
+
+fn waiting(message: &str, remedy: &str) -> Status {
+    refused(rejection(Class::FailedPrecondition, WAITING_FOR_APPROVAL, message, remedy))
+}

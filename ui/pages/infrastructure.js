@@ -1,0 +1,231 @@
+// The tree of regions and sites, maintenance windows, and operations on hosts.
+
+import { all, call, hex } from "../api.js";
+import { app, link, resource } from "../app.js";
+import { h } from "../dom.js";
+import { action, card, empty, HEALTH, head, icon, labels, state, table } from "../parts/basics.js";
+import { field, tick } from "../parts/fields.js";
+import { create, propose } from "../parts/plan.js";
+import { countsText } from "../parts/targets.js";
+import { age, applying, labelsOf, list, muster, pairs, yaml } from "../text.js";
+import { deleteButton } from "./registry.js";
+import { creating, searchable } from "./tasks.js";
+
+/** @import {Json} from "../dom.js" */
+/** @import {Page} from "../app.js" */
+/** @import {Column} from "../parts/basics.js" */
+
+/** A change of these resources needs the role of this method. */
+const METHOD = "Hosts/Apply";
+const PLACES = ["region", "site", "cluster", "host"];
+
+/** @type {Record<string, string>} */
+const TONES = { SUCCEEDED: "ok", ACTIVE: "ok", FAILED: "fail", INCOMPLETE: "warn", SKIPPED: "warn", RUNNING: "busy" };
+
+/** @param {string} word */
+const runState = (word) => state(TONES[word] ?? "wait", word.toLowerCase());
+
+/** @param {Json} values */
+const filled = (values) => Object.fromEntries(Object.entries(values).filter(([, value]) => value));
+
+/** @param {"Region" | "Site"} kind */
+function addPlace(kind) {
+  /** @type {Json} */
+  const values = {};
+  propose({
+    title: `Create a ${kind.toLowerCase()}`,
+    label: "Create",
+    method: METHOD,
+    fields: () => [
+      field("Name", values, "name", { required: true }),
+      field("In region", values, kind === "Site" ? "region" : "parent"),
+      kind === "Site" && field("Time zone", values, "timeZone", { placeholder: "UTC", suggestions: Intl.supportedValuesOf("timeZone") }),
+      field("Labels", values, "labels", { placeholder: "ring=early", note: "Its hosts and clusters inherit them." }),
+    ],
+    change() {
+      const { name, labels: text, ...spec } = values;
+      if (!name) return null;
+      const request = create(kind, name, { labels: labelsOf(text ?? ""), spec: filled(spec) });
+      return { calls: [request], command: applying(yaml(JSON.parse(request[1].files[0].text))) };
+    },
+  });
+}
+
+/** @param {Record<string, number>} counts */
+const byHealth = (counts) =>
+  Object.keys(counts).length
+    ? Object.entries(counts).map(([health, count]) => h("div", null, state(HEALTH[health].tone, `${count} ${HEALTH[health].word}`)))
+    : h("span.dim", null, "none");
+
+/** @type {Column[]} */
+const PLACE_COLUMNS = [
+  [
+    "Place",
+    ({ kind, name, depth }) => [
+      "\u2003\u2003".repeat(depth),
+      kind === "site" ? h("a", { href: link("hosts", { selector: `muster/site=${name}` }) }, name) : h("b", null, name),
+    ],
+  ],
+  ["Kind", ({ kind, time_zone }) => [kind, time_zone].filter(Boolean).join(", ")],
+  ["Hosts", ({ hosts }) => byHealth(hosts)],
+  ["Clusters", ({ clusters }) => byHealth(clusters)],
+  ["Labels", (place) => labels(place.labels)],
+  ["Actions", ({ kind, name, exists }) => exists && deleteButton(kind, "Objects/Delete", { name, resource: resource(`${kind}s/${name}`) }), "right"],
+];
+
+/** @returns {Page} */
+export function sites() {
+  const buttons = () => [
+    action("Create a region", METHOD, () => addPlace("Region")),
+    action([icon("plus"), "Create a site"], METHOD, () => addPlace("Site"), { class: "primary" }),
+  ];
+  return {
+    crumbs: [["Sites"]],
+    load: () => call("Infrastructure/GetTree", { tenant: app.tenant }),
+    view: ({ places }) => [
+      head("Sites", { text: "Regions and sites hand their labels down to hosts and clusters.", actions: buttons() }),
+      h("section.card", null, places.length ? table(PLACE_COLUMNS, places, ({ kind, name }) => `${kind}/${name}`) : empty("No sites yet.")),
+    ],
+  };
+}
+
+function addWindow() {
+  /** @type {Json} */
+  const values = { by: "", freeze: false };
+  propose({
+    title: "Create a window",
+    label: "Create",
+    method: METHOD,
+    text: "Give a schedule and a duration, or a start and an end, in the local time of each site.",
+    fields: () => [
+      h(
+        "div.fields",
+        null,
+        field("Name", values, "name", { required: true, wide: true }),
+        field("For", values, "by", { choices: { "": "All hosts", ...Object.fromEntries(PLACES.map((kind) => [kind, `A ${kind}`])) } }),
+        values.by && field(`Name of the ${values.by}`, values, "place", { required: true }),
+      ),
+      h(
+        "div.fields",
+        null,
+        field("Schedule", values, "schedule", { placeholder: "0 2 * * *" }),
+        field("Duration", values, "duration", { placeholder: "2h" }),
+        field("Start", values, "start", { placeholder: "2026-12-24T18:00" }),
+        field("End", values, "end"),
+      ),
+      tick("It is a freeze, in which nothing is updated", values, "freeze"),
+    ],
+    change() {
+      const { name, by, place, ...spec } = values;
+      const isComplete = name && (!by || place) && (spec.duration || spec.end);
+      return isComplete ? creating("Window", name, filled({ ...spec, ...(by && { [by]: place }) })) : null;
+    },
+  });
+}
+
+/** @type {Column[]} */
+const WINDOW_COLUMNS = [
+  ["Window", ({ meta, spec }) => [h("b", null, meta.name), spec.window.freeze && " (freeze)"]],
+  ["Place", ({ spec }) => PLACES.flatMap((kind) => (spec.window[kind] ? `${kind} ${spec.window[kind]}` : []))[0] ?? "all hosts"],
+  ["Times", ({ spec: { window: own } }) => (own.schedule ? `${own.schedule} for ${own.duration}` : `${own.start} to ${own.end}`), "text"],
+  ["Next", ({ upcoming }) => upcoming.map((/** @type {string} */ text) => h("div", null, text)), "text roomy"],
+  ["Actions", ({ meta }) => deleteButton("window", "Objects/Delete", meta), "right"],
+];
+
+/** @returns {Page} */
+export function windows() {
+  const button = () => action([icon("plus"), "Create a window"], METHOD, addWindow, { class: "primary" });
+  return {
+    crumbs: [["Windows"]],
+    load: () => all("Objects/List", "objects", { tenant: app.tenant, kind: "windows" }),
+    view: (rows) => [
+      head("Windows", { text: "Times in which updates and reboots may begin, or must not.", actions: button() }),
+      searchable(WINDOW_COLUMNS, rows, empty("No windows yet.")),
+    ],
+  };
+}
+
+/** @param {string} [hosts] */
+export function operate(hosts = "") {
+  const values = { action: "reboot", hosts, selector: "", image: "", now: false };
+  const suffix = hex(crypto.getRandomValues(new Uint8Array(4)));
+  const name = () => `${values.action}-${suffix}`;
+  propose({
+    title: "Start an operation",
+    label: "Start",
+    method: METHOD,
+    text: "One host goes first, and a failure stops the others. Each host has to allow it in its agent's settings.",
+    next: () => link(`operations/${name()}`),
+    fields: () => [
+      field("Action", values, "action", { choices: { reboot: "Reboot", update: "Update the operating system", upgrade: "Upgrade the agent" } }),
+      values.action === "upgrade" && field("Digest of the image", values, "image", { required: true }),
+      field("Host names", values, "hosts", { placeholder: "till-1, till-2" }),
+      field("Or labels", values, "selector", { placeholder: "ring=early" }),
+      tick("Ignore windows and freezes", values, "now"),
+    ],
+    change() {
+      const spec = { ...values, hosts: list(values.hosts), selector: labelsOf(values.selector), image: values.action === "upgrade" && values.image };
+      return values.hosts || values.selector ? creating("Operation", name(), filled(spec)) : null;
+    },
+  });
+}
+
+/** @param {Json} spec */
+const operationText = ({ action: own, hosts, selector, repeat }) =>
+  `${repeat ? "repeated " : ""}${own} of ${[...hosts.slice(0, 5), ...(hosts.length > 5 ? ["others"] : []), ...pairs(selector)].join(", ") || "all hosts"}`;
+
+/** @type {Column[]} */
+const OPERATION_COLUMNS = [
+  ["Operation", ({ meta }) => h("a", { href: link(`operations/${meta.name}`) }, h("b", null, meta.name))],
+  ["State", (row) => runState(row.operation.state)],
+  ["Work", ({ spec }) => operationText(spec.operation), "text"],
+  ["Hosts", (row) => countsText(row.operation), "text"],
+  ["Actions", ({ meta }) => deleteButton("operation", "Objects/Delete", meta), "right"],
+];
+
+/** @returns {Page} */
+export function operations() {
+  const button = () => action([icon("plus"), "Start an operation"], METHOD, () => operate(), { class: "primary" });
+  return {
+    crumbs: [["Operations"]],
+    load: () => all("Objects/List", "objects", { tenant: app.tenant, kind: "operations" }),
+    view: (rows) => [
+      head("Operations", { text: "Reboots, updates of the operating system, and upgrades of agents.", actions: button() }),
+      searchable(OPERATION_COLUMNS, rows, empty("No operations yet.")),
+    ],
+  };
+}
+
+/** @type {Column[]} */
+const RUN_COLUMNS = [
+  ["Host", ({ host }) => h("a", { href: link(`hosts/${host}`) }, h("b", null, host))],
+  ["State", (run) => runState(run.state)],
+  ["For", ({ since }) => age(since)],
+  ["Detail", ({ text }) => text, "text roomy"],
+];
+
+/**
+ * @param {string} name
+ * @returns {Page}
+ */
+export function operation(name) {
+  const [method, own] = ["Infrastructure/RetryOperation", { resource: resource(`operations/${name}`) }];
+  const retry = () =>
+    propose({ title: `Retry ${name}`, label: "Retry", method, change: () => ({ calls: [[method, own]], command: muster("retry", "operation", name) }) });
+  return {
+    crumbs: [["Operations", "operations"], [name]],
+    load: () => call("Objects/Get", own),
+    view: ({ spec, operation: status }) => [
+      head(name, {
+        pills: runState(status.state),
+        text: operationText(spec.operation),
+        actions: Boolean(status.counts.FAILED || status.counts.SKIPPED) && action("Retry…", method, retry),
+      }),
+      card(
+        "Hosts",
+        h("span.dim", null, countsText(status)),
+        table(RUN_COLUMNS, status.runs, (run) => run.host),
+      ),
+    ],
+  };
+}
