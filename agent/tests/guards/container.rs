@@ -87,7 +87,7 @@ pub(crate) async fn container_sees_its_image_and_its_own_data_only() {
         "HOME=/www",
         "MUSTER_DATA_DIR=/muster",
         "cwd=/www",
-        "/: data dev etc job lib lib64 muster proc sys www",
+        "/: data dev etc job lib lib64 muster muster-routes proc sys www",
         "/data: first",
         "capabilities=0000000000000400",
         "mount: EPERM",
