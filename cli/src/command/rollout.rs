@@ -177,7 +177,11 @@ async fn pause(session: &Session, name: &str, paused: bool, now: bool) -> Result
         });
         call.await
     });
-    let done = if paused { "paused" } else { "resumed" };
+    let done = match (paused, now) {
+        (true, _) => "paused",
+        (false, true) => "no longer waits for windows",
+        (false, false) => "resumed",
+    };
     print_outcome(session, ResourceKind::Deployment, name, call.await, done).await
 }
 

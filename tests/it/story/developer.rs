@@ -23,7 +23,7 @@ fn example(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples").join(name)
 }
 
-fn manifest(kind: &str, name: &str, spec: &Value) -> String {
+pub(super) fn manifest(kind: &str, name: &str, spec: &Value) -> String {
     format!(
         "---\n{}\n",
         json!({ "apiVersion": "muster/v1", "kind": kind, "metadata": { "name": name }, "spec": spec })

@@ -4,12 +4,13 @@ mod packages;
 
 use super::{
     Steps,
+    developer::manifest,
     npm::tenant,
     tasks::apply,
     web::{pids, run},
 };
 use crate::BINARY;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::fs;
 use tests::{Cluster, until};
 
@@ -20,13 +21,6 @@ const SITES: [(&str, &str, &str); 4] = [
     ("lima", "south", "America/Lima"),
     ("quito", "south", "America/Guayaquil"),
 ];
-
-fn manifest(kind: &str, name: &str, spec: &Value) -> String {
-    format!(
-        "---\n{}\n",
-        json!({ "apiVersion": "muster/v1", "kind": kind, "metadata": { "name": name }, "spec": spec })
-    )
-}
 
 /// Pushes an image whose program is a shell script, and returns its digest.
 fn push(cluster: &Cluster, name: &str, version: &str, script: &str) -> String {
@@ -184,7 +178,7 @@ fn update_in_windows(cluster: &Cluster, steps: &mut Steps) {
     until("the north is updated", 120, || (0..10).all(|host| is_new(&pids(cluster), host)));
     until("the south waits", 30, || status().contains("02:00 America/"));
     assert_eq!(pids(cluster)[10..], before[10..]);
-    run(cluster, &["rollout", "resume", "till", "--now"]).ok();
+    assert!(run(cluster, &["rollout", "resume", "till", "--now"]).ok().contains("no longer waits"));
     run(cluster, &["rollout", "status", "till", "--wait=120s"]).ok();
     steps.done("each site is updated in its window, or with --now");
 }
