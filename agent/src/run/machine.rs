@@ -110,7 +110,11 @@ impl<D: Disk> AgentLoop<D> {
             if order.scheduled.workload.on_disconnect == OnDisconnect::Stop
                 && let LeaseState::Alive { until_boot_ms } = self.lease.at(now)
             {
-                situation.lease_left_ms = Some(until_boot_ms.saturating_sub(now));
+                // Its guard begins the stop early, so that it has ended when the lease does.
+                let early =
+                    order.scheduled.workload.stop_grace_ms + self.config.work.kill_margin_ms;
+                let left = until_boot_ms.saturating_sub(now + early);
+                situation.lease_left_ms = situation.lease_left_ms.into_iter().chain([left]).min();
             }
         }
         situation

@@ -12,7 +12,7 @@ use super::{
 use crate::BINARY;
 use serde_json::json;
 use std::fs;
-use tests::{Cluster, until};
+use tests::{Cluster, Settings, until};
 
 /// Name, region and time zone. Each has five hosts and one cluster.
 const SITES: [(&str, &str, &str); 4] = [
@@ -228,6 +228,32 @@ fn upgrade_agents(cluster: &mut Cluster, steps: &mut Steps) {
     steps.done("all agents are upgraded in waves, and no job is touched");
 }
 
+fn spare_stop_jobs(cluster: &Cluster, steps: &mut Steps) {
+    let image = push(cluster, "ledger", "1.0.0", "exec sleep 3600");
+    run(
+        cluster,
+        &[
+            "deploy",
+            &image,
+            "--name",
+            "ledger",
+            "--cluster",
+            "debian",
+            "--on-disconnect",
+            "stop",
+            "--wait=60s",
+        ],
+    )
+    .ok();
+    let before = pids(cluster);
+    assert_eq!(before[20].len(), 1);
+    let broken =
+        run(cluster, &["host", "upgrade", "debian", "--to", "8.0.0", "--now", "--wait=60s"]);
+    assert!(broken.stderr.contains("reached no control node"), "{broken:?}");
+    assert_eq!(pids(cluster), before);
+    steps.done("a broken program is given up before a `stop` job would end");
+}
+
 fn maintain_machines(cluster: &Cluster, steps: &mut Steps) {
     let boots = |host: &str| {
         fs::read_to_string(cluster.root().join(format!("machine-{host}/boot")))
@@ -254,9 +280,12 @@ fn maintain_machines(cluster: &Cluster, steps: &mut Steps) {
 #[test]
 fn fleet_is_onboarded_and_maintained() {
     let mut steps = Steps::begin("infrastructure");
-    let mut cluster = tenant(1);
+    // The usual lease, which has room for the grace of a `stop` job.
+    let mut cluster = Cluster::start(BINARY, Settings { lease_ttl_ms: 20_000, ..Settings::new(1) });
+    cluster.cli(&["tenant", "create", "acme"]).ok();
     onboard(&mut cluster, &mut steps);
     update_in_windows(&cluster, &mut steps);
     upgrade_agents(&mut cluster, &mut steps);
+    spare_stop_jobs(&cluster, &mut steps);
     maintain_machines(&cluster, &mut steps);
 }
