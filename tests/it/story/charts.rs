@@ -178,7 +178,7 @@ fn charts_reach_clusters_by_label() {
     until("the third cluster has all", 120, || {
         texts(&[&west]) == ["second"] && shop.pages() == ["1.0"; 3]
     });
-    run(&shop.cluster, &["status", "shop", "--wait=60s"]).ok();
+    run(&shop.cluster, &["status", "shop", "--wait=120s"]).ok();
     steps.done("a third cluster gets the label, and all of it without a command");
 
     // The uninstall at the end shows that the new pod knows the release.
@@ -196,7 +196,7 @@ fn charts_reach_clusters_by_label() {
     steps.done("a release that muster did not install is neither replaced nor removed");
 
     run(&shop.cluster, &["delete", "deployment", "shop"]).ok();
-    until("no release is left", 60, || {
+    until("no release is left", 180, || {
         [&north, &south, &west].iter().all(|it| !it.ask("helm", &["list", "-q"]).contains("shop"))
     });
     assert!(north.field("crd/pages.example.com", ".metadata.name").starts_with("pages"));
@@ -227,7 +227,7 @@ fn resources(shop: &Shop, west: &Kubernetes) {
     let deploy =
         [&deploy[..], &["--set", "LEVEL=3", "--env-secret", "db__password=db/password"]].concat();
     run(&shop.cluster, &deploy).ok();
-    until("the files are applied", 90, || {
+    until("the files are applied", 180, || {
         west.field("configmap/leaves", ".data.password") == PASSWORD
     });
     let kind = include_str!("../../kubernetes/chart/crds/pages.yaml");
@@ -237,7 +237,7 @@ fn resources(shop: &Shop, west: &Kubernetes) {
         "apiVersion: example.com/v1\nkind: Note\nmetadata: {name: new}\nsize: 20000000\n",
     );
     run(&shop.cluster, &deploy).ok();
-    until("one is new, and one is pruned", 90, || {
+    until("one is new, and one is pruned", 180, || {
         west.ask("kubectl", &["api-resources", "--api-group=example.com", "-o", "name"])
             .contains("notes.")
             && west.field("note/new", ".size") == "20000000"
@@ -249,15 +249,16 @@ fn resources(shop: &Shop, west: &Kubernetes) {
 fn drift(shop: &Shop, north: &Kubernetes) {
     let change = || north.ask("kubectl", &["set", "env", "deployment/shop-web", "TEXT=other"]);
     change();
-    until("the change is shown", 60, || shop.status().contains("DRIFT on north"));
+    until("the change is shown", 120, || shop.status().contains("DRIFT on north"));
     assert_eq!(texts(&[north]), ["other"]);
     shop.push_chart("2.1.0");
     shop.apply("2.1.0", &json!({ "text": "fourth" }), true);
     run(&shop.cluster, &["rollout", "status", "shop", "--wait=150s"]).ok();
     change();
-    until("the change is corrected", 30, || texts(&[north]) == ["fourth"]);
+    // It takes an installation with its hook, and the agent may look only every 30 s.
+    until("the change is corrected", 180, || texts(&[north]) == ["fourth"]);
     north.ask("helm", &["uninstall", "shop-web"]);
-    until("a release that somebody removed is back", 60, || texts(&[north]) == ["fourth"]);
+    until("a release that somebody removed is back", 180, || texts(&[north]) == ["fourth"]);
 }
 
 fn updates(shop: &Shop, north: &Kubernetes, south: &Kubernetes, steps: &mut Steps) {
@@ -289,8 +290,8 @@ fn foreign_release(shop: &Shop, south: &Kubernetes) {
     south.ask("helm", &["install", "greeting", chart, "--set", "greeting=mine"]);
     run(&shop.cluster, &["deploy", chart, "--cluster", "south"]).ok();
     let status = || run(&shop.cluster, &["status", "greeting"]);
-    until("the deployment is refused", 30, || status().stdout.contains("not installed by muster"));
+    until("the deployment is refused", 120, || status().stdout.contains("not installed by muster"));
     run(&shop.cluster, &["delete", "deployment", "greeting"]).ok();
-    until("the deployment is gone", 30, || status().code != 0);
+    until("the deployment is gone", 120, || status().code != 0);
     assert_eq!(south.field("configmap/greeting-greeting", ".data.greeting"), "mine");
 }

@@ -22,7 +22,7 @@ const QUIET: Duration = Duration::from_secs(30);
 const SETTLED: Duration = Duration::from_secs(5);
 /// Objects without pods, such as a ConfigMap, are compared with the chart this often.
 const COMPARE: Duration = Duration::from_secs(300);
-/// The same while they differ.
+/// The same while they differ, or after a comparison has failed.
 const COMPARE_AGAIN: Duration = Duration::from_secs(30);
 
 /// Answers of the cluster.
@@ -42,6 +42,7 @@ pub(super) struct LookedAt {
     /// The sum of the generations of its workloads, which grows with each change.
     generations: i64,
     difference: Option<String>,
+    has_failed: bool,
 }
 
 impl HelmDriver {
@@ -177,11 +178,13 @@ impl HelmDriver {
             None => {}
             Some(None) => {
                 let (at, difference) = (Instant::now(), None);
-                compared.insert(job.clone(), Some(LookedAt { at, generations, difference }));
+                let looked_at = LookedAt { at, generations, difference, has_failed: false };
+                compared.insert(job.clone(), Some(looked_at));
                 return None;
             }
             Some(Some(last)) => {
-                let every = if last.difference.is_some() { COMPARE_AGAIN } else { COMPARE };
+                let is_open = last.has_failed || last.difference.is_some();
+                let every = if is_open { COMPARE_AGAIN } else { COMPARE };
                 if last.generations == generations && last.at.elapsed() < every {
                     return last.difference.clone();
                 }
@@ -190,11 +193,12 @@ impl HelmDriver {
         drop(compared);
         let at = Instant::now();
         let found = drift::difference(&self.kubernetes, release, chart).await;
+        let has_failed = found.is_err();
         let difference = found.inspect_err(|error| {
             tracing::debug!(%job, %error, "could not compare a release with its chart");
         });
         let difference = difference.ok().flatten().map(|text| self.kubernetes.hidden.remove(&text));
-        let looked_at = LookedAt { at, generations, difference: difference.clone() };
+        let looked_at = LookedAt { at, generations, difference: difference.clone(), has_failed };
         self.compared.lock().await.insert(job.clone(), Some(looked_at));
         difference
     }
