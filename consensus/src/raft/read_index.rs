@@ -46,8 +46,11 @@ impl ReadIndex {
         })?;
         match tokio::time::timeout_at(deadline, confirmed).await {
             Ok(Ok(answer)) => answer,
-            Ok(Err(_)) => Err(Error::Stopped),
-            Err(_) => Err(Error::NotLeader { hint: None }),
+            Ok(Err(_)) if self.readers.is_closed() || Instant::now() < deadline => {
+                Err(Error::Stopped)
+            }
+            // The worker drops a read whose deadline has passed, perhaps before this timer fires.
+            Ok(Err(_)) | Err(_) => Err(Error::NotLeader { hint: None }),
         }
     }
 }
@@ -121,5 +124,21 @@ async fn round(core: &LedgerCore, deadline: Instant) -> Result<LeaderConfirmatio
             }
         }
         None => Err(Error::NotLeader { hint: None }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn read_that_is_dropped_at_its_deadline_does_not_report_a_stopping_node() {
+        let (readers, mut waiting) = mpsc::channel(1);
+        let (reads, deadline) = (ReadIndex { readers }, Instant::now() + Duration::from_secs(1));
+        let mut read = std::pin::pin!(reads.confirmed(deadline));
+        assert!(futures::poll!(&mut read).is_pending());
+        tokio::time::advance(Duration::from_secs(1)).await;
+        drop(waiting.try_recv().unwrap());
+        assert_eq!(read.await.unwrap_err(), Error::NotLeader { hint: None });
     }
 }
