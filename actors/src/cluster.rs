@@ -126,6 +126,7 @@ impl<L: Ledger> Actor for ClusterActor<L> {
 impl<L: Ledger> ClusterState<L> {
     /// Plans, proposes, updates the job actors and schedules the next run.
     async fn run(&mut self, myself: &ActorRef<ClusterMessage>) -> Result<(), ActorProcessingErr> {
+        let turn = self.context.turns.acquire().await?;
         self.wakeups.take();
         let (tenant, cluster) = (self.tenant.clone(), self.cluster.clone());
         let make = move |state: &State| {
@@ -134,6 +135,7 @@ impl<L: Ledger> ClusterState<L> {
         let (revision, plan) = self.context.plan((&self.tenant, &self.cluster), make).await?;
         let report = plan.report.to_string();
         let run = self.context.propose(&self.path, plan.commands).await;
+        drop(turn);
         let failed = run.error.is_some();
         self.context.statuses.update(&self.path, |status| {
             status.runs += 1;
@@ -157,19 +159,18 @@ impl<L: Ledger> ClusterState<L> {
         let busy = self.context.ledger.read(|state| {
             busy_jobs(state, &self.tenant, &self.cluster, self.context.config.partitions_max)
         });
-        for key in busy {
-            if let Some(actor) = self.job_actors.get(&key) {
-                actor.cast(JobMessage::Wake)?;
-            } else if !self.job_actors.waits(&key)
-                && self.job_actors.len() < self.context.config.partitions_max
-            {
-                self.start(myself, key).await?;
-            }
-        }
         for key in self.job_actors.names() {
             if let Some(actor) = self.job_actors.get(&key) {
                 // The send fails if the actor is stopping; then it needs no wakeup.
                 let _ = actor.cast(JobMessage::Wake);
+            }
+        }
+        for key in busy {
+            if self.job_actors.get(&key).is_none()
+                && !self.job_actors.waits(&key)
+                && self.job_actors.len() < self.context.config.partitions_max
+            {
+                self.start(myself, key).await?;
             }
         }
         Ok(())
@@ -180,8 +181,13 @@ impl<L: Ledger> ClusterState<L> {
         myself: &ActorRef<ClusterMessage>,
         key: JobKey,
     ) -> Result<(), ActorProcessingErr> {
+        let Ok(place) = self.context.job_places.clone().try_acquire_owned() else {
+            self.job_actors.stop(&key);
+            return Ok(());
+        };
         let (wakeups, cluster) = (self.wakeups.clone(), myself.clone());
         let arguments = JobArguments {
+            place,
             context: self.context.clone(),
             key: key.clone(),
             wake_cluster: Box::new(move || {

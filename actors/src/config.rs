@@ -19,7 +19,7 @@ pub struct Config {
     pub partitions_max: usize,
     /// Most proposals in one run.
     pub proposals_max: usize,
-    /// A cluster with more jobs is planned on another thread than the one that serves Raft.
+    /// A cluster with more jobs is planned on another thread than the one that serves sessions.
     pub plan_here_jobs: usize,
 }
 

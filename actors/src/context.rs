@@ -5,9 +5,15 @@ use consensus::{Ledger, Proposal};
 use model::{Caller, Clock, Command, Name, NodeId, State, Timestamp};
 use std::{sync::Arc, time::Duration};
 use tokio::{
+    sync::Semaphore,
     task::{JoinError, spawn_blocking},
     time::Instant,
 };
+
+/// Cluster actors that run at a time. A change for all clusters must not fill the queue of the log.
+const TURNS_MAX: usize = 48;
+/// Job actors of a node. A job without one is reconciled all the same.
+const JOB_ACTORS_MAX: usize = 2_048;
 
 /// Shared by all actors of a tree.
 pub(crate) struct ActorContext<L> {
@@ -15,6 +21,10 @@ pub(crate) struct ActorContext<L> {
     pub(crate) config: Config,
     pub(crate) statuses: ActorStatuses,
     pub(crate) clock: Arc<dyn Clock>,
+    /// Turns of cluster actors to plan and propose.
+    pub(crate) turns: Arc<Semaphore>,
+    /// Places for job actors.
+    pub(crate) job_places: Arc<Semaphore>,
 }
 
 impl<L: Clone> Clone for ActorContext<L> {
@@ -24,14 +34,27 @@ impl<L: Clone> Clone for ActorContext<L> {
             config: self.config.clone(),
             statuses: self.statuses.clone(),
             clock: self.clock.clone(),
+            turns: self.turns.clone(),
+            job_places: self.job_places.clone(),
         }
     }
 }
 
 impl<L: Ledger> ActorContext<L> {
+    pub(crate) fn new(
+        ledger: L,
+        config: Config,
+        statuses: ActorStatuses,
+        clock: Arc<dyn Clock>,
+    ) -> Self {
+        let turns = Arc::new(Semaphore::new(TURNS_MAX));
+        let job_places = Arc::new(Semaphore::new(JOB_ACTORS_MAX));
+        Self { ledger, config, statuses, clock, turns, job_places }
+    }
+
     /// Runs `make` on a fork of the state, which costs a few pointers and does not block writes. A
     /// cluster with more than `plan_here_jobs` jobs is planned on another thread: this thread also
-    /// serves Raft, and a leader that is silent for a few hundred milliseconds loses its term.
+    /// serves sessions and operators.
     #[expect(
         clippy::disallowed_methods,
         reason = "a plan is a pure function of a fork; no simulated cluster has so many jobs"

@@ -9,7 +9,7 @@ use consensus::Ledger;
 use model::{Job, JobKey, Phase, Timestamp};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use std::marker::PhantomData;
-use tokio::task::JoinHandle;
+use tokio::{sync::OwnedSemaphorePermit, task::JoinHandle};
 
 pub(crate) struct JobActor<L>(pub(crate) PhantomData<L>);
 
@@ -31,6 +31,7 @@ pub(crate) struct JobArguments<L> {
     pub(crate) context: ActorContext<L>,
     pub(crate) key: JobKey,
     pub(crate) wake_cluster: WakeCluster,
+    pub(crate) place: OwnedSemaphorePermit,
 }
 
 pub(crate) struct JobActorState<L> {
@@ -39,6 +40,7 @@ pub(crate) struct JobActorState<L> {
     path: ActorPath,
     wake_cluster: WakeCluster,
     timer: Option<(Timestamp, JoinHandle<()>)>,
+    _place: OwnedSemaphorePermit,
 }
 
 impl<L: Ledger> Actor for JobActor<L> {
@@ -51,11 +53,11 @@ impl<L: Ledger> Actor for JobActor<L> {
         myself: ActorRef<Self::Msg>,
         arguments: Self::Arguments,
     ) -> Result<Self::State, ActorProcessingErr> {
-        let JobArguments { context, key, wake_cluster } = arguments;
+        let JobArguments { context, key, wake_cluster, place } = arguments;
         let path = ActorPath::Job(key.clone());
         context.statuses.update(&path, |status| status.up = true);
         myself.cast(JobMessage::Wake)?;
-        Ok(JobActorState { context, key, path, wake_cluster, timer: None })
+        Ok(JobActorState { context, key, path, wake_cluster, timer: None, _place: place })
     }
 
     async fn handle(

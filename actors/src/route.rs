@@ -1,7 +1,7 @@
 //! Maps changed rows to the actors that must run. Only this module knows which kind of resource
 //! concerns which actor.
 
-use model::{Key, Name, ObjectKind, RowChange, State};
+use model::{Key, Name, ObjectKind, Row, RowChange, State};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The actors that must run after a change.
@@ -28,6 +28,8 @@ pub(crate) fn route(state: &State, changes: &[RowChange], route: &mut Route) {
     for change in changes {
         match &change.key {
             Key::Node(_) => route.ownership = true,
+            // Each report changes the counts of its deployment, and must not cost a look at all clusters.
+            Key::Deployment(..) if is_only_summary(change) => {}
             Key::Tenant(tenant) | Key::Deployment(tenant, _) | Key::Package(tenant, _, _) => {
                 route.tenant(tenant).own = true;
             }
@@ -75,6 +77,19 @@ pub(crate) fn route(state: &State, changes: &[RowChange], route: &mut Route) {
             | Key::TaskRun(..) => {}
         }
     }
+}
+
+/// Whether only the summary of a deployment changed. The rows that caused this wake their own actors.
+fn is_only_summary(change: &RowChange) -> bool {
+    let (Some(Row::Deployment(was)), Some(Row::Deployment(is))) = (&change.before, &change.after)
+    else {
+        return false;
+    };
+    (was.meta.generation, was.workload_revision) == (is.meta.generation, is.workload_revision)
+        && (&was.meta.deletion, &was.rollout, &was.links)
+            == (&is.meta.deletion, &is.rollout, &is.links)
+        && was.targetless_since == is.targetless_since
+        && was.spec == is.spec
 }
 
 impl Route {

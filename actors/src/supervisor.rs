@@ -35,7 +35,7 @@ impl Actors {
         config: Config,
     ) -> Result<Self, SpawnErr> {
         let statuses = ActorStatuses::default();
-        let context = ActorContext { ledger, config, statuses: statuses.clone(), clock };
+        let context = ActorContext::new(ledger, config, statuses.clone(), clock);
         let (supervisor, join) = Actor::spawn(None, Supervisor::<L>(PhantomData), context).await?;
         Ok(Self { supervisor, join, statuses })
     }

@@ -11,7 +11,7 @@ use crate::{
     wakeups::{Touched, Wakeups},
 };
 use consensus::Ledger;
-use model::{JobKey, Name, NodeId, State};
+use model::{Command, JobKey, Name, NodeId, State, Timestamp};
 use planner::Plan;
 use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
 use std::{
@@ -19,7 +19,17 @@ use std::{
     marker::PhantomData,
     time::Duration,
 };
-use tokio::task::{JoinError, JoinHandle};
+use tokio::{
+    task::{JoinError, JoinHandle},
+    time::Instant,
+};
+
+/// Other tasks get a turn after this many clusters.
+const TURN_CLUSTERS: usize = 32;
+/// A look at rollouts and operations reads all their clusters and hosts. Each of them delays the next look by this
+/// time, so that looking takes the same small share of a core in a fleet of any size.
+const PAUSE_PER_ROW: Duration = Duration::from_micros(20);
+const PAUSE_MAX: Duration = Duration::from_secs(5);
 
 pub(crate) struct TenantActor<L>(pub(crate) PhantomData<L>);
 
@@ -50,6 +60,8 @@ pub(crate) struct TenantState<L> {
     clusters: Children<Name, ClusterMessage>,
     child_wakeups: BTreeMap<Name, Wakeups<JobKey>>,
     timer: Option<JoinHandle<()>>,
+    /// The earliest time of the next look at rollouts and operations.
+    look_at: Instant,
 }
 
 impl<L: Ledger> Actor for TenantActor<L> {
@@ -69,7 +81,16 @@ impl<L: Ledger> Actor for TenantActor<L> {
         wakeups.add(Touched::everything());
         myself.cast(TenantMessage::Run)?;
         let (clusters, child_wakeups) = (Children::new(), BTreeMap::new());
-        Ok(TenantState { context, tenant, path, wakeups, clusters, child_wakeups, timer: None })
+        Ok(TenantState {
+            context,
+            tenant,
+            path,
+            wakeups,
+            clusters,
+            child_wakeups,
+            timer: None,
+            look_at: Instant::now(),
+        })
     }
 
     async fn handle(
@@ -141,7 +162,16 @@ impl<L: Ledger> TenantState<L> {
         let mut again = self.context.sweep(&self.path);
         let (mut report, mut run) = ("owned by another node".to_owned(), RunResult::default());
         if tenant_owner(&live, &self.tenant) == Some(me) {
-            let plan = self.plan(&fork, &touched).await?;
+            let mut plan = self.plan(&fork, &touched).await?;
+            let now = self.context.state_time();
+            match self.look_at.saturating_duration_since(Instant::now()) {
+                Duration::ZERO => plan.commands.extend(self.look_at_rollouts(&fork, now)),
+                pause => again = again.min(pause),
+            }
+            if let Some(command) = planner::advance_time(&fork, &self.tenant, now) {
+                plan.commands.push(command);
+                plan.report.time_due = true;
+            }
             report = plan.report.to_string();
             run = self.context.propose(&self.path, plan.commands).await;
             again = again.min(maintenance::next_look(&fork, &self.tenant).unwrap_or(again));
@@ -174,24 +204,32 @@ impl<L: Ledger> TenantState<L> {
             false => touched.children.clone(),
         };
         let mut due = planner::JobsToSync::default();
-        for cluster in clusters {
+        for (cluster, number) in clusters.into_iter().zip(1_usize..) {
             let (tenant, at) = (self.tenant.clone(), cluster.clone());
             let look = move |state: &State| {
                 due.add(state, &tenant, &at);
                 due
             };
             due = self.context.plan((&self.tenant, &cluster), look).await?;
-            tokio::task::yield_now().await;
+            if number.is_multiple_of(TURN_CLUSTERS) {
+                tokio::task::yield_now().await;
+            }
         }
-        let mut plan = due.into_plan();
-        let now = self.context.state_time();
-        plan.commands.extend(maintenance::plan(fork, &self.tenant, now));
-        plan.commands.extend(planner::advance_rollouts(fork, &self.tenant, now));
-        if let Some(command) = planner::advance_time(fork, &self.tenant, now) {
-            plan.commands.push(command);
-            plan.report.time_due = true;
-        }
-        Ok(plan)
+        Ok(due.into_plan())
+    }
+
+    /// The next steps of windows, operations and rollouts.
+    fn look_at_rollouts(&mut self, fork: &State, now: Timestamp) -> Vec<Command> {
+        let rolling = fork.deployments_of(&self.tenant).filter(|row| row.rollout.is_some());
+        let operations = maintenance::next_look(fork, &self.tenant).is_some();
+        let walks = rolling.count() + usize::from(operations);
+        let rows = walks * fork.clusters.len().max(fork.hosts.len());
+        let pause = PAUSE_PER_ROW * u32::try_from(rows).unwrap_or(u32::MAX);
+        self.look_at =
+            Instant::now() + pause.min(PAUSE_MAX).saturating_sub(self.context.debounce());
+        let mut commands = maintenance::plan(fork, &self.tenant, now);
+        commands.extend(planner::advance_rollouts(fork, &self.tenant, now));
+        commands
     }
 
     /// Stops actors of clusters that this node lost, starts actors of new ones and wakes touched

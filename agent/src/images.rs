@@ -5,6 +5,7 @@
 //! starting a job does not read the image. A container image consists of several parts, whose unpacked
 //! layers are shared (`container`, `layer`). [`FakeImages`] is for simulation.
 
+mod any_node;
 mod container;
 pub(crate) mod in_root;
 pub(crate) mod layer;
@@ -22,6 +23,7 @@ use model::{Digest, Name};
 
 use crate::guard::spec::ModuleSpec;
 
+pub use any_node::NodeError;
 pub use stored::StoredImages;
 
 /// Reasons for a missing image.

@@ -57,7 +57,7 @@ pub trait Network: Clone + Send + Sync + 'static {
 pub struct GrpcConfig {
     /// Longest connection attempt with TLS handshake, in ms.
     pub connect_timeout_ms: u64,
-    /// Time without a frame after which an HTTP/2 ping is sent, in ms.
+    /// Time without a frame after which an HTTP/2 ping is sent, in ms; 0: 2 s, or that of [`GrpcConfig::for_agents`].
     pub keepalive_every_ms: u64,
     /// Time without an answer to the ping after which the connection is closed, in ms. The ping waits
     /// behind the data in flight, which takes long over a slow link. If the other machine is gone, TCP
@@ -80,7 +80,7 @@ impl Default for GrpcConfig {
     fn default() -> Self {
         Self {
             connect_timeout_ms: 2_000,
-            keepalive_every_ms: 2_000,
+            keepalive_every_ms: 0,
             keepalive_timeout_ms: 20_000,
             call_timeout_ms: None,
             streams_max: 256,
@@ -88,6 +88,25 @@ impl Default for GrpcConfig {
             connection_window_bytes: 4 << 20,
             headers_bytes_max: 64 << 10,
         }
+    }
+}
+
+impl GrpcConfig {
+    /// These limits for connections with agents. Renewals of the lease show that they work, so they are pinged only
+    /// after a minute of silence, unless a time is set. Pings would cost several times the traffic of the lease.
+    #[must_use]
+    pub fn for_agents(self) -> Self {
+        let keepalive_every_ms =
+            if self.keepalive_every_ms == 0 { 60_000 } else { self.keepalive_every_ms };
+        Self { keepalive_every_ms, ..self }
+    }
+
+    fn keepalive_every(self) -> Duration {
+        Duration::from_millis(if self.keepalive_every_ms == 0 {
+            2_000
+        } else {
+            self.keepalive_every_ms
+        })
     }
 }
 
@@ -184,7 +203,7 @@ fn endpoint(addr: &str, config: GrpcConfig) -> Result<Endpoint, AddressError> {
         return Err(AddressError(None));
     }
     let endpoint = endpoint
-        .http2_keep_alive_interval(Duration::from_millis(config.keepalive_every_ms))
+        .http2_keep_alive_interval(config.keepalive_every())
         .keep_alive_timeout(Duration::from_millis(config.keepalive_timeout_ms))
         .keep_alive_while_idle(true)
         .connect_timeout(Duration::from_millis(config.connect_timeout_ms))
@@ -205,7 +224,7 @@ pub fn plain<Io: Send + 'static>(io: Io) -> BoxFuture<'static, io::Result<Io>> {
 /// A gRPC server builder with the same limits.
 pub fn server(config: GrpcConfig) -> Server {
     let server = Server::builder()
-        .http2_keepalive_interval(Some(Duration::from_millis(config.keepalive_every_ms)))
+        .http2_keepalive_interval(Some(config.keepalive_every()))
         .http2_keepalive_timeout(Some(Duration::from_millis(config.keepalive_timeout_ms)))
         .max_concurrent_streams(config.streams_max)
         .http2_max_header_list_size(config.headers_bytes_max)

@@ -107,6 +107,10 @@ pub struct Config {
     /// setting; tests of upgrades change it.
     #[serde(skip, default = "known_feature_level")]
     pub feature_level_max: u32,
+    /// Whether a large state gets a thread of its own for applying entries. It is no setting: a simulation must not
+    /// have threads.
+    #[serde(skip)]
+    pub apply_thread: bool,
     /// Interval of the leader's checks of its nodes, and of a follower's quorum confirmation,
     /// milliseconds.
     pub duty_ms: u64,
@@ -174,6 +178,7 @@ impl Default for Config {
             hash_check_entries: 1_024,
             raise_rules: true,
             feature_level_max: known_feature_level(),
+            apply_thread: false,
             duty_ms: 500,
             clock_skew_ms: 5_000,
             node_lost_ms: 5_000,

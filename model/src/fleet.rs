@@ -3,4 +3,5 @@
 pub(crate) mod cluster;
 pub(crate) mod host;
 pub(crate) mod lease;
+mod metered;
 pub(crate) mod tenant;

@@ -59,7 +59,8 @@ pub use common::added::{Added, FIRST_LEVEL, added_variant, at_level};
 pub use common::digest::{BadDigest, Digest};
 pub use common::feature_level::{
     FEATURE_LEVEL_MAX, LEVEL_CATALOG, LEVEL_CHARTS, LEVEL_CONSOLE, LEVEL_EXEC, LEVEL_GATE,
-    LEVEL_INFRASTRUCTURE, LEVEL_REQUEST_HASH, LEVEL_ROUTES, LEVEL_TASKS, LEVEL_VOLUMES,
+    LEVEL_INFRASTRUCTURE, LEVEL_REQUEST_HASH, LEVEL_ROUTES, LEVEL_SCALE, LEVEL_TASKS,
+    LEVEL_VOLUMES,
 };
 pub use common::id::{Assignment, NodeId, Revision, Uid};
 pub use common::meta::{Condition, Deletion, Indicator, Labels, Meta, OwnerRef, Status};

@@ -10,6 +10,7 @@
 //! `finish`, `content` (what clients of the registry push), `resolve` and `describe` (images by
 //! name), `charts` (of classic repositories), `repair` (fetches missing content, removes unused content).
 
+mod agent_downloads;
 mod architectures;
 mod charts;
 mod config;
@@ -78,6 +79,7 @@ struct Inner<L: Ledger, D: Disk> {
     inspector: Inspector,
     pushes: Arc<Semaphore>,
     downloads: Arc<Semaphore>,
+    agent_downloads: agent_downloads::AgentDownloads,
     /// Known offset of an upload on another node, while this node pushes to it.
     pushing: KeyedLocks<(model::NodeId, artifact::UploadId), u64>,
     /// One fetch per image at a time.
@@ -115,6 +117,7 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
             inspector: Inspector::new(limits),
             pushes: slots(config.pushes_max),
             downloads: slots(config.downloads_max),
+            agent_downloads: agent_downloads::AgentDownloads::new(config.downloads_max),
             pushing: KeyedLocks::default(),
             fetching: KeyedLocks::default(),
             verified: Mutex::default(),
@@ -233,6 +236,11 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
     pub(crate) fn download_slot(&self) -> Result<OwnedSemaphorePermit, Status> {
         let slot = self.inner.downloads.clone().try_acquire_owned();
         slot.map_err(|_full| api::status::overloaded())
+    }
+
+    /// The turns of agents' downloads.
+    pub(crate) fn agent_downloads(&self) -> &agent_downloads::AgentDownloads {
+        &self.inner.agent_downloads
     }
 
     /// Sends a part of an item. `wrap` makes the message of each chunk. A reader that takes nothing

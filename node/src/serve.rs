@@ -10,6 +10,7 @@ mod folder;
 mod open_files;
 mod parts;
 mod ports;
+mod raft_thread;
 
 pub use error::ServeError;
 
@@ -36,18 +37,12 @@ use futures::future::BoxFuture;
 use identity::{CertificateBundle, Entropy, RotatingCertificate, SystemEntropy};
 use model::Clock;
 use open_files::limit_connections;
-use parts::{client_tls, node_context, start_ledger};
+use parts::{client_tls, node_context, start_ledger, store_of};
 use ports::open_ports;
+use raft_thread::RaftThread;
 use std::{sync::Arc, time::Duration};
-use storage::{
-    Disk,
-    disk::real::RealDisk,
-    kv::{
-        KvFactory,
-        sled::{SledConfig, SledKvFactory},
-    },
-};
-use tokio::{task::JoinHandle, time::timeout};
+use storage::{Disk, disk::real::RealDisk, kv::KvFactory};
+use tokio::{runtime::Handle, task::JoinHandle, time::timeout};
 use tokio_util::sync::CancellationToken;
 
 /// How a node starts.
@@ -82,7 +77,8 @@ async fn run(
     mode: StartMode,
     until: BoxFuture<'static, ()>,
 ) -> Result<(), ServeError> {
-    let config = limit_connections(config, api::network::raise_open_files_limit());
+    let mut config = limit_connections(config, api::network::raise_open_files_limit());
+    config.raft.apply_thread = true;
     let folders = Folders::new(&config.node.data);
     let disk = RealDisk::start(&config.disk)?;
     let bulk_disk = RealDisk::start(&config.bulk_disk)?;
@@ -111,16 +107,13 @@ async fn run(
         peer: config.node.peer_addr.clone(),
         source,
     })?;
-    let kv_home = SledKvFactory::new(SledConfig {
-        cache_bytes: config.kv.cache_bytes,
-        sync_waiters_max: config.kv.sync_waiters_max,
-        aside_max: config.kv.aside_max,
-        lock_wait_ms: config.kv.lock_wait_ms,
-        ..SledConfig::new(folders.kv())
-    });
+    let kv_home = store_of(&config, &folders);
+    let thread = RaftThread::start();
+    let thread = thread.map_err(|error| ServeError::Stopped { reason: error.to_string() })?;
     let addresses = (client.addr.clone(), peer.addr.clone());
     let named = config.node.clone();
-    let env = Environment { network: tcp, disk: disk.clone(), bulk_disk, kv_home, clock, entropy };
+    let (network, raft) = (tcp, thread.handle.clone());
+    let env = Environment { network, disk: disk.clone(), bulk_disk, kv_home, clock, entropy, raft };
     let mut node = Box::pin(Node::start(config, env, client, peer)).await?;
     // At once: a script that has reached the client port expects the web port too.
     let (web_addr, web_port) = node.open_web(tcp).await.unzip();
@@ -165,6 +158,8 @@ pub struct Environment<F: Network, D: Disk, H: KvFactory> {
     pub clock: Arc<dyn Clock>,
     /// Randomness.
     pub entropy: Arc<dyn Entropy>,
+    /// The runtime of Raft and of the peer port.
+    pub raft: Handle,
 }
 
 /// A running control node.
@@ -182,7 +177,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts everything on the current runtime. The data folder must already contain an identity.
+    /// Starts everything but Raft on the current runtime. The data folder must already contain an identity.
     ///
     /// # Errors
     /// See [`ServeError`].
@@ -238,7 +233,8 @@ impl Node {
         let raft_group: Arc<dyn RaftGroup> = Arc::new(LedgerRaftGroup::new(ledger));
         let images =
             Artifacts::open(context.clone(), raft_group.clone(), env.bulk_disk.clone()).await?;
-        let ports = open_ports::<F, D>(&images, &raft_group, &node_identity, (client, peer))?;
+        let ports =
+            open_ports::<F, D>(&images, &raft_group, &node_identity, (client, peer), &env.raft)?;
         let web =
             Arc::new(Web::new(images.clone(), raft_group.clone(), ports.sessions, ports.routes));
         let certificate = node_identity.certificate.clone();

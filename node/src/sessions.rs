@@ -6,6 +6,7 @@
 //! log records only when a host connects and when it is lost. `logs` transfers job output from a
 //! session to its reader, `exec` connects operators with their commands in jobs.
 
+mod admission;
 mod copies;
 mod exec;
 mod logs;
@@ -23,7 +24,7 @@ use crate::{
 };
 use api::v1;
 use consensus::Ledger;
-use model::{Digest, LeaseTimes, Name, SessionStatus};
+use model::{Digest, Host, LeaseTimes, Name, SessionStatus};
 use std::{
     collections::BTreeMap,
     sync::{
@@ -86,6 +87,7 @@ struct Inner<L: Ledger> {
     entries: Mutex<BTreeMap<HostKey, SessionEntry>>,
     slots: Arc<Semaphore>,
     log_slots: Arc<Semaphore>,
+    admission: admission::Admission,
     log_ids: AtomicU64,
     copies: copies::FolderCopies,
     execs: exec::ExecCalls,
@@ -107,6 +109,7 @@ impl<L: Ledger> Sessions<L> {
             entries: Mutex::default(),
             slots: permits(config.sessions_max),
             log_slots: permits(config.logs_max),
+            admission: admission::Admission::new(),
             log_ids: AtomicU64::new(1),
             copies: copies::FolderCopies::default(),
             execs: exec::ExecCalls::default(),
@@ -166,6 +169,11 @@ impl<L: Ledger> Sessions<L> {
     /// Time from the last renewal until a host is declared lost.
     fn lost_after(&self) -> Duration {
         self.times().ttl + self.times().grace
+    }
+
+    /// The time that a session may be silent for beyond [`Sessions::lost_after`].
+    fn longer_silence(&self, metered: bool) -> Duration {
+        if metered { self.times().ttl * (Host::METERED_FACTOR - 1) } else { Duration::ZERO }
     }
 
     fn entries(&self) -> MutexGuard<'_, BTreeMap<HostKey, SessionEntry>> {

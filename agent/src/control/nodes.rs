@@ -3,7 +3,8 @@
 //! Any control node serves any request. The list starts with the addresses from the command line.
 //! Each session adds the cluster's current addresses, and the agent saves the list to disk.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use api::Network;
 use api::network::{AddressError, GrpcConfig, RpcChannel};
@@ -11,9 +12,25 @@ use identity::{RotatingCertificate, TimeSource, TlsError};
 
 type Dial = dyn Fn(&str) -> Result<RpcChannel, AddressError> + Send + Sync;
 
+/// After a round without a session, a connection may take this many times longer. When a whole fleet connects, an agent
+/// that gave up its place in a node's queue would never get to the front.
+const PATIENCE: u64 = 5;
+
+/// The node of the session.
+#[derive(Default)]
+struct OwnNode {
+    /// Its address and the session's connection.
+    session: Option<(String, RpcChannel)>,
+    /// A number that differs between hosts.
+    seed: u64,
+}
+
 /// Known addresses and a way to connect to them. The session and image downloads share it.
 pub struct ControlNodePool {
     known: Mutex<Vec<String>>,
+    own: Mutex<OwnNode>,
+    /// Whether no node answered in the last round.
+    is_patient: Arc<AtomicBool>,
     dial: Box<Dial>,
     known_max: usize,
 }
@@ -30,14 +47,21 @@ impl ControlNodePool {
         (time, wire): (Arc<dyn TimeSource>, GrpcConfig),
         (addresses, known_max): (Vec<String>, usize),
     ) -> Result<Self, TlsError> {
-        let certificate = certificate.into();
+        let (certificate, wire) = (certificate.into(), wire.for_agents());
         // Built for each connection, because an agent that joins another cluster trusts that
         // cluster from then on.
         let tls = move || {
             identity::client_config(certificate.current().trust(), Some(&certificate), time.clone())
         };
         tls()?;
+        let is_patient = Arc::<AtomicBool>::default();
+        let waits_longer = is_patient.clone();
         let dial = move |addr: &str| {
+            let factor = if waits_longer.load(Ordering::Relaxed) { PATIENCE } else { 1 };
+            let wire = GrpcConfig {
+                connect_timeout_ms: wire.connect_timeout_ms.saturating_mul(factor),
+                ..wire
+            };
             let tls = tls.clone();
             let wrap = move |io: F::Io| {
                 let tls = tls();
@@ -48,7 +72,7 @@ impl ControlNodePool {
             };
             api::network::channel(&network, addr, wrap, wire).map(api::network::rpc_channel)
         };
-        Ok(Self::with_dial(dial, (addresses, known_max)))
+        Ok(Self { is_patient, ..Self::with_dial(dial, (addresses, known_max)) })
     }
 
     /// Connects to an address with `dial`. Keeps at most `known_max` addresses.
@@ -56,7 +80,13 @@ impl ControlNodePool {
         dial: impl Fn(&str) -> Result<RpcChannel, AddressError> + Send + Sync + 'static,
         (addresses, known_max): (Vec<String>, usize),
     ) -> Self {
-        let nodes = Self { known: Mutex::default(), dial: Box::new(dial), known_max };
+        let nodes = Self {
+            known: Mutex::default(),
+            is_patient: Arc::default(),
+            own: Mutex::default(),
+            dial: Box::new(dial),
+            known_max,
+        };
         nodes.learn(addresses);
         nodes
     }
@@ -64,6 +94,38 @@ impl ControlNodePool {
     /// All known addresses, most recently learned first.
     pub fn known(&self) -> Vec<String> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    fn own(&self) -> MutexGuard<'_, OwnNode> {
+        self.own.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Notes the node and the connection of a new session, or its end. `seed` spreads this host's pauses.
+    pub(crate) fn note_session(&self, session: Option<(&str, RpcChannel)>, seed: u64) {
+        *self.own() =
+            OwnNode { session: session.map(|(addr, calls)| (addr.to_owned(), calls)), seed };
+        self.set_patient(false);
+    }
+
+    pub(crate) fn set_patient(&self, is_patient: bool) {
+        self.is_patient.store(is_patient, Ordering::Relaxed);
+    }
+
+    /// The connection of the session.
+    pub(crate) fn session_calls(&self) -> Option<RpcChannel> {
+        self.own().session.as_ref().map(|(_, calls)| calls.clone())
+    }
+
+    /// All known addresses, first that of the session: it is reachable, and sessions are spread evenly.
+    pub(crate) fn own_first(&self) -> Vec<String> {
+        let (mut known, own) = (self.known(), self.own());
+        known.sort_by_key(|addr| own.session.as_ref().is_none_or(|(own, _)| own != addr));
+        known
+    }
+
+    /// This host's pause, between 50 % and 150 % of `pause_ms`.
+    pub(crate) fn spread(&self, pause_ms: u64) -> u64 {
+        spread(pause_ms, self.own().seed)
     }
 
     /// Adds addresses at the front.
@@ -91,4 +153,9 @@ impl ControlNodePool {
     pub fn calls(&self, addr: &str) -> Result<RpcChannel, AddressError> {
         (self.dial)(addr)
     }
+}
+
+/// A pause between 50 % and 150 % of `pause_ms`, chosen by a hash.
+pub(crate) fn spread(pause_ms: u64, hash: u64) -> u64 {
+    pause_ms / 2 + hash % (pause_ms + 1)
 }

@@ -6,11 +6,16 @@
 use std::time::Duration;
 
 use api::v1::{self, agent_message};
+use model::{Phase, Report};
 use tokio::time::Instant;
 
 use crate::agent_state::AgentState;
 use crate::config::SessionConfig;
 use crate::control::session::{Outbound, message};
+
+/// Reports of steps on the way wait this long for the result. Most starts then cost control one command instead of
+/// three. It is well below the time for which a copy outlives its routes.
+const ON_THE_WAY: Duration = Duration::from_millis(300);
 
 /// The message in flight and the next due time.
 #[derive(Debug)]
@@ -40,7 +45,9 @@ impl Reporter {
             return None;
         }
         let gather = Duration::from_millis(self.config.gather_ms);
-        Some(*self.due.get_or_insert_with(|| Instant::now() + gather))
+        let due = *self.due.get_or_insert_with(|| Instant::now() + gather);
+        let has_result = memory.unsent().any(|(_, report)| !is_on_the_way(report));
+        Some(if has_result { due } else { due + ON_THE_WAY })
     }
 
     /// Sends unconfirmed reports, if they are due and no message is in flight.
@@ -71,11 +78,18 @@ impl Reporter {
             return None;
         }
         self.in_flight = None;
-        self.due = Some(Instant::now());
         for rejection in taken.results.iter().filter_map(|result| result.rejection.as_ref()) {
             let (code, text) = (&rejection.code, &rejection.message);
             tracing::info!(code, text, "control rejected a report");
         }
         Some(through)
     }
+}
+
+fn is_on_the_way(report: &Report) -> bool {
+    report.error.is_none()
+        && matches!(
+            report.phase,
+            Phase::Accepted | Phase::Downloading | Phase::Starting | Phase::Stopping
+        )
 }

@@ -22,7 +22,7 @@ use tonic::{Status, Streaming};
 
 use crate::config::SessionConfig;
 use crate::control::commands::CommandRunner;
-use crate::control::nodes::ControlNodePool;
+use crate::control::nodes::{ControlNodePool, spread};
 use crate::credentials::rejoin::{self, AcceptanceNotice};
 use crate::driver::Driver;
 
@@ -114,6 +114,7 @@ impl SessionClient {
             let began = Instant::now();
             let mut opened = false;
             let end = self.session(addr, &mut opened).await;
+            self.control_nodes.note_session(None, self.spread_seed);
             if opened && self.events.send(SessionEvent::Closed).await.is_err() {
                 return;
             }
@@ -132,6 +133,7 @@ impl SessionClient {
                 );
             }
             let round = if served { 0 } else { attempt.saturating_sub(1) / count };
+            self.control_nodes.set_patient(round > 0);
             let later = (self.config.retry_first_ms << round.min(16)).min(self.config.retry_max_ms);
             let pause = match end {
                 SessionEnd::Stopped => return,
@@ -159,12 +161,16 @@ impl SessionClient {
     /// A random-looking pause between 50 % and 150 % of `pause_ms`.
     fn spread(&self, pause_ms: u64, attempt: u64) -> u64 {
         let text = format!("{} {attempt} {}", self.spread_seed, self.incarnation);
-        pause_ms / 2 + retry::stable_hash([text.as_str()]) % (pause_ms + 1)
+        spread(pause_ms, retry::stable_hash([text.as_str()]))
     }
 
     async fn session(&mut self, addr: &str, opened: &mut bool) -> SessionEnd {
         let limit = Duration::from_millis(self.config.welcome_ms);
-        let (out, inbound) = match timeout(limit, self.open(addr)).await {
+        let calls = match self.control_nodes.calls(addr) {
+            Ok(calls) => calls,
+            Err(error) => return SessionEnd::Broken(with_causes(&error)),
+        };
+        let (out, inbound) = match timeout(limit, self.open(calls.clone())).await {
             Ok(Ok(session)) => session,
             Ok(Err(why)) => return SessionEnd::Broken(why),
             Err(_elapsed) => {
@@ -200,14 +206,16 @@ impl SessionClient {
         let own = welcome.peers.iter().find(|peer| peer.id == welcome.node_id);
         // The address that was dialled may stand for several nodes.
         let addr = own.map_or(addr, |peer| peer.client_addr.as_str());
+        // An older node would send an image of any size over this connection.
+        let shared = (feature_level >= model::LEVEL_SCALE).then_some((addr, calls));
+        self.control_nodes.note_session(shared, self.spread_seed);
         self.run_session(&welcome, (&out, addr), &mut inbound).await
     }
 
     async fn open(
         &mut self,
-        addr: &str,
+        calls: api::network::RpcChannel,
     ) -> Result<(Outbound, Streaming<v1::ControlMessage>), String> {
-        let calls = self.control_nodes.calls(addr).map_err(|error| with_causes(&error))?;
         let (urgent, urgent_out) = mpsc::channel(self.config.queue_messages_max.max(2));
         let (bulk, bulk_out) = mpsc::channel(self.config.queue_messages_max.max(2));
         let hello_info = self.hello_info.borrow_and_update().clone();

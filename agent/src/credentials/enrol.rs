@@ -18,6 +18,7 @@ use tokio::time::sleep;
 use tonic::{Request, Status};
 
 use crate::config::Config;
+use crate::control::nodes::spread;
 
 /// Options for joining a cluster.
 #[derive(Clone, Debug)]
@@ -163,7 +164,7 @@ pub fn tenant_and_host(
 ///
 /// # Errors
 /// See [`EnrolError`]. Retries unreachable control nodes.
-pub(crate) async fn enrol<F: Network>(
+pub async fn enrol<F: Network>(
     network: &F,
     config: &Config,
     (join, request): (&JoinOptions, CertificateRequest),
@@ -215,7 +216,8 @@ pub(crate) async fn enrol<F: Network>(
                 }
             }
         }
-        sleep(Duration::from_millis(pause_ms)).await;
+        let hash = planner::retry::stable_hash([join.host.as_str(), &asked.request_id]);
+        sleep(Duration::from_millis(spread(pause_ms, hash))).await;
         pause_ms = (pause_ms * 2).min(config.session.retry_max_ms);
     }
 }

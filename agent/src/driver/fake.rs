@@ -62,6 +62,7 @@ impl FakeHost {
             boots: 1,
             lease: 0,
             next_pid: 100,
+            starts: 0,
             scripts: BTreeMap::new(),
             jobs: BTreeMap::new(),
             data_removed: Vec::new(),
@@ -120,6 +121,11 @@ impl FakeHost {
         let mut machine = self.machine();
         machine.advance();
         machine.jobs.get(job).filter(|job| job.is_up()).map(|job| job.spec.clone())
+    }
+
+    /// Number of starts of jobs so far.
+    pub fn starts(&self) -> u32 {
+        self.machine().starts
     }
 
     /// Remaining lease in ms by this machine's clock, for an oracle.

@@ -22,7 +22,7 @@ use tonic::Status;
 use self::download::Download;
 use super::modules::{Description, digest_of_file, lone_module, spec_of};
 use super::prune::prune;
-use super::{HostImages, ImageError};
+use super::{HostImages, ImageError, NodeError};
 use crate::config::Config;
 use crate::control::nodes::ControlNodePool;
 use crate::driver::guarded::CACHE;
@@ -37,8 +37,6 @@ mod values;
 
 /// Maximum size of an image's description, in bytes.
 const MANIFEST_BYTES_MAX: u64 = 16 << 20;
-/// Attempts per download with each control node.
-const ROUNDS_MAX: u32 = 2;
 
 /// The images of this host.
 pub struct StoredImages<D: Disk> {
@@ -218,26 +216,17 @@ impl<D: Disk> StoredImages<D> {
 
     /// Asks one control node after the other. Each continues where the last one stopped.
     async fn download(&self, tenant: &Name, image: Digest) -> Result<(), ImageError> {
-        let mut last = ImageError::transient("no control node is known");
-        for _ in 0..ROUNDS_MAX {
-            for addr in self.control_nodes.known() {
-                let Ok(calls) = self.control_nodes.calls(&addr) else { continue };
-                match self.download_from(calls, tenant, image).await {
-                    Ok(()) => return Ok(()),
-                    Err(error) if error.permanent => return Err(error),
-                    Err(error) => last = error,
-                }
-            }
-        }
-        Err(last)
+        self.control_nodes
+            .download_from_any(|calls, max| self.download_from((calls, max), tenant, image))
+            .await
     }
 
     async fn download_from(
         &self,
-        calls: RpcChannel,
+        (calls, size_bytes_max): (RpcChannel, u64),
         tenant: &Name,
         image: Digest,
-    ) -> Result<(), ImageError> {
+    ) -> Result<(), NodeError> {
         let digest = digest_in_store(image);
         let id: UploadId = hex::encode(image.0)
             .parse()
@@ -248,21 +237,24 @@ impl<D: Disk> StoredImages<D> {
         if let Some(upload) = begun {
             download.begin(upload.size_bytes).await?;
             if download.offset == Some(upload.size_bytes) {
-                return download.finish().await;
+                return Ok(download.finish().await?);
             }
         }
         let asked = v1::DownloadRequest {
             tenant: tenant.to_string(),
             digest: image.to_string(),
             offset: download.offset.unwrap_or(0),
+            size_bytes_max,
         };
         let mut client = ArtifactsClient::new(calls)
             .max_decoding_message_size(api::limits::CHUNK_MESSAGE_BYTES_MAX);
         let answer = timeout(self.idle, client.download(asked)).await;
-        let mut chunks =
-            answer.map_err(|_| stalled())?.map_err(|s| rejected(image, &s))?.into_inner();
-        match download.receive(image, &mut chunks).await {
-            Ok(()) => download.finish().await,
+        let mut chunks = answer
+            .map_err(|_| stalled())?
+            .map_err(|s| NodeError::of_answer(image, &s))?
+            .into_inner();
+        match download.receive((image, size_bytes_max), &mut chunks).await {
+            Ok(()) => Ok(download.finish().await?),
             Err(error) => {
                 // Over a slow link the bytes took long. The store rejects very few bytes.
                 drop(download.flush().await);
@@ -393,7 +385,7 @@ fn stalled() -> ImageError {
     ImageError::transient("the download stalled: the control node sent no data")
 }
 
-fn rejected(image: Digest, status: &Status) -> ImageError {
+pub(super) fn rejected(image: Digest, status: &Status) -> ImageError {
     let text = api::status::ClientError::from(status.clone());
     ImageError::transient(format!("could not fetch image {image}: {text}"))
 }

@@ -38,6 +38,7 @@ pub fn to_proto(tenant: &Name, host: &Host) -> v1::Host {
         used: None,
         jobs: 0,
         draining: *host.draining,
+        metered: *host.metered,
         agent_feature_level: host.agent.feature_level,
         addresses: host.agent.addresses.clone(),
         ports: range_to_proto(&host.agent),
@@ -93,6 +94,7 @@ pub fn from_proto(host: v1::Host) -> Read<(Name, Host)> {
         )?
         .into(),
         draining: host.draining.into(),
+        metered: host.metered.into(),
         inherited: super::infrastructure::labels_from_proto(host.inherited).into(),
         // Their messages are for people, and lack the uids.
         runs: Default::default(),

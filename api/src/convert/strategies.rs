@@ -345,6 +345,7 @@ fn host() -> BoxedStrategy<Host> {
                     status,
                     agent: profile.agent,
                     draining: flags[1].into(),
+                    metered: flags[2].into(),
                 }
             },
         )

@@ -12,8 +12,8 @@ use tokio::{
     time::sleep,
 };
 
-/// A connection ends when the other machine acknowledges no data for this long, in ms. HTTP/2's pings see to it
-/// that there is data.
+/// A connection ends when the other machine acknowledges no data for this long, in ms. HTTP/2's pings and
+/// renewals of leases see to it that there is data.
 const SILENT_MAX_MS: u32 = 6_000;
 
 /// Time before the next address of a name is tried beside the ones before (RFC 8305).
@@ -33,7 +33,7 @@ pub struct TcpConfig {
 
 impl Default for TcpConfig {
     fn default() -> Self {
-        Self { connect_timeout_ms: 2_000, backlog_max: 1_024, accept_pause_ms: 100 }
+        Self { connect_timeout_ms: 2_000, backlog_max: 512, accept_pause_ms: 100 }
     }
 }
 

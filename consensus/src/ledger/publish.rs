@@ -1,6 +1,7 @@
 //! Publishes applied entries: the state for readers, the newest revision, and events for watchers.
 //!
-//! No lock of the state is held across an await. A bounded ring keeps recent events. A watcher
+//! Readers and the writer may be on different threads, and never wait for each other: the writer changes a fork and
+//! then publishes it. A bounded ring keeps recent events. A watcher
 //! stores only its position, so a slow one costs nothing; it is disconnected when the ring no
 //! longer has its next event. A watcher that catches up reads older events from the journal
 //! ([`EventHistory`]).
@@ -45,7 +46,8 @@ struct EventRing {
 
 /// The published state and events, written by the state machine.
 pub(crate) struct Published {
-    state: RwLock<State>,
+    state: RwLock<Arc<State>>,
+    writing: Mutex<()>,
     ring: Mutex<EventRing>,
     limits: RingLimits,
     applied: watch::Sender<Revision>,
@@ -61,7 +63,8 @@ impl Published {
         let revision = state.globals.revision;
         Arc::new(Self {
             ring: Mutex::new(EventRing { base: revision, ..EventRing::default() }),
-            state: RwLock::new(state),
+            state: RwLock::new(Arc::new(state)),
+            writing: Mutex::default(),
             limits,
             applied: watch::Sender::new(revision),
             history,
@@ -69,11 +72,19 @@ impl Published {
     }
 
     pub(crate) fn read<R>(&self, reader: impl FnOnce(&State) -> R) -> R {
-        reader(&self.state.read().unwrap_or_else(PoisonError::into_inner))
+        let state = self.state.read().unwrap_or_else(PoisonError::into_inner).clone();
+        reader(&state)
     }
 
     pub(crate) fn write<R>(&self, writer: impl FnOnce(&mut State) -> R) -> R {
-        writer(&mut self.state.write().unwrap_or_else(PoisonError::into_inner))
+        let _turn = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut next = self.read(State::clone);
+        let result = writer(&mut next);
+        let mut current = self.state.write().unwrap_or_else(PoisonError::into_inner);
+        let before = std::mem::replace(&mut *current, Arc::new(next));
+        // Freeing the replaced rows takes time, so the lock goes first.
+        drop((current, before));
+        result
     }
 
     /// Adds the events of new revisions with their encoded sizes, then announces the newest

@@ -14,6 +14,8 @@
 //! [`Queue::hold`] stops new entries during a transfer of leadership. [`Queue::close`] rejects all
 //! pending proposals when the node stops, so that their callers know they had no effect.
 
+mod pending;
+
 use crate::{
     Config, Error,
     log::{
@@ -23,22 +25,24 @@ use crate::{
 };
 use futures::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use model::{Caller, Outcome, Timestamp};
+use pending::{Claim, Pending, PendingProposal};
 use std::{
-    collections::VecDeque,
-    sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 use tokio::{
-    sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot, watch},
+    sync::{Semaphore, oneshot, watch},
     time::Instant,
 };
 
 /// A proposal that has waited this many times `queue_wait_ms` is rejected when it is dequeued: its
 /// caller has most likely given up.
 const WAITS_MAX: u32 = 4;
+
+/// After an entry with this many commands, the cluster's own work gathers for [`GATHER`]. An entry costs as much as
+/// several commands, and only operators feel the delay.
+const BUSY_COMMANDS: usize = 2;
+const GATHER: Duration = Duration::from_millis(20);
 
 /// Commits entries, and supplies their timestamp and feature level.
 pub(crate) trait Committer: Send + Sync + 'static {
@@ -68,17 +72,6 @@ impl Priority {
     }
 }
 
-/// Decides a race for a queued proposal: either the log takes it, or its caller gives up.
-#[derive(Clone, Default)]
-struct Claim(Arc<AtomicBool>);
-
-impl Claim {
-    /// Claims the proposal. Returns false if it was claimed before.
-    fn take(&self) -> bool {
-        !self.0.swap(true, Ordering::SeqCst)
-    }
-}
-
 /// Whether the worker commits pending proposals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum QueueState {
@@ -88,53 +81,6 @@ enum QueueState {
     Held,
     /// All are rejected, for good.
     Closed,
-}
-
-struct PendingProposal {
-    blob: Blob,
-    since: Instant,
-    deadline: Instant,
-    answer: oneshot::Sender<Result<Outcome, Error>>,
-    claim: Claim,
-    /// Its part of `queue_bytes_max`.
-    _bytes: OwnedSemaphorePermit,
-}
-
-/// Pending proposals, oldest first.
-#[derive(Default)]
-struct Pending {
-    items: Mutex<VecDeque<PendingProposal>>,
-    arrived: Notify,
-    /// Whether the worker has ended. Changed under the lock of `items`.
-    closed: AtomicBool,
-}
-
-impl Pending {
-    fn items(&self) -> MutexGuard<'_, VecDeque<PendingProposal>> {
-        self.items.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn is_closed(&self) -> bool {
-        self.closed.load(Ordering::SeqCst)
-    }
-
-    /// Rejects all pending and future proposals. They have no effect.
-    fn close(&self) {
-        let mut items = self.items();
-        self.closed.store(true, Ordering::SeqCst);
-        items.clear();
-    }
-
-    /// Waits until there is a pending proposal. Cancel safe.
-    async fn some(&self) {
-        loop {
-            let arrived = self.arrived.notified();
-            if !self.items().is_empty() {
-                return;
-            }
-            arrived.await;
-        }
-    }
 }
 
 /// The queue of proposals. Clones share it.
@@ -256,6 +202,7 @@ impl Queue {
             return Err(Error::Overloaded);
         }
         items.push_back(item);
+        self.pending.is_urgent.fetch_or(priority == Priority::Operator, Ordering::SeqCst);
         drop(items);
         self.pending.arrived.notify_one();
         Ok(())
@@ -282,7 +229,7 @@ impl QueueWorker {
         mut state: watch::Receiver<QueueState>,
         seen: watch::Sender<(QueueState, usize)>,
     ) {
-        let mut under_way = FuturesUnordered::new();
+        let (mut under_way, mut gather_until) = (FuturesUnordered::new(), Instant::now());
         loop {
             let now = *state.borrow_and_update();
             if now == QueueState::Closed {
@@ -295,8 +242,11 @@ impl QueueWorker {
                 biased;
                 Some(()) = under_way.next(), if !under_way.is_empty() => {}
                 Ok(()) = state.changed() => {}
-                () = self.pending.some(), if room => {
+                () = self.pending.some(gather_until), if room => {
                     let (entry, answers) = self.gather();
+                    if (BUSY_COMMANDS..self.config.batch_commands_max).contains(&answers.len()) {
+                        gather_until = Instant::now() + GATHER;
+                    }
                     if !answers.is_empty() {
                         under_way.push(self.commit(entry, answers));
                     }
@@ -336,6 +286,7 @@ impl QueueWorker {
             commands.push(blob);
             answers.push(answer);
         }
+        self.pending.is_urgent.fetch_and(!items.is_empty(), Ordering::SeqCst);
         drop(items);
         let stamp = self.log.stamp();
         (

@@ -229,11 +229,13 @@ impl LedgerCore {
         if let Some(ttl_ms) = ttl_ms {
             self.leases.note_ttl(node, Duration::from_millis(ttl_ms));
         }
-        let is_alive = self.replica.published.read(|state| state.is_alive(node));
-        let lease_ttl_ms = self.leases.ttl_ms().filter(|_| is_alive);
+        let is_alive = |_: &u64| self.replica.published.read(|state| state.is_alive(node));
+        let lease_ttl_ms = self.leases.ttl_ms().filter(is_alive);
         if lease_ttl_ms.is_some() {
             self.leases.note_exchange(node, Instant::now());
         }
+        // Another thread may have seen the node lost before the exchange was noted.
+        let lease_ttl_ms = lease_ttl_ms.filter(is_alive);
         Ok((self.read_index(deadline).await?, lease_ttl_ms))
     }
 

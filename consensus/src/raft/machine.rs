@@ -6,21 +6,20 @@
 //! unknown to this build stops it too. At fixed log indexes [`DivergenceDetector`] gets the hash of
 //! the state.
 
+mod apply;
+
 use crate::{
-    Config, StopReason, WatchEvent,
+    Config, StopReason,
     divergence::{AppliedState, DivergenceDetector},
     ledger::publish::Published,
-    log::{
-        entry::{self, AppliedCommand, LogEntry},
-        raft_types::{LogId, Outcomes, RaftEntry, RaftTypes, SnapshotMeta, StoredMembership},
-    },
+    log::raft_types::{LogId, RaftTypes, SnapshotMeta, StoredMembership},
     snapshot::{self, SnapshotContent, SnapshotStore, StoredSnapshot, trigger::SnapshotTrigger},
     state::{position::Position, state_store::StateStore},
 };
 use futures::{Stream, TryStreamExt, future::BoxFuture};
 use model::{NodeId, PlantedBug, State};
 use openraft::{
-    EntryPayload, OptionalSend, RaftSnapshotBuilder, Snapshot,
+    OptionalSend, RaftSnapshotBuilder, Snapshot,
     alias::SnapshotOf,
     storage::{EntryResponder, RaftStateMachine},
 };
@@ -150,14 +149,12 @@ fn next_after(last: Option<LogId>) -> u64 {
     last.map_or(0, |id| id.index + 1)
 }
 
-/// Other tasks get a turn after this many bytes of commands: a millisecond or two of work.
-const TURN_BYTES: usize = 4 << 10;
-
 /// The state machine. openraft owns it; the ledger uses its [`ReplicaState`].
 pub(crate) struct StateMachine {
     replica: Arc<ReplicaState>,
     applied: Option<LogId>,
     membership: StoredMembership,
+    thread: Option<apply::ApplyThread>,
 }
 
 impl StateMachine {
@@ -168,76 +165,7 @@ impl StateMachine {
             replica.restored_index.get_or_init(|| index);
         }
         replica.detector(|detector| detector.replaced(applied(&position)));
-        Self { replica, applied: position.applied, membership: position.membership }
-    }
-
-    async fn apply_one(&mut self, entry: RaftEntry) -> Result<Outcomes, Fault> {
-        let index = entry.log_id.index;
-        let mut steps = Vec::new();
-        let points = self.replica.store.failpoints();
-        match entry.payload {
-            EntryPayload::Blank => {}
-            EntryPayload::Membership(membership) => {
-                points.reach(Failpoint::ApplyBeforeMembers);
-                self.membership = StoredMembership::new(Some(entry.log_id), membership);
-            }
-            EntryPayload::Normal(entry) => {
-                points.reach(Failpoint::ApplyBeforeEntry);
-                steps = self.apply_commands(entry).await?;
-            }
-        }
-        self.applied = Some(entry.log_id);
-        let position = self.replica.published.write(|state| {
-            state.globals.applied_index = index;
-            Position {
-                applied: self.applied,
-                membership: self.membership.clone(),
-                globals: state.globals.clone(),
-                hash: state.hash(),
-            }
-        });
-        // Check before storing: a newer build must find the state from before this entry.
-        self.replica.need_feature_level(position.globals.feature_level)?;
-        points.check(Failpoint::ApplyBeforeStore)?;
-        let sizes = self.replica.store.write(&position, &steps)?;
-        points.reach(Failpoint::ApplyBeforePublish);
-        if let Some(applied) = applied(&position) {
-            let due = index.is_multiple_of(self.replica.config.hash_check_entries);
-            let fork = due.then(|| self.replica.published.read(State::clone));
-            let rows = steps.iter().map(|step| step.applied.changes.len()).sum();
-            self.replica.detector(|detector| detector.applied(applied, rows, fork));
-        }
-        let answers = steps.iter().map(AppliedCommand::outcome).collect();
-        let events = steps.into_iter().map(WatchEvent::from).zip(sizes);
-        self.replica.published.publish(events.collect());
-        self.replica.applied_index.send_replace(Some(index));
-        self.replica.snapshot_trigger.add_entry();
-        Ok(Outcomes(answers))
-    }
-
-    /// Other tasks get a turn between commands. They see a state that the log leads to, before it
-    /// is announced.
-    async fn apply_commands(&self, entry: LogEntry) -> Result<Vec<AppliedCommand>, Fault> {
-        let LogEntry::V1 { stamp, feature_level, hash_check: _, commands } = entry;
-        self.replica.need_feature_level(feature_level)?;
-        let bytes: usize = commands.iter().map(|blob| blob.0.len()).sum();
-        self.replica.snapshot_trigger.add_commands(commands.len(), bytes);
-        // Decode all commands before applying any: an unreadable entry must not change anything.
-        let sizes: Vec<usize> = commands.iter().map(|blob| blob.0.len()).collect();
-        let commands = entry::decode(&commands)?;
-        let (mut steps, mut since_turn) = (Vec::with_capacity(commands.len()), 0);
-        for (command, bytes) in commands.into_iter().zip(sizes) {
-            if since_turn >= TURN_BYTES {
-                since_turn = 0;
-                tokio::task::yield_now().await;
-            }
-            since_turn += bytes;
-            let published = &self.replica.published;
-            steps.extend(
-                published.write(|state| entry::apply(state, stamp, feature_level, vec![command])),
-            );
-        }
-        Ok(steps)
+        Self { replica, applied: position.applied, membership: position.membership, thread: None }
     }
 
     fn position(&self, state: &State) -> Position {

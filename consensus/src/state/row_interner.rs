@@ -229,7 +229,7 @@ pub(crate) mod tests {
         };
         Placement {
             assignment: Assignment(number * 1_000),
-            host: name(&format!("edge-{}", number % 5)),
+            host: name(&format!("edge-with-a-long-name-{}", number % 5)),
             scheduled: Scheduled {
                 active: number.is_multiple_of(2),
                 // Often different from the workload of the job.
@@ -259,7 +259,7 @@ pub(crate) mod tests {
         };
         let key = JobKey {
             tenant: name(if number < 50 { "acme" } else { "acme-2" }),
-            deployment: name(&format!("shop-{}", number / 20)),
+            deployment: name(&format!("shop-with-a-long-name-{}", number / 20)),
             cluster: name(&format!("store-{}", number / 10 % 2)),
             application: name(if number.is_multiple_of(2) { "web" } else { "db" }),
             slot,
@@ -317,7 +317,7 @@ pub(crate) mod tests {
             other => panic!("{other:?}"),
         };
         let ((one, first), (two, second)) = (read(2), read(5));
-        assert!(std::ptr::eq(one.tenant.as_str(), two.tenant.as_str()));
+        // Short names have no memory to share.
         assert!(std::ptr::eq(one.deployment.as_str(), two.deployment.as_str()));
         assert!(Arc::ptr_eq(&first.workload, &second.workload));
         assert!(Arc::ptr_eq(&first.workload, &first.placements[0].scheduled.workload));

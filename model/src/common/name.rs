@@ -1,21 +1,82 @@
 //! Names given by users: validated, cheap to clone, ordered.
 
-use serde::{Deserialize, Serialize};
-use std::{cmp::Ordering, fmt, sync::Arc};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+use std::{
+    cmp::Ordering,
+    fmt,
+    hash::{Hash, Hasher},
+    sync::Arc,
+};
+
+/// With its tag, a short name is as large as two pointers.
+const SHORT_BYTES: usize = 15;
 
 /// A resource name: 1 to 63 characters of `[a-z0-9-]`, starting and ending with a letter or digit
 /// (a DNS label, as Kubernetes users expect).
-#[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Name(Arc<str>);
+#[derive(Clone, PartialEq, Eq)]
+pub struct Name(Text);
+
+/// Keys consist of names, and most names are short. Those are copied and compared without following a pointer.
+#[derive(Clone, PartialEq, Eq)]
+enum Text {
+    /// Filled up with zeros.
+    Short([u8; SHORT_BYTES]),
+    Long(Arc<Box<str>>),
+}
+
+/// A number that is ordered like the short name.
+#[inline]
+fn rank(short: &[u8; SHORT_BYTES]) -> u128 {
+    let mut bytes = [0; SHORT_BYTES + 1];
+    bytes[..SHORT_BYTES].copy_from_slice(short);
+    u128::from_be_bytes(bytes)
+}
 
 impl Ord for Name {
-    /// Compares pointers first: most keys begin with clones of a few names.
+    #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
-        if Arc::ptr_eq(&self.0, &other.0) { Ordering::Equal } else { self.0.cmp(&other.0) }
+        match (&self.0, &other.0) {
+            (Text::Short(own), Text::Short(other)) => rank(own).cmp(&rank(other)),
+            (Text::Long(own), Text::Long(other)) if Arc::ptr_eq(own, other) => Ordering::Equal,
+            _ => self.as_bytes().cmp(other.as_bytes()),
+        }
+    }
+}
+
+impl Hash for Name {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        self.as_str().hash(hasher);
+    }
+}
+
+impl Serialize for Name {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.as_str())
+    }
+}
+
+impl<'de> Deserialize<'de> for Name {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct Visitor;
+
+        impl de::Visitor<'_> for Visitor {
+            type Value = Name;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("a string")
+            }
+
+            fn visit_str<E: de::Error>(self, text: &str) -> Result<Name, E> {
+                Ok(Name::of(text))
+            }
+        }
+
+        deserializer.deserialize_string(Visitor)
     }
 }
 
 impl PartialOrd for Name {
+    #[inline]
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
@@ -47,7 +108,7 @@ impl Name {
                     && outer(*last)
                     && bytes.iter().copied().all(inner) =>
             {
-                Ok(Self(text.into()))
+                Ok(Self::of(text))
             }
             _ => Err(BadName),
         }
@@ -55,24 +116,47 @@ impl Name {
 
     /// The lowest name in order, for the start of ranges.
     pub(crate) fn first() -> Self {
-        Self("0".into())
+        Self::of("0")
     }
 
     /// The name as text.
     pub fn as_str(&self) -> &str {
-        &self.0
+        match &self.0 {
+            Text::Short(_) => std::str::from_utf8(self.as_bytes()).unwrap_or_default(),
+            Text::Long(text) => text,
+        }
+    }
+
+    fn as_bytes(&self) -> &[u8] {
+        match &self.0 {
+            Text::Short(bytes) => {
+                let zeros = rank(bytes).trailing_zeros() as usize / 8;
+                &bytes[..SHORT_BYTES + 1 - zeros]
+            }
+            Text::Long(text) => text.as_bytes(),
+        }
+    }
+
+    fn of(text: &str) -> Self {
+        let mut bytes = [0; SHORT_BYTES];
+        // Stored names are not checked again, and a zero would be taken for the end.
+        match bytes.get_mut(..text.len()).filter(|_| !text.ends_with('\0')) {
+            Some(start) => start.copy_from_slice(text.as_bytes()),
+            None => return Self(Text::Long(Arc::new(text.into()))),
+        }
+        Self(Text::Short(bytes))
     }
 }
 
 impl fmt::Display for Name {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        f.write_str(self.as_str())
     }
 }
 
 impl fmt::Debug for Name {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        f.write_str(self.as_str())
     }
 }
 
@@ -81,5 +165,34 @@ impl std::str::FromStr for Name {
 
     fn from_str(text: &str) -> Result<Self, BadName> {
         Self::new(text)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn short_and_long_names_keep_their_text_and_its_order() {
+        let texts = [
+            "",
+            "0",
+            "a",
+            "a\0",
+            "a\0b",
+            "a-1",
+            "a1",
+            "store-1234-till",
+            "store-1234-till2",
+            "store-1234-tilm",
+            "zü",
+        ];
+        for (own, other) in texts.iter().flat_map(|own| texts.iter().map(move |other| (own, other)))
+        {
+            assert_eq!(Name::of(own).as_str(), *own);
+            assert_eq!(Name::of(own).cmp(&Name::of(other)), own.cmp(other), "{own} and {other}");
+            assert_eq!(Name::of(own) == Name::of(other), own == other);
+        }
+        assert_eq!(size_of::<Option<Name>>(), 16);
     }
 }

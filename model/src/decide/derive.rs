@@ -19,7 +19,11 @@ impl Decision<'_> {
     pub(super) fn derive(&mut self) {
         let mut sums: BTreeMap<Pair, rollup::CountsDelta> = BTreeMap::new();
         for round in 0.. {
-            let dirty = std::mem::take(&mut self.state.dirty);
+            let mut dirty = std::mem::take(&mut self.state.dirty);
+            for (tenant, deployment) in std::mem::take(&mut dirty.all_clusters_of) {
+                let parts = self.state.deployment_clusters_of(&tenant, &deployment);
+                dirty.deployment_clusters.extend(parts.map(|(at, _)| at.clone()));
+            }
             if dirty.is_empty() {
                 return;
             }

@@ -292,26 +292,27 @@ pub fn rollout_step(
     {
         return soaks_until.map(|_| RolloutStep::Interrupt);
     }
-    let proofs: Vec<_> = awaited.into_iter().map(|it| Proof::of(state, row, it)).collect();
     let planted = PlantedBug::NextWaveTooEarly.is_planted();
     // Hosts out of contact do not hold the others up, but prove nothing.
-    let runs = planted || proofs.iter().all(|it| it.is_settled());
+    let proofs = awaited.into_iter().map(|it| Proof::of(state, row, it));
+    let settled = proofs.map(|it| (planted || it.is_settled()).then_some(it));
+    let Some(proofs) = settled.collect::<Option<Vec<_>>>() else {
+        return soaks_until.map(|_| RolloutStep::Interrupt);
+    };
     let proven = planted || proofs.iter().any(|it| it.holds());
     let wave = (rollout.wave as usize).checked_sub(1).and_then(|wave| row.waves().get(wave));
     let soak_ms = wave.map_or(0, |wave| wave.soak_ms);
-    match (runs, soaks_until) {
-        (false, None) => None,
-        (false, Some(_)) => Some(RolloutStep::Interrupt),
-        (true, Some(until)) if now < until => None,
-        (true, None) if soak_ms > 0 && proven && !rest.is_empty() => {
+    match soaks_until {
+        Some(until) if now < until => None,
+        None if soak_ms > 0 && proven && !rest.is_empty() => {
             Some(RolloutStep::Soak { until: now.plus_ms(soak_ms) })
         }
-        (true, _) if rest.is_empty() => {
+        _ if rest.is_empty() => {
             let is_over = proven || proofs.iter().all(|it| it.dark == 0);
             is_over.then_some(RolloutStep::Finish)
         }
-        (true, _) if is_barred => None,
-        (true, _) => next_wave(state, row, &queue, (updated.len() + queued.len(), proven), &rest)
+        _ if is_barred => None,
+        _ => next_wave(state, row, &queue, (updated.len() + queued.len(), proven), &rest)
             .map(|step| queue.hold_back(step)),
     }
 }

@@ -5,7 +5,7 @@ use crate::{
     Added, Application, CatalogEntry, Condition, Copies, Counts, Deployment, DeploymentCluster,
     DeploymentRevision, DeploymentSpec, DeploymentState, GenerationNote, Indicator, LEVEL_CONSOLE,
     Meta, Name, Package, State, Status, Summary, Version,
-    common::feature_level::{LEVEL_FROZEN_PARTITIONS, LEVEL_WAVES},
+    common::feature_level::{LEVEL_FROZEN_PARTITIONS, LEVEL_SCALE, LEVEL_WAVES},
     event::WrittenMeta,
     limits::REVISIONS_MAX,
     release::CERTIFIED,
@@ -29,12 +29,7 @@ impl StateWriter<'_> {
 
     /// Marks a deployment's clusters for a new summary.
     pub(super) fn mark_deployment_clusters(&mut self, tenant: &Name, deployment: &Name) {
-        let parts: Vec<_> = self
-            .state
-            .deployment_clusters_of(tenant, deployment)
-            .map(|(at, _)| at.clone())
-            .collect();
-        self.state.dirty.deployment_clusters.extend(parts);
+        self.state.dirty.all_clusters_of.insert((tenant.clone(), deployment.clone()));
     }
 
     pub(super) fn package_stored(
@@ -208,12 +203,14 @@ impl StateWriter<'_> {
             row.runs.0 = stable.unwrap_or(deployment.workload_revision);
             row.awaited.0 = false;
         }
+        let is_noted = self.context.feature_level >= LEVEL_SCALE
+            && deployment.is_some_and(|it| it.in_progress);
         for (application, number) in num_partitions {
             row.num_partitions.entry(application.clone()).or_insert(*number);
         }
         let (tenant, deployment, _) = at.clone();
         self.state.put_deployment_cluster(at, Some(row));
-        if appears {
+        if appears && !is_noted {
             self.change_deployment(&tenant, &deployment, |row| row.in_progress = true);
             self.mark_deployment_clusters(&tenant, &deployment);
         }

@@ -144,7 +144,9 @@ impl StateWriter<'_> {
         profile: Option<&HostProfile>,
     ) {
         let since = self.context.time;
+        let metered = self.state.wants_metered_session(tenant, host);
         let connect = |row: &mut Host| {
+            row.metered = metered.into();
             row.contact = Contact::Connected { node, session, since };
             row.state = HostState::Onboarded;
             row.declared_lost = false;
@@ -246,6 +248,7 @@ fn new_host(meta: Meta) -> Host {
         draining: Default::default(),
         inherited: Default::default(),
         runs: Default::default(),
+        metered: Default::default(),
     }
 }
 
@@ -291,6 +294,9 @@ fn say_host(row: &mut Host, now: Timestamp) {
         }
         (None, Contact::Connected { .. }) if row.cordoned => {
             (Indicator::Idle, "in contact, cordoned".into())
+        }
+        (None, Contact::Connected { .. }) if *row.metered => {
+            (Indicator::Idle, "in contact, metered".into())
         }
         (None, Contact::Connected { .. }) => (Indicator::Idle, "in contact".into()),
         (None, Contact::Lost { .. }) if row.declared_lost => {

@@ -234,6 +234,8 @@ pub struct Host {
     pub inherited: Added<1305, crate::InheritedLabels>,
     /// Operations on its machine, oldest first.
     pub runs: Added<1306, Vec<crate::HostRun>>,
+    /// Whether its last session began as a metered one.
+    pub metered: Added<1401, bool>,
 }
 
 impl Host {

@@ -38,6 +38,8 @@ pub enum Obstacle {
     PrivilegeNotAllowed,
     /// The job's policy is `stop` and the host cannot contain its jobs.
     NotFenced,
+    /// The job is a `stop` job, and the host is metered.
+    Metered,
     /// The host is in none of the job's zones.
     WrongZone,
     /// Another host has the job's volumes.
@@ -79,6 +81,7 @@ impl Obstacle {
             Self::Waits => "waiting for another application",
             Self::PortTaken => "port taken",
             Self::NotFenced => "cannot contain stop jobs",
+            Self::Metered => "metered, so it takes no stop jobs",
             Self::WrongZone => "in another zone",
             Self::NotConnected => "out of contact",
             Self::CpuShort => "not enough cpu",
@@ -181,6 +184,9 @@ pub(crate) fn able(
     }
     if workload.on_disconnect == OnDisconnect::Stop && !row.fenced {
         return Err(Obstacle::NotFenced);
+    }
+    if workload.on_disconnect == OnDisconnect::Stop && state.is_metered_for(key, row) {
+        return Err(Obstacle::Metered);
     }
     let in_zone = row.zone.as_ref().is_some_and(|zone| workload.zones.contains(zone));
     if !workload.zones.is_empty() && !in_zone && !PlantedBug::IgnoreZone.is_planted() {

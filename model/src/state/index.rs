@@ -5,8 +5,11 @@
 //! but jobs; `state_loader` counts jobs in groups, because there are many. `invariants` checks that
 //! an index rebuilt from scratch equals the updated one.
 
+mod dirty;
 mod held;
 mod workloads;
+
+pub(crate) use dirty::Dirty;
 
 use crate::{
     Cluster, Contact, Deployment, DeploymentCluster, Digest, DueItem, Host, Job, JobKey, Name,
@@ -16,7 +19,7 @@ use crate::{
     state::deadlines,
 };
 use imbl::{OrdMap, OrdSet};
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
 /// (tenant, name).
 pub(crate) type Pair = (Name, Name);
@@ -64,31 +67,6 @@ pub(crate) struct Index {
     /// Shared, so that a fork copies one pointer.
     pub(crate) tasks: Arc<crate::task::index::TaskIndex>,
     pub(crate) hosts: Arc<crate::infrastructure::HostIndex>,
-}
-
-/// Written rows whose derived rows and deletions must be checked before the command ends.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Dirty {
-    pub(crate) tenants: BTreeSet<Name>,
-    pub(crate) hosts: BTreeSet<Pair>,
-    pub(crate) clusters: BTreeSet<Pair>,
-    pub(crate) deployments: BTreeSet<Pair>,
-    pub(crate) deployment_clusters: BTreeSet<Triple>,
-    pub(crate) task_clusters: BTreeSet<Pair>,
-    pub(crate) task_owners: BTreeSet<(Name, crate::TaskOwner)>,
-}
-
-impl Dirty {
-    /// Whether no row is left to check.
-    pub(crate) fn is_empty(&self) -> bool {
-        self.tenants.is_empty()
-            && self.hosts.is_empty()
-            && self.clusters.is_empty()
-            && self.deployments.is_empty()
-            && self.deployment_clusters.is_empty()
-            && self.task_clusters.is_empty()
-            && self.task_owners.is_empty()
-    }
 }
 
 /// Whether a host is in contact.

@@ -29,7 +29,7 @@ pub struct ArtifactsConfig {
     pub finish_ms: u64,
     /// A transfer without progress is cancelled after this time, in ms.
     pub stall_ms: u64,
-    /// Concurrent downloads of agents, operators and nodes; further ones are rejected.
+    /// Concurrent downloads of agents, and as many of operators and nodes. Further agents wait; others are rejected.
     pub downloads_max: usize,
     /// Time between two comparisons of registered images with the disk, in ms.
     pub sweep_ms: u64,

@@ -75,8 +75,12 @@ async fn download(
     digest: Digest,
     offset: u64,
 ) -> Result<Vec<u8>, Status> {
-    let asked =
-        v1::DownloadRequest { tenant: tenant.to_owned(), digest: digest.to_string(), offset };
+    let asked = v1::DownloadRequest {
+        tenant: tenant.to_owned(),
+        digest: digest.to_string(),
+        offset,
+        size_bytes_max: 0,
+    };
     let mut chunks = client.download(asked).await?.into_inner();
     let mut bytes = Vec::new();
     while let Some(chunk) = chunks.message().await? {

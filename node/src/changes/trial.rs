@@ -165,6 +165,7 @@ impl<L: Ledger> Trial<L> {
                 .chain(warnings)
                 .chain(of_clusters)
                 .chain(of_charts)
+                .chain(self.commands.iter().filter_map(warnings::of_metered_label))
                 .chain(self.commands.iter().flat_map(|it| required::warnings(&self.after, it)))
                 .collect(),
             forecast: None,

@@ -69,6 +69,25 @@ pub(super) fn of_places(before: &State, state: &State, tenant: &Name) -> Vec<v1:
     inherited.filter_map(|((_, name), _)| of_cluster(before, state, tenant, name)).collect()
 }
 
+/// Names a value of the label of metered hosts that was probably meant as `true`.
+pub(super) fn of_metered_label(command: &model::Command) -> Option<v1::Warning> {
+    use model::Command::{ApplyHost, ApplyObject};
+    let (ApplyHost { tenant, draft, .. } | ApplyObject { tenant, draft, .. }) = command else {
+        return None;
+    };
+    let label = model::Host::METERED_LABEL;
+    let value =
+        draft.labels.get(label).filter(|value| !["true", "false"].contains(&value.as_str()))?;
+    Some(v1::Warning {
+        resource: format!("tenants/{tenant}"),
+        code: "LABEL_IGNORED".to_owned(),
+        message: format!(
+            "{label}={value} of {} makes no host metered: write true or false",
+            draft.name
+        ),
+    })
+}
+
 /// Names the routes that a change leaves without their application or certificate.
 pub(super) fn of_routes(before: &State, state: &State, tenant: &Name) -> Vec<v1::Warning> {
     let warnings = state.routes(tenant).filter_map(|(name, route)| {

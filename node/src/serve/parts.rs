@@ -1,6 +1,6 @@
 //! The parts of a node that follow from its settings, environment and identity.
 
-use super::{Environment, ServeError};
+use super::{Environment, ServeError, raft_thread::spawning_on};
 use crate::{
     Config, Folders, NodeContext, Peers, keys::node_identity::NodeIdentity, membership::join::time,
 };
@@ -8,7 +8,13 @@ use api::Network;
 use consensus::{GrpcTransport, Ledger, LedgerDependencies, RaftLedger};
 use model::{Clock, NodeId};
 use std::sync::Arc;
-use storage::{Disk, kv::KvFactory};
+use storage::{
+    Disk,
+    kv::{
+        KvFactory,
+        sled::{SledConfig, SledKvFactory},
+    },
+};
 use tokio_util::sync::CancellationToken;
 
 pub(super) async fn start_ledger<F: Network, D: Disk, H: KvFactory>(
@@ -31,8 +37,18 @@ pub(super) async fn start_ledger<F: Network, D: Disk, H: KvFactory>(
         transport: Arc::new(transport),
         clock: env.clock.clone(),
     };
-    let (ledger, _kv) = RaftLedger::start(dependencies).await?;
+    let (ledger, _kv) = spawning_on(&env.raft, Box::pin(RaftLedger::start(dependencies))).await?;
     Ok(ledger)
+}
+
+pub(super) fn store_of(config: &Config, folders: &Folders) -> SledKvFactory {
+    SledKvFactory::new(SledConfig {
+        cache_bytes: config.kv.cache_bytes,
+        sync_waiters_max: config.kv.sync_waiters_max,
+        aside_max: config.kv.aside_max,
+        lock_wait_ms: config.kv.lock_wait_ms,
+        ..SledConfig::new(folders.kv())
+    })
 }
 
 pub(super) fn client_tls(

@@ -17,7 +17,7 @@ use api::Network;
 use consensus::RaftLedger;
 use std::sync::Arc;
 use storage::Disk;
-use tokio::task::JoinHandle;
+use tokio::{runtime::Handle, task::JoinHandle};
 use tokio_util::sync::CancellationToken;
 
 /// Both ports, and the token that closes the peer port.
@@ -36,6 +36,7 @@ pub(super) fn open_ports<F: Network, D: Disk>(
     raft_group: &Arc<dyn RaftGroup>,
     node_identity: &NodeIdentity,
     (client, peer): (Listener<F::Io>, Listener<F::Io>),
+    raft: &Handle,
 ) -> Result<Ports, ServeError> {
     let context = images.context();
     let config = &context.config;
@@ -51,7 +52,7 @@ pub(super) fn open_ports<F: Network, D: Disk>(
     let client_port = Port {
         name: "client",
         tls: identity::client_port_config(&node_identity.certificate, time(&context.clock))?,
-        wire: config.client_wire,
+        wire: config.client_wire.for_agents(),
         connections_max: config.server.client_connections_max,
         stop: context.stop.clone(),
     };
@@ -75,6 +76,7 @@ pub(super) fn open_ports<F: Network, D: Disk>(
     );
     let client = serve_port::<_, F>(context, client.incoming, routes.clone(), client_port);
     let of_peers = with_copies(peer_routes(context, raft_group, inspect, &sessions), images);
+    let _on_raft_thread = raft.enter();
     let peer = serve_port::<_, F>(context, peer.incoming, of_peers, peer_port);
     Ok(Ports { client, peer, peer_stop, sessions: count, routes })
 }

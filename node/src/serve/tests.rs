@@ -342,6 +342,7 @@ async fn writes_do_not_wait_behind_images_and_snapshots() {
         kv_home: SledKvFactory::new(SledConfig::new(folders.kv())),
         clock,
         entropy,
+        raft: tokio::runtime::Handle::current(),
     };
     let mut node = Box::pin(Node::start(config, env, client, peer)).await.unwrap();
     node.registered().await;

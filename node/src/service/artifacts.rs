@@ -107,7 +107,8 @@ impl<L: Ledger, D: Disk> Service for Artifacts<L, D> {
         let call = self.0.context().granted_in_tenant(request).await?;
         let offset = call.request.offset;
         let (tenant, digest) = named(&call.request.tenant, &call.request.digest)?;
-        let slot = self.0.download_slot()?;
+        let is_agent = matches!(call.caller, model::Caller::Agent { .. });
+        let slot = if is_agent { None } else { Some(self.0.download_slot()?) };
         let item = self.0.for_download(&tenant, digest, call.deadline).await?;
         let size_bytes = item.size_bytes;
         if offset > size_bytes {
@@ -115,6 +116,17 @@ impl<L: Ledger, D: Disk> Service for Artifacts<L, D> {
             return Err(field("offset", &message, "continue after the bytes that you have"));
         }
         let wrap = move |offset, data| v1::DownloadChunk { offset, data, size_bytes };
+        let turns = self.0.agent_downloads();
+        let slot = match (slot, call.request.size_bytes_max) {
+            (Some(slot), _) => slot,
+            (None, 0) => turns.large().await?,
+            (None, max) if size_bytes <= max => turns.small().await?,
+            (None, _) => {
+                turns.invite().await?;
+                let only_size = wrap(offset, Default::default());
+                return Ok(Response::new(Box::pin(futures::stream::iter([Ok(only_size)]))));
+            }
+        };
         let part = SentPart { offset, end: size_bytes, chunk_bytes_max: DOWNLOAD_BYTES };
         let chunks = self.0.send(item, part, slot, wrap);
         Ok(Response::new(self.0.context().while_granted(&call, chunks)))

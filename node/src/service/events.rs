@@ -62,7 +62,8 @@ struct Reader<'a, L> {
 
 impl<L: Ledger> Reader<'_, L> {
     fn page(mut self, size: usize) -> v1::ListEventsResponse {
-        let newest = self.view.state.globals.revision.0;
+        // The state is ahead of the journal while an entry is stored.
+        let newest = self.view.state.globals.revision.0.min(self.ledger.applied().borrow().0);
         let revision = Some(self.asked.up_to_revision)
             .filter(|own| (1..newest).contains(own))
             .unwrap_or(newest);

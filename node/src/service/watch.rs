@@ -126,15 +126,16 @@ impl<L: Ledger> Service for Watch<L> {
             let own = tenant.filter(|_| !call.is_still_allowed(state, &EVERYTHING, None));
             own.and_then(|name| state.tenants.get(name)).map(|row| row.meta.created_at)
         });
-        let after = match call.request.from_revision {
-            Some(revision) => existing(context, Revision(revision), call.deadline).await?,
-            None => {
-                context.linearize(call.deadline).await?;
-                context.ledger.read(|state| state.globals.revision)
-            }
+        let from = match call.request.from_revision {
+            Some(revision) => Some(existing(context, Revision(revision), call.deadline).await?),
+            None => context.linearize(call.deadline).await.map(|_| None)?,
         };
+        // One read for both: the state moves on meanwhile.
+        let after = context.ledger.read(|state| {
+            filter.select_existing(state);
+            from.unwrap_or(state.globals.revision)
+        });
         let events = context.ledger.watch(after).map_err(ended)?;
-        context.ledger.read(|state| filter.select_existing(state));
         let config = context.config.watch.clone();
         let memory = ResponseMemory::default();
         let (queue, waiting) = queue(&config, slot);

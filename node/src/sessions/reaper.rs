@@ -19,12 +19,16 @@ use model::{
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::{Instant, sleep};
 
+/// A pass reads all hosts, so a large fleet gets fewer passes.
+const PAUSE_PER_HOST: Duration = Duration::from_micros(300);
+
 /// Ends contacts without a session, until the node stops.
 pub(super) async fn run<L: Ledger>(sessions: Sessions<L>) {
     let stop = sessions.context().stop.clone();
     let pause = Duration::from_millis(sessions.config().sweep_ms.max(1));
     let mut seen: BTreeMap<(HostKey, u64), Instant> = BTreeMap::new();
     let mut ages = ContactAges::default();
+    let mut pass_at = Instant::now();
     loop {
         tokio::select! {
             biased;
@@ -32,21 +36,35 @@ pub(super) async fn run<L: Ledger>(sessions: Sessions<L>) {
             () = sleep(pause) => {}
         }
         sessions.confirm_quorum().await;
-        sessions.context().ledger.read(|state| ages.update(state));
+        if Instant::now() < pass_at {
+            continue;
+        }
+        let hosts = sessions.context().ledger.read(|state| state.hosts.len());
+        pass_at = Instant::now() + PAUSE_PER_HOST * u32::try_from(hosts).unwrap_or(u32::MAX);
+        // Only the leader needs the ages, and it counts from its election in any case.
+        let is_leader = sessions.context().ledger.leadership().borrow().is_leader;
+        match is_leader {
+            true => sessions.context().ledger.read(|state| ages.update(state)),
+            false => ages = ContactAges::default(),
+        }
         let stray = sessions.abandoned_contacts();
         seen.retain(|contact, _| stray.contains_key(contact));
         let ttl = sessions.context().ledger.leases().longest_ttl();
         let others = LeaseTimes { ttl, ..sessions.times() };
         for (contact, silence) in stray {
-            let over = match silence {
-                Some(silence) if PlantedBug::LoseNewcomer.is_planted() => others.is_over(silence),
-                Some(silence) => others.is_over(silence.min(ages.age(&contact))),
+            let is_metered =
+                |state: &State| state.hosts.get(&contact.0).is_some_and(|row| *row.metered);
+            let metered = sessions.context().ledger.read(is_metered);
+            let longer = sessions.longer_silence(metered) + sessions.inner.admission.patience();
+            let (times, silence) = match silence {
+                Some(silence) if PlantedBug::LoseNewcomer.is_planted() => (others, silence),
+                Some(silence) => (others, silence.min(ages.age(&contact))),
                 None => {
                     let since = seen.entry(contact.clone()).or_insert_with(Instant::now);
-                    sessions.times().is_over(since.elapsed())
+                    (sessions.times(), since.elapsed())
                 }
             };
-            if over {
+            if times.is_over(silence.saturating_sub(longer)) {
                 let ((tenant, host), session) = contact;
                 tracing::info!(%tenant, %host, session, "no node holds the session of a host");
                 // The next pass retries after an error.
@@ -70,15 +88,15 @@ impl ContactAges {
             return;
         }
         let now = Instant::now();
-        self.hosts.retain(|host, _| state.hosts.contains(host));
-        for (host, row) in state.hosts.iter() {
+        // Both are ordered by host, so one pass finds each contact.
+        let mut known = std::mem::take(&mut self.hosts).into_iter().peekable();
+        let contacts = state.hosts.iter().map(|(host, row)| {
+            while known.next_if(|(other, _)| other < host).is_some() {}
             let session = row.contact.session();
-            match self.hosts.get_mut(host) {
-                Some(known) if known.0 == session => {}
-                Some(known) => *known = (session, now),
-                None => drop(self.hosts.insert(host.clone(), (session, now))),
-            }
-        }
+            let same = known.next_if(|(other, (earlier, _))| other == host && *earlier == session);
+            same.unwrap_or_else(|| (host.clone(), (session, now)))
+        });
+        self.hosts = contacts.collect();
     }
 
     fn age(&self, (host, session): &(HostKey, u64)) -> Duration {
@@ -143,15 +161,13 @@ impl<L: Ledger> Sessions<L> {
         let deadline = Instant::now() + Duration::from_millis(time);
         let caller = Caller::Node(context.node_id);
         let outcome = context.propose(caller, None, command, deadline).await?;
-        if let Err(rejection) = outcome.result {
+        match outcome.result {
+            Ok(_) => tracing::info!(%tenant, %host, session, "a host is out of contact"),
             // The host has a newer session or was deleted, so there is nothing to do.
-            tracing::debug!(
-                %tenant,
-                %host,
-                session,
-                code = rejection.code,
-                "host not declared lost"
-            );
+            Err(rejection) => {
+                let code = rejection.code;
+                tracing::debug!(%tenant, %host, session, code, "host not declared lost");
+            }
         }
         Ok(())
     }

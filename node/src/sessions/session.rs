@@ -5,6 +5,7 @@
 //! the agent does not accept a message in time, the session ends.
 
 mod begin;
+mod lease;
 mod orders;
 mod propose;
 mod routing;
@@ -19,19 +20,17 @@ use crate::service::enrol::peers_of;
 use api::v1::{self, agent_message, control_message};
 use consensus::Ledger;
 use model::{
-    Assignment, Digest, JobKey, LeaseTimes, Name, Report, ReportNumber, Revision, State, TaskOrder,
-    TaskReport,
+    Assignment, Digest, JobKey, Name, Report, ReportNumber, Revision, TaskOrder, TaskReport,
 };
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::Arc,
     time::Duration,
 };
-use storage::Failpoint;
 use tokio::{
     sync::{Notify, mpsc, watch},
     task::JoinSet,
-    time::{Instant, sleep, sleep_until, timeout},
+    time::{Instant, sleep_until, timeout},
 };
 use tonic::Streaming;
 
@@ -47,6 +46,8 @@ enum Disconnect {
     Gone,
     /// The agent did not renew its lease in time.
     Silent,
+    /// The session has to begin anew, with another pace of renewals.
+    Repaced,
     /// See [`EndReason`].
     Ended(EndReason),
     /// The node stops.
@@ -62,6 +63,8 @@ pub(super) struct Session<L: Ledger> {
     inbound: Streaming<v1::AgentMessage>,
     out: AgentSender,
     renewed_at: Instant,
+    /// Whether the log began it as a metered session.
+    metered: bool,
     /// Control nodes and feature level, as last sent to the agent.
     told: v1::Peers,
     /// The orders last sent to the agent.
@@ -114,6 +117,7 @@ impl<L: Ledger> Session<L> {
             inbound,
             out,
             renewed_at: Instant::now(),
+            metered: false,
             told: v1::Peers::default(),
             sent: BTreeMap::new(),
             secrets_sent: BTreeMap::new(),
@@ -166,13 +170,20 @@ impl<L: Ledger> Session<L> {
             Disconnect::Stopped => {
                 self.send_goodbye("SHUTDOWN", "this control node is stopping").await
             }
+            // After this reason agents of all releases return at once.
+            Disconnect::Repaced => {
+                self.send_goodbye("SHUTDOWN", "the pace of renewals changes").await
+            }
             Disconnect::Gone | Disconnect::Silent | Disconnect::Ended(EndReason::Lost) => {}
         }
         let (tenant, host) = &self.host;
         tracing::info!(%tenant, %host, session, "session ended");
         if matches!(
             over,
-            Disconnect::Gone | Disconnect::Silent | Disconnect::Ended(EndReason::Distrusted)
+            Disconnect::Gone
+                | Disconnect::Silent
+                | Disconnect::Repaced
+                | Disconnect::Ended(EndReason::Distrusted)
         ) {
             self.wait_for_lease_end(&mut channels).await;
         } else {
@@ -186,7 +197,7 @@ impl<L: Ledger> Session<L> {
         // Changes during the connect may have woken no session, so check the state once.
         channels.wake.notify_one();
         loop {
-            let silent_at = self.renewed_at + self.sessions.lost_after();
+            let silent_at = self.silent_at();
             let going_on = tokio::select! {
                 biased;
                 () = stop.cancelled() => return Disconnect::Stopped,
@@ -203,6 +214,9 @@ impl<L: Ledger> Session<L> {
                     self.sessions.check_status(&self.host);
                     if channels.end.borrow().is_some() {
                         continue;
+                    }
+                    if self.has_wrong_pace() {
+                        return Disconnect::Repaced;
                     }
                     self.send_orders(false).await
                 }
@@ -268,23 +282,6 @@ impl<L: Ledger> Session<L> {
         }
     }
 
-    async fn renew(&mut self, renew: &v1::Renew, session: u64) -> Result<(), AgentGone> {
-        self.renewed_at = Instant::now();
-        let points = self.sessions.context().ledger.failpoints();
-        points.pass(Failpoint::LeaseBeforeLookup).await;
-        let Some(granted) = self.may_grant(session) else {
-            tracing::debug!(
-                host = %self.host.1,
-                "no lease granted: no quorum, or this host may not have one"
-            );
-            return Ok(());
-        };
-        points.pass(Failpoint::LeaseBeforeGrant).await;
-        let ttl_ms = u64::try_from(granted.as_millis()).unwrap_or(u64::MAX);
-        let grant = v1::LeaseGranted { sequence: renew.sequence, ttl_ms };
-        self.send(control_message::Message::LeaseGranted(grant)).await
-    }
-
     /// Sends the addresses of the control nodes and the feature level if they changed.
     async fn send_peers(&mut self) -> Result<(), AgentGone> {
         let context = self.sessions.context();
@@ -295,17 +292,6 @@ impl<L: Ledger> Session<L> {
         self.told.clone_from(&now);
         self.routing.mark_outdated();
         self.send(control_message::Message::Peers(now)).await
-    }
-
-    /// The lease that this node may grant now.
-    fn may_grant(&self, session: u64) -> Option<Duration> {
-        let context = self.sessions.context();
-        let (tenant, host) = &self.host;
-        // Read the quorum confirmation first: the state may only be newer than it.
-        let support = context.ledger.leases().confirmation()?;
-        let may = |state: &State| state.may_renew(context.node_id, (tenant, host), session);
-        let times = LeaseTimes { ttl: support.ttl, ..self.sessions.times() };
-        times.grant(Some(support.age(context.clock.now()))).filter(|_| context.ledger.read(may))
     }
 
     async fn handle_command(&mut self, ask: SessionCommand) -> Result<(), AgentGone> {
@@ -343,29 +329,6 @@ impl<L: Ledger> Session<L> {
 
     fn deadline(&self) -> Instant {
         Instant::now() + Duration::from_millis(self.sessions.config().propose_ms)
-    }
-
-    /// Waits until the lease has certainly ended, then declares the host lost, unless a newer event
-    /// makes that unnecessary.
-    async fn wait_for_lease_end(self, channels: &mut SessionChannels) {
-        let Self { sessions, host, inbound, out, renewed_at, .. } = self;
-        // This ends the stream for the agent.
-        drop((inbound, out));
-        let stop = sessions.context().stop.clone();
-        let pause = Duration::from_millis(sessions.config().sweep_ms.max(1));
-        let lost = async {
-            sleep_until(renewed_at + sessions.lost_after()).await;
-            while sessions.declare_lost(&host, channels.session).await.is_err() {
-                sleep(pause).await;
-            }
-        };
-        tokio::select! {
-            biased;
-            () = stop.cancelled() => {}
-            _ = requested_end(&mut channels.end, |end| end != EndReason::Distrusted) => {}
-            () = lost => {}
-        }
-        sessions.remove_entry(&host, channels.session);
     }
 }
 

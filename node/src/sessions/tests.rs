@@ -4,6 +4,7 @@ mod copies;
 mod fixture;
 mod full_disk;
 mod logs;
+mod metered;
 mod raw_session;
 
 use crate::testing::{digest, name, operator};

@@ -27,6 +27,7 @@ struct HostClass {
     drivers: BTreeSet<DriverKind>,
     arch: String,
     fenced: bool,
+    metered: (bool, bool),
     feature_level: u32,
     paths: Vec<String>,
     privileges: (BTreeSet<String>, BTreeSet<String>, bool),
@@ -48,6 +49,7 @@ impl HostClass {
             drivers: host.drivers.clone(),
             arch: host.facts.arch.clone(),
             fenced: host.fenced,
+            metered: (*host.metered, host.has_metered_label()),
             feature_level: host.agent.feature_level,
             paths: host.agent.paths.0.clone(),
             privileges: (capabilities, groups, privileged),
@@ -328,6 +330,7 @@ pub(super) fn is_about_capacity(obstacle: Obstacle) -> bool {
         | Obstacle::DataElsewhere
         | Obstacle::Waits
         | Obstacle::NotFenced
+        | Obstacle::Metered
         | Obstacle::WrongZone
         | Obstacle::NotConnected => false,
     }

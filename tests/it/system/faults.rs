@@ -69,3 +69,34 @@ fn clock_jumps_lose_no_host_and_move_no_job() {
     assert_eq!((cluster.guard_pids(0), cluster.guard_pids(1)), before, "no job was touched");
     assert_eq!(Ticks::read(&ticks).overlaps(), []);
 }
+
+#[test]
+fn slow_disks_cost_time_and_no_lease() {
+    let Some((cluster, faults)) = faulty(10_000) else { return };
+    let ticks = loss::deploy(&cluster, "shop", "stop");
+    let before = || {
+        (
+            cluster.guard_pids(0),
+            cluster.guard_pids(1),
+            cluster.session("acme", 0),
+            cluster.session("acme", 1),
+        )
+    };
+    let (calm, began) = (before(), tokio::time::Instant::now());
+    (0..3).for_each(|node| faults.slow_syncs(node, Duration::from_millis(200)));
+    // Several writers, so that the logs never rest for twice the time of a lease.
+    std::thread::scope(|scope| {
+        for writer in 0..3 {
+            let cluster = &cluster;
+            scope.spawn(move || {
+                for number in (0..).take_while(|_| began.elapsed() < Duration::from_secs(20)) {
+                    cluster
+                        .cli_at(&[writer], &["tenant", "create", &format!("t{writer}-{number}")])
+                        .ok();
+                }
+            });
+        }
+    });
+    assert_eq!(before(), calm, "the same guards and sessions");
+    assert_eq!(Ticks::read(&ticks).overlaps(), []);
+}

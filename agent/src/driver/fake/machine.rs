@@ -17,6 +17,7 @@ pub(super) struct FakeMachine {
     pub(super) boots: u64,
     pub(super) lease: u64,
     pub(super) next_pid: u32,
+    pub(super) starts: u32,
     pub(super) scripts: BTreeMap<String, JobScript>,
     pub(super) jobs: BTreeMap<JobId, FakeJob>,
     pub(super) data_removed: Vec<PathBuf>,
@@ -178,6 +179,7 @@ impl FakeMachine {
             return Err(DriverError::permanent(Cause::Program, message));
         }
         self.next_pid += 2;
+        self.starts += 1;
         Ok(script.start_ms)
     }
 

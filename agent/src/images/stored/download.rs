@@ -1,7 +1,7 @@
 //! Writes a download into the store, chunk by chunk.
 
 use super::{StoredImages, rejected, stalled, store_error};
-use crate::images::ImageError;
+use crate::images::{ImageError, NodeError};
 use api::v1;
 use artifact::{Begun, UploadId};
 use bytes::{Bytes, BytesMut};
@@ -33,13 +33,16 @@ impl<D: Disk> Download<'_, D> {
     /// Receives the rest of the image.
     pub(super) async fn receive(
         &mut self,
-        image: Digest,
+        (image, size_bytes_max): (Digest, u64),
         chunks: &mut Streaming<v1::DownloadChunk>,
-    ) -> Result<(), ImageError> {
+    ) -> Result<(), NodeError> {
         loop {
             let chunk = timeout(self.images.idle, chunks.message()).await.map_err(|_| stalled())?;
             let chunk = chunk.map_err(|status| rejected(image, &status))?;
             let Some(chunk) = chunk else { return Ok(()) };
+            if (1..chunk.size_bytes).contains(&size_bytes_max) {
+                return Err(NodeError::TooLarge);
+            }
             if self.offset.is_none() {
                 self.begin(chunk.size_bytes).await?;
             }

@@ -308,7 +308,7 @@ fn host_state(it: &Value) -> Vec<Fact> {
 
 fn host_spec(it: &Value) -> Vec<Fact> {
     let machine = &it["facts"];
-    let fenced = if it["fenced"] == true { "; it can run `stop` jobs" } else { "" };
+    let fenced = machine::stop_jobs(it);
     let mut facts = vec![
         ("Site", word(&it["site"])),
         ("Zone", word(&it["zone"])),

@@ -10,7 +10,8 @@ use crate::{
 use api::v1::{self, agent_message, control_message};
 use consensus::Ledger;
 use model::{
-    Caller, Class, Command, Facts, HostProfile, Outcome, PlantedBug, Rejection, Reply, Revision,
+    Caller, Class, Command, Facts, Host, HostProfile, Outcome, PlantedBug, Rejection, Reply,
+    Revision, State,
 };
 use std::{sync::Arc, time::Duration};
 use tokio::{
@@ -80,6 +81,9 @@ impl<L: Ledger> Session<L> {
     }
 
     async fn send_welcome(&mut self, session: u64) -> Result<(), Status> {
+        let is_metered =
+            |state: &State| state.hosts.get(&self.host).is_some_and(|row| *row.metered);
+        self.metered = self.sessions.context().ledger.read(is_metered);
         let welcome = self.welcome(session);
         self.told =
             v1::Peers { peers: welcome.peers.clone(), feature_level: welcome.feature_level };
@@ -115,6 +119,7 @@ impl<L: Ledger> Session<L> {
     }
 
     async fn connect(&self, profile: HostProfile, newest: Revision) -> Result<Outcome, Status> {
+        let _turn = self.sessions.inner.admission.begin(self.deadline()).await?;
         let context = self.sessions.context();
         let (tenant, host) = self.host.clone();
         let (node, agent_key, facts) = (context.node_id, self.agent_key, profile.facts.clone());
@@ -229,10 +234,11 @@ impl<L: Ledger> Session<L> {
 
     fn welcome(&self, session: u64) -> v1::Welcome {
         let context = self.sessions.context();
+        let factor = if self.metered { u64::from(Host::METERED_FACTOR) } else { 1 };
         v1::Welcome {
             session,
-            lease_ttl_ms: context.config.lease.ttl_ms,
-            renew_every_ms: context.config.lease.renew_every_ms(),
+            lease_ttl_ms: context.config.lease.ttl_ms.saturating_mul(factor),
+            renew_every_ms: context.config.lease.renew_every_ms().saturating_mul(factor),
             peers: peers_of(context),
             node_id: context.node_id.0,
             feature_level: level_of(context),

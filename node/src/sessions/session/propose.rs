@@ -119,9 +119,12 @@ pub(super) async fn persist<L: Ledger>(
 ) -> Outcome {
     let config = sessions.config();
     loop {
+        let turn = sessions.inner.admission.report().await;
         let deadline = Instant::now() + Duration::from_millis(config.propose_ms);
         let proposed = sessions.context().propose(caller.clone(), None, command.clone(), deadline);
-        match proposed.await {
+        let result = proposed.await;
+        drop(turn);
+        match result {
             Ok(outcome) => return outcome,
             Err(_) if PlantedBug::DropReports.is_planted() => {
                 let result = Ok(Reply::Done { resource: String::new(), changed: false });

@@ -16,6 +16,20 @@ pub(super) fn inherited(it: &Value) -> String {
         .join(", ")
 }
 
+/// Whether a host takes `stop` jobs, as an addition to its drivers.
+pub(super) fn stop_jobs(it: &Value) -> &'static str {
+    let label = "muster/metered";
+    let value = it["meta"]["labels"].get(label).unwrap_or(&it["inherited"][label]["value"]);
+    match () {
+        () if it["metered"] == true => "; no `stop` jobs, because it is metered",
+        () if value == "true" => {
+            "; no new `stop` jobs: it is metered once it is in contact and has none"
+        }
+        () if it["fenced"] == true => "; it can run `stop` jobs",
+        () => "",
+    }
+}
+
 pub(super) fn facts(host: &Value) -> Vec<Fact> {
     let annotation = |key: &str| word(&host["meta"]["annotations"][key]);
     let mut facts =

@@ -1,0 +1,79 @@
+//! The proposals that wait for an entry.
+
+use crate::{Error, log::entry::Blob};
+use model::Outcome;
+use std::{
+    collections::VecDeque,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+use tokio::{
+    sync::{Notify, OwnedSemaphorePermit, oneshot},
+    time::Instant,
+};
+
+/// Decides a race for a queued proposal: either the log takes it, or its caller gives up.
+#[derive(Clone, Default)]
+pub(super) struct Claim(Arc<AtomicBool>);
+
+impl Claim {
+    /// Claims the proposal. Returns false if it was claimed before.
+    pub(super) fn take(&self) -> bool {
+        !self.0.swap(true, Ordering::SeqCst)
+    }
+}
+
+pub(super) struct PendingProposal {
+    pub(super) blob: Blob,
+    pub(super) since: Instant,
+    pub(super) deadline: Instant,
+    pub(super) answer: oneshot::Sender<Result<Outcome, Error>>,
+    pub(super) claim: Claim,
+    /// Its part of `queue_bytes_max`.
+    pub(super) _bytes: OwnedSemaphorePermit,
+}
+
+/// Pending proposals, oldest first.
+#[derive(Default)]
+pub(super) struct Pending {
+    pub(super) items: Mutex<VecDeque<PendingProposal>>,
+    pub(super) arrived: Notify,
+    /// Whether a proposal of an operator has arrived since the queue was empty.
+    pub(super) is_urgent: AtomicBool,
+    /// Whether the worker has ended. Changed under the lock of `items`.
+    pub(super) closed: AtomicBool,
+}
+
+impl Pending {
+    pub(super) fn items(&self) -> MutexGuard<'_, VecDeque<PendingProposal>> {
+        self.items.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.closed.load(Ordering::SeqCst)
+    }
+
+    /// Rejects all pending and future proposals. They have no effect.
+    pub(super) fn close(&self) {
+        let mut items = self.items();
+        self.closed.store(true, Ordering::SeqCst);
+        items.clear();
+    }
+
+    /// Waits until there is a pending proposal, and until `gather_until` unless one is urgent. Cancel safe.
+    pub(super) async fn some(&self, gather_until: Instant) {
+        loop {
+            let arrived = self.arrived.notified();
+            if self.items().is_empty() {
+                arrived.await;
+            } else if self.is_urgent.load(Ordering::SeqCst)
+                || Instant::now() >= gather_until
+                || tokio::time::timeout_at(gather_until, arrived).await.is_err()
+            {
+                return;
+            }
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! Applies one entry: decides its commands, stores the changed rows, and tells the readers.
+//!
+//! One command for ten thousand clusters takes longer than an election timeout. So entries for a large state are
+//! applied on a thread of their own. For a small state the two switches of threads would cost more than the work.
+
+use super::{ReplicaState, StateMachine, applied};
+use crate::{
+    WatchEvent,
+    log::{
+        entry::{self, AppliedCommand, LogEntry, QueuedCommand},
+        raft_types::{LogId, Outcomes, RaftEntry, StoredMembership},
+    },
+    state::position::Position,
+};
+use model::State;
+use openraft::EntryPayload;
+use storage::{Failpoint, Fault};
+use tokio::sync::{mpsc, oneshot};
+
+/// Other tasks get a turn after this many bytes of commands: a millisecond or two of work.
+const TURN_BYTES: usize = 4 << 10;
+/// A state with this many hosts, clusters and jobs is large.
+const LARGE_ROWS: usize = 1_024;
+/// As much as the main thread of a process has.
+const STACK_BYTES: usize = 8 << 20;
+
+/// The thread for a large state. It ends when this is dropped.
+pub(super) struct ApplyThread(mpsc::Sender<Box<dyn FnOnce() + Send>>);
+
+impl ApplyThread {
+    fn start() -> Result<Self, Fault> {
+        let (sender, mut queue) = mpsc::channel::<Box<dyn FnOnce() + Send>>(1);
+        let thread = std::thread::Builder::new().name("apply".to_owned()).stack_size(STACK_BYTES);
+        let started = thread.spawn(move || {
+            while let Some(work) = queue.blocking_recv() {
+                work();
+            }
+        });
+        started.map_err(|_| stopped("its thread did not start"))?;
+        Ok(Self(sender))
+    }
+
+    async fn run(
+        &self,
+        work: impl FnOnce() -> Result<Outcomes, Fault> + Send + 'static,
+    ) -> Result<Outcomes, Fault> {
+        let gone = || stopped("its thread is gone");
+        let (answer, answered) = oneshot::channel();
+        self.0.send(Box::new(move || drop(answer.send(work())))).await.map_err(|_| gone())?;
+        answered.await.map_err(|_| gone())?
+    }
+}
+
+fn stopped(detail: &str) -> Fault {
+    Fault::Stopped { what: "state machine", detail: detail.to_owned() }
+}
+
+impl StateMachine {
+    pub(super) async fn apply_one(&mut self, entry: RaftEntry) -> Result<Outcomes, Fault> {
+        let (id, replica) = (entry.log_id, self.replica.clone());
+        self.applied = Some(id);
+        let points = replica.store.failpoints();
+        let LogEntry::V1 { stamp, feature_level, hash_check: _, commands } = match entry.payload {
+            EntryPayload::Blank => {
+                return replica.record((id, self.membership.clone()), Vec::new());
+            }
+            EntryPayload::Membership(membership) => {
+                points.reach(Failpoint::ApplyBeforeMembers);
+                self.membership = StoredMembership::new(Some(id), membership);
+                return replica.record((id, self.membership.clone()), Vec::new());
+            }
+            EntryPayload::Normal(entry) => entry,
+        };
+        points.reach(Failpoint::ApplyBeforeEntry);
+        replica.need_feature_level(feature_level)?;
+        let sizes: Vec<usize> = commands.iter().map(|blob| blob.0.len()).collect();
+        replica.snapshot_trigger.add_commands(commands.len(), sizes.iter().sum());
+        let at = (id, self.membership.clone());
+        let decide = move |replica: &ReplicaState, commands: Vec<QueuedCommand>| {
+            replica.published.write(|state| entry::apply(state, stamp, feature_level, commands))
+        };
+        // All commands are decoded before any is applied: an unreadable entry must not change anything.
+        if let Some(thread) = self.thread_for_large_state()? {
+            let work = move || replica.record(at, decide(&replica, entry::decode(&commands)?));
+            return thread.run(work).await;
+        }
+        let (mut steps, mut since_turn) = (Vec::with_capacity(commands.len()), 0);
+        for (command, bytes) in entry::decode(&commands)?.into_iter().zip(sizes) {
+            // Other tasks see a state that the log leads to, before it is announced.
+            if since_turn >= TURN_BYTES {
+                since_turn = 0;
+                tokio::task::yield_now().await;
+            }
+            since_turn += bytes;
+            steps.extend(decide(&replica, vec![command]));
+        }
+        replica.record(at, steps)
+    }
+
+    fn thread_for_large_state(&mut self) -> Result<Option<&ApplyThread>, Fault> {
+        let rows = |state: &State| state.hosts.len() + state.clusters.len() + state.jobs.len();
+        if self.thread.is_none()
+            && self.replica.config.apply_thread
+            && self.replica.published.read(rows) >= LARGE_ROWS
+        {
+            self.thread = Some(ApplyThread::start()?);
+        }
+        Ok(self.thread.as_ref())
+    }
+}
+
+impl ReplicaState {
+    /// Stores and announces the commands of an entry, which the state already has.
+    fn record(
+        &self,
+        (id, membership): (LogId, StoredMembership),
+        steps: Vec<AppliedCommand>,
+    ) -> Result<Outcomes, Fault> {
+        let points = self.store.failpoints();
+        let position = self.published.write(|state| {
+            state.globals.applied_index = id.index;
+            let (globals, hash) = (state.globals.clone(), state.hash());
+            Position { applied: Some(id), membership, globals, hash }
+        });
+        // Check before storing: a newer build must find the state from before this entry.
+        self.need_feature_level(position.globals.feature_level)?;
+        points.check(Failpoint::ApplyBeforeStore)?;
+        let sizes = self.store.write(&position, &steps)?;
+        points.reach(Failpoint::ApplyBeforePublish);
+        if let Some(applied) = applied(&position) {
+            let due = id.index.is_multiple_of(self.config.hash_check_entries);
+            let fork = due.then(|| self.published.read(State::clone));
+            let rows = steps.iter().map(|step| step.applied.changes.len()).sum();
+            self.detector(|detector| detector.applied(applied, rows, fork));
+        }
+        let answers = steps.iter().map(AppliedCommand::outcome).collect();
+        let events = steps.into_iter().map(WatchEvent::from).zip(sizes);
+        self.published.publish(events.collect());
+        self.applied_index.send_replace(Some(id.index));
+        self.snapshot_trigger.add_entry();
+        Ok(Outcomes(answers))
+    }
+}

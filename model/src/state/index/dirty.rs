@@ -1,0 +1,33 @@
+//! Notes of written rows.
+
+use super::{Pair, Triple};
+use crate::Name;
+use std::collections::BTreeSet;
+
+/// Written rows whose derived rows and deletions must be checked before the command ends.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Dirty {
+    pub(crate) tenants: BTreeSet<Name>,
+    pub(crate) hosts: BTreeSet<Pair>,
+    pub(crate) clusters: BTreeSet<Pair>,
+    pub(crate) deployments: BTreeSet<Pair>,
+    pub(crate) deployment_clusters: BTreeSet<Triple>,
+    /// Deployments of which all clusters are to be checked. Each is listed once, however often a command asks for it.
+    pub(crate) all_clusters_of: BTreeSet<Pair>,
+    pub(crate) task_clusters: BTreeSet<Pair>,
+    pub(crate) task_owners: BTreeSet<(Name, crate::TaskOwner)>,
+}
+
+impl Dirty {
+    /// Whether no row is left to check.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.tenants.is_empty()
+            && self.hosts.is_empty()
+            && self.clusters.is_empty()
+            && self.deployments.is_empty()
+            && self.deployment_clusters.is_empty()
+            && self.all_clusters_of.is_empty()
+            && self.task_clusters.is_empty()
+            && self.task_owners.is_empty()
+    }
+}
