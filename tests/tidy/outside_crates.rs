@@ -12,8 +12,9 @@ const ALLOWED_IN: &[(&str, &[&str])] = &[
     ("sled", &["storage"]),
     ("bincode", &["storage"]),
     ("ractor", &["actors"]),
-    ("prost", &["api"]),
-    ("tonic", &["api", "consensus", "agent", "cli", "node"]),
+    // `bench` speaks to etcd with it.
+    ("prost", &["api", "bench"]),
+    ("tonic", &["api", "consensus", "agent", "cli", "node", "bench"]),
     ("rustls", &["identity"]),
     ("rcgen", &["identity"]),
     ("tokio-rustls", &["identity"]),
@@ -28,8 +29,8 @@ const ALLOWED_IN: &[(&str, &[&str])] = &[
     // Terminals, at both ends of `muster exec`.
     ("rustix", &["agent", "cli"]),
     ("criterion", &["bench"]),
-    ("clap", &["cli", "muster"]),
-    ("anyhow", &["muster"]),
+    ("clap", &["cli", "muster", "bench"]),
+    ("anyhow", &["muster", "bench"]),
     ("rand", &["node"]),
     ("imbl", &["model"]),
 ];

@@ -1,0 +1,243 @@
+//! Thousands of agents in one process: the real agent, TLS and gRPC, with the fake driver and disks in memory.
+//!
+//! The process answers each line of its input with a [`Count`], and ends with its input.
+
+use agent::{
+    AgentDependencies, Config, ControlNodePool, JoinOptions,
+    credentials::enrol::enrol,
+    driver::fake::FakeHost,
+    guard::spec::ModuleSpec,
+    images::{FakeImages, HostImages, ImageError, NodeError},
+};
+use anyhow::Result;
+use api::{Tcp, network::RpcChannel, v1};
+use futures::future::BoxFuture;
+use identity::{CertificateRequest, Entropy, JoinToken, Principal, SystemEntropy};
+use model::{Clock, Digest, DriverKind, HostProfile, Name, Resources};
+use serde::{Deserialize, Serialize};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use storage::{
+    Disk as _,
+    disk::simulated::{Loss, SimulatedDisk, SimulatedDiskConfig},
+};
+use tokio::{
+    io::{AsyncBufReadExt as _, BufReader},
+    sync::{Mutex, Semaphore, watch},
+    task::JoinSet,
+    time::interval,
+};
+
+/// The line that restarts all agents, which breaks their connections. Their jobs go on.
+pub(crate) const RESTART: &str = "restart";
+/// Machines of one process that ask for a certificate at a time. Unlike real ones they share a core.
+const JOINING_MAX: usize = 64;
+/// A real agent asks its guards each second. Here that would only take the core from other agents.
+const PROBE_EVERY_MS: u64 = 30_000;
+
+/// The agents of one process.
+#[derive(Clone, clap::Args)]
+pub(crate) struct Options {
+    first: u32,
+    end: u32,
+    token: String,
+    servers: Vec<String>,
+}
+
+/// Sums over hosts.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Count {
+    /// Jobs that run.
+    pub(crate) running: u64,
+    /// Starts of jobs so far.
+    pub(crate) starts: u64,
+    /// Hosts with a lease.
+    pub(crate) leased: u64,
+    /// Leases that ran out on their host so far, which ends `stop` jobs.
+    pub(crate) lapses: u64,
+}
+
+pub(crate) async fn run(options: Options) -> Result<()> {
+    let (restart, joining) = (watch::Sender::new(()), Arc::new(Semaphore::new(JOINING_MAX)));
+    let (mut hosts, mut agents) = (Vec::new(), JoinSet::new());
+    for number in options.first..options.end {
+        let host = FakeHost::new();
+        hosts.push((host.clone(), false));
+        agents.spawn(machine(
+            number,
+            options.clone(),
+            host,
+            (joining.clone(), restart.subscribe()),
+        ));
+    }
+    let mut lines = BufReader::new(tokio::io::stdin()).lines();
+    let (mut looks, mut lapses) = (interval(Duration::from_millis(250)), 0);
+    loop {
+        tokio::select! {
+            line = lines.next_line() => {
+                let Some(line) = line? else { return Ok(()) };
+                if line == RESTART {
+                    restart.send_replace(());
+                }
+                let mut count = Count { lapses, ..Count::default() };
+                for (host, is_leased) in &hosts {
+                    count.running += host.running().len() as u64;
+                    count.starts += u64::from(host.starts());
+                    count.leased += u64::from(*is_leased);
+                }
+                println!("{}", serde_json::to_string(&count)?);
+            }
+            Some(ended) = agents.join_next() => {
+                // The runtime would wait for the next line of input.
+                eprintln!("an agent has ended: {ended:?}");
+                std::process::exit(1);
+            }
+            _ = looks.tick() => {
+                for (host, was_leased) in &mut hosts {
+                    let is_leased = host.lease_left_ms() > 0;
+                    lapses += u64::from(std::mem::replace(was_leased, is_leased) && !is_leased);
+                }
+            }
+        }
+    }
+}
+
+/// Joins as a host, and runs its agent.
+async fn machine(
+    number: u32,
+    Options { token, mut servers, .. }: Options,
+    host: FakeHost,
+    (joining, mut restart): (Arc<Semaphore>, watch::Receiver<()>),
+) -> Result<()> {
+    let (clock, entropy): (Arc<dyn Clock>, Arc<dyn Entropy>) =
+        (Arc::new(node::SystemClock), Arc::new(SystemEntropy::new()));
+    let first = number as usize % servers.len();
+    servers.rotate_left(first);
+    let mut config = Config { servers, ..Config::new("/agent".into()) };
+    config.work.probe_every_ms = PROBE_EVERY_MS;
+    let join =
+        JoinOptions { token: token.parse::<JoinToken>()?, host: Name::new(&format!("h{number}"))? };
+    let turn = joining.acquire().await?;
+    let request = CertificateRequest::generate(&Principal::Node { id: 0 })?;
+    let bundle = enrol(&Tcp::default(), &config, (&join, request), (&clock, &*entropy)).await?;
+    drop(turn);
+    let secrets = (Arc::new(bundle.sealing_keys().key(&[])), entropy);
+    let known = (config.servers.clone(), config.session.servers_max);
+    let wire = (super::control::time(), config.wire);
+    let control_nodes = Arc::new(ControlNodePool::new(
+        Tcp::default(),
+        identity::RotatingCertificate::new(bundle),
+        wire,
+        known,
+    )?);
+    let images = Arc::new(DiscardedImages {
+        control_nodes: control_nodes.clone(),
+        present: FakeImages::default(),
+        turn: Mutex::default(),
+    });
+    let mut disk =
+        SimulatedDisk::new(SimulatedDiskConfig { sync_us: (0, 0), ..Default::default() });
+    disk.create_dir(&config.data).await?;
+    for run_id in 0..u64::MAX {
+        let dependencies = AgentDependencies {
+            disk: disk.clone(),
+            driver: Arc::new(host.driver()),
+            images: images.clone(),
+            control_nodes: control_nodes.clone(),
+            profile: Arc::new(profile),
+            clock: clock.clone(),
+            tenant: Name::new(super::control::TENANT)?,
+            host: join.host.clone(),
+            secrets: secrets.clone(),
+            run_id,
+        };
+        let until = async { drop(restart.changed().await) };
+        Box::pin(agent::run(config.clone(), dependencies, until)).await?;
+        disk = disk.crash(Loss::Nothing);
+    }
+    Ok(())
+}
+
+/// A small machine with the usual number of components.
+fn profile() -> HostProfile {
+    let mut profile = HostProfile {
+        capacity: Resources { cpu_millis: 4_000, memory_bytes: 64 << 30 },
+        drivers: BTreeSet::from([DriverKind::Exec, DriverKind::Wasm]),
+        fenced: true,
+        ..HostProfile::default()
+    };
+    profile.facts.arch = std::env::consts::ARCH.to_owned();
+    let component = |(kind, name): (&str, &str)| model::Component {
+        kind: kind.to_owned(),
+        name: name.to_owned(),
+        detail: "a description of about the usual length".to_owned(),
+    };
+    let components = [("disk", "sda"), ("nic", "eth0"), ("nic", "wwan0"), ("usb", "1-1")];
+    profile.facts.components = components.map(component).into();
+    profile.agent.feature_level = model::FEATURE_LEVEL_MAX;
+    profile.agent.addresses = vec!["192.0.2.1".to_owned()];
+    profile
+}
+
+/// Downloads each image once, and keeps only its digest.
+struct DiscardedImages {
+    control_nodes: Arc<ControlNodePool>,
+    present: FakeImages,
+    turn: Mutex<()>,
+}
+
+impl HostImages for DiscardedImages {
+    fn present(&self) -> BoxFuture<'_, Result<BTreeSet<Digest>, ImageError>> {
+        self.present.present()
+    }
+
+    fn fetch<'a>(
+        &'a self,
+        tenant: &'a Name,
+        image: Digest,
+    ) -> BoxFuture<'a, Result<(), ImageError>> {
+        Box::pin(async move {
+            let _turn = self.turn.lock().await;
+            if !self.present().await?.contains(&image) {
+                self.control_nodes
+                    .download_from_any(|calls, max| discard(calls, max, tenant, image))
+                    .await?;
+            }
+            self.present.fetch(tenant, image).await
+        })
+    }
+
+    fn modules(&self, image: Digest) -> BoxFuture<'_, Result<Vec<ModuleSpec>, ImageError>> {
+        self.present.modules(image)
+    }
+
+    fn retain(
+        &self,
+        in_use: BTreeSet<Digest>,
+    ) -> BoxFuture<'_, Result<BTreeSet<Digest>, ImageError>> {
+        self.present.retain(in_use)
+    }
+}
+
+async fn discard(
+    calls: RpcChannel,
+    size_bytes_max: u64,
+    tenant: &Name,
+    image: Digest,
+) -> Result<(), NodeError> {
+    let failed = |status| NodeError::of_answer(image, &status);
+    let asked = v1::DownloadRequest {
+        tenant: tenant.to_string(),
+        digest: image.to_string(),
+        offset: 0,
+        size_bytes_max,
+    };
+    let mut client = v1::artifacts_client::ArtifactsClient::new(calls)
+        .max_decoding_message_size(api::limits::CHUNK_MESSAGE_BYTES_MAX);
+    let mut chunks = client.download(asked).await.map_err(failed)?.into_inner();
+    while let Some(chunk) = chunks.message().await.map_err(failed)? {
+        if (1..chunk.size_bytes).contains(&size_bytes_max) {
+            return Err(NodeError::TooLarge);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,97 @@
+//! The figures of fleets, and their table.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A row of the table.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Figure {
+    Join,
+    First,
+    Deploy,
+    Update,
+    DeployCpu,
+    UpdateCpu,
+    Repeated,
+    Get,
+    Status,
+    Overview,
+    RestCpu,
+    Traffic,
+    MeteredTraffic,
+    Lapses,
+    Reconnect,
+    ReconnectLapses,
+    Elections,
+    Losses,
+    Memory,
+    Restart,
+    RestartLosses,
+    RestartLapses,
+    Restarted,
+}
+
+impl Figure {
+    /// Its title, and its digits after the point.
+    pub(crate) fn title(self) -> (&'static str, usize) {
+        match self {
+            Self::Join => ("all hosts join, s", 0),
+            Self::First => ("one deployment reaches all sites, s", 1),
+            Self::Deploy => ("all deployments count as running, s", 0),
+            Self::Update => ("all are updated, s", 0),
+            Self::DeployCpu => ("control CPU per job for the deploy, ms", 1),
+            Self::UpdateCpu => ("control CPU per job for the update, ms", 1),
+            Self::Repeated => ("`deploy` commands that failed and were repeated", 0),
+            Self::Get => ("p99 of `get deployments` meanwhile, ms", 0),
+            Self::Status => ("p99 of `status`, ms", 0),
+            Self::Overview => ("p99 of the overview, ms", 0),
+            Self::RestCpu => ("control CPU at rest, % of a core", 0),
+            Self::Memory => ("peak memory of a node, MiB", 0),
+            Self::Traffic => ("traffic at rest per host and month, MB", 0),
+            Self::MeteredTraffic => ("the same for a metered host, MB", 0),
+            Self::Reconnect => ("all agents reconnect: steady after, s", 0),
+            Self::Elections => ("elections until then", 0),
+            Self::Losses => ("hosts declared lost until then", 0),
+            Self::Lapses => ("leases that ran out on hosts until then", 0),
+            Self::Restart => ("all control nodes restart: steady after, s", 0),
+            Self::RestartLosses => ("hosts declared lost by that", 0),
+            Self::ReconnectLapses => ("leases that ran out on hosts by that", 0),
+            Self::RestartLapses => ("leases that ran out on hosts by that", 0),
+            Self::Restarted => ("jobs started again", 0),
+        }
+    }
+}
+
+/// The figures of one fleet.
+pub(crate) struct Figures {
+    pub(crate) sites: u32,
+    pub(crate) values: BTreeMap<Figure, f64>,
+}
+
+impl Figures {
+    pub(crate) fn new(sites: u32) -> Self {
+        Self { sites, values: BTreeMap::new() }
+    }
+
+    /// Keeps a figure, and shows it at once: a large fleet takes minutes.
+    pub(crate) fn note(&mut self, figure: Figure, value: f64) {
+        let (title, digits) = figure.title();
+        eprintln!("{value:>8.digits$}  {title}");
+        self.values.insert(figure, value);
+    }
+}
+
+/// A Markdown table with a column for each fleet. A figure that a fleet did not reach is `-`.
+pub(crate) fn of(fleets: &[Figures]) -> String {
+    let line = |title: &str, cell: &dyn Fn(&Figures) -> String| {
+        format!("| {title} | {} |\n", fleets.iter().map(cell).collect::<Vec<_>>().join(" | "))
+    };
+    let mut table = line("sites", &|fleet| fleet.sites.to_string());
+    table += &format!("|---|{}\n", "---|".repeat(fleets.len()));
+    for figure in fleets.iter().flat_map(|fleet| fleet.values.keys()).collect::<BTreeSet<_>>() {
+        let (title, digits) = figure.title();
+        table += &line(title, &|fleet| {
+            fleet.values.get(figure).map_or("-".to_owned(), |value| format!("{value:.digits$}"))
+        });
+    }
+    table
+}

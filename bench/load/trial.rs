@@ -1,0 +1,312 @@
+//! Leads one fleet through its steps. Each site is a cluster of one host, with one job of each deployment.
+
+use super::{
+    agents::RESTART,
+    control::{Control, Cores, TENANT},
+    p99_ms,
+    table::{Figure, Figures},
+    until,
+    workers::Workers,
+};
+use anyhow::{Result, ensure};
+use api::v1::{self, fleet_client::FleetClient};
+use identity::Entropy as _;
+use std::{os::unix::fs::PermissionsExt as _, path::Path, time::Duration};
+use tokio::time::{Instant, sleep};
+
+const SECONDS_PER_MONTH: f64 = 30.0 * 86_400.0;
+/// Two renewals of a metered host.
+const METERED_REST_S: u64 = 60;
+/// Pause between two reads of an operator during a rollout.
+const READ_PAUSE: Duration = Duration::from_millis(500);
+
+/// The shape of a trial.
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    /// Deployments on each site
+    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
+    deployments: u32,
+    /// Size of their image, in MB
+    #[arg(long, default_value_t = 0)]
+    image_mb: usize,
+    /// Seconds for which the fleet rests; a multiple of the 5 s between renewals
+    #[arg(long, default_value_t = 30, value_parser = whole_renewals)]
+    rest_s: u64,
+    /// In the end make all hosts metered, and rest for a minute
+    #[arg(long)]
+    metered: bool,
+    /// Seconds after which a step has failed
+    #[arg(long, default_value_t = 900)]
+    limit_s: u64,
+    /// Let control nodes and agents use all cores, instead of the first one and the others
+    #[arg(long)]
+    shared_cores: bool,
+    /// Keep the folder with the data and logs of the nodes
+    #[arg(long)]
+    keep: bool,
+}
+
+fn whole_renewals(text: &str) -> Result<u64, &'static str> {
+    let seconds =
+        text.parse::<u64>().ok().filter(|seconds| *seconds > 0 && seconds.is_multiple_of(5));
+    seconds.ok_or("write 5, 10, 15 and so on: other times would count too many or too few renewals")
+}
+
+struct Trial<'a> {
+    options: &'a Options,
+    sites: u32,
+    workers: Workers,
+    control: Control,
+    figures: Figures,
+    /// Times of `get`, `status` and the overview.
+    reads: [Vec<Duration>; 3],
+}
+
+/// The figures of a fleet, as far as it came, and the reason if a step failed.
+pub(crate) async fn run(
+    program: &Path,
+    sites: u32,
+    options: &Options,
+) -> Result<(Figures, Result<()>)> {
+    let cores = if options.shared_cores { Cores::default() } else { Cores::split()? };
+    let mut control = Control::start(program, cores).await?;
+    control.folder.disable_cleanup(options.keep);
+    eprintln!("{sites} sites in {}", control.folder.path().display());
+    register(&control, sites).await?;
+    make_image(&control, options.image_mb).await?;
+    let token =
+        control.cli(&["token", "create", "--kind", "agent", "--uses", &sites.to_string()]).await?;
+    let first_term = control.term_and_sessions().await?.0;
+    let workers = Workers::start(&control, sites, token.trim())?;
+    let figures = Figures::new(sites);
+    let mut trial = Trial { options, sites, workers, control, figures, reads: Default::default() };
+    let result = Box::pin(trial.steps(first_term)).await;
+    if result.is_err() {
+        drop(trial.note_stability(first_term).await);
+    }
+    Ok((trial.figures, result))
+}
+
+async fn register(control: &Control, sites: u32) -> Result<()> {
+    control.cli(&["site", "create", "shops"]).await?;
+    let head = "apiVersion: muster/v1\nkind:";
+    let host = |n| format!("{head} Host\nmetadata: {{name: h{n}}}\nspec: {{site: shops}}");
+    let cluster = |n| {
+        format!(
+            "{head} Cluster\nmetadata: {{name: c{n}, labels: {{kind: shop}}}}\nspec: {{members: [h{n}]}}"
+        )
+    };
+    control.apply(&(0..sites).map(host).chain((0..sites).map(cluster)).collect::<Vec<_>>()).await
+}
+
+async fn make_image(control: &Control, size_mb: usize) -> Result<()> {
+    let mut noise = vec![0; size_mb * 1_000_000];
+    identity::SystemEntropy::new().fill(&mut noise)?;
+    let path = control.folder.path().join("idle");
+    std::fs::write(&path, [b"#!/bin/sh\nexec sleep 3000\n".as_slice(), &noise].concat())?;
+    std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755))?;
+    control.cli(&["image", "init", "./idle", "--out", "image"]).await.map(drop)
+}
+
+impl Trial<'_> {
+    async fn steps(&mut self, first_term: u64) -> Result<()> {
+        let jobs = u64::from(self.sites) * u64::from(self.options.deployments);
+        let began = Instant::now();
+        self.until_steady(0).await?;
+        self.figures.note(Figure::Join, began.elapsed().as_secs_f64());
+        for (version, time, cost) in
+            [(1, Figure::Deploy, Figure::DeployCpu), (2, Figure::Update, Figure::UpdateCpu)]
+        {
+            let (began, cpu_s) = (Instant::now(), self.control.cpu_s()?);
+            self.roll_out(version).await?;
+            self.figures.note(time, began.elapsed().as_secs_f64());
+            self.figures.note(cost, (self.control.cpu_s()? - cpu_s) * 1e3 / jobs as f64);
+        }
+        for (figure, times) in
+            [Figure::Get, Figure::Status, Figure::Overview].into_iter().zip(&mut self.reads)
+        {
+            p99_ms(times).into_iter().for_each(|ms| self.figures.note(figure, ms));
+        }
+        let (cpu_percent, traffic_mb) = self.rest(self.options.rest_s).await?;
+        self.figures.note(Figure::RestCpu, cpu_percent);
+        self.figures.note(Figure::Traffic, traffic_mb);
+        let lapses = self.note_lapses(Figure::Lapses, 0).await?;
+
+        let began = Instant::now();
+        self.workers.tell(RESTART).await?;
+        self.until_sessions(2).await?;
+        self.until_steady(jobs).await?;
+        self.figures.note(Figure::Reconnect, began.elapsed().as_secs_f64());
+        self.note_stability(first_term).await?;
+        self.figures.note(Figure::Memory, self.control.memory_mib()?);
+        let lapses = self.note_lapses(Figure::ReconnectLapses, lapses).await?;
+
+        let (began, losses) = (Instant::now(), self.control.losses()?);
+        self.control.restart().await?;
+        self.until_steady(jobs).await?;
+        self.figures.note(Figure::Restart, began.elapsed().as_secs_f64());
+        self.figures.note(Figure::RestartLosses, (self.control.losses()? - losses) as f64);
+        self.note_lapses(Figure::RestartLapses, lapses).await?;
+        if self.options.metered {
+            self.rest_metered().await?;
+        }
+        let restarted = self.workers.count().await?.starts - 2 * jobs;
+        self.figures.note(Figure::Restarted, restarted as f64);
+        ensure!(restarted == 0, "{restarted} jobs were started again");
+        Ok(())
+    }
+
+    fn limit(&self) -> Duration {
+        Duration::from_secs(self.options.limit_s)
+    }
+
+    /// Notes the leases that ran out since there were `before`, and returns all so far.
+    async fn note_lapses(&mut self, figure: Figure, before: u64) -> Result<u64> {
+        let all = self.workers.count().await?.lapses;
+        self.figures.note(figure, (all - before) as f64);
+        Ok(all)
+    }
+
+    async fn note_stability(&mut self, first_term: u64) -> Result<()> {
+        self.figures.note(Figure::Losses, self.control.losses()? as f64);
+        self.figures.note(
+            Figure::Elections,
+            (self.control.term_and_sessions().await?.0 - first_term) as f64,
+        );
+        Ok(())
+    }
+
+    /// Waits until all hosts have a session and a lease, and both they and control know that `jobs` run.
+    async fn until_steady(&mut self, jobs: u64) -> Result<()> {
+        let (limit, Self { sites, workers, control, .. }) = (self.limit(), self);
+        until("all hosts are in contact, and their jobs run", limit, async || {
+            let sessions = control.term_and_sessions().await?.1;
+            ensure!(sessions == *sites, "{sessions} sessions");
+            let count = workers.count().await?;
+            ensure!((count.leased, count.running) == (u64::from(*sites), jobs), "{count:?}");
+            let summary = overview(control).await?;
+            Ok(summary.hosts_connected == *sites
+                && summary.jobs.unwrap_or_default().running == jobs)
+        })
+        .await
+    }
+
+    /// Waits until every host has had this many sessions. It reads the logs, which costs the nodes nothing.
+    async fn until_sessions(&self, each: usize) -> Result<()> {
+        let wanted = each * self.sites as usize;
+        until("all hosts connect again", self.limit(), async || {
+            Ok(self.control.logged("session open")? >= wanted)
+        })
+        .await
+    }
+
+    /// Deploys a version of all deployments, while an operator reads. The first deployment goes ahead alone.
+    async fn roll_out(&mut self, version: u64) -> Result<()> {
+        let (limit, Self { options, sites, workers, control, figures, reads }) =
+            (self.limit(), self);
+        let (sites, all) = (u64::from(*sites), u64::from(options.deployments));
+        let work = async {
+            let (began, env) = (Instant::now(), format!("V={version}"));
+            let mut repeated =
+                figures.values.get(&Figure::Repeated).map_or(0, |count| *count as u32);
+            for number in 0..all {
+                let name = format!("app{number}");
+                let flags =
+                    ["--name", &name, "--selector", "kind=shop", "--env", &env, "--cpu", "0"];
+                let deploy = [&["deploy", "./image"], &flags[..]].concat();
+                until("a deployment is accepted", limit, async || {
+                    control.cli(&deploy).await.inspect_err(|_| repeated += 1).map(|_| true)
+                })
+                .await?;
+                if (version, number) == (1, 0) {
+                    until("a deployment reaches all sites", limit, async || {
+                        Ok(workers.count().await?.running == sites)
+                    })
+                    .await?;
+                    figures.note(Figure::First, began.elapsed().as_secs_f64());
+                }
+            }
+            figures.note(Figure::Repeated, f64::from(repeated));
+            until("all jobs run the new version", limit, async || {
+                let count = workers.count().await?;
+                ensure!(
+                    count.starts >= version * all * sites && count.running == all * sites,
+                    "{count:?}"
+                );
+                Ok(true)
+            })
+            .await?;
+            let wait = format!("--wait={}s", limit.as_secs());
+            for number in 0..all {
+                control.cli(&["rollout", "status", &format!("app{number}"), &wait]).await?;
+            }
+            Ok(())
+        };
+        tokio::select! {
+            done = work => done,
+            failed = read_on(control, reads) => failed,
+        }
+    }
+
+    /// Percent of a core for all nodes, and MB per host and month.
+    async fn rest(&self, seconds: u64) -> Result<(f64, f64)> {
+        let sessions = self.control.logged("session open")?;
+        // `ss` reads the connections at the same pace both times, so it counts from its start.
+        let began = Instant::now();
+        let (bytes, cpu_s) = (self.control.link_bytes(self.sites).await?, self.control.cpu_s()?);
+        tokio::time::sleep_until(began + Duration::from_secs(seconds)).await;
+        let cpu_percent = (self.control.cpu_s()? - cpu_s) / seconds as f64 * 100.0;
+        let per_host = self.control.link_bytes(self.sites).await?.saturating_sub(bytes) as f64
+            / f64::from(self.sites);
+        // A closed connection would take its bytes with it.
+        ensure!(self.control.logged("session open")? == sessions, "hosts connected again at rest");
+        Ok((cpu_percent, per_host / seconds as f64 * SECONDS_PER_MONTH / 1e6))
+    }
+
+    async fn rest_metered(&mut self) -> Result<()> {
+        let sessions = self.control.logged("session open")?.div_ceil(self.sites as usize);
+        self.control.cli(&["site", "label", "shops", "muster/metered=true"]).await?;
+        self.until_sessions(sessions + 1).await?;
+        // The first orders of the new sessions are no traffic at rest.
+        sleep(Duration::from_secs(5)).await;
+        let losses = self.control.losses()?;
+        let (_, traffic_mb) = self.rest(METERED_REST_S).await?;
+        self.figures.note(Figure::MeteredTraffic, traffic_mb);
+        ensure!(self.control.losses()? == losses, "metered hosts were declared lost");
+        Ok(())
+    }
+}
+
+/// The data of the console's first page.
+async fn overview(control: &Control) -> Result<v1::FleetSummary> {
+    let asked = v1::FleetSummaryRequest { tenant: TENANT.to_owned(), group_by: None };
+    let mut client = FleetClient::new(control.channel(&control.addresses[1])?);
+    Ok(client.get_summary(asked).await?.into_inner())
+}
+
+/// Reads like an operator, each time over a new connection. A failed read counts as one of a minute.
+async fn read_on(control: &Control, times: &mut [Vec<Duration>; 3]) -> Result<()> {
+    // `status` needs the deployment.
+    while !control.try_cli(&["get", "deployment", "app0"]).await?.status.success() {
+        sleep(READ_PAUSE).await;
+    }
+    loop {
+        for (kind, times) in times.iter_mut().enumerate() {
+            // Like the console, it asks less often when answers take long.
+            sleep(
+                READ_PAUSE
+                    .max(times.last().map_or(READ_PAUSE, |last| *last * 4))
+                    .min(READ_PAUSE * 20),
+            )
+            .await;
+            let began = Instant::now();
+            let is_answered = match kind {
+                0 => control.try_cli(&["get", "deployments"]).await?.status.success(),
+                // Its exit code says whether the deployment runs.
+                1 => !control.try_cli(&["status", "app0"]).await?.stdout.is_empty(),
+                _ => overview(control).await.is_ok(),
+            };
+            times.push(if is_answered { began.elapsed() } else { Duration::from_secs(60) });
+        }
+    }
+}

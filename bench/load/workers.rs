@@ -1,0 +1,57 @@
+//! The processes that run the agents of a fleet.
+
+use super::{
+    agents::Count,
+    control::{Control, command},
+};
+use anyhow::{Context as _, Result};
+use std::process::Stdio;
+use tokio::{
+    io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines},
+    process::{Child, ChildStdout},
+};
+
+/// An agent has up to two connections, and a process may have 20,000 files.
+const AGENTS_PER_PROCESS: u32 = 5_000;
+
+pub(crate) struct Workers(Vec<(Child, Lines<BufReader<ChildStdout>>)>);
+
+impl Workers {
+    /// Starts the agents of the hosts `h0` and following.
+    pub(crate) fn start(control: &Control, sites: u32, token: &str) -> Result<Self> {
+        let start = |first: u32| {
+            let mut agents = command(std::env::current_exe()?, control.cores.others.as_ref());
+            let end = sites.min(first + AGENTS_PER_PROCESS);
+            agents
+                .args(["agents", &first.to_string(), &end.to_string(), token])
+                .args(&control.addresses);
+            let mut child = agents.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+            let answers = BufReader::new(child.stdout.take().context("no output")?).lines();
+            Ok((child, answers))
+        };
+        (0..sites).step_by(AGENTS_PER_PROCESS as usize).map(start).collect::<Result<_>>().map(Self)
+    }
+
+    /// Sends a line to all processes, and adds up their answers.
+    pub(crate) async fn tell(&mut self, line: &str) -> Result<Count> {
+        for (child, _) in &mut self.0 {
+            let input = child.stdin.as_mut().context("no input")?;
+            input.write_all(format!("{line}\n").as_bytes()).await?;
+        }
+        let mut sum = Count::default();
+        for (_, answers) in &mut self.0 {
+            let own: Count = serde_json::from_str(
+                &answers.next_line().await?.context("the agents have ended")?,
+            )?;
+            sum.running += own.running;
+            sum.starts += own.starts;
+            sum.leased += own.leased;
+            sum.lapses += own.lapses;
+        }
+        Ok(sum)
+    }
+
+    pub(crate) async fn count(&mut self) -> Result<Count> {
+        self.tell("").await
+    }
+}

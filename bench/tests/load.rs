@@ -1,0 +1,44 @@
+//! Runs the load generator on a small fleet, for correctness and without timing.
+
+#![cfg(test)]
+
+use std::{path::Path, process::Command};
+
+const GENERATOR: &str = env!("CARGO_BIN_EXE_muster-fleet");
+
+/// The table that the generator prints; `None` if it cannot run here.
+fn table(programs: &[&str], arguments: &str) -> Option<String> {
+    let has_muster = Path::new(GENERATOR).with_file_name("muster").exists();
+    if !prerequisites::require(has_muster, "build muster")
+        || !prerequisites::require_programs(programs)
+    {
+        return None;
+    }
+    let output = Command::new(GENERATOR).args(arguments.split(' ')).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    Some(String::from_utf8(output.stdout).unwrap())
+}
+
+/// The first number in the row with this title.
+fn figure(table: &str, title: &str) -> f64 {
+    let row =
+        table.lines().find(|row| row.contains(title)).unwrap_or_else(|| panic!("{title}: {table}"));
+    row.split('|').nth(2).unwrap().trim().parse().unwrap()
+}
+
+#[test]
+fn fleet_is_deployed_and_updated_and_survives_restarts() {
+    // The state is large enough for the thread that applies entries, and the image for connections of its own.
+    let arguments =
+        "sites 220 --deployments 3 --image-mb 1 --rest-s 5 --shared-cores --limit-s 300";
+    let Some(table) = table(&["ss"], arguments) else { return };
+    assert_eq!(figure(&table, "jobs started again"), 0.0, "{table}");
+    assert!(figure(&table, "control CPU per job for the update") > 0.0, "{table}");
+}
+
+#[test]
+fn muster_and_etcd_are_measured_alike() {
+    let Some(table) = table(&["etcd"], "etcd --clients 3 --seconds 1 --kills 1") else { return };
+    assert!(figure(&table, "writes per second") > 0.0, "{table}");
+    assert!(figure(&table, "leader killed") > 0.0, "{table}");
+}
