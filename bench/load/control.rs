@@ -225,7 +225,7 @@ impl Control {
         Ok(sum(" bytes_sent:") + sum(" bytes_received:") + SEGMENT_BYTES * segments)
     }
 
-    /// The times that the nodes have logged a text.
+    /// Number of times that `text` is in the logs of the nodes.
     pub(crate) fn logged(&self, text: &str) -> Result<usize> {
         (0..3)
             .map(|index| Ok(fs::read_to_string(self.log_path(index))?.matches(text).count()))
@@ -238,7 +238,7 @@ impl Control {
     }
 }
 
-/// The sum of the numbers that follow `field` in a text.
+/// The sum of the numbers that follow `field` in `text`.
 fn sum_after(text: &str, field: &str) -> u64 {
     text.split(field)
         .skip(1)

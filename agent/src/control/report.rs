@@ -13,8 +13,8 @@ use crate::agent_state::AgentState;
 use crate::config::SessionConfig;
 use crate::control::session::{Outbound, message};
 
-/// Reports of steps on the way wait this long for the result. Most starts then cost control one command instead of
-/// three. It is well below the time for which a copy outlives its routes.
+/// Reports of steps on the way wait this long for the result. A quick start then costs control one command. It
+/// is well below the time for which a copy outlives its routes.
 const ON_THE_WAY: Duration = Duration::from_millis(300);
 
 /// The message in flight and the next due time.

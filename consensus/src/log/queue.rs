@@ -39,8 +39,8 @@ use tokio::{
 /// caller has most likely given up.
 const WAITS_MAX: u32 = 4;
 
-/// After an entry with this many commands, the cluster's own work gathers for [`GATHER`]. An entry costs as much as
-/// several commands, and only operators feel the delay.
+/// After an entry with this many commands, the cluster's own work gathers for [`GATHER`]. Each entry costs every
+/// node a sync and a write to the store. An operator's proposal ends the wait.
 const BUSY_COMMANDS: usize = 2;
 const GATHER: Duration = Duration::from_millis(20);
 
