@@ -1,10 +1,10 @@
 //! `State::apply`: one command of the log, applied alike by every replica.
 
 use crate::{
-    Caller, Command, Context, Event, Key, Outcome, PlantedBug, Rejection, Reply, RequestId, Row,
+    Caller, Command, Context, Event, Key, Outcome, PlantedBug, Rejection, RequestId, Row,
     RowChange, State, Table, Timestamp,
     common::feature_level::{LEVEL_CLOCK_SET_BACK, LEVEL_IDS_AHEAD},
-    decide::Decision,
+    decide::{Decision, needs_no_fork},
     limits::{
         REMEMBERED_ITEMS_MAX, REQUEST_AHEAD_MS, REQUEST_WINDOW_MS, REQUESTS_AHEAD_MAX,
         REQUESTS_MAX, STANDSTILL_MS,
@@ -100,14 +100,16 @@ impl State {
                 return (Outcome { revision, result: Err(rejection) }, Vec::new());
             }
         }
-        let (result, events): (Result<Reply, Rejection>, Vec<Event>) =
-            match Decision::new(self.clone(), context).run(command) {
-                Ok((state, events, reply)) => {
-                    *self = state;
-                    (Ok(reply), events)
-                }
-                Err(rejection) => (Err(rejection), Vec::new()),
-            };
+        let before = (!needs_no_fork(command)).then(|| self.clone());
+        let (after, mut events, result) = Decision::new(std::mem::take(self), context).run(command);
+        *self = match before.filter(|_| result.is_err()) {
+            Some(before) => {
+                events.clear();
+                before
+            }
+            None => after,
+        };
+        debug_assert!(result.is_ok() || events.is_empty(), "{command:?} needs a fork");
         let outcome = Outcome { revision, result };
         let forgets = PlantedBug::ForgetRequest.is_planted();
         if let Some(id) = context.request_id.as_ref().filter(|_| !forgets) {

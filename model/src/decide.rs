@@ -69,12 +69,13 @@ pub fn decide(
     context: &Context,
     command: &Command,
 ) -> Result<Vec<Event>, Rejection> {
-    Decision::new(state.clone(), context).run(command).map(|(_, events, _)| events)
+    let (_, events, reply) = Decision::new(state.clone(), context).run(command);
+    reply.map(|_| events)
 }
 
 /// A decision in progress.
 pub(crate) struct Decision<'a> {
-    /// The fork, with all events so far.
+    /// The state with all events so far: a fork, unless the command cannot fail after its first event.
     state: State,
     context: &'a Context,
     events: Vec<Event>,
@@ -89,20 +90,16 @@ impl<'a> Decision<'a> {
         Self { state, context, events: Vec::new(), ordinal: 0, depth: 0 }
     }
 
-    /// Decides `command` and returns the fork, the events and the answer.
-    pub(crate) fn run(
-        mut self,
-        command: &Command,
-    ) -> Result<(State, Vec<Event>, Reply), Rejection> {
+    /// Decides `command` and returns the fork, the events and the answer. After a rejection the events are void.
+    pub(crate) fn run(mut self, command: &Command) -> (State, Vec<Event>, Decided) {
         let reply = match command {
-            Command::Batch(commands) => self.batch(commands)?,
+            Command::Batch(commands) => self.batch(commands),
             Command::BatchSince { since, commands } => {
-                self.check_unchanged(*since, commands)?;
-                self.batch(commands)?
+                self.check_unchanged(*since, commands).and_then(|()| self.batch(commands))
             }
-            single => self.single(single)?,
+            single => self.single(single),
         };
-        Ok((self.state, self.events, reply))
+        (self.state, self.events, reply)
     }
 
     /// Records an event and applies it to the fork.
@@ -213,6 +210,20 @@ fn too_many(field: &str, number: usize, max: usize) -> Rejection {
         .reject(format!("a command has at most {max} {field}, not {number}"))
         .at(field)
         .with("max", max)
+}
+
+/// Whether a command is rejected only before its first event, so that it needs no fork to return to. These are the
+/// commands that a fleet causes by the thousand: after a fork, a write copies a path of each tree that it touches.
+pub(crate) fn needs_no_fork(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::SyncJobs { .. }
+            | Command::AssignJobs { .. }
+            | Command::ReportJobs { .. }
+            | Command::AdvanceTime { .. }
+            | Command::ConnectHost { .. }
+            | Command::LoseHost { .. }
+    )
 }
 
 /// Number of items with an answer of their own.

@@ -9,7 +9,7 @@
 //! returns: it could not act on the update now, and all such jobs would restart together when their
 //! hosts come back.
 
-use std::mem::take;
+use std::{collections::BTreeSet, mem::take};
 
 use model::{
     Caller, Command, Contact, Globals, Job, JobKey, Name, Phase, Placement, Stamp, State,
@@ -47,11 +47,13 @@ pub(crate) struct ProjectedState<'a> {
     fork: Option<State>,
     /// Planned changes that are not applied to `fork` yet.
     changing: Vec<JobKey>,
+    /// Deployment, cluster and application of all planned changes.
+    applications: BTreeSet<[Name; 3]>,
 }
 
 impl<'a> ProjectedState<'a> {
     pub(crate) fn of(now: &'a State) -> Self {
-        Self { now, fork: None, changing: Vec::new() }
+        Self { now, fork: None, changing: Vec::new(), applications: BTreeSet::new() }
     }
 
     pub(crate) fn now(&self) -> &'a State {
@@ -61,6 +63,16 @@ impl<'a> ProjectedState<'a> {
     /// Adds planned changes.
     pub(crate) fn add(&mut self, keys: &[JobKey]) {
         self.changing.extend_from_slice(keys);
+        self.applications.extend(keys.iter().map(application_of));
+    }
+
+    /// The allowance after the planned changes. It counts only the job's own application, so the first change of
+    /// each needs no fork.
+    fn allowance(&mut self, key: &JobKey) -> u64 {
+        match self.applications.contains(&application_of(key)) {
+            true => rollout_allowance(self.after_changes(), key),
+            false => rollout_allowance(self.now, key),
+        }
     }
 
     fn after_changes(&mut self) -> &State {
@@ -72,6 +84,10 @@ impl<'a> ProjectedState<'a> {
         }
         fork
     }
+}
+
+fn application_of(key: &JobKey) -> [Name; 3] {
+    [key.deployment.clone(), key.cluster.clone(), key.application.clone()]
 }
 
 /// Chooses among `updates`, the jobs whose workload will change, in key order. Checks each job
@@ -89,7 +105,7 @@ pub(crate) fn next_step(projected: &mut ProjectedState<'_>, updates: Vec<JobKey>
     }
     projected.add(&step.update);
     for key in up {
-        if rollout_allowance(projected.after_changes(), &key) == 0 {
+        if projected.allowance(&key) == 0 {
             step.held_back += 1;
         } else {
             projected.add(std::slice::from_ref(&key));

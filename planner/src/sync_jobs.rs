@@ -55,6 +55,11 @@ impl JobsToSync {
         self.keys.extend(now.into_iter().chain(step.update));
     }
 
+    /// Number of collected jobs.
+    pub fn count(&self) -> usize {
+        self.keys.len()
+    }
+
     /// Returns `SyncJobs` for all collected jobs.
     pub fn into_plan(self) -> Plan {
         sync(self.keys, self.report)

@@ -58,7 +58,10 @@ pub fn encode_into<T: Serialize + ?Sized>(bytes: &mut Vec<u8>, value: &T) -> Res
             return Ok(());
         }
         bytes.truncate(before);
-        written.map_err(|error| Fault::Codec { attempted: "encode", detail: error.to_string() })?;
+        if needed <= level {
+            return written
+                .map_err(|error| Fault::Codec { attempted: "encode", detail: error.to_string() });
+        }
         // The value uses an added field: once more, with the fields of that level.
         level = needed;
     }

@@ -28,7 +28,7 @@ thread_local! {
 }
 
 /// Encodes or decodes one value at `level`. Also returns the level that the value needs: if that is
-/// higher, the encoded bytes lack fields.
+/// higher, the encoding has failed or is wrong, and has to be repeated at that level.
 pub fn at_level<R>(level: u32, run: impl FnOnce() -> R) -> (R, u32) {
     struct Restore((u32, u32));
     impl Drop for Restore {
@@ -120,9 +120,12 @@ where
     T: Serialize + Default + PartialEq,
 {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        need(self.level());
+        let level = self.level();
+        need(level);
         match serializer.is_human_readable() || CURRENT.get().0 >= Self::LEVEL {
             true => self.0.serialize(serializer),
+            // The value has to be encoded again, so the rest of this pass would be wasted.
+            false if level > FIRST_LEVEL => Err(serde::ser::Error::custom("the level is too low")),
             // Writes no byte.
             false => serializer.serialize_unit(),
         }

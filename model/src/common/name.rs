@@ -24,12 +24,11 @@ enum Text {
     Long(Arc<Box<str>>),
 }
 
-/// A number that is ordered like the short name.
+/// Numbers that are ordered like the short name. They overlap, so that each is one load.
 #[inline]
-fn rank(short: &[u8; SHORT_BYTES]) -> u128 {
-    let mut bytes = [0; SHORT_BYTES + 1];
-    bytes[..SHORT_BYTES].copy_from_slice(short);
-    u128::from_be_bytes(bytes)
+fn rank(short: &[u8; SHORT_BYTES]) -> (u64, u64) {
+    let word = |bytes: Option<&[u8; 8]>| bytes.map_or(0, |bytes| u64::from_be_bytes(*bytes));
+    (word(short.first_chunk()), word(short.last_chunk()))
 }
 
 impl Ord for Name {
@@ -130,8 +129,11 @@ impl Name {
     fn as_bytes(&self) -> &[u8] {
         match &self.0 {
             Text::Short(bytes) => {
-                let zeros = rank(bytes).trailing_zeros() as usize / 8;
-                &bytes[..SHORT_BYTES + 1 - zeros]
+                let zeros = |word: u64| word.trailing_zeros() as usize / 8;
+                match rank(bytes) {
+                    (start, 0) => &bytes[..8 - zeros(start)],
+                    (_, end) => &bytes[..SHORT_BYTES - zeros(end)],
+                }
             }
             Text::Long(text) => text.as_bytes(),
         }
@@ -182,6 +184,9 @@ mod tests {
             "a\0b",
             "a-1",
             "a1",
+            "store-1",
+            "store-12",
+            "store-123",
             "store-1234-till",
             "store-1234-till2",
             "store-1234-tilm",

@@ -294,7 +294,10 @@ pub fn rollout_step(
     }
     let planted = PlantedBug::NextWaveTooEarly.is_planted();
     // Hosts out of contact do not hold the others up, but prove nothing.
-    let proofs = awaited.into_iter().map(|it| Proof::of(state, row, it));
+    // Those that are probably not settled come first, so that a wave under way costs one proof.
+    let (busy, calm): (Vec<_>, Vec<_>) =
+        awaited.into_iter().partition(|it| it.1.counts.pending > 0);
+    let proofs = busy.into_iter().chain(calm).map(|it| Proof::of(state, row, it));
     let settled = proofs.map(|it| (planted || it.is_settled()).then_some(it));
     let Some(proofs) = settled.collect::<Option<Vec<_>>>() else {
         return soaks_until.map(|_| RolloutStep::Interrupt);

@@ -249,4 +249,15 @@ impl Host {
             agent: self.agent.clone(),
         }
     }
+
+    /// Whether the host stayed in contact since `before`, and only its session is another. No plan depends on that.
+    pub fn differs_only_in_session(&self, before: &Self) -> bool {
+        let (Contact::Connected { .. }, Contact::Connected { .. }) = (before.contact, self.contact)
+        else {
+            return false;
+        };
+        let mut same = Self { contact: self.contact, ..before.clone() };
+        (same.meta.revision, same.meta.updated_at) = (self.meta.revision, self.meta.updated_at);
+        same == *self
+    }
 }

@@ -122,6 +122,10 @@ impl State {
     fn move_placements(&mut self, key: &Arc<JobKey>, before: Option<&Job>, after: Option<&Job>) {
         let old = before.map_or(&[][..], |job| &job.placements);
         let new = after.map_or(&[][..], |job| &job.placements);
+        let claim = |it: &Placement| (it.host.clone(), it.scheduled.workload.limits);
+        if old.iter().map(claim).eq(new.iter().map(claim)) {
+            return;
+        }
         let has = |list: &[Placement], host: &Name| list.iter().any(|p| p.host == *host);
         for placement in old {
             let on = (key.tenant.clone(), placement.host.clone());
@@ -324,10 +328,13 @@ impl State {
         self.dirty.deployments.insert((key.0.clone(), key.1.clone()));
         self.dirty.clusters.insert((key.0.clone(), key.2.clone()));
         let runs = |part: Option<&DeploymentCluster>| part.map(|part| *part.runs);
-        let moves = runs(self.deployment_clusters.get(&key)) != runs(part.as_ref());
+        let ran = runs(self.deployment_clusters.get(&key));
+        let moves = ran != runs(part.as_ref());
         match part {
             Some(part) => {
-                self.index.parts_by_cluster.insert(by_cluster);
+                if ran.is_none() {
+                    self.index.parts_by_cluster.insert(by_cluster);
+                }
                 self.deployment_clusters.put(key.clone(), part);
             }
             None => {
