@@ -28,6 +28,8 @@ struct Inner {
     leadership: watch::Sender<Leadership>,
     leases: Leases,
     leader_ttl: Mutex<Duration>,
+    lag: Mutex<Duration>,
+    failures: Mutex<Vec<Error>>,
 }
 
 impl MemoryLedger {
@@ -59,7 +61,16 @@ impl MemoryLedger {
         let leases = Leases::default();
         leases.note_leadership(Some(1));
         let leader_ttl = Mutex::new(Duration::MAX);
-        let inner = Inner { node_id, clock, published, leadership, leases, leader_ttl };
+        let inner = Inner {
+            node_id,
+            clock,
+            published,
+            leadership,
+            leases,
+            leader_ttl,
+            lag: Mutex::default(),
+            failures: Mutex::default(),
+        };
         let ledger = Self { inner: Arc::new(inner) };
         ledger.confirm_quorum();
         ledger
@@ -76,6 +87,16 @@ impl MemoryLedger {
     /// setting.
     pub fn leads_with_ttl(&self, ttl: Duration) {
         *self.inner.leader_ttl.lock().unwrap_or_else(PoisonError::into_inner) = ttl;
+    }
+
+    /// Delays linearizable reads, so that a test can simulate a node that is behind the log.
+    pub fn set_lag(&self, lag: Duration) {
+        *self.inner.lag.lock().unwrap_or_else(PoisonError::into_inner) = lag;
+    }
+
+    /// Lets one more of the next proposals fail without effect, so that a test can simulate an overloaded log.
+    pub fn fail_proposal(&self, error: Error) {
+        self.inner.failures.lock().unwrap_or_else(PoisonError::into_inner).push(error);
     }
 
     /// Notes that the leader just exchanged messages with `node`, so that a test can simulate one.
@@ -98,6 +119,11 @@ impl MemoryLedger {
 
 impl Ledger for MemoryLedger {
     async fn propose(&self, proposal: Proposal) -> Result<Outcome, Error> {
+        if let Some(error) =
+            self.inner.failures.lock().unwrap_or_else(PoisonError::into_inner).pop()
+        {
+            return Err(error);
+        }
         let Proposal { command, caller, request_id, deadline: _ } = proposal;
         let published = &self.inner.published;
         let time = self.inner.clock.now();
@@ -124,6 +150,10 @@ impl Ledger for MemoryLedger {
     }
 
     async fn linearize(&self, _deadline: Instant) -> Result<Revision, Error> {
+        let lag = *self.inner.lag.lock().unwrap_or_else(PoisonError::into_inner);
+        if !lag.is_zero() {
+            tokio::time::sleep(lag).await;
+        }
         self.confirm_quorum();
         Ok(*self.inner.published.applied().borrow())
     }

@@ -237,8 +237,13 @@ impl Ledger for RaftLedger {
             tracing::error!(%fault, "cannot encode a command");
             Error::Stopped
         })?;
-        if let Some(rejected) = self.read(|state| entry::too_early(&queued, &blob, state)) {
-            return Ok(rejected);
+        let too_early = || self.read(|state| entry::too_early(&queued, &blob, state));
+        if too_early().is_some() {
+            // A node that is behind, such as a new one, may not have seen the level rise.
+            self.linearize(deadline).await?;
+            if let Some(rejected) = too_early() {
+                return Ok(rejected);
+            }
         }
         let RunningLedger { core, queue, reads, .. } = &*self.inner;
         let asked = forward::EncodedProposal { blob, priority, has_request_id };

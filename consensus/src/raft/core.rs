@@ -317,7 +317,8 @@ impl LedgerCore {
 
     /// Returns when another node leads. Never returns if Raft ends first.
     async fn replaced(&self, leader: NodeId) {
-        let mut metrics = self.raft.metrics();
+        // The other metrics change with each entry, which would wake all waiting requests.
+        let mut metrics = self.raft.server_metrics();
         loop {
             let now = metrics.borrow_watched().current_leader;
             if now.is_some_and(|now| now != leader.0) {

@@ -22,7 +22,12 @@ use crate::{
     transport::messages::{ForwardAnswer, ForwardRequest},
 };
 use model::{Outcome, PlantedBug};
+use std::time::Duration;
 use tokio::time::Instant;
+
+/// A try may take this much longer for each host and cluster. It may wait behind a command for all of them, and its
+/// repetition would only add to the load.
+const TRY_PER_ROW: Duration = Duration::from_micros(500);
 
 /// An encoded command for the leader.
 pub(crate) struct EncodedProposal {
@@ -109,7 +114,9 @@ async fn propose_once(
     }
     let hint = Some(leader.0);
     let request = |deadline_ms| ForwardRequest::Propose { queued: blob, deadline_ms };
-    let until = core.try_until(deadline);
+    let rows = core.replica.published.read(|state| state.hosts.len() + state.clusters.len());
+    let longer = TRY_PER_ROW * u32::try_from(rows).unwrap_or(u32::MAX);
+    let until = deadline.min(core.try_until(deadline) + longer);
     match core.ask_leader(leader, Method::Propose, request, until).await {
         Ok(ForwardAnswer::Outcome(outcome)) => Ok(outcome),
         // The leader is stopping, but this node is not: it will find the next leader.
