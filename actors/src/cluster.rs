@@ -127,6 +127,8 @@ impl<L: Ledger> ClusterState<L> {
     /// Plans, proposes, updates the job actors and schedules the next run.
     async fn run(&mut self, myself: &ActorRef<ClusterMessage>) -> Result<(), ActorProcessingErr> {
         let turn = self.context.turns.acquire().await?;
+        // Most runs propose nothing. Without this, thousands of them would come before the next renewal of a lease.
+        tokio::task::yield_now().await;
         self.wakeups.take();
         let (tenant, cluster) = (self.tenant.clone(), self.cluster.clone());
         let make = move |state: &State| {

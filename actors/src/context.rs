@@ -1,7 +1,7 @@
 //! The ledger, settings and clock that all actors share, and their planning and proposing.
 
 use crate::{ActorStatuses, Config, ownership::weight, status::ActorPath};
-use consensus::{Ledger, Proposal};
+use consensus::{Error, Ledger, Proposal};
 use model::{Caller, Clock, Command, Name, NodeId, State, Timestamp};
 use std::{sync::Arc, time::Duration};
 use tokio::{
@@ -11,9 +11,10 @@ use tokio::{
 };
 
 /// Cluster actors that run at a time. A change for all clusters must not fill the queue of the log.
-const TURNS_MAX: usize = 48;
-/// Job actors of a node. A job without one is reconciled all the same.
-const JOB_ACTORS_MAX: usize = 2_048;
+const TURNS_MAX: usize = 24;
+/// Job actors of a node. A job without one is reconciled all the same, and in a rollout to a large fleet one for each
+/// job would cost more than its planning.
+const JOB_ACTORS_MAX: usize = 256;
 
 /// Shared by all actors of a tree.
 pub(crate) struct ActorContext<L> {
@@ -77,16 +78,15 @@ impl<L: Ledger> ActorContext<L> {
     pub(crate) async fn propose(&self, path: &ActorPath, commands: Vec<Command>) -> RunResult {
         let has_more = commands.len() > self.config.proposals_max;
         let mut run = RunResult { proposed: 0, has_more, error: None };
+        let timeout = Duration::from_millis(self.config.propose_timeout_ms);
         for command in commands.into_iter().take(self.config.proposals_max) {
-            let proposal = Proposal {
-                command,
-                caller: Caller::System,
-                request_id: None,
-                deadline: Instant::now() + Duration::from_millis(self.config.propose_timeout_ms),
-            };
+            let deadline = Instant::now() + timeout;
+            let proposal = Proposal { command, caller: Caller::System, request_id: None, deadline };
             match self.ledger.propose(proposal).await {
                 Ok(outcome) => {
                     run.proposed += 1;
+                    // A node that is behind must neither add work nor plan the same again.
+                    drop(self.ledger.wait_for(outcome.revision, deadline).await);
                     if let Err(rejection) = outcome.result {
                         tracing::debug!(
                             actor = %path,
@@ -98,6 +98,10 @@ impl<L: Ledger> ActorContext<L> {
                 Err(error) => {
                     tracing::debug!(actor = %path, %error, "proposal failed");
                     run.error = Some(error.to_string());
+                    if error == Error::Unknown {
+                        // The command may be waiting in the log. Planning before it is applied would repeat it.
+                        drop(self.ledger.linearize(Instant::now() + timeout).await);
+                    }
                     break;
                 }
             }

@@ -14,11 +14,12 @@
 //!
 //! A watch event such as "revision 41 touched cluster c" only wakes an actor. The actor then reads
 //! the state, plans with the pure planner, proposes and sleeps. A jittered sweep finds changes
-//! whose wakeup was lost. An actor keeps no state of its own, so a change of owner needs no
+//! whose wakeup was lost. An actor keeps only its wakeups, so a change of owner needs no
 //! handover.
 //!
 //! Only this crate depends on ractor.
 
+mod backlog;
 mod children;
 mod cluster;
 mod config;

@@ -1,7 +1,7 @@
 //! Maps changed rows to the actors that must run. Only this module knows which kind of resource
 //! concerns which actor.
 
-use model::{Key, Name, ObjectKind, Row, RowChange, State};
+use model::{DeploymentState, Key, Name, ObjectKind, Row, RowChange, State};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The actors that must run after a change.
@@ -33,12 +33,16 @@ pub(crate) fn route(state: &State, changes: &[RowChange], route: &mut Route) {
             Key::Tenant(tenant) | Key::Deployment(tenant, _) | Key::Package(tenant, _, _) => {
                 route.tenant(tenant).own = true;
             }
+            // A fleet that connects again needs the processor for its sessions.
+            Key::Host(..) if is_only_session(change) => {}
             // The host's current cluster, and former clusters whose jobs it still has.
             Key::Host(tenant, host) => {
                 let jobs = state.jobs_on(tenant, host).map(|(key, _)| &key.cluster);
                 let clusters = state.cluster_of(tenant, host).into_iter().chain(jobs);
                 route.tenant(tenant).clusters.extend(clusters.cloned());
             }
+            Key::DeploymentCluster(tenant, ..)
+                if route.tenant(tenant).own && only_begins(state, change) => {}
             Key::Cluster(tenant, cluster) | Key::DeploymentCluster(tenant, _, cluster) => {
                 route.tenant(tenant).clusters.insert(cluster.clone());
             }
@@ -77,6 +81,25 @@ pub(crate) fn route(state: &State, changes: &[RowChange], route: &mut Route) {
             | Key::TaskRun(..) => {}
         }
     }
+}
+
+/// Whether a cluster only gets work, which begins with the actor of the tenant. Its own actor runs when the jobs
+/// change, and so not twice for each deployment on a fleet.
+fn only_begins(state: &State, change: &RowChange) -> bool {
+    let (Key::DeploymentCluster(tenant, deployment, cluster), Some(Row::DeploymentCluster(part))) =
+        (&change.key, &change.after)
+    else {
+        return false;
+    };
+    let mut jobs = state.jobs_of_deployment_cluster(tenant, deployment, cluster);
+    // Its jobs may wait for a host, and those of other deployments for a provider.
+    matches!(part.state, DeploymentState::Deploying | DeploymentState::Updating)
+        && jobs.all(|(_, job)| !job.placements.is_empty())
+        && state.users_of(tenant, deployment).next().is_none()
+}
+
+fn is_only_session(change: &RowChange) -> bool {
+    matches!((&change.before, &change.after), (Some(Row::Host(was)), Some(Row::Host(is))) if is.differs_only_in_session(was))
 }
 
 /// Whether only the summary of a deployment changed. The rows that caused this wake their own actors.

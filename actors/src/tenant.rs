@@ -2,6 +2,7 @@
 //! runs an actor for each of the tenant's clusters that this node owns.
 
 use crate::{
+    backlog::Backlog,
     children::Children,
     cluster::{ClusterActor, ClusterArguments, ClusterMessage},
     context::{ActorContext, RunResult},
@@ -26,6 +27,11 @@ use tokio::{
 
 /// Other tasks get a turn after this many clusters.
 const TURN_CLUSTERS: usize = 32;
+/// A run takes no further cluster after this many jobs. Each read of an operator waits for the command that is being
+/// applied, so it has to be short.
+const RUN_JOBS: usize = 256;
+/// Most clusters of a run.
+const RUN_CLUSTERS: usize = 1_024;
 /// A look at rollouts and operations reads all their clusters and hosts. Each of them delays the next look by this
 /// time, so that looking takes the same small share of a core in a fleet of any size.
 const PAUSE_PER_ROW: Duration = Duration::from_micros(20);
@@ -60,6 +66,7 @@ pub(crate) struct TenantState<L> {
     clusters: Children<Name, ClusterMessage>,
     child_wakeups: BTreeMap<Name, Wakeups<JobKey>>,
     timer: Option<JoinHandle<()>>,
+    backlog: Backlog,
     /// The earliest time of the next look at rollouts and operations.
     look_at: Instant,
 }
@@ -89,6 +96,7 @@ impl<L: Ledger> Actor for TenantActor<L> {
             clusters,
             child_wakeups,
             timer: None,
+            backlog: Backlog::default(),
             look_at: Instant::now(),
         })
     }
@@ -162,28 +170,35 @@ impl<L: Ledger> TenantState<L> {
         let mut again = self.context.sweep(&self.path);
         let (mut report, mut run) = ("owned by another node".to_owned(), RunResult::default());
         if tenant_owner(&live, &self.tenant) == Some(me) {
-            let mut plan = self.plan(&fork, &touched).await?;
+            self.backlog.add(match touched.own || touched.all {
+                true => clusters_of(&fork, &self.tenant),
+                false => touched.children.clone(),
+            });
+            let (mut plan, clusters) = self.plan().await?;
             let now = self.context.state_time();
+            let mut commands = Vec::from_iter(planner::advance_time(&fork, &self.tenant, now));
+            plan.report.time_due = !commands.is_empty();
             match self.look_at.saturating_duration_since(Instant::now()) {
-                Duration::ZERO => plan.commands.extend(self.look_at_rollouts(&fork, now)),
+                Duration::ZERO => commands.extend(self.look_at_rollouts(&fork, now)),
                 pause => again = again.min(pause),
             }
-            if let Some(command) = planner::advance_time(&fork, &self.tenant, now) {
-                plan.commands.push(command);
-                plan.report.time_due = true;
-            }
+            commands.extend(plan.commands);
             report = plan.report.to_string();
-            run = self.context.propose(&self.path, plan.commands).await;
+            run = self.context.propose(&self.path, commands).await;
             again = again.min(maintenance::next_look(&fork, &self.tenant).unwrap_or(again));
             if let Some(due) = fork.next_due(&self.tenant) {
                 again = again.min(self.context.until(due));
             }
-        }
-        if run.has_more || run.error.is_some() {
-            let wait = if run.has_more { 1 } else { 20 };
-            again = self.context.debounce() * wait;
-            let own = touched.own || touched.all;
-            self.wakeups.add(Touched { own, all: false, children: touched.children.clone() });
+            if run.has_more || run.error.is_some() {
+                self.backlog.add(clusters);
+            }
+            if run.error.is_some() {
+                again = self.context.debounce() * 20;
+            } else if run.has_more || !self.backlog.is_empty() {
+                again = self.context.debounce();
+            }
+        } else {
+            self.backlog = Backlog::default();
         }
         self.context.statuses.update(&self.path, |status| {
             status.runs += 1;
@@ -197,25 +212,25 @@ impl<L: Ledger> TenantState<L> {
         Ok(())
     }
 
-    /// Plans the touched clusters one by one and yields to other tasks in between.
-    async fn plan(&self, fork: &State, touched: &Touched<Name>) -> Result<Plan, JoinError> {
-        let clusters = match touched.own || touched.all {
-            true => clusters_of(fork, &self.tenant),
-            false => touched.children.clone(),
-        };
-        let mut due = planner::JobsToSync::default();
-        for (cluster, number) in clusters.into_iter().zip(1_usize..) {
+    /// Plans the next clusters of the backlog one by one, and yields to other tasks in between. Also returns them.
+    async fn plan(&mut self) -> Result<(Plan, Vec<Name>), JoinError> {
+        let (mut due, mut clusters) = (planner::JobsToSync::default(), Vec::new());
+        while due.count() < RUN_JOBS
+            && clusters.len() < RUN_CLUSTERS
+            && let Some(cluster) = self.backlog.take()
+        {
             let (tenant, at) = (self.tenant.clone(), cluster.clone());
             let look = move |state: &State| {
                 due.add(state, &tenant, &at);
                 due
             };
             due = self.context.plan((&self.tenant, &cluster), look).await?;
-            if number.is_multiple_of(TURN_CLUSTERS) {
+            clusters.push(cluster);
+            if clusters.len().is_multiple_of(TURN_CLUSTERS) {
                 tokio::task::yield_now().await;
             }
         }
-        Ok(due.into_plan())
+        Ok((due.into_plan(), clusters))
     }
 
     /// The next steps of windows, operations and rollouts.

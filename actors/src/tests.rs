@@ -1,5 +1,7 @@
 //! Tests of the actor tree over an in-memory ledger: planning, ownership and recovery from crashes.
 
+mod fleet;
+
 use crate::{
     ActorStatus, Actors, Config,
     root::{RootMessage, Victim},
@@ -127,12 +129,16 @@ impl ActorFixture {
     }
 
     async fn deploy(&self) {
+        self.deploy_on(Targets::Clusters(BTreeSet::from([name("north")]))).await;
+    }
+
+    async fn deploy_on(&self, targets: Targets) {
         let spec = DeploymentSpec {
             package: name("shop"),
             version: "1.0".into(),
             profile: None,
             overrides: BTreeMap::new(),
-            targets: Targets::Clusters(BTreeSet::from([name("north")])),
+            targets,
             strategy: Strategy::new(1),
             on_clusters: Default::default(),
             stopped: Default::default(),

@@ -1,0 +1,77 @@
+//! Changes for many clusters.
+
+use super::*;
+use crate::route::{Route, route};
+use model::{Key, Revision};
+
+const CLUSTERS: usize = 300;
+
+async fn fleet() -> ActorFixture {
+    let fixture = ActorFixture::new();
+    fixture.acme().await;
+    for number in 0..CLUSTERS {
+        let mut draft = draft(&format!("c{number}"));
+        draft.labels = shops();
+        let spec = ClusterSpec { environment: None, members: BTreeSet::new() };
+        fixture.propose(Command::ApplyCluster { tenant: name("acme"), draft, spec }).await;
+    }
+    fixture
+}
+
+fn shops() -> model::Labels {
+    [("kind".to_owned(), "shop".to_owned())].into()
+}
+
+fn jobs(fixture: &ActorFixture) -> usize {
+    fixture.ledger.read(|state| state.jobs.len())
+}
+
+/// A long command would hold up reads, and the deadlines that the same actor proposes.
+#[tokio::test(start_paused = true)]
+async fn jobs_of_a_fleet_are_created_by_short_commands() {
+    let fixture = fleet().await;
+    let actors = fixture.actors().await;
+    fixture.deploy_on(Targets::Selector(shops())).await;
+    fixture.until("all jobs exist", |fixture| jobs(fixture) == 4 * CLUSTERS).await;
+    let mut watch = fixture.ledger.watch(Revision(0)).unwrap();
+    let changed = std::iter::from_fn(|| watch.try_next()).map(|event| {
+        event.unwrap().changes.iter().filter(|it| matches!(it.key, Key::Job(_))).count()
+    });
+    assert_eq!(changed.max(), Some(256));
+    actors.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_deployment_wakes_only_the_actor_of_its_tenant() {
+    let fixture = fleet().await;
+    let mut watch = fixture.ledger.watch(*fixture.ledger.applied().borrow()).unwrap();
+    fixture.deploy_on(Targets::Selector(shops())).await;
+    let (event, mut woken) = (watch.try_next().unwrap().unwrap(), Route::default());
+    fixture.ledger.read(|state| route(state, &event.changes, &mut woken));
+    let tenant = &woken.tenants[&name("acme")];
+    assert_eq!((tenant.own, tenant.clusters.len()), (true, 0));
+
+    // The clusters have no hosts, so their jobs wait.
+    let actors = fixture.actors().await;
+    fixture.until("all jobs exist", |fixture| jobs(fixture) == 4 * CLUSTERS).await;
+    actors.stop().await;
+    fixture.ledger.read(|state| route(state, &event.changes, &mut woken));
+    assert_eq!(woken.tenants[&name("acme")].clusters.len(), CLUSTERS);
+}
+
+#[tokio::test(start_paused = true)]
+async fn host_wakes_its_cluster_when_it_returns_but_not_with_each_session() {
+    let fixture = ActorFixture::new();
+    fixture.acme().await;
+    let woken_by_session = async || {
+        let mut watch = fixture.ledger.watch(*fixture.ledger.applied().borrow()).unwrap();
+        fixture.connect("h1").await;
+        let (event, mut woken) = (watch.try_next().unwrap().unwrap(), Route::default());
+        fixture.ledger.read(|state| route(state, &event.changes, &mut woken));
+        woken.tenants.into_values().flat_map(|tenant| tenant.clusters).collect::<Vec<_>>()
+    };
+    assert_eq!(woken_by_session().await, []);
+    let lose = Command::LoseHost { tenant: name("acme"), host: name("h1"), session: 2 };
+    fixture.propose_as(Caller::Node(NodeId(1)), lose).await;
+    assert_eq!(woken_by_session().await, [name("north")]);
+}
