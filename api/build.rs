@@ -46,6 +46,7 @@ fn main() -> Result<(), Failure> {
     tonic_prost_build::configure()
         .btree_map(".")
         .bytes(".")
+        .codec_path("crate::codec::SmallBuffers")
         .skip_debug(SECRETIVE)
         .emit_rerun_if_changed(false)
         .compile_fds_with_config(descriptors, config)?;

@@ -87,7 +87,8 @@ pub(crate) async fn run_with_notices<D: Disk>(
     deps.disk.failpoints().pass(Failpoint::AgentBeforeRecover).await;
     let control_level = session_events::control_level(&deps.disk, &config).await;
     let profile = (deps.profile)().known_at(control_level);
-    let hello_info = HelloInfo { profile, newest: log.state().orders_revision() };
+    let hello_info =
+        HelloInfo { profile, newest: log.state().orders_revision(), has_stop_jobs: false };
     let (hello, hello_info) = watch::channel(hello_info);
     let (events, received) = mpsc::channel(config.session.queue_messages_max.max(1));
     let session = SessionClient {

@@ -72,7 +72,7 @@ impl<L: Ledger> NodeContext<L> {
     /// an `Ok(Outcome)`; [`NodeContext::decided`] turns it into an error.
     ///
     /// # Errors
-    /// UNAVAILABLE if the command had no effect, DEADLINE_EXCEEDED if the outcome is unknown.
+    /// The status of the ledger's error. Only with the reason `UNKNOWN_OUTCOME` the command may have had its effect.
     pub async fn propose(
         &self,
         caller: Caller,

@@ -2,7 +2,8 @@
 //!
 //! [`Sessions`] stores them by host; each runs as a task of its own (`session`). `notifier` wakes
 //! sessions when the state of their host changes. `reaper` ends contacts in the log when no node
-//! holds their session. Leases are kept in memory only, by the rules of `model::LeaseTimes`; the
+//! holds their session, and `admission` paces what all of them propose. `quorum` lets this node grant leases. They
+//! are kept in memory only, by the rules of `model::LeaseTimes`; the
 //! log records only when a host connects and when it is lost. `logs` transfers job output from a
 //! session to its reader, `exec` connects operators with their commands in jobs.
 
@@ -11,6 +12,7 @@ mod copies;
 mod exec;
 mod logs;
 mod notifier;
+mod quorum;
 mod reaper;
 mod session;
 #[cfg(test)]
@@ -44,7 +46,10 @@ use logs::SessionCommand;
 pub(crate) type HostKey = (Name, Name);
 
 /// Messages to an agent.
-type AgentSender = mpsc::Sender<Result<v1::ControlMessage, Status>>;
+type AgentSender = mpsc::Sender<ToAgent>;
+
+/// Boxed, because even an empty queue has room for 32.
+type ToAgent = Result<Box<v1::ControlMessage>, Status>;
 
 /// The reason to end a session; the first one counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,6 +122,7 @@ impl<L: Ledger> Sessions<L> {
         };
         let sessions = Self { inner: Arc::new(inner) };
         tokio::spawn(notifier::run(sessions.clone()));
+        tokio::spawn(quorum::run(sessions.clone()));
         tokio::spawn(reaper::run(sessions.clone()));
         sessions
     }
@@ -189,7 +195,7 @@ impl<L: Ledger> Sessions<L> {
         host: HostKey,
         agent_key: Digest,
         inbound: Streaming<v1::AgentMessage>,
-    ) -> Result<mpsc::Receiver<Result<v1::ControlMessage, Status>>, Status> {
+    ) -> Result<mpsc::Receiver<ToAgent>, Status> {
         let slot = self.inner.slots.clone().try_acquire_owned();
         let slot = slot.map_err(|_full| grpc_status::of_ledger(&consensus::Error::Overloaded))?;
         let (out, receiver) = mpsc::channel(self.config().queue_messages_max.max(2));

@@ -12,8 +12,8 @@ use identity::{RotatingCertificate, TimeSource, TlsError};
 
 type Dial = dyn Fn(&str) -> Result<RpcChannel, AddressError> + Send + Sync;
 
-/// After a round without a session, a connection may take this many times longer. When a whole fleet connects, an agent
-/// that gave up its place in a node's queue would never get to the front.
+/// After a round without a session, and in a large fleet, a connection may take this many times longer. When a whole
+/// fleet connects, an agent that gave up its place in a node's queue would never get to the front.
 const PATIENCE: u64 = 5;
 
 /// The node of the session.
@@ -29,7 +29,7 @@ struct OwnNode {
 pub struct ControlNodePool {
     known: Mutex<Vec<String>>,
     own: Mutex<OwnNode>,
-    /// Whether no node answered in the last round.
+    /// Whether the nodes are probably busy.
     is_patient: Arc<AtomicBool>,
     dial: Box<Dial>,
     known_max: usize,

@@ -3,7 +3,10 @@
 //! `SessionClient` connects, sends Hello, renews the lease and forwards control's messages. It
 //! decides nothing about jobs. When a session ends, it tries the next control node after a pause.
 //! The pause doubles after each round of all known nodes, and a hash of the host's name spreads it,
-//! so that a thousand agents that lost the same node do not reconnect at once.
+//! so that a thousand agents that lost the same node do not reconnect at once. In a large fleet, hosts
+//! with `stop` jobs go first (`crowd`).
+
+mod crowd;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -20,6 +23,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
+use self::crowd::Crowd;
 use crate::config::SessionConfig;
 use crate::control::commands::CommandRunner;
 use crate::control::nodes::{ControlNodePool, spread};
@@ -33,12 +37,14 @@ const PROTOCOL: u32 = 1;
 const UNREACHABLE_AFTER: Duration = Duration::from_secs(300);
 
 /// The agent's half of a session's first message.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct HelloInfo {
     /// Hardware, capacity and drivers.
     pub(crate) profile: HostProfile,
     /// Revision of the newest orders received.
     pub(crate) newest: Revision,
+    /// Whether jobs would end with the lease. It is not sent.
+    pub(crate) has_stop_jobs: bool,
 }
 
 /// The session's outgoing queues. Messages in `urgent` overtake those in `bulk`.
@@ -97,7 +103,7 @@ enum SessionEnd {
 impl SessionClient {
     /// Keeps a session open until the agent ends.
     pub(crate) async fn run(mut self) {
-        let mut attempt: u64 = 0;
+        let (mut attempt, mut crowd) = (0_u64, Crowd::default());
         // Start of the time without a session; `None` after the warning was logged.
         let mut unreachable_since = Some(Instant::now());
         loop {
@@ -113,7 +119,7 @@ impl SessionClient {
             };
             let began = Instant::now();
             let mut opened = false;
-            let end = self.session(addr, &mut opened).await;
+            let end = self.session(addr, &mut opened, &mut crowd).await;
             self.control_nodes.note_session(None, self.spread_seed);
             if opened && self.events.send(SessionEvent::Closed).await.is_err() {
                 return;
@@ -133,7 +139,9 @@ impl SessionClient {
                 );
             }
             let round = if served { 0 } else { attempt.saturating_sub(1) / count };
-            self.control_nodes.set_patient(round > 0);
+            // A host with `stop` jobs has no time to wait for a node that may be down.
+            let has_time = !self.hello_info.borrow().has_stop_jobs;
+            self.control_nodes.set_patient(round > 0 || (has_time && crowd.is_large()));
             let later = (self.config.retry_first_ms << round.min(16)).min(self.config.retry_max_ms);
             let pause = match end {
                 SessionEnd::Stopped => return,
@@ -154,17 +162,20 @@ impl SessionClient {
                     later
                 }
             };
-            sleep(Duration::from_millis(self.spread(pause, attempt))).await;
+            let hash = self.hash(attempt);
+            let for_others =
+                if served && has_time { crowd.giving_way(hash) } else { Duration::ZERO };
+            sleep(Duration::from_millis(spread(pause, hash)).max(for_others)).await;
         }
     }
 
-    /// A random-looking pause between 50 % and 150 % of `pause_ms`.
-    fn spread(&self, pause_ms: u64, attempt: u64) -> u64 {
+    /// A random-looking number that spreads the pauses of hosts.
+    fn hash(&self, attempt: u64) -> u64 {
         let text = format!("{} {attempt} {}", self.spread_seed, self.incarnation);
-        spread(pause_ms, retry::stable_hash([text.as_str()]))
+        retry::stable_hash([text.as_str()])
     }
 
-    async fn session(&mut self, addr: &str, opened: &mut bool) -> SessionEnd {
+    async fn session(&mut self, addr: &str, opened: &mut bool, crowd: &mut Crowd) -> SessionEnd {
         let limit = Duration::from_millis(self.config.welcome_ms);
         let calls = match self.control_nodes.calls(addr) {
             Ok(calls) => calls,
@@ -196,7 +207,7 @@ impl SessionClient {
                 return SessionEnd::Broken("the node's first message was not a welcome".to_owned());
             }
         };
-        *opened = true;
+        (*opened, *crowd) = (true, Crowd::of(&welcome));
         tracing::info!(addr, session = welcome.session, node = welcome.node_id, "session open");
         let (peers, feature_level) = (welcome.peers.clone(), welcome.feature_level);
         let event = SessionEvent::Opened(out.clone(), v1::Peers { peers, feature_level });
@@ -209,7 +220,7 @@ impl SessionClient {
         // An older node would send an image of any size over this connection.
         let shared = (feature_level >= model::LEVEL_SCALE).then_some((addr, calls));
         self.control_nodes.note_session(shared, self.spread_seed);
-        self.run_session(&welcome, (&out, addr), &mut inbound).await
+        self.run_session(&welcome, (&out, addr), &mut inbound, crowd).await
     }
 
     async fn open(
@@ -247,6 +258,7 @@ impl SessionClient {
         welcome: &v1::Welcome,
         (out, addr): (&Outbound, &str),
         inbound: &mut Streaming<v1::ControlMessage>,
+        crowd: &mut Crowd,
     ) -> SessionEnd {
         let every = Duration::from_millis(welcome.renew_every_ms.max(10));
         // After half a lease without a grant the node may be cut off from the others; another node
@@ -267,7 +279,10 @@ impl SessionClient {
                     };
                     match &heard {
                         control_message::Message::Goodbye(goodbye) => return self.on_goodbye(goodbye),
-                        control_message::Message::LeaseGranted(_) => silent_since = Instant::now(),
+                        control_message::Message::LeaseGranted(_) => {
+                            silent_since = Instant::now();
+                            crowd.note_grant();
+                        }
                         control_message::Message::ExecRequest(asked) => {
                             // Over a connection of its own: a command that reads nothing would hold up the lease.
                             if let Ok(calls) = self.control_nodes.calls(addr) {

@@ -63,6 +63,7 @@ impl FakeHost {
             lease: 0,
             next_pid: 100,
             starts: 0,
+            stop_job_starts: 0,
             scripts: BTreeMap::new(),
             jobs: BTreeMap::new(),
             data_removed: Vec::new(),
@@ -126,6 +127,11 @@ impl FakeHost {
     /// Number of starts of jobs so far.
     pub fn starts(&self) -> u32 {
         self.machine().starts
+    }
+
+    /// Those of [`FakeHost::starts`] that were of `stop` jobs.
+    pub fn stop_job_starts(&self) -> u32 {
+        self.machine().stop_job_starts
     }
 
     /// Remaining lease in ms by this machine's clock, for an oracle.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use api::v1::{self, control_message::Message};
-use model::{PlantedBug, Revision, named_secrets};
+use model::{OnDisconnect, PlantedBug, Revision, named_secrets};
 use storage::{Disk, Failpoint};
 use tokio::time::Instant;
 
@@ -155,9 +155,12 @@ impl<D: Disk> AgentLoop<D> {
         }
         self.forget_secrets().await;
         let newest = self.log.state().orders_revision();
+        let mut ordered = self.log.state().jobs().filter_map(|(_, job)| job.order.as_ref());
+        let has_stop_jobs =
+            ordered.any(|order| order.scheduled.workload.on_disconnect == OnDisconnect::Stop);
         // `false`: no receiver needs to wake up for this.
         self.hello.send_if_modified(|hello_info| {
-            hello_info.newest = newest;
+            (hello_info.newest, hello_info.has_stop_jobs) = (newest, has_stop_jobs);
             false
         });
         Ok(())

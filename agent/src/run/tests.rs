@@ -58,7 +58,7 @@ impl Bench {
         let (disk, path) = (deps.disk.clone(), config.agent_state_path());
         let log = AgentStateLog::open(disk, &path, config.agent_state.clone()).await.unwrap();
         let data_gc = DataGc::open(&deps.disk, config.data_gc_path(), config.data_gc).await;
-        let hello_info = HelloInfo { profile: HostProfile::default(), newest: Revision(0) };
+        let hello_info = HelloInfo::default();
         let (hello, _) = watch::channel(hello_info);
         let (disk, data) = (deps.disk.clone(), config.data.clone());
         let secrets = HostSecrets::open(disk, data, deps.secrets.clone()).await;

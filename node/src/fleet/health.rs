@@ -155,13 +155,24 @@ impl<'a> View<'a> {
         cluster: &Name,
         part: &DeploymentCluster,
     ) -> Health {
+        let reach = || {
+            self.state.cluster(self.tenant, cluster).map(|row| self.reach(row)).unwrap_or_default()
+        };
+        self.of_part_with(reach, (deployment, cluster), part)
+    }
+
+    fn of_part_with(
+        self,
+        reach: impl FnOnce() -> Reach,
+        (deployment, cluster): (&Name, &Name),
+        part: &DeploymentCluster,
+    ) -> Health {
         match part.state {
             DeploymentState::Running if part.counts.total > 0 => return Health::Healthy,
             DeploymentState::Stopped => return Health::Idle,
             _ => {}
         }
-        let reach =
-            self.state.cluster(self.tenant, cluster).map(|row| self.reach(row)).unwrap_or_default();
+        let reach = reach();
         let fails = self.failures(deployment, cluster, part).next().is_some();
         match part.state {
             _ if reach.connected == 0 && reach.lost > 0 => Health::Lost,
@@ -200,9 +211,9 @@ impl<'a> View<'a> {
         let has_problem =
             reach.lost > 0 || self.members(cluster).any(|host| reported(host).next().is_some());
         let own = (if has_problem { Health::Degraded } else { Health::Healthy }, None);
-        let parts = self
-            .parts_on(name)
-            .map(|(deployment, part)| (self.of_part(deployment, name, part), Some(deployment)));
+        let parts = self.parts_on(name).map(|(deployment, part)| {
+            (self.of_part_with(|| reach, (deployment, name), part), Some(deployment))
+        });
         parts.filter(|(health, _)| *health != Health::Idle).fold(own, std::cmp::min)
     }
 

@@ -110,11 +110,15 @@ impl<'a> View<'a> {
         let parts = (row.state != DeploymentState::Running)
             .then(|| self.state.deployment_clusters_of(self.tenant, name));
         for ((.., cluster), part) in parts.into_iter().flatten() {
+            let mut failures = self.failures(name, cluster, part).peekable();
+            if failures.peek().is_none() {
+                continue;
+            }
             let (health, revision) = (self.of_part(name, cluster, part), row.revision_on(part));
             if !matches!(health, Health::Failing | Health::Degraded) {
                 continue;
             }
-            for (key, job, cause) in self.failures(name, cluster, part) {
+            for (key, job, cause) in failures {
                 let found = groups
                     .entry((revision, &key.application, cause.reason))
                     .or_insert_with(|| Found {

@@ -7,7 +7,7 @@ use api::{
 };
 use consensus::Ledger;
 use model::Caller;
-use tokio_stream::wrappers::ReceiverStream;
+use tokio_stream::{StreamExt as _, wrappers::ReceiverStream};
 use tonic::{Request, Response, Status, Streaming};
 
 /// The service.
@@ -27,7 +27,8 @@ impl<L: Ledger> Service for Agents<L> {
             return Err(Status::internal("the caller is not an agent"));
         };
         let messages = self.0.open((tenant, host), key, call.request)?;
-        Ok(Response::new(Box::pin(ReceiverStream::new(messages))))
+        let messages = ReceiverStream::new(messages).map(|sent| sent.map(|message| *message));
+        Ok(Response::new(Box::pin(messages)))
     }
 
     async fn exec(

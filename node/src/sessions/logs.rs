@@ -19,8 +19,8 @@ type Chunk = Result<v1::LogsChunk, Status>;
 
 /// An operator's request to a session.
 pub(super) enum SessionCommand {
-    /// Start sending a log.
-    Start(v1::LogRequest, LogReader),
+    /// Start sending a log. Boxed, because the queue of each session has room for 32.
+    Start(Box<v1::LogRequest>, LogReader),
     /// Permit further parts of a log.
     More(v1::LogMore),
     /// Stop sending a log.
@@ -83,7 +83,7 @@ impl LogStream {
             former,
         };
         let reader = LogReader { chunks: sender, end_slot };
-        let begun = commands.send(SessionCommand::Start(request, reader)).await;
+        let begun = commands.send(SessionCommand::Start(Box::new(request), reader)).await;
         begun.map_err(|_| api::status::host_not_connected())?;
         let step = parts_ahead.div_ceil(2);
         Ok(Self { id, chunks, commands, read: 0, step, notifying: None, _slot: slot })

@@ -3,7 +3,10 @@
 use super::{EndReason, HostKey, Sessions};
 use consensus::{Ledger, WatchEvent};
 use model::{Job, Key, Name, ObjectKind, Row, RowChange, changes_endpoints, session_status};
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 use tokio::time::sleep;
 
 /// Wakes the sessions affected by each revision, until the node stops.
@@ -90,19 +93,22 @@ impl<L: Ledger> Sessions<L> {
     fn reroute(&self, event: &WatchEvent) {
         let (mut clusters, mut hosts, mut routed) =
             (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
-        let mut neighbours = Vec::new();
+        let (mut neighbours, mut targets) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
         for RowChange { key, before, after } in event.changes.iter() {
             match (key, before, after) {
                 (Key::Job(key), ..) if changes_endpoints(job_of(before), job_of(after)) => {
                     clusters.insert((&key.tenant, key.cluster.clone()));
                 }
-                (Key::DeploymentCluster(tenant, _, cluster), None, _)
-                | (Key::DeploymentCluster(tenant, _, cluster), _, None) => {
+                (Key::DeploymentCluster(tenant, _, cluster), _, None) => {
                     clusters.insert((tenant, cluster.clone()));
+                }
+                (Key::DeploymentCluster(tenant, deployment, cluster), None, _) => {
+                    targets.entry((tenant, deployment)).or_default().push(cluster);
                 }
                 (Key::Host(tenant, host), Some(Row::Host(was)), Some(Row::Host(is)))
                     if (&was.agent, was.contact, was.state)
-                        != (&is.agent, is.contact, is.state) =>
+                        != (&is.agent, is.contact, is.state)
+                        && !is.differs_only_in_session(was) =>
                 {
                     neighbours.push((tenant, host));
                 }
@@ -128,6 +134,12 @@ impl<L: Ledger> Sessions<L> {
                 Some((tenant, state.cluster_of(tenant, host)?.clone()))
             });
             clusters.extend(own);
+            // A new target without jobs changes a table only through the routes of its deployment.
+            for ((tenant, deployment), changed) in targets {
+                if state.routes(tenant).any(|(_, route)| route.deployment == *deployment) {
+                    clusters.extend(changed.into_iter().map(|cluster| (tenant, cluster.clone())));
+                }
+            }
             for (tenant, deployment) in routed {
                 let own = state.deployment_clusters_of(tenant, deployment);
                 clusters.extend(own.map(|((.., cluster), _)| (tenant, cluster.clone())));

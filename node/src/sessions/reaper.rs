@@ -12,6 +12,7 @@
 
 use super::{HostKey, Sessions};
 use consensus::Ledger;
+use futures::future::join_all;
 use model::{
     Caller, Command, Contact, Host, LeaseTimes, PlantedBug, Revision, SessionStatus, State,
     session_status,
@@ -21,6 +22,8 @@ use tokio::time::{Instant, sleep};
 
 /// A pass reads all hosts, so a large fleet gets fewer passes.
 const PAUSE_PER_HOST: Duration = Duration::from_micros(300);
+/// Losses of one pass. They are proposed at once: later, a lost node may have returned and granted leases again.
+const LOSSES_MAX: usize = 64;
 
 /// Ends contacts without a session, until the node stops.
 pub(super) async fn run<L: Ledger>(sessions: Sessions<L>) {
@@ -35,7 +38,6 @@ pub(super) async fn run<L: Ledger>(sessions: Sessions<L>) {
             () = stop.cancelled() => return,
             () = sleep(pause) => {}
         }
-        sessions.confirm_quorum().await;
         if Instant::now() < pass_at {
             continue;
         }
@@ -51,6 +53,7 @@ pub(super) async fn run<L: Ledger>(sessions: Sessions<L>) {
         seen.retain(|contact, _| stray.contains_key(contact));
         let ttl = sessions.context().ledger.leases().longest_ttl();
         let others = LeaseTimes { ttl, ..sessions.times() };
+        let mut due = Vec::new();
         for (contact, silence) in stray {
             let is_metered =
                 |state: &State| state.hosts.get(&contact.0).is_some_and(|row| *row.metered);
@@ -65,12 +68,18 @@ pub(super) async fn run<L: Ledger>(sessions: Sessions<L>) {
                 }
             };
             if times.is_over(silence.saturating_sub(longer)) {
-                let ((tenant, host), session) = contact;
-                tracing::info!(%tenant, %host, session, "no node holds the session of a host");
-                // The next pass retries after an error.
-                drop(sessions.declare_lost(&(tenant, host), session).await);
+                due.push(contact);
             }
         }
+        if due.len() > LOSSES_MAX {
+            pass_at = Instant::now();
+        }
+        let declare = async |(key, session): &(HostKey, u64)| {
+            tracing::info!(tenant = %key.0, host = %key.1, session, "no node holds the session of a host");
+            // The next pass retries after an error.
+            drop(sessions.declare_lost(key, *session).await);
+        };
+        join_all(due.iter().take(LOSSES_MAX).map(declare)).await;
     }
 }
 
@@ -106,19 +115,6 @@ impl ContactAges {
 }
 
 impl<L: Ledger> Sessions<L> {
-    /// Asks a majority for a confirmation when the last one is older than half a renewal interval.
-    async fn confirm_quorum(&self) {
-        let context = self.context();
-        let old = Duration::from_millis(context.config.lease.renew_every_ms() / 2);
-        let support = context.ledger.leases().confirmation();
-        if self.count() > 0 && support.is_none_or(|it| it.age(context.clock.now()) > old) {
-            let deadline = Instant::now() + Duration::from_millis(self.config().sweep_ms.max(1));
-            let read = context.ledger.linearize(deadline);
-            // Without a majority this node grants no lease, and agents connect to another node.
-            drop(tokio::time::timeout_at(deadline, read).await);
-        }
-    }
-
     /// Contacts without a session that this node must end. For those of a lost node, with the time
     /// since the leader's last exchange with it.
     fn abandoned_contacts(&self) -> BTreeMap<(HostKey, u64), Option<Duration>> {

@@ -298,7 +298,7 @@ impl<L: Ledger> Session<L> {
         match ask {
             SessionCommand::Start(request, reader) => {
                 self.readers.add(request.id, reader);
-                self.send(control_message::Message::LogRequest(request)).await
+                self.send(control_message::Message::LogRequest(*request)).await
             }
             SessionCommand::More(more) if self.readers.holds(more.id) => {
                 self.send(control_message::Message::LogMore(more)).await
@@ -315,7 +315,7 @@ impl<L: Ledger> Session<L> {
     async fn send(&self, message: control_message::Message) -> Result<(), AgentGone> {
         let limit = Duration::from_millis(self.sessions.config().send_ms);
         let message = v1::ControlMessage { message: Some(message) };
-        match timeout(limit, self.out.send(Ok(message))).await {
+        match timeout(limit, self.out.send(Ok(Box::new(message)))).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_)) | Err(_) => Err(AgentGone),
         }

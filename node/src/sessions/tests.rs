@@ -5,6 +5,7 @@ mod fixture;
 mod full_disk;
 mod logs;
 mod metered;
+mod overload;
 mod raw_session;
 
 use crate::testing::{digest, name, operator};

@@ -49,7 +49,7 @@ impl Agents for Node {
 async fn met(revision: u64) -> (usize, usize, usize) {
     let node = AgentsServer::new(Node(revision));
     let dial = move |_: &str| Ok(in_process_channel(node.clone()));
-    let newest = HelloInfo { profile: HostProfile::default(), newest: Revision(7) };
+    let newest = HelloInfo { newest: Revision(7), ..HelloInfo::default() };
     let (_hello, hello_info) = watch::channel(newest);
     let (events, mut heard) = mpsc::channel(1_024);
     let (notices, mut taken) = mpsc::channel(1_024);

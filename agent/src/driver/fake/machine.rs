@@ -18,6 +18,7 @@ pub(super) struct FakeMachine {
     pub(super) lease: u64,
     pub(super) next_pid: u32,
     pub(super) starts: u32,
+    pub(super) stop_job_starts: u32,
     pub(super) scripts: BTreeMap<String, JobScript>,
     pub(super) jobs: BTreeMap<JobId, FakeJob>,
     pub(super) data_removed: Vec<PathBuf>,
@@ -180,6 +181,7 @@ impl FakeMachine {
         }
         self.next_pid += 2;
         self.starts += 1;
+        self.stop_job_starts += u32::from(bound.is_some());
         Ok(script.start_ms)
     }
 

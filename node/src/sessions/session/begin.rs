@@ -5,23 +5,25 @@ use crate::{
     context::NodeContext,
     rpc::grpc_status::{self, rejection},
     service::enrol::peers_of,
-    sessions::{SessionEntry, copies},
+    sessions::{HostKey, SessionEntry, copies},
 };
 use api::v1::{self, agent_message, control_message};
 use consensus::Ledger;
 use model::{
-    Caller, Class, Command, Facts, Host, HostProfile, Outcome, PlantedBug, Rejection, Reply,
-    Revision, State,
+    Caller, Class, Command, Facts, Host, HostProfile, OnDisconnect, Outcome, PlantedBug, Rejection,
+    Reply, Revision, State,
 };
 use std::{sync::Arc, time::Duration};
 use tokio::{
     sync::{Notify, mpsc, watch},
-    time::{Instant, timeout},
+    time::{Instant, sleep, timeout},
 };
-use tonic::Status;
+use tonic::{Code, Status};
 
 /// Reason to reject a machine with a copy of another agent's folder.
 const HOST_COPIED: &str = "HOST_COPIED";
+/// About the time that control needs to begin one session.
+const CROWD_MS_PER_HOST: u64 = 1;
 
 impl<L: Ledger> Session<L> {
     /// Handles Hello, writes the entry to the log, and sends Welcome and all orders. `None` if the
@@ -119,8 +121,9 @@ impl<L: Ledger> Session<L> {
     }
 
     async fn connect(&self, profile: HostProfile, newest: Revision) -> Result<Outcome, Status> {
-        let _turn = self.sessions.inner.admission.begin(self.deadline()).await?;
         let context = self.sessions.context();
+        let is_urgent = context.ledger.read(|state| has_stop_jobs(state, &self.host));
+        let _turn = self.sessions.inner.admission.begin(is_urgent, self.deadline()).await?;
         let (tenant, host) = self.host.clone();
         let (node, agent_key, facts) = (context.node_id, self.agent_key, profile.facts.clone());
         let profile = Box::new(profile);
@@ -133,11 +136,32 @@ impl<L: Ledger> Session<L> {
         match self.reject_copy(&facts).await? {
             Some(refused) => Ok(refused),
             None => {
-                let outcome = context.propose(caller, None, command, self.deadline()).await?;
+                let outcome = self.propose_connection(caller, command).await?;
                 if outcome.result.is_ok() {
                     self.sessions.inner.copies.forget(&self.host);
                 }
                 Ok(outcome)
+            }
+        }
+    }
+
+    /// Waits out a full queue: the agent would come back with another handshake.
+    async fn propose_connection(
+        &self,
+        caller: Caller,
+        command: Command,
+    ) -> Result<Outcome, Status> {
+        let (context, deadline) = (self.sessions.context(), self.deadline());
+        let pause = Duration::from_millis(self.sessions.config().sweep_ms.max(1));
+        loop {
+            match context.propose(caller.clone(), None, command.clone(), deadline).await {
+                Err(full)
+                    if full.code() == Code::ResourceExhausted
+                        && Instant::now() + pause < deadline =>
+                {
+                    sleep(pause).await;
+                }
+                answer => return answer,
             }
         }
     }
@@ -196,11 +220,12 @@ impl<L: Ledger> Session<L> {
     ) -> Result<Option<Outcome>, Status> {
         let context = self.sessions.context();
         let dry_run = || context.dry_run(caller.clone(), command);
-        if dry_run().result.is_err() {
-            // The local state may be outdated.
-            let current = context.ledger.linearize(self.deadline()).await;
-            current.map_err(|error| grpc_status::of_ledger(&error))?;
+        if dry_run().result.is_ok() {
+            return Ok(None);
         }
+        // The local state may be outdated.
+        let current = context.ledger.linearize(self.deadline()).await;
+        current.map_err(|error| grpc_status::of_ledger(&error))?;
         Ok(Some(dry_run()).filter(|outcome| outcome.result.is_err()))
     }
 
@@ -242,8 +267,13 @@ impl<L: Ledger> Session<L> {
             peers: peers_of(context),
             node_id: context.node_id.0,
             feature_level: level_of(context),
+            crowd_ms: context.ledger.read(|state| state.hosts.len() as u64) * CROWD_MS_PER_HOST,
         }
     }
+}
+
+fn has_stop_jobs(state: &State, (tenant, host): &HostKey) -> bool {
+    state.jobs_on(tenant, host).any(|(_, job)| job.workload.on_disconnect == OnDisconnect::Stop)
 }
 
 /// The feature level in force.

@@ -60,10 +60,15 @@ impl<L: Ledger> Session<L> {
         let pause = Duration::from_millis(sessions.config().sweep_ms.max(1));
         let lost = async {
             sleep_until(silent_at).await;
-            while Instant::now() < silent_at + sessions.inner.admission.patience() {
-                sleep(pause).await;
-            }
-            while sessions.declare_lost(&host, channels.session).await.is_err() {
+            let admission = &sessions.inner.admission;
+            admission.note_agent();
+            loop {
+                let turn = admission.loss().await;
+                let is_due = Instant::now() >= silent_at + admission.patience();
+                if is_due && sessions.declare_lost(&host, channels.session).await.is_ok() {
+                    return;
+                }
+                drop(turn);
                 sleep(pause).await;
             }
         };

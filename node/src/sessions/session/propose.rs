@@ -3,7 +3,7 @@
 use super::{AgentGone, ReportAnswers, Session};
 use crate::sessions::{HostKey, Sessions};
 use api::v1::{self, control_message};
-use consensus::Ledger;
+use consensus::{Error, Ledger, Proposal};
 use model::{
     Caller, Command, HostProfile, Outcome, PlantedBug, Rejection, Reply, Report, ReportNumber,
     Revision, TaskCommand,
@@ -117,12 +117,19 @@ pub(super) async fn persist<L: Ledger>(
     caller: Caller,
     command: Command,
 ) -> Outcome {
-    let config = sessions.config();
+    let (config, ledger) = (sessions.config(), &sessions.context().ledger);
+    let timeout = Duration::from_millis(config.propose_ms);
     loop {
         let turn = sessions.inner.admission.report().await;
-        let deadline = Instant::now() + Duration::from_millis(config.propose_ms);
-        let proposed = sessions.context().propose(caller.clone(), None, command.clone(), deadline);
-        let result = proposed.await;
+        let deadline = Instant::now() + timeout;
+        let (caller, command) = (caller.clone(), command.clone());
+        let result = ledger.propose(Proposal { command, caller, request_id: None, deadline }).await;
+        // A node that is behind must not add work, nor repeat a command that waits in the log.
+        match &result {
+            Ok(outcome) => drop(ledger.wait_for(outcome.revision, deadline).await),
+            Err(Error::Unknown) => drop(ledger.linearize(Instant::now() + timeout).await),
+            Err(_) => {}
+        }
         drop(turn);
         match result {
             Ok(outcome) => return outcome,
@@ -130,11 +137,8 @@ pub(super) async fn persist<L: Ledger>(
                 let result = Ok(Reply::Done { resource: String::new(), changed: false });
                 return Outcome { revision: Revision(0), result };
             }
-            Err(status) => {
-                tracing::debug!(
-                    error = status.message(),
-                    "could not propose an agent's report, retrying"
-                );
+            Err(error) => {
+                tracing::debug!(%error, "could not propose an agent's report, retrying");
                 sleep(Duration::from_millis(config.sweep_ms.max(1) / 2)).await;
             }
         }
