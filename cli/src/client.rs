@@ -39,6 +39,9 @@ use tonic::{
 /// Timeout of a try while other servers have not been tried in this round. A node that is cut off
 /// from its peers holds a call until the call's own deadline. Elections and failed dials take less.
 const TRY_TIMEOUT: Duration = Duration::from_secs(3);
+/// The same for a change that a node tries on its state first. For thousands of clusters that takes seconds, and the
+/// next node would begin anew.
+const COMPUTED_TRY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The error for a missing --tenant names at most this many tenants.
 const TENANTS_SHOWN_MAX: usize = 5;
@@ -127,6 +130,15 @@ impl Client {
         Fut: Future<Output = Result<tonic::Response<T>, Status>>,
     {
         self.call_with_retries(Effect::Idempotent, Some(TRY_TIMEOUT), call).await
+    }
+
+    /// Sends a change like [`Client::change`], with time for a node to compute it.
+    pub(crate) async fn computed_change<T, F, Fut>(&self, call: F) -> Result<T, Failure>
+    where
+        F: Fn(DeadlineChannel) -> Fut,
+        Fut: Future<Output = Result<tonic::Response<T>, Status>>,
+    {
+        self.call_with_retries(Effect::Idempotent, Some(COMPUTED_TRY_TIMEOUT), call).await
     }
 
     /// Calls like [`Client::call`], but each try may use all the time left. For calls that take

@@ -277,7 +277,7 @@ async fn call(
     if is_slow {
         session.client.call_as(Effect::Idempotent, call).await
     } else {
-        session.client.change(call).await
+        session.client.computed_change(call).await
     }
 }
 

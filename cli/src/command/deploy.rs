@@ -251,7 +251,7 @@ async fn send(
     validate_only: bool,
 ) -> Result<v1::ApplyResponse, Failure> {
     let request = v1::DeployRequest { validate_only, request_id: request_id()?, ..request.clone() };
-    let call = session.client.change(|channel| {
+    let call = session.client.computed_change(|channel| {
         let request = request.clone();
         async move { DeploymentsClient::new(channel).deploy(request).await }
     });
