@@ -14,21 +14,22 @@ use api::{Tcp, network::RpcChannel, v1};
 use futures::future::BoxFuture;
 use identity::{CertificateRequest, Entropy, JoinToken, Principal, SystemEntropy};
 use model::{Clock, Digest, DriverKind, HostProfile, Name, Resources};
+use nix::sys::socket::{Shutdown, SockaddrStorage, getpeername, shutdown};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use storage::{
     Disk as _,
-    disk::simulated::{Loss, SimulatedDisk, SimulatedDiskConfig},
+    disk::simulated::{SimulatedDisk, SimulatedDiskConfig},
 };
 use tokio::{
     io::{AsyncBufReadExt as _, BufReader},
-    sync::{Mutex, Semaphore, watch},
+    sync::{Mutex, Semaphore},
     task::JoinSet,
     time::interval,
 };
 
-/// The line that restarts all agents, which breaks their connections. Their jobs go on.
-pub(crate) const RESTART: &str = "restart";
+/// The line that breaks the connections of all agents.
+pub(crate) const DISCONNECT: &str = "disconnect";
 /// Machines of one process that ask for a certificate at a time. Unlike real ones they share a core.
 const JOINING_MAX: usize = 64;
 /// A real agent asks its guards each second. Here that would only take the core from other agents.
@@ -48,8 +49,10 @@ pub(crate) struct Options {
 pub(crate) struct Count {
     /// Jobs that run.
     pub(crate) running: u64,
-    /// Starts of jobs so far.
+    /// Starts of jobs so far, without those of `stop` jobs.
     pub(crate) starts: u64,
+    /// Starts of `stop` jobs so far.
+    pub(crate) stop_starts: u64,
     /// Hosts with a lease.
     pub(crate) leased: u64,
     /// Leases that ran out on their host so far, which ends `stop` jobs.
@@ -57,17 +60,12 @@ pub(crate) struct Count {
 }
 
 pub(crate) async fn run(options: Options) -> Result<()> {
-    let (restart, joining) = (watch::Sender::new(()), Arc::new(Semaphore::new(JOINING_MAX)));
+    let joining = Arc::new(Semaphore::new(JOINING_MAX));
     let (mut hosts, mut agents) = (Vec::new(), JoinSet::new());
     for number in options.first..options.end {
         let host = FakeHost::new();
         hosts.push((host.clone(), false));
-        agents.spawn(machine(
-            number,
-            options.clone(),
-            host,
-            (joining.clone(), restart.subscribe()),
-        ));
+        agents.spawn(machine(number, options.clone(), host, joining.clone()));
     }
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
     let (mut looks, mut lapses) = (interval(Duration::from_millis(250)), 0);
@@ -75,13 +73,14 @@ pub(crate) async fn run(options: Options) -> Result<()> {
         tokio::select! {
             line = lines.next_line() => {
                 let Some(line) = line? else { return Ok(()) };
-                if line == RESTART {
-                    restart.send_replace(());
+                if line == DISCONNECT {
+                    disconnect()?;
                 }
                 let mut count = Count { lapses, ..Count::default() };
                 for (host, is_leased) in &hosts {
                     count.running += host.running().len() as u64;
-                    count.starts += u64::from(host.starts());
+                    count.starts += u64::from(host.starts() - host.stop_job_starts());
+                    count.stop_starts += u64::from(host.stop_job_starts());
                     count.leased += u64::from(*is_leased);
                 }
                 println!("{}", serde_json::to_string(&count)?);
@@ -106,7 +105,7 @@ async fn machine(
     number: u32,
     Options { token, mut servers, .. }: Options,
     host: FakeHost,
-    (joining, mut restart): (Arc<Semaphore>, watch::Receiver<()>),
+    joining: Arc<Semaphore>,
 ) -> Result<()> {
     let (clock, entropy): (Arc<dyn Clock>, Arc<dyn Entropy>) =
         (Arc::new(node::SystemClock), Arc::new(SystemEntropy::new()));
@@ -134,25 +133,30 @@ async fn machine(
         present: FakeImages::default(),
         turn: Mutex::default(),
     });
-    let mut disk =
-        SimulatedDisk::new(SimulatedDiskConfig { sync_us: (0, 0), ..Default::default() });
+    let disk = SimulatedDisk::new(SimulatedDiskConfig { sync_us: (0, 0), ..Default::default() });
     disk.create_dir(&config.data).await?;
-    for run_id in 0..u64::MAX {
-        let dependencies = AgentDependencies {
-            disk: disk.clone(),
-            driver: Arc::new(host.driver()),
-            images: images.clone(),
-            control_nodes: control_nodes.clone(),
-            profile: Arc::new(profile),
-            clock: clock.clone(),
-            tenant: Name::new(super::control::TENANT)?,
-            host: join.host.clone(),
-            secrets: secrets.clone(),
-            run_id,
-        };
-        let until = async { drop(restart.changed().await) };
-        Box::pin(agent::run(config.clone(), dependencies, until)).await?;
-        disk = disk.crash(Loss::Nothing);
+    let dependencies = AgentDependencies {
+        disk,
+        driver: Arc::new(host.driver()),
+        images,
+        control_nodes,
+        profile: Arc::new(profile),
+        clock,
+        tenant: Name::new(super::control::TENANT)?,
+        host: join.host,
+        secrets,
+        run_id: 0,
+    };
+    Ok(Box::pin(agent::run(config, dependencies, std::future::pending())).await?)
+}
+
+/// Shuts down all TCP connections of this process. They stay open as files, and nothing else runs meanwhile.
+fn disconnect() -> Result<()> {
+    for entry in std::fs::read_dir("/proc/self/fd")? {
+        let file = entry?.file_name().to_string_lossy().parse()?;
+        if getpeername::<SockaddrStorage>(file).is_ok_and(|peer| peer.as_sockaddr_in().is_some()) {
+            shutdown(file, Shutdown::Both)?;
+        }
     }
     Ok(())
 }

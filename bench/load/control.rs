@@ -1,7 +1,7 @@
 //! Three control nodes on loopback, and their use of the machine.
 
 use super::until;
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use api::{Tcp, network::GrpcConfig, v1};
 use identity::{CertificateBundle, TimeSource};
 use model::Clock as _;
@@ -90,17 +90,31 @@ impl Control {
         let program = program.to_owned();
         let mut control =
             Self { nodes: Vec::new(), addresses, peer_addresses, program, cores, folder };
-        control.nodes.push(control.spawn(0, &["--bootstrap"])?);
         let create = async || control.cli(&["tenant", "create", TENANT]).await.map(|_| true);
-        until("the first node serves", START_MAX, create).await?;
+        let first = control.start_node(0, &["--bootstrap"], create).await?;
+        control.nodes.push(first);
         for index in 1..3 {
             let token = control.cli(&["token", "create", "--kind", "node"]).await?;
             let flags = ["--join", token.trim(), "--server", &control.addresses[0]];
-            control.nodes.push(control.spawn(index, &flags)?);
             let votes = async || Ok(control.status(index).await?.role == "follower");
-            until("a node joins", START_MAX, votes).await?;
+            let node = control.start_node(index, &flags, votes).await?;
+            control.nodes.push(node);
         }
         Ok(control)
+    }
+
+    async fn start_node(
+        &self,
+        index: usize,
+        flags: &[&str],
+        serves: impl AsyncFnMut() -> Result<bool>,
+    ) -> Result<Child> {
+        let mut node = self.spawn(index, flags)?;
+        tokio::select! {
+            started = until("a control node serves", START_MAX, serves) => started?,
+            status = node.wait() => bail!("a control node ended ({}): {}", status?, fs::read_to_string(self.log_path(index))?),
+        }
+        Ok(node)
     }
 
     pub(crate) fn spawn(&self, index: usize, flags: &[&str]) -> Result<Child> {

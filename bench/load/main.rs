@@ -76,6 +76,10 @@ async fn run(muster: Option<PathBuf>, verb: Verb) -> Result<()> {
         Verb::Etcd(options) => writes::compare(&program()?, &options).await,
         Verb::Sites { sizes, plot, options } => {
             let (program, mut all) = (program()?, Vec::new());
+            if let Some(folder) = plot.as_ref().and_then(|path| path.parent()) {
+                let exists = folder.as_os_str().is_empty() || folder.is_dir();
+                ensure!(exists, "--plot: the folder {} does not exist", folder.display());
+            }
             for sites in sizes {
                 let (figures, result) = trial::run(&program, sites, &options).await?;
                 if let Err(error) = &result {
@@ -108,7 +112,7 @@ async fn until(
             return Ok(());
         }
         if began.elapsed() > limit {
-            let late = format!("not within {} s: {what}", limit.as_secs());
+            let late = format!("waited {} s in vain until {what}", limit.as_secs());
             return Err(last.err().unwrap_or(anyhow::anyhow!("it did not happen")).context(late));
         }
         sleep((began.elapsed() / 20).clamp(Duration::from_millis(100), Duration::from_secs(2)))

@@ -1,7 +1,7 @@
 //! Leads one fleet through its steps. Each site is a cluster of one host, with one job of each deployment.
 
 use super::{
-    agents::RESTART,
+    agents::DISCONNECT,
     control::{Control, Cores, TENANT},
     p99_ms,
     table::{Figure, Figures},
@@ -17,6 +17,8 @@ use tokio::time::{Instant, sleep};
 const SECONDS_PER_MONTH: f64 = 30.0 * 86_400.0;
 /// Two renewals of a metered host.
 const METERED_REST_S: u64 = 60;
+/// One of this many sites has a `stop` job when the agents reconnect.
+const TILL_EVERY: u32 = 10;
 /// Pause between two reads of an operator during a rollout.
 const READ_PAUSE: Duration = Duration::from_millis(500);
 
@@ -91,9 +93,10 @@ async fn register(control: &Control, sites: u32) -> Result<()> {
     control.cli(&["site", "create", "shops"]).await?;
     let head = "apiVersion: muster/v1\nkind:";
     let host = |n| format!("{head} Host\nmetadata: {{name: h{n}}}\nspec: {{site: shops}}");
-    let cluster = |n| {
+    let cluster = |n: u32| {
+        let till = if n.is_multiple_of(TILL_EVERY) { "yes" } else { "no" };
         format!(
-            "{head} Cluster\nmetadata: {{name: c{n}, labels: {{kind: shop}}}}\nspec: {{members: [h{n}]}}"
+            "{head} Cluster\nmetadata: {{name: c{n}, labels: {{kind: shop, till: '{till}'}}}}\nspec: {{members: [h{n}]}}"
         )
     };
     control.apply(&(0..sites).map(host).chain((0..sites).map(cluster)).collect::<Vec<_>>()).await
@@ -122,21 +125,14 @@ impl Trial<'_> {
             self.figures.note(time, began.elapsed().as_secs_f64());
             self.figures.note(cost, (self.control.cpu_s()? - cpu_s) * 1e3 / jobs as f64);
         }
-        for (figure, times) in
-            [Figure::Get, Figure::Status, Figure::Overview].into_iter().zip(&mut self.reads)
-        {
-            p99_ms(times).into_iter().for_each(|ms| self.figures.note(figure, ms));
-        }
+        self.note_reads();
         let (cpu_percent, traffic_mb) = self.rest(self.options.rest_s).await?;
         self.figures.note(Figure::RestCpu, cpu_percent);
         self.figures.note(Figure::Traffic, traffic_mb);
+        self.figures.note(Figure::Broken, self.control.logged("session ended")? as f64);
         let lapses = self.note_lapses(Figure::Lapses, 0).await?;
 
-        let began = Instant::now();
-        self.workers.tell(RESTART).await?;
-        self.until_sessions(2).await?;
-        self.until_steady(jobs).await?;
-        self.figures.note(Figure::Reconnect, began.elapsed().as_secs_f64());
+        self.reconnect(jobs).await?;
         self.note_stability(first_term).await?;
         self.figures.note(Figure::Memory, self.control.memory_mib()?);
         let lapses = self.note_lapses(Figure::ReconnectLapses, lapses).await?;
@@ -154,6 +150,40 @@ impl Trial<'_> {
         self.figures.note(Figure::Restarted, restarted as f64);
         ensure!(restarted == 0, "{restarted} jobs were started again");
         Ok(())
+    }
+
+    fn note_reads(&mut self) {
+        let mut all = self.reads.concat();
+        all.sort_unstable();
+        if let Some(median) = all.get(all.len() / 2) {
+            self.figures.note(Figure::Read, median.as_secs_f64() * 1e3);
+        }
+        let figures = [Figure::Get, Figure::Status, Figure::Overview];
+        for (figure, times) in figures.into_iter().zip(&mut self.reads) {
+            p99_ms(times).into_iter().for_each(|ms| self.figures.note(figure, ms));
+        }
+    }
+
+    /// Breaks the connections of all agents, while some sites also have a `stop` job.
+    async fn reconnect(&mut self, jobs: u64) -> Result<()> {
+        let flags = ["--selector", "till=yes", "--on-disconnect", "stop", "--cpu", "0"];
+        self.control.cli(&[&["deploy", "./image", "--name", "till"], &flags[..]].concat()).await?;
+        let tills = u64::from(self.sites.div_ceil(TILL_EVERY));
+        self.until_steady(jobs + tills).await?;
+        let (before, sessions) =
+            (self.workers.count().await?, self.control.logged("session open")?);
+
+        let began = Instant::now();
+        self.workers.tell(DISCONNECT).await?;
+        self.until_sessions(sessions).await?;
+        self.until_steady(jobs + tills).await?;
+        self.figures.note(Figure::Reconnect, began.elapsed().as_secs_f64());
+        let stopped = self.workers.count().await?.stop_starts - before.stop_starts;
+        self.figures.note(Figure::Stopped, stopped as f64);
+
+        // They would rightly end while all control nodes are down.
+        self.control.cli(&["delete", "deployment", "till", "--yes"]).await?;
+        self.until_steady(jobs).await
     }
 
     fn limit(&self) -> Duration {
@@ -191,9 +221,9 @@ impl Trial<'_> {
         .await
     }
 
-    /// Waits until every host has had this many sessions. It reads the logs, which costs the nodes nothing.
-    async fn until_sessions(&self, each: usize) -> Result<()> {
-        let wanted = each * self.sites as usize;
+    /// Waits for a session of each host, after `before` sessions. It reads the logs, which costs the nodes nothing.
+    async fn until_sessions(&self, before: usize) -> Result<()> {
+        let wanted = before + self.sites as usize;
         until("all hosts connect again", self.limit(), async || {
             Ok(self.control.logged("session open")? >= wanted)
         })
@@ -264,9 +294,9 @@ impl Trial<'_> {
     }
 
     async fn rest_metered(&mut self) -> Result<()> {
-        let sessions = self.control.logged("session open")?.div_ceil(self.sites as usize);
+        let sessions = self.control.logged("session open")?;
         self.control.cli(&["site", "label", "shops", "muster/metered=true"]).await?;
-        self.until_sessions(sessions + 1).await?;
+        self.until_sessions(sessions).await?;
         // The first orders of the new sessions are no traffic at rest.
         sleep(Duration::from_secs(5)).await;
         let losses = self.control.losses()?;

@@ -45,6 +45,7 @@ impl Workers {
             )?;
             sum.running += own.running;
             sum.starts += own.starts;
+            sum.stop_starts += own.stop_starts;
             sum.leased += own.leased;
             sum.lapses += own.lapses;
         }

@@ -42,3 +42,18 @@ fn muster_and_etcd_are_measured_alike() {
     assert!(figure(&table, "writes per second") > 0.0, "{table}");
     assert!(figure(&table, "leader killed") > 0.0, "{table}");
 }
+
+#[test]
+fn bad_arguments_end_a_trial_at_once() {
+    for (arguments, error) in [
+        ("sites 1 --shared-cores --muster /bin/false", "a control node ended"),
+        (
+            "sites 1 --muster /bin/false --plot missing/fleet.svg",
+            "the folder missing does not exist",
+        ),
+    ] {
+        let output = Command::new(GENERATOR).args(arguments.split(' ')).output().unwrap();
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && said.contains(error), "{said}");
+    }
+}

@@ -25,7 +25,7 @@ const ALLOWED_IN: &[(&str, &[&str])] = &[
     ("landlock", &["agent"]),
     // The agent uses it, `api` for sockets, and `muster dev` to stop the processes that it started: those are
     // children of the binary, not of an agent.
-    ("nix", &["agent", "api", "muster"]),
+    ("nix", &["agent", "api", "bench", "muster"]),
     // Terminals, at both ends of `muster exec`.
     ("rustix", &["agent", "cli"]),
     ("criterion", &["bench"]),
