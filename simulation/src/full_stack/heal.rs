@@ -16,8 +16,8 @@ use crate::{
 use agent::{driver::JobSpec, host::naming::job_id};
 use consensus::{JournalRow, Ledger as _, RaftLedger};
 use model::{
-    Clock as _, Contact, Current, HostState, NodeId, Order, Outcome, Phase, RequestId, Revision,
-    State,
+    Clock as _, Contact, Current, Host, HostState, NodeId, Order, Outcome, Phase, RequestId,
+    Revision, State,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -53,7 +53,7 @@ impl FullSimulation {
             match self.is_as_asked().await {
                 Ok(_) if right_at.is_none() => {
                     right_at = Some(Instant::now());
-                    self.go_on(LASTS).await;
+                    self.go_on(self.lasts()).await;
                 }
                 Ok(running) => {
                     let healed = right_at.map_or(began.elapsed(), |at| at - began);
@@ -70,6 +70,16 @@ impl FullSimulation {
         }
         if !self.recorder().is_broken() {
             self.recorder().fail("convergence", format!("after {BOUND:?} without faults: {why}"));
+        }
+    }
+
+    /// The time for which convergence has to last. A metered host notices a broken connection later.
+    fn lasts(&self) -> Duration {
+        let has_metered = |state: &State| state.hosts.iter().any(|(_, host)| *host.metered);
+        let mut ledgers = self.members().filter_map(ControlMachine::ledger);
+        match ledgers.any(|ledger| ledger.read(has_metered)) {
+            true => LASTS * Host::METERED_FACTOR,
+            false => LASTS,
         }
     }
 

@@ -1,5 +1,6 @@
 //! One user deletes and distrusts hosts, clusters and tenants, and brings deleted hosts back. This happens
-//! rarely, so that most of the cluster goes on working. Half of the deletions go through a console.
+//! rarely, so that most of the cluster goes on working. Half of the deletions go through a console. Before
+//! each change, one host becomes metered or ordinary.
 
 use super::{
     Users,
@@ -8,11 +9,11 @@ use super::{
     initial_fleet::again,
 };
 use crate::{
-    names::{name, operator},
+    names::{draft, name, operator},
     rng::Rng,
 };
 use consensus::Ledger as _;
-use model::{Caller, Command, HostState};
+use model::{Caller, Command, Draft, Host, HostState};
 use std::{sync::atomic::Ordering, time::Duration};
 use tokio::time::sleep;
 
@@ -32,6 +33,9 @@ impl Users {
                     return;
                 }
             }
+            if let Some(command) = self.other_pace(&mut rng) {
+                drop(self.ask(&mut rng, (operator(), command), None).await);
+            }
             let (caller, command) = match self.return_of_a_host(&mut rng) {
                 Some(comes) if rng.permille(600) => comes,
                 _ => (operator(), self.removal(&mut rng)),
@@ -43,6 +47,18 @@ impl Users {
                 None => drop(self.ask(&mut rng, (caller, command), None).await),
             }
         }
+    }
+
+    /// Gives a host the label of metered hosts, or takes it away. Few hosts are chosen from, so that both happen.
+    fn other_pace(&self, rng: &mut Rng) -> Option<Command> {
+        let (ledger, tenant) = (self.pick(rng)?, name("acme"));
+        let host = host_name(rng.index(self.hosts.min(4)));
+        let row = ledger.read(|state| state.host(&tenant, &host).cloned())?;
+        // A deleted host must not come back without its machine.
+        let mut draft = Draft { if_revision: Some(row.meta.revision), ..draft(host.as_str()) };
+        let label = (Host::METERED_LABEL.to_owned(), (!row.has_metered_label()).to_string());
+        draft.labels.extend([label]);
+        Some(Command::ApplyHost { tenant, draft, site: row.site, zone: row.zone })
     }
 
     /// A random deletion, or a distrusted host.

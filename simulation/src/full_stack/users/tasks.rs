@@ -35,9 +35,13 @@ impl Users {
             sleep(Duration::from_millis(rng.range(200, 2_000))).await;
         }
         // Its runs would be writes after the convergence.
-        while self.ask(&mut rng, (operator(), delete(name("schedule"))), None).await.is_none()
-            && !self.recorder.is_broken()
-        {}
+        while !self.recorder.is_broken() {
+            if let Some(outcome) =
+                self.ask(&mut rng, (operator(), delete(name("schedule"))), None).await
+            {
+                return self.recorder.line(format_args!("the schedule is deleted: {outcome:?}"));
+            }
+        }
     }
 }
 
