@@ -6,6 +6,7 @@
 
 mod open;
 pub(crate) mod peer_service;
+mod stalls;
 mod start;
 mod status;
 

@@ -115,6 +115,7 @@ async fn run(
     let (network, raft) = (tcp, thread.handle.clone());
     let env = Environment { network, disk: disk.clone(), bulk_disk, kv_home, clock, entropy, raft };
     let mut node = Box::pin(Node::start(config, env, client, peer)).await?;
+    thread.handle.spawn(node.context.ledger.clone().hold_elections_after_stalls());
     // At once: a script that has reached the client port expects the web port too.
     let (web_addr, web_port) = node.open_web(tcp).await.unzip();
     if matches!(mode, StartMode::Bootstrap | StartMode::Restore(_)) {

@@ -119,13 +119,32 @@ fn no_leader_is_deposed_under_full_load() {
     assert_eq!(quiet, quiet_min, "a leader that does its work is deposed");
 }
 
+#[test]
+fn nodes_that_stood_still_together_keep_their_leader() {
+    let (runtime, cluster) = (runtime(), Cluster::start(BINARY, Settings::new(3)));
+    let last = |ms| runtime.block_on(async { sleep(Duration::from_millis(ms)).await });
+    let signal =
+        |node: usize, signal| cluster.nodes[node % 3].process.as_ref().unwrap().signal(signal);
+    let quiet = (0..3 * QUIET_TRIES).filter(|_| {
+        let (leader, before) = (cluster.leader(), term(&cluster));
+        (0..3).for_each(|node| signal(node, Signal::SIGSTOP));
+        last(1_000);
+        // The followers run first, and find that the leader is silent.
+        (1..3).for_each(|next| signal(leader + next, Signal::SIGCONT));
+        last(100);
+        signal(leader, Signal::SIGCONT);
+        last(500);
+        term(&cluster) == before
+    });
+    assert_eq!(quiet.take(QUIET_MIN).count(), QUIET_MIN, "each stall deposed the leader");
+}
+
 fn setting(name: &str) -> Option<u64> {
     std::env::var(name).ok().and_then(|text| text.parse().ok())
 }
 
 /// Time limit for a request through a follower when the leader dies. By hand this is the documented limit.
 /// Beside other tests on a busy machine it only has to end.
-/// promised; beside other tests of a busy machine only that each ends.
 fn soon() -> Duration {
     Duration::from_secs(if setting("MUSTER_FAILOVERS").is_some() { 2 } else { 10 })
 }
