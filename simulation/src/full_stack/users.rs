@@ -188,7 +188,10 @@ impl Users {
                 request_id: Some(id.clone()),
                 deadline: Instant::now() + Duration::from_millis(rng.range(300, 4_000)),
             };
-            match ledger.propose(proposal).await {
+            // A node that loses power at a point within this call never returns from it.
+            let answer =
+                tokio::time::timeout(Duration::from_secs(20), ledger.propose(proposal)).await;
+            match answer.unwrap_or(Err(consensus::Error::Unknown)) {
                 // The answer is lost, so the user repeats the request.
                 Ok(_) if self.lossy && rng.permille(40) => doubt = true,
                 Ok(outcome) => {
