@@ -103,7 +103,8 @@ async fn register(control: &Control, sites: u32) -> Result<()> {
 }
 
 async fn make_image(control: &Control, size_mb: usize) -> Result<()> {
-    let mut noise = vec![0; size_mb * 1_000_000];
+    // The image has the script once for each of two architectures.
+    let mut noise = vec![0; size_mb * 1_000_000 / 2];
     identity::SystemEntropy::new().fill(&mut noise)?;
     let path = control.folder.path().join("idle");
     std::fs::write(&path, [b"#!/bin/sh\nexec sleep 3000\n".as_slice(), &noise].concat())?;
