@@ -2,8 +2,8 @@
 //!
 //! [`Sessions`] stores them by host; each runs as a task of its own (`session`). `notifier` wakes
 //! sessions when the state of their host changes. `reaper` ends contacts in the log when no node
-//! holds their session, and `admission` paces what all of them propose. `quorum` lets this node grant leases. They
-//! are kept in memory only, by the rules of `model::LeaseTimes`; the
+//! holds their session, and `admission` paces what all of them propose. `quorum` lets this node grant leases.
+//! Leases are kept in memory only, by the rules of `model::LeaseTimes`; the
 //! log records only when a host connects and when it is lost. `logs` transfers job output from a
 //! session to its reader, `exec` connects operators with their commands in jobs.
 
