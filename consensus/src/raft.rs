@@ -8,3 +8,4 @@ pub(crate) mod leader;
 pub(crate) mod machine;
 pub(crate) mod network;
 pub(crate) mod read_index;
+pub(crate) mod stalls;

@@ -6,7 +6,6 @@
 
 mod open;
 pub(crate) mod peer_service;
-mod stalls;
 mod start;
 mod status;
 
@@ -76,6 +75,16 @@ impl RaftLedger {
                 Ok(())
             }
             Err(RaftError::Fatal(_)) => Err(Error::Stopped),
+        }
+    }
+
+    /// Watches the thread of Raft, on which it has to run, until the ledger stops. After a stall of that thread this
+    /// node holds back elections.
+    pub async fn hold_elections_after_stalls(self) {
+        let core = &self.inner.core;
+        while !core.is_stopped() {
+            core.stalls.note_running(Instant::now());
+            tokio::time::sleep(core.stalls.interval()).await;
         }
     }
 

@@ -14,6 +14,7 @@ use crate::{
     raft::{
         clocks::Clocks,
         machine::{ReplicaState, StateMachine},
+        stalls::Stalls,
     },
     snapshot::transfers::SnapshotTransfers,
     transport::messages::{self, ForwardAnswer, ForwardRequest},
@@ -51,6 +52,7 @@ pub(crate) struct LedgerCore {
     pub(crate) changes: Mutex<()>,
     /// The clocks of the voters.
     pub(crate) clocks: Arc<Clocks>,
+    pub(crate) stalls: Stalls,
     /// Whether a peer said that this node was removed.
     pub(crate) removed: watch::Sender<bool>,
 }

@@ -63,13 +63,18 @@ impl PeerService {
             Method::Append => {
                 let answer =
                     raft.append_entries(messages::decode(&body)?).await.map_err(stopped)?;
+                if answer.is_success() {
+                    self.inner.core.stalls.note_leader();
+                }
                 messages::encode(&answer)?
             }
             Method::Vote => {
                 messages::encode(&raft.vote(messages::decode(&body)?).await.map_err(stopped)?)?
             }
             Method::PreVote => {
-                messages::encode(&raft.pre_vote(messages::decode(&body)?).await.map_err(stopped)?)?
+                let mut answer = raft.pre_vote(messages::decode(&body)?).await.map_err(stopped)?;
+                answer.vote_granted &= !self.inner.core.stalls.holds(Instant::now());
+                messages::encode(&answer)?
             }
             Method::TransferLeader => {
                 let request = messages::decode(&body)?;

@@ -15,6 +15,7 @@ use crate::{
         machine::{ReplicaState, StateMachine},
         network::RaftNetwork,
         read_index::ReadIndex,
+        stalls::Stalls,
     },
     snapshot::{SnapshotStore, files::SnapshotFiles, transfers::SnapshotTransfers},
     tasks::{clock_check, hash_exchange, leadership_log, periodic_tasks},
@@ -145,6 +146,7 @@ impl RaftLedger {
             queue: queue.clone(),
             changes: Mutex::default(),
             clocks,
+            stalls: Stalls::new(&config),
             removed,
         });
         let (reads, rounds) = ReadIndex::new(core.clone());

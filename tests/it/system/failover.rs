@@ -121,22 +121,27 @@ fn no_leader_is_deposed_under_full_load() {
 
 #[test]
 fn nodes_that_stood_still_together_keep_their_leader() {
-    let (runtime, cluster) = (runtime(), Cluster::start(BINARY, Settings::new(3)));
+    // Long enough for a leader that connects again on a busy machine.
+    let mut settings = Settings::new(3);
+    let times = [("HEARTBEAT_MS", "100"), ("ELECTION_MIN_MS", "300"), ("ELECTION_MAX_MS", "800")];
+    settings.env.extend(times.map(|(name, ms)| (format!("MUSTER_RAFT__{name}"), ms.to_owned())));
+    let (runtime, cluster) = (runtime(), Cluster::start(BINARY, settings));
     let last = |ms| runtime.block_on(async { sleep(Duration::from_millis(ms)).await });
     let signal =
         |node: usize, signal| cluster.nodes[node % 3].process.as_ref().unwrap().signal(signal);
-    let quiet = (0..3 * QUIET_TRIES).filter(|_| {
-        let (leader, before) = (cluster.leader(), term(&cluster));
-        (0..3).for_each(|node| signal(node, Signal::SIGSTOP));
-        last(1_000);
-        // The followers run first, and find that the leader is silent.
-        (1..3).for_each(|next| signal(leader + next, Signal::SIGCONT));
-        last(100);
-        signal(leader, Signal::SIGCONT);
-        last(500);
-        term(&cluster) == before
-    });
-    assert_eq!(quiet.take(QUIET_MIN).count(), QUIET_MIN, "each stall deposed the leader");
+    let (leader, before) = (cluster.leader(), term(&cluster));
+    (0..3).for_each(|node| signal(node, Signal::SIGSTOP));
+    last(4_000);
+    // The followers run first, and find that the leader is silent.
+    (1..3).for_each(|next| signal(leader + next, Signal::SIGCONT));
+    last(700);
+    signal(leader, Signal::SIGCONT);
+    for node in 0..3 {
+        until("a leader confirms a read", 30, || {
+            cluster.cli_at(&[node], &["get", "tenants"]).code == 0
+        });
+    }
+    assert_eq!(term(&cluster), before, "the stall deposed the leader");
 }
 
 fn setting(name: &str) -> Option<u64> {

@@ -1,0 +1,133 @@
+//! Holds back elections after this node stood still. The silence of the leader then proves nothing: its heartbeats
+//! may wait in a socket, or it shares the machine and stood still too.
+//!
+//! The node withholds its pre-vote. That is decided when the request is answered, so it does not matter which task
+//! runs first after a stall.
+
+use crate::Config;
+use std::{
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+use tokio::time::Instant;
+
+/// A hold lasts as long as its stall, but from one to this many election timeouts.
+const HOLD_MAX: u32 = 5;
+/// Without a word from a leader, all holds end this many election timeouts after the first began.
+const HOLDS_MAX: u32 = 10;
+
+/// The stalls of the thread of Raft.
+pub(crate) struct Stalls {
+    timeout: Duration,
+    /// `None` while nothing watches the thread, as in a simulation.
+    seen: Mutex<Option<Seen>>,
+}
+
+struct Seen {
+    running_at: Instant,
+    held_until: Instant,
+    /// The end of the first stall since a leader was heard.
+    first_at: Option<Instant>,
+}
+
+impl Stalls {
+    pub(crate) fn new(config: &Config) -> Self {
+        Self { timeout: Duration::from_millis(config.election_max_ms), seen: Mutex::default() }
+    }
+
+    fn seen(&self) -> MutexGuard<'_, Option<Seen>> {
+        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The pause between two calls of [`Stalls::note_running`].
+    pub(crate) fn interval(&self) -> Duration {
+        self.timeout / 8
+    }
+
+    /// Notes that the thread runs.
+    pub(crate) fn note_running(&self, now: Instant) {
+        let mut seen = self.seen();
+        let seen = seen.get_or_insert(Seen { running_at: now, held_until: now, first_at: None });
+        self.look(seen, now);
+    }
+
+    /// Notes a message of a leader.
+    pub(crate) fn note_leader(&self) {
+        if let Some(seen) = &mut *self.seen() {
+            seen.first_at = None;
+        }
+    }
+
+    /// Whether this node withholds its pre-vote.
+    pub(crate) fn holds(&self, now: Instant) -> bool {
+        self.seen().as_mut().is_some_and(|seen| {
+            self.look(seen, now);
+            now < seen.held_until
+        })
+    }
+
+    fn look(&self, seen: &mut Seen, now: Instant) {
+        let stall = now.duration_since(std::mem::replace(&mut seen.running_at, now));
+        if stall > self.timeout / 2 {
+            let limit = *seen.first_at.get_or_insert(now) + self.timeout * HOLDS_MAX;
+            let until = now + stall.clamp(self.timeout, self.timeout * HOLD_MAX);
+            seen.held_until = seen.held_until.max(until.min(limit));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A watched node with an election timeout of 200 ms, and its time.
+    struct Node(Stalls, Instant);
+
+    impl Node {
+        fn new() -> Self {
+            let config = Config { election_max_ms: 200, ..Config::default() };
+            let node = Self(Stalls::new(&config), Instant::now());
+            node.0.note_running(node.1);
+            node
+        }
+
+        /// Stands still, and is asked before the watcher has run again.
+        fn holds_after(&mut self, stall_ms: u64) -> bool {
+            self.1 += Duration::from_millis(stall_ms);
+            self.0.holds(self.1)
+        }
+
+        /// Runs until the hold ends.
+        fn held_ms(&mut self) -> u128 {
+            let began = self.1;
+            while self.0.holds(self.1) {
+                self.1 += self.0.interval();
+                self.0.note_running(self.1);
+            }
+            (self.1 - began).as_millis()
+        }
+    }
+
+    #[test]
+    fn hold_begins_before_the_watcher_runs_and_lasts_as_long_as_the_stall() {
+        for (stall_ms, held_ms) in [(100, 0), (150, 200), (600, 600), (60_000, 1_000)] {
+            let mut node = Node::new();
+            assert_eq!(node.holds_after(stall_ms), held_ms > 0);
+            assert_eq!(node.held_ms(), held_ms, "after {stall_ms} ms");
+        }
+    }
+
+    #[test]
+    fn node_that_keeps_stalling_votes_in_the_end_and_holds_again_for_the_next_leader() {
+        let mut node = Node::new();
+        assert_eq!((0..100).filter(|_| node.holds_after(500)).count(), 4);
+        node.0.note_leader();
+        assert!(node.holds_after(500));
+    }
+
+    #[test]
+    fn node_without_a_watcher_never_holds() {
+        let (stalls, now) = (Stalls::new(&Config::default()), Instant::now());
+        assert!(!stalls.holds(now) && !stalls.holds(now + Duration::from_secs(9)));
+    }
+}
