@@ -83,6 +83,10 @@ impl RaftLedger {
     pub async fn hold_elections_after_stalls(self) {
         let core = &self.inner.core;
         while !core.is_stopped() {
+            // A leader gets no heartbeats, so the answers of its majority count instead.
+            if let Some(at) = core.leadership.borrow().quorum_at {
+                core.stalls.note_leader(at);
+            }
             core.stalls.note_running(Instant::now());
             tokio::time::sleep(core.stalls.interval()).await;
         }

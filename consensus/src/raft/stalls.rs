@@ -51,10 +51,10 @@ impl Stalls {
         self.look(seen, now);
     }
 
-    /// Notes a message of a leader.
-    pub(crate) fn note_leader(&self) {
+    /// Notes that a leader was at work at this time, perhaps this node.
+    pub(crate) fn note_leader(&self, at: Instant) {
         if let Some(seen) = &mut *self.seen() {
-            seen.first_at = None;
+            seen.first_at.take_if(|first_at| *first_at <= at);
         }
     }
 
@@ -120,8 +120,11 @@ mod tests {
     #[test]
     fn node_that_keeps_stalling_votes_in_the_end_and_holds_again_for_the_next_leader() {
         let mut node = Node::new();
+        let began = node.1;
         assert_eq!((0..100).filter(|_| node.holds_after(500)).count(), 4);
-        node.0.note_leader();
+        node.0.note_leader(began);
+        assert!(!node.holds_after(500), "that leader worked before the stalls");
+        node.0.note_leader(node.1);
         assert!(node.holds_after(500));
     }
 

@@ -64,7 +64,7 @@ impl PeerService {
                 let answer =
                     raft.append_entries(messages::decode(&body)?).await.map_err(stopped)?;
                 if answer.is_success() {
-                    self.inner.core.stalls.note_leader();
+                    self.inner.core.stalls.note_leader(Instant::now());
                 }
                 messages::encode(&answer)?
             }

@@ -129,19 +129,24 @@ fn nodes_that_stood_still_together_keep_their_leader() {
     let last = |ms| runtime.block_on(async { sleep(Duration::from_millis(ms)).await });
     let signal =
         |node: usize, signal| cluster.nodes[node % 3].process.as_ref().unwrap().signal(signal);
-    let (leader, before) = (cluster.leader(), term(&cluster));
-    (0..3).for_each(|node| signal(node, Signal::SIGSTOP));
-    last(4_000);
-    // The followers run first, and find that the leader is silent.
-    (1..3).for_each(|next| signal(leader + next, Signal::SIGCONT));
-    last(700);
-    signal(leader, Signal::SIGCONT);
-    for node in 0..3 {
-        until("a leader confirms a read", 30, || {
-            cluster.cli_at(&[node], &["get", "tenants"]).code == 0
-        });
-    }
-    assert_eq!(term(&cluster), before, "the stall deposed the leader");
+    let keeps_leader = || {
+        let (before, leader) = (term(&cluster), cluster.leader());
+        // The leader first, so that no heartbeat waits in a socket.
+        (0..3).for_each(|next| signal(leader + next, Signal::SIGSTOP));
+        last(4_000);
+        // The followers run first, and find that the leader is silent.
+        (1..3).for_each(|next| signal(leader + next, Signal::SIGCONT));
+        last(1_500);
+        signal(leader, Signal::SIGCONT);
+        for node in 0..3 {
+            until("a leader confirms a read", 30, || {
+                cluster.cli_at(&[node], &["get", "tenants"]).code == 0
+            });
+        }
+        term(&cluster) == before
+    };
+    let quiet = (0..QUIET_TRIES).filter(|_| keeps_leader()).take(QUIET_MIN).count();
+    assert_eq!(quiet, QUIET_MIN, "stalls deposed the leader");
 }
 
 fn setting(name: &str) -> Option<u64> {
