@@ -23,7 +23,7 @@ use tonic::{Code, Status};
 /// Reason to reject a machine with a copy of another agent's folder.
 const HOST_COPIED: &str = "HOST_COPIED";
 /// About the time that control needs to begin one session.
-const CROWD_MS_PER_HOST: u64 = 1;
+const CROWD_MS_PER_HOST: u64 = 2;
 
 impl<L: Ledger> Session<L> {
     /// Handles Hello, writes the entry to the log, and sends Welcome and all orders. `None` if the
