@@ -113,8 +113,7 @@ impl RaftLedger {
         let replica = ReplicaState::new((node_id, config.clone()), published, store, files);
         replica.count_since(snapshot, &position).await;
         let machine = StateMachine::new(replica.clone(), position);
-        let transfers = SnapshotTransfers::default();
-        let removed = watch::Sender::new(false);
+        let (transfers, removed) = (SnapshotTransfers::default(), watch::Sender::new(false));
         let transport: Arc<dyn Transport> =
             Arc::new(RemovalDetector { wire: transport, removed: removed.clone(), points });
         let network = RaftNetwork {
