@@ -1,6 +1,6 @@
 //! A cluster of control nodes and agents as separate processes.
 
-use crate::{CommandOutput, Faults, Process, until, until_some};
+use crate::{CommandOutput, Faults, Process, ports::free_addr, until, until_some};
 use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
@@ -10,10 +10,7 @@ use std::{
     fs,
     path::{Path, PathBuf},
     process::Command,
-    sync::{
-        Arc,
-        atomic::{AtomicU32, Ordering},
-    },
+    sync::Arc,
 };
 use tempfile::TempDir;
 
@@ -39,6 +36,11 @@ impl Settings {
         Self { nodes, lease_ttl_ms: 2_000, env, place: None, faults: None }
     }
 
+    /// `nodes` control nodes with a lease of 10 s, which does not run out by itself on a busy machine.
+    pub fn with_long_lease(nodes: usize) -> Self {
+        Self { lease_ttl_ms: 10_000, ..Self::new(nodes) }
+    }
+
     /// Slows down elections. On a busy machine no election then happens by itself, so a failure is caused by
     /// the test.
     pub fn patient(mut self) -> Self {
@@ -47,18 +49,6 @@ impl Settings {
         self.env.extend(slow.map(|(name, ms)| (format!("MUSTER_RAFT__{name}"), ms.to_owned())));
         self
     }
-}
-
-/// An unused address that no other call of this process gets. It is below the range for outgoing connections,
-/// so that it stays free while its node is down.
-fn free_addr() -> String {
-    static NEXT: AtomicU32 = AtomicU32::new(0);
-    let first = std::process::id() * 128;
-    let mut ports =
-        std::iter::repeat_with(|| 16_384 + (first + NEXT.fetch_add(1, Ordering::Relaxed)) % 16_000);
-    let is_free = |addr: &String| std::net::TcpListener::bind(addr).is_ok();
-    let mut addrs = ports.by_ref().take(16_000).map(|port| format!("127.0.0.1:{port}"));
-    addrs.find(is_free).expect("a free port")
 }
 
 /// A control node.
@@ -98,7 +88,7 @@ impl Cluster {
     /// Starts `settings.nodes` control nodes and waits until each serves.
     ///
     /// # Panics
-    /// A node is not up within a minute. The message has its log.
+    /// A node is not up in time. The message has its log.
     pub fn start(binary: &str, settings: Settings) -> Self {
         let place = settings.place.clone().unwrap_or_else(std::env::temp_dir);
         let root = TempDir::with_prefix_in("muster-it-", place).expect("a temporary folder");
@@ -118,7 +108,7 @@ impl Cluster {
     /// Adds a node by `cluster add` and returns its index. With `--learner` it does not vote.
     ///
     /// # Panics
-    /// The node is no member within a minute.
+    /// The node is no member in time.
     pub fn grow(&mut self, flags: &[&str]) -> usize {
         let ticket = self.ticket(flags);
         self.add_node(&ticket);
@@ -130,7 +120,7 @@ impl Cluster {
     /// Lets the machine of a removed node join again, with an empty disk and a new id.
     ///
     /// # Panics
-    /// The node is no member within a minute.
+    /// The node is no member in time.
     pub fn renew_node(&mut self, index: usize) {
         let folder = self.nodes[index].folder.clone();
         let kept = folder.with_extension(format!("was-{}", self.node_id(index)));
@@ -186,7 +176,7 @@ impl Cluster {
     /// Waits until a node has stopped by itself, and returns its exit code.
     ///
     /// # Panics
-    /// The node is down already, or still runs after half a minute.
+    /// The node is down already, or does not end in time.
     pub fn ended(&mut self, index: usize) -> i32 {
         let process = self.nodes[index].process.as_mut().expect("the node runs");
         let code = until_some("the node ends", 30, || process.ended());
@@ -234,7 +224,7 @@ impl Cluster {
     /// Starts a node with more flags and waits until it serves.
     ///
     /// # Panics
-    /// The node is not up within a minute.
+    /// The node is not up in time.
     pub fn launch_node(&mut self, index: usize, join: &[String]) {
         self.spawn(index, join);
         let folder = self.nodes[index].folder.clone();
@@ -284,7 +274,7 @@ impl Cluster {
     /// Restarts a stopped node on its folder and addresses.
     ///
     /// # Panics
-    /// The node is not up within a minute.
+    /// The node is not up in time.
     pub fn restart_node(&mut self, index: usize) {
         self.launch_node(index, &[]);
     }
@@ -292,7 +282,7 @@ impl Cluster {
     /// The same, with more environment variables for this start.
     ///
     /// # Panics
-    /// The node is not up within a minute.
+    /// The node is not up in time.
     pub fn restart_node_with(&mut self, index: usize, more: BTreeMap<String, String>) {
         let before = self.settings.env.clone();
         self.settings.env.extend(more);
@@ -303,7 +293,7 @@ impl Cluster {
     /// Stops a node with SIGTERM and waits for its end.
     ///
     /// # Panics
-    /// The node is down already, or still runs after half a minute.
+    /// The node is down already, or does not end in time.
     pub fn stop_node(&mut self, index: usize) {
         let mut process = self.nodes[index].process.take().expect("the node runs");
         process.signal(nix::sys::signal::Signal::SIGTERM);
@@ -362,7 +352,7 @@ impl Cluster {
     /// Starts an agent for `host` of `tenant` and waits until the host is connected.
     ///
     /// # Panics
-    /// The agent is not up within a minute.
+    /// The agent is not up in time.
     pub fn add_agent(&mut self, tenant: &str, host: &str, flags: &[&str]) {
         let token = self.token(&["--kind", "agent", "--tenant", tenant]);
         self.launch_agent((tenant, host), (&token, host), flags);
@@ -478,7 +468,7 @@ impl Cluster {
     /// Waits until these nodes are at the same revision, and returns their state hashes by index.
     ///
     /// # Panics
-    /// They are not at the same revision within a minute.
+    /// They are not at the same revision in time.
     pub fn states(&self, nodes: &[usize]) -> BTreeMap<usize, String> {
         let states = until_some("all nodes are at one revision", 60, || {
             let states: Option<Vec<_>> = nodes.iter().map(|index| self.state(*index)).collect();
@@ -526,7 +516,12 @@ impl Cluster {
 
     /// Process ids of each job of a host, the guard's first, by the job's folder.
     pub fn job_pids(&self, index: usize) -> BTreeMap<String, String> {
-        let states = self.job_states(index).into_iter();
+        // A server may answer just before its guard has written the process down.
+        let starts = |it: &serde_json::Value| it["phase"] == "starting" && it["guard_pid"] != 0;
+        let states = until_some("no job is starting", 30, || {
+            Some(self.job_states(index)).filter(|states| !states.values().any(starts))
+        });
+        let states = states.into_iter();
         states.map(|(job, it)| (job, format!("{} {}", it["guard_pid"], it["pids"]))).collect()
     }
 

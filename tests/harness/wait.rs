@@ -2,10 +2,15 @@
 
 use std::time::Duration;
 
+/// Tests state the seconds that are ample on a fast machine. A slow one, shared with other tests, gets this many times
+/// as long: a deadline ends a test that has failed, and measures nothing.
+const SLACK: u64 = 3;
+
 /// Checks `condition` again and again until it holds.
 ///
 /// # Panics
-/// It does not hold within `seconds`. `what` describes it in the message.
+/// It does not hold within `seconds` and their slack. `what` describes it in the message.
+#[track_caller]
 pub fn until(what: &str, seconds: u64, mut condition: impl FnMut() -> bool) {
     until_some(what, seconds, || condition().then_some(()));
 }
@@ -13,12 +18,14 @@ pub fn until(what: &str, seconds: u64, mut condition: impl FnMut() -> bool) {
 /// Calls `look` again and again until it returns a value.
 ///
 /// # Panics
-/// It returns nothing within `seconds`. `what` describes the value in the message.
+/// It returns nothing within `seconds` and their slack. `what` describes the value in the message.
 #[expect(
     clippy::disallowed_methods,
     reason = "real processes run on real time; the pause is between two looks, not instead of one"
 )]
+#[track_caller]
 pub fn until_some<T>(what: &str, seconds: u64, mut look: impl FnMut() -> Option<T>) -> T {
+    let seconds = seconds * SLACK;
     let deadline = std::time::Instant::now() + Duration::from_secs(seconds);
     loop {
         if let Some(found) = look() {

@@ -8,7 +8,7 @@ use super::{
 use crate::{BINARY, images};
 use serde_json::{Value, json};
 use std::{fs, process::Command};
-use tests::{Cluster, CommandOutput, Settings, until};
+use tests::{Cluster, CommandOutput, Settings, job_port_flags, until};
 
 const SHOP: &str = "\
 apiVersion: muster/v1
@@ -65,15 +65,12 @@ struct Twins {
 
 impl Twins {
     fn start() -> Self {
-        let mut cluster =
-            Cluster::start(BINARY, Settings { lease_ttl_ms: 10_000, ..Settings::new(1) });
+        let mut cluster = Cluster::start(BINARY, Settings::with_long_lease(1));
         for tenant in ["acme", "beta"] {
             cluster.cli(&["tenant", "create", tenant]).ok();
             for host in ["h1", "h2"] {
-                let from = 24_000 + cluster.agents.len() * 20;
-                let ports =
-                    [format!("network.port_from={from}"), format!("network.port_to={}", from + 19)];
-                cluster.add_agent(tenant, host, &["--set", &ports[0], "--set", &ports[1]]);
+                let [from, to] = job_port_flags();
+                cluster.add_agent(tenant, host, &[&from, &to]);
             }
         }
         let registry = Registry::of(&cluster);
@@ -278,6 +275,6 @@ fn curl_and_the_cli_get_equal_results() {
     (old["artifacts"], old["version"]) = (new["artifacts"].clone(), "2.0".into());
     assert_eq!(new, old, "only the image and its version differ");
     assert!(twins.cli("deploy rewrite:2.0 --name shop").ok().contains("unchanged"));
-    twins.cli("rollout status shop --wait=90s").ok();
+    twins.cli("rollout status shop --wait=5m").ok();
     steps.done("an image of another repository is deployed, and name, probe, port, variable and policy stay");
 }

@@ -74,7 +74,7 @@ fn packages_are_imported_deployed_and_passed_on() {
         return;
     }
     let mut steps = Steps::begin("catalog");
-    let (repository, mut settings) = (WebServer::start(), Settings::new(3).patient());
+    let (repository, mut settings) = (WebServer::start(), Settings::with_long_lease(3).patient());
     settings
         .env
         .insert("MUSTER_ARTIFACTS__HTTP_REGISTRIES".into(), format!("{:?}", [&repository.address]));
@@ -180,13 +180,13 @@ fn deploy(cluster: &Cluster, north: &Kubernetes, repository: &WebServer, steps: 
         "it comes first"
     );
     assert_eq!(api, json!({ "db": { "password": "123" }, "pin": "007" }));
-    muster(cluster, "status shop --wait=120s").ok();
+    muster(cluster, "status shop --wait=5m").ok();
     let mut web =
         json!({ "city": "1", "debug": false, "edition": "1.0", "site": "oslo", "tills": 4 });
     assert_eq!(values(north, "shop", "shop-web"), web);
     steps.done("two charts get their values on Kubernetes, after the chart that one requires");
 
-    muster(cluster, "status till --wait=120s").ok();
+    muster(cluster, "status till --wait=5m").ok();
     let endpoints = muster(cluster, "get endpoints till -o json").json();
     assert_eq!(
         fetch(endpoints["items"][0]["address"].as_str().unwrap(), "/").unwrap().1,
@@ -273,7 +273,7 @@ fn give_to_tenants(cluster: &mut Cluster, steps: &mut Steps) {
 }
 
 fn export(cluster: &Cluster, steps: &mut Steps) {
-    let other = Cluster::start(BINARY, Settings::new(1));
+    let other = Cluster::start(BINARY, Settings::with_long_lease(1));
     other.cli(&["tenant", "create", "acme"]).ok();
     let file = other.root().join("export.tar");
     for (tenant, package) in [("t1", "till@1.0"), ("acme", "shop@1.1")] {

@@ -29,7 +29,7 @@ struct Shop {
 
 impl Shop {
     fn start() -> Self {
-        let (repository, mut settings) = (WebServer::start(), Settings::new(1));
+        let (repository, mut settings) = (WebServer::start(), Settings::with_long_lease(1));
         settings.env.insert(
             "MUSTER_ARTIFACTS__HTTP_REGISTRIES".into(),
             format!("{:?}", [&repository.address]),
@@ -156,7 +156,7 @@ fn charts_reach_clusters_by_label() {
     let client = shop.push_image();
     shop.push_chart("1.0.0");
     shop.apply("1.0.0", &json!({ "text": "first" }), false);
-    run(&shop.cluster, &["status", "shop", "--wait=120s"]).ok();
+    run(&shop.cluster, &["status", "shop", "--wait=5m"]).ok();
     assert_eq!(texts(&[&north, &south]), ["first", "first"]);
     assert_eq!(shop.pages(), ["1.0", "1.0"]);
     let page = north.field("page/shop-web", "['title','account']");
@@ -178,7 +178,7 @@ fn charts_reach_clusters_by_label() {
     until("the third cluster has all", 120, || {
         texts(&[&west]) == ["second"] && shop.pages() == ["1.0"; 3]
     });
-    run(&shop.cluster, &["status", "shop", "--wait=120s"]).ok();
+    run(&shop.cluster, &["status", "shop", "--wait=5m"]).ok();
     steps.done("a third cluster gets the label, and all of it without a command");
 
     // The uninstall at the end shows that the new pod knows the release.
@@ -206,7 +206,7 @@ fn charts_reach_clusters_by_label() {
 /// Installs the agent in a cluster, whose pods reach this machine through their node only.
 fn import(shop: &Shop, west: &Kubernetes) {
     let kubeconfig = west.kubeconfig().display().to_string();
-    let flags = ["--kubeconfig", &kubeconfig, "--host-network", "--wait=90s"];
+    let flags = ["--kubeconfig", &kubeconfig, "--host-network", "--wait=5m"];
     run(&shop.cluster, &[&["cluster", "import", "west"], &flags[..]].concat()).ok();
 }
 
@@ -253,7 +253,7 @@ fn drift(shop: &Shop, north: &Kubernetes) {
     assert_eq!(texts(&[north]), ["other"]);
     shop.push_chart("2.1.0");
     shop.apply("2.1.0", &json!({ "text": "fourth" }), true);
-    run(&shop.cluster, &["rollout", "status", "shop", "--wait=150s"]).ok();
+    run(&shop.cluster, &["rollout", "status", "shop", "--wait=5m"]).ok();
     change();
     // It takes an installation with its hook, and the agent may look only every 30 s.
     until("the change is corrected", 180, || texts(&[north]) == ["fourth"]);
@@ -264,7 +264,7 @@ fn drift(shop: &Shop, north: &Kubernetes) {
 fn updates(shop: &Shop, north: &Kubernetes, south: &Kubernetes, steps: &mut Steps) {
     shop.push_chart("1.1.0");
     shop.apply("1.1.0", &json!({ "text": "second" }), false);
-    run(&shop.cluster, &["rollout", "status", "shop", "--wait=120s"]).ok();
+    run(&shop.cluster, &["rollout", "status", "shop", "--wait=5m"]).ok();
     assert_eq!(texts(&[north, south]), ["second", "second"]);
     assert!(north.ask("helm", &["history", "shop-web"]).contains("web-1.1.0"));
     steps.done("an update goes over both, as new revisions of the releases");
@@ -278,7 +278,7 @@ fn updates(shop: &Shop, north: &Kubernetes, south: &Kubernetes, steps: &mut Step
     assert!(held.contains("exit code 1"), "the reason of the hook's pod: {held}");
     assert!(!south.ask("helm", &["history", "shop-web"]).contains("web-2.0.0"));
     run(&shop.cluster, &["rollback", "shop"]).ok();
-    run(&shop.cluster, &["status", "shop", "--wait=90s"]).ok();
+    run(&shop.cluster, &["status", "shop", "--wait=5m"]).ok();
     assert_eq!(texts(&[north, south]), ["second", "second"]);
     let why = held.lines().next().unwrap_or_default();
     steps

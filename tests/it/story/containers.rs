@@ -167,7 +167,7 @@ fn containers_are_pushed_deployed_updated_and_removed() {
         return;
     }
     let mut steps = Steps::begin("containers");
-    let mut cluster = Cluster::start(BINARY, Settings::new(3));
+    let mut cluster = Cluster::start(BINARY, Settings::with_long_lease(3));
     cluster.cli(&["tenant", "create", "acme"]).ok();
     for host in ["h1", "h2", "h3"] {
         add_host(&mut cluster, host);
@@ -193,8 +193,6 @@ fn containers_are_pushed_deployed_updated_and_removed() {
     let seconds = begun.elapsed().as_secs_f64();
     steps.done(&format!("it runs on three hosts {seconds:.1} s after `deploy`"));
 
-    // A page may answer just before its guard has written the process down.
-    until("all processes are known", 10, || !format!("{:?}", pids(&cluster)).contains("[]"));
     let before = pids(&cluster);
     let leader = cluster.leader();
     cluster.kill_agent(0);
@@ -202,7 +200,7 @@ fn containers_are_pushed_deployed_updated_and_removed() {
     assert_eq!(pages(), ["1.0"; 3]);
     cluster.restart_node(leader);
     cluster.start_agent(0);
-    run(&cluster, &["status", "web", "--wait=60s"]).ok();
+    run(&cluster, &["status", "web", "--wait=5m"]).ok();
     assert_eq!(pids(&cluster), before);
     steps.done("the leader and an agent are killed and come back, and no container restarts");
 
@@ -211,7 +209,7 @@ fn containers_are_pushed_deployed_updated_and_removed() {
     let second = layout(cluster.root(), "1.1", true);
     registry.push(&cluster, &second, "acme/web:1.1");
     apply(&cluster, "1.1", "web:1.1");
-    run(&cluster, &["rollout", "status", "web", "--wait=90s"]).ok();
+    run(&cluster, &["rollout", "status", "web", "--wait=5m"]).ok();
     until("three copies have the new version", 30, || answers(&cluster) == ["1.1"; 3]);
     let (address, page) = (endpoint(&cluster), "/motd");
     assert_eq!(fetch(&address, page).unwrap().1, "welcome", "a file of the manifest");

@@ -107,7 +107,7 @@ impl Story {
     }
 
     fn wait(&self) {
-        self.run(&["status", "shop", "--wait=90s"]);
+        self.run(&["status", "shop", "--wait=5m"]);
     }
 
     fn release(&self) -> String {
@@ -133,7 +133,7 @@ impl Story {
         self.run(&["cluster", "add-host", "north", "h2"]);
         let before = pids(&self.cluster);
         self.apply("2", "postgres:1", "2GiB");
-        let waited = run(&self.cluster, &["status", "shop", "--wait=60s"]);
+        let waited = run(&self.cluster, &["status", "shop", "--wait=5m"]);
         let said = format!("{}{}", waited.stdout, waited.stderr);
         assert!(
             waited.code != 0 && said.contains("does not fit on host h1, which has its data"),
@@ -150,7 +150,7 @@ impl Story {
         self.has_rows("another image");
 
         self.set_secret("settings", "shared_buffers = plenty");
-        let waited = run(&self.cluster, &["rollout", "status", "shop", "--wait=100s"]);
+        let waited = run(&self.cluster, &["rollout", "status", "shop", "--wait=5m"]);
         assert_eq!(
             waited.code,
             4,
@@ -191,7 +191,7 @@ impl Story {
     }
 
     fn drain(&mut self) {
-        self.run(&["drain", "h1", "--wait=90s"]);
+        self.run(&["drain", "h1", "--wait=5m"]);
         until("the job says where its data is", 60, || {
             self.run(&["get", "jobs"]).contains("its data is on h1")
         });
@@ -201,14 +201,14 @@ impl Story {
         self.run(&["volume", "export", "shop/north/data", archive, "--host", "h1"]);
         let import = ["volume", "import", "shop/north/data", archive, "--host", "h2", "--replace"];
         assert!(run(&self.cluster, &import).stderr.contains("IN_USE"));
-        self.run(&["stop", "shop", "--wait=60s"]);
+        self.run(&["stop", "shop", "--wait=5m"]);
         assert!(
             run(&self.cluster, &import[..5].iter().chain(&["h1"]).copied().collect::<Vec<_>>())
                 .stderr
                 .contains("is drained")
         );
         self.run(&import);
-        self.run(&["start", "shop", "--wait=90s"]);
+        self.run(&["start", "shop", "--wait=5m"]);
         assert_eq!((self.host().as_str(), &self.job()["volumes_left_on"]), ("h2", &json!([])));
         self.has_rows("a drain, with export and import");
     }
@@ -238,7 +238,7 @@ fn postgresql_keeps_its_rows() {
         return;
     }
     let mut steps = Steps::begin("database");
-    let mut cluster = Cluster::start(BINARY, Settings { lease_ttl_ms: 10_000, ..Settings::new(1) });
+    let mut cluster = Cluster::start(BINARY, Settings::with_long_lease(1));
     cluster.cli(&["tenant", "create", "acme"]).ok();
     cluster.add_agent("acme", "h1", &["--memory-bytes", "1073741824"]);
     cluster.add_agent("acme", "h2", &["--memory-bytes", "4294967296"]);

@@ -156,7 +156,7 @@ fn update_under_load(
 }
 
 fn without_control(cluster: &mut Cluster, proxy: &str) {
-    run(cluster, &["rollout", "status", "shop", "--wait=60s"]).ok();
+    run(cluster, &["rollout", "status", "shop", "--wait=5m"]).ok();
     let (_, address) = endpoints(cluster).remove(0);
     let host = run(cluster, &["get", "endpoints", "shop", "-o", "json"]).json()["items"][0]["host"]
         .clone();
@@ -212,7 +212,7 @@ fn library_reaches_a_url() {
     proxies::prepare(&cluster);
     deploy_traefik(&cluster);
     for deployment in ["shop", "echo", "traefik"] {
-        run(&cluster, &["status", deployment, "--wait=120s"]).ok();
+        run(&cluster, &["status", deployment, "--wait=5m"]).ok();
     }
     let proxies = addresses(&cluster, "traefik", "http");
     until("curl reaches the service", 30, || {

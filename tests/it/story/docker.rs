@@ -48,7 +48,7 @@ fn apply(cluster: &Cluster, version: &str, more: [Value; 2]) {
     let file = cluster.root().join("box.yaml");
     fs::write(&file, format!("{package}\n---\n{deployment}\n")).unwrap();
     run(cluster, &["apply", "-f", file.to_str().unwrap()]).ok();
-    run(cluster, &["status", "box", "--wait=90s"]).ok();
+    run(cluster, &["status", "box", "--wait=5m"]).ok();
 }
 
 /// The output of a script in the container of an application.
@@ -88,7 +88,7 @@ fn images_behave_as_under_docker() {
         return;
     }
     let mut steps = Steps::begin("docker");
-    let mut cluster = Cluster::start(BINARY, Settings { lease_ttl_ms: 10_000, ..Settings::new(1) });
+    let mut cluster = Cluster::start(BINARY, Settings::with_long_lease(1));
     cluster.cli(&["tenant", "create", "acme"]).ok();
     cluster.add_agent("acme", "h1", &["--set", "containers.capabilities=[\"NET_ADMIN\"]"]);
     run(&cluster, &["cluster", "create", "north", "--members", "h1"]).ok();

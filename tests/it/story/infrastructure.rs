@@ -130,7 +130,7 @@ fn onboard(cluster: &mut Cluster, steps: &mut Steps) {
     until("it has its own cluster", 60, || run(cluster, &["get", "cluster", "debian"]).code == 0);
     steps.done("an unknown machine joins after its approval");
     run(cluster, &["region", "label", "south", "tills=open"]).ok();
-    run(cluster, &["status", "till", "--wait=90s"]).ok();
+    run(cluster, &["status", "till", "--wait=5m"]).ok();
     assert_eq!(running(cluster), 20);
     let removal = run(cluster, &["region", "label", "south", "tills-", "--dry-run"]);
     assert!(removal.stdout.contains("jobs: 10 stop"), "{removal:?}");
@@ -179,7 +179,7 @@ fn update_in_windows(cluster: &Cluster, steps: &mut Steps) {
     until("the south waits", 30, || status().contains("02:00 America/"));
     assert_eq!(pids(cluster)[10..], before[10..]);
     assert!(run(cluster, &["rollout", "resume", "till", "--now"]).ok().contains("no longer waits"));
-    run(cluster, &["rollout", "status", "till", "--wait=120s"]).ok();
+    run(cluster, &["rollout", "status", "till", "--wait=5m"]).ok();
     steps.done("each site is updated in its window, or with --now");
 }
 
@@ -200,7 +200,7 @@ fn upgrade_agents(cluster: &mut Cluster, steps: &mut Steps) {
                 "--now",
                 "--parallel",
                 "5",
-                "--wait=180s",
+                "--wait=5m",
                 "-o",
                 "json",
             ],
@@ -241,14 +241,14 @@ fn spare_stop_jobs(cluster: &Cluster, steps: &mut Steps) {
             "debian",
             "--on-disconnect",
             "stop",
-            "--wait=60s",
+            "--wait=5m",
         ],
     )
     .ok();
     let before = pids(cluster);
     assert_eq!(before[20].len(), 1);
     let broken =
-        run(cluster, &["host", "upgrade", "debian", "--to", "8.0.0", "--now", "--wait=60s"]);
+        run(cluster, &["host", "upgrade", "debian", "--to", "8.0.0", "--now", "--wait=5m"]);
     assert!(broken.stderr.contains("reached no control node"), "{broken:?}");
     assert_eq!(pids(cluster), before);
     steps.done("a broken program is given up before a `stop` job would end");
@@ -261,7 +261,7 @@ fn maintain_machines(cluster: &Cluster, steps: &mut Steps) {
             .lines()
             .count()
     };
-    run(cluster, &["host", "reboot", "lima-1", "lima-2", "--now", "--wait=60s"]).ok();
+    run(cluster, &["host", "reboot", "lima-1", "lima-2", "--now", "--wait=5m"]).ok();
     assert_eq!(["lima-1", "lima-2", "lima-3"].map(boots), [2, 2, 1]);
     assert!(run(cluster, &["describe", "host", "oslo-1"]).ok().contains("2: libc6, openssl"));
     run(cluster, &["host", "update", "-l", "kind=till", "--repeat", "--name", "nightly"]).ok();

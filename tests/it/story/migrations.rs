@@ -145,7 +145,7 @@ fn install(cluster: &mut Cluster, steps: &mut Steps) {
         ["s1", "s2"].iter().any(|site| logs(site).stdout.contains("started"))
     });
     kill_all(cluster);
-    run(cluster, &["status", "shop", "--wait=90s"]).ok();
+    run(cluster, &["status", "shop", "--wait=5m"]).ok();
     assert!(!apply(cluster, &manifests).ok().contains("applied"));
     steps.done("one apply brings server, database, migration and service; leader and agents are killed at each stage");
 
@@ -183,7 +183,7 @@ fn fail_to_update(cluster: &mut Cluster, steps: &mut Steps) {
         "{status}"
     );
     run(cluster, &["rollback", "shop"]).ok();
-    run(cluster, &["status", "shop", "--wait=60s"]).ok();
+    run(cluster, &["status", "shop", "--wait=5m"]).ok();
     assert_eq!(pid(cluster), before);
     assert_eq!(
         ["s1", "s2"].map(|site| in_service(cluster, site, "cat /own/starts")),
@@ -245,7 +245,7 @@ fn service_gets_its_database_and_migrations() {
         return;
     }
     let mut steps = Steps::begin("migrations");
-    let Some(mut cluster) = shops(2, 24_800) else { return };
+    let Some(mut cluster) = shops(2) else { return };
     let (registry, images) = (Registry::of(&cluster), tempfile::tempdir().unwrap());
     for (release, layout) in ["1", "2"].into_iter().zip(image::build(images.path(), &["1", "2"])) {
         registry.push(&cluster, &layout, &format!("acme/postgres:{release}"));

@@ -41,7 +41,7 @@ fn example(name: &str) -> PathBuf {
 impl Market {
     /// The vendor acme and the customers east and west, each with a validator. East has two hosts.
     fn start() -> Self {
-        let mut cluster = Cluster::start(BINARY, Settings::new(3));
+        let mut cluster = Cluster::start(BINARY, Settings::with_long_lease(3));
         for tenant in ["acme", "east", "west"] {
             cluster.cli(&["tenant", "create", tenant]).ok();
         }
@@ -287,7 +287,7 @@ fn following(market: &Market, steps: &mut Steps) {
         until(&format!("production serves {version}"), 90, || {
             (0..2).all(|at| page(at).is_some_and(|it| it == version))
         });
-        market.run("east rollout status shop --wait=60s").ok();
+        market.run("east rollout status shop --wait=5m").ok();
     };
     let _west = market.runner("west");
     market.run("acme product create shop --auto-certify").ok();

@@ -69,7 +69,7 @@ fn all_answer(cluster: &Cluster, value: &str) -> bool {
 #[expect(clippy::too_many_lines, reason = "one story, step by step")]
 fn secrets_reach_their_jobs_only() {
     let mut steps = Steps::begin("secrets");
-    let mut cluster = Cluster::start(BINARY, Settings::new(3));
+    let mut cluster = Cluster::start(BINARY, Settings::with_long_lease(3));
     cluster.cli(&["tenant", "create", "acme"]).ok();
     for site in 1..=3 {
         let (host, name) = (format!("h{site}"), format!("store-{site}"));
@@ -99,7 +99,7 @@ fn secrets_reach_their_jobs_only() {
         "the secret is set, and the jobs start by themselves with it, as a variable and as a file",
     );
 
-    run(&cluster, &["rollout", "status", "shop", "--wait=60s"]).ok();
+    run(&cluster, &["rollout", "status", "shop", "--wait=5m"]).ok();
     let before = pids(&cluster);
     let again = set(&cluster, "one").ok();
     assert!(again.contains("unchanged"), "{again}");
@@ -119,7 +119,7 @@ fn secrets_reach_their_jobs_only() {
         Some(updated_sites()).filter(|sites| *sites > 0)
     });
     assert_eq!(first, 1, "the other site waits until the first one is stable");
-    run(&cluster, &["rollout", "status", "shop", "--wait=90s"]).ok();
+    run(&cluster, &["rollout", "status", "shop", "--wait=5m"]).ok();
     assert!(all_answer(&cluster, "two"), "{:?}", answers(&cluster));
     steps.done("a changed value restarts its jobs, one site first");
 

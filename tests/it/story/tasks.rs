@@ -8,16 +8,15 @@ use super::{
 use crate::BINARY;
 use serde_json::{Value, json};
 use std::{fs, path::Path};
-use tests::{Cluster, CommandOutput, Settings, until, until_some};
+use tests::{Cluster, CommandOutput, Settings, job_port_flags, until, until_some};
 
 /// Three control nodes, and the shops `s1`, `s2`, .. with one host each. `None` if the hosts cannot run containers.
-pub(super) fn shops(count: u16, first_port: u16) -> Option<Cluster> {
-    let mut cluster = Cluster::start(BINARY, Settings::new(3));
+pub(super) fn shops(count: u16) -> Option<Cluster> {
+    let mut cluster = Cluster::start(BINARY, Settings::with_long_lease(3));
     cluster.cli(&["tenant", "create", "acme"]).ok();
     for site in 1..=count {
-        let (host, from) = (format!("h{site}"), first_port + 10 * site);
-        let ports = [format!("network.port_from={from}"), format!("network.port_to={}", from + 9)];
-        cluster.add_agent("acme", &host, &["--set", &ports[0], "--set", &ports[1]]);
+        let (host, [from, to]) = (format!("h{site}"), job_port_flags());
+        cluster.add_agent("acme", &host, &[&from, &to]);
         run(
             &cluster,
             &["cluster", "create", &format!("s{site}"), "--label", "kind=shop", "--members", &host],
@@ -134,7 +133,7 @@ fn tasks_run_once_on_a_fleet() {
         return;
     }
     let mut steps = Steps::begin("tasks");
-    let Some(mut cluster) = shops(3, 24_700) else { return };
+    let Some(mut cluster) = shops(3) else { return };
     push_busybox(&cluster);
     steps.done("three control nodes, three shops");
     on_one_target(&cluster, &mut steps);

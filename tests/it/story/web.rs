@@ -9,10 +9,7 @@ use std::{
     process::Command,
     time::Duration,
 };
-use tests::{Cluster, CommandOutput};
-
-/// Ports of one host.
-const PORTS: usize = 20;
+use tests::{Cluster, CommandOutput, job_port_flags};
 
 pub(super) fn run(cluster: &Cluster, words: &[&str]) -> CommandOutput {
     cluster.cli(&[&["-t", "acme"], words].concat())
@@ -21,7 +18,7 @@ pub(super) fn run(cluster: &Cluster, words: &[&str]) -> CommandOutput {
 /// Answers of the web server: status and text.
 pub(super) fn fetch(address: &str, path: &str) -> Option<(u16, String)> {
     let mut stream = TcpStream::connect(address).ok()?;
-    stream.set_read_timeout(Some(Duration::from_secs(2))).ok()?;
+    stream.set_read_timeout(Some(Duration::from_secs(10))).ok()?;
     write!(stream, "GET {path} HTTP/1.1\r\nHost: shop\r\n\r\n").ok()?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer).ok()?;
@@ -74,11 +71,8 @@ pub(super) fn image(cluster: &Cluster, version: &str, env: Value) -> PathBuf {
 
 /// Adds a host whose jobs are reached at loopback, on ports of its own.
 pub(super) fn add_host(cluster: &mut Cluster, name: &str) {
-    let from = 21_000 + cluster.agents.len() * PORTS;
-    let ports = [("port_from", from), ("port_to", from + PORTS - 1)];
-    let ports = ports.map(|(name, port)| format!("network.{name}={port}"));
-    let flags = ["--set", "network.address=127.0.0.1", "--set", &ports[0], "--set", &ports[1]];
-    cluster.add_agent("acme", name, &flags);
+    let [from, to] = job_port_flags();
+    cluster.add_agent("acme", name, &["--set=network.address=127.0.0.1", &from, &to]);
 }
 
 /// Process ids of all jobs: a job that was not touched keeps them.

@@ -17,7 +17,7 @@ use tests::{Cluster, Settings, until, until_some};
 fn a_working_day() {
     let sites: usize = std::env::var("SITES").map_or(3, |text| text.parse().unwrap());
     let mut steps = Steps::begin("working_day");
-    let mut cluster = Cluster::start(BINARY, Settings::new(1));
+    let mut cluster = Cluster::start(BINARY, Settings::with_long_lease(1));
     cluster.cli(&["tenant", "create", "acme"]).ok();
     for site in 1..=sites {
         let (host, name) = (format!("h{site}"), format!("store-{site}"));
@@ -32,7 +32,7 @@ fn a_working_day() {
     let settings =
         ["--env", "ADDRESS=127.0.0.1", "--env", "GREETING=${cluster.name} on ${host.name}"];
     let wanted = [&["deploy", first, "--name", "shop", "--selector", "sells=food"], &settings[..]];
-    run(&cluster, &[&wanted.concat()[..], &["--wait=60s"]].concat()).ok();
+    run(&cluster, &[&wanted.concat()[..], &["--wait=5m"]].concat()).ok();
     steps.done("a web server is packaged and runs on all sites with a label");
 
     let greetings = answers(&cluster);
@@ -56,7 +56,7 @@ fn a_working_day() {
     let file = cluster.root().join("store-2.yaml");
     fs::write(&file, manifest.to_string()).unwrap();
     run(&cluster, &["apply", "-f", file.to_str().unwrap()]).ok();
-    run(&cluster, &["rollout", "status", "shop", "--wait=60s"]).ok();
+    run(&cluster, &["rollout", "status", "shop", "--wait=5m"]).ok();
     until("the site has its own greeting", 30, || {
         answers(&cluster).contains(&"welcome 1.0.0".into())
     });
@@ -68,7 +68,7 @@ fn a_working_day() {
     let deploy = |image: &Path, flags: &[&str]| {
         run(&cluster, &[&["deploy", image.to_str().unwrap(), "--name", "shop"], flags].concat())
     };
-    let plan = deploy(&second, &["--wait=60s"]).ok();
+    let plan = deploy(&second, &["--wait=5m"]).ok();
     assert!(plan.contains("RUNNING"), "{plan}");
     assert!(answers(&cluster).iter().all(|it| it.ends_with(" 1.1.0")), "{:?}", answers(&cluster));
     steps.done("an update goes to one site first, then to the others");
@@ -88,7 +88,7 @@ fn a_working_day() {
 
     let before = pids(&cluster);
     let broken = image(&cluster, "2.0.0", json!({ "BROKEN": "yes" }));
-    let failed = deploy(&broken, &["--wait=120s"]);
+    let failed = deploy(&broken, &["--wait=5m"]);
     assert_eq!(failed.code, 4, "{failed:?}");
     // The wait ends with the job's failure, which the rollout may not have seen yet.
     until("the update is held", 30, || {
@@ -109,7 +109,7 @@ fn a_working_day() {
     ));
 
     run(&cluster, &["rollback", "shop", "--to", "1"]).ok();
-    run(&cluster, &["rollout", "status", "shop", "--wait=60s"]).ok();
+    run(&cluster, &["rollout", "status", "shop", "--wait=5m"]).ok();
     let greetings = answers(&cluster);
     assert!(
         greetings.iter().all(|it| it.ends_with(" 1.0.0") && it.starts_with("store-")),
@@ -118,15 +118,15 @@ fn a_working_day() {
     steps.done("a rollback brings the first version everywhere");
 
     run(&cluster, &["scale", "shop", "2"]).ok();
-    run(&cluster, &["status", "shop", "--wait=60s"]).ok();
+    run(&cluster, &["status", "shop", "--wait=5m"]).ok();
     assert_eq!(answers(&cluster).iter().filter(|it| it.ends_with("1.0.0")).count(), 2 * sites);
     steps.done("each site has two copies");
 
     let spare = format!("h{}", sites + 1);
     add_host(&mut cluster, &spare);
     run(&cluster, &["cluster", "add-host", "store-1", &spare]).ok();
-    run(&cluster, &["drain", "h1", "--wait=60s"]).ok();
-    run(&cluster, &["status", "shop", "--wait=60s"]).ok();
+    run(&cluster, &["drain", "h1", "--wait=5m"]).ok();
+    run(&cluster, &["status", "shop", "--wait=5m"]).ok();
     let moved = format!("store-1 on {spare} 1.0.0");
     assert_eq!(answers(&cluster).iter().filter(|it| **it == moved).count(), 2);
     steps.done("a new host takes over from a drained one");
@@ -143,12 +143,12 @@ fn a_working_day() {
 
     let before = pids(&cluster);
     run(&cluster, &["restart", "shop"]).ok();
-    run(&cluster, &["rollout", "status", "shop", "--wait=60s"]).ok();
+    run(&cluster, &["rollout", "status", "shop", "--wait=5m"]).ok();
     assert!(before.iter().zip(pids(&cluster)).take(sites).all(|(before, after)| *before != after));
     run(&cluster, &["stop", "shop"]).ok();
     until("no server runs", 30, || answers(&cluster).iter().all(String::is_empty));
     run(&cluster, &["start", "shop"]).ok();
-    run(&cluster, &["status", "shop", "--wait=60s"]).ok();
+    run(&cluster, &["status", "shop", "--wait=5m"]).ok();
     assert_eq!(answers(&cluster).iter().filter(|it| it.ends_with("1.0.0")).count(), 2 * sites);
     steps.done("all servers restart, stop and start again");
 }

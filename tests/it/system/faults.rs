@@ -48,7 +48,7 @@ fn isolated_leader_cannot_renew_leases_and_its_hosts_reconnect() {
     until("the node that was cut off follows", 30, || {
         leader_id(&cluster, &[leader]).is_some_and(|id| id != cut_off)
     });
-    cluster.cli(&["-t", "acme", "status", "shop", "--wait=90s"]).ok();
+    cluster.cli(&["-t", "acme", "status", "shop", "--wait=5m"]).ok();
     assert_eq!(Ticks::read(&ticks).overlaps(), [], "no partition ran twice at once");
 }
 

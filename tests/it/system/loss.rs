@@ -21,7 +21,7 @@ pub(crate) fn deploy(cluster: &Cluster, name: &str, policy: &str) -> PathBuf {
     let folder = ticks(cluster);
     let env = format!("TICKS={}", folder.display());
     let image = image.to_str().unwrap();
-    let flags = ["--cluster", "north", "--env", &env, "--on-disconnect", policy, "--wait=90s"];
+    let flags = ["--cluster", "north", "--env", &env, "--on-disconnect", policy, "--wait=5m"];
     let mut words = vec!["-t", "acme", "deploy", image, "--name", name];
     words.extend(flags);
     cluster.cli(&words).ok();

@@ -100,7 +100,7 @@ fn upload_resumes_through_another_node_when_the_leader_dies() {
 #[test]
 fn a_deployment_survives_the_death_of_each_kind_of_process() {
     // The jobs end with their lease, which has to outlast the restart of an agent on a busy machine.
-    let settings = tests::Settings { lease_ttl_ms: 10_000, ..tests::Settings::new(3) };
+    let settings = tests::Settings::with_long_lease(3);
     let mut cluster = crate::acme_of(crate::BINARY, settings, 2);
     let ticks = cluster.root().join("ticks");
     fs::create_dir_all(&ticks).unwrap();
@@ -112,7 +112,7 @@ fn a_deployment_survives_the_death_of_each_kind_of_process() {
     // In the middle of the deployment.
     let leader = cluster.leader();
     cluster.kill_node(leader);
-    cluster.cli(&["-t", "acme", "status", "shop", "--wait=90s"]).ok();
+    cluster.cli(&["-t", "acme", "status", "shop", "--wait=5m"]).ok();
     cluster.restart_node(leader);
 
     let follower = (cluster.leader() + 1) % 3;
@@ -130,7 +130,7 @@ fn a_deployment_survives_the_death_of_each_kind_of_process() {
     until("the new agent has spoken to control", 60, || {
         cluster.session("acme", 0).is_some_and(|it| it > session)
     });
-    cluster.cli(&["-t", "acme", "status", "shop", "--wait=90s"]).ok();
+    cluster.cli(&["-t", "acme", "status", "shop", "--wait=5m"]).ok();
     assert_eq!(cluster.job_pids(0), before, "an agent's death touches no process of a job");
 
     let guard = *cluster.guard_pids(0).values().next().unwrap();
@@ -149,7 +149,7 @@ fn a_deployment_survives_the_death_of_each_kind_of_process() {
     }
     until("all three serve again", 60, || cluster.cli(&["get", "tenants"]).code == 0);
     assert_eq!(tenants(&cluster), known, "every acknowledged write is there");
-    cluster.cli(&["-t", "acme", "status", "shop", "--wait=90s"]).ok();
+    cluster.cli(&["-t", "acme", "status", "shop", "--wait=5m"]).ok();
     assert_eq!(Ticks::read(&ticks).overlaps(), [], "no partition ran twice at once");
 }
 
@@ -184,11 +184,11 @@ fn stopped_control_node_cannot_renew_leases() {
     assert!(began.elapsed().as_millis() > 2_000, "it was stopped for longer than a lease");
     until("another node leads", 30, || cluster.cli(&["tenant", "create", "later"]).code == 0);
     until("all hosts are in contact again", 60, || cluster.contacts("acme", &[0, 1, 2]).len() == 2);
-    cluster.cli(&["-t", "acme", "status", "shop", "--wait=90s"]).ok();
+    cluster.cli(&["-t", "acme", "status", "shop", "--wait=5m"]).ok();
     println!("its hosts are in contact elsewhere after {:?}", began.elapsed());
     cluster.nodes[stopped].process.as_ref().unwrap().signal(Signal::SIGCONT);
     until("the node is back", 30, || alive(&cluster, stopped));
-    cluster.cli(&["-t", "acme", "status", "shop", "--wait=90s"]).ok();
+    cluster.cli(&["-t", "acme", "status", "shop", "--wait=5m"]).ok();
     assert_eq!(Ticks::read(&ticks).overlaps(), [], "no partition ran twice at once");
     assert!(tenants(&cluster).contains(&"tenants/later".to_owned()));
 }
@@ -214,7 +214,7 @@ pub(crate) fn cut_off_leader_lets_jobs_stop(cluster: &Cluster, seconds: u64) -> 
     signal(Signal::SIGCONT);
     if all {
         until("they run again", 60, || hosts(cluster, "shop").len() == 4 && stopped(&ticks) == 0);
-        cluster.cli(&["-t", "acme", "status", "shop", "--wait=90s"]).ok();
+        cluster.cli(&["-t", "acme", "status", "shop", "--wait=5m"]).ok();
         assert_eq!(Ticks::read(&ticks).overlaps(), [], "no partition ran twice at once");
     }
     all

@@ -33,7 +33,7 @@ fn job_data_survives_an_update_and_a_new_deployment() {
     let cluster = acme(1, 1);
     let image = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/ticker-wasm/image");
     let words = ["-t", "acme", "deploy", image.to_str().unwrap(), "--name", "count"];
-    let flags = ["--cluster", "north", "--partitions", "2", "--wait=90s"];
+    let flags = ["--cluster", "north", "--partitions", "2", "--wait=5m"];
     cluster.cli(&[&words[..], &flags[..]].concat()).ok();
     until("both have counted for a while", 30, || {
         let counts = counts(&cluster);
@@ -102,7 +102,7 @@ fn failed_job_shows_next_retry_and_can_be_retried_now() {
     fs::write(&file, "").unwrap();
     let retry = ["-t", "acme", "retry", "deployment", "waits", "--cluster", "north"];
     assert_eq!(cluster.cli(&retry).ok(), "deployment/waits retried\n");
-    cluster.cli(&["-t", "acme", "status", "waits", "--wait=60s"]).ok();
+    cluster.cli(&["-t", "acme", "status", "waits", "--wait=5m"]).ok();
     let status = status();
     assert_eq!((&status["attempt"], &status["next_retry_at"]), (&json!(0), &json!(null)));
     let job = ["-t", "acme", "retry", "job", "waits/north/waits/0"];

@@ -39,11 +39,9 @@ pub(super) fn chart_with_data(shop: &Shop, north: &Kubernetes, steps: &mut Steps
         path("motd")
     );
     let words: Vec<&str> = line.split(' ').collect();
-    let deploy = [
-        &["deploy", "--cluster", "north", "--namespace-label", "team=a", "--wait=90s"],
-        &words[..],
-    ]
-    .concat();
+    let deploy =
+        [&["deploy", "--cluster", "north", "--namespace-label", "team=a", "--wait=5m"], &words[..]]
+            .concat();
     run(&shop.cluster, &deploy).ok();
     let installed = north.ask("helm", &["get", "manifest", "db", "-n", "store"]);
     fs::write(
@@ -73,7 +71,7 @@ fn life_of_a_claim(shop: &Shop, north: &Kubernetes, deploy: &[&str]) {
     run(&shop.cluster, &["stop", "db"]).ok();
     until("the pod has ended", 60, || uids("pods").is_empty());
     run(&shop.cluster, &["start", "db"]).ok();
-    run(&shop.cluster, &["status", "db", "--wait=60s"]).ok();
+    run(&shop.cluster, &["status", "db", "--wait=5m"]).ok();
     assert_ne!(uids("pods"), "");
     let delete = |flags: &[&str]| {
         run(&shop.cluster, &[&["delete", "deployment", "db"], flags].concat()).ok();

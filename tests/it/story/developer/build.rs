@@ -1,7 +1,10 @@
 //! An application is built from Git repositories and package images, and its partitions are found by workspace.
 
 use super::{Developer, Steps, example, fetch, manifest, run, tenant};
-use crate::{BINARY, story::tasks::apply};
+use crate::{
+    BINARY,
+    story::{tasks::apply, web::add_host},
+};
 use serde_json::{Value, json};
 use std::fs;
 use tests::{Cluster, until, until_some};
@@ -181,9 +184,7 @@ fn application_is_built_from_repositories() {
     }
     let mut steps = Steps::begin("developer");
     let mut cluster = tenant(1);
-    let flags = ["network.address=127.0.0.1", "network.port_from=21900", "network.port_to=21919"]
-        .map(|setting| ["--set", setting]);
-    cluster.add_agent("acme", "h1", &flags.concat());
+    add_host(&mut cluster, "h1");
     run(&cluster, &["cluster", "create", "edge", "--members", "h1"]).ok();
     let machine = Machine(Developer::new(&cluster, 0, "viewer"));
     write_repositories(&machine);

@@ -84,8 +84,8 @@ fn bare_machine_becomes_a_host() {
     let version = env!("CARGO_PKG_VERSION");
     run(&cluster, &["image", "push", tree.join(format!("tmp/muster-{version}")).to_str().unwrap()])
         .ok();
-    run(&cluster, &["host", "upgrade", "kiosk-7", "--to", version, "--wait=180s"]).ok();
-    let refused = run(&cluster, &["host", "reboot", "kiosk-7", "--wait=60s"]);
+    run(&cluster, &["host", "upgrade", "kiosk-7", "--to", version, "--wait=5m"]).ok();
+    let refused = run(&cluster, &["host", "reboot", "kiosk-7", "--wait=5m"]);
     assert!(refused.code == 4 && refused.stderr.contains("does not allow"), "{refused:?}");
     steps.done("it takes the program of the package's image, and allows no reboot");
 }
