@@ -30,15 +30,17 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// `nodes` control nodes with a lease of 2 s, so that lost hosts are noticed quickly.
+    /// `nodes` control nodes with a lease of 6 s, so that lost hosts are noticed soon. With less, a busy machine
+    /// renews it too late for `stop` jobs.
     pub fn new(nodes: usize) -> Self {
         let env = BTreeMap::new();
-        Self { nodes, lease_ttl_ms: 2_000, env, place: None, faults: None }
+        Self { nodes, lease_ttl_ms: 6_000, env, place: None, faults: None }
     }
 
-    /// `nodes` control nodes with a lease of 10 s, which does not run out by itself on a busy machine.
-    pub fn with_long_lease(nodes: usize) -> Self {
-        Self { lease_ttl_ms: 10_000, ..Self::new(nodes) }
+    /// `nodes` control nodes for a story. On a busy machine neither leases nor leaders end by themselves, and fewer
+    /// heartbeats leave the processor to other tests.
+    pub fn steady(nodes: usize) -> Self {
+        Self { lease_ttl_ms: 10_000, ..Self::new(nodes) }.patient()
     }
 
     /// Slows down elections. On a busy machine no election then happens by itself, so a failure is caused by

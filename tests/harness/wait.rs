@@ -5,6 +5,8 @@ use std::time::Duration;
 /// Tests state the seconds that are ample on a fast machine. A slow one, shared with other tests, gets this many times
 /// as long: a deadline ends a test that has failed, and measures nothing.
 const SLACK: u64 = 3;
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Checks `condition` again and again until it holds.
 ///
@@ -26,12 +28,14 @@ pub fn until(what: &str, seconds: u64, mut condition: impl FnMut() -> bool) {
 #[track_caller]
 pub fn until_some<T>(what: &str, seconds: u64, mut look: impl FnMut() -> Option<T>) -> T {
     let seconds = seconds * SLACK;
-    let deadline = std::time::Instant::now() + Duration::from_secs(seconds);
+    let began = std::time::Instant::now();
     loop {
         if let Some(found) = look() {
             return found;
         }
-        assert!(std::time::Instant::now() < deadline, "not within {seconds} s: {what}");
-        std::thread::sleep(Duration::from_millis(20));
+        let waited = began.elapsed();
+        assert!(waited < Duration::from_secs(seconds), "not within {seconds} s: {what}");
+        // Most looks start a process, so a long wait looks less often.
+        std::thread::sleep((waited / 8).clamp(PAUSE_MIN, PAUSE_MAX));
     }
 }

@@ -65,7 +65,7 @@ struct Twins {
 
 impl Twins {
     fn start() -> Self {
-        let mut cluster = Cluster::start(BINARY, Settings::with_long_lease(1));
+        let mut cluster = Cluster::start(BINARY, Settings::steady(1));
         for tenant in ["acme", "beta"] {
             cluster.cli(&["tenant", "create", tenant]).ok();
             for host in ["h1", "h2"] {

@@ -74,7 +74,7 @@ fn packages_are_imported_deployed_and_passed_on() {
         return;
     }
     let mut steps = Steps::begin("catalog");
-    let (repository, mut settings) = (WebServer::start(), Settings::with_long_lease(3).patient());
+    let (repository, mut settings) = (WebServer::start(), Settings::steady(3));
     settings
         .env
         .insert("MUSTER_ARTIFACTS__HTTP_REGISTRIES".into(), format!("{:?}", [&repository.address]));
@@ -273,7 +273,7 @@ fn give_to_tenants(cluster: &mut Cluster, steps: &mut Steps) {
 }
 
 fn export(cluster: &Cluster, steps: &mut Steps) {
-    let other = Cluster::start(BINARY, Settings::with_long_lease(1));
+    let other = Cluster::start(BINARY, Settings::steady(1));
     other.cli(&["tenant", "create", "acme"]).ok();
     let file = other.root().join("export.tar");
     for (tenant, package) in [("t1", "till@1.0"), ("acme", "shop@1.1")] {

@@ -29,7 +29,7 @@ struct Shop {
 
 impl Shop {
     fn start() -> Self {
-        let (repository, mut settings) = (WebServer::start(), Settings::with_long_lease(1));
+        let (repository, mut settings) = (WebServer::start(), Settings::steady(1));
         settings.env.insert(
             "MUSTER_ARTIFACTS__HTTP_REGISTRIES".into(),
             format!("{:?}", [&repository.address]),

@@ -238,7 +238,7 @@ fn postgresql_keeps_its_rows() {
         return;
     }
     let mut steps = Steps::begin("database");
-    let mut cluster = Cluster::start(BINARY, Settings::with_long_lease(1));
+    let mut cluster = Cluster::start(BINARY, Settings::steady(1));
     cluster.cli(&["tenant", "create", "acme"]).ok();
     cluster.add_agent("acme", "h1", &["--memory-bytes", "1073741824"]);
     cluster.add_agent("acme", "h2", &["--memory-bytes", "4294967296"]);

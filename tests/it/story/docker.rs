@@ -88,7 +88,7 @@ fn images_behave_as_under_docker() {
         return;
     }
     let mut steps = Steps::begin("docker");
-    let mut cluster = Cluster::start(BINARY, Settings::with_long_lease(1));
+    let mut cluster = Cluster::start(BINARY, Settings::steady(1));
     cluster.cli(&["tenant", "create", "acme"]).ok();
     cluster.add_agent("acme", "h1", &["--set", "containers.capabilities=[\"NET_ADMIN\"]"]);
     run(&cluster, &["cluster", "create", "north", "--members", "h1"]).ok();

@@ -84,7 +84,7 @@ impl Developer {
 }
 
 pub(super) fn tenant(nodes: usize) -> Cluster {
-    let cluster = Cluster::start(BINARY, Settings::with_long_lease(nodes));
+    let cluster = Cluster::start(BINARY, Settings::steady(nodes));
     cluster.cli(&["tenant", "create", "acme"]).ok();
     cluster
 }

@@ -41,7 +41,7 @@ fn example(name: &str) -> PathBuf {
 impl Market {
     /// The vendor acme and the customers east and west, each with a validator. East has two hosts.
     fn start() -> Self {
-        let mut cluster = Cluster::start(BINARY, Settings::with_long_lease(3));
+        let mut cluster = Cluster::start(BINARY, Settings::steady(3));
         for tenant in ["acme", "east", "west"] {
             cluster.cli(&["tenant", "create", tenant]).ok();
         }

@@ -69,7 +69,7 @@ fn all_answer(cluster: &Cluster, value: &str) -> bool {
 #[expect(clippy::too_many_lines, reason = "one story, step by step")]
 fn secrets_reach_their_jobs_only() {
     let mut steps = Steps::begin("secrets");
-    let mut cluster = Cluster::start(BINARY, Settings::with_long_lease(3));
+    let mut cluster = Cluster::start(BINARY, Settings::steady(3));
     cluster.cli(&["tenant", "create", "acme"]).ok();
     for site in 1..=3 {
         let (host, name) = (format!("h{site}"), format!("store-{site}"));

@@ -17,7 +17,7 @@ use tests::{Cluster, Settings, until, until_some};
 fn a_working_day() {
     let sites: usize = std::env::var("SITES").map_or(3, |text| text.parse().unwrap());
     let mut steps = Steps::begin("working_day");
-    let mut cluster = Cluster::start(BINARY, Settings::with_long_lease(1));
+    let mut cluster = Cluster::start(BINARY, Settings::steady(1));
     cluster.cli(&["tenant", "create", "acme"]).ok();
     for site in 1..=sites {
         let (host, name) = (format!("h{site}"), format!("store-{site}"));

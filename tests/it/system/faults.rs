@@ -21,7 +21,7 @@ pub(crate) fn leader_id(cluster: &Cluster, nodes: &[usize]) -> Option<u64> {
 
 #[test]
 fn isolated_leader_cannot_renew_leases_and_its_hosts_reconnect() {
-    let Some((cluster, faults)) = faulty(2_000) else { return };
+    let Some((cluster, faults)) = faulty(6_000) else { return };
     let ticks = loss::deploy(&cluster, "shop", "stop");
     let leader = cluster.leader();
     let cut_off = leader_id(&cluster, &[leader]).unwrap();

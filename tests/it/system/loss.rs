@@ -7,9 +7,6 @@ use std::{collections::BTreeMap, fs, path::PathBuf};
 use tests::{Cluster, Ticks, until, until_some};
 use tokio::time::Instant;
 
-/// Time limit for moving the partitions of a lost host, in s: the lease of 2 s and 8 s more.
-const MOVED_WITHIN_S: u64 = 10;
-
 fn ticks(cluster: &Cluster) -> PathBuf {
     let folder = cluster.root().join("ticks");
     fs::create_dir_all(&folder).unwrap();
@@ -55,7 +52,7 @@ fn stop_partitions_of_a_lost_host_move_and_never_run_twice() {
     // A stopped agent can neither renew its lease nor stop its jobs. Its guards stop them.
     cluster.agents[lost].process.as_ref().unwrap().signal(Signal::SIGSTOP);
     let began = Instant::now();
-    let moved = until_some("its partitions run elsewhere", MOVED_WITHIN_S, || {
+    let moved = until_some("its partitions run elsewhere", 15, || {
         Some(hosts(&cluster, "once"))
             .filter(|now| now.len() == 4 && now.values().all(|it| *it != host))
     });

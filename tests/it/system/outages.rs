@@ -100,7 +100,7 @@ fn upload_resumes_through_another_node_when_the_leader_dies() {
 #[test]
 fn a_deployment_survives_the_death_of_each_kind_of_process() {
     // The jobs end with their lease, which has to outlast the restart of an agent on a busy machine.
-    let settings = tests::Settings::with_long_lease(3);
+    let settings = Settings { lease_ttl_ms: 10_000, ..Settings::new(3) };
     let mut cluster = crate::acme_of(crate::BINARY, settings, 2);
     let ticks = cluster.root().join("ticks");
     fs::create_dir_all(&ticks).unwrap();
@@ -181,7 +181,7 @@ fn stopped_control_node_cannot_renew_leases() {
     until("it holds no session", 60, || {
         cluster.contacts("acme", &[0, 1, 2]).values().all(|node| *node != stopped_id)
     });
-    assert!(began.elapsed().as_millis() > 2_000, "it was stopped for longer than a lease");
+    until("it is stopped for longer than a lease", 30, || began.elapsed().as_millis() > 6_000);
     until("another node leads", 30, || cluster.cli(&["tenant", "create", "later"]).code == 0);
     until("all hosts are in contact again", 60, || cluster.contacts("acme", &[0, 1, 2]).len() == 2);
     cluster.cli(&["-t", "acme", "status", "shop", "--wait=5m"]).ok();

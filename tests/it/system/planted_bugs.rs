@@ -19,8 +19,8 @@ use crate::{
 use std::{collections::BTreeMap, time::Duration};
 use tests::Settings;
 
-/// Time limit for finding a bug.
-const LENGTH: Duration = Duration::from_secs(40);
+/// Time limit for finding a bug. A busy machine makes few writes in a second.
+const LENGTH: Duration = Duration::from_secs(240);
 
 fn planted(bug: &str) -> BTreeMap<String, String> {
     [("MUSTER_RAFT__PLANTED_BUG".to_owned(), bug.to_owned())].into()

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, fs, os::unix::fs::PermissionsExt};
 use tests::{Cluster, CommandOutput, until};
 
 /// The lease of test clusters.
-const LEASE: &str = "2s";
+const LEASE: &str = "6s";
 
 fn backup(cluster: &Cluster) -> String {
     let file = cluster.root().join("state.backup").display().to_string();
@@ -45,7 +45,7 @@ fn predicted_moves_of_a_lost_host_match_the_cluster() {
     assert_eq!(count(&report, "running"), 4);
     assert_eq!(report["totals"]["hosts_lost"], 1);
     let outage = count(&report, "longest_below_ms");
-    assert!((2_000..10_000).contains(&outage), "a lease, its grace and a start: {outage} ms");
+    assert!((2_000..10_000).contains(&outage), "the grace of a lease and a start: {outage} ms");
     let again = what_if(&cluster, &["--from", &file, "--script", &script, "--until", "2m"]).json();
     assert_eq!(report, again, "the same seed, the same report");
 
