@@ -75,9 +75,11 @@ impl LedgerCore {
         tracing::info!(to = to.0, "transferring leadership");
         let begun = Instant::now();
         let leader = self.request_takeover(to, begun).await?;
-        tracing::info!(?leader, took = ?begun.elapsed(), "leadership was transferred");
         match leader {
-            Some(leader) if leader == to || (!named && leader != self.node_id) => Ok(Some(leader)),
+            Some(leader) if leader == to || (!named && leader != self.node_id) => {
+                tracing::info!(to = leader.0, took = ?begun.elapsed(), "leadership was transferred");
+                Ok(Some(leader))
+            }
             Some(_) | None => Err(MembershipError::NotTakenOver { node: to }.into()),
         }
     }
