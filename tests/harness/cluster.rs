@@ -519,7 +519,10 @@ impl Cluster {
     /// Process ids of each job of a host, the guard's first, by the job's folder.
     pub fn job_pids(&self, index: usize) -> BTreeMap<String, String> {
         // A server may answer just before its guard has written the process down.
-        let starts = |it: &serde_json::Value| it["phase"] == "starting" && it["guard_pid"] != 0;
+        let starts = |it: &serde_json::Value| {
+            it["phase"] == "starting"
+                && Path::new(&format!("/proc/{}/exe", it["guard_pid"])).exists()
+        };
         let states = until_some("no job is starting", 30, || {
             Some(self.job_states(index)).filter(|states| !states.values().any(starts))
         });

@@ -14,13 +14,13 @@ const JOB_PORTS: Range<u32> = 16_000..20_000;
 /// Ports for the jobs of one host.
 const HOST_PORTS: u32 = 20;
 
-/// An unused address that no other call of this process gets.
+/// An unused address. The next calls get others.
 pub(crate) fn free_addr() -> String {
     static TAKEN: AtomicU32 = AtomicU32::new(0);
     format!("127.0.0.1:{}", take(&TAKEN, &NODE_PORTS, 1))
 }
 
-/// Flags that give an agent's jobs ports that no other call of this process gets.
+/// Flags that give an agent's jobs unused ports. The next 199 calls get others.
 pub fn job_port_flags() -> [String; 2] {
     static TAKEN: AtomicU32 = AtomicU32::new(0);
     let from = take(&TAKEN, &JOB_PORTS, HOST_PORTS);

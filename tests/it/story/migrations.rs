@@ -75,7 +75,7 @@ spec:
       migrations:
         - name: schema
           image: postgres:2
-          args: [sh, -c, "echo VERSION >>/own/starts; echo started; sleep 3; psql \"$URL\" -c 'create table sales (id serial, version int)'"]
+          args: [sh, -c, "echo VERSION >>/own/starts; echo started; sleep 8; psql \"$URL\" -c 'create table sales (id serial, version int)'"]
           env: {URL: {database: {name: shop, field: ownerUrl}}}
 ---
 apiVersion: muster/v1

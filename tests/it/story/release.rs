@@ -116,7 +116,7 @@ impl Market {
             "--product",
             "shop",
             "--lease",
-            "4s",
+            "15s",
             "--url",
             &urls,
             "--",

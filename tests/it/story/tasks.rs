@@ -158,7 +158,7 @@ fn tasks_run_once_on_a_fleet() {
         .done("on many it groups equal outputs, and a failure keeps the other sites from starting");
 
     cluster.kill_agent(2);
-    let count = "echo . >>/own/n; echo started; /busybox sleep 4; /busybox wc -l </own/n";
+    let count = "echo . >>/own/n; echo started; /busybox sleep 12; /busybox wc -l </own/n";
     sh(&cluster, "--selector kind=shop --name once -v own:/own -d", count).ok();
     sh(&cluster, "--cluster s3 --name late --deadline 1s -d", "true").ok();
     for site in ["s1", "s2"] {

@@ -28,6 +28,7 @@ fn isolated_leader_cannot_renew_leases_and_its_hosts_reconnect() {
     let others: Vec<usize> = (0..3).filter(|node| *node != leader).collect();
     println!("node {cut_off} is cut off; the sessions are {:?}", cluster.contacts("acme", &others));
     faults.network().part(&[leader], &others);
+    let began = tokio::time::Instant::now();
     until("another node leads", 30, || {
         leader_id(&cluster, &others).is_some_and(|id| id != cut_off)
     });
@@ -35,6 +36,7 @@ fn isolated_leader_cannot_renew_leases_and_its_hosts_reconnect() {
         let contacts = cluster.contacts("acme", &others);
         contacts.len() == 2 && contacts.values().all(|node| *node != cut_off)
     });
+    until("its leases and their grace have ended", 30, || began.elapsed().as_secs() >= 8);
     until("every partition runs", 60, || {
         let words = ["-t", "acme", "get", "jobs", "--deployment", "shop"];
         let jobs = cluster.ask(&others, &words).unwrap_or_default();

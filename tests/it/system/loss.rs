@@ -56,7 +56,9 @@ fn stop_partitions_of_a_lost_host_move_and_never_run_twice() {
         Some(hosts(&cluster, "once"))
             .filter(|now| now.len() == 4 && now.values().all(|it| *it != host))
     });
-    println!("partitions of a lost host ran elsewhere after {:?}", began.elapsed());
+    let took = began.elapsed();
+    println!("partitions of a lost host ran elsewhere after {took:?}");
+    assert!(took.as_secs() < 20, "the lease of 6 s counts, not the default one");
     cluster.agents[lost].process.as_ref().unwrap().signal(Signal::SIGCONT);
     until("the host is back", 30, || {
         let text = cluster.cli(&["-t", "acme", "get", "host", &host, "-o", "json"]).ok();

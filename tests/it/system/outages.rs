@@ -177,11 +177,10 @@ fn stopped_control_node_cannot_renew_leases() {
     cluster.nodes[stopped].process.as_ref().unwrap().signal(Signal::SIGSTOP);
     let began = Instant::now();
     until("the node is lost", 30, || !alive(&cluster, stopped));
-    // By then every lease that it granted has ended, and its hosts are connected to another node or lost.
     until("it holds no session", 60, || {
         cluster.contacts("acme", &[0, 1, 2]).values().all(|node| *node != stopped_id)
     });
-    until("it is stopped for longer than a lease", 30, || began.elapsed().as_millis() > 6_000);
+    until("its leases and their grace have ended", 30, || began.elapsed().as_secs() >= 8);
     until("another node leads", 30, || cluster.cli(&["tenant", "create", "later"]).code == 0);
     until("all hosts are in contact again", 60, || cluster.contacts("acme", &[0, 1, 2]).len() == 2);
     cluster.cli(&["-t", "acme", "status", "shop", "--wait=5m"]).ok();
