@@ -78,18 +78,19 @@ pub(crate) struct Control {
     pub(crate) addresses: Vec<String>,
     peer_addresses: Vec<String>,
     program: PathBuf,
+    settings: Vec<String>,
     pub(crate) cores: Cores,
     pub(crate) folder: TempDir,
 }
 
 impl Control {
-    pub(crate) async fn start(program: &Path, cores: Cores) -> Result<Self> {
+    pub(crate) async fn start(program: &Path, cores: Cores, settings: &[String]) -> Result<Self> {
         let mut addresses = free_addresses(6)?;
         let (peer_addresses, folder) =
             (addresses.split_off(3), TempDir::with_prefix("muster-fleet-")?);
-        let program = program.to_owned();
+        let (program, settings) = (program.to_owned(), settings.to_vec());
         let mut control =
-            Self { nodes: Vec::new(), addresses, peer_addresses, program, cores, folder };
+            Self { nodes: Vec::new(), addresses, peer_addresses, program, settings, cores, folder };
         let create = async || control.cli(&["tenant", "create", TENANT]).await.map(|_| true);
         let first = control.start_node(0, &["--bootstrap"], create).await?;
         control.nodes.push(first);
@@ -127,6 +128,7 @@ impl Control {
             "--peer-addr",
             &self.peer_addresses[index],
         ]);
+        serve.args(self.settings.iter().flat_map(|setting| ["--set", setting]));
         serve.args(["--set", "web.addr=127.0.0.1:0"]).stdout(log.try_clone()?).stderr(log);
         serve.spawn().context("could not start a control node")
     }

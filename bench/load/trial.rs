@@ -37,6 +37,9 @@ pub(crate) struct Options {
     /// In the end make all hosts metered, and rest for a minute
     #[arg(long)]
     metered: bool,
+    /// A setting of the control nodes, as for `muster serve`; repeatable
+    #[arg(long = "set", value_name = "KEY=VALUE")]
+    settings: Vec<String>,
     /// Seconds after which a step has failed
     #[arg(long, default_value_t = 900)]
     limit_s: u64,
@@ -71,7 +74,7 @@ pub(crate) async fn run(
     options: &Options,
 ) -> Result<(Figures, Result<()>)> {
     let cores = if options.shared_cores { Cores::default() } else { Cores::split()? };
-    let mut control = Control::start(program, cores).await?;
+    let mut control = Control::start(program, cores, &options.settings).await?;
     control.folder.disable_cleanup(options.keep);
     eprintln!("{sites} sites in {}", control.folder.path().display());
     register(&control, sites).await?;

@@ -71,7 +71,7 @@ impl Store for Control {
 }
 
 pub(crate) async fn compare(program: &Path, options: &Options) -> Result<()> {
-    let mut control = Control::start(program, Cores::default()).await?;
+    let mut control = Control::start(program, Cores::default(), &[]).await?;
     let host = |n| format!("apiVersion: muster/v1\nkind: Host\nmetadata: {{name: h{n}}}");
     control.apply(&(0..options.clients).map(host).collect::<Vec<_>>()).await?;
     let nodes = std::mem::take(&mut control.nodes);

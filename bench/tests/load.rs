@@ -47,6 +47,7 @@ fn muster_and_etcd_are_measured_alike() {
 fn bad_arguments_end_a_trial_at_once() {
     for (arguments, error) in [
         ("sites 1 --shared-cores --muster /bin/false", "a control node ended"),
+        ("sites 1 --shared-cores --set lease.ttl_ms=soon", "lease.ttl_ms"),
         (
             "sites 1 --muster /bin/false --plot missing/fleet.svg",
             "the folder missing does not exist",
