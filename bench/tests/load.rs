@@ -47,7 +47,6 @@ fn muster_and_etcd_are_measured_alike() {
 fn bad_arguments_end_a_trial_at_once() {
     for (arguments, error) in [
         ("sites 1 --shared-cores --muster /bin/false", "a control node ended"),
-        ("sites 1 --shared-cores --set lease.ttl_ms=soon", "lease.ttl_ms"),
         (
             "sites 1 --muster /bin/false --plot missing/fleet.svg",
             "the folder missing does not exist",
@@ -57,4 +56,16 @@ fn bad_arguments_end_a_trial_at_once() {
         let said = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success() && said.contains(error), "{said}");
     }
+}
+
+#[test]
+fn control_nodes_get_the_settings() {
+    let has_muster = Path::new(GENERATOR).with_file_name("muster").exists();
+    if !prerequisites::require(has_muster, "build muster") {
+        return;
+    }
+    let arguments = "sites 1 --shared-cores --set lease.ttl_ms=soon";
+    let output = Command::new(GENERATOR).args(arguments.split(' ')).output().unwrap();
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && said.contains("lease.ttl_ms"), "{said}");
 }
