@@ -31,8 +31,8 @@ pub(crate) struct Options {
     /// Size of their image, in MB
     #[arg(long, default_value_t = 0)]
     image_mb: usize,
-    /// Seconds for which the fleet rests; a multiple of the 5 s between renewals. The traffic is right only
-    /// if `--set` keeps that interval
+    /// Seconds for which the fleet rests; a multiple of the 5 s between renewals.
+    /// Changing that interval with `--set` makes the traffic figure wrong
     #[arg(long, default_value_t = 30, value_parser = whole_renewals)]
     rest_s: u64,
     /// In the end make all hosts metered, and rest for a minute
