@@ -3,8 +3,8 @@
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)
 out=${1:-$here/../target/packages}
-program=${2:-${CARGO_TARGET_DIR:-$here/../target}/release/muster}
-[ $# -ge 2 ] || (cd "$here" && cargo build --release --locked --bin muster)
+program=${2:-${CARGO_TARGET_DIR:-$here/../target}/dist/muster}
+[ $# -ge 2 ] || (cd "$here" && cargo build --profile dist --locked --bin muster)
 version=$("$program" version | cut -d ' ' -f 2)
 root=$(mktemp -d)
 trap 'rm -rf "$root"' EXIT

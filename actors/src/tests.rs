@@ -144,6 +144,7 @@ impl ActorFixture {
             stopped: Default::default(),
             restarts: Default::default(),
             restarts_of: Default::default(),
+            stopped_on: Default::default(),
             follows_certified: Default::default(),
             parameters: Default::default(),
         };

@@ -314,6 +314,11 @@ pub trait Driver: Send + Sync + 'static {
         None
     }
 
+    /// Succeeds if a PostgreSQL server accepts connections from this driver's jobs now.
+    fn check_server<'a>(&'a self, _host: &'a str, _port: u16) -> BoxFuture<'a, io::Result<()>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
+
     /// The routing table that was written last.
     fn saved_routes(&self) -> model::RoutingTable {
         model::RoutingTable::default()

@@ -87,8 +87,8 @@ pub(crate) async fn run_with_notices<D: Disk>(
     deps.disk.failpoints().pass(Failpoint::AgentBeforeRecover).await;
     let control_level = session_events::control_level(&deps.disk, &config).await;
     let profile = (deps.profile)().known_at(control_level);
-    let hello_info =
-        HelloInfo { profile, newest: log.state().orders_revision(), has_stop_jobs: false };
+    let has_stop_jobs = session_events::has_stop_jobs(log.state());
+    let hello_info = HelloInfo { profile, newest: log.state().orders_revision(), has_stop_jobs };
     let (hello, hello_info) = watch::channel(hello_info);
     let (events, received) = mpsc::channel(config.session.queue_messages_max.max(1));
     let session = SessionClient {
@@ -102,6 +102,7 @@ pub(crate) async fn run_with_notices<D: Disk>(
         data: config.data.clone(),
         spread_seed: planner::retry::stable_hash([&*format!("{}/{}", deps.tenant, deps.host)]),
         incarnation: format!("{:x}-{:x}", deps.driver.boottime_ms(), deps.run_id),
+        progress: crate::control::session::LeaseProgress::at_start().into(),
     };
     let data_gc = DataGc::open(&deps.disk, config.data_gc_path(), config.data_gc).await;
     let (disk, data) = (deps.disk.clone(), config.data.clone());

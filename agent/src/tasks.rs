@@ -6,6 +6,7 @@
 
 mod attempt;
 pub(crate) mod database;
+pub(crate) mod input;
 mod journal;
 mod schedule;
 #[cfg(test)]
@@ -65,6 +66,8 @@ pub(crate) struct TaskRunner<D: Disk> {
     saved: Journal,
     /// Whether the journal has the orders of the current session.
     is_current: bool,
+    /// Whether one of those orders has a standard input.
+    has_inputs: bool,
     activities: BTreeMap<u64, Activity>,
     work: JoinSet<Finished>,
     /// The reports that control has answered in this session, by target, assignment and run.
@@ -95,6 +98,7 @@ impl<D: Disk> TaskRunner<D> {
             journal,
             saved,
             is_current,
+            has_inputs: false,
             activities,
             work,
             told,
@@ -120,6 +124,19 @@ impl<D: Disk> TaskRunner<D> {
 
     /// Takes all orders of the host.
     pub(crate) fn order(&mut self, orders: &[TaskOrder], now: Timestamp) {
+        let had_inputs = !self.is_current || self.has_inputs;
+        self.has_inputs = orders.iter().any(|order| *order.has_input);
+        if let Some(store) = self.executor.driver.volumes().filter(|_| had_inputs) {
+            let targets = orders.iter().map(|order| order.uid.to_string()).collect();
+            self.work.spawn(async move {
+                let remove = move || {
+                    input::keep_only(store.root(), &targets);
+                    Ok(())
+                };
+                drop(crate::images::stored::blocking(remove).await);
+                Finished::Nothing
+            });
+        }
         for run in self.journal.accept(orders, now) {
             if let Some(Activity::Prepared(slot)) = self.activities.remove(&run.claim) {
                 self.leftovers.push((Instant::now(), run.job(slot)));

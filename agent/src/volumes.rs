@@ -1,20 +1,23 @@
 //! The volumes on this host: listed for control, measured, exported, imported, and deleted when control orders it.
 //!
-//! `layout` says where they are, `inventory` lists them, and `archive` reads and writes tar files. `tasks` serves the
-//! requests of operators. Nothing here deletes data by its own decision.
+//! `layout` says where they are, `inventory` lists them, `marks` keeps their history, and `archive` reads and writes tar
+//! files. `tasks` serves the requests of operators. Nothing here deletes data by its own decision.
 
 mod archive;
 mod inventory;
 pub(crate) mod layout;
+mod marks;
 pub(crate) mod tasks;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use model::{DriverKind, JobKey, Name, VolumeId, VolumeKey};
+use artifact::Digest;
+use model::{DataMark, DriverKind, JobKey, Name, Revision, VolumeId, VolumeKey};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use tokio::sync::RwLock;
 
@@ -48,6 +51,8 @@ pub struct VolumeStore {
     /// Held for reading while a job starts, and for writing while a volume is replaced or removed.
     pub(crate) starts: RwLock<()>,
     temporaries: AtomicU64,
+    /// Held while a file with marks is changed.
+    marking: Mutex<()>,
 }
 
 /// A folder for work in progress. It is removed with this value.
@@ -63,7 +68,17 @@ impl Drop for Temporary {
 impl VolumeStore {
     /// The volumes of the agent with this folder.
     pub(crate) fn new(root: PathBuf) -> Self {
-        Self { root, starts: RwLock::default(), temporaries: AtomicU64::default() }
+        Self {
+            root,
+            starts: RwLock::default(),
+            temporaries: AtomicU64::default(),
+            marking: Mutex::default(),
+        }
+    }
+
+    /// The agent's folder.
+    pub(crate) fn root(&self) -> &Path {
+        &self.root
     }
 
     /// The names of this agent's temporary folders begin with this.
@@ -107,20 +122,21 @@ impl VolumeStore {
         }
     }
 
-    /// Writes a volume as a tar archive.
-    pub(crate) fn export(&self, key: &VolumeKey, to: impl Write) -> Result<(), VolumeError> {
+    /// Writes a volume as a tar archive, and returns its digest.
+    pub(crate) fn export(&self, key: &VolumeKey, to: impl Write) -> Result<Digest, VolumeError> {
         let folder = layout::folder_of(&self.root, key).filter(|folder| folder.exists());
         Ok(archive::pack(&folder.ok_or(VolumeError::Missing)?, to)?)
     }
 
-    /// Unpacks an archive beside a volume, and exchanges the two when it is complete.
+    /// Unpacks an archive beside a volume, and exchanges the two when it is complete. Returns the digest of the plain
+    /// archive.
     pub(crate) fn import(
         &self,
-        key: &VolumeKey,
+        (key, revision): (&VolumeKey, Revision),
         driver: Option<DriverKind>,
         replace: bool,
         from: impl Read,
-    ) -> Result<(), VolumeError> {
+    ) -> Result<Digest, VolumeError> {
         let check = || {
             self.check_unused(key)?;
             match !replace && inventory::has_files(&self.root, key) {
@@ -131,7 +147,8 @@ impl VolumeStore {
         check()?;
         let new = self.temporary()?;
         let like = layout::folder_of(&self.root, key);
-        archive::unpack(from, &new.0, like.as_deref()).map_err(VolumeError::Archive)?;
+        let digest =
+            archive::unpack(from, &new.0, like.as_deref()).map_err(VolumeError::Archive)?;
         nix::unistd::syncfs(File::open(&new.0)?).map_err(io::Error::from)?;
         let _no_starts = self.starts.blocking_write();
         check()?;
@@ -141,7 +158,9 @@ impl VolumeStore {
                 .map_err(io::Error::from)?,
             false => fs::rename(&new.0, &folder)?,
         }
-        Ok(sync_above(&folder, &self.root)?)
+        sync_above(&folder, &self.root)?;
+        self.change_mark(key, |_| Some(DataMark { revision, ..DataMark::default() }))?;
+        Ok(digest)
     }
 
     /// The folder of a volume, with those above it created.
@@ -176,6 +195,7 @@ impl VolumeStore {
         // Dropped first: removing the files may take long, and must not delay other jobs.
         let _no_starts = self.starts.blocking_write();
         self.check_unused(key)?;
+        self.change_mark(key, |_| None)?;
         let job = JobFolders::of_volume(&self.root, key);
         if let Some(job) = &job {
             job.detach_superseded()?;

@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn six_requests_are_streams() {
+    fn seven_requests_are_streams() {
         let streams = |(_, requirement): &&(&str, Requirement)| requirement.streams;
         let streams: Vec<&str> = TABLE.iter().filter(streams).map(|(path, _)| *path).collect();
         let wanted = [
@@ -226,6 +226,7 @@ mod tests {
             "Exec/Run",
             "PeerRelay/Exec",
             "Raft/Snapshot",
+            "Tasks/SendInput",
             "Volumes/Upload",
         ];
         assert_eq!(streams, wanted.map(|method| format!("/muster.v1.{method}")));

@@ -67,7 +67,21 @@ pub struct Packument {
     retired: BTreeSet<String>,
 }
 
+impl NpmError {
+    /// The answer to other content for a version.
+    pub fn published_before(name: &str, version: &str) -> Self {
+        Self::Conflict(format!(
+            "{name}@{version} was published before, and a version never changes: choose another"
+        ))
+    }
+}
+
 impl Packument {
+    /// A published package whose metadata is lost. Its name stays the tenant's own, so no other registry can take it.
+    pub fn lost(name: &str) -> Self {
+        Self { revision: 1, ..Self::new(name) }
+    }
+
     /// A package without versions.
     pub fn new(name: &str) -> Self {
         Self { name: name.to_owned(), ..Self::default() }
@@ -140,12 +154,7 @@ impl Packument {
                 return Ok(());
             }
             None if !self.retired.contains(version) => {}
-            _ => {
-                let message = format!(
-                    "{name}@{version} was published before, and a version never changes: choose another"
-                );
-                return Err(NpmError::Conflict(message));
-            }
+            _ => return Err(NpmError::published_before(name, version)),
         }
         self.versions.insert(version.clone(), new.manifest.clone());
         self.time.insert(version.clone(), now.to_owned());

@@ -6,7 +6,7 @@ use super::{
     p99_ms,
     table::{Figure, Figures},
     until,
-    workers::Workers,
+    workers::{Workers, tills},
 };
 use anyhow::{Result, ensure};
 use api::v1::{self, fleet_client::FleetClient};
@@ -17,8 +17,6 @@ use tokio::time::{Instant, sleep};
 const SECONDS_PER_MONTH: f64 = 30.0 * 86_400.0;
 /// Two renewals of a metered host.
 const METERED_REST_S: u64 = 60;
-/// One of this many sites has a `stop` job when the agents reconnect.
-const TILL_EVERY: u32 = 10;
 /// Pause between two reads of an operator during a rollout.
 const READ_PAUSE: Duration = Duration::from_millis(500);
 
@@ -98,7 +96,7 @@ async fn register(control: &Control, sites: u32) -> Result<()> {
     let head = "apiVersion: muster/v1\nkind:";
     let host = |n| format!("{head} Host\nmetadata: {{name: h{n}}}\nspec: {{site: shops}}");
     let cluster = |n: u32| {
-        let till = if n.is_multiple_of(TILL_EVERY) { "yes" } else { "no" };
+        let till = if n < tills(sites) { "yes" } else { "no" };
         format!(
             "{head} Cluster\nmetadata: {{name: c{n}, labels: {{kind: shop, till: '{till}'}}}}\nspec: {{members: [h{n}]}}"
         )
@@ -173,7 +171,7 @@ impl Trial<'_> {
     async fn reconnect(&mut self, jobs: u64) -> Result<()> {
         let flags = ["--selector", "till=yes", "--on-disconnect", "stop", "--cpu", "0"];
         self.control.cli(&[&["deploy", "./image", "--name", "till"], &flags[..]].concat()).await?;
-        let tills = u64::from(self.sites.div_ceil(TILL_EVERY));
+        let tills = u64::from(tills(self.sites));
         self.until_steady(jobs + tills).await?;
         let (before, sessions) =
             (self.workers.count().await?, self.control.logged("session open")?);

@@ -14,14 +14,18 @@ use tokio::{
 /// An agent has up to two connections, and a process may have 20,000 files.
 const AGENTS_PER_PROCESS: u32 = 5_000;
 
+/// The number of sites that have a `stop` job when the agents reconnect. They are the first ones.
+pub(crate) fn tills(sites: u32) -> u32 {
+    sites.div_ceil(10)
+}
+
 pub(crate) struct Workers(Vec<(Child, Lines<BufReader<ChildStdout>>)>);
 
 impl Workers {
     /// Starts the agents of the hosts `h0` and following.
     pub(crate) fn start(control: &Control, sites: u32, token: &str) -> Result<Self> {
-        let start = |first: u32| {
+        let start = |(first, end): (u32, u32)| {
             let mut agents = command(std::env::current_exe()?, control.cores.others.as_ref());
-            let end = sites.min(first + AGENTS_PER_PROCESS);
             agents
                 .args(["agents", &first.to_string(), &end.to_string(), token])
                 .args(&control.addresses);
@@ -29,7 +33,13 @@ impl Workers {
             let answers = BufReader::new(child.stdout.take().context("no output")?).lines();
             Ok((child, answers))
         };
-        (0..sites).step_by(AGENTS_PER_PROCESS as usize).map(start).collect::<Result<_>>().map(Self)
+        // A real agent does not wait behind the work of a crowd, so those with `stop` jobs share no process with it.
+        let parts =
+            [(0, tills(sites)), (tills(sites), sites)].into_iter().flat_map(|(from, to)| {
+                let firsts = (from..to).step_by(AGENTS_PER_PROCESS as usize);
+                firsts.map(move |first| (first, to.min(first + AGENTS_PER_PROCESS)))
+            });
+        parts.map(start).collect::<Result<_>>().map(Self)
     }
 
     /// Sends a line to all processes, and adds up their answers.

@@ -138,6 +138,7 @@ impl Fleet {
                 stopped: Default::default(),
                 restarts: Default::default(),
                 restarts_of: Default::default(),
+                stopped_on: Default::default(),
                 follows_certified: Default::default(),
                 parameters: Default::default(),
             }),

@@ -3,9 +3,10 @@
 use crate::failure::{Failure, exit};
 use std::{
     fs::File,
-    io::{self, Write},
+    io::{self, Read, Write},
     path::Path,
 };
+use tokio::sync::{mpsc, oneshot};
 
 pub(crate) fn file_failure(path: &Path, error: &io::Error) -> Failure {
     Failure::of(
@@ -58,4 +59,29 @@ impl Target {
         file.as_file().sync_all()?;
         file.persist(path).map(drop).map_err(|failed| failed.error)
     }
+}
+
+/// Sends a file in parts from a thread of its own, and returns the place of its error. Only the last part is empty.
+#[expect(clippy::disallowed_methods, reason = "reading standard input blocks")]
+pub(crate) fn read_parts<M: Send + 'static>(
+    mut file: Box<dyn Read + Send>,
+    (parts, message): (mpsc::Sender<M>, impl Fn(Vec<u8>) -> M + Send + 'static),
+    bar: indicatif::ProgressBar,
+) -> oneshot::Receiver<io::Error> {
+    const PART_BYTES: usize = 128 << 10;
+    let (failed, error) = oneshot::channel();
+    std::thread::spawn(move || {
+        loop {
+            let mut data = Vec::with_capacity(PART_BYTES);
+            let count = match file.by_ref().take(PART_BYTES as u64).read_to_end(&mut data) {
+                Ok(count) => count,
+                Err(error) => return drop(failed.send(error)),
+            };
+            bar.inc(count as u64);
+            if parts.blocking_send(message(data)).is_err() || count == 0 {
+                return;
+            }
+        }
+    });
+    error
 }

@@ -12,7 +12,7 @@ pub(crate) use columns::{
     placement, reason, short_digest,
 };
 pub(crate) use table::cells;
-pub(crate) use text::{age, arguments, bytes, number, pairs, time_left, word, words};
+pub(crate) use text::{age, arguments, bytes, duration, number, pairs, time_left, word, words};
 
 use crate::{
     failure::{Failure, exit},

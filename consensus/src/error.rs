@@ -185,4 +185,12 @@ pub enum StopReason {
         /// Its id.
         node: NodeId,
     },
+    /// The cluster knows this node at another address, where it runs from another folder.
+    #[error("node {node} runs or ran at {addr} from another copy of this folder")]
+    Copied {
+        /// Its id.
+        node: NodeId,
+        /// The peer address of the other process.
+        addr: String,
+    },
 }

@@ -23,6 +23,7 @@ use crate::{
     },
     membership,
     raft::{core::LedgerCore, forward, read_index::ReadIndex},
+    transport::addresses::Addresses,
 };
 use model::{NodeId, Outcome, PlantedBug, Revision, State};
 use openraft::errors::RaftError;
@@ -43,6 +44,7 @@ pub struct RaftLedger {
 pub(crate) struct RunningLedger {
     pub(crate) core: Arc<LedgerCore>,
     pub(crate) queue: Queue,
+    addresses: Arc<Addresses>,
     reads: ReadIndex,
     tasks: StdMutex<Vec<JoinHandle<()>>>,
 }
@@ -125,6 +127,12 @@ impl RaftLedger {
         deadline: Instant,
     ) -> Result<(), Error> {
         membership::change(&self.inner.core, change, deadline).await
+    }
+
+    /// Calls a member at the addresses that it has announced, for a limited time or until the
+    /// membership has new ones. The caller must have authenticated the member.
+    pub fn note_addresses(&self, id: NodeId, peer: Peer) {
+        self.inner.addresses.announce(id, peer);
     }
 
     /// Notes that this node was removed from its cluster, as a peer said. The ledger soon stops.

@@ -4,6 +4,7 @@
 //! [`GrpcTransport`](crate::GrpcTransport) is the real one. A snapshot is sent as one call per
 //! chunk, each with its own deadline.
 
+pub(crate) mod addresses;
 pub(crate) mod grpc;
 pub(crate) mod grpc_server;
 pub(crate) mod messages;

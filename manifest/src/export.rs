@@ -86,6 +86,7 @@ fn deployment_spec(spec: &Value) -> Value {
             "respectMaintenance": flag(&strategy["respect_maintenance"]),
         },
         "stopped": Some(true).filter(|stopped| spec["stopped"] == *stopped),
+        "stoppedOn": spec["stopped_on"],
         "restarts": spec["restarts"].as_u64().filter(|restarts| *restarts > 0),
         "restartsOf": spec["restarts_of"],
         "follow": flag(&spec["follows_certified"]).map(|_| "certified"),
@@ -163,6 +164,11 @@ fn number(value: &Value) -> u64 {
     value.as_u64().or_else(|| value.as_str()?.parse().ok()).unwrap_or_default()
 }
 
+/// The duration, unless it is the default.
+fn stop_after(ms: &Value) -> Option<String> {
+    Some(number(ms)).filter(|ms| *ms > 0).map(|ms| format!("{ms}ms"))
+}
+
 /// `true` if the value is.
 fn flag(value: &Value) -> Option<bool> {
     value.as_bool().filter(|flag| *flag)
@@ -225,6 +231,7 @@ fn container_fields(value: &Value) -> Value {
         "capAdd": process["cap_add"], "groups": process["groups"], "privileged": flag(&process["privileged"]),
         "tmpfs": tmpfs.collect::<Vec<_>>(), "shmSize": size(&process["shm_size_bytes"]),
         "readOnlyRoot": flag(&process["read_only_root"]),
+        "stopAfter": stop_after(&process["stop_after_ms"]),
     })
 }
 

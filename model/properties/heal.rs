@@ -41,6 +41,12 @@ pub(crate) fn heal(
             let (tenant, profile) = (tenant.clone(), Box::new(profile(0xffff)));
             apply(state, Command::ConnectHost { tenant, host, node, agent_key, profile });
         }
+        let of_tenant = state.hosts.iter().filter(|((of, _), _)| *of == tenant);
+        let waits: Vec<_> =
+            of_tenant.filter_map(|((_, host), _)| state.next_stop_wait(&tenant, host)).collect();
+        for wait in waits {
+            apply(state, Command::EndStopWait(Box::new(wait)));
+        }
         let deployments: Vec<Name> =
             state.deployments_of(&tenant).map(|row| row.meta.name.clone()).collect();
         for deployment in deployments {

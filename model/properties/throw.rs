@@ -184,6 +184,7 @@ pub(crate) fn spec(dice: u32) -> Box<DeploymentSpec> {
         stopped: (dice >> 21 & 15 == 0).into(),
         restarts: (dice >> 25 & 1).into(),
         restarts_of: Default::default(),
+        stopped_on: Default::default(),
         follows_certified: Default::default(),
         parameters: Default::default(),
     })

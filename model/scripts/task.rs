@@ -18,7 +18,7 @@ pub(crate) fn command(world: &ScriptRunner, words: &mut ScriptWords) -> Parsed<(
         "task" => ObjectSpec::Task(task(words)?),
         "database" => ObjectSpec::Database(database(words)?),
         "task-report" => return report(world, tenant, own, words),
-        // `tasks cancel|retry|drop acme/NAME [database|deployment]`
+        // `tasks cancel|retry|repeat|drop acme/NAME [database|deployment]`
         _ => {
             let owner = match words.rest().first().map(String::as_str) {
                 Some("database") => TaskOwner::Database(own.clone()),
@@ -28,6 +28,9 @@ pub(crate) fn command(world: &ScriptRunner, words: &mut ScriptWords) -> Parsed<(
             let command = match action.as_deref() {
                 Some("cancel") => TaskCommand::Cancel { tenant, owner },
                 Some("retry") => TaskCommand::Retry { tenant, owner, cluster: None },
+                Some("repeat") => {
+                    TaskCommand::Repeat { tenant, deployment: own, cluster: None, migration: None }
+                }
                 _ => TaskCommand::DropDatabase { tenant, name: own },
             };
             return Ok((operator(), Command::Task(Box::new(command))));
@@ -80,6 +83,7 @@ fn task(words: &mut ScriptWords) -> Parsed<Task> {
         deadline_ms: words.take("deadline").map(duration_ms).transpose()?.unwrap_or(0),
         schedule: words.take("cron").map(schedule),
         temporary: false,
+        has_input: words.flag("stdin").into(),
     })
 }
 
@@ -89,7 +93,7 @@ fn database(words: &mut ScriptWords) -> Parsed<Database> {
         targets: targets(words),
         server: DatabaseServer::Application {
             deployment: name("pg")?,
-            application: name("pg")?,
+            application: name(&words.take("app").unwrap_or("pg".into()))?,
             port: None,
         },
         tls: Default::default(),
@@ -100,6 +104,7 @@ fn database(words: &mut ScriptWords) -> Parsed<Database> {
         owner: "owner".into(),
         user: "user_${cluster.name}".into(),
         passwords: None,
+        extensions: Vec::from_iter(words.take("extension")).into(),
     })
 }
 

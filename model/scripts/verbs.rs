@@ -29,6 +29,13 @@ pub(crate) fn run(world: &mut ScriptRunner, words: &mut ScriptWords) -> Parsed<S
         "calendar" | "operate" | "retry-operation" | "update-now" | "host-report" => {
             crate::infrastructure::command(world, words)?
         }
+        "waited" => (control(), stop_wait(world, words)?),
+        "restore" => {
+            world.state.begin_history(Revision(words.next()?.parse()?));
+            return Ok(String::new());
+        }
+        "data" => crate::volume::report(words)?,
+        "doubt" => return crate::volume::doubt(world, words),
         "volume" => crate::volume::command(words)?,
         "report" => loops::report(world, words)?,
         "connect" | "lose" | "advance-time" | "image" | "use-token" | "node" | "mark" | "rules"
@@ -44,6 +51,15 @@ pub(crate) fn run(world: &mut ScriptRunner, words: &mut ScriptWords) -> Parsed<S
     let caller = words.caller(usual);
     let request_id = words.request_id();
     Ok(world.apply(caller, request_id, command))
+}
+
+/// `waited acme/h1 60s`: the leader has counted that time since the last loss of the host, or that of `session=N`.
+fn stop_wait(world: &ScriptRunner, words: &mut ScriptWords) -> Parsed<Command> {
+    let (tenant, host) = words.pair()?;
+    let row = world.state.host(&tenant, &host).ok_or("no such host")?;
+    let waited_ms = parse::duration_ms(words.next()?)?;
+    let (uid, session) = (row.meta.uid, words.number("session")?.unwrap_or(row.contact.session()));
+    Ok(Command::EndStopWait(Box::new(model::StopWait { tenant, host, uid, session, waited_ms })))
 }
 
 /// Name, revision guard and labels; what is left of the pairs is labels.
@@ -290,6 +306,8 @@ fn waves(words: &mut ScriptWords) -> Parsed<Vec<Wave>> {
 fn process(application: &Name, words: &mut ScriptWords) -> Parsed<Process> {
     let mut process = Process::default();
     process.namespace.0 = words.take("namespace").unwrap_or_default();
+    process.stop_after_ms.0 =
+        words.take("stop-after").map(parse::duration_ms).transpose()?.unwrap_or(0);
     let after = words.take("after").unwrap_or_default();
     for (later, first) in after.split(',').filter_map(|it| it.split_once(':')) {
         if later == application.as_str() {
@@ -442,7 +460,9 @@ fn deploy(words: &mut ScriptWords) -> Parsed<Command> {
     let restarts = u32::try_from(words.number("restarts")?.unwrap_or(0))?;
     let (stopped, follows) = (words.flag("stopped"), words.flag("follow"));
     let profile = words.take("profile").map(|it| parse::name(&it)).transpose()?;
+    let stopped_on = words.take("stopped-on").map(|it| parse::name(&it)).transpose()?;
     let spec = Box::new(DeploymentSpec {
+        stopped_on: BTreeSet::from_iter(stopped_on).into(),
         package,
         version,
         profile,

@@ -1,12 +1,17 @@
 //! Verbs about volumes.
 
 use crate::{
-    parse::{Parsed, ScriptWords},
+    ScriptRunner,
+    parse::{self, Parsed, ScriptWords},
     verbs::operator,
 };
-use model::{Caller, Command, VolumeCommand, VolumeKey};
+use model::{
+    Assignment, Caller, Command, DataMark, DataReport, FoundCopy, Revision, RunningCopy, Uid,
+    VolumeCommand, VolumeKey,
+};
 
-/// `volume delete|import|found|deleted acme/h1 shop/north/data`, and `volume purge acme/shop`.
+/// `volume delete|import|use|found|deleted acme/h1 shop/north/data`, the same with `export|unpack` and the name of an
+/// archive, and `volume purge acme/shop`.
 pub(crate) fn command(words: &mut ScriptWords) -> Parsed<(Caller, Command)> {
     let action = words.next()?;
     let (tenant, host) = words.pair()?;
@@ -17,6 +22,9 @@ pub(crate) fn command(words: &mut ScriptWords) -> Parsed<(Caller, Command)> {
     let command = match action.as_str() {
         "delete" => VolumeCommand::Delete(key()?),
         "import" => VolumeCommand::Imported(key()?),
+        "use" => VolumeCommand::Choose(key()?),
+        "export" => VolumeCommand::Exported(key()?, parse::digest(&words.next()?)),
+        "unpack" => VolumeCommand::ImportedArchive(key()?, parse::digest(&words.next()?)),
         "purge" => VolumeCommand::DeleteWithDeployment { tenant, deployment: host, force: false },
         _ => {
             let (found, deleted) =
@@ -26,4 +34,33 @@ pub(crate) fn command(words: &mut ScriptWords) -> Parsed<(Caller, Command)> {
         }
     };
     Ok((caller, Command::Volume(Box::new(command))))
+}
+
+/// `data acme/h1 copy=shop/north/data mark=13 superseded=20 owner=50 runs=shop/north/db/0 image=db-v1`: a host's report
+/// after a restore. A running job has the mark as its assignment.
+pub(crate) fn report(words: &mut ScriptWords) -> Parsed<(Caller, Command)> {
+    let (tenant, host) = words.pair()?;
+    let mut revision = |key| Ok::<_, Box<dyn std::error::Error>>(words.number(key)?.map(Revision));
+    let mark = DataMark {
+        revision: revision("mark")?.unwrap_or_default(),
+        owner: revision("owner")?.map(|revision| Uid { revision, ordinal: 0 }),
+        superseded: revision("superseded")?.unwrap_or_default(),
+    };
+    let key = words.take("copy").and_then(|name| VolumeKey::parse(&tenant, &name, &host));
+    let copies = Some(Vec::from_iter(key.map(|key| FoundCopy { key, mark, is_empty: false })));
+    let (assignment, image) =
+        (Assignment(mark.revision.0), parse::digest(&words.take("image").unwrap_or_default()));
+    let job = words.take("runs").map(|job| parse::job(&tenant, &job)).transpose()?;
+    let running = Vec::from_iter(job.map(|key| RunningCopy { key, assignment, image }));
+    let caller = Caller::Agent { tenant: tenant.clone(), host: host.clone() };
+    let report = VolumeCommand::ReportData(DataReport { tenant, host, copies, running });
+    Ok((caller, Command::Volume(Box::new(report))))
+}
+
+/// `doubt acme shop/north/db/0`: why a job waits after a restore.
+pub(crate) fn doubt(world: &ScriptRunner, words: &mut ScriptWords) -> Parsed<String> {
+    let key = parse::job(&words.name()?, &words.next()?)?;
+    let job = world.state.jobs.get(&key).ok_or("no such job")?;
+    let doubt = model::data_doubt(&world.state, &key, &job.workload);
+    Ok(doubt.map_or("no doubt\n".to_owned(), |doubt| format!("{doubt}\n")))
 }

@@ -7,7 +7,6 @@ use crate::{
     ImageParts, JobKey, MoreRoles, Name, NodeId, ObjectKind, ObjectSpec, ReportNumber, Repository,
     Revision, Role, Scope, Timestamp, TokenKind, Version,
 };
-
 /// A command.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 pub enum Command {
@@ -396,4 +395,6 @@ pub enum Command {
     Task(Box<crate::TaskCommand>),
     /// A step of maintenance, or of an operation on hosts.
     Infrastructure(Box<crate::InfrastructureCommand>),
+    /// The leader has waited for the `stop` jobs of a lost host.
+    EndStopWait(Box<crate::StopWait>),
 }

@@ -8,6 +8,7 @@ pub(crate) mod rollout;
 pub(crate) mod rollup;
 pub(crate) mod settings;
 pub(crate) mod upcoming;
+pub(crate) mod versions;
 pub(crate) mod waves;
 pub(crate) mod workload;
 
@@ -127,6 +128,8 @@ pub struct DeploymentSpec {
     pub follows_certified: Added<1019, bool>,
     /// Values of the profile's parameters.
     pub parameters: Added<1106, ParameterValues>,
+    /// The clusters on which its jobs are stopped.
+    pub stopped_on: Added<1515, BTreeSet<Name>>,
 }
 
 /// An earlier spec, kept for rollback and history (the newest 20).
@@ -272,6 +275,11 @@ pub struct FrozenPartitions {
 }
 
 impl DeploymentSpec {
+    /// Whether an operator has stopped its jobs on a cluster.
+    pub fn is_stopped_on(&self, cluster: &Name) -> bool {
+        *self.stopped || self.stopped_on.contains(cluster)
+    }
+
     pub(crate) fn restarts_in(&self, cluster: &str, application: &str) -> u32 {
         if self.restarts_of.is_empty() {
             return 0;

@@ -274,4 +274,10 @@ pub enum Event {
     CalendarSet { tenant: Name, window: Name, zone: String, calendar: crate::Calendar },
     /// An operation was queued on a host, or went on there.
     HostRunsChanged { tenant: Name, host: Name, runs: Vec<crate::HostRun> },
+    /// This much time has passed since the loss of a host.
+    HostWaited { tenant: Name, host: Name, waited_ms: u64 },
+    /// A host has reported its data after a restore.
+    HostDataReported { tenant: Name, host: Name },
+    /// A job keeps the copy that a history before a restore gave it.
+    JobAdopted { key: JobKey, host: Name, assignment: Assignment },
 }

@@ -56,6 +56,14 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
                 row.replaceable = false;
             });
         }
+        Event::HostDataReported { tenant, host } => {
+            let restored_at = *write.state.globals.restored_at;
+            write.change_host(tenant, host, |row| row.reported_for.0 = restored_at)
+        }
+        Event::JobAdopted { key, host, assignment } => write.job_adopted(key, host, *assignment),
+        Event::HostWaited { tenant, host, waited_ms } => {
+            write.change_host(tenant, host, |row| row.waited_ms.0 = *waited_ms);
+        }
         Event::HostReported { tenant, host, profile } => {
             write.change_host_profile(tenant, host, |_| {}, Some(profile));
         }

@@ -4,4 +4,5 @@ pub(crate) mod cluster;
 pub(crate) mod host;
 pub(crate) mod lease;
 mod metered;
+pub(crate) mod stop_after;
 pub(crate) mod tenant;

@@ -353,7 +353,7 @@ fn count(state: &State, at: &(Name, Name, Name)) -> Counts {
     if row.meta.deletion.is_some() || !part.targeted {
         return counts;
     }
-    if *row.spec.stopped {
+    if row.spec.is_stopped_on(cluster) {
         return counts;
     }
     let revision = row.revision_on(part);

@@ -190,6 +190,8 @@ pub struct Placement {
     pub current: Option<Current>,
     /// The order before a start or an update to another version, until the host reports on that. Only in tenants with releases.
     pub previous: Added<1017, Option<Box<Scheduled>>>,
+    /// Whether it is a `stop` job that its host has not confirmed since a restore or recovery.
+    pub unconfirmed: Added<1503, bool>,
 }
 
 /// The half of a placement that control writes.

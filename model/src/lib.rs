@@ -58,9 +58,9 @@ pub use command::{Assign, Command, Context, Draft, HostProfile, Report, RequestI
 pub use common::added::{Added, FIRST_LEVEL, added_variant, at_level};
 pub use common::digest::{BadDigest, Digest};
 pub use common::feature_level::{
-    FEATURE_LEVEL_MAX, LEVEL_CATALOG, LEVEL_CHARTS, LEVEL_CONSOLE, LEVEL_EXEC, LEVEL_GATE,
-    LEVEL_INFRASTRUCTURE, LEVEL_REQUEST_HASH, LEVEL_ROUTES, LEVEL_SCALE, LEVEL_TASKS,
-    LEVEL_VOLUMES,
+    FEATURE_LEVEL_MAX, LEVEL_CATALOG, LEVEL_CHARTS, LEVEL_CONSOLE, LEVEL_DATA, LEVEL_EXEC,
+    LEVEL_GATE, LEVEL_INFRASTRUCTURE, LEVEL_REQUEST_HASH, LEVEL_ROUTES, LEVEL_SCALE,
+    LEVEL_STOP_AFTER, LEVEL_TASKS, LEVEL_VOLUMES,
 };
 pub use common::id::{Assignment, NodeId, Revision, Uid};
 pub use common::meta::{Condition, Deletion, Indicator, Labels, Meta, OwnerRef, Status};
@@ -93,6 +93,7 @@ pub use fleet::host::{
     AgentOffer, Component, Contact, DriverKind, Facts, Host, HostState, Resources,
 };
 pub use fleet::lease::{Heartbeats, LeaseTimes, SessionStatus, session_status};
+pub use fleet::stop_after::StopWait;
 pub use fleet::tenant::Tenant;
 pub use infrastructure::*;
 pub use job::feasible::{Obstacle, feasible, waits_for};
@@ -114,4 +115,7 @@ pub use state::table::Table;
 pub use state::{DueItem, Globals, Key, Row, RowChange, State, Tombstone};
 pub use task::*;
 pub use volume::binding::{bound_hosts, hosts_with_copies, sharing_jobs};
-pub use volume::{StoredVolume, VolumeCommand, VolumeId, VolumeKey};
+pub use volume::marks::{
+    CopyDoubt, DataDoubt, DataMark, DataReport, FoundCopy, RunningCopy, data_doubt,
+};
+pub use volume::{DataOwner, StoredVolume, VolumeCommand, VolumeId, VolumeKey};

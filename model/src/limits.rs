@@ -11,6 +11,8 @@ pub const NO_TARGET_GRACE_MS: u64 = 30_000;
 pub const PROGRESS_DEADLINE_MS: u64 = 600_000;
 /// How long a `replace` job waits for a lost host before it gets a second copy, in ms.
 pub const REPLACE_GRACE_MS: u64 = 60_000;
+/// Longest time by which a `stop` job may outlive its host's lease, in ms.
+pub const STOP_AFTER_MAX_MS: u64 = 86_400_000;
 /// Largest difference between the times of a request id and of its log entry, in ms.
 pub const REQUEST_WINDOW_MS: u64 = 600_000;
 /// Most remembered answers.

@@ -71,6 +71,10 @@ bugs! {
     IgnoreRolloutRoom = "ignore-rollout-room",
     /// Volumes do not keep a job on their host.
     LeaveVolumeBehind = "leave-volume-behind",
+    /// After a restore, the marks of copies are not compared.
+    IgnoreDataMarks = "ignore-data-marks",
+    /// After a restore, hosts get orders before they have reported their data.
+    StartBeforeReports = "start-before-reports",
     // planner
     /// No copy is evicted from a lost host.
     NeverEvict = "never-evict",
@@ -95,6 +99,8 @@ bugs! {
     GuardIgnoresDeadline = "guard-ignores-deadline",
     /// The agent does not notice when a job ends.
     MissExit = "miss-exit",
+    /// The agent takes each grant for progress, and so stays with a node that no longer extends its lease.
+    StayWithFailedNode = "stay-with-failed-node",
     // consensus
     /// An entry counts as durable before it is synced.
     AckBeforeSync = "ack-before-sync",
@@ -135,6 +141,12 @@ bugs! {
     LoseReplaced = "lose-replaced",
     /// A host that connects to a lost node is declared lost at once, whatever lease it has.
     LoseNewcomer = "lose-newcomer",
+    /// A renewal outside a session does not delay the loss of its host.
+    LoseRenewedHost = "lose-renewed-host",
+    /// A node renews a lease outside a session although it has proposed the loss of the host.
+    RenewDuringLoss = "renew-during-loss",
+    /// A node renews the lease of a session for another agent than the one that opened it.
+    RenewForOtherAgent = "renew-for-other-agent",
 }
 
 impl std::fmt::Display for PlantedBug {

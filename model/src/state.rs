@@ -43,6 +43,8 @@ pub struct Globals {
     pub filled_since: Added<614, Revision>,
     /// The tenant whose extensions new tenants get.
     pub extension_source: Added<1108, Option<Name>>,
+    /// Revision at which the last restore or recovery began this history; 0 without one.
+    pub restored_at: Added<1504, Revision>,
 }
 
 impl Default for Globals {
@@ -56,6 +58,7 @@ impl Default for Globals {
             clock_behind_ms: Added::default(),
             filled_since: Added::default(),
             extension_source: Added::default(),
+            restored_at: Added::default(),
         }
     }
 }

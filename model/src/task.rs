@@ -23,7 +23,7 @@ pub use database::{
 pub use spec::{Migration, Overlap, Schedule, Task, TaskRules};
 pub use status::{TaskCounts, TaskStatus};
 
-use crate::{Digest, JobKey, Name, ObjectKind, Revision, Timestamp, Uid, Version, Workload};
+use crate::{Added, Digest, JobKey, Name, ObjectKind, Revision, Timestamp, Uid, Version, Workload};
 use serde::{Deserialize, Serialize};
 use std::{fmt, sync::Arc};
 
@@ -198,6 +198,10 @@ pub struct TaskOrder {
     pub cancel: u64,
     /// Whether the host has to give up the schedule.
     pub release: bool,
+    /// Address and port of each PostgreSQL server that has to accept connections first.
+    pub servers: Added<1509, Vec<(String, u16)>>,
+    /// Whether it waits for its standard input.
+    pub has_input: Added<1510, bool>,
 }
 
 /// A host's report on a run. `Running` claims a one-time run, and `Waiting` gives up a schedule.
@@ -261,6 +265,27 @@ pub enum TaskCommand {
         /// The report.
         report: TaskReport,
     },
+    /// Run the migrations of a deployment again, although they have succeeded.
+    Repeat {
+        /// Tenant.
+        tenant: Name,
+        /// Deployment.
+        deployment: Name,
+        /// Only on this cluster.
+        cluster: Option<Name>,
+        /// Only the migration of this name.
+        migration: Option<Name>,
+    },
+}
+
+impl TaskCommand {
+    /// The feature level that brought it.
+    pub(crate) fn level(&self) -> u32 {
+        match self {
+            Self::Repeat { .. } => crate::LEVEL_DATA,
+            _ => crate::LEVEL_TASKS,
+        }
+    }
 }
 
 impl TaskOwner {

@@ -6,9 +6,11 @@
 //! The copy that was used last is the current one, and `binding` keeps the job there.
 
 pub(crate) mod binding;
+pub(crate) mod marks;
 
 use crate::{
-    DriverKind, Job, JobKey, Name, Placement, Revision, Slot, State, Timestamp, Workload,
+    Added, CopyDoubt, DataReport, Digest, DriverKind, Job, JobKey, LEVEL_DATA, LEVEL_VOLUMES, Name,
+    Placement, Revision, Slot, State, Timestamp, Version, Workload,
     deployment::workload::has_stopped,
 };
 use serde::{Deserialize, Serialize};
@@ -59,6 +61,23 @@ pub struct StoredVolume {
     pub left_on: Option<Name>,
     /// Whether its deletion was requested. The agent deletes it once no job uses it.
     pub deleting: bool,
+    /// Why no job may start on it after a restore, until somebody chooses it.
+    pub doubt: Added<1506, Option<CopyDoubt>>,
+    /// The deleted provider whose data it is.
+    pub owner: Added<1507, Option<Arc<DataOwner>>>,
+    /// The digest of its last export, unless a job or migration has started on it since.
+    pub exported: Added<1508, Option<Box<Digest>>>,
+}
+
+/// A deployment that was deleted, and whose volumes stay.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct DataOwner {
+    /// Its package.
+    pub package: Name,
+    /// The version that it ran last.
+    pub version: Version,
+    /// The deployments that have used it.
+    pub users: BTreeSet<Name>,
 }
 
 /// A command about volumes. Variants are appended only.
@@ -88,6 +107,30 @@ pub enum VolumeCommand {
         /// Volumes that it has deleted as requested.
         deleted: Vec<VolumeKey>,
     },
+    /// An agent's report of all its data, after a restore.
+    ReportData(DataReport),
+    /// Make this copy the current one, whatever it has.
+    Choose(VolumeKey),
+    /// This copy was read as an archive with this digest.
+    Exported(VolumeKey, Digest),
+    /// Like `Imported`, with the digest of the archive.
+    ImportedArchive(VolumeKey, Digest),
+}
+
+impl VolumeCommand {
+    /// The feature level that brought it.
+    pub(crate) fn level(&self) -> u32 {
+        match self {
+            Self::Delete(_)
+            | Self::DeleteWithDeployment { .. }
+            | Self::Imported(_)
+            | Self::Report { .. } => LEVEL_VOLUMES,
+            Self::ReportData(_)
+            | Self::Choose(_)
+            | Self::Exported(..)
+            | Self::ImportedArchive(..) => LEVEL_DATA,
+        }
+    }
 }
 
 impl fmt::Display for VolumeId {
@@ -244,6 +287,11 @@ impl State {
     /// The copy of a volume that was used last, unless it is being deleted.
     pub fn current_copy(&self, key: VolumeKey) -> Option<(&VolumeKey, &StoredVolume)> {
         self.copies_of(key).filter(|(_, copy)| !copy.deleting).max_by_key(|(_, copy)| copy.used)
+    }
+
+    /// Whether this is the copy that was used last.
+    pub(crate) fn is_current_copy(&self, key: &VolumeKey) -> bool {
+        self.current_copy(key.clone()).is_some_and(|(current, _)| current == key)
     }
 
     /// The jobs that use this copy. A job that has stopped does not.

@@ -5,12 +5,14 @@
 //! [`Config::to_toml`] prints the result as a valid file.
 
 mod ages;
+mod backups;
 pub mod foreign;
 mod sessions;
 mod source;
 mod watch;
 mod web;
 
+pub use backups::BackupsConfig;
 pub use sessions::SessionsConfig;
 pub use source::{load, to_toml};
 pub use watch::WatchConfig;
@@ -39,6 +41,8 @@ pub struct Config {
     pub sessions: SessionsConfig,
     /// Images.
     pub artifacts: crate::ArtifactsConfig,
+    /// Automatic backups.
+    pub backups: BackupsConfig,
     /// Pages of lists.
     pub pages: PagesConfig,
     /// Watches.
@@ -92,6 +96,8 @@ pub struct NodeConfig {
     pub advertise_client: String,
     /// `host:port` at which control nodes reach the node; empty means `peer_addr`.
     pub advertise_peer: String,
+    /// Peer addresses of other control nodes, for a node that knows none of their present ones.
+    pub peers: Vec<String>,
 }
 
 impl Default for NodeConfig {
@@ -102,6 +108,7 @@ impl Default for NodeConfig {
             peer_addr: "127.0.0.1:7401".to_owned(),
             advertise_client: String::new(),
             advertise_peer: String::new(),
+            peers: Vec::new(),
         }
     }
 }

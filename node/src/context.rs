@@ -52,6 +52,8 @@ pub struct NodeContext<L: Ledger> {
     pub started_at: Timestamp,
     /// `host:port` at which clients reach the web port, once it is open.
     pub web: Arc<OnceLock<String>>,
+    /// The state of its automatic backups.
+    pub backups: crate::BackupStatus,
 }
 
 /// Jobs in a state whose forecast takes less than a few milliseconds.

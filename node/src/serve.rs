@@ -29,7 +29,7 @@ use crate::{
     web::{self, PortParts, Web, WebService},
 };
 use actors::Actors;
-use addresses::write_addresses;
+use addresses::{own_addresses, write_addresses};
 use api::Network;
 use consensus::{Peer, RaftLedger, StartError, StopReason};
 use folder::check_folder;
@@ -123,6 +123,7 @@ async fn run(
     }
     write_addresses(&disk, &folders, (&addresses, web_addr.as_deref(), &named)).await?;
     tokio::spawn(crate::service::releases::automatic::certify_when_due(node.context.clone()));
+    tokio::spawn(crate::recovery::automatic::run(node.context.clone()));
     tracing::info!(client = addresses.0, peer = addresses.1, web = web_addr, "serving");
     let ended = tokio::select! {
         biased;
@@ -140,6 +141,7 @@ async fn run(
             Err(StartError::FeatureLevel(reason).into())
         }
         Some(StopReason::Removed { node }) => Err(ServeError::Removed { node }),
+        Some(StopReason::Copied { node, addr }) => Err(ServeError::Copied { node, addr }),
         Some(reason) => Err(ServeError::Stopped { reason: reason.to_string() }),
     }
 }
@@ -196,10 +198,8 @@ impl Node {
         let renewal = Renewal::new(&config, env.disk.clone(), &node_identity, time_sources);
         // A node that was down until its certificate expired needs a new one to connect to others.
         renewal.renew_due().await;
-        let own_addrs = Peer {
-            client_addr: advertised(&config.node.advertise_client, &client.addr),
-            peer_addr: advertised(&config.node.advertise_peer, &peer.addr),
-        };
+        let listening = (client.addr.clone(), peer.addr.clone());
+        let own = own_addresses(&config, &env, (&node_identity, &renewal), listening).await?;
         if node_identity.node.log == LogStage::New {
             // The log must be durable before Raft starts, so before any vote.
             RaftLedger::make_log(&env.disk, folders.data(), &config.log).await?;
@@ -209,11 +209,11 @@ impl Node {
         }
         let ledger = start_ledger(&config, &env, &node_identity, &folders).await?;
         if node_identity.node.bootstrap {
-            begin_cluster(&ledger, &env.disk, (&mut node_identity, &folders), &own_addrs).await?;
+            begin_cluster(&ledger, &env.disk, (&mut node_identity, &folders), &own.peer).await?;
         }
         if CertificateBundle::exists(&folders.admin()) {
             let cluster_id = &node_identity.node.cluster_id;
-            let (admin, addr) = (folders.admin(), &own_addrs.client_addr);
+            let (admin, addr) = (folders.admin(), &own.peer.client_addr);
             if let Err(fault) = save_client_file(&env.disk, &admin, cluster_id, addr).await {
                 // The file is optional: operators can also name a server.
                 tracing::warn!(
@@ -244,7 +244,7 @@ impl Node {
         let dial = peers::dialer(&env.network, tls, context.config.peer_wire);
         let node = node_identity.node;
         let self_registration =
-            SelfRegistration { context: context.clone(), raft_group, node, own_addrs, dial };
+            SelfRegistration { context: context.clone(), raft_group, node, own, dial };
         let self_registration = tokio::spawn(self_registration.run());
         let renewal = tokio::spawn(renewal.run());
         Ok(Self {
@@ -338,10 +338,6 @@ fn check_certificate(node_identity: &NodeIdentity, folders: &Folders) -> Result<
         true => Ok(()),
         false => Err(ServeError::OtherIdentity { path: folders.identity() }),
     }
-}
-
-fn advertised(asked: &str, listening: &str) -> String {
-    if asked.is_empty() { listening.to_owned() } else { asked.to_owned() }
 }
 
 /// Initializes the Raft group of the first node, only once. With an empty log this would create

@@ -2,7 +2,7 @@
 //!
 //! [`Sessions`] stores them by host; each runs as a task of its own (`session`). `notifier` wakes
 //! sessions when the state of their host changes. `reaper` ends contacts in the log when no node
-//! holds their session, and `admission` paces what all of them propose. `quorum` lets this node grant leases.
+//! holds their session, and `admission` paces what all of them propose. `quorum` lets this node grant leases (`renewal`).
 //! Leases are kept in memory only, by the rules of `model::LeaseTimes`; the
 //! log records only when a host connects and when it is lost. `logs` transfers job output from a
 //! session to its reader, `exec` connects operators with their commands in jobs.
@@ -14,7 +14,9 @@ mod logs;
 mod notifier;
 mod quorum;
 mod reaper;
+mod renewal;
 mod session;
+mod stop_waits;
 #[cfg(test)]
 mod tests;
 
@@ -85,6 +87,9 @@ struct SessionEntry {
     end: watch::Sender<Option<EndReason>>,
     /// Requests for job logs and commands; `None` after the agent disconnected.
     commands: Option<mpsc::Sender<SessionCommand>>,
+    renewals: renewal::OutsideRenewals,
+    /// Whether the agent leaves a node without a majority by itself.
+    watches_lease: bool,
 }
 
 struct Inner<L: Ledger> {
@@ -124,6 +129,7 @@ impl<L: Ledger> Sessions<L> {
         tokio::spawn(notifier::run(sessions.clone()));
         tokio::spawn(quorum::run(sessions.clone()));
         tokio::spawn(reaper::run(sessions.clone()));
+        tokio::spawn(stop_waits::run(sessions.clone()));
         sessions
     }
 

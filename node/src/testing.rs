@@ -90,6 +90,7 @@ impl TestNode {
             stop: CancellationToken::new(),
             started_at: clock.now(),
             web: Default::default(),
+            backups: Default::default(),
         };
         let raft_group: Arc<dyn RaftGroup> = Arc::new(SingleNodeGroup(ledger));
         let bundle = bundle(&context, Principal::Node { id: 1 });
@@ -339,6 +340,7 @@ pub(crate) fn spec(package: &str, cluster: &str) -> DeploymentSpec {
         stopped: Default::default(),
         restarts: Default::default(),
         restarts_of: Default::default(),
+        stopped_on: Default::default(),
         follows_certified: Default::default(),
         parameters: Default::default(),
     }

@@ -1,6 +1,7 @@
 //! Evicts copies from lost hosts, as far as the job's `on_disconnect` policy allows.
 //!
-//! - `stop`: as soon as the host is lost, because the agent has stopped the job by then.
+//! - `stop`: as soon as the host is lost, because the agent has stopped the job by then. With
+//!   `stopAfter`, when the leader has waited for that time too.
 //! - `keep_running` and `replace`: after an operator declared the host lost. Before that, `place`
 //!   gives a `replace` job a second copy when its grace period ends.
 //!

@@ -156,8 +156,10 @@ impl<'a> Assignments<'a> {
         let mut reasons: Vec<Unplaced> = Vec::new();
         let mut before: Option<(&JobKey, &Job)> = None;
         for (key, job) in &self.unplaced {
-            let has_volumes =
-                |key, job: &Job| !hosts_with_copies(self.state, key, &job.workload).is_empty();
+            let has_volumes = |key, job: &Job| {
+                !hosts_with_copies(self.state, key, &job.workload).is_empty()
+                    || model::data_doubt(self.state, key, &job.workload).is_some()
+            };
             let alike = before.replace((key, job)).is_some_and(|(known, last)| {
                 !has_volumes(key, job)
                     && !has_volumes(known, last)

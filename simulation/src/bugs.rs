@@ -67,7 +67,17 @@ mod tests {
     #[test]
     fn every_bug_is_told_in_a_story_or_was_caught_by_a_seed() {
         let planted: Vec<PlantedBug> = CATALOGUE.iter().map(|it| it.bug).collect();
-        assert_eq!([&planted[..], &SCENARIO_BUGS].concat(), PlantedBug::ALL);
+        // These need a node that confirms leases but admits no session, which its own tests arrange.
+        let of_node = [
+            PlantedBug::LoseRenewedHost,
+            PlantedBug::RenewDuringLoss,
+            PlantedBug::RenewForOtherAgent,
+        ];
+        let tests = include_str!("../../node/src/sessions/tests/renewal.rs");
+        assert!(of_node.iter().all(|bug| tests.contains(&format!("PlantedBug::{bug:?}"))));
+        let mut listed = [&planted[..], &SCENARIO_BUGS, &of_node].concat();
+        listed.sort();
+        assert_eq!(listed, PlantedBug::ALL);
         let folder = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/scenario")).unwrap();
         let scenarios = folder.map(|file| std::fs::read_to_string(file.unwrap().path()).unwrap());
         let scenarios: String = scenarios.collect();

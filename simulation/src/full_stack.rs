@@ -24,6 +24,7 @@
 //! | `secrets` | no disk has the value of a secret, and the hosts of its jobs get it | the end, one in 4 seeds |
 //! | `single` | an agent has one step of a job under way | each start and stop |
 //! | `lease` | no guard gets a longer lease than control grants, a `stop` job ends with its lease, and the host of a lost lease has none left | each grant, four times a second, each loss |
+//! | `availability` | no job is stopped for its lease if its host could reach a node of a healthy majority throughout that lease | four times a second |
 //! | `memory` | an agent has synced a start before the job starts | each start |
 //! | `panic` | nothing panics | four times a second |
 //! | `log` | a crash of a healthy disk never leaves a log that cannot be opened | each start |
@@ -34,6 +35,7 @@
 //! | `acknowledged` | the journal has every acknowledged request once, with the same answer, and no request that was reported as not done | the end |
 //! | `rebuild` | a node that lost its store rebuilds the same states from snapshot and log | the end |
 
+mod availability;
 mod byte_transport;
 mod checked_driver;
 mod clock;

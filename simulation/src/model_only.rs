@@ -11,6 +11,7 @@
 //! converge), and [`oracle`](crate::oracle), one file per invariant.
 
 mod agent_link;
+pub(crate) mod disks;
 pub(crate) mod edge_host;
 mod event;
 mod faults;

@@ -24,6 +24,7 @@
 //! | `waves` | an update goes to more clusters only while those that have it run | each entry |
 //! | `certified` | nothing uncertified reaches production, and a revoked version is flagged | each entry |
 //! | `volumes` | no volume is emptied or left behind without a command that says so | each entry |
+//! | `data` | no job starts on empty or older data without a command or failover that says so, also after a restore | each start |
 //! | `convergence` | without faults every job runs as ordered, or has a reason | the end |
 //! | `invariants` | `model::invariants` | every 24 entries, the end |
 
@@ -33,6 +34,7 @@ mod certified;
 mod changes;
 mod clock;
 mod convergence;
+mod data;
 mod deletion;
 mod durable;
 mod evicted;
@@ -61,7 +63,9 @@ use agent::{
     agent_state::{AgentState, Fence, Record},
     reconcile::Step,
 };
-use model::{Applied, Assignment, JobKey, Outcome, RequestId, RowChange, State, Timestamp};
+use model::{
+    Applied, Assignment, JobKey, Outcome, RequestId, Revision, RowChange, State, Timestamp,
+};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -95,11 +99,12 @@ pub(crate) fn at_the_end(state: &State) -> [(&'static str, Found); 2] {
 }
 
 /// Data that the oracles keep.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Oracles {
     /// The images that production clusters have.
     admitted: certified::Admitted,
     data_hosts: volumes::DataHosts,
+    pub(crate) data: data::DataHistory,
     /// Hash and answer of each entry, from the first node that applied it.
     seen: Vec<(u128, Outcome)>,
     /// The first answer to each request id.
@@ -107,6 +112,10 @@ pub(crate) struct Oracles {
     shadow: Shadow,
     /// Copies that control gave up while they may still run.
     given_up: BTreeSet<(JobKey, Assignment)>,
+    /// Copies whose host an operator declared lost.
+    declared_lost: BTreeSet<(JobKey, Assignment)>,
+    /// The revisions that a restore has lost.
+    lost_history: std::ops::Range<u64>,
     /// The newest order that each host took for each job.
     fences: BTreeMap<(usize, JobKey), Fence>,
     /// Times of the last failures, by host and job.
@@ -115,6 +124,28 @@ pub(crate) struct Oracles {
     time: Timestamp,
     /// Number of entries at the last full check.
     checked_at: usize,
+}
+
+impl Oracles {
+    /// Returns to the knowledge of a backup at revision `found`, whose new history begins with `state`.
+    pub(crate) fn rewind(&mut self, backup: Self, found: Revision, state: &State) {
+        let lost = std::mem::replace(self, backup);
+        (self.given_up, self.declared_lost) = (lost.given_up, lost.declared_lost);
+        self.data = lost.data;
+        self.lost_history = found.0 + 1..state.globals.revision.0;
+        self.shadow = state.rows().collect();
+        // The new history orders earlier assignments again.
+        self.fences.clear();
+        self.failed.clear();
+        if let Some((hash, _)) = self.seen.last_mut() {
+            *hash = state.hash();
+        }
+    }
+
+    /// Whether the log has an answer to this request.
+    pub(crate) fn has_answer(&self, id: &RequestId) -> bool {
+        self.answers.contains_key(id)
+    }
 }
 
 impl ModelSimulation {
@@ -150,7 +181,9 @@ impl ModelSimulation {
             ("fence", fence::reports_in_force(&command, applied)),
         ];
         let more = after(state, &applied.changes);
-        exclusive::note_given_up(oracles, applied);
+        exclusive::note_given_up(oracles, state, applied);
+        oracles.data.follow(state, &command);
+        self.follow_import(&command, applied);
         for (oracle, found) in found.into_iter().chain(more) {
             self.judge(oracle, found);
         }

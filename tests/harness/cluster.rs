@@ -273,6 +273,16 @@ impl Cluster {
         addr
     }
 
+    /// Gives a stopped node other addresses for its next starts.
+    ///
+    /// # Panics
+    /// The node never started.
+    pub fn readdress_node(&self, index: usize) {
+        for which in ["client", "peer", "web"] {
+            fs::remove_file(self.root.path().join(format!("node-{}.{which}", index + 1))).unwrap();
+        }
+    }
+
     /// Restarts a stopped node on its folder and addresses.
     ///
     /// # Panics
@@ -484,15 +494,31 @@ impl Cluster {
     /// # Panics
     /// The binary does not start.
     pub fn run(&self, identity: &Path, servers: &str, arguments: &[&str]) -> CommandOutput {
-        let output = Command::new(&self.binary)
+        CommandOutput::of(
+            &self.command(identity, servers, arguments).output().expect("the CLI runs"),
+        )
+    }
+
+    /// Runs the CLI as the first operator, with a file as its standard input.
+    ///
+    /// # Panics
+    /// The file cannot be read, or the binary does not start.
+    pub fn cli_with_input(&self, input: &Path, arguments: &[&str]) -> CommandOutput {
+        let mut command =
+            self.command(&self.nodes[0].folder.join("admin"), &self.client_addr(0), arguments);
+        command.stdin(fs::File::open(input).expect("the input exists"));
+        CommandOutput::of(&command.output().expect("the CLI runs"))
+    }
+
+    fn command(&self, identity: &Path, servers: &str, arguments: &[&str]) -> Command {
+        let mut command = Command::new(&self.binary);
+        command
             .args(arguments)
             .env("MUSTER_IDENTITY", identity)
             .env("MUSTER_SERVER", servers)
             .env("XDG_CONFIG_HOME", self.root.path())
-            .env("NO_COLOR", "1")
-            .output()
-            .expect("the CLI runs");
-        CommandOutput::of(&output)
+            .env("NO_COLOR", "1");
+        command
     }
 
     /// The state files that the guards of a host wrote, by the job's folder.

@@ -61,7 +61,7 @@ impl Faults {
     ///
     /// # Panics
     /// It was called before.
-    pub(crate) fn connect(&self, addrs: &[String]) {
+    pub fn connect(&self, addrs: &[String]) {
         let network = Network::start(addrs);
         for from in 0..addrs.len() {
             let mut routes = Vec::new();

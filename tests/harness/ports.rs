@@ -3,11 +3,7 @@
 //! All are below the default range for jobs and the range for outgoing connections, so that a port stays free while
 //! its node or job is down.
 
-use std::{
-    net::TcpListener,
-    ops::Range,
-    sync::atomic::{AtomicU32, Ordering},
-};
+use std::{fs::File, net::TcpListener, ops::Range, os::unix::fs::FileExt as _};
 
 const NODE_PORTS: Range<u32> = 10_000..16_000;
 const JOB_PORTS: Range<u32> = 16_000..20_000;
@@ -16,23 +12,38 @@ const HOST_PORTS: u32 = 20;
 
 /// An unused address. The next calls get others.
 pub(crate) fn free_addr() -> String {
-    static TAKEN: AtomicU32 = AtomicU32::new(0);
-    format!("127.0.0.1:{}", take(&TAKEN, &NODE_PORTS, 1))
+    format!("127.0.0.1:{}", take(&NODE_PORTS, 1))
 }
 
 /// Flags that give an agent's jobs unused ports. The next 199 calls get others.
 pub fn job_port_flags() -> [String; 2] {
-    static TAKEN: AtomicU32 = AtomicU32::new(0);
-    let from = take(&TAKEN, &JOB_PORTS, HOST_PORTS);
+    let from = take(&JOB_PORTS, HOST_PORTS);
     [("from", from), ("to", from + HOST_PORTS - 1)]
         .map(|(end, port)| format!("--set=network.port_{end}={port}"))
 }
 
-/// The first of the next `count` free ports. Each process begins at another place in the range.
-fn take(taken: &AtomicU32, ports: &Range<u32>, count: u32) -> u32 {
+/// The first of the next `count` free ports. Tests may be processes of their own, so the position is kept in a file.
+fn take(ports: &Range<u32>, count: u32) -> u32 {
+    let name = format!("muster-test-ports-{}-{}", nix::unistd::getuid(), ports.start);
+    let mut options = File::options();
+    let file = options
+        .read(true)
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .open(std::env::temp_dir().join(name));
+    let file = file.expect("the temporary folder is writable");
+    file.lock().expect("the file can be locked");
+    // A new file is empty.
+    let mut position = [0; 4];
+    file.read_at(&mut position, 0).expect("the file can be read");
     let blocks = (ports.end - ports.start) / count;
-    let first = std::process::id() * 127;
-    let next = |_| ports.start + (first + taken.fetch_add(1, Ordering::Relaxed)) % blocks * count;
+    let first = u32::from_le_bytes(position) % blocks;
+    let start_of = |block: u32| ports.start + block % blocks * count;
     let is_free = |port: u32| TcpListener::bind(format!("127.0.0.1:{port}")).is_ok();
-    (0..blocks).map(next).find(|from| (*from..from + count).all(is_free)).expect("a free port")
+    let found = (first..first + blocks)
+        .find(|block| (start_of(*block)..start_of(*block) + count).all(is_free));
+    let block = found.expect("a free port");
+    file.write_all_at(&(block + 1).to_le_bytes(), 0).expect("the file can be written");
+    start_of(block)
 }

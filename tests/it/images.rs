@@ -56,6 +56,17 @@ pub(crate) fn ticker(folder: &Path, version: &str) -> PathBuf {
     image(folder, "ticker", version, TICKER)
 }
 
+/// An image whose jobs only wait, and may take `stop_grace_ms` to stop.
+pub(crate) fn idler(folder: &Path, stop_grace_ms: u64) -> PathBuf {
+    let image = image(folder, "idler", "1.0.0", "#!/bin/sh\nexec sleep 600\n");
+    let path = image.join("application.json");
+    let mut application: serde_json::Value =
+        serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
+    application["stop_grace_ms"] = stop_grace_ms.into();
+    fs::write(path, application.to_string()).unwrap();
+    image
+}
+
 /// An image whose job exceeds any memory limit.
 pub(crate) fn hog(folder: &Path) -> PathBuf {
     image(folder, "hog", "1.0.0", HOG)

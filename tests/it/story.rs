@@ -13,6 +13,7 @@ mod infrastructure;
 mod migrations;
 mod npm;
 mod release;
+mod restore;
 mod secrets;
 mod tasks;
 mod upgrade;

@@ -4,6 +4,10 @@
 use std::{collections::BTreeSet, fs};
 
 fn main() {
+    // A test runner asks for the tests of this program, and there are none.
+    if std::env::args().any(|argument| argument == "--list") {
+        return;
+    }
     let path = prerequisites::list_path();
     let Ok(list) = fs::read_to_string(&path) else { return println!("no test was skipped") };
     let lines: BTreeSet<&str> = list.lines().collect();

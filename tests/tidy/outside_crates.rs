@@ -26,8 +26,8 @@ const ALLOWED_IN: &[(&str, &[&str])] = &[
     // The agent uses it, `api` for sockets, and `muster dev` to stop the processes that it started: those are
     // children of the binary, not of an agent.
     ("nix", &["agent", "api", "bench", "muster"]),
-    // Terminals, at both ends of `muster exec`.
-    ("rustix", &["agent", "cli"]),
+    // Terminals, at both ends of `muster exec`, and the free space for backups.
+    ("rustix", &["agent", "cli", "node"]),
     ("criterion", &["bench"]),
     ("clap", &["cli", "muster", "bench"]),
     ("anyhow", &["muster", "bench"]),

@@ -123,6 +123,7 @@ export function more({ meta: { name, resource }, spec }) {
   offer(name, [
     !spec.stopped && patching("Restart", { restarts: { $increment: 1 } }),
     patching(spec.stopped ? "Start" : "Stop", { stopped: !spec.stopped }),
+    Object.keys(spec.stopped_on ?? {}).length > 0 && patching("Start on all clusters", { stoppedOn: null }),
     ["Scale…", method, scale],
     ["Delete…", method, remove],
   ]);

@@ -19,6 +19,9 @@ impl Engine {
     pub(super) fn check_host_lost(&mut self, host: usize, session: u64) {
         let it = &self.hosts[host];
         let (tenant, name) = it.at.clone();
+        if let Some(wait) = self.state.next_stop_wait(&tenant, &name) {
+            return self.check_stop_wait(host, session, wait);
+        }
         let contact = self.state.host(&tenant, &name).map(|row| row.contact);
         let Some(Contact::Connected { node, session: number, .. }) = contact else { return };
         if number != session || it.renewing || self.now < it.renewed_at + self.timings.lost_ms() {
@@ -37,6 +40,29 @@ impl Engine {
         if at > self.now {
             return self.schedule(at, Event::LossCheck { host, session });
         }
+        let waits = self
+            .state
+            .jobs_on(&tenant, &name)
+            .any(|(_, job)| job.placements.iter().any(|copy| copy.stop_after_ms() > 0));
         self.propose_without_reply(caller, Command::LoseHost { tenant, host: name, session });
+        if waits {
+            self.check_loss_later(host, session);
+        }
+    }
+
+    /// Ends the wait for the `stop` jobs of a lost host when it is due. A new leader counts anew.
+    fn check_stop_wait(&mut self, host: usize, session: u64, wait: model::StopWait) {
+        if wait.session != session {
+            return;
+        }
+        let lost_at = self.hosts[host].renewed_at + self.timings.lost_ms();
+        let at = lost_at.max(self.control.led_since) + wait.due_after_ms();
+        if at > self.now {
+            return self.schedule(at, Event::LossCheck { host, session });
+        }
+        if self.control.leader.is_some() {
+            self.propose_without_reply(Caller::System, Command::EndStopWait(Box::new(wait)));
+        }
+        self.check_loss_later(host, session);
     }
 }

@@ -138,7 +138,8 @@ impl SimulatedMachine {
     fn bound(&self, workload: &Workload) -> Option<u64> {
         let reserve = workload.stop_grace_ms.saturating_add(KILL_MARGIN_MS);
         let fenced = workload.on_disconnect == OnDisconnect::Stop && !self.ignores_lease_end;
-        fenced.then(|| self.lease.saturating_sub(reserve))
+        let longer = if self.lease == 0 { 0 } else { *workload.process.stop_after_ms };
+        fenced.then(|| self.lease.saturating_add(longer).saturating_sub(reserve))
     }
 
     /// Applies all effects that were due by now.

@@ -164,6 +164,7 @@ fn deployed(policy: OnDisconnect, partitions: u32, clusters: u32) -> Vec<Command
         stopped: Default::default(),
         restarts: Default::default(),
         restarts_of: Default::default(),
+        stopped_on: Default::default(),
         follows_certified: Default::default(),
         parameters: Default::default(),
     };

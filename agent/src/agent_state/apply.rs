@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use model::{JobKey, PlantedBug, Report, Uid};
+use model::{JobKey, OnDisconnect, PlantedBug, Report, Uid, Workload};
 
 use super::{AcceptedOrder, AgentState, Fence, Launch, Record, SavedJob};
 
@@ -37,6 +37,15 @@ impl SavedJob {
             self.last_good = None;
         }
         self.order = Some(AcceptedOrder { deployment, ..order.clone() });
+    }
+
+    /// The last good workload, unless it would outlive a lease longer than control expects of `ordered`.
+    pub(crate) fn fallback(&self, ordered: &Workload) -> Option<&Arc<Workload>> {
+        let limit = |workload: &Workload| match workload.on_disconnect {
+            OnDisconnect::Stop => *workload.process.stop_after_ms,
+            OnDisconnect::KeepRunning | OnDisconnect::Replace => u64::MAX,
+        };
+        self.last_good.as_ref().filter(|good| limit(good) <= limit(ordered))
     }
 
     /// Applies a record about this job. Other records change nothing here.

@@ -74,6 +74,11 @@ async fn run(driver: &dyn Driver, id: u64, calls: RpcChannel) -> Result<(), Stat
         (Some(_), Some(store)) => {
             crate::volumes::tasks::run(store, asked, &mut input, &output).await.map(|()| 0)
         }
+        (None, Some(store)) if !asked.input_of.is_empty() => {
+            crate::tasks::input::receive(store.root(), &asked.input_of, &mut input)
+                .await
+                .map(|()| 0)
+        }
         (Some(_), None) => Err(Code::UnknownVolume.reject("this host keeps no volumes").at("host")),
         (None, _) => match begin(driver, &asked).await {
             Ok(command) => Ok(serve(command, &mut input, &output).await.ok_or_else(gone)?),

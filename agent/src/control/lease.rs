@@ -42,6 +42,12 @@ impl LeaseTracker {
     pub(crate) fn granted(&mut self, sequence: u64, ttl_ms: u64) -> Option<u64> {
         let (_, sent_at) = *self.sent.iter().find(|(number, _)| *number == sequence)?;
         self.sent.retain(|(number, _)| *number > sequence);
+        self.extend(sent_at, ttl_ms)
+    }
+
+    /// Records a grant for a request that was sent at `sent_at`. Returns the new deadline if it is later than the
+    /// current one.
+    pub(crate) fn extend(&mut self, sent_at: u64, ttl_ms: u64) -> Option<u64> {
         let until_boot_ms = sent_at.saturating_add(ttl_ms);
         match self.lease {
             LeaseState::Alive { until_boot_ms: before } if before >= until_boot_ms => None,

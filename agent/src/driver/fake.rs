@@ -64,6 +64,7 @@ impl FakeHost {
             next_pid: 100,
             starts: 0,
             stop_job_starts: 0,
+            lease_stops: 0,
             scripts: BTreeMap::new(),
             jobs: BTreeMap::new(),
             data_removed: Vec::new(),
@@ -132,6 +133,13 @@ impl FakeHost {
     /// Those of [`FakeHost::starts`] that were of `stop` jobs.
     pub fn stop_job_starts(&self) -> u32 {
         self.machine().stop_job_starts
+    }
+
+    /// Number of jobs that were stopped for their lease so far.
+    pub fn lease_stops(&self) -> u32 {
+        let mut machine = self.machine();
+        machine.advance();
+        machine.lease_stops
     }
 
     /// Remaining lease in ms by this machine's clock, for an oracle.

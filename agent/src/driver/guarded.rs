@@ -15,11 +15,9 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use sha2::{Digest, Sha256};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::config::GuardsConfig;
 use crate::driver::{
     Capability, Cause, CommandSpec, Containment, Driver, DriverError, DriverKind, GuardPhase,
     Isolation, JobCommand, JobId, JobSpec, JobState, LogChunk, LogPosition, LogStream,
@@ -33,84 +31,16 @@ use crate::host::cgroup::Cgroups;
 use crate::routes::RouteFolder;
 use crate::volumes::VolumeStore;
 
+pub use self::config::GuardedConfig;
 use self::detect::{detect_containers, detect_isolation};
 
 mod command;
+mod config;
 mod data;
 mod detect;
 mod former;
 mod launch;
 mod probe;
-
-/// Location of the guards, and timeouts.
-#[derive(Clone, Debug)]
-pub struct GuardedConfig {
-    /// The agent's folder.
-    pub root: PathBuf,
-    /// The program to run as `guard --dir`. By default this program itself.
-    pub program: PathBuf,
-    /// Name of the jobs' common parent control group, unique for this folder.
-    pub cgroup_parent: String,
-    /// Timeout for starting all modules.
-    pub start_ms_max: u64,
-    /// Timeout for a guard's answer.
-    pub answer_ms_max: u64,
-    /// Time beyond its grace period after which a stop kills the guard itself.
-    pub stop_extra_ms_max: u64,
-    /// Timeout for compiling one module.
-    pub compile_ms_max: u64,
-    /// Maximum size of one read from a log.
-    pub log_bytes_max: usize,
-    /// Paths of this host that containers may use, with everything below them.
-    pub host_paths: Vec<String>,
-    /// The privileges that containers may have.
-    pub privileges: model::Privileges,
-}
-
-impl GuardedConfig {
-    /// Default settings for an agent with the folder `root`.
-    pub fn new(root: PathBuf) -> Self {
-        let digest = Sha256::digest(root.as_os_str().as_encoded_bytes());
-        let bounds = GuardsConfig::default();
-        Self {
-            root,
-            program: PathBuf::from("/proc/self/exe"),
-            cgroup_parent: format!("muster-{}", hex::encode(&digest[..4])),
-            start_ms_max: bounds.start_ms_max,
-            answer_ms_max: bounds.answer_ms_max,
-            stop_extra_ms_max: bounds.stop_extra_ms_max,
-            compile_ms_max: bounds.compile_ms_max,
-            log_bytes_max: bounds.log_bytes_max,
-            host_paths: Vec::new(),
-            privileges: model::Privileges::default(),
-        }
-    }
-
-    /// Replaces the timeouts.
-    #[must_use]
-    pub fn bounded_by(self, bounds: &GuardsConfig) -> Self {
-        Self {
-            start_ms_max: bounds.start_ms_max,
-            answer_ms_max: bounds.answer_ms_max,
-            stop_extra_ms_max: bounds.stop_extra_ms_max,
-            compile_ms_max: bounds.compile_ms_max,
-            log_bytes_max: bounds.log_bytes_max,
-            ..self
-        }
-    }
-
-    fn jobs(&self) -> PathBuf {
-        self.root.join("jobs")
-    }
-
-    fn cache(&self) -> PathBuf {
-        self.root.join(CACHE)
-    }
-
-    fn lease(&self) -> PathBuf {
-        self.root.join("lease.json")
-    }
-}
 
 /// Runs jobs under guard processes.
 pub struct GuardedDriver {
@@ -343,6 +273,10 @@ impl Driver for GuardedDriver {
 
     fn volumes(&self) -> Option<Arc<VolumeStore>> {
         Some(self.volumes.clone())
+    }
+
+    fn check_server<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, std::io::Result<()>> {
+        crate::tasks::database::readiness::check(host, port).boxed()
     }
 
     fn saved_routes(&self) -> model::RoutingTable {

@@ -86,6 +86,7 @@ impl<D: Disk> Executor<D> {
             secret_files: Vec::new(),
             workload_id: workload_id(folder, workload),
             stateless: workload.serving.copies == Copies::Stateless,
+            input: None,
             lease: PathBuf::new(),
             cgroup: String::new(),
         })
@@ -94,16 +95,17 @@ impl<D: Disk> Executor<D> {
     /// Prepares the job of a task's attempt. With `shared` it gets the data folder of an application instead of its own.
     pub(crate) async fn prepare_task(
         &self,
-        own: &DataFolder,
-        shared: Option<DataFolder>,
+        (own, shared): (&DataFolder, Option<DataFolder>),
         assignment: Assignment,
         workload: &Workload,
+        adjust: impl FnOnce(&mut JobSpec),
     ) -> Result<(), Failure> {
         let id = id_of(&own.key)?;
         let prepared = async {
             let mut spec = self.spec(own, assignment, workload).await?;
             self.secrets(workload).await?;
             spec.data_dir = shared.map_or(spec.data_dir, |folder| folder.path(&self.data));
+            adjust(&mut spec);
             Ok::<_, StartError>(self.driver.prepare(&id, spec).await?)
         };
         prepared.await.map_err(|error| error.failure(&own.key))

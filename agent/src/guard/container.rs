@@ -95,6 +95,9 @@ pub(crate) struct Container {
     /// The folder with the routes.
     #[serde(default)]
     pub(crate) routes: PathBuf,
+    /// The file of the host that is its program's standard input.
+    #[serde(default)]
+    pub(crate) input: Option<PathBuf>,
 }
 
 /// The image's process, with the job's changes. A command replaces the image's arguments too.
@@ -143,6 +146,7 @@ impl Container {
             secrets: spec.secret_files.clone(),
             options: spec.process.container.0.clone(),
             routes: spec.routes_dir(),
+            input: spec.input.clone(),
             image,
         })
     }

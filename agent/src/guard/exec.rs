@@ -196,6 +196,7 @@ impl ExecJob {
                 None => spec.modules.iter().map(|module| program(spec, module)).collect(),
             },
             container,
+            input: spec.input.clone(),
         };
         let contained = isolation.containment == Containment::PidNamespace;
         let container =

@@ -51,6 +51,9 @@ pub(crate) struct InitPlan {
     pub(crate) programs: Vec<Program>,
     /// The container to start instead.
     pub(crate) container: Option<Container>,
+    /// The standard input of the first of `programs`.
+    #[serde(default)]
+    pub(crate) input: Option<PathBuf>,
 }
 
 /// A module to run as a process.
@@ -159,6 +162,7 @@ fn run() -> io::Result<()> {
             }
         };
     }
+    let mut input = plan.input.as_ref().map(fs::File::open).transpose()?;
     for shortfall in plan.fs_access.enforce(contained, plan.own_ids) {
         tell(&mut events, &InitEvent::Shortfall(shortfall))?;
     }
@@ -169,7 +173,7 @@ fn run() -> io::Result<()> {
         }
     }
     for (index, program) in plan.programs.into_iter().enumerate() {
-        match start(&program) {
+        match start(&program, input.take()) {
             Ok(pid) => tree.modules.insert(pid, index),
             Err(error) => {
                 let message = format!("cannot run {}: {error}", program.path.display());
@@ -191,8 +195,11 @@ const BUSY_RETRY_MS: u64 = 20;
 
 /// Starts a module. Waits while the executable is busy: a process that the agent is forking may
 /// still have it open for writing.
-fn start(program: &Program) -> io::Result<i32> {
+fn start(program: &Program, input: Option<fs::File>) -> io::Result<i32> {
     let mut command = program.command();
+    if let Some(input) = input {
+        command.stdin(input);
+    }
     for _ in 0..BUSY_ATTEMPTS_MAX {
         match command.spawn() {
             Err(error) if error.kind() == io::ErrorKind::ExecutableFileBusy => {

@@ -214,6 +214,9 @@ pub struct JobSpec {
     /// Whether the job is stateless: its data folder is no volume.
     #[serde(default)]
     pub stateless: bool,
+    /// The file that its first program gets as its standard input.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub input: Option<PathBuf>,
     /// The host's lease file, set by `prepare`. Only `stop` jobs use it.
     #[serde(default)]
     pub lease: PathBuf,
@@ -246,13 +249,19 @@ impl JobSpec {
         ("MUSTER_ROUTES_DIR".to_owned(), seen)
     }
 
-    /// When a `stop` job must begin to stop, so that it has ended by the lease's deadline. `None`
-    /// for other jobs.
+    /// When a `stop` job must begin to stop, so that it has ended in time. `None` for other jobs.
     pub fn lease_bound(&self, deadline_boot_ms: u64) -> Option<u64> {
         let stops = self.on_disconnect == OnDisconnect::Stop;
         let reserve = self.stop_grace_ms.saturating_add(self.kill_margin_ms);
         let ignores = PlantedBug::GuardIgnoresDeadline.is_planted();
-        (stops && !ignores).then(|| deadline_boot_ms.saturating_sub(reserve))
+        (stops && !ignores).then(|| self.ends_by(deadline_boot_ms).saturating_sub(reserve))
+    }
+
+    /// When a `stop` job must have ended: at the lease's deadline plus its `stopAfter`.
+    pub(crate) fn ends_by(&self, deadline_boot_ms: u64) -> u64 {
+        // A deadline of 0 means that this boot has had no lease, so there is none to outlive.
+        let longer = if deadline_boot_ms == 0 { 0 } else { *self.process.stop_after_ms };
+        deadline_boot_ms.saturating_add(longer)
     }
 
     /// The `MUSTER_*` variables of every module. `data_dir` is the path as the module sees it.

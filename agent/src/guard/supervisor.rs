@@ -229,7 +229,8 @@ impl Supervisor {
         let now = files::boottime_ms();
         let mut kill_at_ms = now.saturating_add(grace_ms);
         if let Some(deadline) = self.lease_deadline() {
-            kill_at_ms = kill_at_ms.min(deadline.saturating_sub(self.spec.kill_margin_ms));
+            kill_at_ms = kill_at_ms
+                .min(self.spec.ends_by(deadline).saturating_sub(self.spec.kill_margin_ms));
         }
         match &mut self.stopping {
             Some(stopping) if stopping.killed => {}

@@ -59,19 +59,19 @@ pub(super) fn unpack(
 ///
 /// # Errors
 /// When the archive is damaged or incomplete, or names files outside of it.
-pub(crate) fn unpack_volume(archive: impl Read, to: &Path) -> io::Result<bool> {
-    let mut plain = Whole(decompressed(archive)?);
+pub(crate) fn unpack_volume(archive: impl Read, to: &Path) -> io::Result<(bool, Digest)> {
+    let mut plain = Whole(Hashed::new(decompressed(archive)?));
     let mut volume = Layer::create(to, &[], true)?;
     volume.fill(&mut plain)?;
     // The checksum of a compressed archive comes last.
-    let mut rest = BufReader::new(plain.0).bytes();
+    let mut rest = BufReader::new(&mut plain.0).bytes();
     match rest.find(|byte| !matches!(byte, Ok(0))).transpose()? {
         Some(_) => Err(invalid("it has data after its end")),
         // Nothing but zeros is a valid archive, too.
         None if !volume.has_top && fs::read_dir(to)?.next().is_none() => {
             Err(invalid("it has no entries"))
         }
-        None => Ok(volume.has_top),
+        None => Ok((volume.has_top, plain.0.finish())),
     }
 }
 

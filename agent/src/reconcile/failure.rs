@@ -79,7 +79,7 @@ pub(super) fn count(
     let failed_runs = before.map_or(0, |retry| retry.failed_runs).saturating_add(ran.into());
     let fell_back = before.is_some_and(|retry| retry.fell_back)
         || (failure.permanent || failed_runs >= tuning.fallback_after)
-            && job.last_good.as_ref().is_some_and(|good| !good.runs_like(&order.workload));
+            && job.fallback(&order.workload).is_some_and(|good| !good.runs_like(&order.workload));
     let permanent = failure.permanent && !fell_back;
     // A killed guard or a reboot says nothing about the job, so it restarts at once.
     let at_once = attempt == 1 && failure.reason == reason(ExitReason::GuardLost);

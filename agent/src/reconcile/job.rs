@@ -220,7 +220,7 @@ impl JobReconciler<'_> {
     /// The workload to run: the ordered one, or the last good one after a fallback.
     pub(super) fn goal(&self, order: &AcceptedOrder) -> Arc<Workload> {
         let fell_back = self.retry(order).is_some_and(|retry| retry.fell_back);
-        match self.job.last_good.as_ref().filter(|_| fell_back) {
+        match self.job.fallback(&order.scheduled.workload).filter(|_| fell_back) {
             Some(good) => good.clone(),
             None => order.scheduled.workload.clone(),
         }
@@ -264,8 +264,13 @@ impl JobReconciler<'_> {
     /// Whether the job must not run any longer. Normally its guard has already killed it.
     fn must_be_killed(&self, goal: &Workload) -> bool {
         let running = self.found.and_then(|found| self.launch_of(found));
-        let policy = running.map_or(goal.on_disconnect, |launch| launch.workload.on_disconnect);
-        policy == OnDisconnect::Stop
+        let workload: &Workload = match running {
+            Some(launch) => &launch.workload,
+            None => goal,
+        };
+        // Only the guard knows the end of a `stopAfter`: it keeps the last deadline.
+        workload.on_disconnect == OnDisconnect::Stop
+            && *workload.process.stop_after_ms == 0
             && self.input.lease != LeaseState::Never
             && !self.has_live_lease()
     }

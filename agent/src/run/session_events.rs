@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use api::v1::{self, control_message::Message};
-use model::{OnDisconnect, PlantedBug, Revision, named_secrets};
+use model::{OnDisconnect, PlantedBug, Revision, RunningCopy, named_secrets};
 use storage::{Disk, Failpoint};
 use tokio::time::Instant;
 
 use super::{AgentLoop, RunError, SLEEP_MS_MAX};
 use crate::agent_state::{OrderSet, Record, SavedJob, StaleOrders};
 use crate::config::Config;
-use crate::control::session::SessionEvent;
+use crate::control::session::{SessionEvent, message};
 use crate::driver::Cause;
 use crate::host::naming::DataFolder;
 
@@ -50,20 +50,14 @@ impl<D: Disk> AgentLoop<D> {
                 self.retry_without_secret().await?;
             }
             SessionEvent::Received(Message::LeaseGranted(grant)) => {
-                let Some(until) = self.lease.granted(grant.sequence, grant.ttl_ms) else {
-                    return Ok(());
-                };
-                let now = self.deps.driver.boottime_ms();
-                let late = PlantedBug::LeaseFromReceipt.is_planted();
-                let until = if late { now + grant.ttl_ms } else { until };
-                // Noted first, because the driver starts jobs under the current lease.
-                self.executor.start_validity.granted(until, now);
-                let points = self.deps.disk.failpoints();
-                points.pass(Failpoint::AgentBeforeRenew).await;
-                if let Err(error) = self.deps.driver.renew(until).await {
-                    tracing::warn!(%error, "could not write the lease for the guards");
+                if let Some(until) = self.lease.granted(grant.sequence, grant.ttl_ms) {
+                    self.extend_lease(until, grant.ttl_ms).await;
                 }
-                points.pass(Failpoint::AgentAfterRenew).await;
+            }
+            SessionEvent::Renewed { at_boot_ms, ttl_ms } => {
+                if let Some(until) = self.lease.extend(at_boot_ms, ttl_ms) {
+                    self.extend_lease(until, ttl_ms).await;
+                }
             }
             SessionEvent::Received(Message::ReportsTaken(taken)) => {
                 if let Some(through) = self.reporter.taken(&taken) {
@@ -75,6 +69,7 @@ impl<D: Disk> AgentLoop<D> {
                     self.logs.start(asked, out.bulk.clone());
                 }
             }
+            SessionEvent::Received(Message::DataRequest(_)) => self.report_data().await,
             SessionEvent::Received(Message::TaskReportTaken(_)) => self.tasks.taken(),
             SessionEvent::Received(Message::LogMore(more)) => self.logs.more(&more),
             SessionEvent::Received(Message::Peers(now)) => self.learn(now).await,
@@ -85,6 +80,35 @@ impl<D: Disk> AgentLoop<D> {
             ) => {}
         }
         Ok(())
+    }
+
+    /// Tells a restored control plane which data this host has, and which jobs run on it.
+    async fn report_data(&mut self) {
+        let running =
+            self.found.iter().filter(|(_, found)| found.is_up()).filter_map(|(key, found)| {
+                let image = self.log.state().job(key)?.launch.as_ref()?.workload.image;
+                Some(RunningCopy { key: key.clone(), assignment: found.assignment, image })
+            });
+        let running: Vec<_> = running.collect();
+        let report = self.volumes.report(self.log.state(), &running).await;
+        if let Some(out) = &self.out {
+            // It fails with the session, and the next one asks again.
+            drop(out.urgent.send(message(v1::agent_message::Message::DataReport(report))).await);
+        }
+    }
+
+    /// Passes a later end of the lease on to the guards.
+    async fn extend_lease(&mut self, until: u64, ttl_ms: u64) {
+        let now = self.deps.driver.boottime_ms();
+        let until = if PlantedBug::LeaseFromReceipt.is_planted() { now + ttl_ms } else { until };
+        // Noted first, because the driver starts jobs under the current lease.
+        self.executor.start_validity.granted(until, now);
+        let points = self.deps.disk.failpoints();
+        points.pass(Failpoint::AgentBeforeRenew).await;
+        if let Err(error) = self.deps.driver.renew(until).await {
+            tracing::warn!(%error, "could not write the lease for the guards");
+        }
+        points.pass(Failpoint::AgentAfterRenew).await;
     }
 
     /// Sends due reports, after the volumes that control has to know first. Returns when the next ones are due.
@@ -105,6 +129,7 @@ impl<D: Disk> AgentLoop<D> {
     /// Writes and syncs new orders before the agent acts on them.
     async fn accept_orders(&mut self, mut orders: v1::Orders) -> Result<(), RunError> {
         let deletions = std::mem::take(&mut orders.delete_volumes);
+        let superseded = std::mem::take(&mut orders.superseded_volumes);
         let tasks = orders.tasks.take().or(orders.full.then(Default::default));
         let machine = orders.machine.take().or(orders.full.then(Default::default));
         let routing = orders.routing.take().or(orders.full.then(Default::default));
@@ -127,6 +152,9 @@ impl<D: Disk> AgentLoop<D> {
             check.rejected.iter().any(|stale| matches!(stale, StaleOrders::Set { .. }));
         self.orders_received |= orders.full && !set_refused;
         self.volumes.order(if set_refused { Vec::new() } else { deletions });
+        if !set_refused {
+            self.volumes.supersede(superseded);
+        }
         if let Some(machine) = machine.filter(|_| !set_refused) {
             self.machine.accept(&machine);
         }
@@ -155,9 +183,7 @@ impl<D: Disk> AgentLoop<D> {
         }
         self.forget_secrets().await;
         let newest = self.log.state().orders_revision();
-        let mut ordered = self.log.state().jobs().filter_map(|(_, job)| job.order.as_ref());
-        let has_stop_jobs =
-            ordered.any(|order| order.scheduled.workload.on_disconnect == OnDisconnect::Stop);
+        let has_stop_jobs = has_stop_jobs(self.log.state());
         // `false`: no receiver needs to wake up for this.
         self.hello.send_if_modified(|hello_info| {
             (hello_info.newest, hello_info.has_stop_jobs) = (newest, has_stop_jobs);
@@ -241,4 +267,10 @@ fn order_set_of(orders: v1::Orders) -> Result<OrderSet, Box<model::Rejection>> {
 pub(super) async fn control_level<D: Disk>(disk: &D, config: &Config) -> u32 {
     let text = disk.read_file(&config.feature_level_path(), 16).await.ok();
     text.and_then(|text| std::str::from_utf8(&text).ok()?.parse().ok()).unwrap_or(1).max(1)
+}
+
+/// Whether any ordered job ends with the lease.
+pub(super) fn has_stop_jobs(state: &crate::agent_state::AgentState) -> bool {
+    let mut ordered = state.jobs().filter_map(|(_, job)| job.order.as_ref());
+    ordered.any(|order| order.scheduled.workload.on_disconnect == OnDisconnect::Stop)
 }

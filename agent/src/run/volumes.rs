@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::v1::{self, agent_message};
-use model::{Copies, DriverKind, JobKey, Name, VolumeKey};
+use model::{Copies, DriverKind, JobKey, Name, Revision, RunningCopy, VolumeKey};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -21,6 +21,9 @@ use crate::volumes::{VolumeStore, layout::FolderInfo};
 const SCAN_EVERY: Duration = Duration::from_secs(5);
 /// Most names in one message.
 const NAMES_MAX: usize = 512;
+
+/// Most bytes of the copies in a report, which has to fit into one command.
+const REPORT_BYTES_MAX: usize = 640 << 10;
 
 /// A volume's name with the revision at which its deletion was requested.
 type Deletion = (String, u64);
@@ -39,6 +42,8 @@ pub(super) struct VolumeSync {
     /// Ordered deletions that are done. They are not repeated: the volume may exist again before its order ends.
     deleted: BTreeSet<Deletion>,
     unconfirmed: Vec<String>,
+    /// The copies that control last named as left behind, and whether their marks have yet to say so.
+    superseded: (Vec<v1::SupersededVolume>, bool),
     /// Volumes that control was told of, and those that it has yet to learn.
     sent: BTreeSet<String>,
     unsent: Vec<String>,
@@ -71,6 +76,7 @@ impl VolumeSync {
             ordered,
             deleted,
             unconfirmed,
+            superseded: Default::default(),
             sent,
             unsent,
             scan,
@@ -101,6 +107,31 @@ impl VolumeSync {
         self.ordered = ordered;
     }
 
+    /// Takes the copies whose jobs have moved on.
+    pub(super) fn supersede(&mut self, all: Vec<v1::SupersededVolume>) {
+        if all != self.superseded.0 {
+            self.superseded = (all, true);
+        }
+    }
+
+    /// All data of this host, for a control plane that was restored.
+    pub(super) async fn report(
+        &self,
+        state: &AgentState,
+        running: &[RunningCopy],
+    ) -> v1::DataReport {
+        let (known, tenant, store) =
+            (known_folders(state), self.tenant.clone(), self.store.clone());
+        let copies = match store {
+            Some(store) => blocking(move || Ok(store.copies(&tenant, &known))).await.ok(),
+            None => None,
+        };
+        let fits = |all: &Vec<model::FoundCopy>| {
+            all.iter().map(|it| it.key.to_string().len() + 100).sum::<usize>() < REPORT_BYTES_MAX
+        };
+        api::convert::volume::report_to_proto(copies.filter(fits).as_deref(), running)
+    }
+
     /// Notes that a job has stopped. Control must learn of its files before it gives the job another host.
     pub(super) fn job_stopped(&mut self) {
         (self.stopped.0, self.scan_at) = (true, Instant::now());
@@ -110,6 +141,16 @@ impl VolumeSync {
     pub(super) fn advance(&mut self, state: &AgentState, out: &Outbound) -> bool {
         let Some(store) = self.store.clone() else { return true };
         let now = Instant::now();
+        if std::mem::take(&mut self.superseded.1) {
+            let (store, tenant, all) =
+                (store.clone(), self.tenant.clone(), self.superseded.0.clone());
+            self.deletions.spawn(async move {
+                if let Err(error) = blocking(move || mark_superseded(&store, &tenant, &all)).await {
+                    tracing::warn!(%error, "could not mark the volumes that were left behind");
+                }
+                Finished::Deletions(Vec::new())
+            });
+        }
         if self.deletions.is_empty()
             && now >= self.delete_at
             && self.ordered.len() > self.deleted.len()
@@ -185,6 +226,17 @@ impl VolumeSync {
             }
         }
     }
+}
+
+fn mark_superseded(
+    store: &VolumeStore,
+    tenant: &Name,
+    all: &[v1::SupersededVolume],
+) -> std::io::Result<()> {
+    all.iter().try_for_each(|volume| match VolumeKey::parse(tenant, &volume.name, tenant) {
+        Some(key) => store.mark_superseded(&key, Revision(volume.revision)),
+        None => Ok(()),
+    })
 }
 
 /// Deletes volumes, and returns those that are gone.

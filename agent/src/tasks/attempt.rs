@@ -1,5 +1,6 @@
 //! Carries out one attempt of a run through the driver.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,16 +12,23 @@ use tokio::time::{Instant, timeout};
 
 use super::journal::{Outcome, Run};
 use crate::control::logs::last_output;
-use crate::driver::{Cause, ExitReason, GuardPhase, JobExit, JobId, JobState};
+use crate::driver::{Cause, ExitReason, GuardPhase, JobExit, JobId, JobSpec, JobState};
 use crate::executor::{Executor, id_of};
 use crate::host::naming::DataFolder;
-use crate::reconcile::Failure;
+use crate::reconcile::{Failure, FailureStage};
 
 const POLL_FIRST: Duration = Duration::from_millis(20);
 const POLL_MAX: Duration = Duration::from_millis(500);
 
 /// Time after which a guard that an earlier agent started has shown itself.
 const GUARD_APPEARS: Duration = Duration::from_secs(2);
+
+/// Time after which a run tells control that it waits for its standard input.
+const INPUT_PATIENCE: Duration = Duration::from_secs(60);
+
+/// The output of a one-time run is its result, so this much of each stream stays for a reader that is slower than it.
+const OUTPUT_BYTES_MAX: u64 = 256 << 20;
+const OUTPUT_FILES_MAX: u32 = 64;
 
 /// Shorter values of secrets stay in the output: hiding them would destroy it.
 const HIDDEN_BYTES_MIN: usize = 4;
@@ -35,6 +43,12 @@ fn ended(state: TaskState, message: impl Into<String>) -> TaskProgress {
     TaskProgress { state, message: message.into(), ..TaskProgress::default() }
 }
 
+/// The reason why a run is prepared again later.
+fn waits(text: String) -> Failure {
+    let (stage, reason) = (FailureStage::Fetch, Cause::Program.code().to_owned());
+    Failure { stage, reason, text, permanent: false }
+}
+
 impl<D: Disk> Attempt<D> {
     pub(super) fn new(executor: &Arc<Executor<D>>, run: &Run, slot: u64) -> Self {
         Self { executor: executor.clone(), order: run.order.clone(), job: run.job(slot) }
@@ -46,10 +60,41 @@ impl<D: Disk> Attempt<D> {
         if workload.image != OWN_PROGRAM {
             self.executor.fetch(workload.image).await?;
         }
+        for (host, port) in self.order.servers.iter() {
+            let checked = self.executor.driver.check_server(host, *port).await;
+            checked.map_err(|error| {
+                waits(format!("waits for the database server {host}:{port}: {error}"))
+            })?;
+        }
+        let input = self.input().await?;
         let own = DataFolder { key: self.job.clone(), deployment: None };
         let shared = (!matches!(job.slot, Slot::Run(_)))
             .then(|| DataFolder { key: job.clone(), deployment: *deployment });
-        self.executor.prepare_task(&own, shared, Assignment(assignment.0), workload).await
+        let adjust = |spec: &mut JobSpec| {
+            spec.input = input;
+            if self.order.schedule.is_none() {
+                let files = u32::try_from(OUTPUT_BYTES_MAX / spec.logs.file_bytes_max.max(1));
+                spec.logs.files_max =
+                    spec.logs.files_max.max(files.unwrap_or(u32::MAX).min(OUTPUT_FILES_MAX));
+            }
+        };
+        self.executor.prepare_task((&own, shared), Assignment(assignment.0), workload, adjust).await
+    }
+
+    /// The file with its standard input, if it has one.
+    async fn input(&self) -> Result<Option<PathBuf>, Failure> {
+        if !*self.order.has_input {
+            return Ok(None);
+        }
+        let (path, began) =
+            (super::input::path(&self.executor.data, self.order.uid), Instant::now());
+        while !path.exists() {
+            if began.elapsed() >= INPUT_PATIENCE {
+                return Err(waits("waits for its standard input".to_owned()));
+            }
+            tokio::time::sleep(POLL_FIRST * 5).await;
+        }
+        Ok(Some(path))
     }
 
     /// Starts the job if it `is_new`, and waits for its end.

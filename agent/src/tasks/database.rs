@@ -3,6 +3,7 @@
 //! A comment on each role says which resource and cluster made it, so that nothing of another owner is taken over.
 
 mod connect;
+pub(crate) mod readiness;
 mod statements;
 
 use std::io::{self, Write};
@@ -45,6 +46,7 @@ struct Request {
     admin: Login,
     owner: Login,
     user: Login,
+    extensions: Vec<String>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -118,6 +120,11 @@ impl Request {
             admin: login("ADMIN", "ADMIN_PASSWORD")?,
             owner: login("OWNER", "OWNER_PASSWORD")?,
             user: login("USER", "PASSWORD")?,
+            extensions: text("EXTENSIONS")
+                .unwrap_or_default()
+                .split_terminator(',')
+                .map(str::to_owned)
+                .collect(),
         })
     }
 }

@@ -50,6 +50,8 @@ fn once(idempotent: bool, retries: u32) -> TaskOrder {
         claim: 0,
         cancel: 0,
         release: false,
+        servers: Default::default(),
+        has_input: Default::default(),
     }
 }
 

@@ -10,6 +10,7 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use artifact::{Digest, Hasher};
 use nix::libc::{O_DIRECTORY, O_NOFOLLOW, O_NONBLOCK};
 use tar::{Builder, EntryType, Header, HeaderMode};
 use xattr::FileExt;
@@ -74,22 +75,26 @@ pub(super) fn disk_usage(folder: &Path) -> io::Result<u64> {
 }
 
 /// Writes a folder as an archive. After an error the archive lacks its end, so that no reader takes it for complete.
-pub(super) fn pack(folder: &Path, to: impl Write) -> io::Result<()> {
-    let mut archive = Builder::new(Closable(Some(to)));
+pub(super) fn pack(folder: &Path, to: impl Write) -> io::Result<Digest> {
+    let mut archive = Builder::new(Closable(Some(to), Hasher::new()));
     let mut linked = BTreeMap::new();
     let packed = walk(Path::new("."), folder, &mut |entry| add(&mut archive, &mut linked, entry));
     if packed.is_err() {
         archive.get_mut().0 = None;
     }
-    packed.and_then(|()| archive.into_inner()?.flush())
+    let mut written = packed.and_then(|()| archive.into_inner())?;
+    written.flush()?;
+    Ok(written.1.finish())
 }
 
-/// A writer that can be closed: `Builder` ends its archive when it is dropped.
-struct Closable<W>(Option<W>);
+/// A writer that hashes its bytes and can be closed: `Builder` ends its archive when it is dropped.
+struct Closable<W>(Option<W>, Hasher);
 
 impl<W: Write> Write for Closable<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.as_mut().ok_or(ErrorKind::BrokenPipe)?.write(bytes)
+        let count = self.0.as_mut().ok_or(ErrorKind::BrokenPipe)?.write(bytes)?;
+        self.1.update(&bytes[..count]);
+        Ok(count)
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -139,12 +144,18 @@ fn add(
     archive.append_data(&mut header, path, file.chain(io::repeat(0)).take(found.len()))
 }
 
-/// Unpacks an archive into the new folder `to`. If the archive does not describe its top folder, that gets the owner
-/// and mode of `before`, or else the owner of the first entry.
-pub(super) fn unpack(from: impl Read, to: &Path, before: Option<&Path>) -> io::Result<()> {
-    if layer::unpack_volume(from, to)? {
-        return Ok(());
+/// Unpacks an archive into the new folder `to`, and returns the digest of its plain bytes.
+pub(super) fn unpack(from: impl Read, to: &Path, before: Option<&Path>) -> io::Result<Digest> {
+    let (has_top, digest) = layer::unpack_volume(from, to)?;
+    if !has_top {
+        complete_top(to, before)?;
     }
+    Ok(digest)
+}
+
+/// Gives a top folder that the archive does not describe the owner and mode of `before`, or else the owner of its first
+/// entry.
+fn complete_top(to: &Path, before: Option<&Path>) -> io::Result<()> {
     let is_root = nix::unistd::geteuid().is_root();
     if let Some(before) = before.filter(|before| before.exists()) {
         return like(before, to, is_root);

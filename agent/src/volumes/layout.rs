@@ -2,6 +2,8 @@
 //!
 //! ```text
 //! data/TENANT/DEPLOYMENT/CLUSTER/+named/NAME                      a named volume
+//! data/TENANT/DEPLOYMENT/CLUSTER/+named/NAME.marks                its mark
+//! data/TENANT/DEPLOYMENT/CLUSTER/APPLICATION/SLOT.marks           the marks of the job's other volumes
 //! data/TENANT/DEPLOYMENT/CLUSTER/APPLICATION/SLOT.json            the description of the job's folder
 //! data/TENANT/DEPLOYMENT/CLUSTER/APPLICATION/SLOT@UID             the data folder of a program or module
 //! data/TENANT/DEPLOYMENT/CLUSTER/APPLICATION/SLOT@UID/data        the data folder of a container
@@ -33,6 +35,9 @@ pub(crate) const UNNAMED: &str = "volumes";
 pub(crate) const NAMED: &str = "+named";
 /// The end of the name of a volume that is being filled from its image.
 pub(crate) const PARTIAL: &str = ".partial";
+
+/// The extension of a file with marks.
+pub(super) const MARKS: &str = "marks";
 
 /// The name of an unnamed volume's folder.
 pub(crate) fn folder_of_path(path: &str) -> String {
@@ -130,6 +135,15 @@ impl JobFolders {
     /// The description's file.
     pub(crate) fn info_path(&self) -> PathBuf {
         self.path(None).with_extension("json")
+    }
+
+    pub(super) fn marks_path(&self) -> PathBuf {
+        self.path(None).with_extension(MARKS)
+    }
+
+    /// Removes the files beside the job's folder.
+    fn remove_notes(&self) -> io::Result<()> {
+        removed(fs::remove_file(self.marks_path())).and(removed(fs::remove_file(self.info_path())))
     }
 
     pub(super) fn info(&self) -> Option<FolderInfo> {
@@ -244,7 +258,7 @@ impl JobFolders {
                 drop(fs::remove_dir(part));
             }
         }
-        if self.all().is_empty() && removed(fs::remove_file(self.info_path())).is_ok() {
+        if self.all().is_empty() && self.remove_notes().is_ok() {
             remove_empty_above(&self.path(None), &self.root);
         }
     }
@@ -269,7 +283,7 @@ pub(crate) fn detach_all(root: &Path) -> io::Result<()> {
             for (key, _) in cluster.jobs() {
                 let job = JobFolders::new(root, key);
                 job.all().iter().try_for_each(|folder| job.detach(folder))?;
-                removed(fs::remove_file(job.info_path()))?;
+                job.remove_notes()?;
             }
         }
     }

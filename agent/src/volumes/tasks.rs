@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use api::v1::{self, volume_task::Action};
 use bytes::{Buf, Bytes};
-use model::{Class, DriverKind, Name, Rejection, VolumeKey, rejection::Code};
+use model::{Class, DriverKind, Name, Rejection, Revision, VolumeKey, rejection::Code};
 use tokio::sync::mpsc;
 use tonic::Streaming;
 
@@ -63,11 +63,16 @@ fn carry_out(
         v1::DriverKind::Container => Some(DriverKind::Container),
         _ => Some(DriverKind::Exec),
     };
-    match task.action() {
-        Action::Export => store.export(first, BufWriter::with_capacity(PART_BYTES, Sent(output))),
-        Action::Import | Action::Replace => {
-            store.import(first, driver, task.action() == Action::Replace, archive)
+    let digest = match task.action() {
+        Action::Export => {
+            store.export(first, BufWriter::with_capacity(PART_BYTES, Sent(output.clone())))?
         }
+        Action::Import | Action::Replace => store.import(
+            (first, Revision(task.revision)),
+            driver,
+            task.action() == Action::Replace,
+            archive,
+        )?,
         Action::Measure | Action::Unspecified => {
             for key in keys {
                 // One at a time, because control waits only briefly.
@@ -75,9 +80,10 @@ fn carry_out(
                     store.size(key).map(|bytes| (key.to_string(), bytes)).into_iter().collect();
                 send(&output, v1::ExecOutput { volume_sizes, ..Default::default() })?;
             }
-            Ok(())
+            return Ok(());
         }
-    }
+    };
+    Ok(send(&output, v1::ExecOutput { archive_digest: digest.to_string(), ..Default::default() })?)
 }
 
 fn send(output: &Output, message: v1::ExecOutput) -> io::Result<()> {

@@ -82,7 +82,7 @@ fn archive_restores_owners_modes_and_links_on_another_host() {
     if nix::unistd::geteuid().is_root() {
         chown(&folder, Some(999), Some(3_000_000)).unwrap();
     }
-    to.store.import(&key(DB), None, false, &from.export(DB)[..]).unwrap();
+    to.store.import((&key(DB), Revision(9)), None, false, &from.export(DB)[..]).unwrap();
 
     assert_eq!(to.names(), [DB]);
     let (new, found) = (to.folder(DB), |path: &Path| fs::metadata(path).unwrap());
@@ -100,7 +100,8 @@ fn failed_import_leaves_the_volume_as_it_was() {
     let archive = host.export(DB);
     fs::write(host.folder(DB).join("newer"), "").unwrap();
     let before = host.export(DB);
-    let import = |replace, bytes: &[u8]| host.store.import(&key(DB), None, replace, bytes);
+    let import =
+        |replace, bytes: &[u8]| host.store.import((&key(DB), Revision(9)), None, replace, bytes);
     assert!(matches!(import(false, &archive), Err(VolumeError::NotEmpty)));
     // Cut before the first entry, between entries, within a file and before the end marker.
     for end in [0, 512, 1_030, archive.len() - 1_024] {
@@ -132,4 +133,27 @@ fn deletion_removes_one_volume_and_revives_no_older_one() {
     }
     host.store.delete(&key("db/north/shared")).unwrap();
     assert_eq!(host.names(), [""; 0]);
+}
+
+#[test]
+fn mark_lies_beside_its_volume_and_goes_with_it() {
+    let (from, to, name) = (Host::with_database(), Host::with(&[]), "db/north/data");
+    let (tenant, mut archive) = (Name::new("acme").unwrap(), Vec::new());
+    let exported = from.store.export(&key(DB), &mut archive).unwrap();
+    let mut packed = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    packed.write_all(&archive).unwrap();
+    let imported =
+        to.store.import((&key(name), Revision(9)), None, false, &packed.finish().unwrap()[..]);
+    assert_eq!(imported.unwrap(), exported);
+    to.store.mark_superseded(&key(name), Revision(12)).unwrap();
+    let marks = || {
+        to.store.copies(&tenant, &BTreeMap::new()).into_iter().map(|it| it.mark).collect::<Vec<_>>()
+    };
+    assert_eq!(
+        marks(),
+        [DataMark { revision: Revision(9), owner: None, superseded: Revision(12) }]
+    );
+    assert_eq!(to.export(name), archive);
+    to.store.delete(&key(name)).unwrap();
+    assert!(marks().is_empty() && !to.root.path().join("data/acme").exists());
 }

@@ -183,6 +183,23 @@ pub(crate) async fn lease_end_stops_a_job_without_an_agent() {
     assert_eq!(reason(&state), Some(ExitReason::LeaseExpired), "{state:?}");
 }
 
+pub(crate) async fn job_gets_its_grace_at_the_end_of_its_stop_after() {
+    let (fixture, job) = (GuardedFixture::open(DriverKind::Exec).await, name("longer"));
+    let mut spec = fixture.exec(&["run"]);
+    spec.on_disconnect = OnDisconnect::Stop;
+    (spec.stop_grace_ms, spec.kill_margin_ms) = (3_000, 300);
+    spec.process.stop_after_ms.0 = 5_000;
+    let driver = fixture.driver.clone();
+    let deadline = driver.boottime_ms() + 6_000;
+    must(driver.renew(deadline).await, "renew");
+    let running = fixture.up(&job, spec).await;
+    gone(&[running.guard_pid]).await;
+    assert!(driver.boottime_ms() > deadline + 1_000, "it outlives the lease");
+    let state = must(driver.probe(&job).await, "probe");
+    assert_eq!(reason(&state), Some(ExitReason::LeaseExpired), "{state:?}");
+    assert!(state.exit.as_ref().is_some_and(|exit| !exit.killed), "{state:?}");
+}
+
 /// As with a full disk.
 pub(crate) async fn lease_reaches_guards_without_the_file() {
     let (fixture, job) = (GuardedFixture::open(DriverKind::Exec).await, name("told"));

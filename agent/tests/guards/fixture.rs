@@ -96,6 +96,7 @@ impl GuardedFixture {
             secret_files: Vec::new(),
             workload_id: String::new(),
             stateless: false,
+            input: None,
         }
     }
 

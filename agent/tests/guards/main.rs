@@ -46,6 +46,7 @@ const TESTS: &[Test] = &tests![
     exec::start_waits_for_the_previous_init_process,
     exec::process_tree_dies_with_its_guard_without_namespaces,
     exec::lease_end_stops_a_job_without_an_agent,
+    exec::job_gets_its_grace_at_the_end_of_its_stop_after,
     exec::lease_reaches_guards_without_the_file,
     exec::job_with_a_damaged_specification_is_prepared_again,
     exec::job_over_its_memory_limit_reports_oom,
@@ -83,6 +84,14 @@ fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     if arguments.first().is_some_and(|first| first == "job") {
         return jobs::main(&arguments[1..]);
+    }
+    let has = |flag: &str| arguments.iter().any(|argument| argument == flag);
+    // The protocol of libtest, for runners that start each test as a process.
+    if has("--list") {
+        for (name, _) in TESTS.iter().filter(|_| !has("--ignored")) {
+            println!("{name}: test");
+        }
+        return ExitCode::SUCCESS;
     }
     let filter = arguments.iter().find(|argument| !argument.starts_with('-'));
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();

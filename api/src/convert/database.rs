@@ -73,6 +73,7 @@ pub(super) fn to_proto(spec: &Database) -> v1::DatabaseSpec {
         owner,
         user,
         ca,
+        extensions: spec.extensions.0.clone(),
     }
 }
 
@@ -136,5 +137,6 @@ pub(super) fn from_proto(spec: v1::DatabaseSpec) -> Read<Database> {
         schema: spec.schema,
         owner: spec.owner,
         user: spec.user,
+        extensions: spec.extensions.into(),
     })
 }

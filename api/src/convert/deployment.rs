@@ -79,7 +79,7 @@ pub fn from_proto(deployment: v1::Deployment) -> Read<(Name, Deployment)> {
         field::name_map("requires", deployment.requires, |name| field::name("", &name))?;
     let deployment = Deployment {
         meta,
-        links: Links { providers, automatic: deployment.automatic }.into(),
+        links: Links { providers, automatic: deployment.automatic, ..Links::default() }.into(),
         history: history?.into(),
         note: rollout::note_from_proto(deployment.note)?.into(),
         spec: spec_from_proto(deployment.spec)?,
@@ -270,6 +270,7 @@ pub(crate) fn spec_to_proto(spec: &DeploymentSpec) -> v1::DeploymentSpec {
         stopped: *spec.stopped,
         restarts: *spec.restarts,
         restarts_of: spec.restarts_of.0.clone(),
+        stopped_on: spec.stopped_on.iter().map(|name| (name.to_string(), true)).collect(),
         follows_certified: *spec.follows_certified,
         parameters: env_to_proto(&spec.parameters),
     }
@@ -292,6 +293,11 @@ fn read_spec(spec: v1::DeploymentSpec) -> Read<DeploymentSpec> {
         stopped: spec.stopped.into(),
         restarts: spec.restarts.into(),
         restarts_of: spec.restarts_of.into(),
+        stopped_on: model::Added(
+            (spec.stopped_on.iter().filter(|(_, is_stopped)| **is_stopped))
+                .map(|(name, _)| field::name("stopped_on", name))
+                .collect::<Read<_>>()?,
+        ),
         follows_certified: spec.follows_certified.into(),
         parameters: values_from_proto("parameters", spec.parameters)?.into(),
     })

@@ -95,6 +95,8 @@ pub fn from_proto(host: v1::Host) -> Read<(Name, Host)> {
         .into(),
         draining: host.draining.into(),
         metered: host.metered.into(),
+        waited_ms: Default::default(),
+        reported_for: Default::default(),
         inherited: super::infrastructure::labels_from_proto(host.inherited).into(),
         // Their messages are for people, and lack the uids.
         runs: Default::default(),

@@ -232,6 +232,7 @@ fn placement_from_proto(placement: v1::Placement) -> Read<Placement> {
         host: field::name("host", &placement.host)?,
         scheduled: scheduled_from_proto(placement.scheduled)?,
         previous: Default::default(),
+        unconfirmed: Default::default(),
         current: placement
             .current
             .map(|current| current_from_proto(current).within("current"))

@@ -218,6 +218,7 @@ fn process() -> BoxedStrategy<Process> {
             Process {
                 after_tasks: after.iter().skip(1).cloned().collect::<Vec<_>>().into(),
                 migrations: after.iter().map(migration).collect::<Vec<_>>().into(),
+                stop_after_ms: model::Added(args.len() as u64),
                 chart: chart.into(),
                 container: container.into(),
                 file_options: model::Added(
@@ -346,6 +347,8 @@ fn host() -> BoxedStrategy<Host> {
                     agent: profile.agent,
                     draining: flags[1].into(),
                     metered: flags[2].into(),
+                    waited_ms: Default::default(),
+                    reported_for: Default::default(),
                 }
             },
         )
@@ -530,6 +533,7 @@ fn deployment_spec() -> impl Strategy<Value = DeploymentSpec> {
             stopped: more.1.into(),
             restarts: more.2.into(),
             restarts_of: Default::default(),
+            stopped_on: Default::default(),
             follows_certified: Default::default(),
             parameters: more.3.into(),
         },
@@ -586,7 +590,8 @@ fn deployment() -> BoxedStrategy<Deployment> {
                 rest;
             let providers = [(spec.package.clone(), meta.name.clone())].into();
             Deployment {
-                links: model::Links { providers, automatic: !in_progress }.into(),
+                links: model::Links { providers, automatic: !in_progress, ..Default::default() }
+                    .into(),
                 note: revisions
                     .first()
                     .map(|earlier| earlier.note.0.clone())
@@ -738,6 +743,7 @@ fn placement() -> impl Strategy<Value = Placement> {
             host,
             scheduled,
             previous: Default::default(),
+            unconfirmed: Default::default(),
             current,
         },
     )

@@ -94,6 +94,7 @@ pub(super) fn to_proto(task: &Task) -> v1::TaskSpec {
         deadline_ms: task.deadline_ms,
         schedule: task.schedule.as_ref().map(schedule_to_proto),
         temporary: task.temporary,
+        stdin: *task.has_input,
     }
 }
 
@@ -119,6 +120,7 @@ pub(super) fn from_proto(task: v1::TaskSpec) -> Read<Task> {
         deadline_ms: task.deadline_ms,
         schedule,
         temporary: task.temporary,
+        has_input: task.stdin.into(),
     })
 }
 
@@ -261,6 +263,8 @@ pub fn order_to_proto(order: &TaskOrder) -> v1::TaskOrder {
         claim: order.claim,
         cancel: order.cancel,
         release: order.release,
+        servers: order.servers.iter().map(|(host, port)| format!("{host}:{port}")).collect(),
+        has_input: *order.has_input,
     }
 }
 
@@ -270,6 +274,10 @@ pub fn order_to_proto(order: &TaskOrder) -> v1::TaskOrder {
 /// `FIELD` at the first field that is missing or malformed.
 pub fn order_from_proto(order: v1::TaskOrder) -> Read<TaskOrder> {
     let deployment = Some(&order.deployment_uid).filter(|text| !text.is_empty());
+    let server = |text: &String| {
+        let (host, port) = text.rsplit_once(':')?;
+        Some((host.to_owned(), port.parse().ok()?))
+    };
     Ok(TaskOrder {
         uid: field::uid("uid", &order.uid)?,
         assignment: Revision(order.assignment),
@@ -282,5 +290,7 @@ pub fn order_from_proto(order: v1::TaskOrder) -> Read<TaskOrder> {
         claim: order.claim,
         cancel: order.cancel,
         release: order.release,
+        servers: order.servers.iter().filter_map(server).collect::<Vec<_>>().into(),
+        has_input: order.has_input.into(),
     })
 }

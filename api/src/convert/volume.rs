@@ -1,8 +1,14 @@
 //! Conversions of volumes and their names.
 
-use super::field::{self, Read};
+use super::{
+    field::{self, Read},
+    job::{key_from_proto, key_to_proto},
+};
 use crate::{reason::bad_field, v1};
-use model::{Name, State, StoredVolume, VolumeKey};
+use model::{
+    Assignment, DataMark, DataReport, FoundCopy, Name, Revision, RunningCopy, State, StoredVolume,
+    VolumeKey,
+};
 
 /// The message of a copy, without its size.
 pub fn to_proto(state: &State, key: &VolumeKey, copy: &StoredVolume) -> v1::StoredVolume {
@@ -34,6 +40,7 @@ pub fn to_proto(state: &State, key: &VolumeKey, copy: &StoredVolume) -> v1::Stor
         used_by,
         size_bytes: None,
         data_left_on: state.data_left_on(key, copy).map(Name::to_string),
+        doubt: copy.doubt.map(|doubt| format!("it {}", doubt.as_str())),
         created_at: Some(field::time(copy.created_at)),
     }
 }
@@ -52,4 +59,49 @@ pub fn key_of_resource(resource: &str) -> Read<VolumeKey> {
         let remedy = "write it as `muster get volumes` shows it, such as shop/north/data";
         bad_field("resource", "resource is not the name of a volume", remedy)
     })
+}
+
+/// The message of an agent about its data.
+pub fn report_to_proto(copies: Option<&[FoundCopy]>, running: &[RunningCopy]) -> v1::DataReport {
+    let found = |copy: &FoundCopy| v1::FoundCopy {
+        name: copy.key.to_string(),
+        revision: copy.mark.revision.0,
+        owner_uid: copy.mark.owner.map(|uid| uid.to_string()).unwrap_or_default(),
+        superseded: copy.mark.superseded.0,
+        is_empty: copy.is_empty,
+    };
+    let runs = |copy: &RunningCopy| v1::RunningCopy {
+        key: Some(key_to_proto(&copy.key)),
+        assignment: copy.assignment.0,
+        image: copy.image.to_string(),
+    };
+    v1::DataReport {
+        lists_copies: copies.is_some(),
+        copies: copies.into_iter().flatten().map(found).collect(),
+        running: running.iter().map(runs).collect(),
+    }
+}
+
+/// Reads the report of a host. Entries that cannot be read are left out.
+pub fn report_from_proto((tenant, host): (&Name, &Name), report: v1::DataReport) -> DataReport {
+    let found = |copy: &v1::FoundCopy| {
+        let (revision, superseded) = (Revision(copy.revision), Revision(copy.superseded));
+        let owner = field::uid("owner_uid", &copy.owner_uid).ok();
+        let key = VolumeKey::parse(tenant, &copy.name, host)?;
+        Some(FoundCopy {
+            key,
+            mark: DataMark { revision, owner, superseded },
+            is_empty: copy.is_empty,
+        })
+    };
+    let runs = |copy: v1::RunningCopy| {
+        let (key, image) = (key_from_proto("key", copy.key).ok()?, copy.image.parse().ok()?);
+        Some(RunningCopy { key, assignment: Assignment(copy.assignment), image })
+    };
+    DataReport {
+        tenant: tenant.clone(),
+        host: host.clone(),
+        copies: report.lists_copies.then(|| report.copies.iter().filter_map(found).collect()),
+        running: report.running.into_iter().filter_map(runs).collect(),
+    }
 }

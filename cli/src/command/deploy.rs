@@ -75,6 +75,9 @@ pub struct Arguments {
     /// Policy for lost contact, for images: keep_running, stop or replace
     #[arg(long, value_name = "POLICY")]
     on_disconnect: Option<String>,
+    /// Time for which a `stop` job runs on after its host's lease, such as 1h; at most 24h
+    #[arg(long, value_name = "DURATION", value_parser = parse::span)]
+    stop_after: Option<std::time::Duration>,
     /// Memory limit of each partition, such as 64MiB
     #[arg(long, value_parser = parse::memory)]
     memory: Option<u64>,
@@ -154,6 +157,7 @@ impl Arguments {
             )
         });
         let mut settings = self.container.add_to(self.chart.add_to(self.settings.to_proto()?)?);
+        settings.stop_after_ms = self.stop_after.map(parse::ms);
         if let Some(policy) = &self.on_disconnect {
             settings.set_on_disconnect(manifest::on_disconnect(policy).map_err(|remedy| {
                 let message = format!("--on-disconnect {policy} is not a policy for lost contact");

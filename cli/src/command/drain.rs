@@ -1,7 +1,7 @@
 //! `muster drain`: moves the jobs of a host to others, and waits until it is empty.
 
 use crate::{
-    command::{Session, get, host, status::POLL_INTERVAL},
+    command::{Session, get, host, status::POLL_INTERVAL, volume},
     failure::{Failure, exit},
     parse,
     render::{count, detail, job_name, say},
@@ -42,6 +42,13 @@ pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), 
         list(session, &with_data, |_| String::new());
         session.printer.say("elsewhere they start empty, or with an older copy; `muster volume export` and `import` move data");
     }
+    let filter = ListFilter { host: Some(name.clone()), ..ListFilter::default() };
+    let mut unused = volume::list(session, &filter, false).await?;
+    unused.retain(|row| row["state"] == "unused");
+    let heading = format!(
+        "these volumes of schedules and stopped jobs stay on {name}, and their owners start without them elsewhere"
+    );
+    volume::say_list(session, &heading, &unused);
     host::cordon(session, name, host::Cordon::Drained).await?;
     if session.dry_run || arguments.wait.is_zero() {
         return Ok(());

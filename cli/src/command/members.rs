@@ -164,7 +164,17 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                 return session.printer.text(&names.collect::<String>());
             }
             session.printer.text(&format!("{}\n", summary(&document).join("\n")))?;
-            session.printer.table(member_columns(), &members)
+            session.printer.table(member_columns(), &members)?;
+            for member in &members {
+                if let Some(problem) = member["backup_problem"].as_str().filter(|it| !it.is_empty())
+                {
+                    say(&format!(
+                        "warning: node {} has skipped its backup: {problem}",
+                        number(&member["id"])
+                    ));
+                }
+            }
+            Ok(())
         }
     }
 }

@@ -49,6 +49,24 @@ pub enum Verb {
         /// Name of the operation
         name: String,
     },
+    /// Run the migrations of a deployment again, although they have succeeded
+    #[command(
+        alias = "migrations",
+        after_help = "Examples:\n  \
+        muster retry migration shop --cluster north\n  \
+        muster retry migration shop schema\n\
+        \n\
+        Where the deployment is stopped, they run when it is started."
+    )]
+    Migration {
+        /// Name of the deployment
+        deployment: String,
+        /// Name of one migration [default: all]
+        migration: Option<String>,
+        /// Run them only on this cluster
+        #[arg(long)]
+        cluster: Option<String>,
+    },
     /// Set up a database again
     #[command(after_help = "Examples:\n  \
         muster retry database shop")]
@@ -89,6 +107,24 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                 }
             });
             print_outcome(session, ResourceKind::Deployment, &name, call.await, DONE).await
+        }
+        Verb::Migration { deployment, migration, cluster } => {
+            let kind = ResourceKind::Deployment;
+            let (resource, validate_only) = (kind.resource(&tenant, &deployment)?, session.dry_run);
+            let request = v1::RepeatMigrationsRequest {
+                resource,
+                cluster,
+                migration,
+                validate_only,
+                request_id,
+            };
+            let call = session.client.change(|channel| {
+                let request = request.clone();
+                async move {
+                    v1::tasks_client::TasksClient::new(channel).repeat_migrations(request).await
+                }
+            });
+            print_outcome(session, kind, &deployment, call.await, "asked to migrate again").await
         }
         Verb::Job { name } => {
             let request = v1::RetryJobRequest {

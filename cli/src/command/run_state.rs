@@ -35,12 +35,16 @@ pub struct RestartArguments {
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
     muster stop shop --wait\n  \
+    muster stop shop --cluster north\n  \
     muster start shop\n\
     \n\
     Stopped jobs keep their hosts and data.")]
 pub struct StopArguments {
     /// Name of the deployment
     name: String,
+    /// Only the jobs in this cluster
+    #[arg(long)]
+    cluster: Option<String>,
     /// Wait until all jobs have stopped, or run, at most this long [default: 10m]
     #[arg(long, value_name = "DURATION", value_parser = parse::span, num_args = 0..=1,
         default_missing_value = "10m", require_equals = true)]
@@ -105,25 +109,50 @@ pub(super) async fn stop(
     arguments: &StopArguments,
     stopped: bool,
 ) -> Result<ExitCode, Failure> {
-    Patch::new(ResourceKind::Deployment, &arguments.name)
-        .set("stopped", Some(stopped))
-        .update(session)
-        .await?;
+    let (name, patch) = (&arguments.name, Patch::new(ResourceKind::Deployment, &arguments.name));
+    let patch = match (&arguments.cluster, stopped) {
+        (Some(cluster), true) => patch.set("stoppedOn", Some(json!({ cluster: true }))),
+        (None, true) => patch.set("stopped", Some(true)),
+        (cluster, false) => {
+            let spec = get::read(session, ResourceKind::Deployment, name).await?["spec"].take();
+            let has_some = spec["stopped_on"].as_object().is_some_and(|all| !all.is_empty());
+            match cluster {
+                Some(_) if spec["stopped"] == true => {
+                    let remedy = format!("start it everywhere with `muster start {name}`");
+                    return Err(Failure::usage(
+                        format!("{name} is stopped on all clusters"),
+                        &remedy,
+                    )
+                    .at("cluster"));
+                }
+                Some(cluster) => patch.set("stoppedOn", Some(json!({ cluster: null }))),
+                // Control nodes of earlier releases do not know the field.
+                None => patch
+                    .set("stopped", Some(false))
+                    .set("stoppedOn", has_some.then_some(json!(null))),
+            }
+        }
+    };
+    patch.update(session).await?;
     match arguments.wait.filter(|_| !session.dry_run) {
-        Some(span) if stopped => until_stopped(session, &arguments.name, span).await,
+        Some(span) if stopped => until_stopped(session, arguments, span).await,
         Some(span) => status::wait(session, &arguments.name, span).await,
         None => Ok(ExitCode::SUCCESS),
     }
 }
 
-async fn until_stopped(session: &Session, name: &str, span: Duration) -> Result<ExitCode, Failure> {
+async fn until_stopped(
+    session: &Session,
+    StopArguments { name, cluster, .. }: &StopArguments,
+    span: Duration,
+) -> Result<ExitCode, Failure> {
     let deadline = Instant::now() + span;
     loop {
         let deployment = Some(name.trim_start_matches("deployment/").to_owned());
         let jobs = get::rows(
             session,
             ResourceKind::Job,
-            ListFilter { deployment, ..ListFilter::default() },
+            ListFilter { deployment, cluster: cluster.clone(), ..ListFilter::default() },
         )
         .await?;
         let mut copies = jobs.iter().filter_map(|job| job["placements"].as_array()).flatten();

@@ -43,6 +43,18 @@ pub enum Verb {
     Export(transfer::ExportArguments),
     /// Fill a volume from a tar archive
     Import(transfer::ImportArguments),
+    /// Choose the copy of a volume that its job starts on
+    #[command(after_help = "Examples:\n  \
+        muster volume use shop/north/data --host edge-2\n\
+        \n\
+        The job then runs on that host. If the host has no copy, the job starts with an empty one.")]
+    Use {
+        /// Name of the volume, or DEPLOYMENT[/CLUSTER] if that has only one
+        name: String,
+        /// Host of the copy
+        #[arg(long)]
+        host: String,
+    },
     /// Delete a volume that no job uses
     #[command(
         alias = "rm",
@@ -63,6 +75,7 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         Verb::List => print(session, ListFilter::default(), None).await,
         Verb::Export(arguments) => transfer::export(session, &arguments).await,
         Verb::Import(arguments) => transfer::import(session, &arguments).await,
+        Verb::Use { name, host } => choose(session, &name, &host).await,
         Verb::Delete { name, host } => delete(session, &name, host).await,
     }
 }
@@ -72,7 +85,10 @@ fn size(row: &Value) -> String {
 }
 
 fn state(row: &Value) -> String {
-    word(&row["state"]).replace('_', " ")
+    match row["doubt"].as_str().filter(|_| row["state"] == "unused") {
+        Some(doubt) => format!("in doubt: {doubt}"),
+        None => word(&row["state"]).replace('_', " "),
+    }
 }
 
 /// Reads the volumes that pass a filter. A control plane of an earlier release has none.
@@ -229,6 +245,30 @@ pub(super) fn need_consent(session: &Session, what: &str) -> Result<(), Failure>
     }
     let message = format!("{what}, and there is no terminal to confirm it: nothing changed");
     Err(Failure::of(exit::ERROR, "NOT_CONFIRMED", message, "add --yes"))
+}
+
+/// `muster volume use`.
+async fn choose(session: &Session, name: &str, host: &str) -> Result<(), Failure> {
+    let (resource, rows) = find(session, name, false).await?;
+    let send = async |validate_only| {
+        let (resource, host) = (resource.clone(), host.to_owned());
+        let request =
+            v1::UseVolumeRequest { resource, host, validate_only, request_id: request_id()? };
+        let call = session.client.change(|channel| {
+            let request = request.clone();
+            async move { VolumesClient::new(channel).r#use(request).await }
+        });
+        call.await
+    };
+    if rows.iter().all(|row| row["host"] != host) {
+        // A rejection comes before the question.
+        send(true).await?;
+        need_consent(
+            session,
+            &format!("host {host} has no known copy, so the job may start with an empty volume"),
+        )?;
+    }
+    session.print_changed(&send(session.dry_run).await?, "chosen")
 }
 
 /// `muster delete volume`.

@@ -222,6 +222,7 @@ const MEMBER: &[Column] = &[
         0 => "-".to_owned(),
         level => format!("1-{level}"),
     }),
+    column("BACKUP", |it| age(&it["last_backup_at"])),
 ];
 
 /// Whether a member answers, and how long the leader has not heard from it.

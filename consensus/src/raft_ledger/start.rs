@@ -19,16 +19,19 @@ use crate::{
     },
     snapshot::{SnapshotStore, files::SnapshotFiles, transfers::SnapshotTransfers},
     tasks::{clock_check, hash_exchange, leadership_log, periodic_tasks},
-    transport::removal_detector::RemovalDetector,
+    transport::{
+        addresses::{Addresses, Readdressing},
+        removal_detector::RemovalDetector,
+    },
 };
 use model::{Clock, NodeId};
-use openraft::{Raft, storage::RaftLogStorage as _};
+use openraft::{Raft, async_runtime::watch::WatchReceiver as _, storage::RaftLogStorage as _};
 use std::{
     path::{Path, PathBuf},
     sync::{Arc, Mutex as StdMutex},
 };
 use storage::{
-    Disk, Fault,
+    Disk, Failpoints, Fault,
     kv::KvFactory,
     log::{Log, LogConfig},
 };
@@ -114,8 +117,7 @@ impl RaftLedger {
         replica.count_since(snapshot, &position).await;
         let machine = StateMachine::new(replica.clone(), position);
         let (transfers, removed) = (SnapshotTransfers::default(), watch::Sender::new(false));
-        let transport: Arc<dyn Transport> =
-            Arc::new(RemovalDetector { wire: transport, removed: removed.clone(), points });
+        let (transport, addresses) = wrap(transport, removed.clone(), points);
         let network = RaftNetwork {
             me: node_id,
             transport: transport.clone(),
@@ -148,12 +150,31 @@ impl RaftLedger {
             stalls: Stalls::new(&config),
             removed,
         });
+        follow_membership(&addresses, &core);
         let (reads, rounds) = ReadIndex::new(core.clone());
         let mut tasks = vec![tokio::spawn(commits), tokio::spawn(rounds)];
         tasks.extend(spawn_tasks(&core, &reads));
-        let inner = Arc::new(RunningLedger { core, queue, reads, tasks: StdMutex::new(tasks) });
-        Ok((Self { inner }, kv))
+        let inner = RunningLedger { core, queue, addresses, reads, tasks: StdMutex::new(tasks) };
+        Ok((Self { inner: Arc::new(inner) }, kv))
     }
+}
+
+/// Adds the lookup of addresses and the detection of a removal to a transport.
+fn wrap(
+    wire: Arc<dyn Transport>,
+    removed: watch::Sender<bool>,
+    points: Failpoints,
+) -> (Arc<dyn Transport>, Arc<Addresses>) {
+    let addresses = Arc::new(Addresses::default());
+    let wire: Arc<dyn Transport> = Arc::new(Readdressing { wire, addresses: addresses.clone() });
+    let transport: Arc<dyn Transport> = Arc::new(RemovalDetector { wire, removed, points });
+    (transport, addresses)
+}
+
+/// Lets `addresses` read the newest membership in the log, committed or not.
+fn follow_membership(addresses: &Addresses, core: &LedgerCore) {
+    let metrics = core.raft.metrics();
+    addresses.follow(move |id| metrics.borrow_watched().membership_config.get_node(&id.0).cloned());
 }
 
 /// Limits of the recent events kept for watchers.

@@ -112,6 +112,27 @@ pub(crate) fn note_removed(
     Err(RecoverError::Refused("the other nodes could not be recorded as removed".to_owned()))
 }
 
+/// Raises the feature level to the one at which jobs wait for hosts that have not reported, if there are any hosts.
+/// `node` is the only one.
+pub(crate) fn allow_waits_for_hosts(
+    state: &mut State,
+    (id, peer): (NodeId, &Peer),
+    clock: &dyn Clock,
+) -> Result<(), RecoverError> {
+    let level = model::LEVEL_STOP_AFTER.max(model::LEVEL_DATA);
+    if state.globals.feature_level >= level || state.hosts.is_empty() {
+        return Ok(());
+    }
+    // The node's row may be of an earlier release.
+    let Peer { peer_addr, client_addr } = peer.clone();
+    let feature_level_max = model::FEATURE_LEVEL_MAX;
+    let apply = Command::ApplyNode { id, peer_addr, client_addr, feature_level_max };
+    for command in [apply, Command::RaiseFeatureLevel { level }] {
+        apply_command(state, command, clock).map_err(|it| RecoverError::Refused(it.message))?;
+    }
+    Ok(())
+}
+
 /// Votes for this node in a new term. Returns the log position at which the term starts.
 async fn begin_term<D: Disk>(
     log: Log<D>,

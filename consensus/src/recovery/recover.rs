@@ -23,7 +23,10 @@ use crate::{
     },
     recovery::{
         inspect::check,
-        new_history::{NewHistory, need_feature_level, next_history_revision, note_removed},
+        new_history::{
+            NewHistory, allow_waits_for_hosts, need_feature_level, next_history_revision,
+            note_removed,
+        },
     },
     snapshot::{
         self, SnapshotStore as _,
@@ -143,6 +146,7 @@ pub async fn recover<D: Disk, K: Kv>(
     }
     let removed = others(node_id, &position, &state);
     note_removed(&mut state, &removed, clock)?;
+    allow_waits_for_hosts(&mut state, (node_id, &own), clock)?;
     state.begin_history(next_history_revision(state.globals.revision, clock));
     let revision = state.globals.revision;
     let log = Log::open(disk, &log_dir, log_config).await?;

@@ -8,7 +8,8 @@ use crate::{
     Peer, RecoverError, RecoveryReport,
     raft_ledger::RaftLedger,
     recovery::new_history::{
-        NewHistory, apply_command, need_feature_level, next_history_revision, note_removed,
+        NewHistory, allow_waits_for_hosts, apply_command, need_feature_level,
+        next_history_revision, note_removed,
     },
     snapshot::files::SnapshotFiles,
 };
@@ -59,6 +60,7 @@ pub async fn restore<D: Disk>(
     let apply = Command::ApplyNode { id: node_id, peer_addr, client_addr, feature_level_max };
     apply_command(&mut state, apply, clock).map_err(|it| RecoverError::Refused(it.message))?;
     note_removed(&mut state, &removed, clock)?;
+    allow_waits_for_hosts(&mut state, (node_id, &peer), clock)?;
     state.begin_history(later);
     let revision = state.globals.revision;
     RaftLedger::make_log(&disk, dir, &log_config).await?;

@@ -1,10 +1,10 @@
-//! The settings of a request for probes and for the environment of a container.
+//! The settings of a request for probes, for `stopAfter` and for the environment of a container.
 
 use api::v1;
 use std::collections::BTreeSet;
 
 /// Their names, for `unset` and for the list of given settings.
-pub(super) const SETTINGS: [&str; 10] = [
+pub(super) const SETTINGS: [&str; 11] = [
     "startup-probe",
     "readiness-probe",
     "liveness-probe",
@@ -15,6 +15,7 @@ pub(super) const SETTINGS: [&str; 10] = [
     "tmpfs",
     "shm-size",
     "read-only",
+    "stop-after",
 ];
 
 /// Removes a setting. `defaults` is the image, if the application follows it.
@@ -37,6 +38,7 @@ pub(super) fn unset(
         "tmpfs" => process.tmpfs.clear(),
         "shm-size" => process.shm_size_bytes = 0,
         "read-only" => process.read_only_root = false,
+        "stop-after" => process.stop_after_ms = 0,
         _ => {}
     }
 }
@@ -75,6 +77,9 @@ pub(super) fn set(
     }
     if give("shm-size", settings.shm_size_bytes > 0) {
         process.shm_size_bytes = settings.shm_size_bytes;
+    }
+    if give("stop-after", settings.stop_after_ms.is_some()) {
+        process.stop_after_ms = settings.stop_after_ms();
     }
     process.privileged |= give("privileged", settings.privileged);
     process.read_only_root |= give("read-only", settings.read_only_root);

@@ -274,6 +274,8 @@ fn with_free_version(
         settings
     };
     let content = format!("{:?} {:?} {:?}", package.applications, meta.labels, meta.annotations);
+    // A package without this setting keeps the version that earlier releases gave it.
+    let content = content.replace(", stop_after_ms: 0", "");
     // Earlier releases of the CLI keep a given policy only if the version ends with it.
     let policy = if has_policy { policy_suffix(&application) } else { "" };
     let is_generated = meta.annotations.contains_key(GENERATED);

@@ -27,7 +27,7 @@ pub(super) fn task(spec: &Value) -> Value {
         "timeout": duration(&spec["timeout_ms"]), "retries": count(&spec["retries"]),
         "idempotent": flag(&spec["idempotent"]), "parallel": count(&spec["parallel"]),
         "maxFailures": spec["max_failures"], "deadline": duration(&spec["deadline_ms"]),
-        "temporary": flag(&spec["temporary"]),
+        "temporary": flag(&spec["temporary"]), "stdin": flag(&spec["stdin"]),
     });
     let more = json!({
         "schedule": schedule["cron"], "timeZone": text(&schedule["time_zone"]), "overlap": schedule["overlap"],
@@ -52,6 +52,7 @@ pub(super) fn database(spec: &Value) -> Value {
             };
             fields.iter().map(field).collect()
         }
+        Value::Array(_) => spec.clone(),
         value => json!(text(value)),
     }
 }

@@ -16,6 +16,7 @@ pub(super) fn spec(field: &Field<'_>) -> v1::DeploymentSpec {
         "targets",
         "strategy",
         "stopped",
+        "stoppedOn",
         "restarts",
         "restartsOf",
         "follow",
@@ -39,6 +40,12 @@ pub(super) fn spec(field: &Field<'_>) -> v1::DeploymentSpec {
         targets: Some(targets(&spec.require("targets"))),
         strategy: Some(strategy(&spec.get("strategy"))),
         stopped: spec.get("stopped").flag(),
+        stopped_on: spec
+            .get("stoppedOn")
+            .map(|it| it.flag())
+            .into_iter()
+            .filter(|(_, it)| *it)
+            .collect(),
         follows_certified: spec.get("follow").parse(follow).unwrap_or_default(),
         restarts: spec.get("restarts").number().unwrap_or_default(),
         restarts_of: spec

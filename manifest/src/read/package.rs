@@ -16,7 +16,7 @@ const DEFAULT_LIMITS: v1::Resources = v1::Resources { cpu_millis: 100, memory_by
 #[rustfmt::skip]
 const APPLICATION_FIELDS: &[&str] = &[
     "name", "version", "driver", "numPartitions", "image", "limits", "onDisconnect", "stopGrace", "env", "zones",
-    "ports", "startupProbe", "readinessProbe", "livenessProbe", "stateless", "everyHost", "command", "args", "user",
+    "stopAfter", "ports", "startupProbe", "readinessProbe", "livenessProbe", "stateless", "everyHost", "command", "args", "user",
     "workingDir", "stopSignal", "files", "volumes", "devices", "after", "namespace", "correctDrift",
     "init", "capAdd", "groups", "privileged", "tmpfs", "shmSize", "readOnlyRoot",
     "values", "set", "setStored", "secretValues", "releaseName", "namespaceLabels", "namespaceAnnotations", "timeout", "ignoredResources", "migrations",
@@ -54,7 +54,9 @@ fn application(fields: &Object<'_>) -> v1::Application {
         migrations.iter().filter_map(|(it, image)| Some((it.name.clone(), image.clone()?)));
     let artifacts = images.chain([("main".to_owned(), fields.require("image").text())]).collect();
     let migrations = migrations.into_iter().map(|(migration, _)| migration).collect();
-    let process = v1::Process { chart: super::chart::chart(fields), migrations, ..process(fields) };
+    let stop_after_ms = duration_ms(&fields.get("stopAfter")).unwrap_or_default();
+    let chart = super::chart::chart(fields);
+    let process = v1::Process { chart, migrations, stop_after_ms, ..process(fields) };
     v1::Application {
         name: fields.require("name").text(),
         version: fields.require("version").text(),

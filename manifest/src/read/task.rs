@@ -12,7 +12,7 @@ const TASK_FIELDS: &[&str] = &[
     "image", "targets", "hosts", "everyHost", "includeNew", "env", "limits", "volumesFrom", "timeout", "retries",
     "idempotent", "parallel", "maxFailures", "deadline", "temporary", "schedule", "timeZone", "overlap", "catchUp",
     "suspended", "command", "args", "user", "workingDir", "stopSignal", "files", "volumes", "devices", "init", "capAdd",
-    "groups", "privileged", "tmpfs", "shmSize", "readOnlyRoot",
+    "groups", "privileged", "tmpfs", "shmSize", "readOnlyRoot", "stdin",
 ];
 
 /// A duration. The API reads 0 as its default, which nobody who writes 0 means.
@@ -77,6 +77,7 @@ pub(super) fn task(field: &Field<'_>) -> Spec {
         deadline_ms: positive_ms(&fields.get("deadline")),
         schedule: schedule(&fields),
         temporary: fields.get("temporary").flag(),
+        stdin: fields.get("stdin").flag(),
     })
 }
 
@@ -92,6 +93,7 @@ pub(super) fn database(field: &Field<'_>) -> Spec {
         "passwords",
         "tls",
         "ca",
+        "extensions",
     ]);
     let server = fields.require("server").object(&["deployment", "application", "port", "address"]);
     let admin = fields.require("admin").object(&["secret", "key", "user"]);
@@ -115,6 +117,7 @@ pub(super) fn database(field: &Field<'_>) -> Spec {
         passwords: fields.get("passwords").text(),
         tls: fields.get("tls").text(),
         ca: fields.get("ca").text(),
+        extensions: fields.get("extensions").texts(),
     })
 }
 

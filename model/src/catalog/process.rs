@@ -59,6 +59,9 @@ pub struct Process {
     /// Its migrations, in the order in which they run.
     #[serde(default)]
     pub migrations: Added<1203, Vec<crate::Migration>>,
+    /// Time by which a `stop` job outlives its host's lease, in ms.
+    #[serde(default)]
+    pub stop_after_ms: Added<1501, u64>,
 }
 
 /// Settings of one of an application's files.

@@ -60,7 +60,7 @@ pub const LEVEL_REQUEST_HASH: u32 = 10;
 pub const LEVEL_CATALOG: u32 = 11;
 
 /// The highest feature level that this build supports.
-pub const FEATURE_LEVEL_MAX: u32 = 14;
+pub const FEATURE_LEVEL_MAX: u32 = 15;
 
 /// From this level on browsers sign in, generations have notes, and clusters know their wave.
 pub const LEVEL_CONSOLE: u32 = 11;
@@ -77,3 +77,9 @@ pub const LEVEL_INFRASTRUCTURE: u32 = 13;
 /// From this level on a label makes a host metered, a new target costs no look at the others, and all nodes
 /// know the size limit of a download.
 pub const LEVEL_SCALE: u32 = 14;
+
+/// From this level on a `stop` job may outlive its host's lease by its `stopAfter`.
+pub const LEVEL_STOP_AFTER: u32 = 15;
+
+/// From this level on hosts report their data after a restore, and providers, migrations and databases follow their data.
+pub const LEVEL_DATA: u32 = 15;

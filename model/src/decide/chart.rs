@@ -23,6 +23,10 @@ impl Decision<'_> {
             self.check_agents(tenant, self.state.jobs_of(tenant, name))
                 .map_err(|it| it.at("spec.stopped"))?;
         }
+        for cluster in spec.stopped_on.difference(&row.spec.stopped_on) {
+            self.check_agents(tenant, self.state.jobs_of_deployment_cluster(tenant, name, cluster))
+                .map_err(|it| it.at("spec.stopped_on"))?;
+        }
         let charts = |spec: &DeploymentSpec| -> Vec<_> {
             let all = workload::applications(&self.state, tenant, spec).into_iter();
             let charts = all.filter(|(_, workload)| workload.driver == DriverKind::Helm);

@@ -297,6 +297,7 @@ pub(super) fn application(application: &Application, field: &str) -> Checked {
             "a privileged container can outlive its lease, so it cannot have onDisconnect: stop";
         return Err(Code::ProcessInvalid.reject(message).at(at("privileged")));
     }
+    crate::fleet::stop_after::check(application, &at("stop_after"))?;
     application.serving.check(application.driver, &format!("{field}."))?;
     application.process.check(application.driver, &format!("{field}."))?;
     crate::catalog::chart::check(application, &format!("{field}."))?;

@@ -34,6 +34,7 @@ impl Decision<'_> {
         let without_secrets = self.check_parameters(tenant, before.as_ref(), spec, &package)?;
         self.check_targets(tenant, &spec.targets, "spec.targets")?;
         self.check_restarts(tenant, before.as_ref(), spec, &package)?;
+        self.check_stopped_on(tenant, before.as_ref(), spec)?;
         check_strategy(&spec.strategy)?;
         let numbers = numbers(spec, &package);
         let frozen = numbers.iter().filter(|(_, _, copies)| *copies == Copies::Partitions);
@@ -49,7 +50,10 @@ impl Decision<'_> {
         self.check_update_path(tenant, before.as_ref(), spec)?;
         self.check_follows(tenant, spec)?;
         self.check_releases(tenant, before.as_ref(), spec, &package)?;
-        let starts = before.is_some_and(|row| *row.spec.stopped && !*spec.stopped);
+        let started = before.map(|row| row.spec).filter(|was| {
+            *was.stopped && !*spec.stopped
+                || was.stopped_on.iter().any(|it| !spec.is_stopped_on(it))
+        });
         let earlier = self.state.clone();
         self.emit(Event::DeploymentApplied {
             tenant: tenant.clone(),
@@ -59,8 +63,8 @@ impl Decision<'_> {
         self.link_providers(tenant, name, &earlier)?;
         self.retarget_deployment(tenant, name);
         self.check_providers_certified(tenant, name, &earlier)?;
-        if starts {
-            self.start_certified(tenant, name)?;
+        if let Some(was) = started {
+            self.start_certified(tenant, name, &was)?;
         }
         self.flag(tenant, name);
         self.step_rollout(tenant, name);
@@ -125,6 +129,27 @@ impl Decision<'_> {
             }
         }
         Ok(())
+    }
+
+    /// A new stop names a cluster that the deployment goes to. Earlier ones may outlast theirs.
+    fn check_stopped_on(
+        &self,
+        tenant: &Name,
+        before: Option<&Deployment>,
+        spec: &DeploymentSpec,
+    ) -> Checked {
+        let is_target = |name: &Name| {
+            self.state
+                .cluster(tenant, name)
+                .is_some_and(|it| self.state.is_meant_for(tenant, before, spec, it))
+        };
+        let is_known = |name: &Name| before.is_some_and(|row| row.spec.stopped_on.contains(name));
+        match spec.stopped_on.iter().find(|name| !is_known(name) && !is_target(name)) {
+            Some(name) => Err(Code::UnknownCluster
+                .reject(format!("the deployment does not go to cluster {name}"))
+                .at("spec.stopped_on")),
+            None => Ok(()),
+        }
     }
 
     pub(super) fn check_targets(&self, tenant: &Name, targets: &Targets, at: &str) -> Checked {

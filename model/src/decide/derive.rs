@@ -46,6 +46,7 @@ impl Decision<'_> {
                 if self.is_done(&Key::Host(tenant.clone(), host.clone())) {
                     let tombstone = self.tombstone(&tenant, &host);
                     let cluster = self.state.cluster_of(&tenant, &host).cloned();
+                    self.lose_volumes_on(&tenant, &host);
                     self.emit(Event::HostRemoved { tenant: tenant.clone(), host, tombstone });
                     self.host_left(&tenant, cluster);
                 }
@@ -125,10 +126,14 @@ impl Decision<'_> {
         if self.is_done(&Key::Deployment(at.0.clone(), at.1.clone())) {
             let removed = self.state.deployments.get_arc(&at).cloned();
             let (tenant, deployment) = at;
-            self.emit(Event::DeploymentRemoved { tenant: tenant.clone(), deployment });
+            self.emit(Event::DeploymentRemoved {
+                tenant: tenant.clone(),
+                deployment: deployment.clone(),
+            });
             if let Some(row) = removed {
                 let force = row.meta.deletion.as_ref().is_some_and(|deletion| deletion.force);
-                self.release_providers(&tenant, row.links.providers.values(), force);
+                self.note_data_owner(&tenant, &row);
+                self.release_providers((&tenant, &deployment), row.links.providers.values(), force);
             }
             return self.drop_previous_values(&tenant);
         }

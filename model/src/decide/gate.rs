@@ -45,6 +45,9 @@ impl Decision<'_> {
         let before = before.filter(|row| !*row.spec.stopped || *spec.stopped);
         let is_new = |cluster: &&Cluster| {
             let (name, Some(row)) = (&cluster.meta.name, before) else { return true };
+            if row.spec.stopped_on.contains(name) && !spec.is_stopped_on(name) {
+                return true;
+            }
             let runs = self
                 .state
                 .target(tenant, row, name)
@@ -108,12 +111,23 @@ impl Decision<'_> {
 
     /// Follows the start of a deployment. Production clusters whose earlier version is barred do not wait for their
     /// wave, so that they never start that version.
-    pub(super) fn start_certified(&mut self, tenant: &Name, deployment: &Name) -> Checked {
+    pub(super) fn start_certified(
+        &mut self,
+        tenant: &Name,
+        deployment: &Name,
+        was: &DeploymentSpec,
+    ) -> Checked {
         let Some(row) = self.state.deployment(tenant, deployment) else { return Ok(()) };
-        let barred = self.production(tenant, Some(row), &row.spec).filter_map(|cluster| {
-            let spec = row.spec_on(self.state.target(tenant, row, &cluster.meta.name)?);
-            self.state.is_barred(tenant, Some(row), spec).then(|| (cluster.meta.name.clone(), spec))
-        });
+        let starts = |it: &&Cluster| {
+            was.is_stopped_on(&it.meta.name) && !row.spec.is_stopped_on(&it.meta.name)
+        };
+        let barred =
+            self.production(tenant, Some(row), &row.spec).filter(starts).filter_map(|cluster| {
+                let spec = row.spec_on(self.state.target(tenant, row, &cluster.meta.name)?);
+                self.state
+                    .is_barred(tenant, Some(row), spec)
+                    .then(|| (cluster.meta.name.clone(), spec))
+            });
         let (clusters, specs): (Vec<_>, Vec<_>) = barred.unzip();
         let (Some(rollout), Some(spec)) = (row.rollout.as_deref(), specs.first()) else {
             return Ok(());

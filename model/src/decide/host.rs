@@ -3,7 +3,7 @@
 use super::{Decided, Decision, check, done};
 use crate::{
     Contact, Digest, Draft, Event, Host, HostProfile, HostState, Key, Name, NodeId, OnDisconnect,
-    PlantedBug, Rejection, Reply, State,
+    PlantedBug, Rejection, Reply, State, StopWait,
     common::feature_level::LEVEL_JOINED_HOSTS,
     limits::{COMPONENTS_MAX, FACT_MAX_BYTES, HOST_ADDRESSES_MAX, HOST_PATHS_MAX, TEXT_MAX_BYTES},
     rejection::Code,
@@ -135,6 +135,9 @@ impl Decision<'_> {
             session,
             profile: (!same).then(|| Box::new(profile.clone())),
         });
+        if profile.agent.feature_level < crate::LEVEL_DATA && self.state.owes_data(tenant, host) {
+            self.emit(Event::HostDataReported { tenant: tenant.clone(), host: host.clone() });
+        }
         Ok(Reply::Session(session))
     }
 
@@ -142,9 +145,9 @@ impl Decision<'_> {
     /// that name.
     ///
     /// The name is free if no machine ever connected under it. It is also free if contact is lost
-    /// and the old machine's jobs have ended or may run twice: `stop` jobs died with their lease,
-    /// and `replace` jobs may have several copies. `keep_running` jobs go on until an operator
-    /// declares the host lost.
+    /// and the old machine's jobs have ended or may run twice: `stop` jobs died with their lease
+    /// or their `stopAfter`, and `replace` jobs may have several copies. `keep_running` jobs go on
+    /// until an operator declares the host lost.
     pub(super) fn enrol_host(
         &mut self,
         tenant: &Name,
@@ -163,6 +166,11 @@ impl Decision<'_> {
         if held {
             return Err(Code::HostEnrolled
                 .reject(format!("another machine is host {host} already"))
+                .at("host"));
+        }
+        if self.state.next_stop_wait(tenant, host).is_some() {
+            return Err(Code::HostEnrolled
+                .reject(format!("another machine is host {host}, and may still run a `stop` job"))
                 .at("host"));
         }
         let (tenant, host) = (tenant.clone(), host.clone());
@@ -195,6 +203,24 @@ impl Decision<'_> {
         }
         self.emit(Event::HostLost { tenant: tenant.clone(), host: host.clone() });
         done(resource(tenant, host), true)
+    }
+
+    pub(super) fn end_stop_wait(&mut self, wait: &StopWait) -> Decided {
+        let StopWait { tenant, host, uid, session, waited_ms } = wait;
+        let row = self.need_host(tenant, host)?;
+        let is_lost = matches!(row.contact, Contact::Lost { .. });
+        if !is_lost || row.meta.uid != *uid || row.contact.session() != *session {
+            return Err(Code::StaleSession
+                .reject(format!("host {host} is not lost since session {session}"))
+                .at("session")
+                .with("current", row.contact.session()));
+        }
+        let changed = *waited_ms > *row.waited_ms;
+        if changed {
+            let (tenant, host) = (tenant.clone(), host.clone());
+            self.emit(Event::HostWaited { tenant, host, waited_ms: *waited_ms });
+        }
+        done(resource(tenant, host), changed)
     }
 
     pub(super) fn report_host(

@@ -36,8 +36,19 @@ impl Decision<'_> {
                 .at("host")
                 .with("obstacle", obstacle)
         })?;
+        let workload = job.workload.clone();
+        if self.context.feature_level >= crate::LEVEL_DATA
+            && !workload.process.migrations.is_empty()
+        {
+            // On other data its migrations have to run first. The claim keeps the host for it.
+            self.claim_volumes_on(key, &workload, host.clone());
+            if self.state.task_obstacle(key, &workload).is_some() {
+                return Ok(());
+            }
+        }
         self.emit(Event::JobAssigned { key: key.clone(), host: host.clone() });
         self.claim_volumes(key);
+        self.settle_volumes(key);
         if PlantedBug::DoubleApplyItem.is_planted() {
             self.emit(Event::JobAssigned { key: key.clone(), host: host.clone() });
         }
@@ -166,15 +177,15 @@ pub fn is_placeable(state: &State, key: &JobKey) -> bool {
 }
 
 /// Whether a copy may be evicted from its host. The host must be unreachable, and either an
-/// operator declared it lost, or the copy's last order had policy `stop`: then the copy is dead by
-/// now.
+/// operator declared it lost, or the copy's last order had policy `stop` and its `stopAfter` has
+/// passed: then the copy is dead by now.
 pub fn is_evictable(state: &State, tenant: &Name, placement: &Placement) -> bool {
     let Some(host) = state.host(tenant, &placement.host) else { return true };
     if in_contact(host) && !PlantedBug::EvictInContact.is_planted() {
         return false;
     }
     match placement.scheduled.workload.on_disconnect {
-        OnDisconnect::Stop => true,
+        OnDisconnect::Stop => !host.may_still_run(placement),
         OnDisconnect::KeepRunning | OnDisconnect::Replace => host.declared_lost,
     }
 }

@@ -48,6 +48,7 @@ fn owner(command: &Command) -> (Owner<'_>, &'static str) {
         Command::ExplainJobs { .. } => (Owner::Control, "job.trouble"),
         Command::AdvanceTime { .. } => (Owner::Control, "status"),
         Command::ConnectHost { .. } | Command::LoseHost { .. } => (Owner::Control, "host.contact"),
+        Command::EndStopWait(_) => (Owner::Control, "host.contact"),
         Command::RegisterImage { .. } => (Owner::Control, "image"),
         Command::UseToken { .. } => (Owner::Control, "token.uses_left"),
         Command::ApplyNode { .. } | Command::MarkNode { .. } => (Owner::Control, "node"),
@@ -56,7 +57,10 @@ fn owner(command: &Command) -> (Owner<'_>, &'static str) {
         }
         Command::ReportHost { tenant, host, .. } => (Owner::Agent(tenant, host), "host.facts"),
         Command::Volume(command) => match &**command {
-            VolumeCommand::Report { tenant, host, .. } => (Owner::Agent(tenant, host), "volumes"),
+            VolumeCommand::Report { tenant, host, .. }
+            | VolumeCommand::ReportData(crate::DataReport { tenant, host, .. }) => {
+                (Owner::Agent(tenant, host), "volumes")
+            }
             _ => (Owner::Operators, "spec"),
         },
         Command::Task(command) => match &**command {
@@ -65,15 +69,7 @@ fn owner(command: &Command) -> (Owner<'_>, &'static str) {
             }
             _ => (Owner::Operators, "spec"),
         },
-        Command::Infrastructure(command) => match &**command {
-            InfrastructureCommand::Report { tenant, host, .. } => {
-                (Owner::Agent(tenant, host), "host.runs")
-            }
-            InfrastructureCommand::SetCalendar { .. }
-            | InfrastructureCommand::AdvanceOperation { .. } => (Owner::Control, "status"),
-            InfrastructureCommand::UpdateNow { .. }
-            | InfrastructureCommand::RetryOperation { .. } => (Owner::Operators, "spec"),
-        },
+        Command::Infrastructure(command) => infrastructure_owner(command),
         Command::Batch(_)
         | Command::BatchSince { .. }
         | Command::ApplyTenant { .. }
@@ -106,5 +102,18 @@ fn owner(command: &Command) -> (Owner<'_>, &'static str) {
         | Command::RemoveContent { .. }
         | Command::RemoveNode { .. }
         | Command::RaiseFeatureLevel { .. } => (Owner::Operators, "spec"),
+    }
+}
+
+fn infrastructure_owner(command: &InfrastructureCommand) -> (Owner<'_>, &'static str) {
+    match command {
+        InfrastructureCommand::Report { tenant, host, .. } => {
+            (Owner::Agent(tenant, host), "host.runs")
+        }
+        InfrastructureCommand::SetCalendar { .. }
+        | InfrastructureCommand::AdvanceOperation { .. } => (Owner::Control, "status"),
+        InfrastructureCommand::UpdateNow { .. } | InfrastructureCommand::RetryOperation { .. } => {
+            (Owner::Operators, "spec")
+        }
     }
 }

@@ -60,6 +60,10 @@ impl Decision<'_> {
             RolloutPhase::Updating | RolloutPhase::Soaking(_) => false,
         };
         let changed = is_paused != paused;
+        let failed = self.state.failed_provider(tenant, row).map(|(name, _)| name.clone());
+        if let Some(provider) = failed.filter(|_| changed && !paused) {
+            self.pause_rollout(tenant, &provider, false)?;
+        }
         if changed {
             let step = Box::new(if paused { RolloutStep::Pause } else { RolloutStep::Resume });
             self.emit(Event::RolloutStepped {

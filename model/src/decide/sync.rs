@@ -86,9 +86,13 @@ impl Decision<'_> {
         }
         let revived = job.placements.last().filter(|_| !job.active);
         let revived = revived.filter(|placement| stays(&self.state, key, placement, &workload));
+        let revived = revived.filter(|placement| !self.has_later_copy(key, placement));
         let revived = revived.map(|placement| placement.assignment);
         self.emit(Event::JobUpdated { key: key.clone(), revived });
         self.claim_volumes(key);
+        if revived.is_some() {
+            self.settle_volumes(key);
+        }
         Ok(())
     }
 

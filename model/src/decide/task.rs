@@ -1,13 +1,14 @@
 //! Tasks and databases: the commands of operators, and the rules for changing their resources.
 
+mod repeat;
 mod report;
 mod step;
 mod sync;
 
 use super::{Decided, Decision, check, check::Checked, done, package::in_use};
 use crate::{
-    Database, DriverKind, Event, Name, Object, ObjectKind, ObjectSpec, Rejection, Task,
-    TaskCommand, TaskControl, TaskKey, TaskOwner, TaskState,
+    Database, DatabaseServer, DriverKind, Event, LEVEL_DATA, Name, Object, ObjectKind, ObjectSpec,
+    Rejection, Task, TaskCommand, TaskControl, TaskKey, TaskOwner, TaskState,
     limits::TASKS_MAX,
     rejection::Code,
     task::{
@@ -25,6 +26,9 @@ impl Decision<'_> {
                 self.retry_task(tenant, owner, cluster.as_ref())
             }
             TaskCommand::DropDatabase { tenant, name } => self.drop_database(tenant, name),
+            TaskCommand::Repeat { tenant, deployment, cluster, migration } => {
+                self.repeat_migrations((tenant, deployment), cluster.as_ref(), migration.as_ref())
+            }
             TaskCommand::Report { tenant, host, report } => self.report_task(tenant, host, report),
         }
     }
@@ -125,7 +129,29 @@ impl Decision<'_> {
             let message = format!("the {field} of database {name} cannot be renamed");
             return Err(Code::TaskImmutable.reject(message).at(format!("spec.{field}")));
         }
+        self.check_server(tenant, database)?;
         self.check_targets(tenant, &database.targets, "spec.targets")
+    }
+
+    /// Rejects an application that the server's deployment does not have. The deployment itself may come later.
+    fn check_server(&self, tenant: &Name, database: &Database) -> Checked {
+        let DatabaseServer::Application { deployment, application, .. } = &database.server else {
+            return Ok(());
+        };
+        let row = self.state.deployment(tenant, deployment);
+        let Some(package) = row.and_then(|row| self.state.package_of(tenant, &row.spec)) else {
+            return Ok(());
+        };
+        let names: Vec<&str> = package.applications.iter().map(|it| it.name.as_str()).collect();
+        if self.context.feature_level < LEVEL_DATA || names.contains(&application.as_str()) {
+            return Ok(());
+        }
+        let message = format!("deployment {deployment} has no application {application}");
+        let remedy = format!("write one of its applications: {}", names.join(", "));
+        Err(Rejection {
+            remedy,
+            ..Code::UnknownApplication.reject(message).at("spec.server.application")
+        })
     }
 
     /// Follows a new, changed or deleted resource of a simple kind.
@@ -154,6 +180,12 @@ impl Decision<'_> {
         let is_closed = matches!(self.state.task_owner(tenant, &owner), Some(Object { spec: ObjectSpec::Task(it), .. }) if !it.is_open());
         if is_new && is_closed && self.state.task_counts(tenant, &owner).total() == 0 {
             return Err(Code::NoTargets.reject("no cluster or host matches").at("spec.targets"));
+        }
+        let has_input = kind == ObjectKind::Task
+            && self.state.task(tenant, name).is_some_and(|it| *it.has_input);
+        if has_input && self.state.task_counts(tenant, &owner).total() > 1 {
+            let message = "a task with a standard input has only one target";
+            return Err(Code::TaskInvalid.reject(message).at("spec.targets"));
         }
         Ok(())
     }

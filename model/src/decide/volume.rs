@@ -1,8 +1,11 @@
 //! Volumes: rows for the volumes that jobs get, reports of agents, imports and deletions.
 
+mod restored;
+
 use super::{Decided, Decision, done, package::in_use};
 use crate::{
-    Event, JobKey, Key, Name, Revision, Slot, StoredVolume, VolumeCommand, VolumeId, VolumeKey,
+    Added, CopyDoubt, Digest, Event, JobKey, Key, Name, Rejection, Revision, Slot, StoredVolume,
+    VolumeCommand, VolumeId, VolumeKey,
     catalog::volume::is_plain,
     common::feature_level::LEVEL_VOLUMES,
     limits::{HOST_VOLUMES_MAX, PATH_MAX_BYTES},
@@ -19,7 +22,11 @@ impl Decision<'_> {
             VolumeCommand::DeleteWithDeployment { tenant, deployment, force } => {
                 self.delete_with_deployment(tenant, deployment, *force)
             }
-            VolumeCommand::Imported(key) => self.volume_imported(key),
+            VolumeCommand::Imported(key) => self.volume_imported(key, None),
+            VolumeCommand::ImportedArchive(key, digest) => self.volume_imported(key, Some(*digest)),
+            VolumeCommand::Exported(key, digest) => self.volume_exported(key, *digest),
+            VolumeCommand::Choose(key) => self.choose_volume(key),
+            VolumeCommand::ReportData(report) => self.report_data(report),
             VolumeCommand::Report { tenant, host, found, deleted } => {
                 self.report_volumes((tenant, host), found, deleted)
             }
@@ -52,7 +59,12 @@ impl Decision<'_> {
         }
     }
 
-    fn claim_volumes_on(&mut self, job: &JobKey, workload: &crate::Workload, host: Name) {
+    pub(super) fn claim_volumes_on(
+        &mut self,
+        job: &JobKey,
+        workload: &crate::Workload,
+        host: Name,
+    ) {
         // An older agent would never confirm a deletion. It reports its volumes after its upgrade.
         let agent = self.state.host(&job.tenant, &host).map_or(0, |row| row.agent.feature_level);
         if self.context.feature_level.min(agent) < LEVEL_VOLUMES {
@@ -73,19 +85,30 @@ impl Decision<'_> {
             };
             if !is_unused && !is_current {
                 let (used, left_on) = (self.context.revision, current.filter(|_| !is_per_host));
-                self.store_volume(key, |copy| (copy.used, copy.left_on) = (used, left_on));
+                if left_on.is_some() {
+                    self.data_replaced(&key);
+                }
+                self.store_volume(key, |copy| {
+                    (copy.used, copy.left_on) = (used, left_on);
+                    (copy.doubt.0, copy.exported.0) = (None, None);
+                });
+            } else if self.state.volumes.get(&key).is_some_and(|copy| copy.exported.is_some()) {
+                self.store_volume(key, |copy| copy.exported.0 = None);
             }
         }
     }
 
     /// Creates or changes a row.
-    fn store_volume(&mut self, key: VolumeKey, change: impl FnOnce(&mut StoredVolume)) {
+    pub(super) fn store_volume(&mut self, key: VolumeKey, change: impl FnOnce(&mut StoredVolume)) {
         let mut volume = self.state.volumes.get(&key).cloned().unwrap_or(StoredVolume {
             created_at: self.context.time,
             revision: Revision(0),
             used: Revision(0),
             left_on: None,
             deleting: false,
+            doubt: Added::default(),
+            owner: Added::default(),
+            exported: Added::default(),
         });
         change(&mut volume);
         volume.revision = self.context.revision;
@@ -98,8 +121,22 @@ impl Decision<'_> {
         let kept = self.state.volumes_of(tenant, deployment).filter(|(_, copy)| !copy.deleting);
         let keys: Vec<VolumeKey> = kept.map(|(key, _)| key.clone()).collect();
         let changed = !keys.is_empty();
-        keys.into_iter().for_each(|key| self.store_volume(key, |copy| copy.deleting = true));
+        keys.into_iter().for_each(|key| self.request_volume_deletion(key));
         changed
+    }
+
+    fn request_volume_deletion(&mut self, key: VolumeKey) {
+        if self.state.is_current_copy(&key) {
+            self.data_replaced(&key);
+        }
+        self.store_volume(key, |copy| copy.deleting = true);
+    }
+
+    /// Follows the removal of a host, which takes its copies along.
+    pub(super) fn lose_volumes_on(&mut self, tenant: &Name, host: &Name) {
+        let all = self.state.volumes_on(tenant, host).map(|(key, _)| key);
+        let current: Vec<_> = all.filter(|key| self.state.is_current_copy(key)).cloned().collect();
+        current.iter().for_each(|key| self.data_replaced(key));
     }
 
     fn delete_volume(&mut self, key: &VolumeKey) -> Decided {
@@ -116,7 +153,7 @@ impl Decision<'_> {
             if let Some(task) = self.state.task_with_volume(key) {
                 return Err(in_use(&format!("volume {key}"), &task.owner.to_string()).at("volume"));
             }
-            self.store_volume(key.clone(), |copy| copy.deleting = true);
+            self.request_volume_deletion(key.clone());
         }
         done(resource(key), changed)
     }
@@ -139,7 +176,47 @@ impl Decision<'_> {
         done(format!("tenants/{tenant}/deployments/{deployment}"), changed)
     }
 
-    fn volume_imported(&mut self, key: &VolumeKey) -> Decided {
+    fn volume_exported(&mut self, key: &VolumeKey, digest: Digest) -> Decided {
+        // The export of a job that runs is outdated at once.
+        let changed = self.state.volumes.get(key).is_some_and(|copy| !copy.deleting)
+            && self.state.users_of_volume(key).next().is_none();
+        if changed {
+            self.store_volume(key.clone(), |copy| copy.exported.0 = Some(Box::new(digest)));
+        }
+        done(resource(key), changed)
+    }
+
+    /// An import is a move if it brings the last export of the current copy to another host. Agents of earlier releases
+    /// name no `digest`.
+    fn volume_imported(&mut self, key: &VolumeKey, digest: Option<Digest>) -> Decided {
+        self.check_can_become_current(key)?;
+        let is_move = self.state.current_copy(key.clone()).is_some_and(|(from, copy)| {
+            from.host != key.host && digest.is_none_or(|it| copy.exported.as_deref() == Some(&it))
+        });
+        self.make_current(key, is_move)
+    }
+
+    fn choose_volume(&mut self, key: &VolumeKey) -> Decided {
+        self.check_can_become_current(key)?;
+        let is_same = self.state.current_copy(key.clone()).is_some_and(|(current, copy)| {
+            current == key && matches!(*copy.doubt, None | Some(CopyDoubt::Superseded))
+        });
+        self.make_current(key, is_same)
+    }
+
+    fn make_current(&mut self, key: &VolumeKey, has_same_data: bool) -> Decided {
+        if !has_same_data {
+            self.data_replaced(key);
+        }
+        let used = self.context.revision;
+        self.store_volume(key.clone(), |copy| {
+            (copy.used, copy.left_on) = (used, None);
+            (copy.doubt.0, copy.exported.0) = (None, None);
+        });
+        done(resource(key), true)
+    }
+
+    fn check_can_become_current(&self, key: &VolumeKey) -> Result<(), Rejection> {
         self.need_live_tenant(&key.tenant)?;
         self.need_trusted_host(&key.tenant, &key.host)?;
         if self.state.volumes.get(key).is_some_and(|copy| copy.deleting) {
@@ -153,9 +230,7 @@ impl Decision<'_> {
                 return Err(in_use(&format!("volume {key}"), &format!("jobs/{job}")).at("volume"));
             }
         }
-        let used = self.context.revision;
-        self.store_volume(key.clone(), |copy| (copy.used, copy.left_on) = (used, None));
-        done(resource(key), true)
+        Ok(())
     }
 
     fn report_volumes(

@@ -5,8 +5,8 @@
 
 use super::{settings::Choice, workload};
 use crate::{
-    Cluster, Deployment, DeploymentSpec, Job, JobKey, Name, Requirement, State, Workload,
-    state::index::Pair,
+    Cluster, Deployment, DeploymentSpec, DeploymentState, Job, JobKey, LEVEL_DATA, Name,
+    Requirement, RolloutPhase, State, Workload, state::index::Pair,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -18,6 +18,16 @@ pub struct Links {
     pub providers: BTreeMap<Name, Name>,
     /// Whether it was created as a provider, and is deleted with its last user.
     pub automatic: bool,
+    /// The deployments that no longer use it. Its volumes keep their names when it is deleted.
+    pub former_users: crate::Added<1514, BTreeSet<Name>>,
+}
+
+impl Deployment {
+    /// The spec that its clusters run or are getting: after a failed update, the one before.
+    pub(crate) fn effective_spec(&self) -> &DeploymentSpec {
+        let is_held = self.rollout.as_ref().is_some_and(|it| it.phase == RolloutPhase::Held);
+        if is_held { self.stable_spec() } else { &self.spec }
+    }
 }
 
 impl State {
@@ -199,6 +209,33 @@ impl State {
             .filter(|requirement| requirement.is_for(&key.application) && !had(requirement))
             .filter_map(|requirement| row.links.providers.get(&requirement.package))
             .find(|provider| !self.provider_runs(key, provider, true))
+    }
+
+    /// The provider that has failed to take the version which a deployment's update requires, with the reason.
+    pub(crate) fn failed_provider(
+        &self,
+        tenant: &Name,
+        user: &Deployment,
+    ) -> Option<(&Name, &str)> {
+        if self.globals.feature_level < LEVEL_DATA {
+            return None;
+        }
+        user.links.providers.values().find_map(|name| {
+            let provider = self.deployment(tenant, name)?;
+            let rollout = provider.rollout.as_deref()?;
+            let has_failed = rollout.phase == RolloutPhase::Held
+                || rollout.phase == RolloutPhase::Paused
+                    && provider.state == DeploymentState::Error;
+            let asks = |spec| {
+                let mut all = self.requirements_of(tenant, spec).into_iter();
+                all.any(|it| {
+                    self.meets(tenant, &provider.spec, it)
+                        && !self.meets(tenant, provider.stable_spec(), it)
+                })
+            };
+            (has_failed && asks(&user.spec) && !asks(user.stable_spec()))
+                .then_some((&provider.meta.name, rollout.reason.as_str()))
+        })
     }
 
     /// Whether a spec is the version and profile that a requirement names.

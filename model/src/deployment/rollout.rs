@@ -185,7 +185,11 @@ impl Proof {
                 proof.dark += jobs.unknown - jobs.unknown_seen;
             }
         }
-        proof
+        // A stopped cluster proves nothing, and holds nobody up.
+        match row.spec.stopped_on.contains(cluster) {
+            true => Self { running: 0, dark: proof.total, ..proof },
+            false => proof,
+        }
     }
 
     /// Whether no copy on a reachable host is left to wait for.
@@ -269,6 +273,10 @@ pub fn rollout_step(
     };
     if row.meta.deletion.is_some() || *row.spec.stopped {
         return None;
+    }
+    if let Some((provider, reason)) = state.failed_provider(tenant, row) {
+        let reason = format!("the required deployment {provider}: {reason}");
+        return Some(RolloutStep::Fail { reason });
     }
     let parts = state.deployment_clusters_of(tenant, deployment).filter(|(_, part)| part.targeted);
     let (updated, rest): (Vec<_>, Vec<_>) = parts.partition(|(_, part)| has_update(row, part));

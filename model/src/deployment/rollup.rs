@@ -84,7 +84,7 @@ pub(crate) fn deployment_cluster(state: &State, at: &Triple) -> Option<Summary> 
     let mut counts = Counts::default();
     let revision = row.revision_on(part);
     for ((.., application), workload) in state.workloads_of(tenant, deployment, revision) {
-        if terminating || *row.spec.stopped {
+        if terminating || row.spec.is_stopped_on(cluster) {
             break;
         }
         let total = workload::copies(state, (tenant, row), (cluster, application), workload);
@@ -102,7 +102,7 @@ pub(crate) fn deployment_cluster(state: &State, at: &Triple) -> Option<Summary> 
     }
     let going = terminating.then(|| "its jobs are going".to_owned());
     let worst = WorstJob::of(state, (tenant, row), Some(cluster));
-    let all = summary((row, None), going, counts, worst);
+    let all = summary((row, None), (going, row.spec.is_stopped_on(cluster)), counts, worst);
     Some(match part.queued.as_deref().filter(|_| all.state == DeploymentState::Running) {
         Some(wait) => Summary { text: format!("{}; {}", wait.text, all.text), ..all },
         None => all,
@@ -114,7 +114,21 @@ pub(crate) fn deployment(state: &State, at: &Pair, row: &Deployment, counts: Cou
     let going = evolve::deleting_text(&row.meta);
     let rollout = row.rollout.as_deref();
     let worst = WorstJob::of(state, (&at.0, row), None);
-    let all = summary((row, rollout), going, counts, worst);
+    let is_target = |it: &&Name| {
+        state.deployment_clusters.contains(&(at.0.clone(), at.1.clone(), (*it).clone()))
+    };
+    let stopped: Vec<&str> =
+        row.spec.stopped_on.iter().filter(is_target).take(4).map(Name::as_str).collect();
+    let is_stopped = *row.spec.stopped || counts.total == 0 && !stopped.is_empty();
+    let mut all = summary((row, rollout), (going, is_stopped), counts, worst);
+    if !is_stopped && !stopped.is_empty() {
+        let more = if stopped.len() > 3 { ", .." } else { "" };
+        all.text = format!(
+            "{}; stopped on {}{more}",
+            all.text,
+            stopped[..stopped.len().min(3)].join(", ")
+        );
+    }
     match row.flag().filter(|_| row.meta.deletion.is_none()) {
         Some(flag) if row.targetless_since.is_some() => Summary { text: flag.to_owned(), ..all },
         Some(flag) => Summary { text: format!("{flag}; {}", all.text), ..all },
@@ -142,7 +156,7 @@ fn rollout_text(row: &Deployment, rollout: &Rollout) -> String {
 
 fn summary(
     (row, rollout): (&Deployment, Option<&Rollout>),
-    going: Option<String>,
+    (going, stopped): (Option<String>, bool),
     counts: Counts,
     worst: WorstJob,
 ) -> Summary {
@@ -151,7 +165,7 @@ fn summary(
     let unreconciled = row.conditions.iter().find(|it| it.kind == "Reconciled" && !it.holds);
     let state = state_of(Inputs {
         terminating: going.is_some(),
-        stopped: *row.spec.stopped,
+        stopped,
         targetless: counts.total == 0 && row.targetless_since.is_some(),
         unreconciled: unreconciled.is_some(),
         troubled: worst.ends || is_held,

@@ -153,7 +153,7 @@ pub fn expected_jobs_on(
     let at = (tenant.clone(), deployment.clone(), cluster.clone());
     let part = state.deployment_clusters.get(&at).filter(|part| part.targeted);
     let row = state.deployment(tenant, deployment);
-    let wanted = row.filter(|row| row.meta.deletion.is_none() && !*row.spec.stopped);
+    let wanted = row.filter(|row| row.meta.deletion.is_none() && !row.spec.is_stopped_on(cluster));
     if let (Some(row), Some(part)) = (wanted, part) {
         let workloads = state.workloads_of(tenant, deployment, row.revision_on(part));
         for ((.., application), workload) in workloads {
@@ -186,7 +186,7 @@ pub fn expected_workload(state: &State, key: &JobKey) -> Option<Arc<Workload>> {
     let row = state.deployments.get(&(tenant.clone(), deployment.clone()))?;
     let at = (tenant.clone(), deployment.clone(), cluster.clone());
     let part = state.deployment_clusters.get(&at)?;
-    if row.meta.deletion.is_some() || !part.targeted || *row.spec.stopped {
+    if row.meta.deletion.is_some() || !part.targeted || row.spec.is_stopped_on(cluster) {
         return None;
     }
     let revision = row.revision_on(part);
@@ -308,7 +308,9 @@ pub(crate) fn superfluous(state: &State, key: &JobKey, job: &Job) -> Vec<(usize,
         let left = has_stopped(placement)
             && !keeps_place(state, key, &placement.host)
             && (is_passed_over || expected_workload(state, key).is_none());
-        if left || !seen && (distrusted || forced(state, key, &placement.host, job.active)) {
+        // Without its row nothing would keep another copy from starting.
+        let is_gone = !seen && !host.is_some_and(|host| host.may_still_run(placement));
+        if left || is_gone && (distrusted || forced(state, key, &placement.host, job.active)) {
             ends.push((position, CopyEnd::Drop));
         } else if placement.scheduled.active {
             let older = position + 1 < job.placements.len();
@@ -338,7 +340,7 @@ pub(crate) fn keeps_place(state: &State, key: &JobKey, host: &Name) -> bool {
         state.globals.feature_level >= crate::LEVEL_CHARTS
             && state.jobs.get(key).is_some_and(|job| job.workload.driver == crate::DriverKind::Helm)
     };
-    row.is_some_and(|row| *row.spec.stopped && row.meta.deletion.is_none())
+    row.is_some_and(|row| row.spec.is_stopped_on(&key.cluster) && row.meta.deletion.is_none())
         && part.is_some_and(|part| part.targeted)
         && feasible::belongs(state, key, host).is_ok()
         && (is_chart() || !state.host(&key.tenant, host).is_some_and(|host| *host.draining))

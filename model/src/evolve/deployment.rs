@@ -90,9 +90,11 @@ impl StateWriter<'_> {
             Some(before) => {
                 let mut row = before.clone();
                 if written.respecified {
-                    // A restart is nothing to return to.
+                    // Neither a restart nor the stop of one cluster is something to return to.
                     let (restarts, restarts_of) = (spec.restarts, spec.restarts_of.clone());
-                    let restarted = DeploymentSpec { restarts, restarts_of, ..row.spec.clone() };
+                    let stopped_on = spec.stopped_on.clone();
+                    let restarted =
+                        DeploymentSpec { restarts, restarts_of, stopped_on, ..row.spec.clone() };
                     if restarted != *spec {
                         row.revisions.push(DeploymentRevision {
                             generation: row.meta.generation,
@@ -250,6 +252,7 @@ pub(crate) fn workload_fields(spec: &DeploymentSpec, stateless: &[&Name]) -> Dep
         targets: crate::Targets::Selector(crate::Labels::new()),
         strategy: crate::Strategy::new(1),
         stopped: Added::default(),
+        stopped_on: Added::default(),
         follows_certified: Added::default(),
         ..spec.clone()
     };

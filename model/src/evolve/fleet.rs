@@ -147,6 +147,7 @@ impl StateWriter<'_> {
         let metered = self.state.wants_metered_session(tenant, host);
         let connect = |row: &mut Host| {
             row.metered = metered.into();
+            row.waited_ms.0 = 0;
             row.contact = Contact::Connected { node, session, since };
             row.state = HostState::Onboarded;
             row.declared_lost = false;
@@ -249,6 +250,8 @@ fn new_host(meta: Meta) -> Host {
         inherited: Default::default(),
         runs: Default::default(),
         metered: Default::default(),
+        reported_for: Default::default(),
+        waited_ms: Default::default(),
     }
 }
 

@@ -117,6 +117,12 @@ impl StateWriter<'_> {
         self.change_placement(key, assignment, |placement| {
             if current.order == placement.scheduled.revision {
                 placement.previous.0 = None;
+                // Until then the host may run a spec of the lost history.
+                if current.spec_revision == placement.scheduled.workload.spec_revision
+                    || current.phase == Phase::Stopped
+                {
+                    placement.unconfirmed.0 = false;
+                }
             }
             placement.current = Some(current.clone());
         });
@@ -200,7 +206,18 @@ impl StateWriter<'_> {
                 },
                 current: None,
                 previous: Added::default(),
+                unconfirmed: Added::default(),
             });
+        });
+    }
+
+    /// Like a new copy, but under the assignment that its host has, so that it runs on.
+    pub(super) fn job_adopted(&mut self, key: &JobKey, host: &Name, assignment: Assignment) {
+        self.job_assigned(key, host);
+        self.change_job(key, |job| job.data_on = Some(host.clone()));
+        self.change_placement(key, Assignment(self.context.revision.0), |copy| {
+            copy.assignment = assignment;
+            copy.unconfirmed.0 = copy.scheduled.workload.on_disconnect == crate::OnDisconnect::Stop;
         });
     }
 

@@ -236,6 +236,10 @@ pub struct Host {
     pub runs: Added<1306, Vec<crate::HostRun>>,
     /// Whether its last session began as a metered one.
     pub metered: Added<1401, bool>,
+    /// Time that has certainly passed since its loss, in ms. It is counted only for `stop` jobs that need it.
+    pub waited_ms: Added<1502, u64>,
+    /// The restore after which it has last reported its data: see [`Globals::restored_at`](crate::Globals).
+    pub reported_for: Added<1505, Revision>,
 }
 
 impl Host {

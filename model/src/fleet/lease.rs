@@ -26,7 +26,22 @@
 //! after the leader's state has the new session. So a loss also waits for TTL + grace from that
 //! moment.
 //!
-//! The grace allows for clocks that run at different speeds.
+//! An agent may open a second session while it keeps the first. Once the log has the second, the
+//! first node grants only from older confirmations (2), so this is the case above.
+//!
+//! Until its next session is admitted, a host may also renew the lease of its last one
+//! (`Agents.Renew`). Such a grant follows 1 and 2, so the leader's losses stay safe. The node that
+//! held the session declares its loss too, TTL + grace after the last renewal:
+//!
+//! 5. Each of these renewals counts as the last one.
+//! 6. The node grants nothing once it has decided to propose the loss, because a proposal may take
+//!    effect at any later time. Renewal and decision exclude each other under one lock.
+//! 7. Only the process that began the session renews it, and only for the same key and run of the
+//!    agent. A restarted node does not know which losses it has proposed, and session numbers begin
+//!    anew when a host is deleted and created again.
+//!
+//! The grace allows for clocks that run at different speeds. `stop_after` extends the argument to
+//! jobs that outlive the lease.
 
 use crate::{Contact, Host, HostState, Name, NodeId, PlantedBug, State, limits::REMOVED_NODES_MAX};
 use std::time::Duration;

@@ -44,6 +44,8 @@ pub enum Obstacle {
     WrongZone,
     /// Another host has the job's volumes.
     DataElsewhere,
+    /// After a restore it is not known where the job's newest data is.
+    DataInDoubt,
     /// One of the job's volumes on this host is being deleted.
     VolumeDeleting,
     /// Another application, a required deployment, a database or a task must come first on the cluster.
@@ -77,6 +79,7 @@ impl Obstacle {
             Self::PathNotOffered => "host path not offered",
             Self::PrivilegeNotAllowed => "capability, group or privileged mode not allowed",
             Self::DataElsewhere => "its data is on another host",
+            Self::DataInDoubt => "its data is in doubt since the restore",
             Self::VolumeDeleting => "volume being deleted",
             Self::Waits => "waiting for another application",
             Self::PortTaken => "port taken",
@@ -171,6 +174,7 @@ pub(crate) fn able(
         (needs_new, LEVEL_SERVING),
         (needs_process, LEVEL_REPOSITORIES),
         (needs_volumes, LEVEL_EXEC),
+        (*workload.process.stop_after_ms > 0, crate::LEVEL_STOP_AFTER),
         (known < LEVEL_VOLUMES && needs_level_of_volumes(workload), LEVEL_VOLUMES),
     ];
     if needed.iter().any(|(needs, level)| *needs && known < *level) {

@@ -33,11 +33,13 @@ pub(crate) fn fits_in_place(
     }
 }
 
-/// Whether a copy keeps its assignment under a new workload. A copy that becomes a `stop` job does not: an
-/// unreachable host would not learn of the new policy.
+/// Whether a copy keeps its assignment under a new workload. A copy that becomes a `stop` job does not, nor one
+/// whose `stopAfter` gets shorter: an unreachable host would not learn of the change.
 pub(crate) fn stays(state: &State, key: &JobKey, copy: &Placement, workload: &Workload) -> bool {
     let stop = |workload: &Workload| workload.on_disconnect == OnDisconnect::Stop;
     (stop(&copy.scheduled.workload) || !stop(workload))
+        && workload.process.stop_after_ms >= copy.scheduled.workload.process.stop_after_ms
+        && (stop(workload) || !*copy.unconfirmed)
         && fits_in_place(state, key, copy, workload).is_ok()
 }
 

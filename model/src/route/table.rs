@@ -166,8 +166,10 @@ impl State {
             let address = Some(address)
                 .filter(|text| text.parse::<IpAddr>().is_ok() || is_host_name(text))?;
             let host_lost = !matches!(host.contact, Contact::Connected { .. });
-            let has_ended =
-                host_lost && copy.scheduled.workload.on_disconnect == OnDisconnect::Stop;
+            let workload = &copy.scheduled.workload;
+            let has_ended = host_lost
+                && workload.on_disconnect == OnDisconnect::Stop
+                && *workload.process.stop_after_ms == 0;
             Some(Endpoint {
                 slot: key.slot.to_string(),
                 host: copy.host.clone(),

@@ -1,7 +1,7 @@
 //! Begins a new history of a state, after the loss of a majority or from a backup.
 
-use crate::{Revision, State};
-use std::mem::replace;
+use crate::{Host, LEVEL_DATA, OnDisconnect, Revision, State};
+use std::{mem::replace, sync::Arc};
 
 impl State {
     /// Begins a new history at `revision`, or at the state's own revision if that is higher. Every
@@ -10,6 +10,9 @@ impl State {
     /// Every copy of a job gets a new order under its present assignment. So agents accept the
     /// orders, whatever they received in between, and report the state of each job again; jobs that
     /// already follow their order are not touched.
+    ///
+    /// The lost history may have given any `stop` job a `stopAfter`, also if this state is of a
+    /// lower feature level. So each counts as having the longest one until its host confirms it.
     pub fn begin_history(&mut self, revision: Revision) {
         let revision = revision.max(self.globals.revision);
         self.globals.revision = revision;
@@ -17,6 +20,8 @@ impl State {
         for (key, job) in before.iter().filter(|(_, job)| !job.placements.is_empty()) {
             let mut job = job.clone();
             for placement in &mut job.placements {
+                placement.unconfirmed.0 =
+                    placement.scheduled.workload.on_disconnect == OnDisconnect::Stop;
                 let order = replace(&mut placement.scheduled.revision, revision);
                 // Keep the report on the order in force until a new one comes.
                 if let Some(current) = placement.current.as_mut().filter(|it| it.order == order) {
@@ -25,6 +30,21 @@ impl State {
             }
             job.revision = revision;
             self.put_job(key, Some(job));
+        }
+        // A lost host may have returned in the lost history.
+        let hosts = self.hosts.clone();
+        for (key, row) in hosts.iter().filter(|(_, row)| *row.waited_ms > 0) {
+            self.put_host(key.clone(), Some(Host { waited_ms: Default::default(), ..row.clone() }));
+        }
+        if self.globals.feature_level >= LEVEL_DATA {
+            self.globals.restored_at.0 = revision;
+            // The lost history may have changed the passwords.
+            let tasks = self.tasks.clone();
+            for (key, row) in tasks.iter() {
+                if let Some(row) = row.with_outdated_setup() {
+                    self.put_task(key, Some(Arc::new(row)));
+                }
+            }
         }
         // The changes belong to no command.
         self.take_changes();

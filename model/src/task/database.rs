@@ -6,15 +6,21 @@ use crate::{
     decide::check::{self, Checked},
     limits::{CA_BYTES_MAX, SQL_NAME_MAX_BYTES},
     retry::stable_hash,
+    state::index::Triple,
 };
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 /// The key of the random value from which nodes derive the passwords of each cluster.
 pub const PASSWORD_SEED: &str = "seed";
 
 /// The exit code with which the setup of a database asks for another attempt.
 pub const EXIT_UNREACHABLE: i32 = 75;
+
+const EXTENSIONS_MAX: usize = 64;
+
+/// The variable with the extensions of a setup. Agents of earlier releases would ignore it.
+pub(super) const EXTENSIONS: &str = "DATABASE_EXTENSIONS";
 
 /// The end of the name of a secret with generated passwords.
 const GENERATED: &str = "-passwords";
@@ -42,6 +48,8 @@ pub struct Database {
     pub user: String,
     /// The secret with the passwords of both roles; `None`: they are generated.
     pub passwords: Option<Name>,
+    /// The extensions that the admin creates.
+    pub extensions: Added<1512, Vec<String>>,
 }
 
 /// The place of a server.
@@ -136,6 +144,18 @@ pub struct Provision {
     pub drops: bool,
     /// The settings of the last run that succeeded. Jobs get these.
     pub ready: Option<Connection>,
+    /// Whether the server may have other data or passwords than that run left.
+    pub outdated: Added<1513, bool>,
+}
+
+impl super::TaskTarget {
+    /// The target of a database that has to be set up again; `None` for other targets.
+    pub(crate) fn with_outdated_setup(&self) -> Option<Self> {
+        let before = self.provision.as_deref().filter(|it| !it.drops)?;
+        // No settings have these inputs, so the next step begins a run.
+        let provision = Provision { inputs: 0, outdated: Added(true), ..before.clone() };
+        Some(Self { provision: Some(Box::new(provision)), ..self.clone() })
+    }
 }
 
 impl TlsMode {
@@ -188,6 +208,12 @@ impl Database {
         if ["public", "information_schema"].contains(&&*self.schema) {
             let message = format!("the schema {} belongs to PostgreSQL: name another", self.schema);
             return Err(invalid("spec.schema", message));
+        }
+        if self.extensions.len() > EXTENSIONS_MAX {
+            return Err(check::too_many("spec.extensions", self.extensions.len(), EXTENSIONS_MAX));
+        }
+        if !self.extensions.iter().all(|name| check::label_word(name)) {
+            return Err(invalid("spec.extensions", "write names such as postgis or uuid-ossp"));
         }
         if !check::label_word(&self.admin.key) {
             return Err(invalid("spec.admin.key", "this is not a valid key of a secret"));
@@ -276,9 +302,32 @@ impl State {
         }
     }
 
-    fn provision(&self, tenant: &Name, cluster: &Name, database: &Name) -> Option<&Provision> {
+    pub(super) fn provision(
+        &self,
+        tenant: &Name,
+        cluster: &Name,
+        database: &Name,
+    ) -> Option<&Provision> {
         let key = TaskKey::first(tenant, &TaskOwner::Database(database.clone()), Some(cluster));
         self.tasks.get(&key)?.provision.as_deref()
+    }
+
+    /// The databases that an application or its migrations use on a cluster, also while it is stopped.
+    pub(crate) fn databases_of(&self, at: &Triple, application: &Name) -> BTreeSet<&Name> {
+        let workload = self.workload_on(at, application);
+        let own = workload.into_iter().flat_map(|it| it.env.values());
+        let migrations = workload.into_iter().flat_map(|it| it.process.migrations.iter());
+        named_databases(own.chain(migrations.flat_map(|it| it.env.values()))).collect()
+    }
+
+    /// The workload of an application on a cluster, with its references to databases.
+    pub(crate) fn workload_on(&self, at: &Triple, application: &Name) -> Option<&Workload> {
+        let (tenant, deployment, cluster) = at.clone();
+        let row = self.deployment(&tenant, &deployment)?;
+        let revision = row.revision_on(self.deployment_clusters.get(at)?);
+        let general = (tenant.clone(), deployment.clone(), revision, application.clone());
+        let own = self.index.overridden.get(&(tenant, deployment, cluster, application.clone()));
+        own.or_else(|| self.index.workloads.get(&general)).map(|it| &**it)
     }
 
     /// The settings and the field behind the key of a secret, if a database on the cluster made that key.

@@ -1,7 +1,10 @@
 //! The conditions for a job to start or update: its databases, the tasks in `after`, and its migrations.
 
 use super::{Migration, TaskKey, TaskOwner, TaskPart, TaskState, database::named_databases};
-use crate::{Cluster, Digest, Job, JobKey, Name, PolicyMode, State, Workload, retry::stable_hash};
+use crate::{
+    Cluster, Digest, Job, JobKey, Name, PolicyMode, State, Workload, deployment::versions::numbers,
+    retry::stable_hash,
+};
 
 /// The target of one of a job's migrations.
 pub(crate) fn migration_key(job: &JobKey, workload: &Workload, migration: &Migration) -> TaskKey {
@@ -18,13 +21,6 @@ pub(crate) fn migration_key(job: &JobKey, workload: &Workload, migration: &Migra
             fingerprint: stable_hash(words.map(String::as_str)),
         },
     }
-}
-
-/// The numbers of a version such as 1.20.3. A long number alone may be the hash of a commit, which has no order.
-fn numbers(version: &str) -> Option<Vec<u64>> {
-    let version = version.strip_prefix('v').unwrap_or(version);
-    let parts = version.split('.').map(|part| part.parse().ok());
-    (version.contains('.') || version.len() < 7).then(|| parts.collect())?
 }
 
 impl State {
@@ -94,13 +90,33 @@ impl State {
             .revisions
             .iter()
             .any(|it| it.note.ran_at.is_some() && it.spec.has_version_of(spec));
-        let own_version = numbers(version).filter(|_| has_run)?;
+        // A site may have missed the version, and then it has never run everywhere.
+        let first_use = |version: &str| {
+            let mut specs =
+                deployment.revisions.iter().map(|it| &it.spec).chain([&deployment.spec]);
+            specs.position(|spec| {
+                let mut all =
+                    self.package_of(&key.tenant, spec).into_iter().flat_map(|it| &it.applications);
+                all.any(|it| it.name == *own && it.version == version)
+            })
+        };
+        // Without numbers, a version that has failed here and returns after a hotfix looks like a missed one.
+        let has_begun = self.task_runs_of(key).next().is_some();
+        let is_higher = |other: &str| {
+            let by_number = numbers(other).zip(numbers(version)).map(|(other, own)| other > own);
+            let came_later =
+                || first_use(other).zip(first_use(version)).is_some_and(|(other, own)| other > own);
+            has_run && by_number == Some(true)
+                || self.globals.feature_level >= crate::LEVEL_DATA
+                    && by_number.unwrap_or(!has_begun)
+                    && came_later()
+        };
         let mut all = self.targets_of(&key.tenant, &key.owner, Some(&key.cluster));
         all.find_map(|(other, row)| match &other.part {
             TaskPart::Migration { application, version, .. }
                 if application == own
                     && row.state == TaskState::Succeeded
-                    && numbers(version)? > own_version =>
+                    && is_higher(version) =>
             {
                 Some(format!("not needed: the data was migrated to version {version}"))
             }

@@ -1,9 +1,9 @@
 //! Chooses the host of a task.
 
-use super::{TaskKey, TaskPart, wanted::Work};
+use super::{TaskKey, TaskOwner, TaskPart, database::EXTENSIONS, wanted::Work};
 use crate::{
-    LEVEL_TASKS, Name, Obstacle, Resources, State, VolumeId, VolumeKey, bound_hosts,
-    expected_workload,
+    LEVEL_DATA, LEVEL_TASKS, Name, Obstacle, Resources, State, Value, VolumeId, VolumeKey,
+    bound_hosts, data_doubt, expected_workload, is_placeable,
     job::feasible::{able, fits},
     limits::HOST_TASKS_MAX,
     state::index::in_contact,
@@ -22,18 +22,32 @@ fn pinned(state: &State, key: &TaskKey, work: &Work) -> Result<Option<Name>, Str
         let names = work.workload.process.volumes.iter().filter_map(|volume| volume.name.0.clone());
         let volumes = names
             .map(|name| VolumeKey::of(job, VolumeId::Named(name), own.unwrap_or(&key.cluster)));
-        let found: BTreeSet<Name> = match own {
+        let mut found: BTreeSet<Name> = match own {
             Some(_) => volumes.filter(|it| state.volumes.contains(it)).map(|it| it.host).collect(),
             None => volumes.filter_map(|it| Some(state.current_copy(it)?.0.host.clone())).collect(),
         };
+        if found.is_empty() && state.globals.feature_level >= LEVEL_DATA {
+            // They may be those of a schedule that has not run yet.
+            let schedule =
+                TaskKey { owner: TaskOwner::Task(job.deployment.clone()), ..key.clone() };
+            found.extend(state.tasks.get(&schedule).and_then(|row| row.holder()).cloned());
+        }
         if found.is_empty() {
             return Err(format!("deployment {} has none of its volumes here", job.deployment));
         }
         hosts.extend(found);
     } else if own.is_none() {
-        let copy = state.jobs.get(job).and_then(|row| row.placements.last());
-        hosts = copy
-            .map_or_else(|| bound_hosts(state, job, &work.workload), |it| [it.host.clone()].into());
+        let (bound, mut copy) = (
+            bound_hosts(state, job, &work.workload),
+            state.jobs.get(job).and_then(|row| row.placements.last()),
+        );
+        if state.globals.feature_level >= LEVEL_DATA {
+            // The job's data may have left the host of its last copy.
+            copy.take_if(|it| {
+                is_placeable(state, job) || !(bound.is_empty() || bound.contains(&it.host))
+            });
+        }
+        hosts = copy.map_or(bound, |it| [it.host.clone()].into());
     }
     match hosts.len() {
         0 | 1 => Ok(hosts.pop_first()),
@@ -45,7 +59,10 @@ fn pinned(state: &State, key: &TaskKey, work: &Work) -> Result<Option<Name>, Str
 fn is_able(state: &State, work: &Work, host: &Name) -> Result<(), Obstacle> {
     able(state, &work.job, &work.workload, host)?;
     let row = state.host(&work.job.tenant, host).ok_or(Obstacle::UnknownHost)?;
-    if row.agent.feature_level < LEVEL_TASKS {
+    let has_extensions = work.provision.is_some()
+        && matches!(work.workload.env.get(EXTENSIONS), Some(Value::Literal(all)) if !all.is_empty());
+    let needed = if has_extensions || work.has_input { LEVEL_DATA } else { LEVEL_TASKS };
+    if row.agent.feature_level < needed {
         return Err(Obstacle::AgentTooOld);
     }
     let is_deleted =
@@ -60,13 +77,18 @@ fn is_able(state: &State, work: &Work, host: &Name) -> Result<(), Obstacle> {
 /// Whether a host may keep a schedule. Being out of contact does not matter.
 pub(crate) fn may_keep(state: &State, key: &TaskKey, work: &Work, host: &Name) -> bool {
     let is_drained = state.host(&key.tenant, host).is_some_and(|row| *row.draining);
+    let doubt = data_doubt(state, &work.job, &work.workload);
     is_able(state, work, host).is_ok()
+        && doubt.is_none_or(|doubt| work.schedule.is_some() && !doubt.is_certain())
         && pinned(state, key, work).is_ok_and(|pinned| pinned.is_none_or(|it| it == *host))
         && !(is_drained && choose(state, key, work).is_ok_and(|other| other != *host))
 }
 
 /// The host for a task, or why there is none.
 pub(crate) fn choose(state: &State, key: &TaskKey, work: &Work) -> Result<Name, String> {
+    if let Some(doubt) = data_doubt(state, &work.job, &work.workload) {
+        return Err(doubt.to_string());
+    }
     let (tenant, pinned) = (&key.tenant, pinned(state, key, work)?);
     let members = state.cluster(tenant, &key.cluster).into_iter().flat_map(|row| &row.spec.members);
     let mut hosts: Vec<&Name> =

@@ -42,6 +42,8 @@ pub struct Task {
     pub schedule: Option<Schedule>,
     /// Whether it is deleted when newer ones have finished.
     pub temporary: bool,
+    /// Whether it waits for a standard input, which its only target gets from an operator.
+    pub has_input: crate::Added<1511, bool>,
 }
 
 /// The rules for the attempts of one run.
@@ -127,6 +129,9 @@ impl Task {
     }
 
     pub(crate) fn check(&self) -> Checked {
+        if *self.has_input && self.is_open() {
+            return Err(invalid("spec.stdin", "only a task that runs once has a standard input"));
+        }
         if self.targets.is_none() && self.hosts.is_empty()
             || self.targets == Some(Targets::Required)
         {

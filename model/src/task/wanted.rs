@@ -42,6 +42,8 @@ pub(crate) struct Work {
     pub(crate) provision: Option<Provision>,
     /// The host that it prefers.
     pub(crate) near: Option<Name>,
+    pub(crate) servers: Vec<(String, u16)>,
+    pub(crate) has_input: bool,
 }
 
 impl Work {
@@ -55,7 +57,8 @@ impl Work {
             application,
             slot: Slot::Run(0),
         };
-        Self { job, deployment: None, workload, rules, schedule: None, provision: None, near: None }
+        let (deployment, schedule, provision, near, servers, has_input) = Default::default();
+        Self { job, deployment, workload, rules, schedule, provision, near, servers, has_input }
     }
 }
 
@@ -184,8 +187,11 @@ fn task(state: &State, key: &TaskKey, task: &Task) -> Result<Work, String> {
     };
     let workload = state.with_databases(&key.tenant, &key.cluster, Arc::new(workload));
     let data_of = task.volumes_from.as_ref().unwrap_or(key.owner.name());
-    let work =
-        Work { schedule: task.schedule.clone(), ..Work::new(key, data_of, workload, task.rules) };
+    let work = Work {
+        schedule: task.schedule.clone(),
+        has_input: *task.has_input,
+        ..Work::new(key, data_of, workload, task.rules)
+    };
     let missing = state.missing_input(&work.job, &work.workload);
     missing.or_else(|| missing_secret(state, &key.tenant, task)).map_or(Ok(work), Err)
 }
@@ -225,10 +231,12 @@ fn migration(state: &State, key: &TaskKey) -> Option<Wanted> {
         waits_for(state, &job, &application).or_else(|| state.missing_provider(&job, &application));
     let first = first.map(|first| format!("{first} has to run on the cluster first"));
     let is_in_line = in_line.is_some();
-    let work = match in_line.or(first).or_else(|| state.missing_input(&job, &workload)) {
-        Some(reason) => Err(reason),
-        None => Ok(Work {
+    let missing = in_line.or(first).or_else(|| state.missing_input(&job, &workload));
+    let work = match missing.map_or_else(|| servers(state, &job), Err) {
+        Err(reason) => Err(reason),
+        Ok(servers) => Ok(Work {
             job,
+            servers,
             deployment: Some(of),
             ..Work::new(key, deployment, workload, own.rules)
         }),
@@ -245,6 +253,29 @@ fn migration(state: &State, key: &TaskKey) -> Option<Wanted> {
     })
 }
 
+/// The servers of the databases that the migrations of a job use, or the database that they wait for.
+fn servers(state: &State, job: &JobKey) -> Result<Vec<(String, u16)>, String> {
+    if state.globals.feature_level < crate::LEVEL_DATA {
+        return Ok(Vec::new());
+    }
+    let (at, mut all) =
+        ((job.tenant.clone(), job.deployment.clone(), job.cluster.clone()), Vec::new());
+    for name in state.databases_of(&at, &job.application) {
+        let Some(provision) = state.provision(&job.tenant, &job.cluster, name) else { continue };
+        if *provision.outdated {
+            return Err(format!("database {name} has to be set up again first"));
+        }
+        // The passwords that it would get may be replaced before it logs in.
+        let key =
+            TaskKey::first(&job.tenant, &TaskOwner::Database(name.clone()), Some(&job.cluster));
+        if state.tasks.get(&key).is_some_and(|row| row.order.is_some() && !row.state.is_final()) {
+            return Err(format!("the setup of database {name} has to end first"));
+        }
+        all.extend(provision.ready.iter().map(|it| (it.host.clone(), it.port)));
+    }
+    Ok(all)
+}
+
 /// The application's workload with another program, and without ports and probes.
 fn migration_workload(application: &Workload, migration: &Migration) -> Workload {
     let mut workload = application.clone();
@@ -258,6 +289,7 @@ fn migration_workload(application: &Workload, migration: &Migration) -> Workload
     }
     process.args.clone_from(&migration.args);
     process.migrations.clear();
+    process.stop_after_ms.0 = 0;
     // Process 1 ignores the signal of a timeout.
     process.container.without_init = false;
     workload.image = migration.image.unwrap_or(application.image);

@@ -14,7 +14,7 @@ use crate::{
 use std::{collections::BTreeSet, sync::Arc};
 
 /// The current copies of a job's volumes.
-fn current_copies<'a>(
+pub(crate) fn current_copies<'a>(
     state: &'a State,
     key: &JobKey,
     workload: &Workload,
@@ -35,14 +35,21 @@ fn is_outdated(state: &State, job: &JobKey, (key, copy): (&VolumeKey, &StoredVol
 }
 
 /// Whether data on `host` keeps the job there.
-fn binds(state: &State, key: &JobKey, workload: &Workload, host: &Name) -> bool {
+pub(super) fn binds(state: &State, key: &JobKey, workload: &Workload, host: &Name) -> bool {
     let Some(row) = state.host(&key.tenant, host) else { return false };
     let is_given_up = match workload.on_disconnect {
         OnDisconnect::KeepRunning => row.declared_lost,
         OnDisconnect::Stop => !in_contact(row),
         OnDisconnect::Replace => is_replaceable(Some(row)),
     };
-    !is_given_up && !*row.draining && belongs(state, key, host).is_ok()
+    // A job that shares the volume may still write to it.
+    let is_in_use = || {
+        let jobs = state.jobs_on(&key.tenant, host);
+        let own = jobs.filter(|(other, _)| other.deployment == key.deployment);
+        let mut placed = own.flat_map(|(_, job)| &job.placements);
+        placed.any(|copy| copy.host == *host && row.may_still_run(copy))
+    };
+    (!is_given_up || is_in_use()) && !*row.draining && belongs(state, key, host).is_ok()
 }
 
 /// The names of a workload's named volumes.
@@ -114,6 +121,13 @@ pub(crate) fn allows(
 ) -> Result<(), Obstacle> {
     if bound_hosts(state, key, workload).iter().any(|bound| bound != host) {
         return Err(Obstacle::DataElsewhere);
+    }
+    let is_here =
+        |job: &Job| job.placements.iter().any(|it| it.host == *host && it.scheduled.active);
+    if crate::data_doubt(state, key, workload).is_some()
+        && !state.jobs.get(key).is_some_and(is_here)
+    {
+        return Err(Obstacle::DataInDoubt);
     }
     let is_deleted = |id: VolumeId| {
         state.volumes.get(&VolumeKey::of(key, id, host)).is_some_and(|copy| copy.deleting)

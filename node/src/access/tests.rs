@@ -157,7 +157,7 @@ fn has_no_other_end(path: &str) -> bool {
         "Routes/",
         "Infrastructure/Retry",
         "Volumes/D",
-        "Volumes/Upload",
+        "Volumes/U",
     ]
     .iter()
     .any(|service| path.contains(&format!("muster.v1.{service}")))

@@ -95,6 +95,14 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         here.is_some() || !self.holders(&item).await.is_empty()
     }
 
+    /// Whether every node says that it lacks the bytes.
+    pub(crate) async fn is_lost(&self, tenant: &Name, blob: Blob) -> bool {
+        let digest = Digest::from_bytes(blob.digest.0);
+        let Some(item) = Item::copy(tenant, digest, blob.size_bytes) else { return false };
+        matches!(self.inner.local.store.blob(&digest).await, Ok(None))
+            && self.no_peer_has(&item).await
+    }
+
     /// Reads all of a document: a manifest or a configuration.
     pub(crate) async fn whole_content(&self, tenant: &Name, blob: Blob) -> Result<Bytes, Status> {
         if blob.size_bytes > DOCUMENT_BYTES_MAX {

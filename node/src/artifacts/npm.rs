@@ -114,14 +114,19 @@ impl<L: Ledger, D: Disk> NpmStore<L, D> {
         tenant: &Name,
         repository: &Repository,
     ) -> Result<Option<Packument>, Status> {
-        let Some(blob) =
-            state.tagged(tenant, repository, NPM_METADATA).and_then(|(_, row)| row.blob())
-        else {
+        let row = state.tagged(tenant, repository, NPM_METADATA).map(|(_, row)| row);
+        let Some((row, blob)) = row.and_then(|row| Some((row, row.blob()?))) else {
             return Ok(None);
         };
-        // After a restore the bytes may be gone. A copy is then fetched again.
-        if is_copy(state, tenant, repository) && !self.artifacts.is_available(tenant, blob).await {
+        // After a restore the bytes may be gone. A copy is then fetched again, and a package is published again. The
+        // revision of a restore is its time in microseconds.
+        let is_copy = is_copy(state, tenant, repository);
+        let is_from_backup = row.since.0.saturating_mul(1_000) < state.globals.restored_at.0.0;
+        if is_copy && !self.artifacts.is_available(tenant, blob).await {
             return Ok(None);
+        }
+        if is_from_backup && self.artifacts.is_lost(tenant, blob).await {
+            return Ok(Some(Packument::lost(repository.npm_package().unwrap_or_default())));
         }
         let parts: Vec<_> =
             self.artifacts.content(tenant, blob, (0, blob.size_bytes)).await?.try_collect().await?;
@@ -211,6 +216,11 @@ impl<L: Ledger, D: Disk> NpmStore<L, D> {
                 old.versions.keys().filter(|it| !new.versions.contains_key(*it) && served(it));
             let mut remove: Vec<_> =
                 gone.map(|version| ContentName::Tag(npm_tag(version))).collect();
+            if let Some((version, blob)) = tarball
+                && state.npm_tarball(tenant, &repository, version).is_some_and(|it| it != blob)
+            {
+                return Err(of_npm(NpmError::published_before(&at.name, version)));
+            }
             let tarball = tarball.filter(|(version, _)| !served(version));
             let mut items: Vec<_> = tarball
                 .into_iter()

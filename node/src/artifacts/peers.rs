@@ -294,13 +294,25 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
 
     /// The reachable nodes that have a complete copy of an item.
     pub(super) async fn holders(&self, item: &Item) -> Vec<NodeId> {
+        self.ask_all(item).await.0
+    }
+
+    /// Whether all other nodes answer, and none has a complete copy of an item.
+    pub(super) async fn no_peer_has(&self, item: &Item) -> bool {
+        let (holders, silent) = self.ask_all(item).await;
+        holders.is_empty() && silent == 0
+    }
+
+    /// The other nodes that have a complete copy, and the number of those that do not answer.
+    async fn ask_all(&self, item: &Item) -> (Vec<NodeId>, usize) {
         let own = self.inner.context.node_id;
         let members = self.inner.raft_group.members();
         let others: BTreeSet<NodeId> =
             members.iter().map(|member| member.id).filter(|id| *id != own).collect();
         let answers = self.ask(item, &others, others.len()).await;
         let whole = |held: &StoredPart| held.complete && held.size_bytes == item.size_bytes;
-        answers.into_iter().filter(|(_, held)| whole(held)).map(|(id, _)| id).collect()
+        let silent = others.len() - answers.len();
+        (answers.into_iter().filter(|(_, held)| whole(held)).map(|(id, _)| id).collect(), silent)
     }
 }
 

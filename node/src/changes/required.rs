@@ -80,6 +80,34 @@ pub(super) fn changes(
     all
 }
 
+/// Names the providers that a rollback changes, and those that keep another version than it requires.
+pub(crate) fn of_rollback(
+    before: &State,
+    after: &State,
+    (tenant, name): (&Name, &Name),
+) -> Vec<v1::Warning> {
+    let warning = |code: &str, message| v1::Warning {
+        resource: resource(tenant, name),
+        code: code.to_owned(),
+        message,
+    };
+    let changed = changes(before, after, [(tenant, name)].into()).into_iter().filter_map(|it| {
+        let verb = match it.change() {
+            RequiredChange::Created => "creates",
+            RequiredChange::Updated => "updates",
+            RequiredChange::Deleted => "deletes",
+            RequiredChange::Shared | RequiredChange::Unspecified => return None,
+        };
+        let provider = it.resource.rsplit('/').next()?;
+        let message =
+            format!("this also {verb} the required deployment {provider}: {}", it.package);
+        Some(warning("CHANGES_REQUIRED", message))
+    });
+    let unmet =
+        after.deployment(tenant, name).into_iter().flat_map(|row| unmet(after, tenant, row, name));
+    changed.chain(unmet.map(|message| warning("REQUIREMENT_UNMET", message))).collect()
+}
+
 /// Names the requirements that are not met after a command.
 pub(super) fn warnings(state: &State, command: &Command) -> Vec<v1::Warning> {
     let (resource, messages): (_, BTreeSet<String>) = match command {

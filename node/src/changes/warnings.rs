@@ -27,6 +27,7 @@ pub(super) fn of_deployment(state: &State, tenant: &Name, name: &Name) -> Vec<v1
         ("UNCERTIFIED", deployment.flag().map(|text| format!("{text}{no_start}"))),
         ("NO_MATCHING_CLUSTER", unmatched),
         ("VOLUME_UNUSED", dropped_volumes(state, tenant, deployment)),
+        ("STOP_WITHOUT_FAILOVER", stop_without_failover(state, tenant, deployment)),
     ];
     all.into_iter().filter_map(warning).collect()
 }
@@ -101,6 +102,27 @@ pub(super) fn of_routes(before: &State, state: &State, tenant: &Name) -> Vec<v1:
         })
     });
     warnings.collect()
+}
+
+/// Names an application that stops without contact on a cluster where no other host could take it over.
+fn stop_without_failover(state: &State, tenant: &Name, row: &Deployment) -> Option<String> {
+    if state.globals.feature_level < model::LEVEL_STOP_AFTER || *row.spec.stopped {
+        return None;
+    }
+    let name = &row.meta.name;
+    let ((.., application), _) =
+        state.workloads_of(tenant, name, row.workload_revision).find(|(_, workload)| {
+            workload.on_disconnect == model::OnDisconnect::Stop
+                && *workload.process.stop_after_ms == 0
+        })?;
+    let ((.., cluster), _) = state.deployment_clusters_of(tenant, name).find(|(at, part)| {
+        part.targeted
+            && state.cluster(tenant, &at.2).is_some_and(|found| found.spec.members.len() == 1)
+    })?;
+    Some(format!(
+        "{application} stops when its host loses contact, and cluster {cluster} has no other host; \
+         set stopAfter (--stop-after) to let it run longer"
+    ))
 }
 
 /// Names the volumes that jobs use now, and that the deployment's newest spec does not mount.

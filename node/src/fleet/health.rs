@@ -106,7 +106,9 @@ impl<'a> View<'a> {
         let current = copy.and_then(|copy| copy.current.as_ref());
         let runs = current.is_some_and(|current| current.phase == Phase::Running && current.stable);
         let is_stopped = || {
-            self.state.deployment(self.tenant, &key.deployment).is_some_and(|row| *row.spec.stopped)
+            self.state
+                .deployment(self.tenant, &key.deployment)
+                .is_some_and(|row| row.spec.is_stopped_on(&key.cluster))
         };
         match self.cause(key, job) {
             _ if copy.is_some_and(|copy| self.is_lost(&copy.host)) => Health::Lost,

@@ -20,6 +20,9 @@ const TEXT_MAX: usize = 500;
 /// Clusters that lose contact this soon after each other probably have one cause, in ms.
 const BURST_MS: u64 = 60_000;
 
+const STOP_JOBS_WAIT: &str = "These jobs move after their stopAfter, or after 24 hours if the host \
+    has not reported since a restore. Declare a host lost only if its machine is off.";
+
 /// One cause, before it becomes a message.
 pub(super) struct Found<'a> {
     id: String,
@@ -275,7 +278,9 @@ impl<'a> View<'a> {
                     item.cluster(self).and_then(|name| self.state.cluster(self.tenant, name));
                 cluster.is_none_or(|cluster| self.reach(cluster).connected > 0)
             };
-            for text in health::reported(host).chain(is_lost.then_some("")) {
+            let waits = || self.state.next_stop_wait(self.tenant, &host.meta.name).is_some();
+            let lost = is_lost.then(|| if waits() { STOP_JOBS_WAIT } else { "" });
+            for text in health::reported(host).chain(lost) {
                 let found = groups.entry(text).or_insert_with(|| {
                     Found::new(format!("hosts/{}", cut(text, 60)), Health::Degraded, self.now)
                 });
@@ -291,6 +296,11 @@ impl<'a> View<'a> {
                 "" => Found {
                     title: format!("{hosts} {is} out of contact"),
                     text: "Declare a host lost if it will not return.".to_owned(),
+                    ..found
+                },
+                STOP_JOBS_WAIT => Found {
+                    title: format!("{hosts} {is} out of contact, and may still run stop jobs"),
+                    text: text.to_owned(),
                     ..found
                 },
                 _ => Found {

@@ -21,6 +21,13 @@ use storage::Disk;
 /// not valid yet, and older programs reject them.
 const CHECK_MAX: Duration = Duration::from_secs(60);
 
+/// The time at which a certificate is renewed.
+#[derive(Clone, Copy, PartialEq)]
+enum When {
+    Due,
+    Now,
+}
+
 /// Renews the certificates of one node.
 pub(crate) struct Renewal<D: Disk> {
     disk: D,
@@ -62,8 +69,21 @@ impl<D: Disk> Renewal<D> {
 
     /// Renews certificates that are due. A failed renewal is retried at the next check.
     pub(crate) async fn renew_due(&self) {
+        self.renew_own(When::Due).await;
+        if let Err(error) = self.renew_operator().await {
+            tracing::warn!(?error, "could not renew the first operator's certificate");
+        }
+    }
+
+    /// Renews the node's certificate at once, so that it names the node's new addresses. Clients of
+    /// the web port check them.
+    pub(crate) async fn renew_names(&self) {
+        self.renew_own(When::Now).await;
+    }
+
+    async fn renew_own(&self, when: When) {
         let own = self.certificate.current();
-        match self.renewed(&own, &self.folders.identity()).await {
+        match self.renewed(&own, &self.folders.identity(), when).await {
             Ok(Some(bundle)) => self.certificate.replace(bundle),
             Ok(None) => {}
             Err(error) => {
@@ -71,28 +91,26 @@ impl<D: Disk> Renewal<D> {
                 tracing::error!(?error, not_after_ms, "could not renew this node's certificate");
             }
         }
-        if let Err(error) = self.renew_operator().await {
-            tracing::warn!(?error, "could not renew the first operator's certificate");
-        }
     }
 
     async fn renew_operator(&self) -> Result<(), NodeIdentityError> {
         let folder = self.folders.admin();
         if CertificateBundle::exists(&folder) {
-            self.renewed(&CertificateBundle::load(&folder)?, &folder).await?;
+            self.renewed(&CertificateBundle::load(&folder)?, &folder, When::Due).await?;
         }
         Ok(())
     }
 
-    /// Renews the certificate of `bundle` in `folder` if it is due.
+    /// Renews the certificate of `bundle` in `folder`, unless it is too early.
     async fn renewed(
         &self,
         bundle: &CertificateBundle,
         folder: &Path,
+        when: When,
     ) -> Result<Option<CertificateBundle>, NodeIdentityError> {
         let now = self.clock.now();
         let is_ours = bundle.trust().sha256() == self.authority.sha256();
-        if !is_ours || !bundle.renew_due(now.0) {
+        if !is_ours || (when == When::Due && !bundle.renew_due(now.0)) {
             return Ok(None);
         }
         let principal = bundle.identity().principal.clone();

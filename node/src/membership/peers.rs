@@ -5,7 +5,11 @@
 //! fail can drop it with [`Peers::forget`]. The TLS handshake proves the node id, independently of
 //! the address.
 
-use api::{BoxFuture, Network, network::GrpcConfig};
+use api::{
+    BoxFuture, Network,
+    network::GrpcConfig,
+    v1::{self, inspect_client::InspectClient},
+};
 use identity::ClientConfig;
 use model::NodeId;
 use std::{
@@ -16,6 +20,10 @@ use std::{
 };
 use tokio::time::Instant;
 use tonic::{Status, transport::Channel};
+
+/// Time for a new connection and one call, also to a distant site. An address that drops all
+/// packets delays a move by this much.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 type Open = dyn Fn(NodeId, &str) -> Result<Channel, Status> + Send + Sync;
 type Resolve = dyn Fn(NodeId) -> Option<String> + Send + Sync;
@@ -95,6 +103,14 @@ impl Peers {
         let channel = (self.open)(id, &addr)?;
         channels.insert(id, OpenChannel { addr, channel: channel.clone(), since: Instant::now() });
         Ok(channel)
+    }
+
+    /// The status of the process that proves to be node `id` at `addr`, if one answers in time.
+    pub(crate) async fn probe(&self, id: NodeId, addr: &str) -> Option<v1::NodeStatus> {
+        let mut client = InspectClient::new((self.open)(id, addr).ok()?);
+        let asking = Box::pin(client.get_status(v1::GetNodeStatusRequest {}));
+        let answer = tokio::time::timeout(PROBE_TIMEOUT, asking).await;
+        Some(answer.ok()?.ok()?.into_inner())
     }
 
     /// Drops the channel to a node; the next use opens a new one.

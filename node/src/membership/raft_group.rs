@@ -31,6 +31,9 @@ pub trait RaftGroup: Send + Sync + 'static {
     /// Changes the members or the leader, through the current leader; safe to repeat.
     fn change(&self, change: MemberChange, deadline: Instant) -> BoxFuture<'_, Result<(), Error>>;
 
+    /// Calls a member at the addresses that it has announced, before the group has recorded them.
+    fn note_addresses(&self, _id: NodeId, _peer: Peer) {}
+
     /// Stops the ledger because a peer reported that this node was removed.
     fn note_removed(&self);
 
@@ -75,6 +78,10 @@ impl RaftGroup for LedgerRaftGroup {
 
     fn change(&self, change: MemberChange, deadline: Instant) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(self.ledger.change_members(change, deadline))
+    }
+
+    fn note_addresses(&self, id: NodeId, peer: Peer) {
+        self.ledger.note_addresses(id, peer);
     }
 
     fn note_removed(&self) {

@@ -5,7 +5,7 @@ use storage::{Disk, Fault};
 
 /// Names allowed in a data folder without `node.json`: remains of an interrupted first start, files
 /// that an operator puts there before, and `lost+found`.
-const OWN: [&str; 10] = [
+const OWN: [&str; 11] = [
     "lock",
     "identity",
     "admin",
@@ -13,6 +13,7 @@ const OWN: [&str; 10] = [
     "snapshots",
     "kv",
     "blobs",
+    "backups",
     "newcomer",
     "muster.toml",
     "lost+found",

@@ -20,6 +20,10 @@ pub const ROLE: &str = "ROLE";
 /// FAILED_PRECONDITION: a control node does not know the current feature level. `decide` uses the
 /// same code.
 pub const RULES_UNKNOWN: &str = "RULES_UNKNOWN";
+/// FAILED_PRECONDITION: a control node announces a new address, but also answers at its old one.
+pub const NODE_COPIED: &str = "NODE_COPIED";
+/// FAILED_PRECONDITION: a control node does not answer at the address that it announces.
+pub const NODE_UNREACHABLE: &str = "NODE_UNREACHABLE";
 /// NOT_FOUND: the caller has no role in the tenant. The text does not reveal whether it exists.
 pub const UNKNOWN_TENANT: &str = "UNKNOWN_TENANT";
 

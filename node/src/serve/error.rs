@@ -61,6 +61,14 @@ pub enum ServeError {
         /// Its id.
         node: NodeId,
     },
+    /// The node runs from another copy of its folder, or has moved on with one.
+    #[error("node {node} runs or ran at {addr} from another copy of this folder")]
+    Copied {
+        /// Its id.
+        node: NodeId,
+        /// The peer address of the other process.
+        addr: String,
+    },
     /// The ledger stopped, so the node must stop.
     #[error("the ledger stopped: {reason}")]
     Stopped {
@@ -93,6 +101,11 @@ impl ServeError {
                 "DIVERGED",
                 "`muster storage rejoin DIR --force --server OTHER --identity ADMIN` makes it a \
                  new node that copies all data from the others",
+            )),
+            Self::Copied { .. } => Some((
+                "NODE_COPIED",
+                "keep the node at that address and delete this folder; to move the node, stop it \
+                 first and then copy its folder again",
             )),
             _ => None,
         }

@@ -85,6 +85,7 @@ pub(super) fn node_context<F: Network, D: Disk, H: KvFactory>(
         stop: CancellationToken::new(),
         started_at: env.clock.now(),
         web: Default::default(),
+        backups: Default::default(),
         config: Arc::new(config),
     })
 }

@@ -1,4 +1,4 @@
-//! The service for agents: sessions, and commands in jobs. Each is a stream of its own.
+//! The service for agents: sessions, renewals between two sessions, and commands in jobs.
 
 use crate::sessions::Sessions;
 use api::{
@@ -29,6 +29,19 @@ impl<L: Ledger> Service for Agents<L> {
         let messages = self.0.open((tenant, host), key, call.request)?;
         let messages = ReceiverStream::new(messages).map(|sent| sent.map(|message| *message));
         Ok(Response::new(Box::pin(messages)))
+    }
+
+    async fn renew(
+        &self,
+        request: Request<v1::RenewLeaseRequest>,
+    ) -> Result<Response<v1::RenewLeaseResponse>, Status> {
+        let call = self.0.context().granted(request)?;
+        let (Caller::Agent { tenant, host }, Some(key)) = (call.caller, call.key) else {
+            return Err(Status::internal("the caller is not an agent"));
+        };
+        let v1::RenewLeaseRequest { session, incarnation } = call.request;
+        let ttl_ms = self.0.renew(&(tenant, host), session, &(key, incarnation))?;
+        Ok(Response::new(v1::RenewLeaseResponse { ttl_ms }))
     }
 
     async fn exec(

@@ -1,5 +1,6 @@
 //! Deployments, their status by cluster, and rollback.
 
+use crate::changes::required;
 use crate::{
     changes::Changes,
     rpc::consistency::ReadRequest,
@@ -132,10 +133,17 @@ impl<L: Ledger> Service for Deployments<L> {
         let call = self.0.context.granted_in_tenant(request).await?;
         self.0.context.linearize(call.deadline).await?;
         let v1::RollbackDeploymentRequest { validate_only, request_id, .. } = &call.request;
-        let command = self.0.context.ledger.read(|state| earlier(state, &call.request));
-        self.0
-            .changed(&call, command, WriteOptions { validate_only: *validate_only, request_id })
-            .await
+        let (before, _) = self.0.context.fork();
+        let (command, mut after) = (earlier(&before, &call.request), before.clone());
+        if let Ok(command) = &command {
+            self.0.context.try_on(&mut after, call.caller.clone(), command);
+        }
+        let named = deployment_named(&before, &call.request.resource);
+        let warnings =
+            named.map(|(tenant, name)| required::of_rollback(&before, &after, (&tenant, &name)));
+        let options = WriteOptions { validate_only: *validate_only, request_id };
+        let outcome = self.0.changed(&call, command, options).await?;
+        Ok(outcome.map(|outcome| v1::Outcome { warnings: warnings.unwrap_or_default(), ..outcome }))
     }
 
     async fn pause_rollout(
@@ -232,7 +240,8 @@ fn earlier(state: &State, asked: &v1::RollbackDeploymentRequest) -> Result<Comma
         annotations: found.meta.annotations.clone(),
         if_revision: asked.if_revision.map(Revision),
     };
-    let spec = Box::new(DeploymentSpec { follows_certified, ..wanted });
+    let stopped_on = found.spec.stopped_on.clone();
+    let spec = Box::new(DeploymentSpec { follows_certified, stopped_on, ..wanted });
     let mut command = Command::ApplyDeployment { tenant, draft, spec };
     convert::command::add_reason(&mut command, &asked.reason, state);
     convert::command::add_now(&mut command, state);

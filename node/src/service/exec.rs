@@ -53,7 +53,7 @@ impl<L: Ledger> Service for Exec<L> {
                 "upgrade the agent, or leave out the user",
             )));
         }
-        asked.volume_task = None;
+        (asked.volume_task, asked.input_of) = (None, String::new());
         // Recorded first: no command runs that nobody knows about.
         let user = ["--user".to_owned(), asked.user.clone()]
             .into_iter()
@@ -102,6 +102,24 @@ pub(super) async fn run_on<L: Ledger>(
         true => sessions.exec(host, input).await,
         false => relay(sessions.context().peers.channel(node)?, input).await,
     }
+}
+
+/// Like [`run_on`], for work of the agent itself, which `first` names.
+pub(super) async fn work_on<L: Ledger>(
+    sessions: &Sessions<L>,
+    place: (&HostKey, NodeId),
+    first: v1::ExecInput,
+    input: ExecInputs,
+) -> Result<Output, Status> {
+    // The agent ends its call with its input, and that resets the call with the output that is still on its way.
+    let read = tokio_util::sync::CancellationToken::new();
+    let open = stream::pending().take_until(read.clone().cancelled_owned());
+    let input = stream::once(future::ready(Ok(first))).chain(input).chain(open);
+    let reading = read.drop_guard();
+    let output = run_on(sessions, place, Box::pin(input)).await?;
+    Ok(Box::pin(output.inspect(move |_| {
+        let _reading = &reading;
+    })))
 }
 
 /// Runs a command through the node that has the host's session.

@@ -14,11 +14,24 @@ use api::{
     v1::{self, document::Draft, hosts_server::Hosts as Service, resource::Resource},
 };
 use consensus::Ledger;
-use model::{Component, Key, rejection::Code};
+use model::{Command, Component, Key, State, rejection::Code};
 use tonic::{Request, Response, Status};
 
 /// The service. The sessions know machines that are no part of the state.
 pub(crate) struct Hosts<L: Ledger>(pub(crate) ResourceApi<L>, pub(crate) Sessions<L>);
+
+/// Warns if a declaration of loss ends the wait for a `stop` job.
+fn still_runs(state: &State, command: &Command) -> Option<v1::Warning> {
+    let Command::DeclareHostLost { tenant, host, lost: true } = command else { return None };
+    state.next_stop_wait(tenant, host).map(|_| v1::Warning {
+        resource: format!("tenants/{tenant}/hosts/{host}"),
+        code: "MAY_STILL_RUN".to_owned(),
+        message: format!(
+            "host {host} may still run `stop` jobs because of stopAfter; unless the machine is off, \
+             they run twice when another host starts them"
+        ),
+    })
+}
 
 impl<L: Ledger> Hosts<L> {
     /// Adds the problems of a connected host to its status: those that its agent reports, and
@@ -144,8 +157,11 @@ impl<L: Ledger> Service for Hosts<L> {
         let command = convert::command::declare_lost(&call.request);
         let v1::DeclareHostLostRequest { validate_only, request_id, .. } = &call.request;
         let options = WriteOptions { validate_only: *validate_only, request_id };
+        let warning = self.0.context.ledger.read(|state| still_runs(state, command.as_ref().ok()?));
         let done = self.0.changed(&call, command, options).await;
-        done.map_err(|status| self.explain_contact(status))
+        let mut response = done.map_err(|status| self.explain_contact(status))?;
+        response.get_mut().warnings.extend(warning);
+        Ok(response)
     }
 
     async fn distrust(

@@ -247,6 +247,8 @@ impl<L: Ledger> Service for Inspect<L> {
             sessions: (self.sessions)(),
             last_log_index: self.raft_group.status().last_log_index,
             web: self.context.web_addr(),
+            last_backup_at: self.context.backups.last().and_then(api::convert::time_to_proto),
+            backup_problem: self.context.backups.problem(),
         }))
     }
 }

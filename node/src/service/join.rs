@@ -4,6 +4,10 @@
 //! key, which the node needs before it can serve. The second call has the node's addresses, when it
 //! serves Raft. The node becomes a learner, and a voter when it has caught up, unless it shall stay
 //! a learner. Its addresses are written to the state. Both calls are safe to repeat.
+//!
+//! A member that has moved makes the second call again, with its new addresses.
+
+mod moving;
 
 use super::enrol::peers_of;
 use crate::{NodeContext, membership::raft_group::RaftGroup, rpc::grpc_status};
@@ -40,7 +44,13 @@ impl<L: Ledger> Service for Join<L> {
             );
             return Err(grpc_status::of_rejection(&other));
         }
+        // Before anything that needs a majority: the caller may be needed for one.
+        let checked = self.recorded(id);
+        self.note_move(id, asked).await?;
         self.context.linearize(call.deadline).await?;
+        if self.recorded(id) != checked {
+            self.note_move(id, asked).await?;
+        }
         check_feature_level(&self.context, asked.rules_max)?;
         if !asked.peer_addr.is_empty() {
             self.take_in(id, asked, call.caller.clone()).await?;
@@ -79,7 +89,31 @@ pub(crate) fn check_feature_level<L: Ledger>(
     Err(grpc_status::of_rejection(&model::Rejection { field, details: details.into(), ..refused }))
 }
 
+fn addresses_of(asked: &v1::JoinRequest) -> Peer {
+    Peer { peer_addr: asked.peer_addr.clone(), client_addr: asked.client_addr.clone() }
+}
+
 impl<L: Ledger> Join<L> {
+    /// The addresses of a member, as far as this node knows them.
+    fn recorded(&self, id: NodeId) -> Option<Peer> {
+        self.raft_group
+            .members()
+            .into_iter()
+            .find(|member| member.id == id)
+            .map(|member| member.peer)
+    }
+
+    /// Checks the addresses that a member announces, and calls it there from now on.
+    async fn note_move(&self, id: NodeId, asked: &v1::JoinRequest) -> Result<(), Status> {
+        let Some(recorded) = self.recorded(id).filter(|_| !asked.peer_addr.is_empty()) else {
+            return Ok(());
+        };
+        let peer = addresses_of(asked);
+        Box::pin(moving::check_move(&self.context, id, &recorded, &peer)).await?;
+        self.raft_group.note_addresses(id, peer);
+        Ok(())
+    }
+
     async fn take_in(
         &self,
         id: NodeId,
@@ -87,9 +121,8 @@ impl<L: Ledger> Join<L> {
         caller: Caller,
     ) -> Result<(), Status> {
         let deadline = Instant::now() + Duration::from_millis(self.context.config.server.join_ms);
-        let peer =
-            Peer { peer_addr: asked.peer_addr.clone(), client_addr: asked.client_addr.clone() };
-        tracing::info!(node = id.0, peer_addr = peer.peer_addr, "adding a node");
+        let peer = addresses_of(asked);
+        tracing::info!(node = id.0, peer_addr = peer.peer_addr, "registering a node");
         let change = match asked.learner {
             true => MemberChange::Learn { id, peer: peer.clone() },
             false => MemberChange::Add { id, peer: peer.clone() },

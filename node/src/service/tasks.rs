@@ -1,5 +1,6 @@
 //! Lists the targets and results of tasks, migrations and databases, and cancels and retries them.
 
+mod input;
 mod output;
 
 use super::{ResourceApi, WriteOptions, databases::check_all_clusters, name_in, rejected, unknown};
@@ -15,7 +16,7 @@ use model::{
     Command, Key, Name, State, TaskCommand, TaskKey, TaskOwner, TaskRun, TaskState, TaskTarget,
 };
 use std::{cmp::Reverse, collections::BTreeMap};
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, Streaming};
 
 /// Most bytes of output in one list of results.
 const RESULTS_BYTES_MAX: usize = 8 << 20;
@@ -183,6 +184,41 @@ impl<L: Ledger> Service for Tasks<L> {
         let call = self.0.context.granted_in_tenant(request).await?;
         check_all_clusters(call.request.cluster.as_deref())?;
         self.control(&call, |tenant, owner| TaskCommand::Cancel { tenant, owner }).await
+    }
+
+    async fn repeat_migrations(
+        &self,
+        request: Request<v1::RepeatMigrationsRequest>,
+    ) -> Result<Response<v1::Outcome>, Status> {
+        let call = self.0.context.granted_in_tenant(request).await?;
+        let v1::RepeatMigrationsRequest { resource, cluster, migration, validate_only, request_id } =
+            &call.request;
+        let (tenant, TaskOwner::Deployment(deployment)) =
+            task::owner(resource).map_err(rejected)?
+        else {
+            return Err(rejected(bad_field(
+                "resource",
+                "only deployments have migrations",
+                "name a deployment",
+            )));
+        };
+        let name =
+            |field, text: &Option<String>| text.as_deref().map(|it| name_in(field, it)).transpose();
+        let (cluster, migration) = (name("cluster", cluster)?, name("migration", migration)?);
+        let command =
+            Command::Task(Box::new(TaskCommand::Repeat { tenant, deployment, cluster, migration }));
+        self.0
+            .changed(&call, Ok(command), WriteOptions { validate_only: *validate_only, request_id })
+            .await
+    }
+
+    async fn send_input(
+        &self,
+        request: Request<Streaming<v1::TaskInput>>,
+    ) -> Result<Response<v1::Outcome>, Status> {
+        let (call, further) = self.0.context.granted_by_first(request).await?;
+        let found = self.find(&call, &call.request.resource, None).await?;
+        input::send(&self.1, (&call, further), &found).await.map(Response::new)
     }
 
     async fn retry(

@@ -2,7 +2,7 @@
 
 mod transfer;
 
-use super::{ResourceApi, Rows, WriteOptions, exec::run_on, name_in, rejected, tenant_of};
+use super::{ResourceApi, Rows, WriteOptions, exec::work_on, name_in, rejected, tenant_of};
 use crate::{
     rpc::{
         consistency::ReadRequest,
@@ -24,7 +24,6 @@ use model::{
 };
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::{Instant, timeout_at};
-use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
 /// Longest wait for sizes. A list must not hang on a large volume or a slow link.
@@ -82,6 +81,22 @@ impl<L: Ledger> Service for Volumes<L> {
             .await
     }
 
+    async fn r#use(
+        &self,
+        request: Request<v1::UseVolumeRequest>,
+    ) -> Result<Response<v1::Outcome>, Status> {
+        let context = &self.0.context;
+        let call = context.granted_in_tenant(request).await?;
+        let v1::UseVolumeRequest { resource, host, validate_only, request_id } = &call.request;
+        let host = name_in("host", host)?;
+        context.linearize(call.deadline).await?;
+        let key = context.ledger.read(|state| transfer::target(state, resource, Some(host)));
+        let command = key.map(|(key, _)| Command::Volume(Box::new(VolumeCommand::Choose(key))));
+        self.0
+            .changed(&call, command, WriteOptions { validate_only: *validate_only, request_id })
+            .await
+    }
+
     async fn download(
         &self,
         request: Request<v1::DownloadVolumeRequest>,
@@ -123,16 +138,7 @@ impl<L: Ledger> Volumes<L> {
             volume_task: Some(task),
             ..Default::default()
         };
-        // The agent ends its call with its input, and that resets the call with the output that is still on its way.
-        let read = CancellationToken::new();
-        let open = stream::pending().take_until(read.clone().cancelled_owned());
-        let input = stream::once(future::ready(Ok(first))).chain(input).chain(open);
-        let reading = read.drop_guard();
-        let output =
-            run_on(&self.1, (&(tenant.clone(), host.clone()), node), Box::pin(input)).await?;
-        Ok(Box::pin(output.inspect(move |_| {
-            let _reading = &reading;
-        })))
+        work_on(&self.1, (&(tenant.clone(), host.clone()), node), first, input).await
     }
 
     /// Adds the sizes that the agents send in time.

@@ -82,7 +82,14 @@ impl<L: Ledger> Sessions<L> {
                     let members = self.context().ledger.read(members).unwrap_or_default();
                     members.into_iter().for_each(|host| self.wake(&(tenant.clone(), host)));
                 }
-                Key::Volume(key) => self.wake(&(key.tenant.clone(), key.host.clone())),
+                Key::Volume(key) => {
+                    let hosts: Vec<Name> = self.context().ledger.read(|state| {
+                        state.copies_of(key.clone()).map(|(copy, _)| copy.host.clone()).collect()
+                    });
+                    for host in hosts.into_iter().chain([key.host.clone()]) {
+                        self.wake(&(key.tenant.clone(), host));
+                    }
+                }
                 Key::Object(tenant, ObjectKind::Secret, _) => self.wake_tenant(tenant),
                 _ => {}
             }

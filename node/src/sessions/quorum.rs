@@ -5,23 +5,51 @@ use consensus::Ledger;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 
-/// Asks a majority whenever the last confirmation is older than half a renewal interval, until the node stops.
+/// Asks a majority again and again, until the node stops. The age of the last confirmation is missing from each grant,
+/// and so from the time that a host has to find another node.
 pub(super) async fn run<L: Ledger>(sessions: Sessions<L>) {
     let context = sessions.context();
     let pause = Duration::from_millis(sessions.config().sweep_ms.max(1));
-    let old = Duration::from_millis(context.config.lease.renew_every_ms() / 2);
+    let old = Duration::from_millis(context.config.lease.renew_every_ms() / 10);
     // A node that is seconds behind the log has to get its confirmation all the same: it grants shorter leases.
     let patience = pause.max(sessions.times().ttl / 2);
     let confirm = async {
         loop {
             sleep(pause).await;
-            let support = context.ledger.leases().confirmation();
-            if support.is_none_or(|it| it.age(context.clock.now()) > old) && sessions.count() > 0 {
+            // Also without sessions: the hosts of a failed node need a lease at once.
+            let has_hosts = context.ledger.read(|state| !state.hosts.is_empty());
+            if has_hosts && sessions.unconfirmed_for() >= old {
                 let deadline = Instant::now() + patience;
                 // Without a majority this node grants no lease, and agents connect to another node.
                 drop(timeout_at(deadline, context.ledger.linearize(deadline)).await);
             }
         }
     };
-    context.stop.run_until_cancelled(confirm).await;
+    let send_away = async {
+        loop {
+            sleep(pause).await;
+            if sessions.unconfirmed_for() >= sessions.majority_lost_after() {
+                let entries = sessions.entries();
+                let staying = entries.values().filter(|entry| !entry.watches_lease);
+                staying.for_each(|entry| entry.wake.notify_one());
+            }
+        }
+    };
+    context.stop.run_until_cancelled(futures::future::join(confirm, send_away)).await;
+}
+
+impl<L: Ledger> Sessions<L> {
+    /// The age of the last confirmation by a majority.
+    pub(super) fn unconfirmed_for(&self) -> Duration {
+        let context = self.context();
+        let support = context.ledger.leases().confirmation();
+        support.map_or(Duration::MAX, |support| support.age(context.clock.now()))
+    }
+
+    /// The time without a confirmation after which this node sends hosts with `stop` jobs away, if their agents would
+    /// stay. An election takes less.
+    pub(super) fn majority_lost_after(&self) -> Duration {
+        let every = Duration::from_millis(self.context().config.lease.renew_every_ms());
+        (every * 3 / 5).max(Duration::from_secs(3))
+    }
 }

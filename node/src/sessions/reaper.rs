@@ -21,7 +21,7 @@ use std::{collections::BTreeMap, time::Duration};
 use tokio::time::{Instant, sleep};
 
 /// A pass reads all hosts, so a large fleet gets fewer passes.
-const PAUSE_PER_HOST: Duration = Duration::from_micros(300);
+pub(super) const PAUSE_PER_HOST: Duration = Duration::from_micros(300);
 /// Losses of one pass. They are proposed at once: later, a lost node may have returned and granted leases again.
 const LOSSES_MAX: usize = 64;
 

@@ -48,6 +48,8 @@ enum Disconnect {
     Silent,
     /// The session has to begin anew, with another pace of renewals.
     Repaced,
+    /// This node has lost its majority, and the agent would not leave it in time.
+    Stranded,
     /// See [`EndReason`].
     Ended(EndReason),
     /// The node stops.
@@ -63,6 +65,9 @@ pub(super) struct Session<L: Ledger> {
     inbound: Streaming<v1::AgentMessage>,
     out: AgentSender,
     renewed_at: Instant,
+    began_at: Instant,
+    /// Whether the agent leaves a node without a majority by itself.
+    watches_lease: bool,
     /// Whether the log began it as a metered session.
     metered: bool,
     /// Control nodes and feature level, as last sent to the agent.
@@ -73,6 +78,10 @@ pub(super) struct Session<L: Ledger> {
     secrets_sent: BTreeMap<Name, secrets::Mark>,
     /// The deletions of volumes last sent to the agent.
     deletions_sent: Vec<v1::VolumeDeletion>,
+    /// The copies last named to the agent as left behind.
+    superseded_sent: Vec<v1::SupersededVolume>,
+    /// Whether the agent was asked for its data, and has had no orders since.
+    awaits_data: bool,
     volumes: volumes::ReportedVolumes,
     routing: routing::SentTable,
     /// The orders for tasks last sent to the agent.
@@ -117,11 +126,15 @@ impl<L: Ledger> Session<L> {
             inbound,
             out,
             renewed_at: Instant::now(),
+            began_at: Instant::now(),
+            watches_lease: false,
             metered: false,
             told: v1::Peers::default(),
             sent: BTreeMap::new(),
             secrets_sent: BTreeMap::new(),
             deletions_sent: Vec::new(),
+            superseded_sent: Vec::new(),
+            awaits_data: false,
             volumes: volumes::ReportedVolumes::default(),
             routing: routing::SentTable::default(),
             tasks_sent: Vec::new(),
@@ -174,6 +187,10 @@ impl<L: Ledger> Session<L> {
             Disconnect::Repaced => {
                 self.send_goodbye("SHUTDOWN", "the pace of renewals changes").await
             }
+            Disconnect::Stranded => {
+                self.send_goodbye("SHUTDOWN", "this control node has no contact with a majority")
+                    .await
+            }
             Disconnect::Gone | Disconnect::Silent | Disconnect::Ended(EndReason::Lost) => {}
         }
         let (tenant, host) = &self.host;
@@ -183,6 +200,7 @@ impl<L: Ledger> Session<L> {
             Disconnect::Gone
                 | Disconnect::Silent
                 | Disconnect::Repaced
+                | Disconnect::Stranded
                 | Disconnect::Ended(EndReason::Distrusted)
         ) {
             self.wait_for_lease_end(&mut channels).await;
@@ -215,6 +233,9 @@ impl<L: Ledger> Session<L> {
                     if channels.end.borrow().is_some() {
                         continue;
                     }
+                    if self.is_stranded() {
+                        return Disconnect::Stranded;
+                    }
                     if self.has_wrong_pace() {
                         return Disconnect::Repaced;
                     }
@@ -224,7 +245,7 @@ impl<L: Ledger> Session<L> {
                     self.routing.mark_outdated();
                     Ok(())
                 }
-                () = self.routing.due() => self.send_orders(false).await,
+                () = self.routing.due(), if !self.awaits_data => self.send_orders(false).await,
                 Some(ask) = channels.commands.recv() => self.handle_command(ask).await,
                 () = sleep_until(silent_at) => return Disconnect::Silent,
             };
@@ -264,6 +285,11 @@ impl<L: Ledger> Session<L> {
             }
             agent_message::Message::VolumeReport(report) => {
                 self.volumes.add(&self.host, &report);
+                self.propose_next();
+                Ok(())
+            }
+            agent_message::Message::DataReport(report) => {
+                self.volumes.add_all(&self.host, report);
                 self.propose_next();
                 Ok(())
             }

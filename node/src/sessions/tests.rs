@@ -7,6 +7,7 @@ mod logs;
 mod metered;
 mod overload;
 mod raw_session;
+mod renewal;
 
 use crate::testing::{digest, name, operator};
 use agent::driver::Driver;

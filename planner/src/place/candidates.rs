@@ -328,6 +328,7 @@ pub(super) fn is_about_capacity(obstacle: Obstacle) -> bool {
         | Obstacle::PathNotOffered
         | Obstacle::PrivilegeNotAllowed
         | Obstacle::DataElsewhere
+        | Obstacle::DataInDoubt
         | Obstacle::Waits
         | Obstacle::NotFenced
         | Obstacle::Metered

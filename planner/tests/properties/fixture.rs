@@ -258,6 +258,7 @@ impl TestState {
                 stopped: Default::default(),
                 restarts: Default::default(),
                 restarts_of: Default::default(),
+                stopped_on: Default::default(),
                 follows_certified: Default::default(),
                 parameters: Default::default(),
             }),

@@ -214,6 +214,7 @@ fn large(hosts: usize, apps: usize, partitions: u32) -> TestState {
                 stopped: Default::default(),
                 restarts: Default::default(),
                 restarts_of: Default::default(),
+                stopped_on: Default::default(),
                 follows_certified: Default::default(),
                 parameters: Default::default(),
             }),

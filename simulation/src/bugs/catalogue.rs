@@ -103,6 +103,8 @@ pub const CATALOGUE: &[BugEntry] = {
             MODEL,
             "a deployment is deleted and applied again, and its job gets another host",
         ),
+        row(IgnoreDataMarks, MODEL, "a job moves between a backup and its restore"),
+        row(StartBeforeReports, MODEL, "the same"),
         row(NeverEvict, MODEL, "some hosts never come back: their jobs have to go on elsewhere"),
         row(SkipOrderFence, MODEL, "nodes lag, and messages overtake each other"),
         row(ForgetFence, MODEL, "memories are written anew, and agents start again"),
@@ -146,8 +148,12 @@ pub const CATALOGUE: &[BugEntry] = {
 };
 
 /// Bugs that the files in `scenario/` plant: random seeds hardly ever show them.
-pub const SCENARIO_BUGS: [PlantedBug; 3] =
-    [PlantedBug::SessionFromHello, PlantedBug::LoseReplaced, PlantedBug::LoseNewcomer];
+pub const SCENARIO_BUGS: [PlantedBug; 4] = [
+    PlantedBug::StayWithFailedNode,
+    PlantedBug::SessionFromHello,
+    PlantedBug::LoseReplaced,
+    PlantedBug::LoseNewcomer,
+];
 
 impl BugEntry {
     /// The entry of a bug.

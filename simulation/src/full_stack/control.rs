@@ -267,6 +267,7 @@ impl ControlMachine {
             stop: stop.clone(),
             started_at: self.clock.now(),
             web: Default::default(),
+            backups: Default::default(),
         }
     }
 

@@ -196,8 +196,13 @@ impl EdgeMachine {
     /// started again with a current address. A running agent learns new addresses; `tests/it/system/membership`
     /// checks that.
     pub(super) fn is_stranded(&self, common: &SimContext) -> bool {
-        let known = self.servers.as_ref().map(|servers| servers.known()).unwrap_or_default();
+        let known = self.known_nodes();
         !common.membership.present().into_iter().any(|id| known.contains(&client_addr(id)))
+    }
+
+    /// The addresses of control nodes that the agent knows.
+    pub(super) fn known_nodes(&self) -> Vec<String> {
+        self.servers.as_ref().map(|servers| servers.known()).unwrap_or_default()
     }
 
     /// The disk with its fault points.

@@ -187,6 +187,17 @@ impl Net {
             || inner.paused.contains(&to)
     }
 
+    /// The links that are cut or reject calls.
+    pub(super) fn broken_links(&self) -> Vec<(Endpoint, Endpoint)> {
+        let inner = self.inner();
+        inner.cut.keys().chain(inner.refused.keys()).copied().collect()
+    }
+
+    /// The number of the present incarnation of each machine.
+    pub(super) fn incarnations(&self) -> BTreeMap<Endpoint, u64> {
+        self.inner().lives.clone()
+    }
+
     /// Whether messages in this direction are always held and never lost, because an end is paused.
     pub(super) fn is_held(&self, from: Endpoint, to: Endpoint) -> bool {
         let inner = self.inner();

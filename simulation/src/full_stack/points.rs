@@ -118,6 +118,7 @@ mod enabled {
         reached: BTreeMap<Failpoint, u64>,
         fired: BTreeMap<Failpoint, u64>,
         armed: Vec<ArmedFault>,
+        struck: Vec<Endpoint>,
     }
 
     /// The fault points of all machines. Clones share them.
@@ -131,6 +132,11 @@ mod enabled {
 
         pub(in crate::full_stack) fn arm(&self, armed: ArmedFault) {
             self.inner().armed.push(armed);
+        }
+
+        /// The machines that had a fault at a point since the last call.
+        pub(in crate::full_stack) fn take_struck(&self) -> Vec<Endpoint> {
+            std::mem::take(&mut self.inner().struck)
         }
 
         /// Removes all waiting faults.
@@ -190,6 +196,7 @@ mod enabled {
             armed.times -= 1;
             let found = (armed.fault, armed.what);
             *inner.fired.entry(point).or_default() += 1;
+            inner.struck.push(place);
             Some(found)
         }
     }

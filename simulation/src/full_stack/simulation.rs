@@ -2,6 +2,7 @@
 //! loop lets time pass, runs scheduled actions, restarts what has stopped, and runs the checks.
 
 use super::{
+    availability::Availability,
     control::{ControlMachine, SimContext},
     edge::EdgeMachine,
     entropy::SimulatedEntropy,
@@ -43,6 +44,7 @@ pub(super) struct FullSimulation {
     pub(super) controls: Vec<ControlMachine>,
     pub(super) edges: Vec<EdgeMachine>,
     pub(super) users: Users,
+    pub(super) availability: Availability,
     asking: Vec<JoinHandle<()>>,
     /// Scheduled actions, by time and by the order in which they were scheduled.
     pub(super) due: BTreeMap<(Instant, u64), ScheduledAction>,
@@ -110,6 +112,7 @@ impl FullSimulation {
             controls,
             edges,
             users,
+            availability: Availability::default(),
             asking: Vec::new(),
             due: BTreeMap::new(),
             decided: 0,
@@ -178,6 +181,7 @@ impl FullSimulation {
         }
         self.notice_ends().await;
         self.look();
+        self.judge_availability();
         self.look_at_a_log().await;
     }
 

@@ -346,6 +346,7 @@ pub(super) fn deployment(number: u64, version: u64, targets: Targets) -> Command
             stopped: Default::default(),
             restarts: Default::default(),
             restarts_of: Default::default(),
+            stopped_on: Default::default(),
             follows_certified: Default::default(),
             parameters: Default::default(),
         }),

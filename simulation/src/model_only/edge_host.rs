@@ -50,6 +50,7 @@ impl EdgeHost {
             fenced: self.fenced,
             agent: model::AgentOffer {
                 feature_level: model::FEATURE_LEVEL_MAX,
+                addresses: vec![format!("{}.example", self.at.1)],
                 ..Default::default()
             }
             .into(),
@@ -158,6 +159,7 @@ impl ModelSimulation {
         self.tend_link(host);
         self.look_around(host);
         self.rounds(host);
+        self.feature_work(host);
         if self.is_alive(host, incarnation) {
             let next = self.now + LOOK_MS - 20 + self.rng.range(0, 40);
             self.at(next, SimEvent::Tick { host, incarnation });

@@ -44,6 +44,8 @@ pub(crate) enum SimEvent {
     User,
     /// A user who got no answer repeats the request.
     Retry { request: usize },
+    /// The control nodes start from a backup.
+    Restore,
     /// The next fault.
     Fault,
     /// A broken link works again.

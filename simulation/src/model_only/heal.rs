@@ -2,7 +2,7 @@
 //! while, and agree.
 
 use super::simulation::ModelSimulation;
-use model::{Command, Deletion};
+use model::{Command, Deletion, StopWait};
 
 /// Time limit for convergence, in ms: slow retries come every ten minutes, and up to a tenth later.
 const BOUND_MS: u64 = 1_500_000;
@@ -35,6 +35,9 @@ impl ModelSimulation {
             if self.now == began + 60_000 + 10_000 {
                 self.force_deletions();
             }
+            if (self.now - began).is_multiple_of(60_000) {
+                self.end_waits_of_the_restore();
+            }
         }
         if self.violation.is_none() {
             self.fail("convergence", format!("after {BOUND_MS} ms without faults: {why}"));
@@ -66,6 +69,16 @@ impl ModelSimulation {
         if self.violation.is_none() {
             self.check_quiet(since);
             self.check_end();
+        }
+    }
+
+    /// Declares hosts lost that have not reported since a restore: their `stop` jobs would wait for a day.
+    fn end_waits_of_the_restore(&mut self) {
+        let state = &self.nodes[0].state;
+        let waits = state.hosts.iter().filter_map(|(at, _)| state.next_stop_wait(&at.0, &at.1));
+        let long: Vec<_> = waits.filter(|wait| wait.waited_ms > BOUND_MS).collect();
+        for StopWait { tenant, host, .. } in long {
+            self.ask(Command::DeclareHostLost { tenant, host, lost: true }, true);
         }
     }
 

@@ -80,6 +80,22 @@ pub(crate) struct Log {
     pub(crate) commit_scheduled: bool,
     pub(crate) waiting: BTreeMap<u64, PendingAnswer>,
     pub(crate) next_ticket: u64,
+    /// No node starts until a backup is restored.
+    pub(crate) is_lost: bool,
+    /// The number of entries in the restored backup, and the first revision of the new history.
+    pub(crate) restored: Option<(usize, model::Revision)>,
+}
+
+impl Log {
+    /// Applies the committed entry with this index to the state before it.
+    pub(crate) fn replay(&self, index: usize, state: &mut State) -> Outcome {
+        let entry = &self.committed[index];
+        let outcome = state.apply(&entry.stamp, &entry.command).outcome;
+        if let Some((_, revision)) = self.restored.filter(|(entries, _)| *entries == index + 1) {
+            state.begin_history(revision);
+        }
+        outcome
+    }
 }
 
 /// A node's snapshot on disk.

@@ -77,7 +77,7 @@ impl ModelSimulation {
 
     /// Starts a node from its last snapshot. It applies the log since then again.
     pub(crate) fn restart_node(&mut self, node: usize, incarnation: u64) {
-        if self.nodes[node].up || self.nodes[node].incarnation != incarnation {
+        if self.log.is_lost || self.nodes[node].up || self.nodes[node].incarnation != incarnation {
             return;
         }
         let snapshot = self.nodes[node].snapshot.clone();

@@ -27,6 +27,7 @@ impl ModelSimulation {
             if self.nodes[leader].up {
                 self.mark_nodes(leader);
                 self.lose_hosts_of_lost_nodes(leader);
+                self.end_stop_waits(leader);
             }
         }
         for node in 0..self.nodes.len() {
@@ -196,6 +197,27 @@ impl ModelSimulation {
         self.nodes[node].orphans = orphans;
         self.nodes[node].contacts = contacts;
         self.propose_losses(node, losses);
+    }
+
+    /// The leader ends the waits for `stop` jobs of lost hosts. It counts from when it first saw the loss.
+    fn end_stop_waits(&mut self, leader: usize) {
+        let before = std::mem::take(&mut self.losses_seen);
+        let it = &self.nodes[leader];
+        let (state, caller, reign) =
+            (&it.state, Caller::Node(it.id), (self.log.term, it.incarnation));
+        let waits: Vec<_> =
+            state.hosts.iter().filter_map(|(at, _)| state.next_stop_wait(&at.0, &at.1)).collect();
+        for wait in waits {
+            let loss = (reign, wait.uid, wait.session);
+            let since = before.get(&loss).copied().unwrap_or(self.now);
+            self.losses_seen.insert(loss, since);
+            let is_hasty = self.settings.plant == Some(EnvironmentBug::EndStopWaitEarly);
+            let is_due = is_hasty || self.now - since >= wait.due_after_ms();
+            if is_due && self.may_repeat(leader, &format!("{wait:?}")) {
+                let command = Command::EndStopWait(Box::new(wait));
+                self.propose(leader, (caller.clone(), command), Origin::Background);
+            }
+        }
     }
 
     fn propose_losses(&mut self, via: usize, losses: Vec<(model::Name, model::Name, u64)>) {

@@ -78,10 +78,13 @@ impl ModelSimulation {
             return;
         }
         let wall = it.wall(now);
-        let commands: Vec<Command> = match &resource.cluster {
+        let mut commands: Vec<Command> = match &resource.cluster {
             None => planner::plan_tenant(&it.state, &resource.tenant, wall).commands,
             Some(cluster) => planner::plan_cluster(&it.state, &resource.tenant, cluster).commands,
         };
+        if resource.cluster.is_none() {
+            commands.extend(self.feature_plans(&self.nodes[node].state, &resource.tenant, wall));
+        }
         if commands.is_empty() {
             return;
         }

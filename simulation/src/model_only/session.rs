@@ -142,7 +142,7 @@ impl ModelSimulation {
         if let Some(granted) = Settings::TIMES.grant(ago).filter(|_| may || blind) {
             let ttl_ms = granted.as_millis() as u64;
             self.tell(connection, NodeMessage::Granted { sequence, ttl_ms });
-            self.confirm_volume_deletions(node, host);
+            self.tend_volumes(node, host);
         }
     }
 
@@ -240,6 +240,9 @@ impl ModelSimulation {
             let connection = session.connection;
             self.nodes[node].sessions.remove(&host);
             self.tell(connection, NodeMessage::Goodbye);
+            return;
+        }
+        if session.number != 0 && it.state.owes_data(&tenant, &name) {
             return;
         }
         let lossy = self.network.connections.get(&session.connection).is_none_or(|it| it.lossy);

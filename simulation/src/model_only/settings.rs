@@ -85,11 +85,13 @@ pub enum EnvironmentBug {
     ReadClock,
     /// Planners start again before the last plan was answered.
     PlanTwice,
+    /// The leader does not wait for the `stopAfter` of a lost host.
+    EndStopWaitEarly,
 }
 
 impl EnvironmentBug {
     /// All bugs.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::GuardIgnoresDeadline,
         Self::LeaseWithoutQuorum,
         Self::ConfirmLostNode,
@@ -99,6 +101,7 @@ impl EnvironmentBug {
         Self::LoseRow,
         Self::ReadClock,
         Self::PlanTwice,
+        Self::EndStopWaitEarly,
     ];
 
     /// The bug's name on the command line.
@@ -113,6 +116,7 @@ impl EnvironmentBug {
             Self::LoseRow => "lose-row",
             Self::ReadClock => "read-clock",
             Self::PlanTwice => "plan-twice",
+            Self::EndStopWaitEarly => "end-stop-wait-early",
         }
     }
 }

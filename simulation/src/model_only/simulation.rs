@@ -59,10 +59,13 @@ pub(crate) struct ModelSimulation {
     pub(crate) host_numbers: BTreeMap<(Name, Name), usize>,
     pub(crate) users: Users,
     pub(crate) oracles: Oracles,
+    pub(crate) disks: super::disks::Disks,
     pub(crate) trace: Trace,
     pub(crate) stats: Stats,
     /// Commands that periodic tasks proposed lately, with the node and the time.
     pub(crate) proposed: BTreeMap<(usize, String), u64>,
+    /// Since when the leader has seen each loss, by its term and incarnation and the host's uid and session.
+    pub(crate) losses_seen: BTreeMap<((u64, u64), model::Uid, u64), u64>,
     /// Numbers of the next fault and the next user request. Those that are left out count too.
     pub(crate) faults_drawn: u64,
     pub(crate) acts_drawn: u64,
@@ -97,9 +100,11 @@ impl ModelSimulation {
             host_numbers,
             users: Users::default(),
             oracles: Oracles::default(),
+            disks: Default::default(),
             trace,
             stats: Stats::default(),
             proposed: BTreeMap::new(),
+            losses_seen: BTreeMap::new(),
             faults_drawn: 0,
             acts_drawn: 0,
             healing: false,
@@ -203,6 +208,7 @@ impl ModelSimulation {
             }
             SimEvent::User => self.user_acts(),
             SimEvent::Retry { request } => self.user_retries(request),
+            SimEvent::Restore => self.restore(),
             SimEvent::Fault => self.fault(),
             SimEvent::Mend { link } => self.network.unblock(link),
         }

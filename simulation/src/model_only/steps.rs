@@ -125,6 +125,7 @@ impl ModelSimulation {
         if started {
             self.stats.starts += 1;
             self.check_start(host, key);
+            self.write_volumes(host, key, (model::Revision(assignment.0), workload));
         }
         result.map(|()| true)
     }

@@ -3,8 +3,21 @@
 
 mod acts;
 mod catalog;
+mod databases;
+mod features;
+mod metered_hosts;
+mod migrations;
+mod named_volumes;
+mod operations;
+mod providers;
+mod regions;
 mod releases;
+mod restores;
+mod routes;
+mod stop_after;
+mod task_runs;
 mod volumes;
+mod windows;
 
 pub(crate) use catalog::{cluster_of, package_of};
 
@@ -33,6 +46,9 @@ pub(crate) struct Request {
 #[derive(Debug, Default)]
 pub(crate) struct Users {
     pub(crate) requests: Vec<Request>,
+    /// The newest run of an operation that each host has begun. Like the agent's journal, it outlasts a boot.
+    begun_runs: std::collections::BTreeMap<usize, model::Revision>,
+    backup: Option<Box<restores::Backup>>,
 }
 
 impl ModelSimulation {

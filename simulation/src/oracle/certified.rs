@@ -49,8 +49,10 @@ pub(super) fn in_production(admitted: &mut Admitted, state: &State, applied: &Ap
             continue;
         };
         let at = (key.tenant.clone(), key.deployment.clone(), key.cluster.clone());
+        // A provider leaves a cluster with its last user's job, which may be later in the same entry.
+        let image = admitted.get(&at).or(before.get(&at));
         if is_production(&key.tenant, &key.cluster)
-            && state.jobs.get(key).map(|job| &job.workload.image) != admitted.get(&at)
+            && state.jobs.get(key).map(|job| &job.workload.image) != image
         {
             return Err(format!("job {key} gets an image that was not admitted to its cluster"));
         }

@@ -13,6 +13,9 @@ pub(super) fn reached(world: &ModelSimulation) -> Found {
     }
     deletions(state, world.hosts.iter().any(|host| host.dead))?;
     hosts(world, state)?;
+    if let Some(why) = world.unfinished_feature(state) {
+        return Err(why);
+    }
     let wall = world.nodes[0].wall(world.now);
     for (tenant, _) in state.tenants.iter() {
         if let Some(command) = planner::plan_tenant(state, tenant, wall).commands.first() {

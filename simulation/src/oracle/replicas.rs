@@ -38,9 +38,9 @@ pub(super) fn replayed(oracles: &Oracles, log: &Log, seed: u64) -> Found {
         return Ok(());
     }
     let mut state = State::default();
-    for (index, entry) in log.committed.iter().enumerate().take(oracles.seen.len()) {
-        let applied = state.apply(&entry.stamp, &entry.command);
-        agrees(oracles, index, state.hash(), &applied.outcome)?;
+    for index in 0..oracles.seen.len() {
+        let outcome = log.replay(index, &mut state);
+        agrees(oracles, index, state.hash(), &outcome)?;
     }
     Ok(())
 }

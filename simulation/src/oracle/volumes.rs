@@ -4,9 +4,10 @@
 //! model binds jobs to hosts.
 
 use super::Found;
+use crate::model_only::disks::mounted;
 use model::{
     Applied, Command, Contact, HostState, JobKey, Key, Name, OnDisconnect, Placement, Row, State,
-    VolumeCommand, VolumeId, VolumeKey,
+    TaskCommand, TaskState, VolumeCommand, VolumeKey,
 };
 use std::collections::BTreeMap;
 
@@ -30,8 +31,28 @@ pub(super) fn kept(
     {
         data.insert(anywhere(key), key.host.clone());
     }
+    if let Command::Volume(command) = command
+        && matches!(**command, VolumeCommand::ReportData(_) | VolumeCommand::Choose(_))
+    {
+        // The oracle `data` compares their results with the disks.
+        for change in applied.changes.iter() {
+            let Key::Volume(key) = &change.key else { continue };
+            data.remove(&anywhere(key));
+            data.extend(
+                state.current_copy(key.clone()).map(|(it, _)| (anywhere(key), it.host.clone())),
+            );
+        }
+        return Ok(());
+    }
     for change in applied.changes.iter() {
         let Key::Volume(key) = &change.key else { continue };
+        if let (Command::AssignJobs { .. }, Some(Row::Volume(copy))) = (command, &change.after)
+            && copy.used == applied.outcome.revision
+            && state.users_of_volume(key).next().is_none()
+        {
+            // The job waits for its migrations on this copy.
+            data.insert(anywhere(key), key.host.clone());
+        }
         let is_deleting =
             |row: &Option<Row>| matches!(row, Some(Row::Volume(copy)) if copy.deleting);
         let is_gone = change.after.is_none();
@@ -43,6 +64,10 @@ pub(super) fn kept(
             && !deletes(command, state, key)
         {
             return Err(format!("volume {key} on {} is deleted by {command:?}", key.host));
+        }
+        // A migration uses the volumes of its application before any job has an order.
+        if !is_gone && !is_deleting(&change.after) && starts_task_on(command, &key.host) {
+            data.insert(anywhere(key), key.host.clone());
         }
         if (is_gone || is_deleting(&change.after)) && data.get(&anywhere(key)) == Some(&key.host) {
             data.remove(&anywhere(key));
@@ -66,6 +91,13 @@ pub(super) fn kept(
     Ok(())
 }
 
+/// Whether a command is a host's claim of a task's run.
+fn starts_task_on(command: &Command, on: &Name) -> bool {
+    let Command::Task(command) = command else { return false };
+    let TaskCommand::Report { host, report, .. } = &**command else { return false };
+    host == on && report.progress.state == TaskState::Running
+}
+
 /// Whether a command asks for the deletion of a volume, or continues such a request.
 fn deletes(command: &Command, state: &State, key: &VolumeKey) -> bool {
     let Command::Volume(command) = command else {
@@ -76,19 +108,14 @@ fn deletes(command: &Command, state: &State, key: &VolumeKey) -> bool {
         VolumeCommand::DeleteWithDeployment { tenant, deployment, .. } => {
             (tenant, deployment) == (&key.tenant, &key.deployment)
         }
-        VolumeCommand::Imported(_) | VolumeCommand::Report { .. } => false,
+        _ => false,
     }
 }
 
 /// Checks a new order against the hosts that have the job's data.
 fn stays_with_data(data: &mut DataHosts, state: &State, job: &JobKey, copy: &Placement) -> Found {
     let workload = &copy.scheduled.workload;
-    for volume in workload.process.volumes.iter().filter(|volume| volume.host_path.is_empty()) {
-        let id = volume
-            .name
-            .0
-            .clone()
-            .map_or_else(|| VolumeId::of_job(job, &volume.path), VolumeId::Named);
+    for id in mounted(job, workload) {
         let key = VolumeKey::of(job, id, &copy.host);
         let row = state
             .volumes
@@ -113,7 +140,7 @@ fn stays_with_data(data: &mut DataHosts, state: &State, job: &JobKey, copy: &Pla
 }
 
 /// Whether an operator, or the job's policy, lets a job leave a host.
-fn is_given_up(state: &State, job: &JobKey, host: &Name, policy: OnDisconnect) -> bool {
+pub(super) fn is_given_up(state: &State, job: &JobKey, host: &Name, policy: OnDisconnect) -> bool {
     let Some(row) = state.host(&job.tenant, host) else { return true };
     let is_member = state
         .cluster(&job.tenant, &job.cluster)

@@ -1,17 +1,33 @@
 //! An update goes to more clusters only while those that have it run, or are out of contact.
 
 use super::Found;
-use model::{Applied, Contact, Event, JobKey, Phase, Revision, RolloutStep, State};
+use model::{Applied, Contact, Event, JobKey, Key, Name, Phase, Revision, RolloutStep, Row, State};
 
-/// Checks each wave that an entry began, by the jobs of the clusters that had the update before.
+/// Checks each wave that an entry began or queued, by the jobs of the clusters that had the update before.
 pub(super) fn begin_over_healthy_ones(state: &State, applied: &Applied) -> Found {
     for event in &applied.events {
         let Event::RolloutStepped { tenant, deployment, step } = event else { continue };
-        let RolloutStep::Begin { wave, clusters } = &**step else { continue };
+        let (wave, clusters): (_, Vec<&Name>) = match &**step {
+            RolloutStep::Begin { wave, clusters } => (wave, clusters.iter().collect()),
+            RolloutStep::Queue { wave, clusters } => {
+                (wave, clusters.iter().map(|(cluster, _)| cluster).collect())
+            }
+            _ => continue,
+        };
+        // A wave that waits for a window was checked when it was queued.
+        let was_queued = |cluster: &Name| {
+            let key = Key::DeploymentCluster(tenant.clone(), deployment.clone(), cluster.clone());
+            let change = applied.changes.iter().find(|change| change.key == key);
+            let before = change.and_then(|change| change.before.as_ref());
+            matches!(before, Some(Row::DeploymentCluster(part)) if part.queued.is_some())
+        };
+        if !clusters.is_empty() && clusters.iter().copied().all(was_queued) {
+            continue;
+        }
         let Some(row) = state.deployment(tenant, deployment) else { continue };
         for (at, part) in state.deployment_clusters_of(tenant, deployment) {
             let has_it = row.revision_on(part) == row.workload_revision;
-            let had_it = has_it && !clusters.contains(&at.2);
+            let had_it = has_it && !clusters.contains(&&at.2);
             if !part.targeted || !*part.awaited || !had_it {
                 continue;
             }

@@ -291,6 +291,7 @@ fn deploy(deployment: Name, (package, version): (Name, String), on: DeploymentTa
             stopped: Default::default(),
             restarts: Default::default(),
             restarts_of: Default::default(),
+            stopped_on: Default::default(),
             follows_certified: Default::default(),
             parameters: Default::default(),
         }),

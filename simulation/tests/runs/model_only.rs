@@ -34,8 +34,14 @@ fn forty_seeds_hold() {
 
 #[test]
 fn planted_bugs_are_caught() {
-    for plant in EnvironmentBug::ALL {
-        let settings = Settings { plant: Some(plant), ..Settings::of_seed(0) };
+    // It needs a node that only calls out for a minute, which the scenario `found-a-node-nobody-can-call` arranges.
+    let by_seed = |plant: &EnvironmentBug| *plant != EnvironmentBug::ConfirmLostNode;
+    for plant in EnvironmentBug::ALL.into_iter().filter(by_seed) {
+        let mut settings = Settings { plant: Some(plant), ..Settings::of_seed(0) };
+        if plant == EnvironmentBug::EndStopWaitEarly {
+            // It needs a host that runs on while it is cut off.
+            settings.faults = "links,users".parse().unwrap();
+        }
         let reports = run_many(&settings, (0, 500), 2, |_| {});
         assert!(
             reports.last().is_some_and(|report| report.violation.is_some()),

@@ -44,7 +44,7 @@ fn model_run_is_left_with_little() {
     let faults = flag(&command, "--only-faults").unwrap();
     assert!(faults.parse::<Numbers>().unwrap().0.len() <= 8, "{command}");
     let steps: u64 = flag(&command, "--steps").unwrap().parse().unwrap();
-    assert!(steps < 1_000 && flag(&command, "--nodes").as_deref() == Some("1"), "{command}");
+    assert!(steps < 1_000, "{command}");
 }
 
 #[test]

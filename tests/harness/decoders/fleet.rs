@@ -199,6 +199,7 @@ fn deployment() -> DeploymentSpec {
         stopped: Default::default(),
         restarts: Default::default(),
         restarts_of: Default::default(),
+        stopped_on: Default::default(),
         follows_certified: Default::default(),
         parameters: Default::default(),
     }

@@ -4,8 +4,8 @@ use api::BoxStream;
 use api::network::in_process_channel;
 use api::v1::agents_server::{Agents, AgentsServer};
 use api::v1::control_message::Message;
-use futures::StreamExt;
-use tonic::{Request, Response};
+use tokio::time::timeout;
+use tonic::{Request, Response, Status, Streaming};
 
 use super::*;
 use crate::driver::fake::FakeHost;
@@ -31,6 +31,13 @@ impl Agents for Node {
         let said = [Message::Welcome(welcome), Message::Orders(orders)];
         let said = said.map(|message| Ok(v1::ControlMessage { message: Some(message) }));
         Ok(Response::new(futures::stream::iter(said).chain(futures::stream::pending()).boxed()))
+    }
+
+    async fn renew(
+        &self,
+        _: Request<v1::RenewLeaseRequest>,
+    ) -> Result<Response<v1::RenewLeaseResponse>, Status> {
+        Err(Status::unimplemented("this node is of an earlier release"))
     }
 
     type ExecStream = BoxStream<'static, Result<v1::ExecInput, Status>>;
@@ -67,6 +74,7 @@ async fn met(revision: u64) -> (usize, usize, usize) {
         data: "/agent".into(),
         spread_seed: 0,
         incarnation: "1".to_owned(),
+        progress: Mutex::new(LeaseProgress::at_start()),
     };
     assert!(timeout(Duration::from_secs(30), link.run()).await.is_err(), "it never gives up");
     let (mut opened, mut orders, mut told) = (0, 0, 0);

@@ -19,6 +19,7 @@ pub(super) struct FakeMachine {
     pub(super) next_pid: u32,
     pub(super) starts: u32,
     pub(super) stop_job_starts: u32,
+    pub(super) lease_stops: u32,
     pub(super) scripts: BTreeMap<String, JobScript>,
     pub(super) jobs: BTreeMap<JobId, FakeJob>,
     pub(super) data_removed: Vec<PathBuf>,
@@ -83,11 +84,13 @@ impl FakeMachine {
     /// Applies everything that has happened up to now.
     pub(super) fn advance(&mut self) {
         let now = self.now();
-        let Self { jobs, scripts, lease, .. } = self;
+        let Self { jobs, scripts, lease, lease_stops, .. } = self;
         for job in jobs.values_mut().filter(|job| job.is_up()) {
             if let Some(bound) = job.spec.lease_bound(*lease)
                 && now >= bound
             {
+                let ends_anyway = job.ends.as_ref().is_some_and(|(at, _)| *at <= bound);
+                *lease_stops += u32::from(job.state.phase != GuardPhase::Stopping && !ends_anyway);
                 let script = scripts.get(&job.spec.app);
                 let stop_ms = script.map_or_else(|| JobScript::default().stop_ms, |it| it.stop_ms);
                 job.stop(bound, job.spec.stop_grace_ms, stop_ms, ExitReason::LeaseExpired);

@@ -41,6 +41,7 @@ pub(crate) fn spec(app: &str, assignment: u64) -> JobSpec {
         secret_files: Vec::new(),
         workload_id: String::new(),
         stateless: false,
+        input: None,
     }
 }
 
@@ -101,4 +102,18 @@ async fn restarted_host_loses_jobs_and_lease() {
     assert_eq!(state.exit.map(|exit| exit.reason), Some(ExitReason::GuardLost));
     let rejected = driver.start(&job, &[]).await;
     assert_eq!(rejected.err().map(|error| error.cause()), Some(Cause::Lease));
+}
+
+#[test]
+fn stop_after_moves_the_bound_of_a_lease() {
+    let mut job = JobSpec {
+        on_disconnect: OnDisconnect::Stop,
+        stop_grace_ms: 2_000,
+        kill_margin_ms: 500,
+        ..spec("runs", 1)
+    };
+    assert_eq!(job.lease_bound(20_000), Some(17_500));
+    job.process.stop_after_ms.0 = 60_000;
+    assert_eq!(job.lease_bound(20_000), Some(77_500));
+    assert_eq!(job.lease_bound(0), Some(0), "without a lease in this boot nothing runs");
 }

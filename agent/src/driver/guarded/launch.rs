@@ -41,6 +41,8 @@ impl GuardedDriver {
                 module.compiled = Some(self.compile(&module.path).await?);
             }
         }
+        let (volumes, marked) = (self.volumes.clone(), spec.clone());
+        blocking(format!("mark the volumes of {job}"), move || volumes.mark_start(&marked)).await?;
         match self.spec(job).await {
             Err(error) if error.cause() != Cause::Unknown => return Err(error),
             Ok(earlier) if earlier == spec => return Ok(()),
@@ -75,6 +77,9 @@ impl GuardedDriver {
         else {
             return permanent(Cause::NoDriver, format!("no driver {}", spec.driver));
         };
+        if spec.input.is_some() && spec.driver == DriverKind::Wasm {
+            return permanent(Cause::Spec, "a wasm module gets no standard input".to_owned());
+        }
         if spec.modules.is_empty() {
             return permanent(Cause::Spec, format!("the application {} has no module", spec.app));
         }

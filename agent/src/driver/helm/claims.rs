@@ -1,4 +1,4 @@
-//! Keeps the volume claims of a release from Helm and Kubernetes, which would delete them with it.
+//! Keeps the volume claims and CRDs of a release from Helm and Kubernetes, which would delete them with it.
 
 use serde_json::{Value, json};
 
@@ -6,8 +6,10 @@ use super::Kubernetes;
 use super::release::Release;
 use crate::driver::DriverError;
 
-/// The kinds that outlive their release. A namespace would take its claims with it.
-pub(super) const KEPT_KINDS: [&str; 3] = ["PersistentVolumeClaim", "PersistentVolume", "Namespace"];
+/// The kinds that outlive their release. A namespace would take its claims with it, and a CRD all resources of its kind.
+pub(super) const KEPT_KINDS: [&str; 4] =
+    ["PersistentVolumeClaim", "PersistentVolume", "Namespace", super::manifest::DEFINITION];
+const DEFINITIONS: &str = "customresourcedefinitions";
 const POLICY: &str = "helm.sh/resource-policy";
 /// The labels with which a claim is found after its release is gone.
 const RELEASE: &str = "muster/release";
@@ -20,10 +22,16 @@ pub(super) async fn protect(cluster: &Kubernetes, release: &Release) -> Result<(
     for (object, patch) in patches(release, &all) {
         cluster.patch(object, &patch).await?;
     }
+    // CRDs are large, so only those that are not marked yet are read.
+    let selector = format!("app.kubernetes.io/managed-by=Helm,!{RELEASE}");
+    let found = cluster.json(&["get", DEFINITIONS, "-l", &selector, "-o", "json"]).await?;
+    for (object, patch) in patches(release, found["items"].as_array().map_or(&[], Vec::as_slice)) {
+        cluster.patch(object, &patch).await?;
+    }
     Ok(())
 }
 
-/// Deletes the claims that `protect` has marked.
+/// Deletes the claims and CRDs that `protect` has marked.
 pub(super) async fn delete(
     cluster: &Kubernetes,
     Release { name, namespace }: &Release,
@@ -37,7 +45,11 @@ pub(super) async fn delete(
         &selector,
         "--wait=false",
     ];
-    cluster.read("kubectl", &arguments, "").await.map(drop)
+    cluster.read("kubectl", &arguments, "").await?;
+    cluster
+        .read("kubectl", &["delete", DEFINITIONS, "-l", &selector, "--wait=false"], "")
+        .await
+        .map(drop)
 }
 
 /// The changes that are still missing. Those of stateful sets come first: their controller would undo the others.
@@ -59,9 +71,10 @@ fn patches<'a>(release: &Release, all: &'a [Value]) -> Vec<(&'a Value, Value)> {
         let (metadata, is_of_set) =
             (&object["metadata"], sets.iter().any(|set| is_claim_of(set, object)));
         let mut patch = json!({ "labels": { RELEASE: release.name, NAMESPACE: release.namespace }, "annotations": { POLICY: "keep" } });
-        let is_owned = is_of_set && !metadata["ownerReferences"].is_null();
+        let owners = lasting_owner(object, all);
+        let is_owned = is_of_set && metadata["ownerReferences"] != owners;
         if is_owned {
-            patch["ownerReferences"] = Value::Null;
+            patch["ownerReferences"] = owners;
         }
         let is_marked = metadata["labels"][RELEASE] == release.name
             && metadata["annotations"][POLICY] == "keep";
@@ -70,6 +83,17 @@ fn patches<'a>(release: &Release, all: &'a [Value]) -> Vec<(&'a Value, Value)> {
         }
     }
     patches
+}
+
+/// The namespace of a claim, as its list of owners. An upgrade may bring `whenScaled: Delete` back together with fewer
+/// replicas. Kubernetes then adds the pod as an owner, but deletes a claim only when all its owners are gone.
+fn lasting_owner(claim: &Value, all: &[Value]) -> Value {
+    let name = &claim["metadata"]["namespace"];
+    let namespace =
+        all.iter().find(|it| it["kind"] == "Namespace" && it["metadata"]["name"] == *name);
+    namespace.map_or(Value::Null, |it| {
+        json!([{ "apiVersion": "v1", "kind": "Namespace", "name": name, "uid": it["metadata"]["uid"] }])
+    })
 }
 
 /// Whether a claim is named `TEMPLATE-SET-NUMBER`, and has the labels that its stateful set gives it.

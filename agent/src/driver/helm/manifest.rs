@@ -5,6 +5,8 @@ use serde_json::Value;
 /// Deepest nesting of an object that is read. The parser is recursive.
 const DEPTH_MAX: usize = 40;
 
+pub(super) const DEFINITION: &str = "CustomResourceDefinition";
+
 fn documents(manifest: &str) -> impl Iterator<Item = &str> {
     // Helm puts this line between all documents.
     manifest.trim_start_matches("---\n").split("\n---\n")
@@ -12,9 +14,11 @@ fn documents(manifest: &str) -> impl Iterator<Item = &str> {
 
 /// The objects of a document that mentions one of these kinds: itself, or the items of a list.
 fn objects(document: &str, kinds: &[&str]) -> Vec<Value> {
-    if document.contains("\nkind: CustomResourceDefinition")
-        || !kinds.iter().any(|kind| document.contains(kind))
-    {
+    // It is large and deep, and only its kind matters.
+    if document.contains("\nkind: CustomResourceDefinition") {
+        return vec![serde_json::json!({ "kind": DEFINITION })];
+    }
+    if !kinds.iter().any(|kind| document.contains(kind)) {
         return Vec::new();
     }
     let options = serde_saphyr::options! {
@@ -41,7 +45,9 @@ fn objects(document: &str, kinds: &[&str]) -> Vec<Value> {
 
 fn is_among(object: &Value, kinds: &[&str]) -> bool {
     // Custom resources may be named like the built-in kinds.
-    let is_built_in = object["apiVersion"].as_str().is_none_or(|api| !api.contains('.'));
+    let is_built_in = object["apiVersion"]
+        .as_str()
+        .is_none_or(|api| !api.contains('.') || api.starts_with("apiextensions.k8s.io/"));
     is_built_in && kinds.iter().any(|kind| object["kind"] == *kind)
 }
 
@@ -68,7 +74,6 @@ pub(super) fn only_in(earlier: &str, later: &str, kept_kinds: &[&str]) -> String
     let orphans = all(earlier).filter(|old| {
         old["metadata"]["name"].is_string()
             && !is_among(old, kept_kinds)
-            && old["kind"] != "CustomResourceDefinition"
             && old["metadata"]["annotations"]["helm.sh/resource-policy"] != "keep"
             && !later.iter().any(|new| may_be(old, new))
     });
@@ -108,5 +113,10 @@ mod tests {
             format!("---\n{uses}\n---\n{{\"kind\":\"Service\"}}\n")
         );
         assert_eq!(without(uses, &kinds), None);
+        let definitions = format!(
+            "---\napiVersion: apiextensions.k8s.io/v1\nkind: {DEFINITION}\n---\n{uses}\n---\n\
+             {{apiVersion: apiextensions.k8s.io/v1, kind: {DEFINITION}}}\n"
+        );
+        assert_eq!(without(&definitions, &[DEFINITION]).unwrap(), format!("---\n{uses}\n"));
     }
 }

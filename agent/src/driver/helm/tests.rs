@@ -19,6 +19,7 @@ helm*) cat >input; [ -f error ] && { cat error >&2; exit 1; }; [ -f next ] && mv
 "kubectl get secret "*) cat secret ;;
 "kubectl get events"*) cat events ;;
 "kubectl get statefulsets"*) cat claims ;;
+"kubectl get customresourcedefinitions"*) echo {} ;;
 "kubectl get deployments"*) cat workloads ;;
 "kubectl replace"*) cat >secret ;;
 "kubectl config"*) echo {} ;;
@@ -216,7 +217,10 @@ async fn claims_are_deleted_only_on_request() {
         .unwrap();
     assert_calls(
         &cluster.changes(),
-        &["kubectl delete persistentvolumeclaims,persistentvolumes -A -l muster/release=shop,"],
+        &[
+            "kubectl delete persistentvolumeclaims,persistentvolumes -A -l muster/release=shop,",
+            "kubectl delete customresourcedefinitions -l muster/release=shop,",
+        ],
     );
 }
 

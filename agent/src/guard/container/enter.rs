@@ -46,13 +46,14 @@ fn enter(socket: &UnixStream) -> io::Error {
         for file in &container.join {
             fs::write(file, "0")?;
         }
+        let input = container.input.as_ref().map(File::open).transpose()?;
         container.mount_proc()?;
         show_limits(&container.root());
         change_root(&container.root())?;
         SigSet::all().thread_unblock()?;
         setsid()?;
         become_user(&container)?;
-        self::run(&container, Stdio::null())
+        self::run(&container, input.map_or_else(Stdio::null, Stdio::from))
     };
     run().unwrap_or_else(|error| error)
 }

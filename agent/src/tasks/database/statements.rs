@@ -188,8 +188,10 @@ async fn create_schema(request: &Request) -> Result<(), Error> {
         transaction.batch_execute(&statements).await?;
     }
     join(&transaction, &request.owner.name).await?;
+    // `pg_restore --clean` drops the schema and creates it again. Trusted extensions need the same right.
     let statements = format!(
-        "CREATE SCHEMA IF NOT EXISTS {schema} AUTHORIZATION {owner};
+        "GRANT CREATE ON DATABASE {database} TO {owner};
+         CREATE SCHEMA IF NOT EXISTS {schema} AUTHORIZATION {owner};
          GRANT USAGE ON SCHEMA {schema} TO {user};
          GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA {schema} TO {user};
          GRANT USAGE, SELECT ON ALL SEQUENCES IN SCHEMA {schema} TO {user};
@@ -199,6 +201,15 @@ async fn create_schema(request: &Request) -> Result<(), Error> {
     transaction.batch_execute(&statements).await?;
     if schema_owner(&transaction, "public").await?.is_some() {
         transaction.batch_execute(&format!("GRANT USAGE ON SCHEMA public TO {owner}")).await?;
+    }
+    if !request.extensions.is_empty() {
+        // Outside the schema, so that a restore of that does not take them along.
+        transaction.batch_execute("SET LOCAL search_path = public").await?;
+    }
+    for extension in request.extensions.iter().map(|name| quoted(name)) {
+        transaction
+            .batch_execute(&format!("CREATE EXTENSION IF NOT EXISTS {extension} CASCADE"))
+            .await?;
     }
     Ok(transaction.commit().await?)
 }

@@ -164,7 +164,7 @@ async fn job(session: &Session, one: Value) -> Result<(), Failure> {
         ("Devices", words(&process["devices"])),
         ("Namespace", word(&process["namespace"])),
         ("Limits", resources(&workload["limits"])),
-        ("Policy", format!("{} when its host loses contact", word(&workload["on_disconnect"]))),
+        ("Policy", policy(workload)),
         ("Environment", pairs(&workload["env"])),
         ("Zones", words(&workload["zones"])),
     ];
@@ -352,6 +352,15 @@ fn facts(facts: &[Fact]) -> String {
 
 fn indented(text: &str) -> String {
     text.lines().map(|line| format!("  {line}\n")).collect()
+}
+
+/// The behaviour of a job without contact.
+fn policy(workload: &Value) -> String {
+    let policy = word(&workload["on_disconnect"]);
+    match number(&workload["process"]["stop_after_ms"]) {
+        0 => format!("{policy} when its host loses contact"),
+        ms => format!("{policy} {} after its host loses contact", render::duration(ms)),
+    }
 }
 
 #[cfg(test)]

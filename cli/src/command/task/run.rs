@@ -1,5 +1,7 @@
 //! `muster run`: applies a one-time task, and follows it to its end.
 
+mod input;
+
 use super::{Action, TASK, send, show};
 use crate::{
     client::request_id,
@@ -28,13 +30,22 @@ const NO_CODE: u8 = 125;
 #[command(after_help = "Examples:\n  \
     muster run busybox --selector kind=shop --parallel 10 --max-failures 2 -- df -h\n  \
     muster run busybox --host till-17 -- uname -a\n  \
-    muster run postgres:17 --cluster north --env-database URL=shop/url -- sh -c 'psql \"$URL\" -c \"select 1\"'\n\
+    muster run postgres:17 --cluster north --env-database URL=shop/url -- sh -c 'psql \"$URL\" -c \"select 1\"'\n  \
+    muster run -i postgres:17 --env-database URL=shop/ownerUrl -- sh -c 'psql \"$URL\"' < dump.sql\n  \
+    muster run --from task/nightly-dump --cluster north\n\
     \n\
     On one target it prints the output and exits with the code of the program, or 125 if there is none.\n\
     On several it exits with 0 if all succeeded, 4 if any did not, and 3 if others still wait. Ctrl-C cancels the task.")]
 pub struct Arguments {
     /// Image: NAME[:TAG] in the registry, a digest, or a path to push
-    image: String,
+    #[arg(required_unless_present = "from")]
+    image: Option<String>,
+    /// Run the program of a schedule now, with its volumes and on its clusters
+    #[arg(long, value_name = "task/NAME", conflicts_with_all = ["image", "Program", "task_timeout", "retries", "idempotent"])]
+    from: Option<String>,
+    /// Pass standard input to the program, which starts once its host has all of it; for one target
+    #[arg(short = 'i', long, visible_alias = "stdin", conflicts_with = "detach")]
+    interactive: bool,
     /// Name of the task; if it exists with the same settings, it does not run again [default: run- and 8 digits]
     #[arg(long)]
     name: Option<String>,
@@ -175,6 +186,44 @@ fn spec(arguments: &Arguments, targets: Value) -> Result<Value, Failure> {
     }))
 }
 
+/// The spec of a schedule, for one run now.
+async fn spec_from(
+    session: &Session,
+    arguments: &Arguments,
+    (tenant, from): (&str, &str),
+) -> Result<Value, Failure> {
+    let from = from.strip_prefix("task/").unwrap_or(from);
+    let found = crate::command::get::read(session, TASK, from).await?;
+    let mut spec =
+        TASK.manifest_kind().map(|kind| manifest::export(kind, &found)).unwrap_or_default()["spec"]
+            .take();
+    for field in ["schedule", "timeZone", "overlap", "catchUp", "suspended", "includeNew"] {
+        spec[field] = Value::Null;
+    }
+    if spec["volumesFrom"].is_null()
+        && spec["volumes"].as_array().into_iter().flatten().any(|it| it["name"].is_string())
+    {
+        spec["volumesFrom"] = json!(from);
+    }
+    if arguments.selector.is_some() || !arguments.clusters.is_empty() || !arguments.hosts.is_empty()
+    {
+        (spec["targets"], spec["hosts"]) =
+            (targets(session, arguments, tenant).await?, json!(arguments.hosts));
+    }
+    let given = [
+        ("everyHost", json!(arguments.every_host.then_some(true))),
+        ("parallel", json!(arguments.parallel)),
+        ("maxFailures", json!(arguments.max_failures)),
+        ("deadline", json!(format!("{}ms", arguments.deadline.as_millis()))),
+        ("temporary", json!(arguments.name.is_none())),
+    ];
+    given
+        .into_iter()
+        .filter(|(_, it)| !it.is_null())
+        .for_each(|(field, value)| spec[field] = value);
+    Ok(spec)
+}
+
 pub(in crate::command) async fn run(
     session: &Session,
     arguments: &Arguments,
@@ -184,13 +233,24 @@ pub(in crate::command) async fn run(
         .name
         .clone()
         .unwrap_or_else(|| format!("run-{}", &random[random.len().saturating_sub(8)..]));
-    let spec = spec(arguments, targets(session, arguments, &tenant).await?)?;
+    let mut spec = match &arguments.from {
+        Some(from) => spec_from(session, arguments, (&tenant, from)).await?,
+        None => spec(arguments, targets(session, arguments, &tenant).await?)?,
+    };
+    if arguments.interactive {
+        spec["stdin"] = json!(true);
+    }
     let text = json!({ "apiVersion": "muster/v1", "kind": "Task", "metadata": { "name": name }, "spec": spec }).to_string();
     let files = vec![v1::ManifestFile { name: "flags".to_owned(), text }];
     let files = ManifestFiles::new(Path::new("flags"), files, async || Ok(tenant.clone())).await?;
     let applied =
         async { apply::send_manifests(session, apply::request_of(session, files).await?).await };
     let response = Box::pin(applied).await.map_err(Failure::without_location)?;
+    if !arguments.interactive && input::has_bytes() {
+        session
+            .printer
+            .say("warning: the program does not get this command's standard input: add -i");
+    }
     if session.dry_run || arguments.detach {
         session.warn(&response.warnings);
         return response
@@ -199,10 +259,14 @@ pub(in crate::command) async fn run(
             .try_for_each(|it| session.print_changed(it, "created"))
             .map(|()| ExitCode::SUCCESS);
     }
-    if response.outcomes.iter().all(|outcome| !outcome.changed) {
+    let exists = response.outcomes.iter().all(|outcome| !outcome.changed);
+    if exists {
         session.printer.say(&format!("task/{name} exists already, and does not run again"));
     }
     let resource = TASK.resource(&tenant, &name)?;
+    if arguments.interactive && !exists {
+        input::send(session, &resource, arguments.wait).await?;
+    }
     let mut followed = Box::pin(follow(session, &name, &resource, arguments.wait));
     tokio::select! {
         code = &mut followed => return code,

@@ -2,7 +2,7 @@
 
 use super::{find, list, say_list};
 use crate::{
-    archive_file::{Target, file_failure, progress},
+    archive_file::{Target, file_failure, progress, read_parts},
     command::Session,
     failure::Failure,
     render::{bytes, word},
@@ -15,11 +15,8 @@ use std::{
     io::{self, IsTerminal, Read},
     path::{Path, PathBuf},
 };
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-
-/// Most bytes of an archive in one message.
-const PART_BYTES: usize = 128 << 10;
 
 /// Flags of `muster volume export`.
 #[derive(Debug, clap::Args)]
@@ -131,7 +128,8 @@ pub(super) async fn import(session: &Session, arguments: &ImportArguments) -> Re
     // Cannot fail: the queue is new.
     drop(parts.try_send(first));
     let bar = progress("importing");
-    let mut read_error = read_parts(archive, parts, bar.clone());
+    let part = |data: Vec<u8>| v1::UploadVolumeRequest { data: data.into(), ..Default::default() };
+    let mut read_error = read_parts(archive, (parts, part), bar.clone());
     // Without a deadline, because it takes as long as the archive needs. The node has just answered.
     let answer =
         VolumesClient::new(session.client.server().1).upload(ReceiverStream::new(to_send)).await;
@@ -169,31 +167,4 @@ async fn warn_of_others(session: &Session, resource: &str, host: &str) {
         "warning: a job needs all its volumes on one host, and these are on others",
         &rows,
     );
-}
-
-/// Sends an archive from a thread of its own, and returns the place of its error.
-#[expect(clippy::disallowed_methods, reason = "reading standard input blocks")]
-fn read_parts(
-    mut archive: Box<dyn Read + Send>,
-    parts: mpsc::Sender<v1::UploadVolumeRequest>,
-    bar: indicatif::ProgressBar,
-) -> oneshot::Receiver<io::Error> {
-    let (failed, error) = oneshot::channel();
-    std::thread::spawn(move || {
-        loop {
-            let mut data = Vec::with_capacity(PART_BYTES);
-            match archive.by_ref().take(PART_BYTES as u64).read_to_end(&mut data) {
-                Ok(0) => return,
-                Ok(count) => bar.inc(count as u64),
-                Err(error) => return drop(failed.send(error)),
-            }
-            if parts
-                .blocking_send(v1::UploadVolumeRequest { data: data.into(), ..Default::default() })
-                .is_err()
-            {
-                return;
-            }
-        }
-    });
-    error
 }

@@ -1,20 +1,20 @@
 //! Creates, updates and deletes the deployments that others require. `deployment::requirements` has the terms.
 
+mod naming;
+
 use super::{cycle, path};
 use crate::{
-    Deployment, DeploymentSpec, Draft, Event, Key, Links, Name, Rejection, Requirement, State,
-    Strategy, Targets,
+    Deployment, DeploymentSpec, Draft, Event, Key, LEVEL_DATA, Links, Name, Rejection, Requirement,
+    State, Strategy, Targets,
     decide::{
         Decision,
         check::{self, Checked},
         package::in_use,
     },
+    deployment::versions::is_lower,
     limits::{REQUIREMENT_DEPTH_MAX, WAITING_ON_MAX},
     rejection::Code,
 };
-
-/// Most bytes of a package's name in that of a provider, which may need a number too.
-const STEM_MAX: usize = 56;
 
 impl Decision<'_> {
     /// Gives an applied deployment a provider for each requirement. `earlier` is the state before it was applied.
@@ -71,10 +71,10 @@ impl Decision<'_> {
     /// Finds, updates or creates the provider for a new requirement.
     fn provide(&mut self, tenant: &Name, user: &Name, requirement: &Requirement) -> Checked {
         let found = self.provider_for(tenant, user, requirement).cloned();
-        let provider = found.as_ref().map_or_else(
-            || self.free_name(tenant, &requirement.package),
-            |row| row.meta.name.clone(),
-        );
+        let provider = match &found {
+            Some(row) => row.meta.name.clone(),
+            None => self.name_for_provider(tenant, user, requirement)?,
+        };
         let what = format!("deployment {provider}, which {user} requires,");
         check::need_live(found.as_ref().map(|row| &row.meta), &what)
             .map_err(|it| it.at("spec.package"))?;
@@ -109,7 +109,8 @@ impl Decision<'_> {
             }
             Some(row)
                 if row.links.automatic
-                    && self.other_users(tenant, &draft.name, user).is_empty() =>
+                    && self.other_users(tenant, &draft.name, user).is_empty()
+                    && !self.would_downgrade(&row, requirement) =>
             {
                 let next = self.state.package(tenant, &requirement.package, &requirement.version);
                 let is_kept =
@@ -118,6 +119,7 @@ impl Decision<'_> {
                     requirement.profile.clone().or(row.spec.profile.clone().filter(is_kept));
                 DeploymentSpec { version: requirement.version.clone(), profile, ..row.spec }
             }
+            Some(row) if self.serves(tenant, &row, requirement) => return Ok(()),
             Some(row) => return self.check_return(tenant, user, &row, requirement),
         };
         if self.depth >= REQUIREMENT_DEPTH_MAX {
@@ -147,6 +149,9 @@ impl Decision<'_> {
         {
             return state.deployment(tenant, linked);
         }
+        if let Some(own) = self.name_with_own_data(tenant, user, &requirement.package) {
+            return state.deployment(tenant, &own);
+        }
         let is_single = |version: &str| {
             state.package(tenant, &requirement.package, version).is_some_and(|it| it.catalog.single)
         };
@@ -158,24 +163,24 @@ impl Decision<'_> {
                 || state.users_of(tenant, &row.meta.name).next().is_some();
             is_single(&requirement.version)
                 || is_single(&row.spec.version)
-                || is_shared && state.meets(tenant, &row.spec, requirement)
+                || is_shared && self.serves(tenant, row, requirement)
         });
         suitable.min_by_key(|row| row.meta.deletion.is_some())
     }
 
-    /// The package's name, or else that name with the first free number.
-    fn free_name(&self, tenant: &Name, package: &Name) -> Name {
-        let stem = check::cut(package.as_str(), STEM_MAX);
-        let numbered =
-            (2..u32::MAX).filter_map(|number| Name::new(&format!("{stem}-{number}")).ok());
-        let is_free = |name: &Name| {
-            self.state.deployment(tenant, name).is_none()
-                && self.state.users_of(tenant, name).next().is_none()
-        };
-        std::iter::once(package.clone())
-            .chain(numbered)
-            .find(is_free)
-            .unwrap_or_else(|| package.clone())
+    /// Whether a provider meets a requirement, or does so since its update has failed.
+    fn serves(&self, tenant: &Name, row: &Deployment, requirement: &Requirement) -> bool {
+        self.state.meets(tenant, &row.spec, requirement)
+            || self.context.feature_level >= LEVEL_DATA
+                && self.state.meets(tenant, row.effective_spec(), requirement)
+    }
+
+    /// Whether a requirement names a lower version than its provider has, which may not read the provider's data.
+    fn would_downgrade(&self, row: &Deployment, requirement: &Requirement) -> bool {
+        let history = row.revisions.iter().map(|it| &it.spec).chain([&row.spec]);
+        let history = history.map(|spec| spec.version.as_str());
+        self.context.feature_level >= LEVEL_DATA
+            && is_lower(&requirement.version, &row.effective_spec().version, history)
     }
 
     /// The users of a provider beside one, without those that are being deleted.
@@ -289,17 +294,18 @@ impl Decision<'_> {
             self.state.users_of(tenant, provider).all(|user| user.meta.name != *name)
         };
         let dropped: Vec<Name> = providers.iter().filter(dropped).cloned().collect();
-        self.release_providers(tenant, dropped.iter(), false);
+        self.release_providers((tenant, name), dropped.iter(), false);
     }
 
     /// Follows the loss of a user: providers leave its clusters, and those that were created for it go. Their volumes stay.
     pub(in crate::decide) fn release_providers<'a>(
         &mut self,
-        tenant: &Name,
+        (tenant, user): (&Name, &Name),
         providers: impl Iterator<Item = &'a Name>,
         force: bool,
     ) {
         for provider in providers {
+            self.note_former_user(tenant, provider, user);
             let is_automatic =
                 self.state.deployment(tenant, provider).is_some_and(|row| row.links.automatic);
             if is_automatic && self.state.users_of(tenant, provider).next().is_none() {
@@ -324,6 +330,7 @@ fn new_spec(requirement: &Requirement) -> DeploymentSpec {
         stopped: Default::default(),
         restarts: Default::default(),
         restarts_of: Default::default(),
+        stopped_on: Default::default(),
         follows_certified: Default::default(),
         parameters: Default::default(),
     }

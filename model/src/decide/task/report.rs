@@ -125,6 +125,8 @@ impl Decision<'_> {
                 row.provision.as_mut().filter(|_| state == TaskState::Succeeded)
             {
                 provision.ready = Some(provision.asked.clone());
+                // The data may have changed again during the run.
+                provision.outdated.0 &= provision.inputs == 0;
             }
         }
         let by = match &key.owner {

@@ -65,11 +65,19 @@ impl Decision<'_> {
     }
 
     /// Lets a target without an order wait for its next run.
-    pub(super) fn await_run(&self, key: &TaskKey, row: &mut TaskTarget) {
+    pub(super) fn await_run(&mut self, key: &TaskKey, row: &mut TaskTarget) {
+        self.renew_uid(row);
         let deadline_ms = self.task_of(key).map(|task| task.deadline_ms).filter(|ms| *ms > 0);
         row.set(TaskState::Waiting, "");
         (row.run, row.overdue, row.may_repeat) = (row.run + 1, false, false);
         row.due_at = deadline_ms.map(|ms| self.context.time.plus_ms(ms));
+    }
+
+    /// Gives a target a new identity after a restore. Its host may have results of runs with its next numbers.
+    fn renew_uid(&mut self, row: &mut TaskTarget) {
+        if row.uid.revision < *self.state.globals.restored_at {
+            row.uid = self.next_uid();
+        }
     }
 
     /// Whether the deployment of a migration is still on its cluster, where it may return to that version.
@@ -172,6 +180,9 @@ impl Decision<'_> {
         if self.task_of(key).is_some_and(|task| self.is_full(&key.tenant, &key.owner, task)) {
             return row.set(TaskState::Queued, "");
         }
+        if work.provision.is_some() {
+            self.renew_uid(row);
+        }
         let run = if work.schedule.is_some() { row.run.max(self.context.time.0) } else { row.run };
         let order = TaskOrder {
             uid: row.uid,
@@ -185,10 +196,13 @@ impl Decision<'_> {
             claim: 0,
             cancel: 0,
             release: false,
+            servers: work.servers.clone().into(),
+            has_input: work.has_input.into(),
         };
         if let Some(new) = work.provision.clone() {
-            let ready = row.provision.take().and_then(|before| before.ready);
-            row.provision = Some(Box::new(crate::Provision { ready, ..new }));
+            let before = row.provision.take().map(|before| (before.ready, before.outdated));
+            let (ready, outdated) = before.unwrap_or_default();
+            row.provision = Some(Box::new(crate::Provision { ready, outdated, ..new }));
         }
         row.set(
             if work.schedule.is_some() { TaskState::Scheduled } else { TaskState::Pending },
@@ -205,6 +219,7 @@ impl Decision<'_> {
             workload,
             rules: work.rules,
             schedule: work.schedule.clone(),
+            servers: work.servers.clone().into(),
             ..order.clone()
         }
     }

@@ -2,12 +2,13 @@
 
 use super::{Work, plain_workload};
 use crate::{
-    Cluster, DriverKind, Name, Phase, State, Uid, Value, expected_workload, filled,
+    Cluster, DriverKind, LEVEL_DATA, Name, Phase, State, Uid, Value, expected_workload, filled,
     job::update::waits_for_task,
     retry::stable_hash,
+    state::index::in_contact,
     task::{
         Connection, Database, DatabaseField, DatabaseServer, OWN_PROGRAM, PASSWORD_SEED, Provision,
-        TaskKey, TaskRules,
+        TaskKey, TaskRules, database::EXTENSIONS,
     },
 };
 use std::{collections::BTreeMap, sync::Arc};
@@ -102,6 +103,24 @@ pub(super) fn rotation_obstacle(state: &State, key: &TaskKey, work: &Work) -> Op
     let prefix = format!("{}/", key.owner.name());
     let is_password = |value: &Value| matches!(value, Value::SecretRef { name, key, .. } if *name == before.secret && key.starts_with(&prefix));
     let hosts = &state.cluster(&key.tenant, &key.cluster)?.spec.members;
+    let is_away = |host: &&Name| {
+        let jobs = state.jobs_on(&key.tenant, host).flat_map(|(_, job)| &job.placements);
+        let jobs = jobs.filter(|copy| copy.host == **host && copy.scheduled.active);
+        let tasks = state.tasks_on(&key.tenant, host).filter(|(other, _)| *other != key);
+        let tasks = tasks.filter_map(|(_, row)| Some(&row.order.as_ref()?.workload));
+        let mut users = jobs.map(|copy| &copy.scheduled.workload).chain(tasks);
+        state.host(&key.tenant, host).is_some_and(|row| !in_contact(row) && !row.declared_lost)
+            && users.any(|workload| workload.env.values().any(is_password))
+    };
+    if let Some(host) =
+        hosts.iter().filter(|_| state.globals.feature_level >= LEVEL_DATA).find(is_away)
+    {
+        return Some(format!("the new passwords wait for host {host}, which is out of contact"));
+    }
+    // The server may not have the old ones either.
+    if state.tasks.get(key)?.provision.as_ref().is_some_and(|it| *it.outdated) {
+        return None;
+    }
     let (job, _) =
         hosts.iter().flat_map(|host| state.jobs_on(&key.tenant, host)).find(|(at, job)| {
             job.workload.env.values().any(is_password)
@@ -163,8 +182,17 @@ pub(super) fn work(
         .into_iter()
         .chain(texts.map(|(word, text)| (word, Value::Literal(text))))
         .chain([("ADMIN_PASSWORD", password)]);
-    let env: BTreeMap<String, Value> =
+    let mut env: BTreeMap<String, Value> =
         env.map(|(word, value)| (format!("DATABASE_{word}"), value)).collect();
+    let is_current = |host| {
+        state.host(tenant, host).is_none_or(|it| !(1..LEVEL_DATA).contains(&it.agent.feature_level))
+    };
+    // Also without extensions: the setup runs again once all agents give the owner its further rights.
+    if !spec.extensions.is_empty()
+        || state.globals.feature_level >= LEVEL_DATA && cluster.spec.members.iter().all(is_current)
+    {
+        env.insert(EXTENSIONS.to_owned(), Value::Literal(spec.extensions.join(",")));
+    }
     let values = env.values().map(|value| match value {
         Value::Literal(text) | Value::SecretRef { key: text, .. } => text.as_str(),
         Value::DatabaseRef { .. } => "",
@@ -174,7 +202,8 @@ pub(super) fn work(
         (admin_value.digest.to_string(), job.as_ref().map(|(_, uid)| uid.to_string()));
     let inputs = stable_hash(values.chain([&*admin]).chain(server.as_deref()));
     let workload = Arc::new(plain_workload(DriverKind::Exec, OWN_PROGRAM, env));
-    let provision = Some(Provision { asked, inputs, drops, ready: None });
+    let provision =
+        Some(Provision { asked, inputs, drops, ready: None, outdated: Default::default() });
     Ok(Work {
         provision,
         near: job.map(|(host, _)| host),

@@ -324,6 +324,9 @@ async fn streams(path: &str, channel: Channel, new: &str) -> Result<(), Status> 
             let nothing = tokio_stream::empty::<v1::AgentMessage>();
             ask!(channel, agents_client::AgentsClient.session(nothing))
         }
+        "/muster.v1.Agents/Renew" => {
+            ask!(channel, agents_client::AgentsClient.renew(v1::RenewLeaseRequest::default()))
+        }
         "/muster.v1.Agents/Exec" => {
             let nothing = tokio_stream::empty::<v1::ExecOutput>();
             ask!(channel, agents_client::AgentsClient.exec(nothing))

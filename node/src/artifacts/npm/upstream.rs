@@ -79,7 +79,11 @@ impl<L: Ledger, D: Disk> NpmStore<L, D> {
     /// The tarball of a version. That of a copy is fetched once.
     pub(crate) async fn tarball(&self, at: &NpmPlace, version: &str) -> Result<Blob, Status> {
         let state = self.state().await?;
-        if let Some(blob) = state.npm_tarball(&at.tenant, &at.repository(), version) {
+        // After a restore the bytes of a copy may be gone.
+        if let Some(blob) = state.npm_tarball(&at.tenant, &at.repository(), version)
+            && (!super::is_copy(&state, &at.tenant, &at.repository())
+                || self.artifacts.is_available(&at.tenant, blob).await)
+        {
             return Ok(blob);
         }
         let mut package = self.package(at).await?;

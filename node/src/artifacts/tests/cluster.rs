@@ -161,6 +161,7 @@ impl ThreeNodeCluster {
                 stop: CancellationToken::new(),
                 started_at: clock.now(),
                 web: Default::default(),
+                backups: Default::default(),
             };
             nodes.push(ClusterNode::start(context, (&bundle, incoming), folder).await);
         }

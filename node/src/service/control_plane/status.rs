@@ -95,6 +95,8 @@ impl<L: Ledger> ControlPlane<L> {
             rules_max: self.context.config.raft.feature_level_max,
             last_log_index: self.raft_group.status().last_log_index,
             web: self.context.web_addr(),
+            last_backup_at: self.context.backups.last().and_then(api::convert::time_to_proto),
+            backup_problem: self.context.backups.problem(),
             ..v1::NodeStatus::default()
         }
     }
@@ -139,6 +141,8 @@ fn shown(
         applied_revision: answer.map(|answer| answer.applied_revision),
         version: answer.map(|answer| answer.version.clone()).unwrap_or_default(),
         web: answer.map(|answer| answer.web.clone()).unwrap_or_default(),
+        last_backup_at: answer.and_then(|answer| answer.last_backup_at),
+        backup_problem: answer.map(|answer| answer.backup_problem.clone()).unwrap_or_default(),
         rules_max: match (answer, row) {
             (Some(answer), _) => answer.rules_max,
             (None, Some(row)) => row.feature_level_max,

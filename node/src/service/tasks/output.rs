@@ -158,10 +158,11 @@ impl<L: Ledger> Reader<L> {
 
     /// The stored output, unless the host has sent it. Notes the error of a reader that lacks a part.
     fn stored(&mut self, progress: TaskProgress, has_ended: bool) -> Option<v1::LogsChunk> {
-        if self.attempt.is_complete {
+        let has_part = self.attempt.bytes.values().any(|(sent, _)| *sent > 0);
+        // A log that its host is just removing reads as empty.
+        if self.attempt.is_complete && (has_part || !has_ended) {
             return None;
         }
-        let has_part = self.attempt.bytes.values().any(|(sent, _)| *sent > 0);
         if !has_ended && self.attempt.slot > 0 {
             self.end = Some(api::status::host_not_connected());
         } else if self.follow && (has_part || progress.output_cut) {

@@ -2,6 +2,7 @@
 
 use super::{Volumes, end_of_input, named_copy};
 use crate::{
+    NodeContext,
     access::Granted,
     rpc::grpc_status,
     service::{name_in, rejected, unknown},
@@ -19,7 +20,10 @@ use model::{
     Class, Command, DriverKind, JobKey, Key, Name, Rejection, State, VolumeCommand, VolumeId,
     VolumeKey, rejection::Code,
 };
-use std::time::Duration;
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 use tokio::time::Instant;
 use tonic::{Status, Streaming};
 
@@ -41,7 +45,20 @@ impl<L: Ledger> Volumes<L> {
             ..Default::default()
         };
         let output = self.task((&key.tenant, &key.host), task, end_of_input()).await?;
-        Ok(context.while_granted(&call, until_done(output)))
+        let (own, caller) = (context.clone(), call.caller.clone());
+        let output = output.try_filter_map(move |message| {
+            let (context, caller, key) = (own.clone(), caller.clone(), key.clone());
+            async move {
+                let Ok(digest) = message.archive_digest.parse() else { return Ok(Some(message)) };
+                if has_level(&context) {
+                    let command = Command::Volume(Box::new(VolumeCommand::Exported(key, digest)));
+                    // Without this note an import of the archive only runs the migrations again.
+                    drop(context.propose(caller, None, command, deadline(&context)).await);
+                }
+                Ok(None)
+            }
+        });
+        Ok(context.while_granted(&call, until_done(Box::pin(output))))
     }
 
     pub(super) async fn import(
@@ -55,7 +72,17 @@ impl<L: Ledger> Volumes<L> {
         context.linearize(call.deadline).await?;
         let (key, driver) =
             context.ledger.read(|state| target(state, &asked.resource, host)).map_err(rejected)?;
-        let command = Command::Volume(Box::new(VolumeCommand::Imported(key.clone())));
+        if let Some(job) = context.ledger.read(|state| state.users_of_volume(&key).next().cloned())
+        {
+            let rejection = Code::InUse
+                .reject(format!("volume {key} on host {} is in use by job {job}", key.host));
+            let remedy = format!(
+                "stop it with `muster stop {} --cluster {} --wait`",
+                key.deployment, key.cluster
+            );
+            return Err(rejected(Rejection { remedy, ..rejection.at("resource") }));
+        }
+        let mut command = Command::Volume(Box::new(VolumeCommand::Imported(key.clone())));
         context.dry_run(call.caller.clone(), &command).result.map_err(rejected)?;
 
         let action = if asked.replace { Action::Replace } else { Action::Import };
@@ -63,23 +90,40 @@ impl<L: Ledger> Volumes<L> {
             action: action.into(),
             volumes: vec![key.to_string()],
             driver: driver.into(),
+            revision: context.ledger.read(|state| state.globals.revision.0) + 1,
         };
         let parts = stream::once(future::ready(Ok(asked.clone()))).chain(further);
         let parts = parts.map_ok(|part| v1::ExecInput { data: part.data, ..Default::default() });
         let output = self
             .task((&key.tenant, &key.host), task, Box::pin(parts.chain(end_of_input())))
             .await?;
+        let digest = Arc::new(OnceLock::new());
+        let told = digest.clone();
+        let output = output.inspect_ok(move |message| {
+            let _ = message.archive_digest.parse().map(|digest| told.set(digest));
+        });
         context
-            .while_granted(&call, until_done(output))
+            .while_granted(&call, until_done(Box::pin(output)))
             .try_for_each(|_| future::ready(Ok(())))
             .await?;
 
-        let deadline =
-            Instant::now() + Duration::from_millis(context.config.server.call_timeout_ms);
-        let outcome = context.propose(call.caller.clone(), None, command, deadline).await?;
+        if let Some(digest) = digest.get().filter(|_| has_level(context)) {
+            command = Command::Volume(Box::new(VolumeCommand::ImportedArchive(key, *digest)));
+        }
+        let outcome =
+            context.propose(call.caller.clone(), None, command, deadline(context)).await?;
         api::convert::outcome::outcome(&outcome)
             .map_err(|rejection| grpc_status::of_decision(&rejection))
     }
+}
+
+fn deadline<L: Ledger>(context: &NodeContext<L>) -> Instant {
+    Instant::now() + Duration::from_millis(context.config.server.call_timeout_ms)
+}
+
+/// Whether the log knows the digests of archives.
+fn has_level<L: Ledger>(context: &NodeContext<L>) -> bool {
+    context.ledger.read(|state| state.globals.feature_level) >= model::LEVEL_DATA
 }
 
 /// The data of a task. It ends with an error unless the agent said that the task succeeded.
@@ -111,8 +155,8 @@ fn until_done(output: BoxStream<'static, Result<v1::ExecOutput, Status>>) -> Chu
     }))
 }
 
-/// The copy that an import fills, and the driver of its job.
-fn target(
+/// The copy that is to become the current one, and the driver of its job.
+pub(super) fn target(
     state: &State,
     resource: &str,
     host: Option<Name>,
@@ -132,12 +176,6 @@ fn target(
     })?;
     let key = VolumeKey { host, ..volume };
     check_host(state, &key)?;
-    if let Some(job) = state.users_of_volume(&key).next() {
-        let rejection =
-            Code::InUse.reject(format!("volume {key} on host {} is in use by job {job}", key.host));
-        let remedy = format!("stop the deployment with `muster stop {} --wait`", key.deployment);
-        return Err(Rejection { remedy, ..rejection.at("resource") });
-    }
     let driver = match driver {
         None => v1::DriverKind::Unspecified,
         Some(DriverKind::Container) => v1::DriverKind::Container,
@@ -162,7 +200,7 @@ fn check_host(state: &State, key: &VolumeKey) -> Result<(), Rejection> {
     } else {
         return Ok(());
     };
-    let message = format!("host {host} {why}, so no job would use the imported data");
+    let message = format!("host {host} {why}, so no job would use that copy");
     Err(bad_field("host", message, format!("name another one with --host, or first run {remedy}")))
 }
 

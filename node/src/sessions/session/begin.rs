@@ -5,7 +5,7 @@ use crate::{
     context::NodeContext,
     rpc::grpc_status::{self, rejection},
     service::enrol::peers_of,
-    sessions::{HostKey, SessionEntry, copies},
+    sessions::{HostKey, SessionEntry, copies, renewal::OutsideRenewals},
 };
 use api::v1::{self, agent_message, control_message};
 use consensus::Ledger;
@@ -22,6 +22,10 @@ use tonic::{Code, Status};
 
 /// Reason to reject a machine with a copy of another agent's folder.
 const HOST_COPIED: &str = "HOST_COPIED";
+/// The incarnation stays in memory with the session.
+const INCARNATION_BYTES_MAX: usize = 256;
+/// Time for a majority to answer a node that has not heard from one for a while.
+const MAJORITY_CHECK: Duration = Duration::from_secs(1);
 /// About the time that control needs to begin one session.
 const CROWD_MS_PER_HOST: u64 = 2;
 
@@ -29,7 +33,7 @@ impl<L: Ledger> Session<L> {
     /// Handles Hello, writes the entry to the log, and sends Welcome and all orders. `None` if the
     /// host is rejected for good or has a newer session; the agent got the reason.
     pub(super) async fn begin(&mut self) -> Result<Option<SessionChannels>, Status> {
-        let (profile, newest) = self.hello().await?;
+        let (profile, newest, incarnation) = self.hello().await?;
         let Outcome { revision, result } = tokio::select! {
             biased;
             outcome = self.connect(profile, newest) => outcome?,
@@ -41,6 +45,7 @@ impl<L: Ledger> Session<L> {
         if !PlantedBug::SessionFromHello.is_planted() {
             self.renewed_at = Instant::now();
         }
+        self.began_at = Instant::now();
         let session = match result {
             Ok(Reply::Session(session)) => session,
             Ok(_) => return Err(Status::internal("unexpected reply to ConnectHost")),
@@ -58,6 +63,8 @@ impl<L: Ledger> Session<L> {
             reroute: reroute.clone(),
             end,
             commands: Some(commands),
+            renewals: OutsideRenewals::new(self.agent_key, incarnation),
+            watches_lease: self.watches_lease,
         };
         if !self.sessions.register(&self.host, entry) {
             self.send_goodbye("SUPERSEDED", "a newer session of this host is open").await;
@@ -94,8 +101,8 @@ impl<L: Ledger> Session<L> {
         self.send_orders(true).await.map_err(|_| gone())
     }
 
-    /// Reads Hello: the host's profile and the newest revision of the agent's orders.
-    async fn hello(&mut self) -> Result<(HostProfile, Revision), Status> {
+    /// Reads Hello: the host's profile, the newest revision of the agent's orders, and its incarnation.
+    async fn hello(&mut self) -> Result<(HostProfile, Revision, String), Status> {
         let limit = Duration::from_millis(self.sessions.config().hello_ms);
         let first = timeout(limit, self.inbound.message()).await;
         let first =
@@ -111,7 +118,12 @@ impl<L: Ledger> Session<L> {
         let profile = hello.profile.unwrap_or_default();
         let profile = api::convert::host::profile_from_proto(profile);
         let profile = profile.map_err(|rejection| grpc_status::of_rejection(&rejection))?;
-        Ok((self.storable(profile), Revision(hello.newest_revision)))
+        if hello.incarnation.len() > INCARNATION_BYTES_MAX {
+            let text = format!("incarnation: at most {INCARNATION_BYTES_MAX} bytes are allowed");
+            return Err(Status::invalid_argument(text));
+        }
+        self.watches_lease = hello.watches_lease;
+        Ok((profile, Revision(hello.newest_revision), hello.incarnation))
     }
 
     /// Leaves out what the log cannot hold at the level in force. The agent sends it again once it hears of a
@@ -122,27 +134,42 @@ impl<L: Ledger> Session<L> {
 
     async fn connect(&self, profile: HostProfile, newest: Revision) -> Result<Outcome, Status> {
         let context = self.sessions.context();
+        self.check_majority().await?;
         let is_urgent = context.ledger.read(|state| has_stop_jobs(state, &self.host));
         let _turn = self.sessions.inner.admission.begin(is_urgent, self.deadline()).await?;
-        let (tenant, host) = self.host.clone();
-        let (node, agent_key, facts) = (context.node_id, self.agent_key, profile.facts.clone());
-        let profile = Box::new(profile);
-        let command = Command::ConnectHost { tenant, host, node, agent_key, profile };
+        let (node, agent_key) = (context.node_id, self.agent_key);
+        // A node that has just joined learns the level in force only in the checks below.
+        let command = || {
+            let (tenant, host) = self.host.clone();
+            let profile = Box::new(self.storable(profile.clone()));
+            Command::ConnectHost { tenant, host, node, agent_key, profile }
+        };
         let caller = Caller::Node(node);
-        if let Some(refused) = self.expected_rejection(&caller, &command).await? {
+        if let Some(refused) = self.expected_rejection(&caller, &command()).await? {
             return Ok(refused);
         }
         self.check_revision(newest).await?;
-        match self.reject_copy(&facts).await? {
+        match self.reject_copy(&profile.facts).await? {
             Some(refused) => Ok(refused),
             None => {
-                let outcome = self.propose_connection(caller, command).await?;
+                let outcome = self.propose_connection(caller, command()).await?;
                 if outcome.result.is_ok() {
                     self.sessions.inner.copies.forget(&self.host);
                 }
                 Ok(outcome)
             }
         }
+    }
+
+    /// Turns an agent down at once if this node has lost its majority, and the agent would wait for it.
+    async fn check_majority(&self) -> Result<(), Status> {
+        let context = self.sessions.context();
+        let was_confirmed = context.ledger.leases().confirmation().is_some();
+        let is_stale = self.sessions.unconfirmed_for() >= self.sessions.majority_lost_after();
+        if !self.watches_lease && was_confirmed && is_stale {
+            context.linearize(Instant::now() + MAJORITY_CHECK).await?;
+        }
+        Ok(())
     }
 
     /// Waits out a full queue: the agent would come back with another handshake.
@@ -272,7 +299,7 @@ impl<L: Ledger> Session<L> {
     }
 }
 
-fn has_stop_jobs(state: &State, (tenant, host): &HostKey) -> bool {
+pub(super) fn has_stop_jobs(state: &State, (tenant, host): &HostKey) -> bool {
     state.jobs_on(tenant, host).any(|(_, job)| job.workload.on_disconnect == OnDisconnect::Stop)
 }
 

@@ -1,9 +1,9 @@
 //! The lease of a session: its renewals, its pace and its end.
 
-use super::{AgentGone, EndReason, Session, SessionChannels, requested_end};
+use super::{AgentGone, EndReason, Session, SessionChannels, begin::has_stop_jobs, requested_end};
 use api::v1::{self, control_message};
 use consensus::Ledger;
-use model::{LeaseTimes, State};
+use model::{PlantedBug, State};
 use std::time::Duration;
 use storage::Failpoint;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -13,7 +13,7 @@ impl<L: Ledger> Session<L> {
         self.renewed_at = Instant::now();
         let points = self.sessions.context().ledger.failpoints();
         points.pass(Failpoint::LeaseBeforeLookup).await;
-        let Some(granted) = self.may_grant(session) else {
+        let Some(ttl_ms) = self.sessions.may_grant(&self.host, session) else {
             tracing::debug!(
                 host = %self.host.1,
                 "no lease granted: no quorum, or this host may not have one"
@@ -21,20 +21,21 @@ impl<L: Ledger> Session<L> {
             return Ok(());
         };
         points.pass(Failpoint::LeaseBeforeGrant).await;
-        let ttl_ms = u64::try_from(granted.as_millis()).unwrap_or(u64::MAX);
         let grant = v1::LeaseGranted { sequence: renew.sequence, ttl_ms };
         self.send(control_message::Message::LeaseGranted(grant)).await
     }
 
-    /// The lease that this node may grant now.
-    fn may_grant(&self, session: u64) -> Option<Duration> {
-        let context = self.sessions.context();
-        let (tenant, host) = &self.host;
-        // Read the quorum confirmation first: the state may only be newer than it.
-        let support = context.ledger.leases().confirmation()?;
-        let may = |state: &State| state.may_renew(context.node_id, (tenant, host), session);
-        let times = LeaseTimes { ttl: support.ttl, ..self.sessions.times() };
-        times.grant(Some(support.age(context.clock.now()))).filter(|_| context.ledger.read(may))
+    /// Whether the agent has to be sent away, because this node has lost its majority and the agent would stay.
+    pub(super) fn is_stranded(&self) -> bool {
+        if self.watches_lease || PlantedBug::StayWithFailedNode.is_planted() {
+            return false;
+        }
+        let ledger = &self.sessions.context().ledger;
+        let limit = match ledger.read(|state| has_stop_jobs(state, &self.host)) {
+            true => self.sessions.majority_lost_after(),
+            false => self.sessions.majority_lost_after().max(self.sessions.times().ttl / 2),
+        };
+        self.sessions.unconfirmed_for().min(self.began_at.elapsed()) >= limit
     }
 
     /// The time at which the host is lost without another renewal.
@@ -64,7 +65,10 @@ impl<L: Ledger> Session<L> {
             admission.note_agent();
             loop {
                 let turn = admission.loss().await;
-                let is_due = Instant::now() >= silent_at + admission.patience();
+                let patience = admission.patience();
+                let silence = sessions.lost_after() + patience;
+                let is_due = Instant::now() >= silent_at + patience
+                    && sessions.close_renewals(&host, channels.session, silence);
                 if is_due && sessions.declare_lost(&host, channels.session).await.is_ok() {
                     return;
                 }

@@ -17,21 +17,35 @@ impl<L: Ledger> Session<L> {
     /// Sends all orders (`full`), or only those that changed since the last message.
     pub(super) async fn send_orders(&mut self, full: bool) -> Result<(), AgentGone> {
         let (tenant, host) = &self.host;
+        // The orders of a backup would start jobs on old data, and stop those that have the newest.
+        let owes_data = self.sessions.context().ledger.read(|state| state.owes_data(tenant, host));
+        match (owes_data, std::mem::replace(&mut self.awaits_data, owes_data)) {
+            (true, true) => Ok(()),
+            (true, false) => {
+                self.send(control_message::Message::DataRequest(v1::DataRequest {})).await
+            }
+            (false, has_waited) => self.send_present_orders(full || has_waited).await,
+        }
+    }
+
+    async fn send_present_orders(&mut self, full: bool) -> Result<(), AgentGone> {
+        let (tenant, host) = &self.host;
         let ledger = &self.sessions.context().ledger;
         let now = self.sessions.context().clock.now();
-        let (revision, orders, tasks, secrets, delete_volumes, machine) = ledger.read(|state| {
-            let orders = state.orders(tenant, host);
-            let tasks = state.task_orders(tenant, host);
-            let secrets = secrets::named_by(state, &self.host, &orders, &tasks);
-            (
-                state.globals.revision,
-                orders,
-                tasks,
-                secrets,
-                volumes::deletions(state, &self.host),
-                machine_orders(state, (tenant, host), state.time_at(now)),
-            )
-        });
+        let (revision, orders, tasks, secrets, (delete_volumes, superseded_volumes), machine) =
+            ledger.read(|state| {
+                let orders = state.orders(tenant, host);
+                let tasks = state.task_orders(tenant, host);
+                let secrets = secrets::named_by(state, &self.host, &orders, &tasks);
+                (
+                    state.globals.revision,
+                    orders,
+                    tasks,
+                    secrets,
+                    (volumes::deletions(state, &self.host), volumes::superseded(state, &self.host)),
+                    machine_orders(state, (tenant, host), state.time_at(now)),
+                )
+            });
         let table = (full || self.routing.is_due())
             .then(|| ledger.read(State::clone).routing_table(tenant, host));
         let routing = table.and_then(|table| self.routing.replace(table, full));
@@ -54,11 +68,13 @@ impl<L: Ledger> Session<L> {
             && routing.is_none()
             && changed.is_empty()
             && removed.is_empty()
-            && delete_volumes == self.deletions_sent
+            && (&delete_volumes, &superseded_volumes)
+                == (&self.deletions_sent, &self.superseded_sent)
         {
             return Ok(());
         }
         self.deletions_sent.clone_from(&delete_volumes);
+        self.superseded_sent.clone_from(&superseded_volumes);
         let failpoints = self.sessions.context().ledger.failpoints();
         failpoints.pass(Failpoint::OrdersBeforeSend).await;
         let orders = v1::Orders {
@@ -68,6 +84,7 @@ impl<L: Ledger> Session<L> {
             orders: changed,
             removed,
             delete_volumes,
+            superseded_volumes,
             tasks,
             routing,
         };

@@ -5,9 +5,10 @@ use crate::sessions::{HostKey, Sessions};
 use api::v1;
 use consensus::Ledger;
 use model::{
-    Caller, Command, LEVEL_VOLUMES, State, VolumeCommand, VolumeKey, limits::HOST_VOLUMES_MAX,
+    Caller, Command, DataReport, LEVEL_VOLUMES, State, VolumeCommand, VolumeKey,
+    limits::HOST_VOLUMES_MAX,
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Most volumes in one proposal, which keeps the command below 1 MiB.
 const VOLUMES_AT_ONCE: usize = 256;
@@ -17,11 +18,23 @@ const VOLUMES_AT_ONCE: usize = 256;
 pub(super) struct ReportedVolumes {
     found: BTreeSet<VolumeKey>,
     deleted: BTreeSet<VolumeKey>,
+    all: Option<DataReport>,
+}
+
+/// The name of a folder does not tell `+` from `/`.
+fn folder(key: &VolumeKey) -> String {
+    key.to_string().replace('+', "/")
 }
 
 impl ReportedVolumes {
     pub(super) fn is_empty(&self) -> bool {
-        self.found.is_empty() && self.deleted.is_empty()
+        self.found.is_empty() && self.deleted.is_empty() && self.all.is_none()
+    }
+
+    pub(super) fn add_all(&mut self, (tenant, host): &HostKey, mut report: v1::DataReport) {
+        report.lists_copies &= report.copies.len().max(report.running.len()) <= HOST_VOLUMES_MAX;
+        report.running.truncate(if report.lists_copies { HOST_VOLUMES_MAX } else { 0 });
+        self.all = Some(api::convert::volume::report_from_proto((tenant, host), report));
     }
 
     pub(super) fn add(&mut self, (tenant, host): &HostKey, report: &v1::VolumeReport) {
@@ -40,8 +53,9 @@ impl ReportedVolumes {
         sessions: &Sessions<L>,
         (tenant, host): &HostKey,
     ) {
-        // The name of a folder does not tell `+` from `/`.
-        let folder = |key: &VolumeKey| key.to_string().replace('+', "/");
+        if let Some(report) = self.all.take() {
+            propose_data(sessions, report).await;
+        }
         let known: Option<BTreeSet<String>> = sessions.context().ledger.read(|state| {
             let kept = state.volumes_on(tenant, host).filter(|(_, copy)| !copy.deleting);
             (state.globals.feature_level >= LEVEL_VOLUMES)
@@ -78,4 +92,25 @@ pub(super) fn deletions(state: &State, (tenant, host): &HostKey) -> Vec<v1::Volu
     });
     due.map(|(key, copy)| v1::VolumeDeletion { name: key.to_string(), revision: copy.revision.0 })
         .collect()
+}
+
+/// Proposes the report after a restore, with the names that the state has for its copies.
+async fn propose_data<L: Ledger>(sessions: &Sessions<L>, mut report: DataReport) {
+    let (tenant, host) = (report.tenant.clone(), report.host.clone());
+    let known: Option<BTreeMap<String, VolumeKey>> = sessions.context().ledger.read(|state| {
+        let all = state.volumes_on(&tenant, &host).map(|(key, _)| (folder(key), key.clone()));
+        state.owes_data(&tenant, &host).then(|| all.collect())
+    });
+    let Some(known) = known else { return };
+    for copy in report.copies.iter_mut().flatten() {
+        copy.key = known.get(&folder(&copy.key)).unwrap_or(&copy.key).clone();
+    }
+    let command = Command::Volume(Box::new(VolumeCommand::ReportData(report)));
+    drop(persist(sessions, Caller::Agent { tenant, host }, command).await);
+}
+
+/// The copies whose jobs have moved on.
+pub(super) fn superseded(state: &State, (tenant, host): &HostKey) -> Vec<v1::SupersededVolume> {
+    let all = state.superseded_volumes(tenant, host).into_iter();
+    all.map(|(key, at)| v1::SupersededVolume { name: key.to_string(), revision: at.0 }).collect()
 }

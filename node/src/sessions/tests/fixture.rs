@@ -113,6 +113,7 @@ impl Clock for TestClock {
 
 /// The node, its network and its agents.
 pub(super) struct SessionFixture {
+    pub(super) sessions: Sessions<MemoryLedger>,
     pub(super) context: NodeContext<MemoryLedger>,
     pub(super) network: MemoryNetwork,
     /// Certificates by principal: a restarted agent keeps its key.
@@ -149,6 +150,7 @@ impl SessionFixture {
             stop: CancellationToken::new(),
             started_at: clock.now(),
             web: Default::default(),
+            backups: Default::default(),
         };
         let network = MemoryNetwork::default();
         let raft_group: Arc<dyn RaftGroup> = Arc::new(SingleNodeGroup(ledger));
@@ -160,7 +162,7 @@ impl SessionFixture {
             parts: BTreeMap::new(),
         };
         let routes = client_routes(&context, &raft_group, inspect, &sessions, None);
-        let fixture = Self { context, network, bundles: Mutex::default() };
+        let fixture = Self { context, network, sessions, bundles: Mutex::default() };
         let (peer_addr, client_addr) = ("node-1:7401".to_owned(), ADDR.to_owned());
         let id = NodeId(1);
         fixture

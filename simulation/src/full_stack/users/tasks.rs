@@ -89,6 +89,7 @@ fn task(rng: &mut Rng, promise: Promise) -> Task {
             ..Process::default()
         }),
         volumes_from: None,
+        has_input: Default::default(),
         rules: TaskRules { timeout_ms: 5_000, retries: repeats.into(), idempotent: repeats },
         parallel: 0,
         max_failures: None,

@@ -42,6 +42,9 @@ impl ModelSimulation {
             let command = cluster_of(cluster, members);
             self.found_one(crate::names::operator(), command);
         }
+        for command in self.feature_foundations() {
+            self.found_one(Caller::System, command);
+        }
         for tenant in ["acme", "beta"] {
             for package in 0..PACKAGES {
                 for version in 1..4 {
@@ -51,6 +54,7 @@ impl ModelSimulation {
                         } else {
                             command
                         };
+                        let command = self.with_features(command, (package, version));
                         self.found_one(Caller::System, command);
                     }
                 }
@@ -118,12 +122,13 @@ impl ModelSimulation {
                 world.user_act(number);
                 world.release_act(number);
                 world.volume_act(number);
+                world.feature_act(number);
             }
         });
     }
 
     fn user_act(&mut self, number: u64) {
-        let command = match self.rng.below(64) {
+        let mut command = match self.rng.below(64) {
             0..=21 => self.deployment(),
             22 => self.pause(),
             23..=25 => self.retry(),
@@ -145,6 +150,7 @@ impl ModelSimulation {
                 return self.bad_request();
             }
         };
+        self.add_features(&mut command);
         self.trace.line(self.now, || format!("act {number}: {command:?}"));
         self.ask(command, false);
     }
@@ -204,6 +210,7 @@ impl ModelSimulation {
                 stopped: Default::default(),
                 restarts: Default::default(),
                 restarts_of: Default::default(),
+                stopped_on: Default::default(),
                 follows_certified: Default::default(),
                 parameters: Default::default(),
             }),

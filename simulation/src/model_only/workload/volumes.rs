@@ -43,6 +43,7 @@ impl ModelSimulation {
         if deleted.is_empty() {
             return;
         }
+        self.disks.retain(|key, _| !deleted.contains(key));
         let caller = Caller::Agent { tenant: tenant.clone(), host: host.clone() };
         let report = VolumeCommand::Report { tenant, host, found: Vec::new(), deleted };
         self.propose(node, (caller, Command::Volume(Box::new(report))), Origin::Background);

@@ -43,6 +43,9 @@ pub(in crate::story) fn build(folder: &Path, releases: &[&str]) -> Vec<PathBuf> 
         "bin/pg_isready",
         "bin/psql",
         "bin/pg_dump",
+        "bin/pg_restore",
+        "lib/pg_buffercache.so",
+        "lib/pg_trgm.so",
         "lib/plpgsql.so",
         "lib/dict_snowball.so",
     ] {

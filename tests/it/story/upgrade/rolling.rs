@@ -21,6 +21,8 @@ const CLIENTS: LoadSettings =
     LoadSettings { writers: 4, readers: 2, patience: Duration::from_secs(30), keep: true };
 /// The feature level that introduced registries.
 const REGISTRY_LEVEL: u64 = 5;
+/// The feature level of the last release whose nodes do not merge manifests, as a new CLI needs.
+const CLI_MERGES_LEVEL: u64 = 9;
 const REGISTRY: &str = "apiVersion: muster/v1\nkind: Registry\nmetadata: {name: main, tenant: acme}\n\
     spec: {address: registry.example.com}\n";
 
@@ -104,6 +106,17 @@ impl Upgrade {
         until("all agents are connected", 60, || {
             self.cluster.contacts("acme", &NODES).len() == hosts
         });
+    }
+
+    /// The new CLI works with an old node, or says that the node needs an upgrade.
+    fn apply_through_old_node(&mut self, node: usize) {
+        let answer = apply_registry(&mut self.cluster, node);
+        if self.old <= CLI_MERGES_LEVEL {
+            let says_why = answer.stderr.contains("upgrade the control nodes");
+            assert!(answer.code == 1 && says_why, "{answer:?}");
+        } else {
+            assert_eq!(answer.code, 0, "{answer:?}");
+        }
     }
 
     /// The old program is rejected now, on a node's folder and as a new node.
@@ -196,6 +209,12 @@ fn nodes_and_agents_of_0f76ee7_are_replaced_one_by_one_under_load() {
     steps.done("the old and the new CLI change one deployment in turn, and it keeps its settings");
 }
 
+#[test]
+fn nodes_and_agents_of_4beb903_are_replaced_one_by_one_under_load() {
+    let Some(old_binary) = prerequisites::old_program("4beb903") else { return };
+    upgrade_from(&old_binary, Steps::begin("upgrade from 4beb903"));
+}
+
 fn upgrade_from(old_binary: &str, mut steps: Steps) -> Cluster {
     let mut settings = Settings::new(NODES.len());
     settings.env.insert("MUSTER_RAFT__HASH_CHECK_ENTRIES".into(), "16".into());
@@ -225,11 +244,7 @@ fn upgrade_from(old_binary: &str, mut steps: Steps) -> Cluster {
         let rejected = apply_registry(&mut upgrade.cluster, 0);
         assert!(rejected.code != 0 && rejected.stderr.contains("RULES_UNKNOWN"), "{rejected:?}");
     }
-    let rejected = apply_registry(&mut upgrade.cluster, 2);
-    assert!(
-        rejected.code == 1 && rejected.stderr.contains("upgrade the control nodes"),
-        "{rejected:?}"
-    );
+    upgrade.apply_through_old_node(2);
     steps.done("one of them goes back to the old program");
     upgrade.replace_node(1, BINARY);
     upgrade.replace_node(2, BINARY);

@@ -13,13 +13,15 @@ use std::{
 use tests::{CommandOutput, Faults, Process, until};
 
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/fixtures");
-/// 2026-12-26, when the certificates and tokens of the stored data were valid.
-const THEN_S: u64 = 1_798_243_200;
+/// Noon of 2026-12-28, when the certificates and tokens of all stored data were valid. The stored
+/// output names the next opening of a window, which is in the following night.
+const THEN_S: u64 = 1_798_459_200;
 /// Fields that change when a cluster runs without its agents: times, contact and status. A restored
 /// cluster gives every agent its orders again.
-const CHANGING: [&str; 11] = [
+const CHANGING: [&str; 12] = [
     "contact",
     "due_at",
+    "health",
     "order",
     "progress_since",
     "revision",
@@ -47,6 +49,8 @@ fn differences(want: &Value, got: &Value, path: &str, found: &mut Vec<String>) {
             }
         }
         _ if want == got => {}
+        // Only an agent knows the size of a volume.
+        _ if path.starts_with("volumes") && path.ends_with(".size_bytes") => {}
         _ => found.push(format!("{path}: {want} became {got}")),
     }
 }
@@ -84,34 +88,33 @@ fn serve(place: &Path, faults: &Faults, node: &str, flags: &[&str]) -> Process {
     Process::start(node, &mut serve, &place.join(format!("{}.said", node.replace('/', "-"))))
 }
 
-/// The token is accepted, the secret is decrypted, and an agent keeps its volume and continues its jobs' data.
-fn use_secret_token_and_volume(place: &Path, faults: &Faults, server: &str) {
+/// The secret is decrypted, and the token is accepted.
+fn use_secret_and_token(commit: &str, place: &Path, faults: &Faults, server: &str) {
     let value = place.join("password");
     fs::write(&value, "s3same").unwrap();
     let words = ["secret", "set", "db", "--from-file", &format!("password={}", value.display())];
     let same = ask(place, faults, server, &words).ok();
     assert!(same.contains("unchanged"), "{same}");
 
-    let token = fs::read_to_string(format!("{FIXTURES}/0f76ee7/api-token")).unwrap();
+    let token = fs::read_to_string(format!("{FIXTURES}/{commit}/api-token")).unwrap();
     let web = fs::read_to_string(place.join("dev/node-1.web")).unwrap();
     let mut curl = Command::new("curl");
     curl.envs(faults.env(0, None)).args(["-fsS", "--oauth2-bearer", token.trim(), "--cacert"]);
     curl.arg(place.join("dev/node-1/admin/ca.pem"))
         .arg(format!("https://{web}/v1/tenants/dev/deployments/shop"));
     assert_eq!(CommandOutput::of(&curl.output().unwrap()).json()["spec"]["package"], "shop");
+}
 
-    let data = place.join("dev/edge-1/data/dev");
-    let (volume, count) =
-        ("shop/edge/web/2@70-2/volumes/data/seen", "ticker-exec/edge/ticker-exec/1@37-1/count");
-    let number =
-        || fs::read_to_string(data.join(count)).unwrap().trim().parse::<u64>().unwrap_or(0);
-    let (kept, counted) = (fs::read(data.join(volume)).unwrap(), number());
+/// An agent starts on its old folder, and the job with the data folder `job` continues its count.
+fn continue_job(place: &Path, faults: &Faults, job: &str) {
+    let count = place.join("dev/edge-1/data/dev").join(job).join("count");
+    let number = || fs::read_to_string(&count).unwrap().trim().parse::<u64>().unwrap_or(0);
+    let counted = number();
     let mut agent = Command::new(BINARY);
     agent.envs(faults.env(0, None)).args(["agent", "run", "--data"]).arg(place.join("dev/edge-1"));
     let agent = Process::start("edge-1", &mut agent, &place.join("edge-1.said"));
     let _jobs = StopJobs(place.join("dev/edge-1"), Some(agent));
     until("an old job continues its count", 90, || number() > counted);
-    assert_eq!(fs::read(data.join(volume)).unwrap(), kept);
 }
 
 /// Stops an agent, and then the jobs in its folder.
@@ -137,8 +140,24 @@ fn opens_the_folders_and_the_backup_of_0f76ee7() {
         return;
     }
     open("0f76ee7", Steps::begin("data of 0f76ee7"), |place, faults, server, steps| {
-        use_secret_token_and_volume(place, faults, server);
+        use_secret_and_token("0f76ee7", place, faults, server);
+        let volume = place.join("dev/edge-1/data/dev/shop/edge/web/2@70-2/volumes/data/seen");
+        let kept = fs::read(&volume).unwrap();
+        continue_job(place, faults, "ticker-exec/edge/ticker-exec/1@37-1");
+        assert_eq!(fs::read(&volume).unwrap(), kept);
         steps.done("the secret, the API token and an agent's folder with a volume work");
+    });
+}
+
+#[test]
+fn opens_the_folders_and_the_backup_of_4beb903() {
+    if !prerequisites::require_programs(&["curl"]) {
+        return;
+    }
+    open("4beb903", Steps::begin("data of 4beb903"), |place, faults, server, steps| {
+        use_secret_and_token("4beb903", place, faults, server);
+        continue_job(place, faults, "ticker-exec/edge/ticker-exec/1@31-1");
+        steps.done("the secret, the API token and an agent's folder work");
     });
 }
 

@@ -196,6 +196,11 @@ pub(super) async fn volumes(path: &str, channel: Channel) -> Result<(), Status> 
             let asked = v1::DeleteVolumeRequest { resource, ..Default::default() };
             ask!(channel, volumes_client::VolumesClient.delete(asked))
         }
+        "/muster.v1.Volumes/Use" => {
+            let asked =
+                v1::UseVolumeRequest { resource, host: "h1".to_owned(), ..Default::default() };
+            ask!(channel, volumes_client::VolumesClient.r#use(asked))
+        }
         "/muster.v1.Volumes/Download" => {
             let asked = v1::DownloadVolumeRequest { resource, ..Default::default() };
             ask!(channel, volumes_client::VolumesClient.download(asked))
@@ -223,6 +228,15 @@ pub(super) async fn tasks(path: &str, channel: Channel) -> Result<(), Status> {
         "ReadOutput" => {
             let asked = v1::ReadTaskOutputRequest { resource, ..Default::default() };
             ask!(channel, tasks_client::TasksClient.read_output(asked))
+        }
+        "RepeatMigrations" => {
+            let resource = "tenants/acme/deployments/missing".to_owned();
+            let asked = v1::RepeatMigrationsRequest { resource, ..Default::default() };
+            ask!(channel, tasks_client::TasksClient.repeat_migrations(asked))
+        }
+        "SendInput" => {
+            let asked = v1::TaskInput { resource, ..Default::default() };
+            ask!(channel, tasks_client::TasksClient.send_input(tokio_stream::once(asked)))
         }
         "Cancel" => ask!(channel, tasks_client::TasksClient.cancel(asked)),
         "Retry" => ask!(channel, tasks_client::TasksClient.retry(asked)),

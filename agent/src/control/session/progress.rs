@@ -1,0 +1,143 @@
+//! Follows the lease, and says when to renew it and when to turn to another node.
+//!
+//! A node that has lost its majority still answers, with ever shorter grants. So an answer is no progress: only a
+//! later end of the lease is.
+
+use std::time::Duration;
+
+use api::v1;
+use model::PlantedBug;
+use tokio::time::Instant;
+
+/// A renewal may be this much later than its interval. Grants are short by the age of the node's last confirmation.
+const SLACK: Duration = Duration::from_millis(500);
+/// Time for a node to answer before the next one is asked too.
+pub(super) const ANSWER: Duration = Duration::from_secs(1);
+
+/// The pace of the last session, and the lease.
+#[derive(Clone, Debug)]
+pub(crate) struct LeaseProgress {
+    every: Duration,
+    ttl: Duration,
+    /// The longest grant of this session. On a metered session it is shorter than `ttl`.
+    longest: Duration,
+    /// The lease ends when it would after a full grant at this time.
+    counts_from: Instant,
+    opened_at: Instant,
+    /// The shortest time that a grant of this session took. A longer one is the node's delay, not the link's.
+    round_trip: Duration,
+    is_granted: bool,
+}
+
+impl LeaseProgress {
+    /// The state at the start of an agent. Its jobs may have a lease of the usual length, with a renewal due.
+    pub(crate) fn at_start() -> Self {
+        let (now, zero) = (Instant::now(), Duration::ZERO);
+        let ttl = Duration::from_secs(20);
+        Self {
+            every: zero,
+            ttl,
+            longest: zero,
+            counts_from: now,
+            opened_at: now,
+            round_trip: zero,
+            is_granted: false,
+        }
+    }
+
+    pub(super) fn begin_session(&mut self, welcome: &v1::Welcome) {
+        self.every = Duration::from_millis(welcome.renew_every_ms.max(10));
+        self.ttl = Duration::from_millis(welcome.lease_ttl_ms);
+        (self.longest, self.opened_at, self.is_granted) = (Duration::ZERO, Instant::now(), false);
+    }
+
+    /// Notes the grant for a renewal that was sent at `sent_at`.
+    pub(super) fn note_grant(&mut self, sent_at: Instant, ttl_ms: u64) {
+        let granted = Duration::from_millis(ttl_ms);
+        self.longest = self.longest.max(granted);
+        let took = sent_at.elapsed();
+        self.round_trip = if self.is_granted { self.round_trip.min(took) } else { took };
+        self.is_granted = true;
+        let missing = self.longest - granted;
+        let missing =
+            if PlantedBug::StayWithFailedNode.is_planted() { Duration::ZERO } else { missing };
+        if let Some(from) = sent_at.checked_sub(missing) {
+            self.counts_from = self.counts_from.max(from);
+        }
+    }
+
+    /// Whether the last session got a grant.
+    pub(super) fn is_granted(&self) -> bool {
+        self.is_granted
+    }
+
+    /// The time of the renewal after one at `sent_at`. Without a full grant, `stop` jobs cannot wait for a whole
+    /// interval.
+    pub(super) fn next_renewal(&self, sent_at: Instant, has_stop_jobs: bool) -> Instant {
+        let usual = sent_at + self.every;
+        if !has_stop_jobs || sent_at >= self.session_base() + self.ttl {
+            return usual;
+        }
+        let needed = if self.is_granted { self.counts_from + self.every + SLACK } else { sent_at };
+        needed.max(sent_at + SLACK).min(usual)
+    }
+
+    /// The time from which a host with `stop` jobs looks for another node.
+    pub(super) fn overdue_at(&self) -> Instant {
+        // On a slow link each renewal would be overdue otherwise.
+        let answer = (self.round_trip * 2).min(self.every).max(ANSWER);
+        (self.counts_from + self.every + SLACK).max(self.opened_at) + answer
+    }
+
+    /// The end of the lease. Haste saves no job after it.
+    pub(super) fn ends_at(&self) -> Instant {
+        self.counts_from + self.ttl
+    }
+
+    /// The time at which the session is given up. That leaves time to connect before the host counts as lost.
+    pub(super) fn give_up_at(&self) -> Instant {
+        self.session_base() + (self.ttl / 4 * 3).max(self.every + ANSWER)
+    }
+
+    fn session_base(&self) -> Instant {
+        self.counts_from.max(self.opened_at)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn shrinking_grants_are_no_progress() {
+        let (mut lease, start) = (LeaseProgress::at_start(), Instant::now());
+        let at = |ms| start + Duration::from_millis(ms);
+        let pace =
+            v1::Welcome { lease_ttl_ms: 20_000, renew_every_ms: 5_000, ..Default::default() };
+        lease.begin_session(&pace);
+        assert_eq!(lease.next_renewal(at(0), true), at(500), "nothing is granted yet");
+        lease.note_grant(at(0), 20_000);
+        assert_eq!((lease.next_renewal(at(0), true), lease.overdue_at()), (at(5_000), at(6_500)));
+
+        // The node lost its majority after one second.
+        lease.note_grant(at(5_000), 16_000);
+        assert_eq!(lease.next_renewal(at(5_000), true), at(6_500));
+        assert_eq!(lease.next_renewal(at(5_000), false), at(10_000));
+        lease.note_grant(at(6_500), 14_500);
+        assert_eq!(lease.next_renewal(at(6_500), true), at(7_000));
+        assert_eq!((lease.overdue_at(), lease.give_up_at()), (at(7_500), at(16_000)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_slow_grant_does_not_delay_the_search() {
+        let (mut lease, start) = (LeaseProgress::at_start(), Instant::now());
+        let at = |ms| start + Duration::from_millis(ms);
+        let pace =
+            v1::Welcome { lease_ttl_ms: 20_000, renew_every_ms: 5_000, ..Default::default() };
+        lease.begin_session(&pace);
+        lease.note_grant(at(0), 20_000);
+        tokio::time::advance(Duration::from_secs(7)).await;
+        lease.note_grant(at(5_000), 20_000);
+        assert_eq!(lease.overdue_at(), at(11_500));
+    }
+}

@@ -1,0 +1,109 @@
+//! Runs migrations and the setup of databases again: their results belong to the data that they ran on.
+
+use crate::{
+    DatabaseServer, Event, JobKey, LEVEL_DATA, Name, Slot, TaskKey, TaskOwner, TaskPart, VolumeId,
+    VolumeKey,
+    decide::{Decided, Decision, check, done},
+    rejection::Code,
+    task::wanted::wanted,
+};
+
+impl Decision<'_> {
+    /// Follows the end of a volume's present data: it is deleted, or another copy or archive takes its place.
+    pub(in crate::decide) fn data_replaced(&mut self, volume: &VolumeKey) {
+        if self.context.feature_level < LEVEL_DATA || self.state.tasks.is_empty() {
+            return;
+        }
+        let VolumeKey { tenant, deployment, cluster, .. } = volume;
+        let live = self.state.index.tasks.live.get(&(tenant.clone(), cluster.clone()));
+        let databases = live.into_iter().flatten().filter(|key| self.is_stored_in(key, volume));
+        let databases: Vec<TaskKey> = databases.cloned().collect();
+        let mut outdated = Vec::new();
+        for name in self.state.deployments_on(tenant, cluster) {
+            let at = (tenant.clone(), name.clone(), cluster.clone());
+            let owner = TaskOwner::Deployment(name.clone());
+            for (key, row) in self.state.targets_of(tenant, &owner, Some(cluster)) {
+                let TaskPart::Migration { application, .. } = &key.part else { continue };
+                // With a database, that is what it migrates, and not its own files.
+                let used = self.state.databases_of(&at, application);
+                let is_concerned = match used.is_empty() {
+                    true => name == deployment && self.keeps_data_in(application, volume),
+                    false => databases.iter().any(|it| used.contains(it.owner.name())),
+                };
+                outdated.extend((is_concerned && row.state.is_final()).then(|| key.clone()));
+            }
+        }
+        for key in &databases {
+            if let Some(row) = self.state.tasks.get(key).and_then(|row| row.with_outdated_setup()) {
+                self.store_target(key, row);
+            }
+        }
+        outdated.into_iter().for_each(|key| self.emit(Event::TaskRemoved { key }));
+    }
+
+    /// Whether a target is that of a database whose server keeps its data in a volume.
+    fn is_stored_in(&self, key: &TaskKey, volume: &VolumeKey) -> bool {
+        let TaskOwner::Database(name) = &key.owner else { return false };
+        match self.state.database(&key.tenant, name).map(|it| &it.server) {
+            Some(DatabaseServer::Application { deployment, application, .. }) => {
+                *deployment == volume.deployment && self.keeps_data_in(application, volume)
+            }
+            _ => false,
+        }
+    }
+
+    /// Whether an application of the volume's deployment keeps its data there. Only its first partition is migrated.
+    fn keeps_data_in(&self, application: &Name, volume: &VolumeKey) -> bool {
+        let VolumeKey { tenant, deployment, cluster, id, .. } = volume.clone();
+        let at = (tenant.clone(), deployment.clone(), cluster.clone());
+        // The deployment of a server may be gone already.
+        let Some(workload) = self.state.workload_on(&at, application) else { return true };
+        let (application, slot) = (application.clone(), Slot::Partition(0));
+        let job = JobKey { tenant, deployment, cluster, application, slot };
+        let declared = self.state.declared_volumes(&job, workload);
+        declared.contains(&id) || declared.is_empty() && id == VolumeId::of_job(&job, "")
+    }
+
+    pub(super) fn repeat_migrations(
+        &mut self,
+        (tenant, deployment): (&Name, &Name),
+        cluster: Option<&Name>,
+        migration: Option<&Name>,
+    ) -> Decided {
+        let owner = TaskOwner::Deployment(deployment.clone());
+        self.need_owner(tenant, &owner)?;
+        if let Some(name) = cluster.filter(|name| self.state.cluster(tenant, name).is_none()) {
+            return Err(check::unknown(Code::UnknownCluster, "cluster", name, "cluster"));
+        }
+        let spec = self.state.deployment(tenant, deployment).map(|row| &row.spec);
+        let named = self.state.targets_of(tenant, &owner, cluster).filter(|(key, row)| {
+            let is_due = match wanted(&self.state, key) {
+                Some(wanted) => wanted.is_past.is_none(),
+                None => spec.is_some_and(|spec| spec.is_stopped_on(&key.cluster)),
+            };
+            is_due
+                && row.state.is_final()
+                && matches!(&key.part, TaskPart::Migration { name, .. } if migration.is_none_or(|it| it == name))
+        });
+        let named: Vec<_> = named.map(|(key, row)| (key.clone(), row.clone())).collect();
+        if named.is_empty() {
+            let message = format!("deployment {deployment} has no such migration that has ended");
+            let remedy = format!("list them with `muster get migrations {deployment}`");
+            return Err(crate::Rejection {
+                remedy,
+                ..Code::TaskInvalid.reject(message).at("migration")
+            });
+        }
+        for (key, mut row) in named {
+            if row.needed_by.is_none() {
+                // It runs when the deployment is started.
+                self.emit(Event::TaskRemoved { key });
+                continue;
+            }
+            row.succeeded = false;
+            self.await_run(&key, &mut row);
+            self.store_target(&key, row);
+        }
+        done(format!("tenants/{tenant}/{owner}"), true)
+    }
+}

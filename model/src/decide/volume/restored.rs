@@ -1,0 +1,226 @@
+//! A host's report of its data after a restore. `volume::marks` has the rules.
+
+use super::has_valid_path;
+use crate::{
+    CopyDoubt, DataMark, DataReport, Event, FoundCopy, JobKey, Key, LEVEL_DATA, Name, Phase,
+    Placement, PlantedBug, PortNumbers, Removal, Retirement, Revision, RunningCopy, Slot,
+    StoredVolume, VolumeKey, Workload, bound_hosts,
+    decide::{Decided, Decision, deletion, done},
+    expected_workload,
+    job::{feasible, ports},
+    limits::HOST_VOLUMES_MAX,
+    volume::{binding::current_copies, marks::doubt_about},
+};
+use std::collections::BTreeSet;
+
+impl Decision<'_> {
+    pub(super) fn report_data(&mut self, report: &DataReport) -> Decided {
+        let DataReport { tenant, host, copies, running } = report;
+        self.need_trusted_host(tenant, host)?;
+        let resource = format!("tenants/{tenant}/hosts/{host}");
+        if !self.state.owes_data(tenant, host) {
+            return done(resource, false);
+        }
+        self.emit(Event::HostDataReported { tenant: tenant.clone(), host: host.clone() });
+        let Some(copies) = copies else { return done(resource, true) };
+        let running: Vec<_> = running.iter().filter(|it| it.key.tenant == *tenant).collect();
+        let is_own = |it: &&FoundCopy| (&it.key.tenant, &it.key.host) == (tenant, host);
+        let copies: Vec<_> = copies.iter().filter(is_own).collect();
+        self.note_missing((tenant, host), &copies, &running);
+        let mut room = HOST_VOLUMES_MAX.saturating_sub(self.state.volumes_on(tenant, host).count());
+        for found in copies.iter().filter(|it| it.mark.revision > Revision(0)) {
+            let is_new = !self.state.volumes.contains(&found.key);
+            if !is_new || room > 0 && !found.is_empty && has_valid_path(&found.key) {
+                room -= usize::from(is_new);
+                self.take_mark(found, &running);
+            }
+        }
+        running.iter().for_each(|copy| self.adopt(host, copy, &running));
+        let placed: Vec<JobKey> = self.state.jobs_on(tenant, host).map(|it| it.0.clone()).collect();
+        for job in &placed {
+            self.review_copy(job, host, running.iter().any(|it| it.key == *job));
+        }
+        done(resource, true)
+    }
+
+    /// Whether the running job that uses a copy has the image that control expects; `None` if there is no such job.
+    fn runs_on(&self, volume: &VolumeKey, running: &[&RunningCopy]) -> Option<bool> {
+        running.iter().find_map(|it| {
+            let key = &it.key;
+            let is_near = (&key.deployment, &key.cluster) == (&volume.deployment, &volume.cluster);
+            let workload = &self.state.jobs.get(key).filter(|_| is_near)?.workload;
+            let uses = self.state.volumes_of_job(key, workload).contains(&volume.id);
+            uses.then_some(it.image == workload.image)
+        })
+    }
+
+    /// Notes the copies that the host no longer has. A job that has not started yet never had its copy.
+    fn note_missing(
+        &mut self,
+        (tenant, host): (&Name, &Name),
+        copies: &[&FoundCopy],
+        running: &[&RunningCopy],
+    ) {
+        let found: BTreeSet<&VolumeKey> = copies.iter().map(|it| &it.key).collect();
+        let is_early = |copy: &Placement| {
+            copy.host == *host && copy.current.as_ref().is_none_or(|it| it.phase <= Phase::Starting)
+        };
+        let was_coming = |key: &VolumeKey| {
+            let mut users =
+                self.state.users_of_volume(key).filter_map(|it| self.state.jobs.get(it));
+            users.any(|job| {
+                job.data_on.as_ref() != Some(host) && job.placements.iter().any(is_early)
+            })
+        };
+        let missing = self.state.volumes_on(tenant, host).filter(|(key, copy)| {
+            !(found.contains(key) || copy.deleting || copy.used > *self.state.globals.restored_at)
+                && self.runs_on(key, running).is_none()
+                && !was_coming(key)
+        });
+        let missing: Vec<VolumeKey> = missing.map(|(key, _)| key.clone()).collect();
+        for key in missing {
+            match self.state.is_current_copy(&key) {
+                true => self.store_volume(key, |copy| copy.doubt.0 = Some(CopyDoubt::Missing)),
+                false => self.emit(Event::VolumeRemoved { key }),
+            }
+        }
+    }
+
+    /// Lets a row follow the mark of its copy.
+    fn take_mark(&mut self, FoundCopy { key, mark, .. }: &FoundCopy, running: &[&RunningCopy]) {
+        if PlantedBug::IgnoreDataMarks.is_planted() {
+            return;
+        }
+        let DataMark { revision, owner, superseded } = *mark;
+        let before = self.state.volumes.get(key);
+        let known = before.map_or(Revision(0), |copy| copy.used);
+        let own = self.state.deployment(&key.tenant, &key.deployment).map(|row| row.meta.uid);
+        let is_taken = own.is_some_and(|own| owner > Some(own))
+            && self.runs_on(key, running) != Some(true)
+            && known < *self.state.globals.restored_at;
+        let doubt = match () {
+            () if is_taken => Some(CopyDoubt::OtherOwner),
+            () => (superseded > revision.max(known)).then_some(CopyDoubt::Superseded),
+        };
+        // A deletion that the backup has must not reach the data of a later job.
+        let tenant = deletion::meta(&self.state, &Key::Tenant(key.tenant.clone()));
+        let deleting = tenant.is_some_and(|meta| meta.deletion.is_some())
+            || before.is_some_and(|copy| copy.deleting && revision < copy.revision);
+        let used = revision.max(known).min(self.context.revision);
+        let is_same =
+            |it: &StoredVolume| (it.used, *it.doubt, it.deleting) == (used, doubt, deleting);
+        if before.is_some_and(is_same) {
+            return;
+        }
+        self.store_volume(key.clone(), |copy| {
+            copy.left_on.take_if(|_| used > known);
+            (copy.used, copy.doubt.0, copy.deleting) = (used, doubt, deleting);
+        });
+        let replaced = self.state.copies_of(key.clone()).filter(|(_, other)| {
+            *other.doubt == Some(CopyDoubt::Missing) && other.used < used && !other.deleting
+        });
+        for key in replaced.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+            self.emit(Event::VolumeRemoved { key });
+        }
+    }
+
+    /// Lets a job run on where the lost history has put it, if its newest data is there.
+    fn adopt(&mut self, host: &Name, found: &RunningCopy, running: &[&RunningCopy]) {
+        let (state, RunningCopy { key, assignment, .. }) = (&self.state, found);
+        let Some(job) = state.jobs.get(key) else { return };
+        let workload = job.workload.clone();
+        let is_older = |copy: &Placement| copy.host != *host && copy.assignment < *assignment;
+        let belongs_here = job.active
+            && assignment.0 < state.globals.restored_at.0.0
+            && job.placements.iter().all(is_older)
+            && expected_workload(state, key).is_some()
+            && bound_hosts(state, key, &workload).iter().eq([host])
+            && doubt_about(state, key, &workload).is_none_or(|doubt| !doubt.is_certain())
+            && feasible::able(state, key, &workload, host).is_ok()
+            && state.task_obstacle(key, &workload).is_none();
+        if !belongs_here {
+            return;
+        }
+        // The backup may give its room to jobs that have left this host since.
+        let placed = state.jobs_on(&key.tenant, host).map(|(other, _)| other);
+        let mut gone: Vec<JobKey> =
+            placed.filter(|other| running.iter().all(|it| it.key != **other)).cloned().collect();
+        while !self.has_room(key, &workload, host) {
+            let Some(other) = gone.pop() else { return };
+            self.drop_placements(&other, |copy| copy.host == *host);
+            self.remove_if_empty(&other);
+        }
+        self.drop_placements(key, |_| true);
+        let (key, host, assignment) = (key.clone(), host.clone(), *assignment);
+        self.emit(Event::JobAdopted { key, host, assignment });
+    }
+
+    fn has_room(&self, key: &JobKey, workload: &Workload, host: &Name) -> bool {
+        let (state, used) = (&self.state, self.state.usage(&key.tenant, host));
+        ports::choose(state, (key, host), workload, (&PortNumbers::None, false)).is_some()
+            && state
+                .host(&key.tenant, host)
+                .is_some_and(|row| feasible::fits(workload.limits, used, row.capacity).is_ok())
+    }
+
+    fn drop_placements(&mut self, key: &JobKey, is_gone: impl Fn(&Placement) -> bool) {
+        let all = self.state.jobs.get(key).into_iter().flat_map(|job| &job.placements);
+        let gone: Vec<_> = all.filter(|copy| is_gone(copy)).map(|copy| copy.assignment).collect();
+        for assignment in gone {
+            let (key, why) = (key.clone(), Removal::Dropped);
+            self.emit(Event::PlacementRemoved { key, assignment, why });
+        }
+    }
+
+    /// Takes back an order that would start a job on data that is, or may be, the wrong one.
+    fn review_copy(&mut self, key: &JobKey, host: &Name, runs: bool) {
+        let mut copies = self.state.jobs.get(key).into_iter().flat_map(|job| &job.placements);
+        let Some(copy) = copies.find(|it| it.host == *host && it.scheduled.active) else { return };
+        let (state, workload, assignment) =
+            (&self.state, &copy.scheduled.workload, copy.assignment);
+        let is_wrong = match runs {
+            // The program that runs there is not this job.
+            true => current_copies(state, key, workload)
+                .iter()
+                .any(|(at, it)| at.host == *host && *it.doubt == Some(CopyDoubt::OtherOwner)),
+            false => {
+                doubt_about(state, key, workload).is_some()
+                    || bound_hosts(state, key, workload).iter().any(|bound| bound != host)
+            }
+        };
+        if is_wrong {
+            let (key, why) = (key.clone(), Retirement::Unfit);
+            self.emit(Event::PlacementRetired { key, assignment, why });
+        } else if !runs {
+            self.settle_volumes(key);
+        }
+    }
+
+    /// Whether another host has got a copy of a job's data since its placement. A start under that old assignment would
+    /// leave the mark of the other copy the newest.
+    pub(in crate::decide) fn has_later_copy(&self, key: &JobKey, placement: &Placement) -> bool {
+        let Placement { host, assignment, scheduled, .. } = placement;
+        let is_later = |id| {
+            let mut all = self.state.copies_of(VolumeKey::of(key, id, host));
+            all.any(|(at, copy)| at.host != *host && copy.used.0 > assignment.0)
+        };
+        self.context.feature_level >= LEVEL_DATA
+            && !matches!(key.slot, Slot::Host(_))
+            && self.state.volumes_of_job(key, &scheduled.workload).into_iter().any(is_later)
+    }
+
+    /// Follows the first start of a job after a restore. A mark that is reported later no longer takes its place.
+    pub(in crate::decide) fn settle_volumes(&mut self, key: &JobKey) {
+        let (restored_at, used) = (*self.state.globals.restored_at, self.context.revision);
+        if restored_at == Revision(0) || matches!(key.slot, Slot::Host(_)) {
+            return;
+        }
+        let mut copies = self.state.jobs.get(key).into_iter().flat_map(|job| &job.placements);
+        let Some(copy) = copies.rfind(|it| it.scheduled.active) else { return };
+        let current = current_copies(&self.state, key, &copy.scheduled.workload).into_iter();
+        let old = current.filter(|(at, it)| at.host == copy.host && it.used < restored_at);
+        for volume in old.map(|(at, _)| at.clone()).collect::<Vec<_>>() {
+            self.store_volume(volume, |copy| (copy.used, copy.doubt.0) = (used, None));
+        }
+    }
+}

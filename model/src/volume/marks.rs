@@ -1,0 +1,201 @@
+//! The history that data keeps of itself, and the doubts that follow from it after a restore.
+//!
+//! A backup does not know where jobs have gone since. So agents keep a mark beside each copy, and after a restore a host
+//! gets no orders until it has reported its marks. A job that does not run waits while a host that could have newer data
+//! has not reported, and while the newest known copy says that it is not the right one.
+
+use super::{VolumeKey, binding};
+use crate::{
+    Assignment, Contact, Copies, Digest, HostState, JobKey, Name, PlantedBug, Revision, Slot,
+    State, Uid, Workload, state::index::in_contact,
+};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// The note that an agent keeps beside a copy. A copy of an earlier release has the default.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DataMark {
+    /// The assignment of the last job that started on it, or the revision of its last import.
+    pub revision: Revision,
+    /// The uid of that job's deployment.
+    pub owner: Option<Uid>,
+    /// The revision at which a copy on another host last became the current one.
+    pub superseded: Revision,
+}
+
+/// A copy on a host's disk.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct FoundCopy {
+    /// The copy.
+    pub key: VolumeKey,
+    /// Its mark.
+    pub mark: DataMark,
+    /// Whether it is a data folder without files.
+    pub is_empty: bool,
+}
+
+/// A job that runs on a host.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct RunningCopy {
+    /// The job.
+    pub key: JobKey,
+    /// The assignment under which it runs.
+    pub assignment: Assignment,
+    /// Its image.
+    pub image: Digest,
+}
+
+/// All data of a host, and the jobs that run on it.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct DataReport {
+    /// Tenant.
+    pub tenant: Name,
+    /// Reporting host.
+    pub host: Name,
+    /// Its copies; `None` if it cannot list them, as on a Kubernetes cluster.
+    pub copies: Option<Vec<FoundCopy>>,
+    /// Its running jobs.
+    pub running: Vec<RunningCopy>,
+}
+
+/// The fate of a copy since the backup. Variants are appended only.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum CopyDoubt {
+    /// Its host no longer has it.
+    Missing,
+    /// Its job has moved on to another copy.
+    Superseded,
+    /// A later deployment of the same name has used it.
+    OtherOwner,
+}
+
+impl CopyDoubt {
+    /// The end of a sentence about the copy.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Missing => "was deleted after the backup",
+            Self::Superseded => "was left behind after the backup",
+            Self::OtherOwner => "was used by another deployment of this name after the backup",
+        }
+    }
+}
+
+/// The reason why a job might start on the wrong data.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DataDoubt {
+    /// The newest known copy. Its host is a placeholder if there is none.
+    volume: VolumeKey,
+    /// The hosts that have a copy.
+    copies: Vec<Name>,
+    cause: Cause,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Cause {
+    Copy(CopyDoubt),
+    Unreported(Name),
+}
+
+impl DataDoubt {
+    fn new(state: &State, volume: VolumeKey, cause: Cause) -> Self {
+        let all = state.copies_of(volume.clone());
+        let present = all.filter(|(_, it)| !it.deleting && *it.doubt != Some(CopyDoubt::Missing));
+        Self { copies: present.map(|(key, _)| key.host.clone()).take(8).collect(), volume, cause }
+    }
+
+    /// Whether the newest known copy is known not to be the right one.
+    pub(crate) fn is_certain(&self) -> bool {
+        matches!(self.cause, Cause::Copy(_))
+    }
+}
+
+impl fmt::Display for DataDoubt {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let volume = &self.volume;
+        match &self.cause {
+            Cause::Copy(doubt) => {
+                write!(f, "its volume {volume} on host {} {}", volume.host, doubt.as_str())?;
+            }
+            Cause::Unreported(host) => {
+                write!(
+                    f,
+                    "host {host} has not reported since the restore, and may have newer data"
+                )?;
+            }
+        }
+        let hosts: Vec<&str> = self.copies.iter().map(Name::as_str).collect();
+        let known = if hosts.is_empty() { "none".to_owned() } else { hosts.join(", ") };
+        write!(f, "; known copies: {known}; `muster volume use {volume} --host HOST` chooses one")
+    }
+}
+
+impl State {
+    /// Whether a host has to report its data before it gets orders. An agent of an earlier release cannot, and owes only
+    /// its connect: it may have been upgraded since the backup.
+    pub fn owes_data(&self, tenant: &Name, host: &Name) -> bool {
+        let restored_at = *self.globals.restored_at;
+        restored_at > Revision(0)
+            && !PlantedBug::StartBeforeReports.is_planted()
+            && self.host(tenant, host).is_some_and(|row| {
+                *row.reported_for < restored_at
+                    && row.contact != Contact::Never
+                    && row.state != HostState::Untrusted
+            })
+    }
+
+    /// The copies on a host whose jobs have moved on, each with the revision of that move.
+    pub fn superseded_volumes(&self, tenant: &Name, host: &Name) -> Vec<(&VolumeKey, Revision)> {
+        let superseded = self.volumes_on(tenant, host).filter_map(|(key, copy)| {
+            let (_, current) = self.current_copy(key.clone())?;
+            (!copy.deleting && current.used > copy.used).then_some((key, current.used))
+        });
+        superseded.collect()
+    }
+}
+
+/// Why a job has to wait after a restore. There is no doubt about data that another job is using.
+pub fn data_doubt(state: &State, key: &JobKey, workload: &Workload) -> Option<DataDoubt> {
+    let doubt = doubt_about(state, key, workload)?;
+    let is_in_use = |(volume, _): (&VolumeKey, _)| {
+        let mut users = state.users_of_volume(volume).filter_map(|job| state.jobs.get(job));
+        !state.owes_data(&volume.tenant, &volume.host)
+            && users.any(|job| {
+                job.placements.iter().any(|it| it.host == volume.host && it.scheduled.active)
+            })
+    };
+    (!binding::current_copies(state, key, workload).into_iter().any(is_in_use)).then_some(doubt)
+}
+
+/// Like [`data_doubt`], whether or not the data is in use.
+pub(crate) fn doubt_about(state: &State, key: &JobKey, workload: &Workload) -> Option<DataDoubt> {
+    let restored_at = *state.globals.restored_at;
+    if restored_at == Revision(0) || matches!(key.slot, Slot::Host(_)) {
+        return None;
+    }
+    let binds = |host: &Name| binding::binds(state, key, workload, host);
+    let copies = binding::current_copies(state, key, workload);
+    for (volume, copy) in &copies {
+        if let Some(doubt) = copy.doubt.filter(|_| binds(&volume.host)) {
+            return Some(DataDoubt::new(state, (*volume).clone(), Cause::Copy(doubt)));
+        }
+    }
+    let is_settled = copies.iter().any(|(_, copy)| copy.used > restored_at);
+    if is_settled {
+        return None;
+    }
+    let has_data = !copies.is_empty() || !state.declared_volumes(key, workload).is_empty();
+    // Most data folders stay empty, so their jobs wait only for hosts that are about to report.
+    let matters = |host: &Name| {
+        has_data
+            || workload.serving.copies != Copies::Stateless
+                && state.host(&key.tenant, host).is_some_and(in_contact)
+    };
+    let mut members = state.cluster(&key.tenant, &key.cluster)?.spec.members.iter();
+    let host = members.find(|it| state.owes_data(&key.tenant, it) && matters(it) && binds(it))?;
+    let volume = match copies.first() {
+        Some((volume, _)) => (*volume).clone(),
+        None => VolumeKey::of(key, state.volumes_of_job(key, workload).swap_remove(0), host),
+    };
+    Some(DataDoubt::new(state, volume, Cause::Unreported(host.clone())))
+}

@@ -1,0 +1,214 @@
+//! Makes a node's automatic backups, and deletes its old ones.
+//!
+//! The names of the files are the only record. So a restart does not delay the next backup, and nodes can share a folder.
+
+use crate::{NodeContext, config::BackupsConfig};
+use bytes::Bytes;
+use consensus::{Ledger, backup};
+use futures::StreamExt;
+use model::Timestamp;
+use std::{
+    fs::{self, File},
+    io::{self, Write},
+    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
+    path::PathBuf,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+use tokio::time::{Instant, sleep};
+
+/// Time between two looks at the folder. The first backup waits as long, so that a new cluster has something to keep.
+const LOOK_EVERY: Duration = Duration::from_secs(600);
+const TIME_FORMAT: &str = "%Y-%m-%dT%H%M%SZ";
+
+/// The time of a node's newest automatic backup, and why the last attempt has failed.
+#[derive(Clone, Debug, Default)]
+pub struct BackupStatus(Arc<Mutex<(Option<Timestamp>, String)>>);
+
+impl BackupStatus {
+    fn lock(&self) -> MutexGuard<'_, (Option<Timestamp>, String)> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn last(&self) -> Option<Timestamp> {
+        self.lock().0
+    }
+
+    pub(crate) fn problem(&self) -> String {
+        self.lock().1.clone()
+    }
+}
+
+/// The backups of one cluster in a folder. All methods block.
+#[derive(Clone)]
+struct Folder {
+    path: PathBuf,
+    cluster_id: String,
+    config: BackupsConfig,
+}
+
+impl Folder {
+    /// Its backups, oldest first. Other files, such as those of another cluster, are not its own.
+    fn all(&self) -> Vec<(Timestamp, PathBuf)> {
+        let own = fs::read_dir(&self.path).into_iter().flatten().flatten().filter_map(|entry| {
+            let name = entry.file_name().into_string().ok()?;
+            let time = name.strip_suffix(&format!("-{}.backup", self.cluster_id))?;
+            let time = jiff::civil::DateTime::strptime(TIME_FORMAT, time).ok()?;
+            let ms = jiff::tz::Offset::UTC.to_timestamp(time).ok()?.as_millisecond();
+            Some((Timestamp(u64::try_from(ms).ok()?), entry.path()))
+        });
+        let mut all: Vec<_> = own.collect();
+        all.sort_unstable();
+        all
+    }
+
+    /// The time of the newest backup. One that a wrong clock has dated in the future does not count.
+    fn newest(&self, now: Timestamp) -> Option<Timestamp> {
+        self.all().into_iter().map(|(at, _)| at).rfind(|at| *at <= now.plus_ms(60_000))
+    }
+
+    /// Writes a backup. Older ones are deleted only once it is complete.
+    fn add(
+        &self,
+        (node, now): (u64, Timestamp),
+        chunks: impl Iterator<Item = io::Result<Bytes>>,
+    ) -> io::Result<()> {
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.path)?;
+        let time = jiff::Timestamp::from_millisecond(i64::try_from(now.0).unwrap_or_default());
+        let time = time.map_err(io::Error::other)?.strftime(TIME_FORMAT).to_string();
+        let whole = self.path.join(format!("{time}-{}.backup", self.cluster_id));
+        let partial = self.path.join(format!("node-{node}.partial"));
+        let written =
+            File::options().write(true).create(true).truncate(true).mode(0o600).open(&partial);
+        if let Err(error) = written.and_then(|file| self.write(file, chunks)) {
+            drop(fs::remove_file(&partial));
+            return Err(error);
+        }
+        fs::rename(partial, &whole)?;
+        File::open(&self.path)?.sync_all()?;
+        let others = self.all().into_iter().filter(|(at, path)| *path != whole && *at <= now);
+        others
+            .rev()
+            .skip(self.config.keep.saturating_sub(1))
+            .try_for_each(|(_, old)| fs::remove_file(old))
+    }
+
+    fn write(
+        &self,
+        mut file: File,
+        chunks: impl Iterator<Item = io::Result<Bytes>>,
+    ) -> io::Result<()> {
+        for chunk in chunks {
+            let (chunk, disk) = (chunk?, rustix::fs::fstatvfs(&file)?);
+            let free = disk.f_bavail.saturating_mul(disk.f_frsize);
+            if free.saturating_sub(chunk.len() as u64) < self.config.free_bytes_min {
+                let (path, free) = (self.path.display(), free >> 20);
+                return Err(io::Error::other(format!(
+                    "the disk of {path} is short of space: {free} MiB would be left, less than backups.free_bytes_min"
+                )));
+            }
+            file.write_all(&chunk)?;
+        }
+        file.sync_all()
+    }
+}
+
+#[expect(clippy::disallowed_methods, reason = "only a node on a real machine makes backups")]
+async fn aside<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
+}
+
+/// Makes a backup whenever one is due, until the node stops.
+pub(crate) async fn run<L: Ledger>(context: NodeContext<L>) {
+    let config = context.config.backups.clone();
+    let (path, every_ms) = (context.folders.data().join(&config.folder), config.every_ms);
+    let folder = Folder { path, cluster_id: context.cluster_id.to_string(), config };
+    let pause = LOOK_EVERY.min(Duration::from_millis(every_ms));
+    let keep_up = async {
+        for round in 0_u64.. {
+            let (own, now) = (folder.clone(), context.clock.now());
+            let mut last = aside(move || Ok(own.newest(now))).await.unwrap_or_default();
+            let mut problem = String::new();
+            if round > 0 && last.is_none_or(|at| at.plus_ms(every_ms) <= now) {
+                match make(&context, folder.clone(), now).await {
+                    Ok(()) => last = Some(now),
+                    Err(error) => problem = error.to_string(),
+                }
+            }
+            if !problem.is_empty() {
+                tracing::warn!(problem, "skipped an automatic backup");
+            }
+            *context.backups.lock() = (last, problem);
+            sleep(pause).await;
+        }
+    };
+    if every_ms > 0 {
+        context.stop.run_until_cancelled(keep_up).await;
+    }
+}
+
+async fn make<L: Ledger>(
+    context: &NodeContext<L>,
+    folder: Folder,
+    now: Timestamp,
+) -> io::Result<()> {
+    // A node that is cut off would replace good backups with copies of an old state.
+    let deadline = Instant::now() + Duration::from_millis(context.config.server.call_timeout_ms);
+    context
+        .linearize(deadline)
+        .await
+        .map_err(|status| io::Error::other(status.message().to_owned()))?;
+    let all = backup::Backup { cluster_id: folder.cluster_id.clone(), state: context.fork().0 };
+    let (runtime, node) = (tokio::runtime::Handle::current(), context.node_id.0);
+    aside(move || {
+        let mut chunks = std::pin::pin!(backup::chunks(all));
+        let chunks = std::iter::from_fn(|| runtime.block_on(chunks.next()));
+        folder.add((node, now), chunks.map(|chunk| chunk.map_err(io::Error::other)))
+    })
+    .await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DAY_MS: u64 = 86_400_000;
+
+    fn add(folder: &Folder, day: u64) -> io::Result<()> {
+        folder.add((1, Timestamp(day * DAY_MS)), [Ok(Bytes::from_static(b"state"))].into_iter())
+    }
+
+    fn days(folder: &Folder) -> Vec<u64> {
+        folder.all().iter().map(|(at, _)| at.0 / DAY_MS).collect()
+    }
+
+    fn folder(root: &tempfile::TempDir, cluster_id: &str) -> Folder {
+        let config = BackupsConfig { keep: 2, free_bytes_min: 0, ..BackupsConfig::default() };
+        Folder { path: root.path().to_owned(), cluster_id: cluster_id.to_owned(), config }
+    }
+
+    #[test]
+    fn only_the_oldest_backups_of_the_cluster_are_deleted() {
+        let root = tempfile::tempdir().unwrap();
+        let (own, other) = (folder(&root, "own"), folder(&root, "other"));
+        add(&other, 1).unwrap();
+        fs::write(root.path().join("before-upgrade-own.backup"), "").unwrap();
+        // The first is from a day on which the clock was wrong.
+        [900, 2, 3, 4].into_iter().for_each(|day| add(&own, day).unwrap());
+        assert_eq!((days(&own), days(&other)), (vec![3, 4, 900], vec![1]));
+        assert_eq!(own.newest(Timestamp(5 * DAY_MS)), Some(Timestamp(4 * DAY_MS)));
+        assert!(root.path().join("before-upgrade-own.backup").exists());
+    }
+
+    #[test]
+    fn a_disk_that_is_short_of_space_keeps_its_backups_and_gets_no_new_one() {
+        let root = tempfile::tempdir().unwrap();
+        let mut own = folder(&root, "own");
+        [1, 2].into_iter().for_each(|day| add(&own, day).unwrap());
+        own.config.free_bytes_min = u64::MAX;
+        assert!(add(&own, 3).unwrap_err().to_string().contains("short of space"));
+        assert_eq!((days(&own), fs::read_dir(root.path()).unwrap().count()), (vec![1, 2], 2));
+    }
+}

@@ -1,0 +1,65 @@
+//! Passes the standard input of a task to its host. The control nodes store nothing of it.
+
+use super::Found;
+use crate::{
+    access::Granted,
+    service::{exec::work_on, rejected},
+    sessions::Sessions,
+};
+use api::{reason::bad_field, v1};
+use consensus::Ledger;
+use futures::{TryStreamExt, stream};
+use model::{Contact, TaskState};
+use tonic::{Status, Streaming};
+
+pub(super) async fn send<L: Ledger>(
+    sessions: &Sessions<L>,
+    (call, further): (&Granted<v1::TaskInput>, Streaming<v1::TaskInput>),
+    found: &Found,
+) -> Result<v1::Outcome, Status> {
+    let waiting = found.targets().find_map(|(_, row)| {
+        let order =
+            row.order.as_ref().filter(|it| *it.has_input && row.state == TaskState::Pending)?;
+        Some((order.uid, row.host.clone()?))
+    });
+    let (uid, host) = waiting.ok_or_else(|| {
+        let message = format!("no host waits for the input of {}", found.owner);
+        rejected(bad_field("resource", message, "see its state with `muster describe`"))
+    })?;
+    let contact = found.state.host(&found.tenant, &host).map(|row| row.contact);
+    let Some(Contact::Connected { node, .. }) = contact else {
+        return Err(api::status::host_not_connected());
+    };
+    let first = v1::ExecInput {
+        job: Some(v1::JobKey { tenant: found.tenant.to_string(), ..Default::default() }),
+        host: Some(host.to_string()),
+        input_of: uid.to_string(),
+        ..Default::default()
+    };
+    let cut_off = || Status::aborted("the input was cut off, and the task has not got it");
+    // The state is `None` after the last part.
+    let parts =
+        stream::try_unfold(Some((Some(call.request.clone()), further)), move |rest| async move {
+            let Some((first, mut further)) = rest else { return Ok(None) };
+            let part = match first {
+                Some(first) => first,
+                None => further.message().await?.ok_or_else(cut_off)?,
+            };
+            let v1::TaskInput { data, end, .. } = part;
+            Ok(Some((
+                v1::ExecInput { data, end, ..Default::default() },
+                (!end).then_some((None, further)),
+            )))
+        });
+    let place = (found.tenant.clone(), host);
+    let output = work_on(sessions, (&place, node), first, Box::pin(parts)).await?;
+    let mut output = sessions.context().while_granted(call, output);
+    while let Some(message) = output.try_next().await? {
+        if message.exit_code == Some(0) {
+            let (resource, revision) =
+                (call.request.resource.clone(), found.state.globals.revision.0);
+            return Ok(v1::Outcome { resource, changed: true, revision, ..Default::default() });
+        }
+    }
+    Err(cut_off())
+}

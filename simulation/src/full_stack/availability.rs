@@ -1,0 +1,120 @@
+//! The oracle `availability`: no job is stopped for its lease if its host could reach a node of a healthy majority
+//! throughout that lease.
+//!
+//! It judges by the injected faults, not by what nodes and agents make of them.
+
+use super::{
+    faults::ScheduledAction, net::Endpoint, session_stream::client_addr, simulation::FullSimulation,
+};
+use consensus::Ledger as _;
+use model::{HostState, NodeId, State};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+use tokio::time::Instant;
+
+/// The last time at which each machine and link was seen impaired.
+#[derive(Default)]
+pub(super) struct Availability {
+    /// A machine is entered as the link to itself.
+    impaired: BTreeMap<(Endpoint, Endpoint), Instant>,
+    /// The incarnation of each machine.
+    lives: BTreeMap<Endpoint, u64>,
+    voters: Vec<BTreeSet<NodeId>>,
+    /// Jobs that the lease of each host had stopped at the last look.
+    stops: BTreeMap<usize, u32>,
+}
+
+impl Availability {
+    fn is_sound(&self, one: Endpoint, other: Endpoint, since: Instant) -> bool {
+        let parts = [(one, one), (other, other), (one, other), (other, one)];
+        parts.iter().all(|part| self.impaired.get(part).is_none_or(|at| *at < since))
+    }
+
+    /// A majority that was healthy since that time, with a node that the host could reach.
+    fn reachable_majority(&self, host: Endpoint, since: Instant) -> Option<Vec<NodeId>> {
+        let [voters] = &self.voters[..] else { return None };
+        let is_sound = |one, other: &NodeId| self.is_sound(one, Endpoint::Node(*other), since);
+        let subsets = (0..1_u32 << voters.len()).map(|mask| {
+            let chosen = voters.iter().enumerate().filter(|(bit, _)| mask >> bit & 1 == 1);
+            chosen.map(|(_, id)| *id).collect::<Vec<_>>()
+        });
+        subsets.filter(|nodes| nodes.len() > voters.len() / 2).find(|nodes| {
+            let hears_all =
+                |one: &NodeId| nodes.iter().all(|other| is_sound(Endpoint::Node(*one), other));
+            nodes.iter().all(hears_all) && nodes.iter().any(|node| is_sound(host, node))
+        })
+    }
+}
+
+impl FullSimulation {
+    /// Notes the present faults, and judges the hosts whose lease has stopped a job since the last look.
+    pub(super) fn judge_availability(&mut self) {
+        self.note_impairments();
+        let ttl = Duration::from_millis(self.common.config.lease.ttl_ms);
+        for edge in &self.edges {
+            let stops = edge.host.lease_stops();
+            let before = self.availability.stops.insert(edge.number, stops).unwrap_or_default();
+            if stops > before
+                && let Some(since) = Instant::now().checked_sub(ttl)
+                && let Some(nodes) = self.availability.reachable_majority(edge.endpoint(), since)
+            {
+                let (host, nodes) =
+                    (edge.endpoint(), nodes.iter().map(|id| id.0).collect::<Vec<_>>());
+                let detail = format!(
+                    "the lease of {host} stopped a job, although nodes {nodes:?} were healthy and in reach"
+                );
+                self.common.recorder.fail("availability", detail);
+            }
+        }
+    }
+
+    fn note_impairments(&mut self) {
+        let net = &self.common.net;
+        let ledgers = self.controls.iter().filter_map(|control| control.ledger());
+        let Some(ledger) = ledgers.max_by_key(|ledger| ledger.read(|state| state.globals.revision))
+        else {
+            return self
+                .note_machines(self.controls.iter().map(|node| Endpoint::Node(node.id)).collect());
+        };
+        let voters = ledger.voter_sets();
+        let mut machines: Vec<Endpoint> = self.common.fault_points.take_struck();
+        machines.extend(self.due.values().filter_map(|action| match action {
+            ScheduledAction::Calm(place) | ScheduledAction::Resume(place) => Some(*place),
+            _ => None,
+        }));
+        for node in &self.controls {
+            if !node.is_up() || voters != self.availability.voters {
+                machines.push(Endpoint::Node(node.id));
+            }
+        }
+        let mut links = net.broken_links();
+        for edge in &self.edges {
+            let is_entitled = |state: &State| {
+                let host = state.host(&edge.at.0, &edge.at.1);
+                host.is_some_and(|host| host.state == HostState::Onboarded && !*host.metered)
+            };
+            if !edge.is_up() || !ledger.read(is_entitled) {
+                machines.push(edge.endpoint());
+            }
+            let known = edge.known_nodes();
+            let unknown =
+                self.controls.iter().filter(|node| !known.contains(&client_addr(node.id)));
+            links.extend(unknown.map(|node| (edge.endpoint(), Endpoint::Node(node.id))));
+        }
+        let lives = net.incarnations();
+        let restarted =
+            lives.iter().filter(|(place, life)| self.availability.lives.get(place) != Some(life));
+        machines.extend(restarted.map(|(place, _)| *place));
+        (self.availability.lives, self.availability.voters) = (lives, voters);
+        self.availability.impaired.extend(links.into_iter().map(|link| (link, Instant::now())));
+        self.note_machines(machines);
+    }
+
+    fn note_machines(&mut self, machines: Vec<Endpoint>) {
+        self.availability
+            .impaired
+            .extend(machines.into_iter().map(|place| ((place, place), Instant::now())));
+    }
+}

@@ -1,0 +1,106 @@
+//! The volumes on the disks of hosts, with their marks, and the agents' reports of them after a restore.
+
+use super::{ledger::Origin, simulation::ModelSimulation};
+use model::{
+    Applied, Caller, Command, DataMark, DataReport, FoundCopy, JobKey, Revision, RunningCopy,
+    VolumeCommand, VolumeId, VolumeKey, Workload,
+};
+use std::collections::BTreeMap;
+
+/// One host's copy of a volume.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct DiskCopy {
+    /// The volume's counter of writes, as far as this copy has them.
+    pub(crate) writes: u64,
+    mark: DataMark,
+}
+
+/// The copies on all hosts. They outlast restores.
+pub(crate) type Disks = BTreeMap<VolumeKey, DiskCopy>;
+
+/// The volumes that a job mounts.
+pub(crate) fn mounted<'a>(
+    job: &'a JobKey,
+    workload: &'a Workload,
+) -> impl Iterator<Item = VolumeId> + 'a {
+    let own = workload.process.volumes.iter().filter(|volume| volume.host_path.is_empty());
+    own.map(|it| it.name.0.clone().map_or_else(|| VolumeId::of_job(job, &it.path), VolumeId::Named))
+}
+
+impl ModelSimulation {
+    /// Lets a job that has just started write to its volumes.
+    pub(crate) fn write_volumes(
+        &mut self,
+        host: usize,
+        job: &JobKey,
+        (assignment, workload): (Revision, &Workload),
+    ) {
+        let agent = self.hosts[host].agent.as_ref();
+        let Some(order) = agent.and_then(|it| it.memory.job(job)?.order.clone()) else { return };
+        for id in mounted(job, workload) {
+            let key = VolumeKey::of(job, id, &self.hosts[host].at.1);
+            let copy = self.disks.entry(key.clone()).or_default();
+            copy.mark.revision = copy.mark.revision.max(assignment);
+            copy.mark.owner = order.deployment;
+            let found = self.oracles.data.start(
+                (&key, copy),
+                (assignment, order.scheduled.revision),
+                workload,
+            );
+            self.judge("data", found.map_err(|it| format!("{job} {it}")));
+        }
+    }
+
+    /// Fills the copy that an entry has imported.
+    pub(crate) fn follow_import(&mut self, command: &Command, applied: &Applied) {
+        if let Command::Volume(command) = command
+            && let VolumeCommand::Imported(key) = &**command
+            && applied.changes.iter().any(|change| change.key == model::Key::Volume(key.clone()))
+        {
+            let revision = applied.outcome.revision;
+            let writes = self.oracles.data.write(key, revision);
+            let mark = DataMark { revision, ..DataMark::default() };
+            self.disks.insert(key.clone(), DiskCopy { writes, mark });
+        }
+    }
+
+    /// Does the agent's work on its volumes, as its node asks for it.
+    pub(crate) fn tend_volumes(&mut self, node: usize, host: usize) {
+        let ((tenant, name), state) = (&self.hosts[host].at, &self.nodes[node].state);
+        if state.owes_data(tenant, name) {
+            return self.report_data(node, host);
+        }
+        for (key, at) in state.superseded_volumes(tenant, name) {
+            if let Some(copy) = self.disks.get_mut(key) {
+                copy.mark.superseded = copy.mark.superseded.max(at);
+            }
+        }
+        self.confirm_volume_deletions(node, host);
+    }
+
+    fn report_data(&mut self, node: usize, host: usize) {
+        let Some(agent) = &self.hosts[host].agent else { return };
+        let (tenant, host) = self.hosts[host].at.clone();
+        let own = self.disks.iter().filter(|(key, _)| (&key.tenant, &key.host) == (&tenant, &host));
+        let copies =
+            own.map(|(key, copy)| FoundCopy { key: key.clone(), mark: copy.mark, is_empty: false });
+        let mut running = Vec::new();
+        for (key, found) in agent.found.iter().filter(|(_, found)| found.is_up()) {
+            let Some(launch) = agent.memory.job(key).and_then(|job| job.launch.as_ref()) else {
+                continue;
+            };
+            for id in mounted(key, &launch.workload) {
+                self.oracles.data.runs_on(&VolumeKey::of(key, id, &host));
+            }
+            running.push(RunningCopy {
+                key: key.clone(),
+                assignment: found.assignment,
+                image: launch.workload.image,
+            });
+        }
+        let caller = Caller::Agent { tenant: tenant.clone(), host: host.clone() };
+        let copies = Some(copies.collect());
+        let report = VolumeCommand::ReportData(DataReport { tenant, host, copies, running });
+        self.propose(node, (caller, Command::Volume(Box::new(report))), Origin::Background);
+    }
+}

@@ -1,0 +1,145 @@
+//! The requests of each feature are accepted and have their effects.
+
+use super::{FEATURES, is_chosen};
+use crate::model_only::{Settings, simulation::ModelSimulation};
+use model::{Command, State};
+
+/// Most seeds that run. The test ends as soon as it has seen everything.
+const SEEDS_MAX: usize = 40;
+
+/// A feature, something that has to happen, and a check of an accepted command and the state after it.
+type Sign = (&'static str, &'static str, fn(&Command, &State) -> bool);
+
+const SIGNS: &[Sign] = &[
+    ("routes", "a route leads to a ready copy", |_, state| {
+        state.hosts.iter().any(|((tenant, host), _)| {
+            let table = state.routing_table(tenant, host);
+            table.routes.values().any(|route| !table.backends(route).is_empty())
+        })
+    }),
+    ("routes", "a route is deleted", |command, _| {
+        matches!(command, Command::DeleteObject { kind: model::ObjectKind::Route, .. })
+    }),
+    ("named volumes", "a shared volume moves to another host", |_, state| {
+        let mut moved = state.volumes.iter().filter(|(_, copy)| copy.left_on.is_some());
+        moved.any(|(key, _)| matches!(key.id, model::VolumeId::Named(_)))
+    }),
+    ("regions", "a cluster inherits production", |_, state| {
+        state.clusters.iter().any(|(_, row)| row.inherited.contains_key("environment"))
+    }),
+    ("regions", "a host moves to another site", |_, state| {
+        let mut sites = state.hosts.iter().filter_map(|(_, row)| row.site.as_ref());
+        sites.any(|site| site.as_str() == "annex")
+    }),
+    ("regions", "an inherited label selects a cluster", |_, state| {
+        state.jobs.iter().any(|(key, _)| {
+            let row = state.deployment(&key.tenant, &key.deployment);
+            let Some(model::Targets::Selector(labels)) = row.map(|row| &row.spec.targets) else {
+                return false;
+            };
+            labels.contains_key("tier")
+        })
+    }),
+    ("metered hosts", "a metered host has a job", |_, state| {
+        let mut metered = state.hosts.iter().filter(|(_, row)| *row.metered);
+        metered.any(|((tenant, host), _)| state.number_of_jobs_on(tenant, host) > 0)
+    }),
+    ("providers", "a job with a provider gets a host", |_, state| {
+        let linked = model::Value::Literal("linked".to_owned());
+        let mut placed = state.jobs.iter().filter(|(_, job)| !job.placements.is_empty());
+        placed.any(|(_, job)| job.workload.env.get("PROFILE") == Some(&linked))
+    }),
+    ("providers", "a provider is restarted", |_, state| {
+        state.deployments.iter().any(|(_, row)| row.links.automatic && *row.spec.restarts > 0)
+    }),
+    ("windows", "an update waits for a window that is to come", |_, state| {
+        let mut waits =
+            state.deployment_clusters.iter().filter_map(|(_, part)| part.queued.as_deref());
+        waits.any(|wait| wait.text.starts_with("waiting for the window at"))
+    }),
+    ("windows", "an update waits for the end of a freeze", |_, state| {
+        let mut waits =
+            state.deployment_clusters.iter().filter_map(|(_, part)| part.queued.as_deref());
+        waits.any(|wait| wait.text.starts_with("waiting for the end of freeze"))
+    }),
+    ("windows", "an update is told not to wait", |command, _| {
+        let Command::Infrastructure(command) = command else { return false };
+        matches!(**command, model::InfrastructureCommand::UpdateNow { .. })
+    }),
+    ("operations", "a host reboots", |_, state| {
+        let runs = state.hosts.iter().flat_map(|(_, row)| row.runs.iter());
+        let mut done = runs.filter(|run| run.state == model::HostRunState::Succeeded);
+        done.any(|run| run.action == model::HostAction::Reboot)
+    }),
+    ("operations", "a host is updated", |_, state| {
+        let runs = state.hosts.iter().flat_map(|(_, row)| row.runs.iter());
+        let mut done = runs.filter(|run| run.state == model::HostRunState::Succeeded);
+        done.any(|run| run.action == model::HostAction::Update)
+    }),
+    ("operations", "an operation is retried", |command, _| {
+        let Command::Infrastructure(command) = command else { return false };
+        matches!(**command, model::InfrastructureCommand::RetryOperation { .. })
+    }),
+    ("migrations", "a job gets a host after its migration", |_, state| {
+        let mut placed = state.jobs.iter().filter(|(_, job)| !job.placements.is_empty());
+        placed.any(|(_, job)| !job.workload.process.migrations.is_empty())
+    }),
+    ("migrations", "a migration fails", |_, state| {
+        let mut own = state
+            .tasks
+            .iter()
+            .filter(|(key, _)| matches!(key.owner, model::TaskOwner::Deployment(_)));
+        own.any(|(_, row)| row.state == model::TaskState::Failed)
+    }),
+    ("migrations", "a migration runs again", |_, state| {
+        let mut own = state
+            .tasks
+            .iter()
+            .filter(|(key, _)| matches!(key.owner, model::TaskOwner::Deployment(_)));
+        own.any(|(_, row)| row.run > 1 && row.succeeded)
+    }),
+    ("databases", "a job gets a host after its database", |_, state| {
+        let mut placed = state.jobs.iter().filter(|(_, job)| !job.placements.is_empty());
+        placed.any(|(_, job)| job.workload.env.contains_key("SHOP_URL"))
+    }),
+    ("databases", "a database gets new passwords", |_, state| {
+        let all = state.tasks.iter().filter_map(|(_, row)| row.provision.as_deref());
+        let mut ready = all.filter_map(|provision| provision.ready.as_ref());
+        ready.any(|connection| connection.logins[0].2.digest != model::Digest([0; 32]))
+    }),
+    ("databases", "a database is dropped", |command, _| {
+        let Command::Task(command) = command else { return false };
+        matches!(**command, model::TaskCommand::DropDatabase { .. })
+    }),
+    ("stopAfter", "a wait ends", |command, _| matches!(command, Command::EndStopWait(_))),
+    ("restores", "a `stop` job waits for a host that has not reported", |_, state| {
+        let mut waits = state.hosts.iter().filter_map(|(at, _)| state.next_stop_wait(&at.0, &at.1));
+        waits.any(|wait| wait.waited_ms == model::limits::STOP_AFTER_MAX_MS)
+    }),
+];
+
+#[test]
+fn every_feature_takes_effect() {
+    let mut missing: Vec<&Sign> = Vec::new();
+    for (feature, _) in FEATURES.iter().filter(|(_, weight)| *weight > 0) {
+        let before = missing.len();
+        missing.extend(SIGNS.iter().filter(|sign| sign.0 == feature.name));
+        assert!(missing.len() > before, "nothing is expected of {}", feature.name);
+    }
+    for seed in (0..u64::MAX).filter(|seed| is_chosen(*seed)).take(SEEDS_MAX) {
+        let mut world = ModelSimulation::new(Settings::of_seed(seed));
+        world.run_steps(world.settings.steps);
+        assert_eq!(world.violation, None, "seed {seed}");
+        let mut state = State::default();
+        for (index, entry) in world.log.committed.iter().enumerate() {
+            if world.log.replay(index, &mut state).result.is_ok() {
+                missing.retain(|sign| !(sign.2)(&entry.command, &state));
+            }
+        }
+        if missing.is_empty() {
+            return;
+        }
+    }
+    let missing: Vec<_> = missing.iter().map(|sign| (sign.0, sign.1)).collect();
+    panic!("this never happened: {missing:?}");
+}
