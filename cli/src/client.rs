@@ -42,6 +42,8 @@ const TRY_TIMEOUT: Duration = Duration::from_secs(3);
 /// The same for a change that a node tries on its state first. For thousands of clusters that takes seconds, and the
 /// next node would begin anew.
 const COMPUTED_TRY_TIMEOUT: Duration = Duration::from_secs(10);
+/// Bytes per second at which a busy node checks a file and copies it to the others.
+const READ_RATE_MIN: u64 = 1 << 20;
 
 /// The error for a missing --tenant names at most this many tenants.
 const TENANTS_SHOWN_MAX: usize = 5;
@@ -151,6 +153,16 @@ impl Client {
         self.call_with_retries(effect, None, call).await
     }
 
+    /// Sends a change for which a node reads a whole file. The time for that is added to the timeout.
+    pub(crate) async fn change_file<T, F, Fut>(&self, bytes: u64, call: F) -> Result<T, Failure>
+    where
+        F: Fn(DeadlineChannel) -> Fut,
+        Fut: Future<Output = Result<tonic::Response<T>, Status>>,
+    {
+        let deadline = Instant::now() + self.timeout + Duration::from_secs(bytes / READ_RATE_MIN);
+        self.call_until(deadline, Effect::Idempotent, None, call).await
+    }
+
     /// Calls one node after the other. A try ends after `patience`, or after a third of the time
     /// left. The last try of a round may use all of it.
     async fn call_with_retries<T, F, Fut>(
@@ -163,7 +175,20 @@ impl Client {
         F: Fn(DeadlineChannel) -> Fut,
         Fut: Future<Output = Result<tonic::Response<T>, Status>>,
     {
-        let deadline = Instant::now() + self.timeout;
+        self.call_until(Instant::now() + self.timeout, effect, patience, call).await
+    }
+
+    async fn call_until<T, F, Fut>(
+        &self,
+        deadline: Instant,
+        effect: Effect,
+        patience: Option<Duration>,
+        call: F,
+    ) -> Result<T, Failure>
+    where
+        F: Fn(DeadlineChannel) -> Fut,
+        Fut: Future<Output = Result<tonic::Response<T>, Status>>,
+    {
         let mut backoff = self.backoff();
         let (mut tries, mut unknown) = (0, false);
         // An answer with a reason says more than a connection error of another node.

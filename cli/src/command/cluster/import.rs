@@ -77,7 +77,7 @@ impl Import {
     fn kubectl(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new("kubectl");
         command.arg("--kubeconfig").arg(&self.kubeconfig).args(arguments);
-        command.arg("--request-timeout=20s");
+        command.arg("--request-timeout=60s");
         command
     }
 

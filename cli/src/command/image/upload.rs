@@ -53,8 +53,7 @@ pub(super) async fn send(
     };
     let finished = session
         .client
-        // Each node that is asked reads the whole image, which takes time.
-        .call_as(Effect::Idempotent, |channel| {
+        .change_file(local.size_bytes, |channel| {
             let finish = finish.clone();
             async move {
                 v1::artifacts_client::ArtifactsClient::new(channel).finish_upload(finish).await
