@@ -235,7 +235,9 @@ impl<L: Ledger> TenantState<L> {
 
     /// The next steps of windows, operations and rollouts.
     fn look_at_rollouts(&mut self, fork: &State, now: Timestamp) -> Vec<Command> {
-        let rolling = fork.deployments_of(&self.tenant).filter(|row| row.rollout.is_some());
+        let rolling = fork
+            .deployments_of(&self.tenant)
+            .filter(|row| row.rollout.is_some() || row.restart.is_some());
         let operations = maintenance::next_look(fork, &self.tenant).is_some();
         let walks = rolling.count() + usize::from(operations);
         let rows = walks * fork.clusters.len().max(fork.hosts.len());

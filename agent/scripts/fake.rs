@@ -184,6 +184,7 @@ impl ScriptedHost {
                 exit: None,
                 unready: None,
                 drift: None,
+                loopback: None,
                 release: None,
             },
         );

@@ -324,8 +324,27 @@ pub trait Driver: Send + Sync + 'static {
         model::RoutingTable::default()
     }
 
-    /// Gives the routing table to the jobs of this host, if this driver's jobs can read it. Errors: `Disk`.
-    fn write_routes(&self, _table: model::RoutingTable) -> BoxFuture<'_, Result<(), DriverError>> {
+    /// Gives the routing table to the jobs of this host, if this driver's jobs can read it. `certificates` is a mark
+    /// that changes with the certificates of its proxies. Errors: `Disk`.
+    fn write_routes(
+        &self,
+        _table: model::RoutingTable,
+        _certificates: String,
+    ) -> BoxFuture<'_, Result<(), DriverError>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
+
+    /// The sockets at which this driver's jobs may accept connections.
+    fn listeners(&self) -> Vec<std::net::SocketAddr> {
+        Vec::new()
+    }
+
+    /// Puts other content into the certificate files of a running job. Errors: as `probe`; `Disk` if it has to restart for that.
+    fn replace_certificates<'a>(
+        &'a self,
+        _job: &'a JobId,
+        _files: Vec<SecretVariable>,
+    ) -> BoxFuture<'a, Result<(), DriverError>> {
         Box::pin(std::future::ready(Ok(())))
     }
 

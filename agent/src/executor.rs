@@ -371,6 +371,7 @@ pub(crate) fn observed_job(placed: (Assignment, Revision), state: &JobState) -> 
         exit: state.exit.clone(),
         unready: state.unready.clone(),
         drift: state.drift.clone(),
+        loopback: None,
         release: state.release.clone(),
     }
 }

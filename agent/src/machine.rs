@@ -6,17 +6,19 @@
 mod commands;
 mod journal;
 mod operator;
+mod probation;
 mod programs;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use operator::Operator;
+pub use probation::{check_state, note_orderly_stop};
 pub(crate) use programs::Handover;
-pub use programs::switch_program;
+pub use programs::{is_upgraded, switch_program};
 
 use api::v1;
 use model::HostAction;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::watch;
 
 /// An ordered run.
@@ -48,6 +50,8 @@ pub(crate) struct Findings {
     pub(crate) updates: Vec<String>,
     /// The image from which this program came, if it is not the installed one.
     pub(crate) program: Option<String>,
+    /// Problems that need a person, each with its detail.
+    pub(crate) problems: BTreeMap<&'static str, String>,
 }
 
 /// The main loop's end of its connection with the operator.

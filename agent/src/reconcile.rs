@@ -96,6 +96,8 @@ pub struct ObservedJob {
     pub unready: Option<String>,
     /// How its objects on a Kubernetes cluster differ from its chart.
     pub drift: Option<String>,
+    /// Why proxies cannot reach a port of it that a route names.
+    pub loopback: Option<String>,
     /// Its Helm release; `None` if it is no chart.
     pub release: Option<ReleaseState>,
 }

@@ -4,6 +4,7 @@
 //! current without a link. The files outlast the agent and a reboot.
 
 mod folder;
+pub(crate) mod listeners;
 mod nginx;
 #[cfg(test)]
 mod tests;
@@ -52,6 +53,28 @@ impl Routes {
     /// Takes a table from control. [`Routes::set_own`] has to follow.
     pub(crate) fn receive(&mut self, table: RoutingTable) {
         (self.table, self.is_written) = (table, false);
+    }
+
+    /// The ports of a copy on this host that routes name, each with its address in them.
+    pub(crate) fn routed_ports(&self, key: &JobKey) -> BTreeSet<(&str, u16)> {
+        let (application, slot) = place_of(key);
+        let copies =
+            self.table.applications.get(&application).into_iter().flat_map(|it| &it.copies);
+        let Some(copy) =
+            copies.into_iter().find(|copy| copy.host == self.host && copy.slot == slot)
+        else {
+            return BTreeSet::new();
+        };
+        let routes = self.table.routes.values();
+        let own = routes
+            .filter(|it| it.deployment == key.deployment && *it.application() == key.application);
+        own.filter_map(|route| Some((copy.address.as_str(), *copy.ports.get(&route.port)?)))
+            .collect()
+    }
+
+    /// Whether a route has this secret as its certificate.
+    pub(crate) fn has_certificate(&self, secret: &Name) -> bool {
+        self.table.routes.values().any(|route| route.tls_secret.as_ref() == Some(secret))
     }
 
     pub(crate) fn has_copies(&self) -> bool {

@@ -12,6 +12,7 @@
 //! restarts jobs from its persisted state. When the agent exits, its jobs keep running under their
 //! guards.
 
+mod certificates;
 mod host;
 mod machine;
 mod routes;
@@ -44,7 +45,7 @@ use crate::executor::{Executor, FinishedStep, IMAGE, ProbeResult, observed_job};
 use crate::host::data_gc::DataGc;
 use crate::host::naming::DataFolder;
 use crate::reconcile::{
-    Busy, LeaseState, ObservedJob, ReconcileInput, ReconcilePlan, failed, reconcile,
+    Busy, LeaseState, ObservedJob, ReconcileInput, ReconcilePlan, Step, failed, reconcile,
 };
 use crate::routes::Routes;
 use crate::tasks::TaskRunner;
@@ -152,6 +153,9 @@ struct AgentLoop<D: Disk> {
     volumes: volumes::VolumeSync,
     tasks: TaskRunner<D>,
     routes: Routes,
+    /// The revision of the routing table that control has not been told to be written.
+    routes_untold: Option<u64>,
+    certificates: certificates::Certificates,
     machine: machine::MachineWork,
 }
 
@@ -196,6 +200,8 @@ impl<D: Disk> AgentLoop<D> {
             probes: JoinSet::new(),
             folder_scans: JoinSet::new(),
             machine: Default::default(),
+            routes_untold: None,
+            certificates: Default::default(),
             routes: Routes::new(deps.host.clone(), deps.driver.saved_routes()),
             volumes: volumes::VolumeSync::new(deps.driver.volumes(), deps.tenant.clone()),
             config,
@@ -215,6 +221,7 @@ impl<D: Disk> AgentLoop<D> {
         let mut discover_at = Instant::now() + discover_every;
         loop {
             let wake_at = self.reconcile().await?;
+            self.renew_certificates().await;
             self.publish_routes().await;
             let wake_at = self
                 .tasks
@@ -274,17 +281,7 @@ impl<D: Disk> AgentLoop<D> {
                 self.log.remember(&plan.records).await?;
             }
             for step in self.without_unsaved_starts(plan.steps).await? {
-                tracing::debug!(?step, "begin");
-                self.busy.insert(step.key().clone(), step.busy());
-                if step.busy() == Busy::Starting {
-                    let order = self.log.state().job(step.key()).and_then(|job| job.order.as_ref());
-                    let fence =
-                        order.map(crate::agent_state::AcceptedOrder::fence).unwrap_or_default();
-                    self.executor.start_validity.begun(step.key(), fence);
-                }
-                self.bump_version(step.key());
-                let drain = self.drain_time(&step);
-                self.steps.spawn(self.executor.clone().carry_out_after(drain, step));
+                self.begin(step);
             }
             if early {
                 self.log.remember(&plan.records).await?;
@@ -296,6 +293,19 @@ impl<D: Disk> AgentLoop<D> {
         }
         let sleep_ms = wake_at.map_or(SLEEP_MS_MAX, |at| at.saturating_sub(now)).min(SLEEP_MS_MAX);
         Ok(Instant::now() + Duration::from_millis(sleep_ms.max(1)))
+    }
+
+    fn begin(&mut self, step: Step) {
+        tracing::debug!(?step, "begin");
+        self.busy.insert(step.key().clone(), step.busy());
+        if step.busy() == Busy::Starting {
+            let order = self.log.state().job(step.key()).and_then(|job| job.order.as_ref());
+            let fence = order.map(crate::agent_state::AcceptedOrder::fence).unwrap_or_default();
+            self.executor.start_validity.begun(step.key(), fence);
+        }
+        self.bump_version(step.key());
+        let drain = self.drain_time(&step);
+        self.steps.spawn(self.executor.clone().carry_out_after(drain, step));
     }
 
     fn plan(&mut self) -> ReconcilePlan {
@@ -322,6 +332,7 @@ impl<D: Disk> AgentLoop<D> {
         }
         if busy == Busy::Starting {
             self.executor.start_validity.over(&key);
+            self.certificates.is_current = false;
         }
         if let (Busy::Fetching(image), Ok(())) = (busy, &result) {
             self.images.insert(image);

@@ -345,3 +345,8 @@ impl<D: Disk> TaskRunner<D> {
         }
     }
 }
+
+/// Succeeds if this program can read the state of tasks in a file.
+pub(crate) async fn check_journal<D: Disk>(disk: &D, path: &std::path::Path) -> Result<(), Fault> {
+    Journal::read(disk, path).await.map(drop)
+}

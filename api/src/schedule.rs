@@ -5,8 +5,8 @@
 
 mod calendar;
 
-pub use calendar::calendar;
-pub(crate) use calendar::{local_text, zone_name};
+pub(crate) use calendar::zone_name;
+pub use calendar::{calendar, local_text};
 
 use crate::reason::bad_field;
 use croner::{

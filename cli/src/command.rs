@@ -303,7 +303,7 @@ async fn carry_out(session: &Session, verb: Verb) -> Result<ExitCode, Failure> {
         Verb::Drain(arguments) => drain::run(session, &arguments).await?,
         Verb::Rollout(verb) => return rollout::run(session, verb).await,
         Verb::Rollback(arguments) => rollout::rollback(session, arguments).await?,
-        Verb::Restart(arguments) => run_state::restart(session, &arguments).await?,
+        Verb::Restart(arguments) => return run_state::restart(session, &arguments).await,
         Verb::Stop(arguments) => return run_state::stop(session, &arguments, true).await,
         Verb::Start(arguments) => return run_state::stop(session, &arguments, false).await,
         Verb::Scale(arguments) => run_state::scale(session, &arguments).await?,

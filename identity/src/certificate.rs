@@ -47,6 +47,17 @@ impl CertificateRequest {
         Self::of(&key, principal)
     }
 
+    /// A request for the key in a file, which is generated first if it is missing or damaged.
+    pub fn of_file(path: &Path, principal: &Principal) -> Result<Self, Error> {
+        let kept = file::read(path, FileAccess::Private).map(Secret::new).ok();
+        if let Some(key) = kept.and_then(|pem| KeyPair::from_pem(pem.expose()).ok()) {
+            return Self::of(&key, principal);
+        }
+        let request = Self::generate(principal)?;
+        file::write(path, request.key_pem.expose(), FileAccess::Private)?;
+        Ok(request)
+    }
+
     /// A request for a new certificate of the bundle's key, so that the holder stays known by its
     /// key.
     pub fn renewing(bundle: &CertificateBundle) -> Result<Self, Error> {

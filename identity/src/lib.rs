@@ -23,6 +23,7 @@ mod registry_trust;
 mod rotating_certificate;
 mod sealing;
 mod secret;
+mod served_certificate;
 #[cfg(test)]
 mod testing;
 mod tls;
@@ -42,6 +43,7 @@ pub use crate::registry_trust::registry_config;
 pub use crate::rotating_certificate::RotatingCertificate;
 pub use crate::sealing::{SealingKey, SealingKeys};
 pub use crate::secret::Secret;
+pub use crate::served_certificate::ServedCertificate;
 pub use crate::tls::{
     ClientStream, HTTP2, Peer, PinnedPeer, ServerStream, TimeSource, TlsError, Trust, accept,
     client_config, client_port_config, connect, connect_pinned, connect_to_node, peer_port_config,

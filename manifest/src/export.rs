@@ -80,6 +80,7 @@ fn deployment_spec(spec: &Value) -> Value {
         "targets": spec["targets"],
         "strategy": {
             "maxUnavailable": strategy["max_unavailable"],
+            "maxSurge": strategy["max_surge"].as_u64().filter(|surge| *surge > 0),
             "waves": waves.collect::<Vec<_>>(),
             // The default is left out.
             "onFailure": strategy["on_failure"].as_str().filter(|word| *word == "pause"),

@@ -46,26 +46,25 @@ pub(crate) fn command(world: &ScriptRunner, words: &mut ScriptWords) -> Parsed<(
             (operator(), InfrastructureCommand::RetryOperation { tenant, operation: name })
         }
         "update-now" => (operator(), InfrastructureCommand::UpdateNow { tenant, deployment: name }),
+        "restart" => {
+            let cluster = words.take("cluster").map(|it| parse::name(&it)).transpose()?;
+            let (scope, now) =
+                (model::RestartScope { cluster, application: None }, words.flag("now"));
+            (operator(), InfrastructureCommand::Restart { tenant, deployment: name, scope, now })
+        }
+        "confirm-routes" => {
+            let caller = Caller::Agent { tenant: tenant.clone(), host: name.clone() };
+            let revision = world.state.globals.revision;
+            (caller, InfrastructureCommand::ConfirmRoutes { tenant, host: name, revision })
+        }
         _ => {
-            let run = world
-                .state
-                .host(&tenant, &name)
-                .and_then(model::Host::present_run)
-                .ok_or("no run")?
-                .id;
+            let row = world.state.host(&tenant, &name);
+            let run = row.and_then(model::Host::present_run).ok_or("no run")?.id;
             let state =
                 if words.flag("failed") { HostRunState::Failed } else { HostRunState::Succeeded };
             let caller = Caller::Agent { tenant: tenant.clone(), host: name.clone() };
-            (
-                caller,
-                InfrastructureCommand::Report {
-                    tenant,
-                    host: name,
-                    run,
-                    state,
-                    text: String::new(),
-                },
-            )
+            let text = words.take("text").unwrap_or_default();
+            (caller, InfrastructureCommand::Report { tenant, host: name, run, state, text })
         }
     };
     Ok((caller, Command::Infrastructure(Box::new(command))))
@@ -83,6 +82,27 @@ pub(crate) fn show(state: &State, what: &str, words: &mut ScriptWords) -> Parsed
                 all.map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(" ")
             )
         }
+        "progress" => {
+            let row = state.deployment(&tenant, &name).ok_or("no deployment")?;
+            let it = state.progress(&tenant, row, state.globals.time);
+            let absent: Vec<_> = it.absent.iter().map(|name| name.as_str()).collect();
+            let behind: Vec<_> =
+                it.behind.iter().map(|(name, version)| format!("{name}@{version}")).collect();
+            format!(
+                "done: {}, absent: {absent:?}, behind: {behind:?}, waiting: {:?}\n",
+                it.is_done, it.waiting
+            )
+        }
+        "obstacle" => {
+            let (host, now) =
+                (state.host(&tenant, &words.name()?).ok_or("no host")?, state.globals.time);
+            let Some(model::ObjectSpec::Operation(it)) =
+                state.object(&tenant, ObjectKind::Operation, &name)
+            else {
+                return Err("no operation".into());
+            };
+            format!("{:?}\n", state.obstacle_in_cluster(&tenant, it, host, now))
+        }
         "runs-of" => {
             let row = state
                 .objects
@@ -96,10 +116,11 @@ pub(crate) fn show(state: &State, what: &str, words: &mut ScriptWords) -> Parsed
                 uuid: words.take("uuid").unwrap_or_default(),
             };
             let rules = JoinRules { approval: words.flag("approval"), cluster_per_host: false };
+            let key = parse::digest(&words.take("key").unwrap_or_else(|| "key".into()));
             format!(
                 "{:?}\n",
                 state
-                    .admission(&tenant, rules, (&name, parse::digest("key")), &machine)
+                    .admission(&tenant, rules, (&name, key), &machine)
                     .map_err(|rejection| rejection.message)
             )
         }

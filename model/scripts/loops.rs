@@ -155,3 +155,34 @@ pub(crate) fn agent(world: &mut ScriptRunner, words: &mut ScriptWords) -> Parsed
     let first = world.state.next_report(&tenant, &host);
     Ok(world.apply(caller, None, Command::ReportJobs { tenant, host, first, items }))
 }
+
+/// `settle acme`: planners and the agents in contact do all that is due, and ten seconds pass. Shows only the steps of
+/// rollouts, and the jobs that start or end.
+pub(crate) fn settle(world: &mut ScriptRunner, words: &mut ScriptWords) -> Parsed<String> {
+    let tenant = words.name()?;
+    let mut lines = Vec::new();
+    for row in world.state.deployments_of(&tenant) {
+        let name = &row.meta.name;
+        lines.extend([format!("advance-rollout {tenant}/{name}"), format!("sync {tenant} {name}")]);
+    }
+    lines.push(format!("place {tenant}"));
+    let hosts = world
+        .state
+        .hosts
+        .iter()
+        .filter(|(_, row)| matches!(row.contact, model::Contact::Connected { .. }));
+    lines.extend(hosts.map(|((_, host), _)| format!("run {tenant}/{host}")));
+    let mut out = String::new();
+    for line in lines {
+        out += &crate::verbs::run(world, &mut ScriptWords::of_line(&line))?;
+    }
+    world.time = world.time.plus_ms(10_000);
+    out += &world.apply(control(), None, Command::AdvanceTime { tenant });
+    let is_shown = |line: &&str| {
+        ["rollout of", "restart of", "changed labels"].iter().any(|words| line.contains(words))
+            || [" created", " updated", " restarted", " retired"]
+                .iter()
+                .any(|end| line.ends_with(end))
+    };
+    Ok(out.lines().filter(is_shown).map(|line| format!("{line}\n")).collect())
+}

@@ -31,6 +31,12 @@ impl ScriptWords {
         Self { verb: command.name.clone(), words, pairs }
     }
 
+    /// A line without pairs.
+    pub(crate) fn of_line(line: &str) -> Self {
+        let mut words: std::collections::VecDeque<_> = line.split(' ').map(str::to_owned).collect();
+        Self { verb: words.pop_front().unwrap_or_default(), words, pairs: BTreeMap::new() }
+    }
+
     pub(crate) fn verb(&self) -> &str {
         &self.verb
     }

@@ -15,7 +15,7 @@ pub(crate) fn show(world: &ScriptRunner, words: &mut ScriptWords) -> Parsed<Opti
     let (state, mut out) = (&world.state, String::new());
     match words.next()?.as_str() {
         "orders" => out = orders(state, words)?,
-        what @ ("labels" | "runs-of" | "admission") => {
+        what @ ("labels" | "runs-of" | "admission" | "progress" | "obstacle") => {
             out = crate::infrastructure::show(state, what, words)?
         }
         "routing" => out = routing(state, words)?,

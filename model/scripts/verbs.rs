@@ -20,15 +20,15 @@ pub(crate) fn operator() -> Caller {
 pub(crate) fn run(world: &mut ScriptRunner, words: &mut ScriptWords) -> Parsed<String> {
     let (usual, command) = match words.verb() {
         "run" => return loops::agent(world, words),
+        "settle" => return loops::settle(world, words),
         "place" => return loops::place(world, words),
         "release" => crate::release::command(world, words)?,
         "sync" | "assign" | "explain" | "evict" | "move" => {
             (control(), loops::planner(world, words)?)
         }
         "task" | "database" | "tasks" | "task-report" => crate::task::command(world, words)?,
-        "calendar" | "operate" | "retry-operation" | "update-now" | "host-report" => {
-            crate::infrastructure::command(world, words)?
-        }
+        "calendar" | "operate" | "retry-operation" | "update-now" | "host-report" | "restart"
+        | "confirm-routes" => crate::infrastructure::command(world, words)?,
         "waited" => (control(), stop_wait(world, words)?),
         "restore" => {
             world.state.begin_history(Revision(words.next()?.parse()?));
@@ -66,6 +66,7 @@ fn stop_wait(world: &ScriptRunner, words: &mut ScriptWords) -> Parsed<Command> {
 pub(crate) fn draft(name: Name, words: &mut ScriptWords) -> Parsed<Draft> {
     let if_revision = words.number("rev")?.map(Revision);
     let annotations = words.take("note").map(|note| ("note".to_owned(), note));
+    let now = words.flag("now").then(|| (model::NOW_ANNOTATION.to_owned(), String::new()));
     let kept = ["by", "id"];
     let labels: BTreeMap<String, String> = words
         .pairs
@@ -74,7 +75,12 @@ pub(crate) fn draft(name: Name, words: &mut ScriptWords) -> Parsed<Draft> {
         .map(|(key, value)| (key.clone(), value.clone()))
         .collect();
     words.pairs.retain(|key, _| kept.contains(&key.as_str()));
-    Ok(Draft { name, labels, annotations: annotations.into_iter().collect(), if_revision })
+    Ok(Draft {
+        name,
+        labels,
+        annotations: annotations.into_iter().chain(now).collect(),
+        if_revision,
+    })
 }
 
 fn person(words: &mut ScriptWords) -> Parsed<Command> {
@@ -147,7 +153,11 @@ fn host(words: &mut ScriptWords) -> Parsed<Command> {
     let (tenant, name) = words.pair()?;
     let site = words.take("site").map(|it| parse::name(&it)).transpose()?;
     let zone = words.take("zone").map(|it| parse::name(&it)).transpose()?;
-    let ids = [(model::SERIAL, words.take("serial")), (model::UUID, words.take("uuid"))];
+    let ids = [
+        (model::SERIAL, words.take("serial")),
+        (model::UUID, words.take("uuid")),
+        (model::CLAIM, words.take("claim")),
+    ];
     let mut draft = draft(name, words)?;
     draft
         .annotations
@@ -350,9 +360,11 @@ fn application(name: Name, image: &str, words: &mut ScriptWords) -> Parsed<Appli
     let secret = words.take("secret").map(|text| -> Parsed<_> {
         let (name, key) = text.split_once('/').ok_or("wants secret=NAME/KEY")?;
         let (name, key) = (parse::name(name)?, key.to_owned());
+        let variable = words.take("secret-file");
+        let (file, path) = (variable.is_some().into(), Default::default());
         Ok((
-            "SECRET".to_owned(),
-            Value::SecretRef { name, key, file: false.into(), path: Default::default() },
+            variable.unwrap_or_else(|| "SECRET".to_owned()),
+            Value::SecretRef { name, key, file, path },
         ))
     });
     let env = env.into_iter().chain(secret.transpose()?).chain(crate::task::variables(words)?);
@@ -393,6 +405,7 @@ fn package(words: &mut ScriptWords) -> Parsed<Command> {
 fn strategy(words: &mut ScriptWords) -> Parsed<Strategy> {
     let mut strategy = Strategy::new(u32::try_from(words.number("max")?.unwrap_or(1))?);
     strategy.waves.0 = waves(words)?;
+    strategy.max_surge.0 = u32::try_from(words.number("surge")?.unwrap_or(0))?;
     strategy.respect_maintenance.0 = words.flag("in-window");
     if words.take("on-failure").is_some_and(|it| it == "pause") {
         strategy.on_failure.0 = OnFailure::Pause;

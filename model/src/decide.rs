@@ -20,6 +20,7 @@ mod gate;
 mod host;
 mod infrastructure;
 mod job;
+mod labels;
 mod node;
 mod object;
 mod owner;
@@ -28,6 +29,7 @@ mod product;
 mod reason;
 mod release;
 mod report;
+mod restart;
 mod retry;
 mod rollout;
 mod run;
@@ -146,7 +148,7 @@ impl<'a> Decision<'a> {
             Command::Batch(_) | Command::BatchSince { .. } => Err(Code::NestedBatch.reject("a batch holds no batches")),
             Command::ApplyTenant { draft, display_name } => self.apply_tenant(draft, display_name),
             Command::DeleteTenant { tenant } => self.delete_tenant(tenant),
-            Command::ApplyHost { tenant, draft, site, zone } => self.apply_host(tenant, draft, site.as_ref(), zone.as_ref()),
+            Command::ApplyHost { tenant, draft, site, zone } => self.with_urgency((tenant, draft), |it, draft| it.apply_host(tenant, draft, site.as_ref(), zone.as_ref())),
             Command::CordonHost { tenant, host, cordoned, drain } => self.cordon_host(tenant, host, *cordoned, **drain),
             Command::AdvanceRollout { tenant, deployment } => self.advance_rollout(tenant, deployment),
             Command::PauseRollout { tenant, deployment, paused } => self.pause_rollout(tenant, deployment, *paused),
@@ -157,7 +159,7 @@ impl<'a> Decision<'a> {
             Command::LoseHost { tenant, host, session } => self.require_session_holder((tenant, host), *session).and_then(|()| self.lose_host(tenant, host, *session)),
             Command::EndStopWait(wait) => self.end_stop_wait(wait),
             Command::ReportHost { tenant, host, profile } => self.report_host(tenant, host, profile),
-            Command::ApplyCluster { tenant, draft, spec } => self.apply_cluster(tenant, draft, spec),
+            Command::ApplyCluster { tenant, draft, spec } => self.with_urgency((tenant, draft), |it, draft| it.apply_cluster(tenant, draft, spec)),
             Command::DeleteCluster { tenant, cluster, force, keep_releases } => self.delete_cluster(tenant, cluster, *force, **keep_releases),
             Command::RegisterImage { tenant, digest, size_bytes, application, parts } => self.register_image(tenant, (*digest, *size_bytes), application, parts),
             Command::PutContent { tenant, repository, items } => self.put_content(tenant, repository, items),
@@ -195,7 +197,7 @@ impl<'a> Decision<'a> {
             Command::Task(command) => self.task_command(command),
             Command::Infrastructure(command) => self.infrastructure_command(command),
             Command::ExecJob { key, host, command } => self.exec_job(key, host, command),
-            Command::ApplyObject { tenant, draft, spec } => self.apply_object(tenant, draft, spec),
+            Command::ApplyObject { tenant, draft, spec } => self.apply_urgent_object(tenant, draft, spec),
             Command::DeleteObject { tenant, kind, name } => self.delete_object(tenant, *kind, name),
         }
     }
@@ -263,7 +265,7 @@ impl Command {
             Self::Volume(command) => command.level(),
             Self::Catalog(_) => crate::LEVEL_CATALOG,
             Self::Task(command) => command.level(),
-            Self::Infrastructure(_) => crate::LEVEL_INFRASTRUCTURE,
+            Self::Infrastructure(command) => command.level(),
             Self::EndStopWait(_) => crate::LEVEL_STOP_AFTER,
             Self::ExecJob { .. } => LEVEL_EXEC,
             Self::BatchSince { .. } => LEVEL_USER_REVISION,

@@ -1,12 +1,16 @@
 //! Deployments: a package version wanted on a set of clusters.
 
 pub(crate) mod generation;
+pub(crate) mod labels;
+pub(crate) mod progress;
 pub(crate) mod queue;
 pub(crate) mod remaining;
 pub(crate) mod requirements;
+pub(crate) mod restart;
 pub(crate) mod rollout;
 pub(crate) mod rollup;
 pub(crate) mod settings;
+pub(crate) mod surge;
 pub(crate) mod upcoming;
 pub(crate) mod versions;
 pub(crate) mod waves;
@@ -87,6 +91,8 @@ pub struct Strategy {
     pub on_failure: Added<602, OnFailure>,
     /// Whether a cluster gets an update only inside a maintenance window.
     pub respect_maintenance: Added<1309, bool>,
+    /// Extra copies of a stateless application that serve on a cluster while its copies restart.
+    pub max_surge: Added<1516, u32>,
 }
 
 impl Strategy {
@@ -97,6 +103,7 @@ impl Strategy {
             waves: Added::default(),
             on_failure: Added::default(),
             respect_maintenance: Added::default(),
+            max_surge: Added::default(),
         }
     }
 }
@@ -240,6 +247,8 @@ pub struct Deployment {
     pub links: Added<1107, Links>,
     /// Author, reason and result of its spec.
     pub note: Added<1109, Box<GenerationNote>>,
+    /// The restart of its running versions that is under way, or has failed.
+    pub restart: Added<1517, Option<Box<crate::Restart>>>,
 }
 
 /// A deployment on one cluster. Derived. The row exists while the cluster is a target or still has
@@ -264,6 +273,10 @@ pub struct DeploymentCluster {
     pub wave: Added<1111, u32>,
     /// Why it does not have the update yet, although its wave has begun.
     pub queued: Added<1310, Option<Box<crate::Wait>>>,
+    /// The overrides that it keeps, although the labels of the cluster now select others.
+    pub pinned: Added<1518, crate::PinnedEntries>,
+    /// Its part in restarts of the running versions.
+    pub restart: Added<1519, Option<Box<crate::PartRestart>>>,
 }
 
 /// Numbers of partitions on clusters that the deployment has left. Hosts there may still hold data

@@ -280,4 +280,14 @@ pub enum Event {
     HostDataReported { tenant: Name, host: Name },
     /// A job keeps the copy that a history before a restore gave it.
     JobAdopted { key: JobKey, host: Name, assignment: Assignment },
+    /// A cluster keeps other overrides of a deployment than its labels select.
+    EntriesPinned { tenant: Name, deployment: Name, cluster: Name, pinned: crate::PinnedEntries },
+    /// A deployment began to roll out the overrides that changed labels select.
+    DeploymentRelabelled { tenant: Name, deployment: Name },
+    /// A restart of a deployment's running versions began, went on or ended.
+    RestartStepped { tenant: Name, deployment: Name, step: Box<crate::RestartStep> },
+    /// The copies of a job got the order to restart with the workload that they have.
+    JobRestarted { key: JobKey },
+    /// A host has written the routing table of this revision, and these of its ports may be given out again.
+    RoutesConfirmed { tenant: Name, host: Name, revision: crate::Revision, released: Vec<u16> },
 }

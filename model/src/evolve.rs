@@ -6,11 +6,14 @@ mod access;
 mod deployment;
 mod fleet;
 mod job;
+mod object;
+mod ports;
+mod restart;
 mod rollout;
 
 use crate::{
     Contact, Content, Context, Deletion, Event, Image, Key, Meta, NodeId, Object, ObjectKind,
-    ObjectSpec, RemovedNode, State, Token,
+    RemovedNode, State, Token,
     common::feature_level::{LEVEL_REMOVED_NODES, LEVEL_WAVES},
     limits::REMOVED_NODES_MAX,
 };
@@ -141,13 +144,10 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
         }
         Event::DeploymentClusterSummarised { tenant, deployment, cluster, summary } => {
             let at = (tenant.clone(), deployment.clone(), cluster.clone());
-            let Some(mut row) = write.state.deployment_clusters.get(&at).cloned() else {
-                return;
-            };
-            row.state = summary.state;
-            row.counts = summary.counts;
-            row.status.sum_up(summary, write.context.time);
-            write.state.put_deployment_cluster(at, Some(row));
+            write.change_part(at, |part| {
+                (part.state, part.counts) = (summary.state, summary.counts);
+                part.status.sum_up(summary, context.time);
+            });
         }
         Event::DeploymentClusterRemoved { tenant, deployment, cluster } => {
             write.deployment_cluster_removed((tenant.clone(), deployment.clone(), cluster.clone()));
@@ -187,22 +187,22 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
         Event::RolloutStepped { tenant, deployment, step } => {
             write.rollout_stepped(tenant, deployment, step);
         }
+        Event::EntriesPinned { tenant, deployment, cluster, pinned } => {
+            let at = (tenant.clone(), deployment.clone(), cluster.clone());
+            write.change_part(at, |part| part.pinned.0.clone_from(pinned));
+        }
+        Event::DeploymentRelabelled { tenant, deployment } => {
+            write.deployment_relabelled(tenant, deployment);
+        }
+        Event::RestartStepped { tenant, deployment, step } => {
+            write.restart_stepped(tenant, deployment, step);
+        }
+        Event::JobRestarted { key } => write.job_restarted(key),
+        Event::RoutesConfirmed { tenant, host, revision, released } => {
+            write.routes_confirmed((tenant, host), *revision, released);
+        }
         Event::ObjectApplied { tenant, written, spec } => {
-            let at = (tenant.clone(), spec.kind(), written.name.clone());
-            let before = write.state.objects.get(&at);
-            let meta = Meta::written(before.map(|row| &row.meta), written, write.context);
-            let previous = before.map(|row| row.previous.clone()).unwrap_or_default();
-            let mut control = before.map(|row| row.control.clone()).unwrap_or_default();
-            let is_new = before.is_none() || written.respecified;
-            if is_new && matches!(at.1, ObjectKind::Task | ObjectKind::Database) {
-                control.by = write.context.caller.to_string();
-            }
-            let calendars =
-                before.filter(|_| !is_new).map(|row| row.calendars.clone()).unwrap_or_default();
-            write.state.objects.put(
-                at,
-                Object { meta, spec: ObjectSpec::clone(spec), previous, control, calendars },
-            );
+            write.object_applied(tenant, written, spec)
         }
         Event::CalendarSet { tenant, window, zone, calendar } => {
             let at = (tenant.clone(), ObjectKind::Window, window.clone());

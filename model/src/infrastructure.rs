@@ -1,25 +1,28 @@
 //! The fleet's infrastructure: where hosts are, when they may change, how they join, and work on the machines.
 
 mod maintenance;
+mod obstacle;
 mod onboarding;
 mod operation;
 mod place;
 mod steps;
+mod watch;
 mod window;
 
 pub use maintenance::{Maintenance, Wait};
-pub use onboarding::{APPROVAL, Admission, JoinRules, MachineId, SERIAL, UUID};
+pub use onboarding::{APPROVAL, Admission, CLAIM, JoinRules, MachineId, SERIAL, UUID};
 pub use operation::{HostAction, HostRun, HostRunState, Operation};
 pub use place::{InheritedLabel, InheritedLabels, Proxy, Region, Site};
 pub(crate) use steps::DELETED_WHILE_RUNNING;
 pub use steps::OperationCounts;
+pub use watch::{RunCheck, USUAL_SOAK_MS};
 pub use window::{Calendar, Calendars, Interval, Place, Window, WindowTimes};
 
 use crate::{Host, Name, Revision, State, Uid, state::index::Pair};
 use imbl::OrdSet;
 use serde::{Deserialize, Serialize};
 
-/// A command about windows or operations. Appended only.
+/// A command about windows, restarts, or the machines themselves. Appended only.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the fields name the resources of each variant")]
 pub enum InfrastructureCommand {
@@ -40,6 +43,20 @@ pub enum InfrastructureCommand {
     RetryOperation { tenant: Name, operation: Name },
     /// An agent's report on the run that began at `run`.
     Report { tenant: Name, host: Name, run: Revision, state: HostRunState, text: String },
+    /// Restart the jobs of a deployment in the versions that they run, whatever its update waits for.
+    Restart { tenant: Name, deployment: Name, scope: crate::RestartScope, now: bool },
+    /// An agent has written the routing table of this revision.
+    ConfirmRoutes { tenant: Name, host: Name, revision: Revision },
+}
+
+impl InfrastructureCommand {
+    /// The feature level that brought it.
+    pub(crate) fn level(&self) -> u32 {
+        match self {
+            Self::Restart { .. } | Self::ConfirmRoutes { .. } => crate::LEVEL_ROLLOUTS,
+            _ => crate::LEVEL_INFRASTRUCTURE,
+        }
+    }
 }
 
 /// Indexes of the hosts.
@@ -51,6 +68,8 @@ pub(crate) struct HostIndex {
     by_machine: OrdSet<(Name, String, Name)>,
     /// The newest run of each operation on each host: (tenant, operation, state, host).
     runs: OrdSet<(Name, Uid, HostRunState, Name)>,
+    /// The freed ports: (tenant, cluster, revision, host).
+    freed: OrdSet<(Name, Name, Revision, Name)>,
 }
 
 impl State {
@@ -62,10 +81,14 @@ impl State {
     ) {
         let indexed = |row: Option<&Host>| {
             let runs = row.into_iter().flat_map(Host::newest_runs).map(|run| (run.uid, run.state));
+            let freed = row.into_iter().flat_map(|row| row.freed_ports.iter());
+            let freed =
+                freed.map(|it| (tenant.clone(), it.job.cluster.clone(), it.at, name.clone()));
             (
                 row.and_then(|row| row.site.clone()),
                 row.map(|row| MachineId::of(&row.meta.annotations).keys()).unwrap_or_default(),
                 runs.collect::<Vec<_>>(),
+                freed.collect::<Vec<_>>(),
             )
         };
         let (was, is) = (indexed(before), indexed(after));
@@ -82,11 +105,19 @@ impl State {
         was.2.into_iter().for_each(|(uid, state)| {
             _ = index.runs.remove(&(tenant.clone(), uid, state, name.clone()))
         });
+        was.3.iter().for_each(|port| _ = index.freed.remove(port));
+        index.freed.extend(is.3);
         index.by_site.extend(is.0.map(|site| (tenant.clone(), site, name.clone())));
         index.by_machine.extend(is.1.into_iter().map(|key| (tenant.clone(), key, name.clone())));
         index.runs.extend(
             is.2.into_iter().map(|(uid, state)| (tenant.clone(), uid, state, name.clone())),
         );
+    }
+
+    /// The revision at which the newest of a cluster's freed ports was given up.
+    pub(crate) fn newest_freed_port(&self, tenant: &Name, cluster: &Name) -> Option<Revision> {
+        let at = |revision| (tenant.clone(), cluster.clone(), Revision(revision), Name::first());
+        self.index.hosts.freed.range(at(0)..at(u64::MAX)).next_back().map(|port| port.2)
     }
 
     /// The resources of one simple kind in a tenant, by name.

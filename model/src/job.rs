@@ -192,6 +192,8 @@ pub struct Placement {
     pub previous: Added<1017, Option<Box<Scheduled>>>,
     /// Whether it is a `stop` job that its host has not confirmed since a restore or recovery.
     pub unconfirmed: Added<1503, bool>,
+    /// The last [`Restart`](crate::Restart) that has reached it.
+    pub restarted: Added<1520, Revision>,
 }
 
 /// The half of a placement that control writes.

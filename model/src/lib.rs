@@ -59,8 +59,8 @@ pub use common::added::{Added, FIRST_LEVEL, added_variant, at_level};
 pub use common::digest::{BadDigest, Digest};
 pub use common::feature_level::{
     FEATURE_LEVEL_MAX, LEVEL_CATALOG, LEVEL_CHARTS, LEVEL_CONSOLE, LEVEL_DATA, LEVEL_EXEC,
-    LEVEL_GATE, LEVEL_INFRASTRUCTURE, LEVEL_REQUEST_HASH, LEVEL_ROUTES, LEVEL_SCALE,
-    LEVEL_STOP_AFTER, LEVEL_TASKS, LEVEL_VOLUMES,
+    LEVEL_GATE, LEVEL_INFRASTRUCTURE, LEVEL_REQUEST_HASH, LEVEL_ROLLOUTS, LEVEL_ROUTES,
+    LEVEL_SCALE, LEVEL_STOP_AFTER, LEVEL_TASKS, LEVEL_VOLUMES,
 };
 pub use common::id::{Assignment, NodeId, Revision, Uid};
 pub use common::meta::{Condition, Deletion, Indicator, Labels, Meta, OwnerRef, Status};
@@ -71,8 +71,13 @@ pub use decide::{
     PARAMETER_DETAIL, ParameterProblem, decide, is_evictable, is_placeable, rollout_allowance,
 };
 pub use deployment::generation::{GenerationNote, NOW_ANNOTATION, REASON_ANNOTATION};
+pub use deployment::labels::PinnedEntries;
+pub use deployment::progress::Progress;
 pub use deployment::remaining::RemainingJobs;
 pub use deployment::requirements::Links;
+pub use deployment::restart::{
+    PartRestart, Restart, RestartScope, RestartStep, RestartTurn, restart_step,
+};
 pub use deployment::rollout::{
     EarlierSpec, OnFailure, Rollout, RolloutPhase, RolloutStep, Wave, WaveClusters, rollout_step,
 };
@@ -96,6 +101,7 @@ pub use fleet::lease::{Heartbeats, LeaseTimes, SessionStatus, session_status};
 pub use fleet::stop_after::StopWait;
 pub use fleet::tenant::Tenant;
 pub use infrastructure::*;
+pub use job::counts::LOOPBACK;
 pub use job::feasible::{Obstacle, feasible, waits_for};
 pub use job::resolve::filled;
 pub use job::update::update_obstacle;
@@ -107,7 +113,9 @@ pub use object::*;
 pub use planted::PlantedBug;
 pub use rejection::{Class, Outcome, Rejection, Reply};
 pub use release::*;
-pub use route::{Endpoint, Route, RoutingTable, Service, changes_endpoints, socket_address};
+pub use route::{
+    Endpoint, FreedPort, Route, RoutingTable, Service, changes_endpoints, socket_address,
+};
 pub use state::hash::HASH_FORMAT;
 pub use state::loader::{JobsHash, StateLoader};
 pub use state::read::Order;

@@ -34,6 +34,9 @@ pub const REMEMBERED_ITEMS_MAX: usize = 256;
 /// Attempts after which a job is degraded and retried only every ten minutes.
 pub const RETRY_ATTEMPTS: u32 = 10;
 
+/// Failed attempts after which a job that ran before a restart or an operation counts as broken by it.
+pub const BROKEN_ATTEMPTS: u32 = 3;
+
 /// Most items of a command, and most resources one `AdvanceTime` touches.
 pub const ITEMS_MAX: usize = 4_096;
 /// Most removed control nodes that are remembered; the highest ids stay.

@@ -57,6 +57,10 @@ bugs! {
     KeepUsage = "keep-usage",
     /// The next wave of an update begins before the clusters of the last one run.
     NextWaveTooEarly = "next-wave-too-early",
+    /// A label changes the jobs of its cluster at once.
+    RelabelAtOnce = "relabel-at-once",
+    /// An operation succeeds on a host as soon as its agent says so.
+    TrustHostReport = "trust-host-report",
     /// A production cluster that begins to match gets an uncertified version.
     AdmitUncertified = "admit-uncertified",
     /// The time of an entry may be earlier than that of the entry before.

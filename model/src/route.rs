@@ -1,7 +1,10 @@
 //! Routes: which application answers a request. muster hands them to proxies, and forwards nothing itself.
 
+mod certificate;
+mod freed_ports;
 mod table;
 
+pub use freed_ports::FreedPort;
 pub use table::{Endpoint, RoutingTable, Service, changes_endpoints, socket_address};
 
 use crate::{
@@ -59,8 +62,7 @@ impl Route {
 
     /// The variables in which a proxy's job gets certificate and key as files, each with its key in the secret.
     pub fn tls_variables(&self) -> Option<[(String, &'static str); 2]> {
-        let secret = self.tls_secret.as_ref()?.as_str().to_ascii_uppercase().replace('-', "_");
-        Some([(format!("TLS_{secret}_CRT"), "tls.crt"), (format!("TLS_{secret}_KEY"), "tls.key")])
+        self.tls_secret.as_ref().map(tls_variables)
     }
 
     /// Checks host and path. None of their characters has a meaning in the configuration of a proxy.
@@ -91,6 +93,11 @@ impl Route {
         }
         Ok(())
     }
+}
+
+fn tls_variables(secret: &Name) -> [(String, &'static str); 2] {
+    let secret = secret.as_str().to_ascii_uppercase().replace('-', "_");
+    [(format!("TLS_{secret}_CRT"), "tls.crt"), (format!("TLS_{secret}_KEY"), "tls.key")]
 }
 
 fn is_host_name(text: &str) -> bool {

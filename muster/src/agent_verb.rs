@@ -121,6 +121,9 @@ struct RunArguments {
     /// Print the settings in effect and exit
     #[arg(long)]
     print_config: bool,
+    /// Exit with 0 if this program can read the state in the agent's folder
+    #[arg(long, hide = true)]
+    check_state: bool,
     /// Log format
     #[arg(long, default_value = "text", value_parser = ["text", "json"])]
     log_format: String,
@@ -136,6 +139,11 @@ pub(crate) fn run(arguments: Arguments, global: &cli::Global) -> ExitCode {
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,
+        // After exit code 2 the service manager gives up, and the previous program could not take over.
+        Err(error) if agent::machine::is_upgraded() => {
+            report(&error, global);
+            ExitCode::FAILURE
+        }
         Err(error) => report(&error, global),
     }
 }
@@ -148,8 +156,13 @@ fn run_agent(run: RunArguments, global: &cli::Global) -> Result<()> {
     let ticket = ticket(run.join.as_deref(), run.host.as_deref())?;
     let format = if run.log_format == "json" { LogFormat::Json } else { LogFormat::Text };
     node::start_logs(format, env::var(node::LOG_VARIABLE).ok().as_deref())?;
-    agent::machine::switch_program(&run.folder.data);
     let mut config = settings.into_config(run.folder.data, global.server.clone());
+    if run.check_state {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        return Ok(runtime.block_on(agent::machine::check_state(&config))?);
+    }
+    let data = config.data.clone();
+    agent::machine::switch_program(&data, &config.machine.boot_id_file);
     let (registries, keep_in) = (run.registries, run.keep_in);
     config.kubernetes =
         run.kubeconfig.map(|it| KubernetesConfig { kubeconfig: it, registries, keep_in });
@@ -161,6 +174,7 @@ fn run_agent(run: RunArguments, global: &cli::Global) -> Result<()> {
         let until = node::asked_by_signal();
         agent::run_host_agent(config, ticket, clock, entropy, Box::pin(until)).await
     })?;
+    agent::machine::note_orderly_stop(&data);
     Ok(())
 }
 

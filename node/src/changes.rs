@@ -12,6 +12,7 @@ mod images;
 mod lookup;
 mod manifests;
 pub(crate) mod required;
+mod restart;
 mod sources;
 mod trial;
 mod warnings;

@@ -13,6 +13,7 @@ mod rows;
 mod summary;
 
 pub(crate) use health::word;
+pub(crate) use problems::RouteFacts;
 
 use crate::service::of_tenant;
 use model::{Cluster, Host, Name, State, Timestamp};
@@ -23,9 +24,15 @@ pub(crate) struct View<'a> {
     pub(crate) state: &'a State,
     pub(crate) tenant: &'a Name,
     pub(crate) now: Timestamp,
+    /// Needed only for the problems of routes.
+    pub(crate) routes: Option<&'a RouteFacts>,
 }
 
 impl<'a> View<'a> {
+    pub(crate) fn new(state: &'a State, tenant: &'a Name, now: Timestamp) -> Self {
+        Self { state, tenant, now, routes: None }
+    }
+
     pub(crate) fn clusters(self) -> impl Iterator<Item = &'a Cluster> {
         of_tenant(&self.state.clusters, self.tenant, None).map(|(_, row)| row)
     }

@@ -75,7 +75,10 @@ mod tests {
         ];
         let tests = include_str!("../../node/src/sessions/tests/renewal.rs");
         assert!(of_node.iter().all(|bug| tests.contains(&format!("PlantedBug::{bug:?}"))));
-        let mut listed = [&planted[..], &SCENARIO_BUGS, &of_node].concat();
+        let of_changes = [PlantedBug::RelabelAtOnce, PlantedBug::TrustHostReport];
+        let tests = include_str!("../tests/runs/breaking_changes.rs");
+        assert!(of_changes.iter().all(|bug| tests.contains(&format!("PlantedBug::{bug:?}"))));
+        let mut listed = [&planted[..], &SCENARIO_BUGS, &of_node, &of_changes].concat();
         listed.sort();
         assert_eq!(listed, PlantedBug::ALL);
         let folder = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/scenario")).unwrap();

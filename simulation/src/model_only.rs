@@ -33,3 +33,4 @@ pub(crate) mod workload;
 pub use run::{Report, arguments, run_many, run_one};
 pub use settings::{EnvironmentBug, Settings};
 pub use simulation::Stats;
+pub use workload::ChangeKind;

@@ -22,6 +22,7 @@
 //! | `placement` | a new placement breaks no hard constraint | each entry |
 //! | `rollout` | an update takes down no more partitions than its strategy allows | each entry |
 //! | `waves` | an update goes to more clusters only while those that have it run | each entry |
+//! | `first_wave` | a change that breaks every job it reaches never reaches more than the first wave | each start, in runs with such a change |
 //! | `certified` | nothing uncertified reaches production, and a revoked version is flagged | each entry |
 //! | `volumes` | no volume is emptied or left behind without a command that says so | each entry |
 //! | `data` | no job starts on empty or older data without a command or failover that says so, also after a restore | each start |
@@ -40,6 +41,7 @@ mod durable;
 mod evicted;
 mod exclusive;
 mod fence;
+pub(crate) mod first_wave;
 mod invariants;
 mod memory;
 mod orphans;
@@ -105,6 +107,8 @@ pub(crate) struct Oracles {
     admitted: certified::Admitted,
     data_hosts: volumes::DataHosts,
     pub(crate) data: data::DataHistory,
+    /// The reach of a breaking change, once it is made.
+    pub(crate) reach: Option<first_wave::Reach>,
     /// Hash and answer of each entry, from the first node that applied it.
     seen: Vec<(u128, Outcome)>,
     /// The first answer to each request id.
@@ -227,6 +231,8 @@ impl ModelSimulation {
     pub(crate) fn check_start(&mut self, host: usize, key: &JobKey) {
         let found = exclusive::alone(&mut self.hosts, &self.oracles, (host, key), self.now);
         self.judge("exclusive", found);
+        let found = self.oracles.reach.as_mut().map_or(Ok(()), |it| it.note_start(&key.cluster));
+        self.judge("first_wave", found);
     }
 
     /// Checks the records that an agent wrote.

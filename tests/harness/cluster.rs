@@ -413,6 +413,11 @@ impl Cluster {
         agent.process = Some(Process::start(&agent.host, &mut command, &log));
     }
 
+    /// Sets the name of an agent's machine for its next starts, which the packaged unit passes as `--host`.
+    pub fn rename_machine(&mut self, index: usize, name: &str) {
+        name.clone_into(&mut self.agents[index].join[5]);
+    }
+
     /// Sets a new join token for an agent's next starts.
     pub fn renew_token(&mut self, tenant: &str, index: usize) {
         let token = self.token(&["--kind", "agent", "--tenant", tenant]);

@@ -14,6 +14,7 @@ mod migrations;
 mod npm;
 mod release;
 mod restore;
+mod routes;
 mod secrets;
 mod tasks;
 mod upgrade;

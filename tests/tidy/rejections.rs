@@ -32,17 +32,16 @@ fn every_reason_of_a_job_is_documented_and_no_other() {
     let mut given = BTreeSet::new();
     for file in GIVE_REASONS {
         let text = fs::read_to_string(root().join(file)).unwrap();
-        for line in text
-            .lines()
-            .filter(|line| ["=> \"", "= \"", "reason: \""].iter().any(|it| line.contains(it)))
-        {
+        for line in text.lines().filter(|line| {
+            ["=> \"", "= \"", "reason: \"", "= [(\""].iter().any(|it| line.contains(it))
+        }) {
             let word = line.split('"').nth(1).unwrap();
             if word.len() > 2 && word.chars().all(|c| c.is_ascii_uppercase() || c == '_') {
                 given.insert(word.to_owned());
             }
         }
     }
-    given.insert(model::HeldUpdate::REASON.to_owned());
+    given.extend([model::HeldUpdate::REASON, model::LOOPBACK].map(str::to_owned));
     assert!(given.len() >= 15, "the walk must find the reasons: {given:?}");
     for code in &given {
         assert!(known.contains(&code.as_str()), "docs/job-reasons.md lacks {code}");

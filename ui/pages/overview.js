@@ -67,13 +67,22 @@ function view(summary, events) {
 /** @param {Json} own */
 export const sharedLabels = (own) => own.shared.map((/** @type {Json} */ { label }) => [h("code.label", null, label), " "]);
 
+/** The label and address of the page that helps with a problem. @param {Json} own @returns {[string, string]} */
+function pageOf(own) {
+  const [kind, name] = own.id.split("/");
+  if (own.deployment) return ["Rollout", link(`deployments/${own.deployment}`)];
+  if (kind === "hosts") return ["Hosts", link("hosts", { health: "lost,degraded" })];
+  if (kind === "approval") return ["Hosts", link("hosts", { health: "idle" })];
+  if (kind === "routes") return ["Routes", link("routes")];
+  if (kind === "tasks") return ["Task", link(`tasks/${name}`)];
+  if (kind === "databases") return ["Database", link(`databases/${name}`)];
+  if (kind === "operations") return ["Operation", link(`operations/${name}`)];
+  return ["Clusters", link("clusters", { problem: own.id })];
+}
+
 /** @param {Json} own */
 function problem(own) {
-  const [label, href] = own.deployment
-    ? ["Rollout", link(`deployments/${own.deployment}`)]
-    : own.id.startsWith("hosts/")
-      ? ["Hosts", link("hosts", { health: "lost,degraded" })]
-      : ["Clusters", link("clusters", { problem: own.id })];
+  const [label, href] = pageOf(own);
   return h(
     "li",
     { key: own.id },

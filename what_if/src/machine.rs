@@ -67,6 +67,7 @@ impl SimulatedGuard {
             exit: self.exit.clone(),
             unready: None,
             drift: None,
+            loopback: None,
             release: None,
         }
     }

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use api::Network;
 use api::network::{AddressError, GrpcConfig, RpcChannel};
 use identity::{RotatingCertificate, TimeSource, TlsError};
+use tokio::time::Instant;
 
 type Dial = dyn Fn(&str) -> Result<RpcChannel, AddressError> + Send + Sync;
 
@@ -23,6 +24,8 @@ struct OwnNode {
     session: Option<(String, RpcChannel)>,
     /// A number that differs between hosts.
     seed: u64,
+    /// The time of the last session's node in ms since 1970, and when it was told.
+    time: Option<(u64, Instant)>,
 }
 
 /// Known addresses and a way to connect to them. The session and image downloads share it.
@@ -102,9 +105,20 @@ impl ControlNodePool {
 
     /// Notes the node and the connection of a new session, or its end. `seed` spreads this host's pauses.
     pub(crate) fn note_session(&self, session: Option<(&str, RpcChannel)>, seed: u64) {
-        *self.own() =
-            OwnNode { session: session.map(|(addr, calls)| (addr.to_owned(), calls)), seed };
+        let mut own = self.own();
+        (own.session, own.seed) = (session.map(|(addr, calls)| (addr.to_owned(), calls)), seed);
         self.set_patient(false);
+    }
+
+    /// Notes the time that a node has told; 0 comes from older nodes.
+    pub(crate) fn note_time(&self, time_ms: u64) {
+        self.own().time = (time_ms > 0).then(|| (time_ms, Instant::now()));
+    }
+
+    /// The present time by the clock of the last session's node, in ms since 1970.
+    pub(crate) fn time_ms(&self) -> Option<u64> {
+        let (time_ms, told_at) = self.own().time?;
+        Some(time_ms.saturating_add(u64::try_from(told_at.elapsed().as_millis()).ok()?))
     }
 
     pub(crate) fn set_patient(&self, is_patient: bool) {

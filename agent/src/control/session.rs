@@ -249,6 +249,7 @@ impl Connections<'_> {
         }
         tracing::info!(addr = dialled, session = number, node = welcome.node_id, "session open");
         client.lease().begin_session(welcome);
+        client.control_nodes.note_time(welcome.time_ms);
         self.crowd = Crowd::of(welcome);
         let (peers, feature_level) = (welcome.peers.clone(), welcome.feature_level);
         let opened = SessionEvent::Opened(admitted.out.clone(), v1::Peers { peers, feature_level });

@@ -13,7 +13,7 @@ use std::time::Duration;
 use api::Network;
 use api::v1::{self, enrol_client::EnrolClient};
 use identity::{CertificateBundle, CertificateRequest, Entropy, JoinToken, Principal};
-use model::{Clock, Name, RequestId};
+use model::{Clock, Name, RequestId, Timestamp, rejection::Code};
 use tokio::time::sleep;
 use tonic::{Request, Status};
 
@@ -132,7 +132,9 @@ pub async fn identity<F: Network>(
     let join = join.ok_or_else(|| EnrolError::None { path: config.data.clone() })?;
     let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&folder);
     made.map_err(|source| EnrolError::Folder { path: folder.clone(), source })?;
-    let request = CertificateRequest::generate(&Principal::Node { id: 0 })?;
+    // Control knows a machine that waits for approval by its key, also after a restart.
+    let pending = folder.join("pending.key");
+    let request = CertificateRequest::of_file(&pending, &Principal::Node { id: 0 })?;
     let bundle = enrol(network, config, (join, request), (clock, entropy)).await?;
     // With a new key control drops this host's reports and needs them again.
     let state = config.agent_state_path();
@@ -143,7 +145,15 @@ pub async fn identity<F: Network>(
         Ok(()) | Err(_) => {}
     }
     bundle.save(&folder)?;
+    std::fs::remove_file(&pending)
+        .map_err(|source| EnrolError::Folder { path: pending, source })?;
     Ok(bundle)
+}
+
+/// The first thing to check when a certificate seems to have expired.
+pub(crate) fn clock_remedy(clock: &dyn Clock) -> String {
+    let time = api::schedule::local_text(clock.now(), "");
+    format!("the clock of this machine says {time}: correct it if that is wrong")
 }
 
 /// Tenant and host of a certificate.
@@ -173,11 +183,11 @@ pub async fn enrol<F: Network>(
     if config.servers.is_empty() {
         return Err(EnrolError::NoServer);
     }
-    let new_id = || {
+    let new_id = |time| {
         let mut unique = [0; 16];
-        entropy.fill(&mut unique).map(|()| {
-            api::request_id::format(&RequestId::new(clock.now(), u128::from_be_bytes(unique)))
-        })
+        entropy
+            .fill(&mut unique)
+            .map(|()| api::request_id::format(&RequestId::new(time, u128::from_be_bytes(unique))))
     };
     let mut asked = v1::EnrolRequest {
         token: join.token.to_string(),
@@ -185,7 +195,7 @@ pub async fn enrol<F: Network>(
         kind: v1::EnrolKind::Agent.into(),
         host: Some(join.host.to_string()),
         server_names: Vec::new(),
-        request_id: new_id()?,
+        request_id: new_id(clock.now())?,
         serial: config.machine.serial.clone(),
         uuid: config.machine.uuid.clone(),
         ..v1::EnrolRequest::default()
@@ -205,14 +215,23 @@ pub async fn enrol<F: Network>(
                 }
                 Err(status) => {
                     let error = api::status::ClientError::from(status.clone());
-                    if error.reason == api::reason::WAITING_FOR_APPROVAL {
-                        // Nothing was spent, and the approval may come after the id has expired.
-                        asked.request_id = new_id()?;
-                    } else if !error.is_worth_repeating() && !error.reason.is_empty() {
+                    let time = error.metadata.get("time_ms").and_then(|ms| ms.parse().ok());
+                    if let Some(time) =
+                        time.filter(|_| error.reason == Code::RequestExpired.as_str())
+                    {
+                        // The clock of this machine is wrong, or the approval has taken long.
+                        asked.request_id = new_id(Timestamp(time))?;
+                        continue;
+                    } else if !error.is_worth_repeating()
+                        && !["", api::reason::WAITING_FOR_APPROVAL].contains(&error.reason.as_str())
+                    {
                         let (addr, status) = (addr.clone(), Box::new(status));
                         return Err(EnrolError::Rejected { addr, status });
                     }
-                    tracing::info!(addr, %error, "could not join yet");
+                    let text = error.to_string();
+                    let remedy = (text.contains("expired") || text.contains("TLS handshake"))
+                        .then(|| clock_remedy(&**clock));
+                    tracing::info!(addr, %error, remedy, "could not join yet");
                 }
             }
         }

@@ -19,8 +19,10 @@ use tonic::Request;
 
 use crate::config::Config;
 use crate::control::nodes::ControlNodePool;
-use crate::credentials::enrol::{JoinOptions, enrol, tenant_and_host};
+use crate::credentials::enrol::{JoinOptions, clock_remedy, enrol, tenant_and_host};
 use crate::credentials::rejoin::join_remedy;
+
+const NO_TOKEN: &str = "the agent has no join token";
 
 /// Everything needed to renew an agent's certificate.
 #[derive(Clone)]
@@ -58,12 +60,23 @@ impl<F: Network, D: Disk> CertificateRenewal<F, D> {
         }
     }
 
+    /// The time of the control nodes, once one has told it: this machine may have no battery for its clock.
+    fn now_ms(&self) -> u64 {
+        self.control_nodes.time_ms().unwrap_or_else(|| self.clock.now().0)
+    }
+
     fn log_failure(&self, why: &str) {
         let bundle = self.certificate.current();
         let not_after_ms = bundle.not_after_ms();
-        if bundle.has_ended(self.clock.now().0) {
+        if bundle.has_ended(self.now_ms()) {
             let own = tenant_and_host(&bundle, &self.config).ok();
-            let remedy = own.map(|(tenant, host)| join_remedy((&tenant, &host), &self.config.data));
+            let remedy = own.map(|(tenant, host)| {
+                format!(
+                    "{}; otherwise {}",
+                    clock_remedy(&*self.clock),
+                    join_remedy((&tenant, &host), &self.config.data)
+                )
+            });
             tracing::error!(
                 why,
                 not_after_ms,
@@ -77,7 +90,7 @@ impl<F: Network, D: Disk> CertificateRenewal<F, D> {
 
     /// Renews the certificate if that is due.
     async fn renew_if_due(&self) -> Result<(), String> {
-        let (bundle, now_ms) = (self.certificate.current(), self.clock.now().0);
+        let (bundle, now_ms) = (self.certificate.current(), self.now_ms());
         if !bundle.renew_due(now_ms) {
             return Ok(());
         }
@@ -90,7 +103,7 @@ impl<F: Network, D: Disk> CertificateRenewal<F, D> {
         if renewed.identity() != bundle.identity() {
             return Err(format!("the new certificate belongs to {}", renewed.identity()));
         }
-        if !renewed.is_good(self.clock.now().0) {
+        if !renewed.is_good(self.now_ms()) {
             return Err(
                 "the new certificate is not valid yet: the clock of this host or of the control node is wrong".into()
             );
@@ -131,7 +144,12 @@ impl<F: Network, D: Disk> CertificateRenewal<F, D> {
 
     /// Joins as the same host with the same key.
     async fn join(&self, request: CertificateRequest) -> Result<CertificateBundle, String> {
-        let join = self.own_join_options()?;
+        let Some(JoinOptions { token, .. }) = self.join.clone() else {
+            return Err(NO_TOKEN.to_owned());
+        };
+        // The host may have another name than the machine, which the packaged unit passes as --host.
+        let own = tenant_and_host(&self.certificate.current(), &self.config);
+        let join = &JoinOptions { token, host: own.map_err(|error| with_causes(&error))?.1 };
         if self.token_is_for_other_cluster() {
             return Err("the join token belongs to another cluster".to_owned());
         }
@@ -143,7 +161,7 @@ impl<F: Network, D: Disk> CertificateRenewal<F, D> {
 
     /// The join options, if they are for the host in this folder.
     pub(crate) fn own_join_options(&self) -> Result<&JoinOptions, String> {
-        let Some(join) = &self.join else { return Err("the agent has no join token".to_owned()) };
+        let Some(join) = &self.join else { return Err(NO_TOKEN.to_owned()) };
         let own = tenant_and_host(&self.certificate.current(), &self.config);
         let (_tenant, host) = own.map_err(|error| with_causes(&error))?;
         if join.host != host {

@@ -26,7 +26,7 @@ use crate::driver::{
 use crate::guard::container::ContainerFolder;
 use crate::guard::control::GuardRequest;
 use crate::guard::files::{self, LeaseFile, removed};
-use crate::guard::logs;
+use crate::guard::{logs, secrets};
 use crate::host::cgroup::Cgroups;
 use crate::routes::RouteFolder;
 use crate::volumes::VolumeStore;
@@ -283,9 +283,32 @@ impl Driver for GuardedDriver {
         RouteFolder::of(&self.config.root).read()
     }
 
-    fn write_routes(&self, table: model::RoutingTable) -> BoxFuture<'_, Result<(), DriverError>> {
+    fn write_routes(
+        &self,
+        table: model::RoutingTable,
+        certificates: String,
+    ) -> BoxFuture<'_, Result<(), DriverError>> {
         let folder = RouteFolder::of(&self.config.root);
-        blocking("write the routes", move || folder.write(&table)).boxed()
+        blocking("write the routes", move || folder.write(&table, &certificates)).boxed()
+    }
+
+    fn listeners(&self) -> Vec<std::net::SocketAddr> {
+        crate::routes::listeners::all()
+    }
+
+    fn replace_certificates<'a>(
+        &'a self,
+        job: &'a JobId,
+        files: Vec<SecretVariable>,
+    ) -> BoxFuture<'a, Result<(), DriverError>> {
+        async move {
+            let guard = self.state(job).await?.guard_pid;
+            blocking(format!("replace the certificates of {job}"), move || {
+                secrets::replace(guard, &files)
+            })
+            .await
+        }
+        .boxed()
     }
 
     fn remove_data<'a>(&'a self, data_dir: &'a Path) -> BoxFuture<'a, Result<(), DriverError>> {

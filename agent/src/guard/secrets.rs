@@ -1,9 +1,10 @@
 //! Values of secrets, on their way from the agent through a pipe to a job. No disk has them.
 
 use std::fmt;
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::os::fd::{AsRawFd, IntoRawFd};
+use std::os::unix::fs::FileExt;
 
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use serde::{Deserialize, Serialize};
@@ -29,6 +30,39 @@ impl fmt::Debug for SecretVariable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("SecretVariable").field("name", &self.name).finish_non_exhaustive()
     }
+}
+
+impl SecretVariable {
+    /// The name of its file in a container's memory, if that may be a certificate or its key, which the agent replaces.
+    pub(super) fn replaceable_file(&self) -> Option<String> {
+        let is_tls = self.name.starts_with("TLS_")
+            && (self.name.ends_with("_CRT") || self.name.ends_with("_KEY"));
+        is_tls.then(|| format!("secret-{}", self.name))
+    }
+}
+
+/// Overwrites the files in memory that a running job has open or mounted. Its guard has them open, or the init process of
+/// its container. All are found before the first is written, because a certificate needs its key.
+pub(crate) fn replace(guard: u32, secrets: &[SecretVariable]) -> io::Result<()> {
+    let holders = [guard].into_iter().chain(super::exec::children(guard));
+    let folders = holders.filter_map(|pid| fs::read_dir(format!("/proc/{pid}/fd")).ok());
+    let open = folders.flatten().flatten().map(|entry| entry.path());
+    let open: Vec<_> = open.filter_map(|path| Some((fs::read_link(&path).ok()?, path))).collect();
+    let mut changed = Vec::new();
+    for secret in secrets {
+        let names = [Some(format!("memfd:{} (deleted)", secret.name)), secret.replaceable_file()];
+        let found = open
+            .iter()
+            .find(|(target, _)| names.iter().flatten().any(|name| target.ends_with(name)));
+        let (_, path) = found.ok_or(io::ErrorKind::NotFound)?;
+        if fs::read(path)? != secret.value {
+            changed.push((File::options().write(true).open(path)?, &secret.value));
+        }
+    }
+    changed.iter().try_for_each(|(file, value)| {
+        file.write_all_at(value, 0)?;
+        file.set_len(value.len() as u64)
+    })
 }
 
 impl JobSpec {

@@ -38,10 +38,12 @@ pub(super) struct Journal {
 impl Journal {
     /// The journal of a run; an empty one if the file is of another.
     pub(super) fn of(data: &Path, id: u64) -> Self {
-        let found = fs::read(data.join(FILE))
-            .ok()
-            .and_then(|text| serde_json::from_slice::<Self>(&text).ok());
-        found.filter(|found| found.id == id).unwrap_or(Self { id, ..Self::default() })
+        Self::last(data).filter(|found| found.id == id).unwrap_or(Self { id, ..Self::default() })
+    }
+
+    /// The journal of the last run.
+    pub(super) fn last(data: &Path) -> Option<Self> {
+        serde_json::from_slice(&fs::read(data.join(FILE)).ok()?).ok()
     }
 
     pub(super) fn save(&self, data: &Path) -> io::Result<()> {

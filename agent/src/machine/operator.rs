@@ -3,7 +3,7 @@
 use super::{
     Findings, Handover, Link, Order, Situation, commands,
     journal::{Ending, Journal},
-    programs,
+    probation, programs,
 };
 use crate::{config::MachineConfig, images::HostImages};
 use api::v1;
@@ -24,6 +24,10 @@ const ATTEMPTS: u32 = 3;
 /// Time for the machine to go down, and afterwards for its jobs to run again.
 const REBOOT_TIME: Duration = Duration::from_secs(15 * 60);
 const POLL: Duration = Duration::from_millis(200);
+
+/// Names of problems of the host.
+const CHECK_FAILS: &str = "host.check_command fails";
+const UPGRADE_UNDONE: &str = "its upgraded agent kept failing";
 
 pub(crate) struct Operator {
     config: MachineConfig,
@@ -53,8 +57,13 @@ impl Operator {
         images: (Arc<dyn HostImages>, Name),
     ) -> (Self, Link) {
         let (tell, situation) = watch::channel(Situation::default());
-        let (findings, found) =
-            watch::channel(Findings { program: programs::running(), ..Findings::default() });
+        let problems =
+            probation::verdict(data).map(|text| (UPGRADE_UNDONE, text)).into_iter().collect();
+        let (findings, found) = watch::channel(Findings {
+            program: programs::running(),
+            problems,
+            ..Findings::default()
+        });
         (
             Self { config, data: data.to_owned(), images, situation, findings },
             Link { situation: tell, findings: found },
@@ -94,15 +103,28 @@ impl Operator {
     }
 
     async fn check(&self) {
-        if self.config.check_command.is_empty() {
-            return;
-        }
-        match commands::lines(&self.config.check_command, &self.data).await {
-            Some(updates) => self.findings.send_modify(|found| found.updates = updates),
-            None => tracing::warn!(
-                "host.check_command has failed; updates.log in the agent's folder has its output"
-            ),
-        }
+        let MachineConfig { check_command, reboot_command, update_command, .. } = &self.config;
+        let listed = match check_command.is_empty() {
+            true => Some(Vec::new()),
+            false => commands::lines(check_command, &self.data).await,
+        };
+        // An update also reboots a machine that needs nothing else.
+        let needs_reboot = self.config.reboot_required_file.exists()
+            && !reboot_command.is_empty()
+            && !update_command.is_empty();
+        self.findings.send_modify(|found| match listed {
+            Some(updates) => {
+                found.problems.remove(CHECK_FAILS);
+                found.updates = updates;
+                if needs_reboot && found.updates.is_empty() {
+                    found.updates.push("a reboot".to_owned());
+                }
+            }
+            None => {
+                let words = commands::last_words(&self.data.join("updates.log"));
+                found.problems.insert(CHECK_FAILS, format!("its updates are unknown{words}"));
+            }
+        });
     }
 
     fn report(&self, id: u64, state: v1::HostRunState, text: &str) {
@@ -128,6 +150,8 @@ impl Operator {
             (None, HostAction::Upgrade(image))
                 if programs::running() == Some(image.to_string()) =>
             {
+                probation::begin(&self.data, &self.config.boot_id_file);
+                self.findings.send_modify(|found| _ = found.problems.remove(UPGRADE_UNDONE));
                 Ok("it runs this program already")
             }
             (None, HostAction::Upgrade(image)) => match self.upgrade(&mut journal, image).await {
@@ -292,6 +316,12 @@ impl Operator {
         let limit = Duration::from_millis(
             self.config.handover_ms.min(lease_left_ms.map_or(u64::MAX, |left| left / 2)),
         );
-        Ok(Handover { data: self.data.clone(), image, journal: journal.clone(), limit })
+        Ok(Handover {
+            data: self.data.clone(),
+            image,
+            journal: journal.clone(),
+            limit,
+            boot_id_file: self.config.boot_id_file.clone(),
+        })
     }
 }

@@ -5,6 +5,7 @@
 use super::{
     commands,
     journal::{self, Ending, Journal},
+    probation,
 };
 use model::Digest;
 use nix::{
@@ -36,6 +37,9 @@ struct Current {
     image: String,
     /// Size and time of the installed program. If a package replaces it, that one wins.
     installed: (u64, i64),
+    /// The image of the program before; `None`: the installed one.
+    #[serde(default)]
+    previous: Option<String>,
 }
 
 fn current_file(data: &Path) -> PathBuf {
@@ -44,6 +48,11 @@ fn current_file(data: &Path) -> PathBuf {
 
 fn current(data: &Path) -> Option<Current> {
     serde_json::from_slice(&fs::read(current_file(data)).ok()?).ok()
+}
+
+/// Size and time of the installed program.
+pub(super) fn installed_mark(data: &Path) -> (u64, i64) {
+    running().and(current(data)).map_or_else(own_mark, |current| current.installed)
 }
 
 fn own_mark() -> (u64, i64) {
@@ -72,14 +81,59 @@ pub(super) fn trial_sign() -> Option<PathBuf> {
     Some(sign.into())
 }
 
-/// Becomes the program of the last upgrade. Returns if there is none, or it cannot be started.
-pub fn switch_program(data: &Path) {
+/// Whether this program came from an upgrade.
+pub fn is_upgraded() -> bool {
+    running().is_some()
+}
+
+/// Becomes the program of the last upgrade, or the one before if that keeps failing. Returns if this program has to run.
+pub fn switch_program(data: &Path, boot_id_file: &Path) {
     let Some(current) = current(data).filter(|_| running().is_none()) else { return };
     if current.installed == own_mark() {
-        let error = command(data, &current.image).exec();
-        tracing::error!(%error, "could not start the program of the last upgrade");
+        let chosen = match probation::count_start(data, boot_id_file) {
+            true => go_back(data, current),
+            false => Some(current.image),
+        };
+        if let Some(image) = chosen {
+            let error = command(data, &image).exec();
+            tracing::error!(%error, "could not start the program of the last upgrade");
+        }
     }
     drop(fs::remove_file(current_file(data)));
+}
+
+/// Chooses the newest earlier program that can read the agent's state, or else the failing one again. `None` is the
+/// installed one.
+fn go_back(data: &Path, current: Current) -> Option<String> {
+    let reads_state = |mut command: Command| {
+        let status =
+            command.arg("--check-state").stdin(Stdio::null()).stdout(Stdio::null()).status();
+        status.is_ok_and(|status| status.success())
+    };
+    if let Some(image) = current.previous.filter(|image| reads_state(command(data, image))) {
+        let earlier =
+            Current { image: image.clone(), installed: current.installed, previous: None };
+        if earlier.save(data).is_ok() {
+            probation::give_up(data, &current.image);
+            return Some(image);
+        }
+    }
+    let mut installed = Command::new("/proc/self/exe");
+    installed.args(env::args_os().skip(1));
+    if reads_state(installed) {
+        probation::give_up(data, &current.image);
+        return None;
+    }
+    tracing::error!(
+        "the upgraded program keeps failing, but no earlier one can read the agent's state"
+    );
+    Some(current.image)
+}
+
+impl Current {
+    fn save(&self, data: &Path) -> io::Result<()> {
+        journal::replace(&current_file(data), &serde_json::to_vec(self)?)
+    }
 }
 
 /// Takes a program out of its image, which may be removed later, and removes those of earlier upgrades.
@@ -126,6 +180,7 @@ pub(crate) struct Handover {
     pub(super) image: Digest,
     pub(super) journal: Journal,
     pub(super) limit: Duration,
+    pub(super) boot_id_file: PathBuf,
 }
 
 impl Handover {
@@ -175,13 +230,10 @@ impl Handover {
     }
 
     fn commit(&mut self, image: &str) -> io::Result<()> {
-        let installed =
-            running().and(current(&self.data)).map_or_else(own_mark, |current| current.installed);
-        journal::replace(
-            &current_file(&self.data),
-            &serde_json::to_vec(&Current { image: image.to_owned(), installed })?,
-        )?;
-        self.journal.ending = Some(Ending::Succeeded("upgraded".to_owned()));
+        let installed = installed_mark(&self.data);
+        Current { image: image.to_owned(), installed, previous: running() }.save(&self.data)?;
+        probation::begin(&self.data, &self.boot_id_file);
+        self.journal.ending = Some(Ending::Succeeded(probation::UPGRADED.to_owned()));
         self.journal.save(&self.data)
     }
 }

@@ -126,11 +126,11 @@ fn error(reconciler: &JobReconciler<'_>, order: &AcceptedOrder) -> Option<JobErr
     match reconciler.retry(order) {
         Some(retry) if retry.fell_back => Some(retry.error.clone()),
         Some(_) if reconciler.found.is_some_and(settled) => {
-            unready(reconciler, order).or_else(|| drift(reconciler, order))
+            unready(reconciler, order).or_else(|| flaw(reconciler, order))
         }
         Some(retry) => Some(retry.error.clone()),
         None if unready(reconciler, order).is_some() => unready(reconciler, order),
-        None if drift(reconciler, order).is_some() => drift(reconciler, order),
+        None if flaw(reconciler, order).is_some() => flaw(reconciler, order),
         None if lease_ended(reconciler) => Some(JobError {
             reason: reason(ExitReason::LeaseExpired).to_owned(),
             text: "stopped because the host's lease expired; starts again with a new lease"
@@ -151,13 +151,14 @@ fn unready(reconciler: &JobReconciler<'_>, order: &AcceptedOrder) -> Option<JobE
     asked.then_some(error)
 }
 
-/// Says how a copy that runs as ordered was changed by others.
-fn drift(reconciler: &JobReconciler<'_>, order: &AcceptedOrder) -> Option<JobError> {
+/// Says how a copy that runs as ordered was changed by others, or why proxies cannot reach it.
+fn flaw(reconciler: &JobReconciler<'_>, order: &AcceptedOrder) -> Option<JobError> {
     let found = reconciler.found.filter(|found| found.phase == GuardPhase::Running)?;
-    let text = found.drift.clone()?;
+    let flaws = [("DRIFT", &found.drift), (model::LOOPBACK, &found.loopback)];
+    let (reason, text) =
+        flaws.into_iter().find_map(|(reason, text)| Some((reason, text.clone()?)))?;
     let asked = reconciler.runs(order, &order.scheduled.workload);
-    let error = JobError { reason: "DRIFT".to_owned(), text, retryable: false, attempt: 0 };
-    asked.then_some(error)
+    asked.then(|| JobError { reason: reason.to_owned(), text, retryable: false, attempt: 0 })
 }
 
 /// Whether the job is down because its host's lease expired.

@@ -29,13 +29,13 @@ impl RouteFolder {
     }
 
     /// Replaces the files that differ, each in one step: a proxy must never read a part of one.
-    pub(crate) fn write(&self, table: &RoutingTable) -> io::Result<()> {
+    pub(crate) fn write(&self, table: &RoutingTable, certificates: &str) -> io::Result<()> {
         fs::create_dir_all(&self.0)?;
         // Containers run as any user.
         fs::set_permissions(&self.0, Permissions::from_mode(0o755))?;
         for (name, text) in [
             (ENDPOINTS, serde_json::to_string_pretty(table)? + "\n"),
-            ("traefik.yaml", traefik::configuration(table)),
+            ("traefik.yaml", traefik::configuration(table, certificates)),
             ("nginx.conf", nginx::configuration(table)),
         ] {
             let path = self.0.join(name);

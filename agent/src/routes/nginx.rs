@@ -14,6 +14,16 @@ map $http_upgrade $muster_connection { default upgrade; \"\" close; }
 const PROXY_SETTINGS: &str = "  include muster-listen.conf;
   proxy_http_version 1.1;
   proxy_connect_timeout 2s;
+  proxy_read_timeout 24h;
+  proxy_send_timeout 24h;
+  client_body_timeout 1h;
+  send_timeout 1h;
+  large_client_header_buffers 4 64k;
+  proxy_buffer_size 64k;
+  proxy_buffers 8 32k;
+  proxy_busy_buffers_size 128k;
+  proxy_temp_file_write_size 128k;
+  underscores_in_headers on;
   proxy_set_header Host $http_host;
   proxy_set_header Upgrade $http_upgrade;
   proxy_set_header Connection $muster_connection;
@@ -30,7 +40,8 @@ pub(super) fn configuration(table: &RoutingTable) -> String {
         let servers: String = table
             .backends(route)
             .iter()
-            .map(|(_, address)| format!("  server {address};\n"))
+            // Probes decide which copies are ready. nginx would take all out for one request that fails on each.
+            .map(|(_, address)| format!("  server {address} max_fails=0;\n"))
             .collect();
         if !servers.is_empty() {
             text += &format!("upstream muster_{name} {{\n{servers}}}\n");

@@ -94,7 +94,7 @@ fn copy_that_left_its_route_before_its_stop_gets_the_rest_of_the_time() {
 fn files_outlast_the_agent_and_any_user_reads_them() {
     let root = tempfile::tempdir().unwrap();
     assert_eq!(RouteFolder::of(root.path()).read(), RoutingTable::default());
-    RouteFolder::of(root.path()).write(&table()).unwrap();
+    RouteFolder::of(root.path()).write(&table(), "").unwrap();
     assert_eq!(RouteFolder::of(root.path()).read(), table());
     let files = std::fs::read_dir(root.path().join(FOLDER)).unwrap();
     let modes: Vec<_> =

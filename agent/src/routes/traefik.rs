@@ -12,10 +12,22 @@ use serde_json::{Value, json};
 const ATTEMPTS_PER_COPY: usize = 20;
 const ATTEMPTS_MAX: usize = 100;
 
-pub(super) fn configuration(table: &RoutingTable) -> String {
+/// A path that answers with a redirect once Traefik has read the file, for its readiness probe.
+const READY_PATH: &str = "/.muster-ready";
+
+/// `certificates` differs for other certificates: Traefik reads their files only when this one changes.
+pub(super) fn configuration(table: &RoutingTable, certificates: &str) -> String {
     let mut text = "# Written by muster, which replaces any change.\n".to_owned();
-    // Traefik rejects empty sections, so a table without routes has only this one.
+    if !certificates.is_empty() {
+        text += &format!("# Certificates: {certificates}\n");
+    }
     let mut http = json!({ "serversTransports": { "muster": { "forwardingTimeouts": { "dialTimeout": "2s" } } } });
+    http["middlewares"]["muster_ready_"] =
+        json!({ "redirectRegex": { "regex": ".*", "replacement": "/" } });
+    http["routers"]["muster_ready_"] = json!({
+        "rule": format!("Path(`{READY_PATH}`)"), "priority": table.routes.len() + 1,
+        "service": "noop@internal", "middlewares": ["muster_ready_"],
+    });
     let mut routes: Vec<_> = table.routes.iter().collect();
     routes.sort_by_key(|(_, route)| route.precedence());
     for ((name, route), priority) in routes.into_iter().zip(1..) {

@@ -18,6 +18,8 @@ use crate::reconcile::{Busy, ObservedJob, Step};
 
 /// Shown in the status of the host.
 const DISK_FULL: &str = "the disk is full";
+/// A clock that differs more from that of the control nodes is a problem, in ms.
+const CLOCK_ERROR_MS: u64 = 10 * 60_000;
 
 impl<D: Disk> AgentLoop<D> {
     /// Finds the running jobs before the first plan.
@@ -82,6 +84,7 @@ impl<D: Disk> AgentLoop<D> {
                     exit: None,
                     unready: None,
                     drift: None,
+                    loopback: None,
                     release: None,
                 },
             };
@@ -132,6 +135,7 @@ impl<D: Disk> AgentLoop<D> {
                 self.note_probe(&key, None, probe);
             }
         }
+        self.find_hidden_ports();
     }
 
     /// Leaves out starts and downloads if the disk had no room for the records of this plan.
@@ -152,7 +156,7 @@ impl<D: Disk> AgentLoop<D> {
 
     /// Tells control when the disk becomes full, and when it has room again.
     pub(super) fn report_full_disk(&self) {
-        let is_problem = |component: &Component| component.kind == Component::PROBLEM;
+        let is_problem = |it: &Component| it.kind == Component::PROBLEM && it.name == DISK_FULL;
         let told = self.hello.borrow().profile.facts.components.iter().any(is_problem);
         if told != self.log.state().is_disk_full() {
             self.refresh_profile();
@@ -168,6 +172,21 @@ impl<D: Disk> AgentLoop<D> {
                 self.config.data.display()
             );
             add_component(&mut profile.facts, Component::PROBLEM, DISK_FULL, &detail);
+        }
+        let now = self.deps.clock.now().0;
+        if let Some(time) =
+            self.deps.control_nodes.time_ms().filter(|it| it.abs_diff(now) > CLOCK_ERROR_MS)
+        {
+            let side = if now < time { "behind" } else { "ahead of" };
+            let detail = format!(
+                "it is more than 10 minutes {side} the control nodes, and schedules follow it; set it, or enable NTP"
+            );
+            add_component(&mut profile.facts, Component::PROBLEM, "its clock is wrong", &detail);
+        }
+        if let Some(deployment) = &self.certificates.fixed {
+            let name = "a proxy gets renewed certificates only by a restart";
+            let detail = format!("run `muster restart {deployment}`");
+            add_component(&mut profile.facts, Component::PROBLEM, name, &detail);
         }
         self.machine.add_facts(&mut profile.facts);
         self.hello.send_if_modified(|hello_info| {

@@ -46,7 +46,10 @@ impl MachineWork {
     }
 
     pub(super) fn add_facts(&self, facts: &mut Facts) {
-        let Findings { updates, program, .. } = &self.findings;
+        let Findings { updates, program, problems, .. } = &self.findings;
+        for (name, detail) in problems {
+            add_component(facts, Component::PROBLEM, name, detail);
+        }
         if !updates.is_empty() {
             add_component(
                 facts,

@@ -2,17 +2,23 @@
 
 use std::time::Duration;
 
-use api::v1;
+use api::v1::{self, agent_message::Message};
 use storage::Disk;
 
 use super::AgentLoop;
+use crate::control::session::message;
 use crate::reconcile::Step;
-use crate::routes::{ReadyCopies, place_of};
+use crate::routes::{ReadyCopies, listeners::only_loopback, place_of};
 
 impl<D: Disk> AgentLoop<D> {
     pub(super) fn accept_routing(&mut self, table: v1::RoutingTable) {
+        let revision = Some(table.revision).filter(|revision| *revision > 0);
         match api::convert::route::table_from_proto(table) {
-            Ok(table) => self.routes.receive(table),
+            Ok(table) => {
+                self.routes.receive(table);
+                self.routes_untold = revision;
+                self.certificates.is_current = false;
+            }
             Err(rejection) => tracing::error!(%rejection.message, "could not read the routes"),
         }
     }
@@ -22,12 +28,29 @@ impl<D: Disk> AgentLoop<D> {
         if self.routes.has_copies() {
             self.routes.set_own(self.ready_copies());
         }
-        let Some(table) = self.routes.take_unwritten(self.deps.driver.boottime_ms()) else {
-            return;
-        };
-        if let Err(error) = self.deps.driver.write_routes(table).await {
+        if let Some(table) = self.routes.take_unwritten(self.deps.driver.boottime_ms())
+            && let Err(error) = self.deps.driver.write_routes(table, self.certificates.mark()).await
+        {
             tracing::warn!(%error, "could not write the routes");
-            self.routes.mark_unwritten();
+            return self.routes.mark_unwritten();
+        }
+        if let Some(out) = &self.out {
+            self.routes_untold.take_if(|&mut revision| {
+                let written = Message::RoutesWritten(v1::RoutesWritten { revision });
+                out.urgent.try_send(message(written)).is_ok()
+            });
+        }
+    }
+
+    /// Notes the running jobs that no proxy can reach, because they listen on loopback only.
+    pub(super) fn find_hidden_ports(&mut self) {
+        let mut listeners = None;
+        for (key, found) in &mut self.found {
+            found.loopback = self.routes.routed_ports(key).into_iter().find_map(|(address, port)| {
+                let listeners = listeners.get_or_insert_with(|| self.deps.driver.listeners());
+                let socket = only_loopback(listeners, (address, port))?;
+                Some(format!("listens only on {socket}, but proxies connect to {address}: let it listen on all addresses"))
+            });
         }
     }
 

@@ -30,6 +30,7 @@ impl<D: Disk> AgentLoop<D> {
                 self.lease.begin_session();
                 self.reporter.reset();
                 self.learn(peers).await;
+                self.refresh_profile();
             }
             SessionEvent::Closed => {
                 self.out = None;
@@ -47,6 +48,7 @@ impl<D: Disk> AgentLoop<D> {
             SessionEvent::Received(Message::Orders(orders)) => self.accept_orders(orders).await?,
             SessionEvent::Received(Message::Secrets(secrets)) => {
                 self.executor.receive_secrets(secrets).await;
+                self.certificates.is_current = false;
                 self.retry_without_secret().await?;
             }
             SessionEvent::Received(Message::LeaseGranted(grant)) => {

@@ -87,11 +87,22 @@ pub fn add_reason(command: &mut Command, reason: &str, state: &model::State) {
     }
 }
 
-/// Lets the update of a command that applies a deployment ignore windows and freezes.
+/// Lets the updates and restarts that a command causes ignore windows and freezes.
 pub fn add_now(command: &mut Command, state: &model::State) {
-    if let Command::ApplyDeployment { draft, .. } = command
-        && state.globals.feature_level >= model::LEVEL_INFRASTRUCTURE
-    {
+    let (draft, level) = match command {
+        Command::ApplyDeployment { draft, .. } => (draft, model::LEVEL_INFRASTRUCTURE),
+        Command::ApplyCluster { draft, .. }
+        | Command::ApplyHost { draft, .. }
+        | Command::ApplyObject { draft, .. } => (draft, model::LEVEL_ROLLOUTS),
+        Command::Infrastructure(command) => {
+            if let model::InfrastructureCommand::Restart { now, .. } = &mut **command {
+                *now = true;
+            }
+            return;
+        }
+        _ => return,
+    };
+    if state.globals.feature_level >= level {
         draft.annotations.insert(model::NOW_ANNOTATION.to_owned(), String::new());
     }
 }

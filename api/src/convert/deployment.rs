@@ -47,6 +47,7 @@ pub fn to_proto(tenant: &Name, deployment: &Deployment) -> v1::Deployment {
             .collect(),
         automatic: deployment.links.automatic,
         required_by: Vec::new(),
+        progress: None,
         note: rollout::note_to_proto(&deployment.note),
     }
 }
@@ -81,6 +82,7 @@ pub fn from_proto(deployment: v1::Deployment) -> Read<(Name, Deployment)> {
         meta,
         links: Links { providers, automatic: deployment.automatic, ..Links::default() }.into(),
         history: history?.into(),
+        restart: Default::default(),
         note: rollout::note_from_proto(deployment.note)?.into(),
         spec: spec_from_proto(deployment.spec)?,
         revisions: revisions.collect::<Read<_>>()?,
@@ -150,6 +152,8 @@ pub fn part_from_proto(
         queued: (!part.waiting.is_empty())
             .then(|| Box::new(model::Wait { until, text: part.waiting }))
             .into(),
+        pinned: Default::default(),
+        restart: Default::default(),
         targeted: part.targeted,
         num_partitions: field::name_map("num_partitions", part.num_partitions, Ok)?,
         state: state_from_proto(part.state)?,

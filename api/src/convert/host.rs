@@ -97,6 +97,8 @@ pub fn from_proto(host: v1::Host) -> Read<(Name, Host)> {
         metered: host.metered.into(),
         waited_ms: Default::default(),
         reported_for: Default::default(),
+        freed_ports: Default::default(),
+        routes_at: Default::default(),
         inherited: super::infrastructure::labels_from_proto(host.inherited).into(),
         // Their messages are for people, and lack the uids.
         runs: Default::default(),

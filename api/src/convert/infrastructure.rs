@@ -87,9 +87,7 @@ pub(super) fn window_to_proto(window: &Window) -> v1::WindowSpec {
     match window.times.clone() {
         WindowTimes::Single { start, end } => (spec.start, spec.end) = (start, end),
         WindowTimes::Repeated { cron, duration_ms } => {
-            let (unit, ms) =
-                UNITS.into_iter().find(|(_, ms)| duration_ms % ms == 0).unwrap_or(('s', 1_000));
-            (spec.schedule, spec.duration) = (cron, format!("{}{unit}", duration_ms / ms));
+            (spec.schedule, spec.duration) = (cron, duration_text(duration_ms));
         }
     }
     spec
@@ -113,9 +111,10 @@ pub(super) fn window_from_proto(spec: v1::WindowSpec) -> Read<Window> {
     }
     let times = match [&spec.schedule, &spec.duration, &spec.start, &spec.end].map(String::is_empty)
     {
-        [false, _, true, true] => {
-            WindowTimes::Repeated { duration_ms: duration_ms(&spec.duration)?, cron: spec.schedule }
-        }
+        [false, _, true, true] => WindowTimes::Repeated {
+            duration_ms: duration_ms("duration", &spec.duration, 1)?,
+            cron: spec.schedule,
+        },
         [true, true, false, _] => WindowTimes::Single { start: spec.start, end: spec.end },
         _ => {
             return Err(bad_field(
@@ -135,17 +134,25 @@ pub(super) fn window_from_proto(spec: v1::WindowSpec) -> Read<Window> {
     Ok(window)
 }
 
-fn duration_ms(text: &str) -> Read<u64> {
+pub(super) fn duration_text(total: u64) -> String {
+    let whole = UNITS.into_iter().find(|(_, ms)| total > 0 && total.is_multiple_of(*ms));
+    let (unit, ms) = whole.unwrap_or(('s', 1_000));
+    format!("{}{unit}", total / ms)
+}
+
+pub(super) fn duration_ms(field: &str, text: &str, least_ms: u64) -> Read<u64> {
     let add = |total: u64, part: &str| {
         let (number, ms) =
             UNITS.into_iter().find_map(|(unit, ms)| Some((part.strip_suffix(unit)?, ms)))?;
         total.checked_add(number.parse::<u64>().ok()?.checked_mul(ms)?)
     };
-    let total =
-        text.split_inclusive(char::is_alphabetic).try_fold(0, add).filter(|total| *total > 0);
+    let total = text
+        .split_inclusive(char::is_alphabetic)
+        .try_fold(0, add)
+        .filter(|total| *total >= least_ms);
     total.ok_or_else(|| {
         bad_field(
-            "duration",
+            field,
             "the duration is missing, or not a length of time",
             "write it like 90m, 2h, 1h30m or 3d",
         )

@@ -233,6 +233,7 @@ fn placement_from_proto(placement: v1::Placement) -> Read<Placement> {
         scheduled: scheduled_from_proto(placement.scheduled)?,
         previous: Default::default(),
         unconfirmed: Default::default(),
+        restarted: Default::default(),
         current: placement
             .current
             .map(|current| current_from_proto(current).within("current"))

@@ -1,9 +1,13 @@
 //! Converts operations on hosts, and computes their status.
 
-use super::field::{self, Read};
+use super::{
+    field::{self, Read},
+    infrastructure::{duration_ms, duration_text},
+};
 use crate::{reason::bad_field, v1};
 use model::{
-    HostAction, HostRun, HostRunState, Maintenance, Name, Object, Operation, State, Timestamp,
+    Contact, HostAction, HostRun, HostRunState, Maintenance, Name, Object, Operation, State,
+    Timestamp,
 };
 
 const USUAL_PARALLEL: u32 = 10;
@@ -58,6 +62,7 @@ pub(super) fn to_proto(operation: &Operation) -> v1::OperationSpec {
         parallel: operation.parallel,
         repeat: operation.repeat,
         now: operation.now,
+        soak: operation.soak_ms.map(duration_text).unwrap_or_default(),
     }
 }
 
@@ -70,6 +75,7 @@ pub(super) fn from_proto(spec: v1::OperationSpec) -> Read<Operation> {
             "set hosts or selector, or else `all: true`",
         ));
     }
+    let soak = Some(spec.soak).filter(|text| !text.is_empty());
     Ok(Operation {
         action: action_from_proto(spec.action, &spec.image)?,
         hosts: field::name_set("hosts", &spec.hosts)?,
@@ -77,6 +83,7 @@ pub(super) fn from_proto(spec: v1::OperationSpec) -> Read<Operation> {
         parallel: if spec.parallel == 0 { USUAL_PARALLEL } else { spec.parallel },
         repeat: spec.repeat,
         now: spec.now,
+        soak_ms: soak.map(|text| duration_ms("soak", &text, 0)).transpose()?.into(),
     })
 }
 
@@ -120,6 +127,7 @@ pub(super) fn status(
                 HostRunState::Waiting => state
                     .obstacle_of_run(tenant, operation, host, &maintenance)
                     .unwrap_or_else(|| "waiting for its turn".to_owned()),
+                _ if run.watched().is_some() => state.watch_text((tenant, host), run),
                 _ => run.text.clone(),
             };
             v1::HostRun { text, ..run_to_proto(&host.meta.name, run) }
@@ -138,7 +146,12 @@ pub(super) fn status(
         Some(HostRunState::Succeeded) => "SUCCEEDED",
         Some(HostRunState::Skipped) | None => "INCOMPLETE",
     };
+    let mut waiting = state.runs_in(tenant, row.meta.uid, HostRunState::Waiting);
     v1::OperationStatus {
+        done: matches!(word, "WAITING" | "SUCCEEDED")
+            && has(HostRunState::Succeeded)
+            && !has(HostRunState::Skipped)
+            && waiting.all(|(host, _)| !matches!(host.contact, Contact::Connected { .. })),
         state: word.to_owned(),
         finished: !has(HostRunState::Running) && !matches!(word, "WAITING" | "ACTIVE"),
         counts: counts.iter().map(|(state, count)| (state.as_str().to_owned(), *count)).collect(),

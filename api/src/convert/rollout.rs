@@ -30,6 +30,7 @@ pub(crate) fn strategy_to_proto(strategy: &Strategy) -> v1::Strategy {
         max_unavailable: strategy.max_unavailable,
         waves: strategy.waves.iter().map(wave).collect(),
         respect_maintenance: *strategy.respect_maintenance,
+        max_surge: *strategy.max_surge,
         on_failure: match *strategy.on_failure {
             OnFailure::Rollback => v1::OnFailure::Rollback,
             OnFailure::Pause => v1::OnFailure::Pause,
@@ -61,7 +62,29 @@ pub(crate) fn strategy_from_proto(strategy: Option<v1::Strategy>) -> Read<Strate
         waves: strategy.waves.into_iter().enumerate().map(wave).collect::<Read<Vec<_>>>()?.into(),
         on_failure: on_failure.into(),
         respect_maintenance: strategy.respect_maintenance.into(),
+        max_surge: strategy.max_surge.into(),
     })
+}
+
+/// The message of a deployment's progress.
+pub fn progress_to_proto(
+    row: &model::Deployment,
+    progress: model::Progress<'_>,
+) -> v1::DeploymentProgress {
+    const NAMED_MAX: usize = 100;
+    let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
+    let behind = progress.behind.iter().take(NAMED_MAX);
+    let restart = row.restart.as_deref();
+    v1::DeploymentProgress {
+        done: progress.is_done,
+        absent: progress.absent.iter().take(NAMED_MAX).map(ToString::to_string).collect(),
+        absent_total: count(progress.absent.len()),
+        behind: behind.map(|(name, version)| (name.to_string(), (*version).to_owned())).collect(),
+        behind_total: count(progress.behind.len()),
+        waiting: progress.waiting,
+        restarting: restart.is_some_and(|restart| restart.failure.is_empty()),
+        restart_failure: restart.map(|restart| restart.failure.clone()).unwrap_or_default(),
+    }
 }
 
 pub(crate) fn on_clusters_to_proto(changes: &[ClusterOverride]) -> Vec<v1::ClusterOverride> {

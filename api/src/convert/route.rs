@@ -60,6 +60,7 @@ pub fn table_to_proto(table: &RoutingTable) -> v1::RoutingTable {
             .map(|(name, route)| (name.to_string(), to_proto(route)))
             .collect(),
         applications: applications.collect(),
+        revision: 0,
     }
 }
 

@@ -270,6 +270,7 @@ fn update() -> impl Strategy<Value = Rollout> {
             waves: waves.into(),
             on_failure: on_failure.into(),
             respect_maintenance: (max_unavailable % 2 == 0).into(),
+            max_surge: (max_unavailable % 3).into(),
         }
     })
 }
@@ -349,6 +350,8 @@ fn host() -> BoxedStrategy<Host> {
                     metered: flags[2].into(),
                     waited_ms: Default::default(),
                     reported_for: Default::default(),
+                    freed_ports: Default::default(),
+                    routes_at: Default::default(),
                 }
             },
         )
@@ -590,6 +593,7 @@ fn deployment() -> BoxedStrategy<Deployment> {
                 rest;
             let providers = [(spec.package.clone(), meta.name.clone())].into();
             Deployment {
+                restart: Default::default(),
                 links: model::Links { providers, automatic: !in_progress, ..Default::default() }
                     .into(),
                 note: revisions
@@ -620,6 +624,8 @@ fn part() -> impl Strategy<Value = DeploymentCluster> {
         .prop_map(|(targeted, num_partitions, state, counts, status, (runs, awaited))| {
             DeploymentCluster {
                 queued: Default::default(),
+                pinned: Default::default(),
+                restart: Default::default(),
                 targeted,
                 num_partitions,
                 state,
@@ -744,6 +750,7 @@ fn placement() -> impl Strategy<Value = Placement> {
             scheduled,
             previous: Default::default(),
             unconfirmed: Default::default(),
+            restarted: Default::default(),
             current,
         },
     )

@@ -2,7 +2,10 @@
 
 use super::{Times, to_time, zone_of};
 use crate::reason::bad_field;
-use jiff::{civil::DateTime, tz::TimeZone};
+use jiff::{
+    civil::{Date, DateTime},
+    tz::TimeZone,
+};
 use model::{Calendar, Interval, Rejection, Timestamp, Window, WindowTimes};
 
 /// Occurrences that a calendar holds.
@@ -21,6 +24,11 @@ pub fn calendar(window: &Window, zone: &str, now: Timestamp) -> Result<Calendar,
     match &window.times {
         WindowTimes::Single { start, end } => {
             let own = zone_of(zone)?;
+            // The last day of a freeze counts as a whole.
+            let last_day = end.parse::<Date>().ok().filter(|_| window.freeze && end.len() <= 10);
+            let end = &last_day
+                .and_then(|day| day.tomorrow().ok())
+                .map_or(end.clone(), |day| day.to_string());
             // An hour that the clocks skip may leave nothing of it, so the order is that of the texts.
             if moment("start", start, &TimeZone::UTC)? >= moment("end", end, &TimeZone::UTC)? {
                 return Err(bad_field(
@@ -65,7 +73,7 @@ fn moment(field: &str, text: &str, zone: &TimeZone) -> Result<Timestamp, Rejecti
 }
 
 /// Such as `02:00 Europe/Berlin on 2026-12-27`.
-pub(crate) fn local_text(time: Timestamp, zone: &str) -> String {
+pub fn local_text(time: Timestamp, zone: &str) -> String {
     let utc = i64::try_from(time.0).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
     let Some((utc, own)) = utc.zip(zone_of(zone).ok()) else { return String::new() };
     let local = utc.to_zoned_datetime(own);
@@ -126,5 +134,21 @@ mod tests {
     fn windows_keep_their_local_time_across_daylight_saving() {
         goldenscript::run(&mut Script, concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/windows"))
             .unwrap();
+    }
+
+    #[test]
+    fn a_freeze_covers_its_last_day() {
+        let hours = |freeze, end: &str| {
+            let times = WindowTimes::Single { start: "2026-12-27".to_owned(), end: end.to_owned() };
+            let window =
+                Window { place: model::Place::Tenant, times, time_zone: String::new(), freeze };
+            let only =
+                calendar(&window, "Europe/Berlin", Timestamp(0)).unwrap().intervals.remove(0);
+            only.end.since_ms(only.start) / 3_600_000
+        };
+        assert_eq!(hours(true, "2026-12-27"), 24);
+        assert_eq!(hours(true, "2026-12-28"), 48);
+        assert_eq!(hours(true, "2026-12-28T00:00"), 24);
+        assert_eq!(hours(false, "2026-12-28"), 24, "a window opens no longer than it says");
     }
 }

@@ -111,6 +111,9 @@ pub struct LabelArguments {
     /// Labels to set, or KEY- to remove one
     #[arg(required = true, value_name = "K=V|K-", value_parser = label)]
     labels: Vec<(String, Option<String>)>,
+    /// Ignore maintenance windows and freezes in the updates that it causes
+    #[arg(long)]
+    now: bool,
 }
 
 /// Parses `key=value` to set a label, or `key-` to remove it.
@@ -128,7 +131,11 @@ pub(super) async fn change_labels(
     kind: ResourceKind,
     arguments: &LabelArguments,
 ) -> Result<(), Failure> {
-    Patch::new(kind, &arguments.name).labels(&arguments.labels).update(session).await
+    Patch::new(kind, &arguments.name)
+        .labels(&arguments.labels)
+        .now(arguments.now)
+        .update(session)
+        .await
 }
 
 pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {

@@ -13,6 +13,7 @@ pub(super) struct Patch {
     kind: ResourceKind,
     name: String,
     manifest: Value,
+    now: bool,
 }
 
 impl Patch {
@@ -23,7 +24,12 @@ impl Patch {
         let kind_name = kind.manifest_kind().map(manifest::Kind::name);
         let manifest =
             json!({ "apiVersion": "muster/v1", "kind": kind_name, "metadata": { "name": name } });
-        Self { kind, name: name.to_owned(), manifest }
+        Self { kind, name: name.to_owned(), manifest, now: false }
+    }
+
+    /// Says whether the restarts that it causes ignore maintenance windows and freezes.
+    pub(super) fn now(self, now: bool) -> Self {
+        Self { now, ..self }
     }
 
     /// Sets a field of `spec`, if there is a value.
@@ -88,8 +94,13 @@ impl Patch {
         let resource = api::resource::parse("resource", &self.kind.resource(&tenant, &self.name)?);
         resource.map_err(|rejection| Failure::from_status(&api::status::rejected(&rejection)))?;
         let files = vec![v1::ManifestFile { name: String::new(), text: self.manifest.to_string() }];
-        let request =
-            v1::ApplyManifestsRequest { tenant, files, mode: mode.into(), ..Default::default() };
+        let request = v1::ApplyManifestsRequest {
+            tenant,
+            files,
+            mode: mode.into(),
+            now: self.now,
+            ..Default::default()
+        };
         let response =
             apply::send_manifests(session, request).await.map_err(Failure::without_location)?;
         apply::print(session, &response)

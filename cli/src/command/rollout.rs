@@ -35,7 +35,7 @@ pub enum Verb {
         /// Name of the deployment
         name: String,
     },
-    /// Resume a paused update, or retry a held one
+    /// Resume a paused update, or retry one that has failed
     #[command(after_help = "Examples:\n  \
         muster rollout resume shop\n  \
         muster rollout resume shop --now")]
@@ -101,7 +101,9 @@ async fn show(session: &Session, name: &str) -> Result<(), Failure> {
     if session.printer.is_structured() {
         return session.printer.document(&json!({ "deployment": found, "clusters": clusters }));
     }
-    session.printer.text(&format!("{}\n", summary(&found)))?;
+    for line in [summary(&found)].into_iter().chain(details(&found)) {
+        session.printer.text(&format!("{line}\n"))?;
+    }
     match clusters.is_empty() {
         true => Ok(()),
         false => session.printer.table(CLUSTERS, &clusters),
@@ -142,6 +144,16 @@ pub(super) fn summary(deployment: &Value) -> String {
     let update = format!("generation {generation} ({version})");
     let reason = word(&rollout["reason"]);
     match rollout["phase"].as_str() {
+        None if deployment["state"] == "STOPPED" => format!("{update} is stopped"),
+        None if number(&deployment["progress"]["behind_total"]) > 0 => {
+            format!("{update} has not reached all clusters")
+        }
+        None if deployment["progress"]["done"] == false => {
+            format!("{update} does not run on all clusters")
+        }
+        None if status::absent(deployment).is_some() => {
+            format!("{update} is on all clusters in contact")
+        }
         None => format!("{update} is on all clusters"),
         Some("PAUSED") => format!("{update} is paused: {reason}"),
         Some("HELD") => {
@@ -163,6 +175,34 @@ pub(super) fn summary(deployment: &Value) -> String {
             wave => format!("{update} is in progress, in wave {wave}"),
         },
     }
+}
+
+/// Names the clusters that lack the update, and its obstacle.
+fn details(deployment: &Value) -> Vec<String> {
+    let progress = &deployment["progress"];
+    let behind = progress["behind"].as_object().filter(|all| !all.is_empty()).map(|all| {
+        let names = all.iter().map(|(cluster, version)| format!("{cluster} ({})", word(version)));
+        format!(
+            "another version runs on: {}",
+            status::some_of(number(&progress["behind_total"]), names)
+        )
+    });
+    let said = |field: &str, words: &str| {
+        progress[field]
+            .as_str()
+            .filter(|text| !text.is_empty())
+            .map(|_| format!("{words}{}", word(&progress[field])))
+    };
+    let restart = (progress["restarting"] == true)
+        .then(|| "the versions that run are being restarted".to_owned());
+    let lines = [
+        behind,
+        status::absent(deployment),
+        said("waiting", "waiting: "),
+        restart,
+        said("restart_failure", "the restart failed on "),
+    ];
+    lines.into_iter().flatten().collect()
 }
 
 async fn pause(session: &Session, name: &str, paused: bool, now: bool) -> Result<(), Failure> {

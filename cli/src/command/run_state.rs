@@ -5,11 +5,12 @@ use crate::{
     command::{Session, apply, get, patch::Patch, status},
     failure::{Failure, exit},
     parse,
+    render::word,
     resource_kind::{ListFilter, ResourceKind},
 };
 use api::v1::{self, deployments_client::DeploymentsClient};
 use serde_json::json;
-use std::{process::ExitCode, time::Duration};
+use std::{collections::BTreeSet, process::ExitCode, time::Duration};
 use tokio::time::Instant;
 
 /// The deployment of `muster restart`.
@@ -19,7 +20,7 @@ use tokio::time::Instant;
     muster restart shop --cluster north --app web\n\
     \n\
     The jobs restart as in an update: one cluster first, and within the limits of\n\
-    the deployment.")]
+    the deployment. While an update waits, the version that runs is restarted.")]
 pub struct RestartArguments {
     /// Name of the deployment
     name: String,
@@ -29,6 +30,13 @@ pub struct RestartArguments {
     /// Restart only the jobs of this application
     #[arg(long, value_name = "NAME")]
     app: Option<String>,
+    /// Ignore maintenance windows and freezes
+    #[arg(long)]
+    now: bool,
+    /// Wait until the jobs run again, at most this long [default: 10m]
+    #[arg(long, value_name = "DURATION", value_parser = parse::span, num_args = 0..=1,
+        default_missing_value = "10m", require_equals = true)]
+    wait: Option<Duration>,
 }
 
 /// The deployment of `muster stop` and `muster start`.
@@ -85,10 +93,18 @@ fn number_of_copies(text: &str) -> Result<u32, String> {
 pub(super) async fn restart(
     session: &Session,
     arguments: &RestartArguments,
-) -> Result<(), Failure> {
-    let patch = Patch::new(ResourceKind::Deployment, &arguments.name);
+) -> Result<ExitCode, Failure> {
+    count_restart(session, arguments).await?;
+    match arguments.wait.filter(|_| !session.dry_run) {
+        Some(span) => status::wait_for_restart(session, &arguments.name, span).await,
+        None => Ok(ExitCode::SUCCESS),
+    }
+}
+
+async fn count_restart(session: &Session, arguments: &RestartArguments) -> Result<(), Failure> {
+    let patch = Patch::new(ResourceKind::Deployment, &arguments.name).now(arguments.now);
     let once_more = json!({ "$increment": 1 });
-    let RestartArguments { cluster, app, name } = arguments;
+    let RestartArguments { cluster, app, name, .. } = arguments;
     if cluster.is_none() && app.is_none() {
         return patch.set("restarts", Some(once_more)).update(session).await;
     }
@@ -155,10 +171,17 @@ async fn until_stopped(
             ListFilter { deployment, cluster: cluster.clone(), ..ListFilter::default() },
         )
         .await?;
-        let mut copies = jobs.iter().filter_map(|job| job["placements"].as_array()).flatten();
-        if copies.all(|copy| {
+        let copies = jobs.iter().filter_map(|job| job["placements"].as_array()).flatten();
+        let (stopped, others): (Vec<_>, Vec<_>) = copies.partition(|copy| {
             copy["scheduled"]["active"] != true && copy["current"]["phase"] == "STOPPED"
-        }) {
+        });
+        // Without a single host in contact nothing was seen.
+        if others.iter().all(|copy| copy["host_lost"] == true && !stopped.is_empty()) {
+            let absent: BTreeSet<_> = others.iter().map(|copy| word(&copy["host"])).collect();
+            if !absent.is_empty() {
+                let hosts = status::some_of(absent.len() as u64, absent);
+                session.printer.say(&format!("out of contact, and may still run it: {hosts}"));
+            }
             return Ok(ExitCode::SUCCESS);
         }
         if Instant::now() >= deadline {

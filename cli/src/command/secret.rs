@@ -71,6 +71,9 @@ pub struct Set {
     /// Keep it in the memory of hosts only: after a reboot its jobs wait for control
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     memory_only: Option<bool>,
+    /// Ignore maintenance windows and freezes in the restarts that it causes
+    #[arg(long)]
+    now: bool,
 }
 
 pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
@@ -87,7 +90,7 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
 }
 
 async fn set(session: &Session, arguments: Set) -> Result<(), Failure> {
-    let Set { name, values, from_file, from_env_file, remove, memory_only } = arguments;
+    let Set { name, values, from_file, from_env_file, remove, memory_only, now } = arguments;
     let values = values::read(&values, &from_file, &from_env_file)?;
     if values.is_empty() && remove.is_empty() && memory_only.is_none() {
         let remedy =
@@ -99,7 +102,7 @@ async fn set(session: &Session, arguments: Set) -> Result<(), Failure> {
         values.into_iter().map(|(key, value)| (key, value.into())).collect();
     send(
         session,
-        v1::SetSecretRequest { resource, values, remove, memory_only, validate_only: false },
+        v1::SetSecretRequest { resource, values, remove, memory_only, now, validate_only: false },
     )
     .await
 }

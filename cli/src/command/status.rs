@@ -55,13 +55,78 @@ pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<Exit
         Some(span) => wait(session, name, span).await,
         None => {
             let found = get::read(session, ResourceKind::Deployment, name).await?;
-            session.printer.one(ResourceKind::Deployment, &found)?;
+            show(session, &found)?;
             Ok(ExitCode::SUCCESS)
         }
     }
 }
 
-/// Waits until the deployment is RUNNING and no change of it is in progress.
+/// The first of `total` names, as a list.
+pub(super) fn some_of(total: u64, names: impl IntoIterator<Item = String>) -> String {
+    let names: Vec<_> = names.into_iter().take(10).collect();
+    match total.saturating_sub(names.len() as u64) {
+        0 => names.join(", "),
+        more => format!("{} and {more} more", names.join(", ")),
+    }
+}
+
+/// The sentence about the absent clusters of a deployment, if there are any.
+pub(super) fn absent(deployment: &Value) -> Option<String> {
+    let progress = &deployment["progress"];
+    let names = progress["absent"].as_array().filter(|names| !names.is_empty())?;
+    let names = some_of(number(&progress["absent_total"]), names.iter().map(render::word));
+    Some(format!("out of contact, wholly or in part: {names}"))
+}
+
+/// Waits for the end of a restart. One of the running versions ends although an update still waits.
+pub(super) async fn wait_for_restart(
+    session: &Session,
+    name: &str,
+    span: Duration,
+) -> Result<ExitCode, Failure> {
+    let (deadline, mut is_own) = (Instant::now() + span, false);
+    loop {
+        let found = get::read(session, ResourceKind::Deployment, name).await?;
+        check_restart(name, &found)?;
+        match (found["progress"]["restarting"] == true, is_own) {
+            (false, false) => return wait(session, name, span).await,
+            (false, true) => {
+                absent(&found).inspect(|text| session.printer.say(text));
+                return Ok(ExitCode::SUCCESS);
+            }
+            (true, _) if Instant::now() >= deadline => {
+                let waiting = found["progress"]["waiting"].as_str().unwrap_or_default();
+                let message = format!(
+                    "deployment {name} has not restarted after {} s: {waiting}",
+                    span.as_secs()
+                );
+                let remedy = format!("it goes on: `muster rollout status {name}`");
+                return Err(Failure::of(
+                    exit::NOT_REACHED,
+                    "NOT_REACHED",
+                    message.trim_end_matches(": ").to_owned(),
+                    &remedy,
+                ));
+            }
+            (true, _) => is_own = true,
+        }
+        session.client.renew().await;
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn check_restart(name: &str, deployment: &Value) -> Result<(), Failure> {
+    match deployment["progress"]["restart_failure"].as_str().unwrap_or_default() {
+        "" => Ok(()),
+        failure => {
+            let message = format!("the restart of deployment {name} failed on {failure}");
+            let remedy = format!("correct the cause, and run `muster retry deployment {name}`");
+            Err(Failure::of(exit::FAILED, "FAILED", message, &remedy))
+        }
+    }
+}
+
+/// Waits until the deployment runs its newest spec on all hosts in contact.
 pub(crate) async fn wait(
     session: &Session,
     name: &str,
@@ -74,11 +139,13 @@ pub(crate) async fn wait(
         progress.show(&found);
         let state = found["state"].as_str().unwrap_or_default();
         let in_progress = found["in_progress"].as_bool().unwrap_or(false);
-        if state == "RUNNING" && !in_progress {
+        // Control nodes of earlier releases report no progress.
+        if found["progress"]["done"].as_bool().unwrap_or(state == "RUNNING" && !in_progress) {
             progress.end();
-            session.printer.one(ResourceKind::Deployment, &found)?;
+            show(session, &found)?;
             return Ok(ExitCode::SUCCESS);
         }
+        check_restart(name, &found).inspect_err(|_| progress.end())?;
         let paused = found["rollout"]["phase"] == "PAUSED";
         if state == "STOPPED" || paused {
             progress.end();
@@ -94,7 +161,7 @@ pub(crate) async fn wait(
         let failed = state == "ERROR" && !retryable;
         if failed || Instant::now() >= deadline {
             progress.end();
-            session.printer.one(ResourceKind::Deployment, &found)?;
+            show(session, &found)?;
             let text = found["status"]["text"].as_str().unwrap_or_default();
             let mut failure = if failed {
                 let message = format!("deployment {name} failed: {text}");
@@ -122,6 +189,12 @@ pub(crate) async fn wait(
         session.client.renew().await;
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+fn show(session: &Session, deployment: &Value) -> Result<(), Failure> {
+    session.printer.one(ResourceKind::Deployment, deployment)?;
+    absent(deployment).inspect(|text| session.printer.say(text));
+    Ok(())
 }
 
 /// Returns the distinct reasons for which jobs of a deployment do not run; `None` if there are

@@ -148,9 +148,9 @@ impl RowInterner {
         let host = self.host(reader)?;
         let active = reader.read()?;
         let workload = self.workload(reader)?;
-        let (revision, ports, ending, current, previous, unconfirmed) = reader.read()?;
+        let (revision, ports, ending, current, previous, unconfirmed, restarted) = reader.read()?;
         let scheduled = Scheduled { active, workload, revision, ports, ending };
-        Ok(Placement { assignment, host, scheduled, current, previous, unconfirmed })
+        Ok(Placement { assignment, host, scheduled, current, previous, unconfirmed, restarted })
     }
 
     fn host(&mut self, reader: &mut Reader<'_>) -> Result<Name, Fault> {
@@ -240,6 +240,7 @@ pub(crate) mod tests {
             },
             previous: Default::default(),
             unconfirmed: Default::default(),
+            restarted: Default::default(),
             current: (!number.is_multiple_of(4)).then_some(current),
         }
     }

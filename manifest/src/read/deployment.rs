@@ -121,7 +121,8 @@ pub(super) fn targets(field: &Field<'_>) -> v1::Targets {
 }
 
 fn strategy(field: &Field<'_>) -> v1::Strategy {
-    let fields = field.object(&["maxUnavailable", "waves", "onFailure", "respectMaintenance"]);
+    let fields =
+        field.object(&["maxUnavailable", "maxSurge", "waves", "onFailure", "respectMaintenance"]);
     let on_failure = fields.get("onFailure").parse(|word| match word {
         "rollback" => Ok(v1::OnFailure::Rollback),
         "pause" => Ok(v1::OnFailure::Pause),
@@ -129,6 +130,7 @@ fn strategy(field: &Field<'_>) -> v1::Strategy {
     });
     v1::Strategy {
         max_unavailable: fields.get("maxUnavailable").number().unwrap_or(1),
+        max_surge: fields.get("maxSurge").number().unwrap_or(0),
         waves: fields.get("waves").list(|entry| wave(&entry)),
         on_failure: on_failure.unwrap_or_default().into(),
         respect_maintenance: fields.get("respectMaintenance").flag(),

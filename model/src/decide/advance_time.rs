@@ -20,6 +20,7 @@ impl Decision<'_> {
                         self.emit(Event::DeploymentGraceEnded { tenant, deployment });
                     } else {
                         self.step_rollout(tenant, &deployment);
+                        self.step_restart(tenant, &deployment);
                     }
                 }
                 DueItem::Task(key) => self.sync_target(&key),

@@ -47,7 +47,11 @@ impl Decision<'_> {
         if !was_production && after.as_ref().is_some_and(Cluster::is_production) {
             self.check_runs_certified(tenant, cluster)?;
         }
+        let pinned = before.as_ref().map(|before| self.pin_entries(tenant, before));
         self.retarget_cluster(tenant, cluster);
+        for deployment in pinned.into_iter().flatten() {
+            self.roll_out_labels(tenant, &deployment, Some(cluster));
+        }
         self.flag_on(tenant, &[before, after]);
         Ok(())
     }

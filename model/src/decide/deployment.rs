@@ -343,6 +343,7 @@ fn check_strategy(strategy: &Strategy) -> Checked {
     let field = "spec.strategy";
     let most = u64::from(u32::MAX);
     check::range(strategy.max_unavailable.into(), 1, most, &format!("{field}.max_unavailable"))?;
+    check::range((*strategy.max_surge).into(), 0, u16::MAX.into(), &format!("{field}.max_surge"))?;
     if strategy.waves.len() > WAVES_MAX {
         return Err(check::too_many(&format!("{field}.waves"), strategy.waves.len(), WAVES_MAX));
     }

@@ -3,7 +3,7 @@
 use super::{Decided, Decision, check, done};
 use crate::{
     Contact, Digest, Draft, Event, Host, HostProfile, HostState, Key, Name, NodeId, OnDisconnect,
-    PlantedBug, Rejection, Reply, State, StopWait,
+    PlantedBug, Rejection, Reply, Revision, State, StopWait,
     common::feature_level::LEVEL_JOINED_HOSTS,
     limits::{COMPONENTS_MAX, FACT_MAX_BYTES, HOST_ADDRESSES_MAX, HOST_PATHS_MAX, TEXT_MAX_BYTES},
     rejection::Code,
@@ -239,6 +239,24 @@ impl Decision<'_> {
             });
         }
         done(resource(tenant, host), !same)
+    }
+
+    /// Notes the routing table that a host has written, and releases those of its ports that all hosts have forgotten.
+    pub(super) fn confirm_routes(
+        &mut self,
+        tenant: &Name,
+        host: &Name,
+        revision: Revision,
+    ) -> Decided {
+        let known = *self.need_trusted_host(tenant, host)?.routes_at;
+        let revision = revision.min(self.context.revision).max(known);
+        let released = self.state.ports_to_release(tenant, host);
+        let changed = revision > known || !released.is_empty();
+        if changed {
+            let (tenant, host) = (tenant.clone(), host.clone());
+            self.emit(Event::RoutesConfirmed { tenant, host, revision, released });
+        }
+        done(resource(tenant, host), changed)
     }
 
     pub(super) fn need_host(&self, tenant: &Name, host: &Name) -> Result<&Host, Rejection> {

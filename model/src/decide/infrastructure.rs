@@ -43,7 +43,7 @@ impl Decision<'_> {
                 }
                 done(
                     format!("tenants/{tenant}/deployments/{deployment}"),
-                    self.update_now(tenant, deployment),
+                    self.update_now(tenant, deployment) | self.restart_now(tenant, deployment),
                 )
             }
             InfrastructureCommand::AdvanceOperation { tenant, operation } => {
@@ -54,6 +54,12 @@ impl Decision<'_> {
             }
             InfrastructureCommand::Report { tenant, host, run, state, text } => {
                 self.report_host_run((tenant, host), *run, *state, text)
+            }
+            InfrastructureCommand::Restart { tenant, deployment, scope, now } => {
+                self.begin_restart((tenant, deployment), scope, *now)
+            }
+            InfrastructureCommand::ConfirmRoutes { tenant, host, revision } => {
+                self.confirm_routes(tenant, host, *revision)
             }
         }
     }

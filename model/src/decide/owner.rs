@@ -110,10 +110,13 @@ fn infrastructure_owner(command: &InfrastructureCommand) -> (Owner<'_>, &'static
         InfrastructureCommand::Report { tenant, host, .. } => {
             (Owner::Agent(tenant, host), "host.runs")
         }
+        InfrastructureCommand::ConfirmRoutes { tenant, host, .. } => {
+            (Owner::Agent(tenant, host), "host.routes_at")
+        }
         InfrastructureCommand::SetCalendar { .. }
         | InfrastructureCommand::AdvanceOperation { .. } => (Owner::Control, "status"),
-        InfrastructureCommand::UpdateNow { .. } | InfrastructureCommand::RetryOperation { .. } => {
-            (Owner::Operators, "spec")
-        }
+        InfrastructureCommand::UpdateNow { .. }
+        | InfrastructureCommand::Restart { .. }
+        | InfrastructureCommand::RetryOperation { .. } => (Owner::Operators, "spec"),
     }
 }

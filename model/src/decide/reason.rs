@@ -1,8 +1,10 @@
-//! The reason for a change of a deployment, and its urgency.
+//! The reason for a change of a deployment, and the urgency of any change.
 
 use super::{Decided, Decision, check};
 use crate::{
-    DeploymentSpec, Draft, Event, LEVEL_CONSOLE, Name, REASON_ANNOTATION, limits::REASON_MAX_BYTES,
+    DeploymentSpec, Draft, Event, LEVEL_CONSOLE, LEVEL_ROLLOUTS, NOW_ANNOTATION, Name, ObjectSpec,
+    REASON_ANNOTATION, Rejection, deployment::queue::kept_back, limits::REASON_MAX_BYTES,
+    rejection::Code,
 };
 
 impl Decision<'_> {
@@ -13,16 +15,95 @@ impl Decision<'_> {
         draft: &Draft,
         spec: &DeploymentSpec,
     ) -> Decided {
-        if self.context.feature_level < crate::LEVEL_INFRASTRUCTURE
-            || !draft.annotations.contains_key(crate::NOW_ANNOTATION)
-        {
-            return self.apply_with_reason(tenant, draft, spec);
-        }
-        let mut draft = draft.clone();
-        draft.annotations.remove(crate::NOW_ANNOTATION);
-        let reply = self.apply_with_reason(tenant, &draft, spec)?;
-        self.update_now(tenant, &draft.name);
+        let reply = match self.without_now(draft, crate::LEVEL_INFRASTRUCTURE) {
+            None => self.apply_with_reason(tenant, draft, spec)?,
+            Some(draft) => {
+                let reply = self.apply_with_reason(tenant, &draft, spec)?;
+                self.update_now(tenant, &draft.name);
+                for name in self.with_new_rollout(tenant) {
+                    self.update_now(tenant, &name);
+                }
+                reply
+            }
+        };
+        // A label may have waited for the update that this one takes back.
+        self.roll_out_labels(tenant, &draft.name, None);
         Ok(reply)
+    }
+
+    /// Applies another resource. With that annotation, the updates that it causes do not wait for windows.
+    pub(super) fn with_urgency(
+        &mut self,
+        (tenant, draft): (&Name, &Draft),
+        apply: impl FnOnce(&mut Self, &Draft) -> Decided,
+    ) -> Decided {
+        let Some(draft) = self.without_now(draft, LEVEL_ROLLOUTS) else {
+            return apply(self, draft);
+        };
+        let first = self.events.len();
+        let reply = apply(self, &draft)?;
+        for event in &self.events[first..] {
+            if let Event::EntriesPinned { deployment, pinned, .. } = event
+                && let Some(row) = self.state.deployment(tenant, deployment)
+                && row.workload_revision != self.context.revision
+                && pinned.contains_key(&row.workload_revision)
+            {
+                return Err(other_update(deployment, "the labels would wait for its end"));
+            }
+        }
+        let new = self.with_new_rollout(tenant);
+        self.hurry_restarts(tenant, &new)?;
+        Ok(reply)
+    }
+
+    /// Lets rollouts ignore windows, unless one would bring a cluster an update that a window or freeze keeps from it.
+    fn hurry_restarts(&mut self, tenant: &Name, deployments: &[Name]) -> check::Checked {
+        for name in deployments {
+            let row = self.state.deployment(tenant, name);
+            let now = self.context.time;
+            if let Some(cluster) = row.and_then(|row| kept_back(&self.state, (tenant, row), now)) {
+                let effect = format!("it would reach cluster {cluster} despite a freeze or window");
+                return Err(other_update(name, &effect));
+            }
+            self.update_now(tenant, name);
+        }
+        Ok(())
+    }
+
+    /// Applies a resource of a simple kind. An urgent secret also hurries the updates that still replace its earlier values.
+    pub(super) fn apply_urgent_object(
+        &mut self,
+        tenant: &Name,
+        draft: &Draft,
+        spec: &ObjectSpec,
+    ) -> Decided {
+        let apply = |decision: &mut Self, draft: &Draft| decision.apply_object(tenant, draft, spec);
+        let reply = self.with_urgency((tenant, draft), apply)?;
+        if matches!(spec, ObjectSpec::Secret(_))
+            && self.without_now(draft, LEVEL_ROLLOUTS).is_some()
+        {
+            let users = self.users_of_previous_values(tenant, &draft.name);
+            self.hurry_restarts(tenant, &users)?;
+        }
+        Ok(reply)
+    }
+
+    /// The draft without the annotation for urgency, if it has one that counts.
+    fn without_now(&self, draft: &Draft, level: u32) -> Option<Draft> {
+        let is_urgent =
+            self.context.feature_level >= level && draft.annotations.contains_key(NOW_ANNOTATION);
+        let mut draft = is_urgent.then(|| draft.clone())?;
+        draft.annotations.remove(NOW_ANNOTATION);
+        Some(draft)
+    }
+
+    /// The deployments whose rollouts this command has begun.
+    fn with_new_rollout(&self, tenant: &Name) -> Vec<Name> {
+        let new = self.state.deployments_of(tenant).filter(|row| {
+            self.context.feature_level >= LEVEL_ROLLOUTS
+                && row.workload_revision == self.context.revision
+        });
+        new.map(|row| row.meta.name.clone()).collect()
     }
 
     /// Applies a deployment, and moves the reason from its annotations to the note of a new generation.
@@ -57,4 +138,12 @@ impl Decision<'_> {
         }
         Ok(reply)
     }
+}
+
+fn other_update(deployment: &Name, effect: &str) -> Rejection {
+    let message = format!("deployment {deployment} has an unfinished update, and {effect}");
+    let remedy = format!(
+        "take it back with `muster rollback {deployment}`, or finish it with `muster rollout resume {deployment} --now`; or leave out --now"
+    );
+    Rejection { remedy, ..Code::UpdateUnfinished.reject(message).at("now") }
 }

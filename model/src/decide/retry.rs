@@ -43,7 +43,7 @@ impl Decision<'_> {
             &crate::TaskOwner::Deployment(deployment.clone()),
             cluster,
         );
-        let changed = migrations || !keys.is_empty();
+        let changed = self.resume_restart(tenant, deployment) || migrations || !keys.is_empty();
         for key in keys {
             self.emit(Event::JobRetried { key });
         }

@@ -1,7 +1,10 @@
 //! Updates that go over the clusters of a deployment: their next step, and an operator's pause.
 
 use super::{Decided, Decision, check, done};
-use crate::{Event, Name, RolloutPhase, RolloutStep, rejection::Code, rollout_step};
+use crate::{
+    Deployment, Event, LEVEL_ROLLOUTS, Name, Rejection, Reply, RolloutPhase, RolloutStep,
+    TaskOwner, TaskPart, TaskState, rejection::Code, rollout_step,
+};
 
 impl Decision<'_> {
     /// Takes the next step of a rollout. One at a time: the state of the clusters follows from it first.
@@ -26,6 +29,7 @@ impl Decision<'_> {
             self.flag(tenant, deployment);
             if finishes {
                 self.follow(tenant, deployment);
+                self.roll_out_labels(tenant, deployment, None);
             }
         }
         changed
@@ -33,7 +37,7 @@ impl Decision<'_> {
 
     pub(super) fn advance_rollout(&mut self, tenant: &Name, deployment: &Name) -> Decided {
         self.need_tenant(tenant)?;
-        let changed = self.step_rollout(tenant, deployment);
+        let changed = self.step_rollout(tenant, deployment) | self.step_restart(tenant, deployment);
         done(resource(tenant, deployment), changed)
     }
 
@@ -50,7 +54,18 @@ impl Decision<'_> {
         };
         check::need_live(Some(&row.meta), &format!("deployment {deployment}"))
             .map_err(|it| it.at("deployment"))?;
+        let retries = !paused && self.context.feature_level >= LEVEL_ROLLOUTS;
+        if retries {
+            self.check_outcomes_known(tenant, row)?;
+        }
         let Some(rollout) = row.rollout.as_ref() else {
+            // A site that was away gets its update after the rollout has ended.
+            if retries
+                && let reply @ Reply::Done { changed: true, .. } =
+                    self.retry_deployment(tenant, deployment, None)?
+            {
+                return Ok(reply);
+            }
             return Err(Code::NoRollout
                 .reject(format!("no update of deployment {deployment} is under way"))
                 .at("deployment"));
@@ -60,6 +75,9 @@ impl Decision<'_> {
             RolloutPhase::Updating | RolloutPhase::Soaking(_) => false,
         };
         let changed = is_paused != paused;
+        if retries && !changed {
+            return self.retry_deployment(tenant, deployment, None);
+        }
         let failed = self.state.failed_provider(tenant, row).map(|(name, _)| name.clone());
         if let Some(provider) = failed.filter(|_| changed && !paused) {
             self.pause_rollout(tenant, &provider, false)?;
@@ -74,6 +92,31 @@ impl Decision<'_> {
             self.follow(tenant, deployment);
         }
         done(resource(tenant, deployment), changed)
+    }
+
+    /// A migration whose outcome is unknown does not run again without `muster retry`, so its update could not go on.
+    fn check_outcomes_known(&self, tenant: &Name, row: &Deployment) -> check::Checked {
+        let (name, owner) = (&row.meta.name, TaskOwner::Deployment(row.meta.name.clone()));
+        let is_newest = |own: &Name, version: &String| {
+            let mut all = self.state.workloads_of(tenant, name, row.workload_revision);
+            all.any(|((.., application), it)| application == own && it.version == *version)
+        };
+        let mut targets = self.state.targets_of(tenant, &owner, None);
+        let unknown = targets.find_map(|(key, target)| match &key.part {
+            TaskPart::Migration { application, name, version, .. }
+                if target.state == TaskState::Unknown
+                    && !target.may_repeat
+                    && is_newest(application, version) =>
+            {
+                Some(format!("migration {name} has an unknown outcome on cluster {}", key.cluster))
+            }
+            _ => None,
+        });
+        let remedy =
+            format!("check its data, then allow another run with `muster retry deployment {name}`");
+        unknown.map_or(Ok(()), |message| {
+            Err(Rejection { remedy, ..Code::MigrationUnknown.reject(message).at("deployment") })
+        })
     }
 }
 

@@ -61,7 +61,10 @@ impl Decision<'_> {
         for row in self.state.deployments_of(tenant) {
             for (revision, ..) in row.specs() {
                 let used = self.state.secrets_at(tenant, row, revision);
-                for (_, key) in used.iter().filter(|(secret, _)| secret == name) {
+                let own = used.iter().filter(|value| {
+                    value.0 == *name && !self.state.renews_in_place((tenant, row), revision, value)
+                });
+                for (_, key) in own {
                     needed.extend(all.iter().position(|it| it.key == *key && revision < it.until));
                 }
             }
@@ -83,6 +86,19 @@ impl Decision<'_> {
         for name in changed.collect::<Vec<_>>() {
             self.keep_previous_values(tenant, &name, &NewValues::default());
         }
+    }
+
+    /// The deployments of which a cluster may still run with a previous value of a secret.
+    pub(super) fn users_of_previous_values(&self, tenant: &Name, name: &Name) -> Vec<Name> {
+        let has_previous = |row: &&Deployment| {
+            self.state.previous_values(tenant, name).iter().any(|previous| {
+                let value = (name.clone(), previous.key.clone());
+                let mut earlier = row.specs().filter(|(at, ..)| *at < previous.until);
+                earlier.any(|(at, ..)| self.state.secrets_at(tenant, row, at).contains(&value))
+            })
+        };
+        let users = self.state.deployments_of(tenant).filter(has_previous);
+        users.map(|row| row.meta.name.clone()).collect()
     }
 
     /// A resource that uses one of these values, and the key of that value.
@@ -120,6 +136,7 @@ impl Decision<'_> {
             let known = row.specs().map(|(.., it)| *it.restarts).chain(earlier);
             spec.restarts.0 = known.max().unwrap_or_default().saturating_add(1);
             let is_paused = row.rollout.as_ref().is_some_and(|it| it.phase == RolloutPhase::Paused);
+            let pins = self.pins_of_restart(tenant, &row, &spec);
             let Meta { name, labels, annotations, .. } = row.meta;
             let written = WrittenMeta {
                 name: name.clone(),
@@ -130,6 +147,7 @@ impl Decision<'_> {
             };
             let (tenant, spec) = (tenant.clone(), Box::new(spec));
             self.emit(Event::DeploymentApplied { tenant: tenant.clone(), written, spec });
+            pins.into_iter().for_each(|event| self.emit(event));
             if is_paused {
                 let (tenant, deployment) = (tenant.clone(), name.clone());
                 let step = Box::new(RolloutStep::Pause);
@@ -150,7 +168,9 @@ impl Decision<'_> {
         new: &NewValues,
     ) -> Option<DeploymentSpec> {
         let has = |revision: Revision, values: &Values| {
-            !self.state.secrets_at(tenant, row, revision).is_disjoint(values)
+            let used = self.state.secrets_at(tenant, row, revision);
+            let mut used = used.intersection(values);
+            used.any(|value| !self.state.renews_in_place((tenant, row), revision, value))
         };
         let held = row.rollout.as_deref().filter(|it| it.phase == RolloutPhase::Held);
         let Some(rollout) = held else {
@@ -161,7 +181,10 @@ impl Decision<'_> {
             let DeploymentSpec { targets, strategy, stopped, follows_certified, .. } =
                 row.spec.clone();
             let serving = row.spec_at(rollout.stable).1.clone();
+            let is_new = self.context.feature_level >= crate::LEVEL_ROLLOUTS;
+            let stopped_on = if is_new { &row.spec } else { &serving }.stopped_on.clone();
             return Some(DeploymentSpec {
+                stopped_on,
                 targets,
                 strategy,
                 stopped,

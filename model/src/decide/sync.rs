@@ -22,7 +22,7 @@ impl Decision<'_> {
     }
 
     fn sync_job(&mut self, key: &JobKey) -> Result<(), Rejection> {
-        let mut pruned = false;
+        let (mut pruned, events) = (false, self.events.len());
         for _ in 0..STEPS_MAX {
             match step(&self.state, key) {
                 SyncStep::Nothing => return Ok(()),
@@ -34,6 +34,11 @@ impl Decision<'_> {
                     // Keep the pruning; the update waits for the rollout.
                     Err(_) if pruned => return Ok(()),
                     updated => updated?,
+                },
+                SyncStep::Restart => match self.check_room(key) {
+                    // Keep the steps before; the restart waits for the other jobs.
+                    Err(_) if self.events.len() > events => return Ok(()),
+                    room => room.map(|()| self.emit(Event::JobRestarted { key: key.clone() }))?,
                 },
                 SyncStep::Release => self.emit(Event::JobHeld { key: key.clone(), held: None }),
                 SyncStep::Retire => self.emit(Event::JobRetired { key: key.clone() }),
@@ -55,16 +60,7 @@ impl Decision<'_> {
         else {
             return Ok(());
         };
-        let runs = matches!(job_health(&self.state, &key.tenant, &job), JobHealth::Running(_));
-        let room = match self.context.feature_level >= LEVEL_VISIBLE_DOWN {
-            true => rollout_allowance(&self.state, key),
-            false => allowance_without(&self.state, key, |jobs| jobs.unknown),
-        };
-        if runs && room == 0 {
-            return Err(Code::RolloutLimit
-                .reject(format!("job {key} cannot be updated while others are not running"))
-                .at("strategy.max_unavailable"));
-        }
+        self.check_room(key)?;
         if let Some(text) = update_obstacle(&self.state, key, &job, &workload) {
             let held = HeldUpdate { spec_revision: workload.spec_revision, text };
             self.emit(Event::JobHeld { key: key.clone(), held: Some(Box::new(held)) });
@@ -92,6 +88,22 @@ impl Decision<'_> {
         self.claim_volumes(key);
         if revived.is_some() {
             self.settle_volumes(key);
+        }
+        Ok(())
+    }
+
+    /// Rejects taking a running job down while too many others are.
+    fn check_room(&self, key: &JobKey) -> Result<(), Rejection> {
+        let Some(job) = self.state.jobs.get(key) else { return Ok(()) };
+        let runs = matches!(job_health(&self.state, &key.tenant, job), JobHealth::Running(_));
+        let room = match self.context.feature_level >= LEVEL_VISIBLE_DOWN {
+            true => rollout_allowance(&self.state, key),
+            false => allowance_without(&self.state, key, |jobs| jobs.unknown),
+        };
+        if runs && room == 0 {
+            return Err(Code::RolloutLimit
+                .reject(format!("job {key} cannot be updated while others are not running"))
+                .at("strategy.max_unavailable"));
         }
         Ok(())
     }

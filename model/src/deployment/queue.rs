@@ -1,9 +1,9 @@
 //! Keeps the clusters of a wave from their update until their maintenance window opens.
 
-use super::rollout::is_reachable;
+use super::rollout::{is_affected, is_reachable};
 use crate::{
-    Deployment, DeploymentCluster, Digest, Maintenance, Name, RolloutPhase, RolloutStep, State,
-    Timestamp, Wait, state::index::Triple,
+    Deployment, DeploymentCluster, Digest, LEVEL_ROLLOUTS, Maintenance, Name, RolloutPhase,
+    RolloutStep, State, Timestamp, Wait, state::index::Triple,
 };
 use std::collections::BTreeSet;
 
@@ -12,22 +12,36 @@ pub(super) struct Queue<'a> {
     state: &'a State,
     tenant: &'a Name,
     row: &'a Deployment,
+    /// Whether the change ignores windows and freezes.
+    is_urgent: bool,
     maintenance: Maintenance<'a>,
 }
 
 impl<'a> Queue<'a> {
     pub(super) fn new(
         state: &'a State,
-        tenant: &'a Name,
-        row: &'a Deployment,
+        (tenant, row): (&'a Name, &'a Deployment),
+        is_urgent: bool,
         now: Timestamp,
     ) -> Self {
-        Self { state, tenant, row, maintenance: Maintenance::new(state, tenant, now) }
+        Self { state, tenant, row, is_urgent, maintenance: Maintenance::new(state, tenant, now) }
     }
 
-    /// Why a cluster cannot get the update now.
+    /// Why a cluster cannot get the update now. One whose jobs stay as they are need not wait.
     pub(super) fn wait(&self, cluster: &Name) -> Option<Wait> {
-        self.row.rollout.as_ref().filter(|rollout| !*rollout.now)?;
+        let wait = self.closed(cluster)?;
+        let at = (self.tenant.clone(), self.row.meta.name.clone(), cluster.clone());
+        let part = self.state.deployment_clusters.get(&at);
+        let is_unchanged = self.state.globals.feature_level >= LEVEL_ROLLOUTS
+            && part.is_some_and(|part| !is_affected(self.state, self.row, (&at, part)));
+        (!is_unchanged).then_some(wait)
+    }
+
+    /// Why the jobs of a cluster must not restart now.
+    pub(super) fn closed(&self, cluster: &Name) -> Option<Wait> {
+        if self.is_urgent {
+            return None;
+        }
         let needs_window = *self.row.spec.strategy.respect_maintenance;
         // Its hosts would take the update whenever they return.
         if needs_window
@@ -116,4 +130,20 @@ impl State {
         }
         images
     }
+}
+
+/// A cluster that a window or freeze keeps from an update which is more than a restart.
+pub(crate) fn kept_back<'a>(
+    state: &'a State,
+    (tenant, row): (&Name, &Deployment),
+    now: Timestamp,
+) -> Option<&'a Name> {
+    let queue = Queue::new(state, (tenant, row), *row.rollout.as_ref()?.now, now);
+    let mut parts = state.deployment_clusters_of(tenant, &row.meta.name);
+    let (at, _) = parts.find(|(at, part)| {
+        part.targeted
+            && !row.spec_at(row.revision_on(part)).1.runs_like(&row.spec)
+            && queue.wait(&at.2).is_some()
+    })?;
+    Some(&at.2)
 }

@@ -6,7 +6,7 @@
 use super::{settings::Choice, workload};
 use crate::{
     Cluster, Deployment, DeploymentSpec, DeploymentState, Job, JobKey, LEVEL_DATA, Name,
-    Requirement, RolloutPhase, State, Workload, state::index::Pair,
+    Requirement, Revision, RolloutPhase, State, Workload, state::index::Pair,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -62,16 +62,17 @@ impl State {
         profiles.into_iter().flatten().flat_map(|profile| &profile.requires).collect()
     }
 
-    /// The requirements of a spec on one cluster.
+    /// The requirements of the spec of a workload revision on one cluster.
     fn requirements_on<'a>(
         &'a self,
-        tenant: &Name,
-        spec: &'a DeploymentSpec,
+        (tenant, row): (&Name, &'a Deployment),
+        revision: Revision,
         cluster: &'a Cluster,
     ) -> impl Iterator<Item = &'a Requirement> + use<'a> {
+        let spec = row.spec_at(revision).1;
         let package = self.package_of(tenant, spec);
-        let profile =
-            package.and_then(|it| Choice::new(it, spec, spec.entries_for(cluster)).profile);
+        let entries = self.entries_on((tenant, row), revision, cluster);
+        let profile = package.and_then(|it| Choice::new(it, spec, entries).profile);
         profile.into_iter().flat_map(|profile| &profile.requires).filter(move |requirement| {
             let all = package.into_iter().flat_map(|package| &package.applications);
             let mut needing = all.filter(|it| requirement.is_for(&it.name));
@@ -96,7 +97,7 @@ impl State {
             .filter_map(|user| self.deployment(tenant, user));
         here.filter(|user| user.links.providers.get(package) == Some(name)).any(|user| {
             let mut needed =
-                user.specs().flat_map(|(.., spec)| self.requirements_on(tenant, spec, cluster));
+                user.specs().flat_map(|(at, ..)| self.requirements_on((tenant, user), at, cluster));
             needed.any(|requirement| requirement.package == *package)
         })
     }
@@ -172,7 +173,7 @@ impl State {
         let row = self.deployment(&key.tenant, &key.deployment)?;
         let providers = Some(&row.links.providers).filter(|all| !all.is_empty())?;
         let cluster = self.cluster(&key.tenant, &key.cluster)?;
-        self.requirements_on(&key.tenant, row.spec_at(workload.spec_revision).1, cluster)
+        self.requirements_on((&key.tenant, row), workload.spec_revision, cluster)
             .filter(|requirement| requirement.is_for(&key.application))
             .filter_map(|requirement| providers.get(&requirement.package))
             .find(|provider| !self.provider_runs(key, provider, false))
@@ -198,14 +199,15 @@ impl State {
         if next.spec_revision != row.workload_revision {
             return None;
         }
-        let Some((.., earlier)) = row.specs().find(|(at, ..)| *at == revision) else {
+        if row.specs().all(|(at, ..)| at != revision) {
             return self.missing_provider(key, next);
-        };
+        }
         let cluster = self.cluster(&key.tenant, &key.cluster)?;
         let had = |new: &Requirement| {
-            self.requirements_on(&key.tenant, earlier, cluster).any(|old| old.asks_like(new))
+            self.requirements_on((&key.tenant, row), revision, cluster)
+                .any(|old| old.asks_like(new))
         };
-        self.requirements_on(&key.tenant, &row.spec, cluster)
+        self.requirements_on((&key.tenant, row), row.workload_revision, cluster)
             .filter(|requirement| requirement.is_for(&key.application) && !had(requirement))
             .filter_map(|requirement| row.links.providers.get(&requirement.package))
             .find(|provider| !self.provider_runs(key, provider, true))

@@ -1,8 +1,8 @@
 //! Applies a profile, the values of its parameters, and overrides to an application.
 
 use crate::{
-    Application, Cluster, ClusterOverride, DeploymentSpec, Digest, DriverKind, Name, Override,
-    Package, Parameter, ParameterValues, Process, Profile, State, Value,
+    Application, ClusterOverride, DeploymentSpec, Digest, DriverKind, Name, Override, Package,
+    Parameter, ParameterValues, Process, Profile, State, Value,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -131,11 +131,6 @@ impl<'a> Choice<'a> {
 }
 
 impl DeploymentSpec {
-    /// Its entries of `on_clusters` that include a cluster.
-    pub(crate) fn entries_for(&self, cluster: &Cluster) -> impl Iterator<Item = &ClusterOverride> {
-        self.on_clusters.iter().filter(|entry| entry.clusters.includes(&cluster.meta.name, cluster))
-    }
-
     /// The profiles that it uses on any cluster, each once.
     pub fn profiles<'a>(&self, package: &'a Package) -> Vec<&'a Profile> {
         let mut names: Vec<_> =

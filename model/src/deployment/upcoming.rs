@@ -156,15 +156,10 @@ impl<'a> UpcomingByDeployment<'a> {
         worst.or_else(without_host).or_else(|| self.waiting_update(row, cluster))
     }
 
-    /// The first update that waits for a required deployment.
+    /// The first update that waits for a required deployment, a database, a task or a migration.
     fn waiting_update(&self, row: &Deployment, cluster: Option<&Name>) -> Option<String> {
         let (state, name) = (self.state, &row.meta.name);
-        row.rollout.as_ref().filter(|_| !row.links.providers.is_empty())?;
-        let found = |(key, job): (&JobKey, &Job)| {
-            let next = crate::expected_workload(state, key)?;
-            let provider = state.provider_before_update(key, job, &next)?;
-            Some(format!("deployment {provider} has to run on cluster {} first", key.cluster))
-        };
+        let found = |(key, job): (&JobKey, &Job)| state.update_waits_for(key, job);
         match cluster {
             Some(cluster) => {
                 state.jobs_of_deployment_cluster(&self.tenant, name, cluster).find_map(found)

@@ -1,15 +1,16 @@
 //! Derives the workload of each job from its deployment; pure functions.
 
 mod on_cluster;
+mod sync;
 
-pub(crate) use on_cluster::{on_one_cluster, overridden};
+pub(crate) use on_cluster::{RESTARTS_HERE, on_one_cluster, overridden};
+pub(crate) use sync::{CopyEnd, SyncStep, has_stopped, keeps_place, step, superfluous};
+pub use sync::{is_synced, is_update};
 
 use crate::{
-    Application, Copies, Deployment, DeploymentSpec, Job, JobKey, Name, Placement, Revision, Slot,
-    State, Value, Workload,
-    common::feature_level::LEVEL_VOLUMES,
-    deployment::settings::Choice,
-    job::{ending, feasible, update},
+    Application, Copies, Deployment, DeploymentSpec, JobKey, Name, Revision, Slot, State, Value,
+    Workload,
+    deployment::{settings::Choice, surge},
     state::index::in_contact,
 };
 use std::{collections::BTreeMap, sync::Arc};
@@ -78,7 +79,10 @@ pub(crate) fn copies(
     }
     match workload.serving.copies {
         Copies::Partitions => workload.num_partitions.into(),
-        Copies::Stateless => stateless_copies(row, application, workload).into(),
+        Copies::Stateless => {
+            let extra = surge::jobs(state, (tenant, row), (cluster, application), workload);
+            u64::from(stateless_copies(row, application, workload)) + extra.count() as u64
+        }
         Copies::EveryHost => {
             let at = (tenant, &row.meta.name, cluster, application);
             host_slots(state, at, workload).count() as u64
@@ -126,7 +130,7 @@ fn wants_copy(state: &State, key: &JobKey, workload: &Workload) -> bool {
 }
 
 /// Number of stateless copies: that of the current spec, whichever spec the cluster runs.
-fn stateless_copies(row: &Deployment, application: &Name, workload: &Workload) -> u32 {
+pub(super) fn stateless_copies(row: &Deployment, application: &Name, workload: &Workload) -> u32 {
     let changes = row.spec.overrides.get(application);
     changes.and_then(|it| it.num_partitions).unwrap_or(workload.num_partitions)
 }
@@ -172,6 +176,8 @@ pub fn expected_jobs_on(
             } else {
                 let number = copies(state, of.0, of.1, workload) as u32;
                 keys.extend((0..number).map(Slot::Partition).map(key));
+                let extra = surge::slots(row, application, workload).map(Slot::Partition).map(key);
+                keys.extend(extra.filter(|key| expected_workload(state, key).is_some()));
             }
         }
     }
@@ -196,6 +202,7 @@ pub fn expected_workload(state: &State, key: &JobKey) -> Option<Arc<Workload>> {
         (Slot::Partition(n), Copies::Partitions) => *n < workload.num_partitions,
         (Slot::Partition(n), Copies::Stateless) => {
             *n < stateless_copies(row, application, workload)
+                || surge::is_wanted(state, (row, key), workload)
         }
         (Slot::Host(host), Copies::EveryHost) => {
             let row = state.cluster(tenant, cluster);
@@ -212,149 +219,4 @@ pub fn expected_workload(state: &State, key: &JobKey) -> Option<Arc<Workload>> {
             state.index.overridden.get(&at).unwrap_or(workload).clone(),
         )
     })
-}
-
-/// A step of `SyncJobs` for one job.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum SyncStep {
-    /// Nothing.
-    Nothing,
-    /// Create the job.
-    Create,
-    /// Set the current workload of its deployment, or make it active again.
-    Update,
-    /// Drop the note about a held update: the job has the workload of its deployment again.
-    Release,
-    /// Make the job inactive.
-    Retire,
-    /// Tell hosts how the Helm releases of inactive copies end.
-    EndReleases,
-    /// End copies: those on unsuitable hosts or beside a newer copy if the job stays active, and
-    /// those on unreachable hosts that need not confirm.
-    Prune,
-    /// Remove the row of an inactive job without placements.
-    Remove,
-}
-
-/// The next step for a job. `SyncJobs` repeats until it is [`SyncStep::Nothing`].
-pub(crate) fn step(state: &State, key: &JobKey) -> SyncStep {
-    match (state.jobs.get(key), expected_workload(state, key)) {
-        (None, None) => SyncStep::Nothing,
-        (None, Some(_)) => SyncStep::Create,
-        (Some(job), None) if job.active => SyncStep::Retire,
-        (Some(job), None) if job.placements.is_empty() => SyncStep::Remove,
-        // A copy that is about to be started again keeps its release.
-        (Some(job), expected)
-            if (job.active || expected.is_none())
-                && !ending::all_due(state, key, job).is_empty() =>
-        {
-            SyncStep::EndReleases
-        }
-        // Before an update: a copy that must leave its host ends whether or not the rollout allows
-        // an update.
-        (Some(job), _) if !superfluous(state, key, job).is_empty() => SyncStep::Prune,
-        (Some(job), Some(workload)) if !job.active => {
-            match update::waits_for_task(state, key, job, &workload) {
-                true => SyncStep::Nothing,
-                false => SyncStep::Update,
-            }
-        }
-        (Some(job), Some(workload)) if job.workload != workload => {
-            match update::waits(state, key, job, &workload) {
-                true => SyncStep::Nothing,
-                false => SyncStep::Update,
-            }
-        }
-        (Some(job), _) if job.held.is_some() => SyncStep::Release,
-        (Some(_), _) => SyncStep::Nothing,
-    }
-}
-
-/// Whether `SyncJobs` has no effect on this job.
-pub fn is_synced(state: &State, key: &JobKey) -> bool {
-    step(state, key) == SyncStep::Nothing
-}
-
-/// Whether `SyncJobs` would only give the job another workload, which a rollout may delay. If
-/// copies must end first, this is false.
-pub fn is_update(state: &State, key: &JobKey) -> bool {
-    step(state, key) == SyncStep::Update && state.jobs.get(key).is_some_and(|job| job.active)
-}
-
-/// How a copy ends.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum CopyEnd {
-    /// Its host gets the order to stop it.
-    Retire(crate::event::Retirement),
-    /// Its row is removed without the host's confirmation.
-    Drop,
-}
-
-/// Copies of a job that must end now, by position.
-pub(crate) fn superfluous(state: &State, key: &JobKey, job: &Job) -> Vec<(usize, CopyEnd)> {
-    use crate::event::Retirement;
-    let mut ends = Vec::new();
-    let newest_runs = job.placements.last().is_some_and(|newest| {
-        let host = state.host(&key.tenant, &newest.host);
-        let runs = newest.current.as_ref().is_some_and(|c| c.phase == crate::Phase::Running);
-        newest.scheduled.active && runs && host.is_some_and(in_contact)
-    });
-    for (position, placement) in job.placements.iter().enumerate() {
-        let host = state.host(&key.tenant, &placement.host);
-        let seen = host.is_some_and(in_contact);
-        let distrusted = host.is_none_or(|host| host.state == crate::HostState::Untrusted);
-        // A job that was started again has no use for a stopped copy that could not be revived.
-        let is_passed_over = job.active && state.globals.feature_level >= LEVEL_VOLUMES;
-        let left = has_stopped(placement)
-            && !keeps_place(state, key, &placement.host)
-            && (is_passed_over || expected_workload(state, key).is_none());
-        // Without its row nothing would keep another copy from starting.
-        let is_gone = !seen && !host.is_some_and(|host| host.may_still_run(placement));
-        if left || is_gone && (distrusted || forced(state, key, &placement.host, job.active)) {
-            ends.push((position, CopyEnd::Drop));
-        } else if placement.scheduled.active {
-            let older = position + 1 < job.placements.len();
-            if feasible::belongs(state, key, &placement.host).is_err() {
-                ends.push((position, CopyEnd::Retire(Retirement::Unfit)));
-            } else if older && newest_runs && seen {
-                ends.push((position, CopyEnd::Retire(Retirement::Duplicate)));
-            }
-        }
-    }
-    ends
-}
-
-/// Whether a copy has ended as ordered.
-pub(crate) fn has_stopped(copy: &Placement) -> bool {
-    let current = copy.current.as_ref().filter(|it| it.order == copy.scheduled.revision);
-    !copy.scheduled.active && current.is_some_and(|it| it.phase == crate::Phase::Stopped)
-}
-
-/// Whether a stopped copy keeps its host, and its data there: an operator stopped the deployment.
-pub(crate) fn keeps_place(state: &State, key: &JobKey, host: &Name) -> bool {
-    let row = state.deployment(&key.tenant, &key.deployment);
-    let at = (key.tenant.clone(), key.deployment.clone(), key.cluster.clone());
-    let part = state.deployment_clusters.get(&at);
-    // A drain would uninstall the release.
-    let is_chart = || {
-        state.globals.feature_level >= crate::LEVEL_CHARTS
-            && state.jobs.get(key).is_some_and(|job| job.workload.driver == crate::DriverKind::Helm)
-    };
-    row.is_some_and(|row| row.spec.is_stopped_on(&key.cluster) && row.meta.deletion.is_none())
-        && part.is_some_and(|part| part.targeted)
-        && feasible::belongs(state, key, host).is_ok()
-        && (is_chart() || !state.host(&key.tenant, host).is_some_and(|host| *host.draining))
-}
-
-/// Whether a copy on `host` is removed by force: its host is deleted by force, or the job is
-/// inactive and its deployment or cluster is deleted by force.
-fn forced(state: &State, key: &JobKey, host: &Name, active: bool) -> bool {
-    let by = |meta: Option<&crate::Meta>| {
-        meta.and_then(|meta| meta.deletion.as_ref()).is_some_and(|deletion| deletion.force)
-    };
-    let at = |name: &Name| (key.tenant.clone(), name.clone());
-    by(state.hosts.get(&at(host)).map(|row| &row.meta))
-        || !active
-            && (by(state.deployments.get(&at(&key.deployment)).map(|row| &row.meta))
-                || by(state.clusters.get(&at(&key.cluster)).map(|row| &row.meta)))
 }

@@ -210,6 +210,12 @@ impl fmt::Display for Event {
                 Some(run) => write!(f, "{} {} on host {tenant}/{host} is {}{}{}", run.action.as_str(), run.operation, run.state.as_str(), if run.text.is_empty() { "" } else { ": " }, run.text),
                 None => write!(f, "host {tenant}/{host} has no operations"),
             },
+            Self::EntriesPinned { tenant, deployment, cluster, pinned } if pinned.is_empty() => write!(f, "deployment {tenant}/{deployment} follows the labels of {cluster}"),
+            Self::EntriesPinned { tenant, deployment, cluster, .. } => write!(f, "deployment {tenant}/{deployment} keeps its settings on {cluster}"),
+            Self::DeploymentRelabelled { tenant, deployment } => write!(f, "deployment {tenant}/{deployment} is updated for changed labels"),
+            Self::RestartStepped { tenant, deployment, step } => write!(f, "restart of {tenant}/{deployment} {step}"),
+            Self::JobRestarted { key } => write!(f, "job {key} restarted"),
+            Self::RoutesConfirmed { tenant, host, released, .. } => write!(f, "host {tenant}/{host} has the present routes, and releases {} ports", released.len()),
             Self::JobRetried { key } => write!(f, "job {key} is to be tried again at once"),
             Self::JobStalled { key } => write!(f, "job {key} missed its progress deadline"),
             Self::RoleBound { operator, scope, role, more_roles, .. } => {

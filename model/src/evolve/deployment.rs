@@ -27,6 +27,17 @@ impl StateWriter<'_> {
         self.state.put_deployment(at, Some(row));
     }
 
+    /// Changes a deployment on a cluster.
+    pub(super) fn change_part(
+        &mut self,
+        at: (Name, Name, Name),
+        change: impl FnOnce(&mut DeploymentCluster),
+    ) {
+        let Some(mut part) = self.state.deployment_clusters.get(&at).cloned() else { return };
+        change(&mut part);
+        self.state.put_deployment_cluster(at, Some(part));
+    }
+
     /// Marks a deployment's clusters for a new summary.
     pub(super) fn mark_deployment_clusters(&mut self, tenant: &Name, deployment: &Name) {
         self.state.dirty.all_clusters_of.insert((tenant.clone(), deployment.clone()));
@@ -86,6 +97,7 @@ impl StateWriter<'_> {
                 history,
                 links: Added::default(),
                 note: Added(note),
+                restart: Added::default(),
             },
             Some(before) => {
                 let mut row = before.clone();
@@ -113,9 +125,10 @@ impl StateWriter<'_> {
                 row.spec = spec.clone();
                 if runs_otherwise(self.state, (tenant, before), spec) {
                     row.workload_revision = self.context.revision;
+                    row.restart.take_if(|restart| !restart.failure.is_empty());
                     if self.context.feature_level >= LEVEL_WAVES {
                         let before = before.clone();
-                        self.begin_rollout((tenant, &before), &mut row);
+                        self.begin_rollout((tenant, &before), &mut row, true);
                     }
                 }
                 row
@@ -193,6 +206,8 @@ impl StateWriter<'_> {
             awaited: Added::default(),
             wave: Added::default(),
             queued: Added::default(),
+            pinned: Added::default(),
+            restart: Added::default(),
         });
         row.targeted = targeted;
         row.queued.0 = row.queued.0.filter(|_| targeted);
@@ -204,6 +219,7 @@ impl StateWriter<'_> {
             let stable = deployment.rollout.as_ref().map(|rollout| rollout.stable);
             row.runs.0 = stable.unwrap_or(deployment.workload_revision);
             row.awaited.0 = false;
+            row.pinned.clear();
         }
         let is_noted = self.context.feature_level >= LEVEL_SCALE
             && deployment.is_some_and(|it| it.in_progress);

@@ -251,6 +251,8 @@ fn new_host(meta: Meta) -> Host {
         runs: Default::default(),
         metered: Default::default(),
         reported_for: Default::default(),
+        freed_ports: Default::default(),
+        routes_at: Default::default(),
         waited_ms: Default::default(),
     }
 }

@@ -4,7 +4,8 @@ use super::StateWriter;
 use crate::{
     Added, Assignment, ChartEnding, Current, ExecRecord, Job, JobKey, Name, Phase, Placement,
     PortNumbers, Scheduled, State, Trouble, Uid, Workload, common::feature_level::LEVEL_WAVES,
-    expected_workload, job::counts, job::ports, state::deadlines::PROGRESS_DEADLINE,
+    deployment::restart, expected_workload, job::counts, job::ports,
+    state::deadlines::PROGRESS_DEADLINE,
 };
 
 /// `Trouble::reason` of a job that fits on no host.
@@ -25,6 +26,7 @@ impl StateWriter<'_> {
             job.trouble = None;
         }
         job.revision = self.context.revision;
+        self.note_freed_ports(key, &job);
         self.state.put_job(key, Some(job));
     }
 
@@ -67,6 +69,7 @@ impl StateWriter<'_> {
         let waves = self.context.feature_level >= LEVEL_WAVES;
         let may_be_revoked = self.context.feature_level >= crate::LEVEL_GATE
             && self.state.releases_of(&key.tenant, None).next().is_some();
+        let restart = restart::asked(self.state, key);
         let copies = self.state.jobs.get(key).map_or(&[][..], |job| &job.placements);
         let ports: Vec<PortNumbers> = copies
             .iter()
@@ -91,6 +94,9 @@ impl StateWriter<'_> {
                     let before = std::mem::replace(&mut scheduled.workload, workload.clone());
                     scheduled.revision = revision;
                     scheduled.ports.0 = ports;
+                    if let Some(id) = restart.filter(|_| !workload.runs_like(&before)) {
+                        placement.restarted.0 = id;
+                    }
                     let Some(current) = placement.current.as_mut().filter(|_| waves) else {
                         continue;
                     };
@@ -207,6 +213,7 @@ impl StateWriter<'_> {
                 current: None,
                 previous: Added::default(),
                 unconfirmed: Added::default(),
+                restarted: Added::default(),
             });
         });
     }

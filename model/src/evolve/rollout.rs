@@ -3,13 +3,11 @@
 use super::{StateWriter, deployment::workload_fields};
 use crate::{
     Added, Deployment, DeploymentCluster, DeploymentState, EarlierSpec, LEVEL_CONSOLE, Name,
-    OnFailure, Revision, Rollout, RolloutPhase, RolloutStep, deployment::rollout::awaited,
+    OnFailure, Revision, Rollout, RolloutPhase, RolloutStep,
+    deployment::rollout::{BY_OPERATOR, awaited},
     state::index::Triple,
 };
 use std::collections::BTreeSet;
-
-/// The reason of an operator's pause.
-const BY_OPERATOR: &str = "by an operator";
 
 impl StateWriter<'_> {
     /// Begins the rollout of a spec with other workloads. All clusters keep their specs at first. `row` has the
@@ -18,10 +16,12 @@ impl StateWriter<'_> {
         &mut self,
         (tenant, before): (&Name, &Deployment),
         row: &mut Deployment,
+        may_return: bool,
     ) {
         let parts = self.targeted(tenant, &before.meta.name);
         let stable = before.rollout.as_ref().map_or(before.workload_revision, |it| it.stable);
-        let is_back = before.rollout.is_some()
+        let is_back = may_return
+            && before.rollout.is_some()
             && workload_fields(before.spec_at(stable).1, &[]) == workload_fields(&row.spec, &[]);
         if is_back || parts.is_empty() {
             // A return to the last proven spec needs no proof.
@@ -54,6 +54,18 @@ impl StateWriter<'_> {
             };
             self.set_release(at, part, (runs, None));
         }
+    }
+
+    /// Gives the present spec a new workload revision, under which each cluster follows its labels.
+    pub(super) fn deployment_relabelled(&mut self, tenant: &Name, deployment: &Name) {
+        let Some(before) = self.state.deployment(tenant, deployment).cloned() else { return };
+        let mut row = before.clone();
+        row.meta.touch(self.context);
+        row.meta.generation += 1;
+        (row.workload_revision, row.in_progress) = (self.context.revision, true);
+        self.begin_rollout((tenant, &before), &mut row, false);
+        self.state.put_deployment((tenant.clone(), deployment.clone()), Some(row));
+        self.mark_deployment_clusters(tenant, deployment);
     }
 
     pub(super) fn rollout_stepped(&mut self, tenant: &Name, deployment: &Name, step: &RolloutStep) {
@@ -106,7 +118,14 @@ impl StateWriter<'_> {
                 self.resume(&row, &mut rollout, parts);
             }
             RolloutStep::Finish => {
-                self.change_deployment(tenant, deployment, |row| row.rollout = Added::default());
+                for (at, _) in parts.into_iter().filter(|(_, part)| !part.pinned.is_empty()) {
+                    self.change_part(at, |part| part.pinned.retain(|at, _| *at == newest));
+                }
+                self.change_deployment(tenant, deployment, |row| {
+                    row.rollout = Added::default();
+                    // The update has replaced the jobs whose restart failed.
+                    row.restart.take_if(|restart| !restart.failure.is_empty());
+                });
                 return self.mark_deployment_clusters(tenant, deployment);
             }
         }
@@ -142,11 +161,7 @@ impl StateWriter<'_> {
     fn queue(&mut self, (tenant, deployment): (&Name, &Name), clusters: &[(Name, crate::Wait)]) {
         for (cluster, wait) in clusters {
             let at = (tenant.clone(), deployment.clone(), cluster.clone());
-            let Some(part) = self.state.deployment_clusters.get(&at).cloned() else { continue };
-            self.state.put_deployment_cluster(
-                at,
-                Some(DeploymentCluster { queued: Some(Box::new(wait.clone())).into(), ..part }),
-            );
+            self.change_part(at, |part| part.queued.0 = Some(Box::new(wait.clone())));
         }
     }
 

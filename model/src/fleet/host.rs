@@ -118,7 +118,7 @@ pub struct Component {
 }
 
 impl Component {
-    /// Kind of a problem that keeps the host from starting jobs. The name says which.
+    /// Kind of a problem that needs a person. The name says which.
     pub const PROBLEM: &str = "problem";
     /// Kind and name of the agent's data folder. The detail differs between copies of a folder.
     pub const FOLDER: &str = "agent-folder";
@@ -240,6 +240,10 @@ pub struct Host {
     pub waited_ms: Added<1502, u64>,
     /// The restore after which it has last reported its data: see [`Globals::restored_at`](crate::Globals).
     pub reported_for: Added<1505, Revision>,
+    /// The ports that its jobs have given up, and that a proxy may still know.
+    pub freed_ports: Added<1521, Vec<crate::FreedPort>>,
+    /// The revision of the last routing table that it has confirmed. It confirms only while ports wait for that.
+    pub routes_at: Added<1522, Revision>,
 }
 
 impl Host {

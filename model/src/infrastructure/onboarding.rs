@@ -1,6 +1,9 @@
 //! Finds the host that a joining machine is, by the serial number or UUID with which it was registered.
 
-use crate::{Digest, Host, Name, Rejection, State, common::retry::stable_hash, rejection::Code};
+use crate::{
+    Digest, Host, LEVEL_ROLLOUTS, Name, Rejection, State, common::retry::stable_hash,
+    rejection::Code,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -10,6 +13,8 @@ pub const SERIAL: &str = "muster/serial";
 pub const UUID: &str = "muster/uuid";
 /// The annotation of a host that cannot join until an operator removes it.
 pub const APPROVAL: &str = "muster/approval";
+/// The annotation of a host that a joining machine has registered, with a hash of that machine's key.
+pub const CLAIM: &str = "muster/machine";
 
 /// Beginnings of the texts that firmware has in place of a serial number.
 const PLACEHOLDERS: [&str; 14] = [
@@ -102,7 +107,7 @@ pub enum Admission {
     Joins(Name),
     /// It is this host, which is not approved yet.
     Waits(Name),
-    /// It is unknown, and has to be registered for approval under this name, with these annotations.
+    /// It is unknown, and has to be registered under this name, with these annotations.
     Unknown(Name, BTreeMap<String, String>),
 }
 
@@ -188,29 +193,33 @@ impl State {
             return Ok(answer(row));
         }
         let named = self.host(tenant, asked);
+        // Machines of one disk image share their name, and often a placeholder for the serial number.
+        let is_new = self.globals.feature_level >= LEVEL_ROLLOUTS;
+        let may_be_clone = is_new && !machine.serial.is_empty() && machine.serial_key().is_none();
         if !rules.approval {
-            return match found.first().copied().or(named.filter(|row| !of(row).keys().is_empty())) {
-                Some(row) => {
-                    let message = format!(
-                        "host {} is registered for another machine; this one has serial number {:?} and UUID {:?}",
-                        row.meta.name, machine.serial, machine.uuid
-                    );
-                    Err(Rejection {
-                        remedy: "correct the registration, or choose another name".to_owned(),
-                        ..Code::HostEnrolled.reject(message).at("host")
-                    })
-                }
-                None => Ok(named.map_or_else(|| Admission::Joins(asked.clone()), answer)),
-            };
+            match found.first().copied().or(named.filter(|row| !of(row).keys().is_empty())) {
+                Some(row) => return Err(registered_for_another(row, machine)),
+                None if may_be_clone && !named.is_some_and(|row| row.declared_lost) => {}
+                None => return Ok(named.map_or_else(|| Admission::Joins(asked.clone()), answer)),
+            }
         }
-        // Fresh machines often share a name.
-        let hash = stable_hash([asked.as_str(), &machine.serial, &machine.uuid]);
-        let spare = Name::new(&format!("{:.54}-{:08x}", asked.as_str(), hash >> 32))
-            .unwrap_or_else(|_| asked.clone());
-        let is_own = |row: &&Host| {
-            of(row).keys().is_empty() && row.agent_key.is_none_or(|known| known == key)
+        let claim = format!("{:016x}", stable_hash([key.to_string().as_str()]));
+        let spare = |hash: u64| {
+            Name::new(&format!("{:.54}-{:08x}", asked.as_str(), hash >> 32))
+                .unwrap_or_else(|_| asked.clone())
         };
-        if let Some(row) = named.filter(is_own).or(self.host(tenant, &spare).filter(is_own)) {
+        let former = spare(stable_hash([asked.as_str(), &machine.serial, &machine.uuid]));
+        let spare = if is_new { spare(stable_hash([claim.as_str()])) } else { former.clone() };
+        let is_own = |row: &&Host| {
+            let claimed = row.meta.annotations.get(CLAIM).map(|own| *own == claim);
+            of(row).keys().is_empty()
+                && match row.agent_key {
+                    Some(known) => known == key,
+                    None => claimed != Some(false),
+                }
+        };
+        let rows = [asked, &spare, &former].map(|name| self.host(tenant, name));
+        if let Some(row) = rows.into_iter().flatten().find(is_own) {
             return Ok(answer(row));
         }
         let ids = [
@@ -222,10 +231,21 @@ impl State {
         });
         let annotations = free
             .map(|(name, text, _)| (name.to_owned(), text.trim().to_owned()))
-            .chain([(APPROVAL.to_owned(), "pending".to_owned())]);
+            .chain([(APPROVAL.to_owned(), "pending".to_owned())])
+            .filter(|_| rules.approval)
+            .chain(is_new.then(|| (CLAIM.to_owned(), claim.clone())));
         Ok(Admission::Unknown(
             if named.is_some() { spare } else { asked.clone() },
             annotations.collect(),
         ))
     }
+}
+
+fn registered_for_another(row: &Host, machine: &MachineId) -> Rejection {
+    let message = format!(
+        "host {} is registered for another machine; this one has serial number {:?} and UUID {:?}",
+        row.meta.name, machine.serial, machine.uuid
+    );
+    let remedy = "correct the registration, or choose another name".to_owned();
+    Rejection { remedy, ..Code::HostEnrolled.reject(message).at("host") }
 }

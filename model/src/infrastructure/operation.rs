@@ -1,7 +1,10 @@
 //! Operations: work on the machines themselves. Each host has its runs, which are its desired and its current state.
 
 use super::invalid;
-use crate::{Digest, Host, Labels, Name, Rejection, Revision, Timestamp, Uid, limits::MEMBERS_MAX};
+use crate::{
+    Added, Digest, Host, Labels, Name, Rejection, Revision, Timestamp, Uid,
+    limits::{MEMBERS_MAX, SOAK_MAX_MS},
+};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -52,6 +55,9 @@ pub struct Operation {
     /// Whether it ignores windows and freezes.
     #[serde(default)]
     pub now: bool,
+    /// Time for which a host and its jobs have to stay healthy afterwards, in ms; `None`: the usual one.
+    #[serde(default)]
+    pub soak_ms: Added<1523, Option<u64>>,
 }
 
 impl Operation {
@@ -61,6 +67,9 @@ impl Operation {
         }
         if self.hosts.len() > MEMBERS_MAX || self.selector.len() > 10 {
             return invalid("hosts", "an operation names at most 10,000 hosts and 10 labels");
+        }
+        if self.soak_ms.is_some_and(|soak_ms| soak_ms > SOAK_MAX_MS) {
+            return invalid("soak", "soak is longer than 30 days");
         }
         if self.repeat && self.action != HostAction::Update {
             return invalid("repeat", "only an update can be repeated");
@@ -127,6 +136,8 @@ pub struct HostRun {
     pub id: Revision,
     /// The agent's last word about it.
     pub text: String,
+    /// The facts by which its effect is judged, from its begin on.
+    pub check: Added<1524, Option<Box<super::RunCheck>>>,
 }
 
 impl Host {

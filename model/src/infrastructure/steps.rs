@@ -3,10 +3,10 @@
 //! One host goes first. Once a host has succeeded, `parallel` hosts work at a time, but never two of one cluster. After a
 //! failure no further host begins.
 
-use super::{HostAction, HostRun, HostRunState, Maintenance, Operation};
+use super::{HostRun, HostRunState, Maintenance, Operation, obstacle::takes_jobs_down};
 use crate::{
-    Component, Host, HostState, LEVEL_INFRASTRUCTURE, Name, Object, ObjectSpec, State, Timestamp,
-    Uid, limits::HOST_RUNS_MAX, state::index::in_contact,
+    Component, Host, HostState, LEVEL_INFRASTRUCTURE, LEVEL_ROLLOUTS, Name, Object, ObjectSpec,
+    State, Timestamp, Uid, limits::HOST_RUNS_MAX, state::index::in_contact,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,8 +16,6 @@ const POLICY_PAUSE_MS: u64 = 20 * 3_600_000;
 
 /// The text of a run whose command may still go on.
 pub(crate) const DELETED_WHILE_RUNNING: &str = "the operation was deleted while it ran here";
-/// The other hosts of its cluster wait this long.
-const DELETED_PAUSE_MS: u64 = 15 * 60_000;
 
 /// The hosts of an operation, by the state of their newest run.
 pub type OperationCounts = BTreeMap<HostRunState, u32>;
@@ -81,6 +79,39 @@ impl State {
         all.map(|(_, row)| row).filter(|row| operation.includes(row))
     }
 
+    /// The hosts that wait, in their order, and whether a success that `counts` lets them go together.
+    fn waiting_hosts<'a>(
+        &'a self,
+        tenant: &'a Name,
+        uid: Uid,
+        counts: impl Fn(&HostRun) -> bool,
+    ) -> (Vec<&'a Host>, bool) {
+        let runs = |state| self.runs_in(tenant, uid, state);
+        let mut waiting: Vec<&Host> = runs(HostRunState::Waiting).map(|(host, _)| host).collect();
+        if waiting.is_empty() {
+            return (waiting, false);
+        }
+        // The hosts that have failed go first and alone, so that a retry without a repair breaks no further one.
+        let is_retried = |host: &Host| {
+            self.globals.feature_level >= LEVEL_ROLLOUTS && host.failed_try(uid).is_some()
+        };
+        let is_first = |host: &&Host| in_contact(host) && is_retried(host);
+        if waiting.iter().any(is_first) || runs(HostRunState::Running).any(|it| is_retried(it.0)) {
+            waiting.retain(is_first);
+            return (waiting, false);
+        }
+        let successes = || runs(HostRunState::Succeeded).filter(|(_, run)| counts(run));
+        let mut is_proven =
+            successes().any(|(_, run)| run.check.as_ref().is_none_or(|it| it.had_jobs));
+        if !is_proven && self.globals.feature_level >= LEVEL_ROLLOUTS {
+            // A host without jobs proves little, so it neither goes first nor lets those with jobs go together.
+            let is_idle = |host: &Host| !self.run_check(tenant, &host.meta.name).had_jobs;
+            waiting.sort_by_cached_key(|host| is_idle(host));
+            is_proven = successes().next().is_some() && is_idle(waiting[0]);
+        }
+        (waiting, is_proven)
+    }
+
     /// The runs of an operation that change now: host, new state and text. `Waiting` adds a run.
     pub fn operation_steps(
         &self,
@@ -88,17 +119,20 @@ impl State {
         row: &Object,
         maintenance: &Maintenance<'_>,
         now: Timestamp,
-    ) -> Vec<(Name, HostRunState, &'static str)> {
+    ) -> Vec<(Name, HostRunState, String)> {
         let ObjectSpec::Operation(operation) = &row.spec else { return Vec::new() };
         let runs = |state| self.runs_in(tenant, row.meta.uid, state);
-        let step = |host: &Host, state, text| (host.meta.name.clone(), state, text);
-        let overdue = runs(HostRunState::Running)
-            .filter(|(_, run)| run.since.plus_ms(run.action.deadline_ms()) <= now);
-        let mut steps: Vec<_> = overdue
-            .map(|(host, _)| {
-                step(host, HostRunState::Failed, "the host did not report its result in time")
-            })
-            .collect();
+        let step =
+            |host: &Host, state, text: &str| (host.meta.name.clone(), state, text.to_owned());
+        let failure = |(host, run): (&Host, &HostRun)| {
+            let text = match run.watched() {
+                Some(_) => self.watch_failure((tenant, host), (operation, run), now),
+                None => (run.since.plus_ms(run.action.deadline_ms()) <= now)
+                    .then(|| "the host did not report its result in time".to_owned()),
+            };
+            Some(step(host, HostRunState::Failed, &text?))
+        };
+        let mut steps: Vec<_> = runs(HostRunState::Running).filter_map(failure).collect();
         if !steps.is_empty() || runs(HostRunState::Failed).next().is_some() {
             return steps;
         }
@@ -117,13 +151,12 @@ impl State {
                     .map(|host| step(host, HostRunState::Waiting, "")),
             );
         }
-        let mut waiting = runs(HostRunState::Waiting).peekable();
-        let is_proven = waiting.peek().is_some()
-            && runs(HostRunState::Succeeded).any(|(_, run)| !operation.repeat || is_recent(run));
+        let (waiting, is_proven) =
+            self.waiting_hosts(tenant, row.meta.uid, |run| !operation.repeat || is_recent(run));
         let limit = if is_proven { operation.parallel as usize } else { 1 };
         let (mut room, mut busy) =
             (limit.saturating_sub(runs(HostRunState::Running).count()), BTreeSet::new());
-        for (host, _) in waiting {
+        for host in waiting {
             if host.state == HostState::Untrusted
                 || host.meta.deletion.is_some()
                 || operation.repeat && !operation.includes(host)
@@ -153,57 +186,4 @@ impl State {
         }
         steps
     }
-
-    /// Why a host cannot begin, apart from its turn.
-    pub fn obstacle_of_run(
-        &self,
-        tenant: &Name,
-        operation: &Operation,
-        host: &Host,
-        maintenance: &Maintenance<'_>,
-    ) -> Option<String> {
-        if !in_contact(host) {
-            return Some("waiting for the host, which is out of contact".to_owned());
-        }
-        if let Some(wait) = (!operation.now)
-            .then(|| maintenance.of_host(&host.meta.name, operation.repeat))
-            .flatten()
-        {
-            return Some(wait.text);
-        }
-        if let Some(other) = host.present_run() {
-            return Some(format!("waiting for operation {}", other.operation));
-        }
-        let cluster = self
-            .cluster(tenant, self.cluster_of(tenant, &host.meta.name)?)
-            .filter(|_| takes_jobs_down(operation.action))?;
-        let is_down = |other: &&Name| {
-            self.host(tenant, other).is_some_and(|other| {
-                other.meta.name != host.meta.name && may_be_down(other, maintenance.now)
-            })
-        };
-        cluster
-            .spec
-            .members
-            .iter()
-            .find(is_down)
-            .map(|other| format!("waiting for host {other} of the same cluster"))
-    }
-}
-
-/// Whether a run has taken a host down: it goes on, it has lost its host, or its operation was deleted a moment ago.
-fn may_be_down(host: &Host, now: Timestamp) -> bool {
-    let begun = host.runs.iter().filter(|run| run.id.0 > 0).max_by_key(|run| run.id);
-    begun.filter(|run| takes_jobs_down(run.action)).is_some_and(|run| match run.state {
-        HostRunState::Running => true,
-        HostRunState::Failed => !in_contact(host) && !host.declared_lost,
-        HostRunState::Skipped => {
-            run.text == DELETED_WHILE_RUNNING && now < run.since.plus_ms(DELETED_PAUSE_MS)
-        }
-        HostRunState::Waiting | HostRunState::Succeeded => false,
-    })
-}
-
-fn takes_jobs_down(action: HostAction) -> bool {
-    !matches!(action, HostAction::Upgrade(_))
 }

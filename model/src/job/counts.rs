@@ -1,10 +1,13 @@
 //! The health of a job, and counts of an application's jobs by health. The rollup adds them up.
 
 use crate::{
-    Job, JobError, Name, Phase, Placement, Revision, State, state::deadlines::PROGRESS_DEADLINE,
-    state::index::in_contact,
+    Job, JobError, Name, Phase, Placement, Revision, State, limits::BROKEN_ATTEMPTS,
+    state::deadlines::PROGRESS_DEADLINE, state::index::in_contact,
 };
 use std::collections::BTreeMap;
+
+/// The reason of a running copy that listens only on loopback at a port that a route names.
+pub const LOOPBACK: &str = "LOOPBACK";
 
 /// The health of one job: a function of its row and of whether its hosts are in contact.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -138,6 +141,18 @@ pub(crate) fn worst_error(job: &Job) -> Option<&JobError> {
         current.error.as_deref().filter(|_| in_force)
     });
     errors.max_by_key(|error| error.attempt)
+}
+
+/// The trouble of a job that has failed for good, made no progress, or keeps failing.
+pub(crate) fn breakage(job: &Job) -> Option<String> {
+    let error = worst_error(job);
+    let keeps_failing = error.is_some_and(|error| error.attempt >= BROKEN_ATTEMPTS);
+    let is_broken = has_failed(job) || is_stalled(job) || keeps_failing;
+    let error = error.map(|it| (&it.reason, &it.text));
+    let trouble = job.trouble.as_ref().map(|it| (&it.reason, &it.text));
+    (job.active && is_broken && !runs_current_spec(job)).then(|| {
+        error.or(trouble).map_or("failed".to_owned(), |(reason, text)| format!("{reason}: {text}"))
+    })
 }
 
 /// Whether the job missed its progress deadline.

@@ -1,7 +1,7 @@
 //! Chooses the numbers of a copy's ports on its host.
 
 use crate::{
-    Host, JobKey, Name, PortNumbers, State, Workload,
+    FreedPort, Host, JobKey, Name, PortNumbers, State, Workload,
     limits::{PORT_FROM, PORT_TO},
 };
 use std::{
@@ -10,7 +10,7 @@ use std::{
 };
 
 /// The ports that muster may choose on a host.
-fn range(host: &Host) -> std::ops::RangeInclusive<u16> {
+pub(crate) fn range(host: &Host) -> std::ops::RangeInclusive<u16> {
     match (host.agent.port_from, host.agent.port_to) {
         (0, _) => PORT_FROM..=PORT_TO,
         (from, to) => from..=to,
@@ -44,9 +44,12 @@ pub(crate) fn choose(
     }
     for name in wanted.iter().filter(|(_, number)| number.is_none()).map(|(name, _)| name) {
         let had = before.as_deref().and_then(|before| before.get(name)).copied();
-        let free = |number: &u16| !taken.contains(number);
+        let is_own = |port: &&FreedPort| port.job == *key && port.name == *name;
+        let routed = row.freed_ports.iter().filter(|port| !is_own(port));
+        let routed: BTreeSet<u16> = routed.map(|port| port.number).collect();
+        let free = |number: &u16| !taken.contains(number) && !routed.contains(number);
         let number = match had {
-            Some(had) if !move_on => Some(had).filter(free),
+            Some(had) if !move_on => Some(had).filter(|had| !taken.contains(had)),
             _ => None,
         };
         let after = had.filter(|_| move_on).unwrap_or(0);

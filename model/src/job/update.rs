@@ -3,6 +3,7 @@
 use crate::{
     Job, JobKey, Name, Obstacle, OnDisconnect, Placement, Resources, State, Workload,
     common::feature_level::LEVEL_VOLUMES,
+    deployment::surge,
     deployment::workload::{expected_workload, has_stopped},
     feasible,
     job::feasible::{able, fits},
@@ -99,12 +100,15 @@ pub fn update_obstacle(
     Some(format!("the update needs the value {value} of secret {name}, which is not set"))
 }
 
-/// Whether an update has nothing to do now: it is held for a reason that still applies, the update of another copy
-/// is held, other jobs of the deployment are about to make room, or a newly required deployment does not run yet.
+/// Whether an update has nothing to do now.
 pub(crate) fn waits(state: &State, key: &JobKey, job: &Job, workload: &Workload) -> bool {
-    if state.provider_before_update(key, job, workload).is_some()
-        || waits_for_task(state, key, job, workload)
-    {
+    is_blocked(state, key, job, workload) || surge::holds_back(state, key, job, workload)
+}
+
+/// Whether an update is held for a reason that still applies, the update of another copy
+/// is held, other jobs of the deployment are about to make room, or a newly required deployment does not run yet.
+fn is_blocked(state: &State, key: &JobKey, job: &Job, workload: &Workload) -> bool {
+    if waits_for_others(state, key, job, workload) {
         return true;
     }
     match job.held.as_deref().filter(|held| held.spec_revision == workload.spec_revision) {
@@ -116,6 +120,11 @@ pub(crate) fn waits(state: &State, key: &JobKey, job: &Job, workload: &Workload)
                 || is_room_coming(state, key, &copy.host)
         }),
     }
+}
+
+/// Whether an update waits for a required deployment, a database, a task or a migration.
+pub(crate) fn waits_for_others(state: &State, key: &JobKey, job: &Job, next: &Workload) -> bool {
+    state.provider_before_update(key, job, next).is_some() || waits_for_task(state, key, job, next)
 }
 
 /// Whether a copy would start the workload before its databases, tasks and migrations. A job without a copy waits for a host.

@@ -2,8 +2,8 @@
 
 use super::{Route, is_host_name};
 use crate::{
-    Contact, Copies, HostState, Job, JobKey, LEVEL_ROUTES, Name, OnDisconnect, Phase, Placement,
-    State, limits::ROUTED_PORTS_MAX,
+    Contact, Copies, Host, HostState, Job, JobKey, LEVEL_ROUTES, Name, OnDisconnect, Phase,
+    Placement, State, limits::ROUTED_PORTS_MAX,
 };
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, net::IpAddr};
@@ -99,6 +99,14 @@ pub fn changes_endpoints(before: Option<&Job>, after: Option<&Job>) -> bool {
     facts(before) != facts(after)
 }
 
+impl Host {
+    /// Its address in routing tables. An agent may report any text, and other hosts write it into their files.
+    pub fn routed_address(&self) -> Option<String> {
+        let address = self.agent.addresses.first()?.to_ascii_lowercase();
+        Some(address).filter(|text| text.parse::<IpAddr>().is_ok() || is_host_name(text))
+    }
+}
+
 impl State {
     /// The table of a host's cluster; empty if the host is not trusted, or its agent cannot keep it.
     pub fn routing_table(&self, tenant: &Name, host: &Name) -> RoutingTable {
@@ -161,10 +169,7 @@ impl State {
             let host = self
                 .host(&key.tenant, &copy.host)
                 .filter(|host| host.state != HostState::Untrusted)?;
-            // An agent may report any text, and other hosts write it into their files.
-            let address = host.agent.addresses.first()?.to_ascii_lowercase();
-            let address = Some(address)
-                .filter(|text| text.parse::<IpAddr>().is_ok() || is_host_name(text))?;
+            let address = host.routed_address()?;
             let host_lost = !matches!(host.contact, Contact::Connected { .. });
             let workload = &copy.scheduled.workload;
             let has_ended = host_lost

@@ -51,7 +51,8 @@ pub(crate) fn of_deployment(deployment: &Deployment) -> Option<Timestamp> {
             RolloutPhase::Soaking(until) => Some(until),
             RolloutPhase::Updating | RolloutPhase::Paused | RolloutPhase::Held => None,
         });
-    of_grace(deployment).into_iter().chain(soaks).min()
+    let restart = deployment.restart.as_ref().and_then(|restart| restart.soaks_until);
+    of_grace(deployment).into_iter().chain(soaks).chain(restart).min()
 }
 
 /// When the `replace` jobs of a lost host may get a second copy.

@@ -327,7 +327,8 @@ impl State {
         self.dirty.deployment_clusters.insert(key.clone());
         self.dirty.deployments.insert((key.0.clone(), key.1.clone()));
         self.dirty.clusters.insert((key.0.clone(), key.2.clone()));
-        let runs = |part: Option<&DeploymentCluster>| part.map(|part| *part.runs);
+        let runs =
+            |part: Option<&DeploymentCluster>| part.map(|part| (*part.runs, part.pinned.clone()));
         let ran = runs(self.deployment_clusters.get(&key));
         let moves = ran != runs(part.as_ref());
         match part {

@@ -3,6 +3,7 @@
 use crate::{
     Assignment, Cluster, Deployment, DeploymentCluster, DueItem, Host, HostState, Job, JobKey,
     Name, ReportNumber, Resources, Revision, Scheduled, Slot, State, Timestamp, Uid, Workload,
+    deployment::restart::with_restart,
     job::first_key,
     job::resolve::resolved,
     state::index::{Triple, WorkloadKey},
@@ -230,7 +231,10 @@ impl State {
             Some(Order {
                 key: key.clone(),
                 assignment: placement.assignment,
-                scheduled: resolved(self, key, host, self.order_in_force(key, placement)?),
+                scheduled: with_restart(
+                    resolved(self, key, host, self.order_in_force(key, placement)?),
+                    placement,
+                ),
                 data_elsewhere: job.data_on.as_ref().is_some_and(|other| other != host),
                 deployment: self.deployment(tenant, &key.deployment).map(|row| row.meta.uid),
             })

@@ -143,7 +143,7 @@ impl State {
     }
 
     /// The tasks and databases of a tenant.
-    pub(crate) fn task_owners<'a>(
+    pub fn task_owners<'a>(
         &'a self,
         tenant: &'a Name,
     ) -> impl Iterator<Item = (TaskOwner, &'a Object)> {

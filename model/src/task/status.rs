@@ -35,7 +35,7 @@ impl TaskState {
 
 impl TaskTarget {
     /// Whether the last run of a schedule failed or was missed. An overlap is no failure.
-    fn has_failed_last(&self) -> bool {
+    pub fn has_failed_last(&self) -> bool {
         matches!(self.last, Some(TaskState::Failed | TaskState::Unknown | TaskState::Expired))
     }
 }

@@ -184,7 +184,8 @@ impl Manifests {
             }
             _ => entry.document.patch((schema, trial.so_far()), &self.tenant, present.as_ref()),
         };
-        trial.add(change.map_err(Failure::Invalid)?).map_err(one)
+        let add = if self.mode == ApplyMode::Patch { Trial::add_patch } else { Trial::add };
+        add(trial, change.map_err(Failure::Invalid)?).map_err(one)
     }
 }
 

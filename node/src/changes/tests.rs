@@ -201,3 +201,28 @@ async fn later_manifest_of_the_same_resource_builds_on_the_earlier_one() {
         [(1, "UNKNOWN_CLUSTER".into(), "metadata.name".into())]
     );
 }
+
+#[tokio::test]
+async fn settings_without_effect_get_a_warning() {
+    let node = start().await;
+    for (mode, manifest, codes) in [
+        (
+            ApplyMode::Merge,
+            "kind: Window, metadata: {name: old}, spec: {freeze: true, start: 2001-12-20, end: 2001-12-28}",
+            &["WINDOW_PAST"][..],
+        ),
+        (
+            ApplyMode::Merge,
+            "kind: Window, metadata: {name: new}, spec: {freeze: true, start: 2001-12-20, end: 2101-12-28}",
+            &[],
+        ),
+        (
+            ApplyMode::Patch,
+            "kind: Deployment, metadata: {name: shop}, spec: {strategy: {maxSurge: 1}}",
+            &["SURGE_IGNORED"],
+        ),
+    ] {
+        let warnings = send(&node, request(mode, &[manifest])).await.unwrap().warnings;
+        assert_eq!(warnings.iter().map(|it| &*it.code).collect::<Vec<_>>(), codes, "{manifest}");
+    }
+}

@@ -1,6 +1,6 @@
 //! Tries changed resources one after the other on a fork of the state, and makes one command of them.
 
-use super::{required, warnings};
+use super::{required, restart, warnings};
 use crate::{
     NodeContext,
     service::{databases::missing_seeds, deleted_releases, forecast, rejected},
@@ -89,7 +89,7 @@ impl<L: Ledger> Trial<L> {
         let resource =
             Target::of(&change.document).map(|target| target.resource).unwrap_or_default();
         let mut command = api::convert::draft::command(change.document.clone())?;
-        check_restart(&self.after, &command)?;
+        restart::check_not_held(&self.after, &command)?;
         let (outcome, _) = self.context.try_on(&mut self.after, self.caller.clone(), &command);
         outcome.result.map_err(|rejection| change.in_written_order(rejection))?;
         if !self.resources.insert(resource) {
@@ -101,6 +101,15 @@ impl<L: Ledger> Trial<L> {
         self.fields.push(change.fields);
         self.warnings.extend(change.warnings);
         Ok(())
+    }
+
+    /// Adds a patched resource.
+    pub(super) fn add_patch(&mut self, change: Change) -> Result<(), Rejection> {
+        let command = api::convert::draft::command(change.document.clone())?;
+        match restart::of_running_versions(&self.after, &command) {
+            Some(restart) => self.add_command(restart),
+            None => self.add(change),
+        }
     }
 
     /// Adds a resource that has no manifest.
@@ -166,6 +175,9 @@ impl<L: Ledger> Trial<L> {
                 .chain(of_clusters)
                 .chain(of_charts)
                 .chain(self.commands.iter().filter_map(warnings::of_metered_label))
+                .chain(
+                    self.commands.iter().filter_map(|it| warnings::of_past_window(&self.after, it)),
+                )
                 .chain(self.commands.iter().flat_map(|it| required::warnings(&self.after, it)))
                 .collect(),
             forecast: None,
@@ -194,30 +206,4 @@ fn deployment_of(command: &Command) -> Option<(&Name, &Name)> {
         Command::ApplyDeployment { tenant, draft, .. } => Some((tenant, &draft.name)),
         _ => None,
     }
-}
-
-/// Rejects the restart of a deployment whose update is held. It would try that update again, and not restart the
-/// version that runs.
-fn check_restart(state: &State, command: &Command) -> Result<(), Rejection> {
-    let Command::ApplyDeployment { tenant, draft, spec } = command else { return Ok(()) };
-    let Some(row) = state.deployment(tenant, &draft.name) else { return Ok(()) };
-    let held = row.rollout.as_ref().filter(|rollout| rollout.phase == model::RolloutPhase::Held);
-    let is_restart = (spec.restarts, &spec.restarts_of)
-        != (row.spec.restarts, &row.spec.restarts_of)
-        && spec.runs_like(&row.spec);
-    if !is_restart || held.is_none_or(|rollout| row.spec_at(rollout.stable).1.runs_like(&row.spec))
-    {
-        return Ok(());
-    }
-    let name = &draft.name;
-    let message = format!("an update of {name} is held, and a restart would try it again");
-    let remedy = format!(
-        "run `muster rollback {name}` first, or try the update again with `muster rollout resume {name}`"
-    );
-    Err(crate::rpc::grpc_status::rejection(
-        model::Class::FailedPrecondition,
-        "UPDATE_IS_HELD",
-        &message,
-        &remedy,
-    ))
 }

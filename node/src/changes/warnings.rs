@@ -26,6 +26,7 @@ pub(super) fn of_deployment(state: &State, tenant: &Name, name: &Name) -> Vec<v1
     let all = [
         ("UNCERTIFIED", deployment.flag().map(|text| format!("{text}{no_start}"))),
         ("NO_MATCHING_CLUSTER", unmatched),
+        ("SURGE_IGNORED", surge_ignored(state, tenant, deployment)),
         ("VOLUME_UNUSED", dropped_volumes(state, tenant, deployment)),
         ("STOP_WITHOUT_FAILOVER", stop_without_failover(state, tenant, deployment)),
     ];
@@ -86,6 +87,29 @@ pub(super) fn of_metered_label(command: &model::Command) -> Option<v1::Warning> 
             "{label}={value} of {} makes no host metered: write true or false",
             draft.name
         ),
+    })
+}
+
+/// Names a single window or freeze that has ended in every time zone that it may have.
+pub(super) fn of_past_window(state: &State, command: &model::Command) -> Option<v1::Warning> {
+    let model::Command::ApplyObject { tenant, draft, spec } = command else { return None };
+    let ObjectSpec::Window(window) = &**spec else { return None };
+    let zone = if window.time_zone.is_empty() { "Etc/GMT+12" } else { &window.time_zone };
+    let (now, name) = (state.globals.time, &draft.name);
+    let calendar = api::schedule::calendar(window, zone, now).ok()?;
+    calendar.intervals.iter().all(|interval| interval.end <= now).then(|| v1::Warning {
+        resource: format!("tenants/{tenant}/windows/{name}"),
+        code: "WINDOW_PAST".to_owned(),
+        message: format!("window {name} lies wholly in the past; check its dates"),
+    })
+}
+
+/// Says that no application of a deployment can have the extra copies that its strategy asks for.
+fn surge_ignored(state: &State, tenant: &Name, row: &Deployment) -> Option<String> {
+    let mut workloads = state.workloads_of(tenant, &row.meta.name, row.workload_revision);
+    (*row.spec.strategy.max_surge > 0 && !workloads.any(|(_, it)| it.can_surge())).then(|| {
+        "maxSurge has no effect: it needs a stateless application whose ports are all automatic"
+            .to_owned()
     })
 }
 

@@ -85,7 +85,7 @@ impl<'a> View<'a> {
         let error = copy.and_then(|copy| copy.current.as_ref()).and_then(|current| {
             current.error.as_deref().filter(|error| match error.reason.as_str() {
                 "STOPPED" => false,
-                "DRIFT" => true,
+                "DRIFT" | model::LOOPBACK => true,
                 "UNREADY" => self.now.since_ms(job.progress_since) > UNREADY_MS,
                 // Between two crashes a job runs for a moment.
                 _ => !(current.phase == Phase::Running && current.stable),

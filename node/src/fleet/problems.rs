@@ -1,13 +1,17 @@
 //! Groups all that is wrong by its cause, and finds the labels that set the affected clusters apart.
 
-use super::{View, counted, cut, health, rows::Item, small};
+mod hosts;
+mod routes;
+mod work;
+
+pub(crate) use routes::RouteFacts;
+
+use super::{View, counted, cut, rows::Item, small};
 use api::{
     convert::time_to_proto,
     v1::{self, Health},
 };
-use model::{
-    Cluster, Contact, Deployment, DeploymentState, Name, Revision, RolloutPhase, Timestamp,
-};
+use model::{Cluster, Deployment, DeploymentState, Name, Revision, RolloutPhase, Timestamp};
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
@@ -16,12 +20,6 @@ use std::{
 const EXAMPLES_MAX: usize = 5;
 const SHARED_MAX: usize = 3;
 const TEXT_MAX: usize = 500;
-
-/// Clusters that lose contact this soon after each other probably have one cause, in ms.
-const BURST_MS: u64 = 60_000;
-
-const STOP_JOBS_WAIT: &str = "These jobs move after their stopAfter, or after 24 hours if the host \
-    has not reported since a restore. Declare a host lost only if its machine is off.";
 
 /// One cause, before it becomes a message.
 pub(super) struct Found<'a> {
@@ -47,6 +45,12 @@ impl<'a> Found<'a> {
         self.clusters.extend(item.cluster(view));
         self.cases.push(item);
         self.since = self.since.min(since);
+    }
+
+    fn add_cluster(&mut self, view: View<'a>, cluster: &Name, since: Timestamp) {
+        if let Some(row) = view.state.cluster(view.tenant, cluster) {
+            self.add(view, Item::Cluster(row), since);
+        }
     }
 
     /// Its clusters by name if there are few, or else their number.
@@ -89,10 +93,16 @@ impl<'a> View<'a> {
         {
             all.extend(self.of_jobs(row));
             all.extend(self.of_rollout(row));
+            all.extend(self.of_migrations(row));
+            all.extend(self.of_waiting_update(row));
         }
         if only.is_none() {
             all.extend(self.of_lost_clusters());
             all.extend(self.of_hosts());
+            all.extend(self.of_unapproved_hosts());
+            all.extend(self.of_tasks());
+            all.extend(self.of_operations());
+            all.extend(self.of_routes());
         }
         all.sort_by_key(|found| {
             (found.health, Reverse(found.clusters.len()), Reverse(found.since))
@@ -173,6 +183,10 @@ impl<'a> View<'a> {
             ..Found::new(format!("{kind}/{name}"), health, row.status.since)
         };
         let halted = row.rollout.as_deref().and_then(|rollout| match rollout.phase {
+            RolloutPhase::Held if row.is_relabelling() => {
+                let title = format!("{name} failed with the settings that changed labels select");
+                Some(found("held", Health::Failing, title, &rollout.reason))
+            }
             RolloutPhase::Held => {
                 let title = format!(
                     "The update of {name} to {version} failed, and {} runs again",
@@ -213,104 +227,16 @@ impl<'a> View<'a> {
             }
             _ => None,
         };
-        [halted, flagged, other].into_iter().flatten().collect()
-    }
-
-    /// One problem for each burst of lost clusters, one for all others, and one for clusters that never had contact.
-    fn of_lost_clusters(self) -> Vec<Found<'a>> {
-        let mut new = Found::new("new".to_owned(), Health::Idle, self.now);
-        let mut lost = Vec::new();
-        for (cluster, reach) in self
-            .clusters()
-            .map(|cluster| (cluster, self.reach(cluster)))
-            .filter(|(_, reach)| reach.connected == 0)
-        {
-            match reach.lost {
-                0 => new.add(self, Item::Cluster(cluster), cluster.meta.created_at),
-                _ => lost.push((reach.lost_at, cluster)),
-            }
-        }
-        lost.sort_by_key(|(at, _)| *at);
-        let (mut all, mut single) =
-            (Vec::new(), Found::new("lost".to_owned(), Health::Lost, self.now));
-        for burst in lost.chunk_by(|one, next| next.0.since_ms(one.0) <= BURST_MS) {
-            match burst {
-                [(first, _), .., (last, _)] => {
-                    let mut found = Found::new(format!("lost/{}", first.0), Health::Lost, *first);
-                    burst
-                        .iter()
-                        .for_each(|(at, cluster)| found.add(self, Item::Cluster(cluster), *at));
-                    found.title = format!(
-                        "{} lost contact within {} s",
-                        found.places(),
-                        last.since_ms(*first).div_ceil(1_000).max(1)
-                    );
-                    all.push(found);
-                }
-                _ => burst
-                    .iter()
-                    .for_each(|(at, cluster)| single.add(self, Item::Cluster(cluster), *at)),
-            }
-        }
-        single.title = format!(
-            "{} {} out of contact",
-            single.places(),
-            if single.cases.len() == 1 { "is" } else { "are" }
-        );
-        all.push(single);
-        all.iter_mut().for_each(|found| {
-            found.text = "Pending updates follow when the hosts return.".to_owned()
+        let restart = row.restart.as_deref().filter(|restart| !restart.failure.is_empty());
+        let restart = restart.map(|restart| {
+            found(
+                "restart",
+                Health::Failing,
+                format!("The restart of {name} failed"),
+                &restart.failure,
+            )
         });
-        (new.title, new.text) = (
-            format!("No host has connected in {}", new.places()),
-            "Start an agent, and add its host to the cluster.".to_owned(),
-        );
-        all.into_iter().chain([new]).filter(|found| !found.cases.is_empty()).collect()
-    }
-
-    /// Lost hosts of clusters that are in contact, and the problems that agents report.
-    fn of_hosts(self) -> Vec<Found<'a>> {
-        let mut groups = BTreeMap::new();
-        for host in self.hosts() {
-            let item = Item::Host(host);
-            let is_lost = matches!(host.contact, Contact::Lost { .. }) && !host.declared_lost && {
-                let cluster =
-                    item.cluster(self).and_then(|name| self.state.cluster(self.tenant, name));
-                cluster.is_none_or(|cluster| self.reach(cluster).connected > 0)
-            };
-            let waits = || self.state.next_stop_wait(self.tenant, &host.meta.name).is_some();
-            let lost = is_lost.then(|| if waits() { STOP_JOBS_WAIT } else { "" });
-            for text in health::reported(host).chain(lost) {
-                let found = groups.entry(text).or_insert_with(|| {
-                    Found::new(format!("hosts/{}", cut(text, 60)), Health::Degraded, self.now)
-                });
-                found.add(self, item, item.since(self));
-            }
-        }
-        let titled = |(text, found): (&str, Found<'a>)| {
-            let (hosts, is, reports) = match found.cases[..] {
-                [one] => (format!("Host {}", one.name()), "is", "reports"),
-                _ => (counted(found.cases.len(), "host"), "are", "report"),
-            };
-            match text {
-                "" => Found {
-                    title: format!("{hosts} {is} out of contact"),
-                    text: "Declare a host lost if it will not return.".to_owned(),
-                    ..found
-                },
-                STOP_JOBS_WAIT => Found {
-                    title: format!("{hosts} {is} out of contact, and may still run stop jobs"),
-                    text: text.to_owned(),
-                    ..found
-                },
-                _ => Found {
-                    title: format!("{hosts} {reports} a problem"),
-                    text: text.to_owned(),
-                    ..found
-                },
-            }
-        };
-        groups.into_iter().map(titled).collect()
+        [halted, restart, flagged, other].into_iter().flatten().collect()
     }
 
     /// The clusters that lack a problem although they could have it. `healthy` are all healthy clusters.

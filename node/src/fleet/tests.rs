@@ -152,7 +152,7 @@ impl Fleet {
     }
 
     fn view(&self) -> View<'_> {
-        View { state: &self.state, tenant: &self.tenant, now: self.now }
+        View::new(&self.state, &self.tenant, self.now)
     }
 
     /// The names in a list, and its total.
@@ -325,4 +325,17 @@ fn a_drain_is_rejected_if_a_deployment_has_changed_since_its_plan() {
         "CONFLICT"
     );
     fleet.user(api::convert::command::at_revision(drain, fleet.state.globals.revision.0));
+}
+
+#[test]
+fn update_that_waits_ten_minutes_is_a_problem() {
+    let mut fleet = Fleet::running();
+    fleet.user(shop("two"));
+    let ids = |fleet: &Fleet| -> Vec<_> {
+        fleet.view().summary(None).problems.into_iter().map(|problem| problem.id).collect()
+    };
+    fleet.now = fleet.now.plus_ms(9 * 60_000);
+    assert_eq!(ids(&fleet), [""; 0]);
+    fleet.now = fleet.now.plus_ms(2 * 60_000);
+    assert_eq!(ids(&fleet), ["waiting/shop"]);
 }

@@ -34,7 +34,7 @@ impl<L: Ledger> Service for Clusters<L> {
                     api::resource::parse("resource", &call.request.resource)
                     && let Some(row) = state.cluster(&tenant, &name)
                 {
-                    add_health(View { state: &state, tenant: &tenant, now }, row, &mut found);
+                    add_health(View::new(&state, &tenant, now), row, &mut found);
                 }
                 Ok(Response::new(found))
             }
@@ -61,7 +61,7 @@ impl<L: Ledger> Service for Clusters<L> {
                     let key = Key::Cluster(tenant.clone(), name.clone());
                     let mut it = convert::cluster::to_proto(tenant, row);
                     convert::computed::add_deletion(state, &key, it.meta.as_ref(), &mut it.status);
-                    add_health(View { state, tenant, now }, row, &mut it);
+                    add_health(View::new(state, tenant, now), row, &mut it);
                     (key, it)
                 })))
             },

@@ -38,9 +38,11 @@ impl<L: Ledger> Service for Deployments<L> {
         if let Ok(Key::Deployment(tenant, name)) =
             api::resource::parse("resource", &call.request.resource)
         {
-            let upcoming =
-                self.0.context.ledger.read(|state| state.upcoming(&tenant).of(&name, None));
-            add_upcoming(&mut found.status, &upcoming, self.0.context.clock.now());
+            let (state, now) = self.0.context.fork();
+            add_upcoming(&mut found.status, &state.upcoming(&tenant).of(&name, None), now);
+            found.progress = state.deployment(&tenant, &name).map(|row| {
+                convert::rollout::progress_to_proto(row, state.progress(&tenant, row, now))
+            });
         }
         Ok(Response::new(found))
     }
@@ -215,6 +217,11 @@ fn earlier(state: &State, asked: &v1::RollbackDeploymentRequest) -> Result<Comma
     let wanted = match (asked.generation, stable) {
         // The update that is under way or held is the one to take back.
         (0, Some(stable)) if differs(stable) => Some(stable.clone()),
+        (0, _) if found.is_relabelling() && found.rollout.iter().any(|it| it.has_failed()) => {
+            let message = "the update that failed came from changed labels of clusters";
+            let remedy = "correct the labels or `onClusters`, or name a generation with --to";
+            return Err(bad_field("generation", message, remedy));
+        }
         (0, _) => {
             let mut others = found.revisions.iter().filter(|it| differs(&it.spec));
             // From a flagged version the way back leads to a certified one.

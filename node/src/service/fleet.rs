@@ -3,7 +3,7 @@
 use crate::{
     NodeContext,
     access::{Granted, WatchQuota},
-    fleet::View,
+    fleet::{RouteFacts, View},
     service::{rejected, tenant_of, unknown},
 };
 use api::{
@@ -81,13 +81,16 @@ impl<L: Ledger> Fleet<L> {
         let permit = permit.map_err(|_| api::status::overloaded())?;
         let ((state, now), schema) = (self.context.fork(), self.schema.clone());
         let tenant = tenant_of(&state, tenant).map_err(rejected)?;
+        let context = self.context.clone();
         let done = tokio::task::spawn_blocking(move || {
             let _permit = permit;
             let schema = schema
                 .get_or_init(|| Schema::load().ok())
                 .as_ref()
                 .ok_or_else(api::status::fault)?;
-            work(View { state: &state, tenant: &tenant, now }, schema).map_err(rejected)
+            let routes = RouteFacts::of(&context, &state, &tenant);
+            work(View { routes: Some(&routes), ..View::new(&state, &tenant, now) }, schema)
+                .map_err(rejected)
         });
         done.await
             .map_err(|error| Status::internal(format!("the view could not be computed: {error}")))?

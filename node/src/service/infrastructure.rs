@@ -22,7 +22,7 @@ impl<L: Ledger> Service for Infrastructure<L> {
         self.0.context.linearize(call.deadline).await?;
         let (state, now) = self.0.context.fork();
         let tenant = tenant_of(&state, &call.request.tenant).map_err(rejected)?;
-        aside(move || View { state: &state, tenant: &tenant, now }.tree()).await.map(Response::new)
+        aside(move || View::new(&state, &tenant, now).tree()).await.map(Response::new)
     }
 
     async fn retry_operation(

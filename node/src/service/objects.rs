@@ -1,6 +1,7 @@
 //! Resources of simple kinds, such as registries.
 
 use crate::{
+    fleet::{RouteFacts, View},
     rpc::consistency::ReadRequest,
     rpc::grpc_status,
     rpc::page::{Page, PageRequest},
@@ -13,7 +14,7 @@ use api::{
     v1::{self, objects_server::Objects as Service, resource::Resource},
 };
 use consensus::Ledger;
-use model::{Key, ObjectKind};
+use model::{Key, Name, ObjectKind, ObjectSpec};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use tonic::{Request, Response, Status};
 
@@ -29,6 +30,14 @@ fn not_simple() -> Status {
     grpc_status::of_rejection(&bad_field("kind", "this is not a simple kind", remedy))
 }
 
+fn route_problem(view: View<'_>, facts: &RouteFacts, name: &Name) -> String {
+    let Some(ObjectSpec::Route(route)) = view.state.object(view.tenant, ObjectKind::Route, name)
+    else {
+        return String::new();
+    };
+    facts.problem(view, route).map(|(_, text)| text).unwrap_or_default()
+}
+
 #[tonic::async_trait]
 impl<L: Ledger> Service for Objects<L> {
     async fn get(&self, request: Request<v1::GetRequest>) -> Result<Response<v1::Object>, Status> {
@@ -39,6 +48,10 @@ impl<L: Ledger> Service for Objects<L> {
                     .map_err(super::rejected)?;
                 let (state, now) = self.0.context.fork();
                 computed::add_status(&state, &key, now, RUNS_MAX, &mut found);
+                if let Key::Object(tenant, ObjectKind::Route, name) = &key {
+                    let facts = RouteFacts::of(&self.0.context, &state, tenant);
+                    found.problem = route_problem(View::new(&state, tenant, now), &facts, name);
+                }
                 Ok(Response::new(found))
             }
             _ => Err(Status::internal("the row is of another kind")),
@@ -68,11 +81,16 @@ impl<L: Ledger> Service for Objects<L> {
             let rows = rows.filter(move |(_, row)| selector.matches(&row.meta.labels));
             let is_secret = kind == ObjectKind::Secret;
             let users = if is_secret { state.users_of_secrets(&of) } else { Default::default() };
+            let facts =
+                (kind == ObjectKind::Route).then(|| RouteFacts::of(&self.0.context, state, &of));
             Ok(Box::new(rows.map(move |((tenant, kind, name), row)| {
                 let key = Key::Object(tenant.clone(), *kind, name.clone());
                 let mut object = object::to_proto(tenant, row);
                 computed::add_status(state, &key, now, 0, &mut object);
                 computed::add_to_object(state, &users, &key, &mut object);
+                if let Some(facts) = &facts {
+                    object.problem = route_problem(View::new(state, tenant, now), facts, name);
+                }
                 (key, object)
             })))
         });

@@ -13,6 +13,7 @@ use api::{
     v1::{self, secrets_server::Secrets as Service},
 };
 use consensus::Ledger;
+use identity::ServedCertificate;
 use model::{
     Command, Draft, Key, Name, Object, ObjectKind, ObjectSpec, Outcome, Rejection, Revision,
     SealedValue, Secret, State,
@@ -121,24 +122,29 @@ impl<L: Ledger> Secrets<L> {
     async fn command<T>(
         &self,
         call: &Granted<T>,
-        (tenant, name): (&Name, &Name),
+        (at, now): ((&Name, &Name), bool),
         change: impl Fn(Secret, u32) -> Result<Secret, Status>,
     ) -> Result<Command, Status> {
         let context = &self.0.context;
         context.linearize(call.deadline).await?;
-        command_on(&context.ledger.read(State::clone), (tenant, name), change)
+        let state = context.ledger.read(State::clone);
+        let mut command = command_on(&state, at, change)?;
+        if now {
+            convert::command::add_now(&mut command, &state);
+        }
+        Ok(command)
     }
 
     /// Changes a secret, if nobody else does meanwhile; otherwise tries again with the new one.
     async fn change<T>(
         &self,
         call: &Granted<T>,
-        at: (&Name, &Name),
+        (at, now): ((&Name, &Name), bool),
         change: impl Fn(Secret, u32) -> Result<Secret, Status>,
     ) -> Result<Outcome, Status> {
         let mut attempt = 1;
         loop {
-            let command = self.command(call, at, &change).await?;
+            let command = self.command(call, (at, now), &change).await?;
             let caller = call.caller.clone();
             let outcome = self.0.context.propose(caller, None, command, call.deadline).await?;
             match &outcome.result {
@@ -188,6 +194,29 @@ impl<L: Ledger> Secrets<L> {
         }
     }
 
+    /// The host names of the routes with this secret that its certificate is for.
+    fn hosts_covered(&self, (tenant, name): (&Name, &Name), secret: &Secret) -> Vec<String> {
+        let context = &self.0.context;
+        let chain = secret.values.get("tls.crt");
+        let chain = chain.and_then(|value| context.open((tenant, name, "tls.crt"), value));
+        let Some(certificate) = chain.and_then(|it| ServedCertificate::read(it.expose())) else {
+            return Vec::new();
+        };
+        context.ledger.read(|state| {
+            let own = state.routes(tenant).filter(|it| it.1.tls_secret.as_ref() == Some(name));
+            own.map(|it| it.1.host.clone()).filter(|host| certificate.covers(host)).collect()
+        })
+    }
+
+    /// Whether a secret has a key, and a certificate that has not expired.
+    fn is_usable(&self, (tenant, name): (&Name, &Name), secret: &Secret) -> bool {
+        let context = &self.0.context;
+        let open = |key| context.open((tenant, name, key), secret.values.get(key)?);
+        let certificate = open("tls.crt").and_then(|it| ServedCertificate::read(it.expose()));
+        certificate.is_some_and(|it| it.not_after_ms > context.clock.now().0)
+            && open("tls.key").is_some_and(|key| ServedCertificate::is_key(key.expose()))
+    }
+
     /// The secret, encrypted with another key of its tenant.
     fn sealed_anew(
         &self,
@@ -224,19 +253,38 @@ impl<L: Ledger> Service for Secrets<L> {
             state.routes(&tenant).any(|(_, route)| route.tls_secret.as_ref() == Some(&name))
         };
         // Programs may set the two one after the other, unless a proxy serves them.
-        let is_checked =
-            ["tls.crt", "tls.key"].iter().all(|key| call.request.values.contains_key(*key))
-                || self.0.context.ledger.read(is_routed);
-        let merge = |before, newest| {
+        let is_routed = self.0.context.ledger.read(is_routed);
+        let is_checked = is_routed
+            || ["tls.crt", "tls.key"].iter().all(|key| call.request.values.contains_key(*key));
+        let merge = |before: Secret, newest| {
+            let is_served = is_routed && self.is_usable(at, &before);
+            let hosts = self.hosts_covered(at, &before);
             let secret = self.merged(at, &call.request, (before, newest))?;
+            let is_complete =
+                ["tls.crt", "tls.key"].iter().all(|key| secret.values.contains_key(*key));
+            // It reaches all proxies at once, so no first wave would find the mistake.
+            if is_served && is_complete && !self.is_usable(at, &secret) {
+                let message = "a route serves this secret, and the new certificate or key cannot be read, or has expired";
+                let remedy =
+                    "set a valid certificate and its key, both in PEM and without a password";
+                return Err(refused(&bad_field("values", message, remedy)));
+            }
+            let kept = self.hosts_covered(at, &secret);
+            if let Some(host) = hosts.iter().find(|host| is_complete && !kept.contains(host)) {
+                let message = format!(
+                    "a route serves {host} with this secret, and the new certificate is not for that name"
+                );
+                let remedy = "set a certificate for it, or change the route first";
+                return Err(refused(&bad_field("values", &message, remedy)));
+            }
             if is_checked { self.check_tls(at, secret) } else { Ok(secret) }
         };
         if call.request.validate_only {
-            let command = Ok(self.command(&call, at, merge).await?);
+            let command = Ok(self.command(&call, (at, call.request.now), merge).await?);
             let options = WriteOptions { validate_only: true, request_id: "" };
             return self.0.changed(&call, command, options).await;
         }
-        let outcome = self.change(&call, at, merge).await?;
+        let outcome = self.change(&call, (at, call.request.now), merge).await?;
         let answer = convert::outcome::outcome(&outcome);
         answer.map(Response::new).map_err(|rejection| grpc_status::of_decision(&rejection))
     }
@@ -268,7 +316,7 @@ impl<L: Ledger> Service for Secrets<L> {
             if !context.ledger.read(exists) {
                 continue;
             }
-            let outcome = self.change(&call, at, anew).await?;
+            let outcome = self.change(&call, (at, false), anew).await?;
             match outcome.result {
                 Err(rejection) => return Err(grpc_status::of_decision(&rejection)),
                 Ok(_) => secrets += 1,

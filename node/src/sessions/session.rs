@@ -5,6 +5,7 @@
 //! the agent does not accept a message in time, the session ends.
 
 mod begin;
+mod confirm;
 mod lease;
 mod orders;
 mod propose;
@@ -263,6 +264,7 @@ impl<L: Ledger> Session<L> {
         match heard {
             agent_message::Message::Renew(renew) => {
                 self.renew(&renew, session).await?;
+                self.confirm();
                 self.send_peers().await
             }
             agent_message::Message::Reports(reports) => self.accept_reports(reports),
@@ -302,6 +304,10 @@ impl<L: Ledger> Session<L> {
             agent_message::Message::RunReport(report) => {
                 self.run_report = Some(report);
                 self.propose_next();
+                Ok(())
+            }
+            agent_message::Message::RoutesWritten(written) => {
+                self.routing.mark_written(Revision(written.revision));
                 Ok(())
             }
             agent_message::Message::Hello(_) => Err(AgentGone),

@@ -1,5 +1,6 @@
 //! Tests of sessions between a node and real agents, in simulated time.
 
+mod clock;
 mod copies;
 mod fixture;
 mod full_disk;

@@ -162,7 +162,7 @@ impl Series {
 
     fn of_clusters(&mut self, state: &State, now: Timestamp) {
         let all = state.clusters.iter().map(|((tenant, name), row)| {
-            let health = fleet::word(fleet::View { state, tenant, now }.of_cluster(row));
+            let health = fleet::word(fleet::View::new(state, tenant, now).of_cluster(row));
             (format!("tenant=\"{tenant}\",cluster=\"{name}\",health=\"{health}\""), 1)
         });
         self.of("muster_cluster_health", "The health of each cluster, in the label health.", all);

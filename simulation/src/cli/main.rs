@@ -136,6 +136,7 @@ fn main() -> anyhow::Result<()> {
         only_faults: arguments.only_faults.clone(),
         only_acts: arguments.only_acts.clone(),
         scenario: None,
+        breaking_change: None,
         plant: plant.map_err(anyhow::Error::msg)?,
         bug: arguments.planted()?,
         trace: arguments.trace.is_some(),

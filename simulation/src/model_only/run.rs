@@ -55,6 +55,10 @@ pub fn run_one(settings: Settings) -> Report {
 /// Runs a simulation from its start to convergence, or to the first broken rule.
 fn live(settings: Settings) -> ModelSimulation {
     let mut world = ModelSimulation::new(settings);
+    if let Some(kind) = world.settings.breaking_change {
+        world.run_breaking_change(kind);
+        return world;
+    }
     match world.settings.scenario.clone() {
         Some(scenario) => world.run_scenario(&scenario),
         None => world.run_steps(world.settings.steps),

@@ -23,6 +23,8 @@ pub struct Settings {
     pub only_acts: Option<Numbers>,
     /// A scenario to run instead of random faults and requests.
     pub scenario: Option<Arc<Scenario>>,
+    /// A change that breaks every job it reaches, to make instead of random requests.
+    pub breaking_change: Option<super::ChangeKind>,
     /// A bug to plant in the simulated environment.
     pub plant: Option<EnvironmentBug>,
     /// A bug to plant in the product.
@@ -55,6 +57,7 @@ impl Settings {
             only_faults: None,
             only_acts: None,
             scenario: None,
+            breaking_change: None,
             plant: None,
             bug: None,
             trace: false,

@@ -136,7 +136,9 @@ impl ModelSimulation {
         let mut behaviour =
             ProgramBehaviour { stop_ms: self.rng.range(5, 400), ..ProgramBehaviour::default() };
         behaviour.cannot_start = workload.image.0[31] == NO_START;
-        if trouble {
+        if self.oracles.reach.is_some() {
+            behaviour.ends_after = Some((self.rng.range(1, 4_000), ExitReason::Crashed));
+        } else if trouble {
             if self.rng.permille(150) {
                 behaviour.stop_ms = self.rng.range(500, 30_000);
             }

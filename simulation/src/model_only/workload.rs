@@ -2,6 +2,7 @@
 //! without an answer is repeated with the same request id through another node.
 
 mod acts;
+mod breaking_change;
 mod catalog;
 mod databases;
 mod features;
@@ -12,6 +13,7 @@ mod operations;
 mod providers;
 mod regions;
 mod releases;
+mod restarts;
 mod restores;
 mod routes;
 mod stop_after;
@@ -19,6 +21,7 @@ mod task_runs;
 mod volumes;
 mod windows;
 
+pub use breaking_change::ChangeKind;
 pub(crate) use catalog::{cluster_of, package_of};
 
 use super::{event::SimEvent, ledger::EPOCH_MS, ledger::Origin, simulation::ModelSimulation};

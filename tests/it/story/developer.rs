@@ -1,7 +1,7 @@
 //! From a library to a URL, through the real npm, a registry client, Traefik and nginx.
 
 mod build;
-mod proxies;
+pub(super) mod proxies;
 
 use super::{
     Steps,
@@ -19,7 +19,7 @@ use std::{
 };
 use tests::{Cluster, until, until_some};
 
-fn example(name: &str) -> PathBuf {
+pub(super) fn example(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples").join(name)
 }
 
@@ -31,14 +31,14 @@ pub(super) fn manifest(kind: &str, name: &str, spec: &Value) -> String {
 }
 
 /// Status and text that curl gets.
-fn curl(arguments: &[&str]) -> String {
+pub(super) fn curl(arguments: &[&str]) -> String {
     let usual = ["--silent", "--max-time", "10", "--noproxy", "*", "--write-out", " %{http_code}"];
     let answer = std::process::Command::new("curl").args(usual).args(arguments).output().unwrap();
     String::from_utf8_lossy(&answer.stdout).split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
 /// The addresses of one of a deployment's ports.
-fn addresses(cluster: &Cluster, deployment: &str, port: &str) -> Vec<String> {
+pub(super) fn addresses(cluster: &Cluster, deployment: &str, port: &str) -> Vec<String> {
     let listed = run(cluster, &["get", "endpoints", deployment, "-o", "json"]).json();
     let own = listed["items"].as_array().unwrap().iter().filter(|row| row["port"] == port);
     own.map(|row| row["address"].as_str().unwrap().to_owned()).collect()
@@ -78,7 +78,7 @@ fn release(cluster: &Cluster, (ci, registry): (&Developer, &Registry), version: 
 }
 
 /// Deploys the example, on free ports and with the certificate of `proxies`.
-fn deploy_traefik(cluster: &Cluster) {
+pub(super) fn deploy_traefik(cluster: &Cluster) {
     let folder = cluster.root().join("traefik");
     output("cp", &["-r", example("traefik").to_str().unwrap(), folder.to_str().unwrap()]);
     let (application, deployment) = (folder.join("application.json"), folder.join("deploy.yaml"));

@@ -126,8 +126,7 @@ fn onboard(cluster: &mut Cluster, steps: &mut Steps) {
     until("an unknown machine waits", 30, || {
         run(cluster, &["get", "hosts"]).ok().contains("muster host approve")
     });
-    run(cluster, &["host", "approve", "debian"]).ok();
-    until("it has its own cluster", 60, || run(cluster, &["get", "cluster", "debian"]).code == 0);
+    approve_stranger(cluster);
     steps.done("an unknown machine joins after its approval");
     run(cluster, &["region", "label", "south", "tills=open"]).ok();
     run(cluster, &["status", "till", "--wait=5m"]).ok();
@@ -144,6 +143,19 @@ fn onboard(cluster: &mut Cluster, steps: &mut Steps) {
     assert!(run(cluster, &["delete", "region", "south"]).stderr.contains("IN_USE"));
     assert!(run(cluster, &["region", "tree"]).ok().contains("10 healthy"));
     steps.done("a label of the other region brings it there");
+}
+
+fn approve_stranger(cluster: &Cluster) {
+    let status = || run(cluster, &["status"]).ok();
+    assert!(status().contains("Host debian waits for approval"));
+    let updates = cluster.root().join("machine-stranger/updates");
+    fs::remove_file(&updates).unwrap();
+    run(cluster, &["host", "approve", "debian"]).ok();
+    until("it has its own cluster", 60, || run(cluster, &["get", "cluster", "debian"]).code == 0);
+    until("its failing check is a problem", 30, || status().contains("check_command fails"));
+    let described = run(cluster, &["describe", "host", "debian"]).ok();
+    assert!(described.contains("No such file"), "{described}");
+    fs::write(updates, "libc6\nopenssl\n").unwrap();
 }
 
 fn update_in_windows(cluster: &Cluster, steps: &mut Steps) {
@@ -186,7 +198,15 @@ fn update_in_windows(cluster: &Cluster, steps: &mut Steps) {
 fn upgrade_agents(cluster: &mut Cluster, steps: &mut Steps) {
     let before = pids(cluster);
     push(cluster, "muster", "8.0.0", "case $* in *--print-config) exit 0;; esac; exec sleep 600");
-    let good = push(cluster, "muster", "9.0.0", &format!("exec {BINARY} \"$@\""));
+    let good = push(
+        cluster,
+        "muster",
+        "9.0.0",
+        &format!(
+            "[ ! -e {} ] || exit 101; exec {BINARY} \"$@\"",
+            cluster.root().join("broken").display()
+        ),
+    );
     let upgrade = |version| {
         run(
             cluster,
@@ -200,6 +220,7 @@ fn upgrade_agents(cluster: &mut Cluster, steps: &mut Steps) {
                 "--now",
                 "--parallel",
                 "5",
+                "--soak=1s",
                 "--wait=5m",
                 "-o",
                 "json",
@@ -213,6 +234,7 @@ fn upgrade_agents(cluster: &mut Cluster, steps: &mut Steps) {
             && broken.stdout.contains("\"WAITING\": 19"),
         "{broken:?}"
     );
+    assert!(run(cluster, &["status"]).ok().contains("has halted after a failure on berlin-1"));
     steps.done("a broken program is rolled back on the first host, and reaches no other");
     assert_eq!(upgrade("9.0.0").json()["operation"]["counts"], json!({ "SUCCEEDED": 20 }));
     cluster.kill_agent(0);
@@ -226,6 +248,22 @@ fn upgrade_agents(cluster: &mut Cluster, steps: &mut Steps) {
     });
     assert_eq!(pids(cluster), before);
     steps.done("all agents are upgraded in waves, and no job is touched");
+}
+
+/// Starts an agent again and again, as its unit would, while its upgraded program crashes.
+fn end_probation(cluster: &mut Cluster, steps: &mut Steps) {
+    let before = pids(cluster);
+    fs::write(cluster.root().join("broken"), "").unwrap();
+    cluster.kill_agent(1);
+    until("the previous program has taken over", 90, || {
+        if !cluster.agents[1].process.as_mut().is_some_and(tests::Process::is_running) {
+            cluster.start_agent(1);
+        }
+        run(cluster, &["status"]).ok().contains("its upgraded agent kept failing")
+    });
+    fs::remove_file(cluster.root().join("broken")).unwrap();
+    assert_eq!(pids(cluster), before);
+    steps.done("an upgraded program that later keeps crashing gives way to the previous one");
 }
 
 fn spare_stop_jobs(cluster: &Cluster, steps: &mut Steps) {
@@ -261,15 +299,19 @@ fn maintain_machines(cluster: &Cluster, steps: &mut Steps) {
             .lines()
             .count()
     };
-    run(cluster, &["host", "reboot", "lima-1", "lima-2", "--now", "--wait=5m"]).ok();
+    run(cluster, &["host", "reboot", "lima-1", "lima-2", "--now", "--soak=1s", "--wait=5m"]).ok();
     assert_eq!(["lima-1", "lima-2", "lima-3"].map(boots), [2, 2, 1]);
     assert!(run(cluster, &["describe", "host", "oslo-1"]).ok().contains("2: libc6, openssl"));
-    run(cluster, &["host", "update", "-l", "kind=till", "--repeat", "--name", "nightly"]).ok();
+    run(
+        cluster,
+        &["host", "update", "-l", "kind=till", "--repeat", "--soak=1s", "--name", "nightly"],
+    )
+    .ok();
     let counts = || {
         run(cluster, &["get", "operation", "nightly", "-o", "json"]).json()["operation"]["counts"]
             .clone()
     };
-    until("the hosts in a window are updated", 120, || {
+    until("the hosts in a window are updated", 240, || {
         counts() == json!({ "SUCCEEDED": 10, "WAITING": 10 })
     });
     assert_eq!(["oslo-1", "quito-1"].map(boots), [2, 1]);
@@ -286,6 +328,7 @@ fn fleet_is_onboarded_and_maintained() {
     onboard(&mut cluster, &mut steps);
     update_in_windows(&cluster, &mut steps);
     upgrade_agents(&mut cluster, &mut steps);
+    end_probation(&mut cluster, &mut steps);
     spare_stop_jobs(&cluster, &mut steps);
     maintain_machines(&cluster, &mut steps);
 }

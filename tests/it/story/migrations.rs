@@ -217,7 +217,8 @@ fn rotate(cluster: &Cluster, steps: &mut Steps) {
 }
 
 fn dump_without_link(cluster: &mut Cluster, steps: &mut Steps) {
-    apply(cluster, DUMP).ok();
+    let failing = DUMP.replace("{name: dump}", "{name: full}").replace("pg_dump", "exit 1;");
+    apply(cluster, &format!("{failing}---{DUMP}")).ok();
     let folder = cluster.agents[0].folder.clone();
     until("the agent has the schedule", 30, || {
         files_with(&folder.join("tasks"), "Europe/Berlin").len() == 1
@@ -233,6 +234,10 @@ fn dump_without_link(cluster: &mut Cluster, steps: &mut Steps) {
     (0..3).for_each(|node| cluster.spawn_node(node));
     let has_succeeded = |target: &Value| target["runs"][0]["progress"]["state"] == "SUCCEEDED";
     until("control has the result", 60, || targets(cluster, "dump").iter().all(has_succeeded));
+    until("a schedule that fails is a problem", 90, || {
+        run(cluster, &["status"]).ok().contains("The last run of schedule full failed on s1")
+    });
+    run(cluster, &["delete", "task", "full"]).ok();
     run(cluster, &["delete", "task", "dump"]).ok();
     steps.done("a scheduled pg_dump runs while no control node does, and is reported later");
 }

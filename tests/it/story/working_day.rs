@@ -103,7 +103,12 @@ fn a_working_day() {
     let status = run(&cluster, &["rollout", "status", "shop"]).ok();
     println!("{status}");
     assert!(status.contains("is held, and generation 3 runs"), "{status}");
-    assert!(run(&cluster, &["restart", "shop"]).stderr.contains("UPDATE_IS_HELD"));
+    run(&cluster, &["restart", "shop", "--cluster", "store-1", "--wait=5m"]).ok();
+    assert_ne!(pids(&cluster), after);
+    assert!(
+        answers(&cluster).iter().all(|it| it.ends_with(" 1.1.0")),
+        "the held update stays away"
+    );
     steps.done(&format!(
         "a bad release touches {touched} of {sites} sites, which returns by itself"
     ));

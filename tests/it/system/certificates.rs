@@ -119,6 +119,7 @@ fn an_agent_and_an_operator_come_back(cluster: &mut Cluster, ann: &Path) {
     });
     assert!(!cluster.contacts("acme", &[0, 1, 2]).contains_key("h2"));
     cluster.renew_token("acme", 1);
+    cluster.rename_machine(1, "debian");
     cluster.kill_agent(1);
     cluster.start_agent(1);
     until("the agent is back", 60, || cluster.contacts("acme", &[0, 1, 2]).contains_key("h2"));

@@ -43,6 +43,8 @@ pub(crate) struct MountPoints {
     volumes: Vec<(PathBuf, Option<PathBuf>)>,
     created: Vec<MountPoint>,
     locks: Vec<Flock<File>>,
+    /// The certificates stay open, because the agent reaches them only by this process.
+    certificates: Vec<File>,
 }
 
 impl MountPoints {
@@ -135,11 +137,14 @@ impl Container {
         }
         let memory = self.folder.join(FILES);
         mount_memory(&memory, MsFlags::MS_NOSUID | MsFlags::MS_NODEV)?;
-        let files = self.files.iter().map(|(path, text)| (path, text.as_bytes(), Some(text)));
-        let secrets = self.secrets.iter().map(|secret| (&secret.path, &secret.value[..], None));
-        for (number, (path, content, text)) in files.chain(secrets).enumerate() {
+        let files = self.files.iter().map(|(path, text)| (path, text.as_bytes(), Some(text), None));
+        let secrets = self
+            .secrets
+            .iter()
+            .map(|secret| (&secret.path, &secret.value[..], None, secret.replaceable_file()));
+        for (number, (path, content, text, name)) in files.chain(secrets).enumerate() {
             let mode = match self.file_options.get(path) {
-                _ if text.is_none() => 0o444,
+                _ if text.is_none() && name.is_none() => 0o444,
                 Some(options) if options.executable => 0o755,
                 _ => 0o644,
             };
@@ -149,8 +154,9 @@ impl Container {
                     (None, Some(text)) => return root.write(path, text, mode),
                     (None, None) => root.write(path, "", mode)?,
                 }
-                let source = memory.join(number.to_string());
+                let source = memory.join(name.clone().unwrap_or_else(|| number.to_string()));
                 fs::write(&source, content)?;
+                points.certificates.extend(name.as_ref().map(|_| File::open(&source)).transpose()?);
                 fs::set_permissions(&source, PermissionsExt::from_mode(mode))?;
                 root.bind(&source, Path::new(path))?;
                 match text {

@@ -2,10 +2,10 @@
 
 use crate::{
     client::request_id,
-    command::{Session, apply, get, print_outcome},
+    command::{Session, apply, get, print_outcome, status::some_of},
     failure::{Failure, exit},
     parse,
-    render::{age, word},
+    render::{age, number, word},
     resource_kind::{ListFilter, ResourceKind},
 };
 use api::v1::{self, infrastructure_client::InfrastructureClient};
@@ -31,6 +31,9 @@ pub struct Arguments {
     /// Hosts at a time, after the first has succeeded
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
     parallel: u32,
+    /// Time for which each host and its jobs have to stay healthy afterwards [default: 20s]
+    #[arg(long, value_name = "DURATION", value_parser = parse::span)]
+    soak: Option<Duration>,
     /// Ignore maintenance windows and freezes
     #[arg(long)]
     now: bool,
@@ -67,7 +70,7 @@ pub(super) async fn start(
     arguments: &Arguments,
     mut spec: Value,
 ) -> Result<(), Failure> {
-    let Arguments { hosts, selector, all, parallel, now, name, wait } = arguments;
+    let Arguments { hosts, selector, all, parallel, soak, now, name, wait } = arguments;
     let unique = request_id()?;
     let name = name
         .clone()
@@ -80,6 +83,9 @@ pub(super) async fn start(
         ("now", json!(now)),
     ];
     fields.into_iter().for_each(|(field, value)| spec[field] = value);
+    if let Some(soak) = soak {
+        spec["soak"] = json!(format!("{}s", soak.as_millis().div_ceil(1_000)));
+    }
     // An operation of this name that has ended would look like this one's success.
     if spec["repeat"] != true && get::read(session, OPERATION, &name).await.is_ok() {
         return Err(Failure::usage(
@@ -111,7 +117,10 @@ async fn follow(session: &Session, name: &str, deadline: Instant) -> Result<(), 
     let mut said = String::new();
     let found = loop {
         let found = get::read(session, OPERATION, name).await?;
-        if found["operation"]["finished"] == true || Instant::now() >= deadline {
+        if found["operation"]["finished"] == true
+            || found["operation"]["done"] == true
+            || Instant::now() >= deadline
+        {
             break found;
         }
         let text = found["operation"]["text"].as_str().unwrap_or_default();
@@ -127,6 +136,15 @@ async fn follow(session: &Session, name: &str, deadline: Instant) -> Result<(), 
         format!("operation {name} is {}: {}", word(&status["state"]), word(&status["text"]));
     match (status["state"].as_str(), status["finished"] == true) {
         (Some("SUCCEEDED"), _) => Ok(()),
+        _ if status["done"] == true => {
+            let runs = status["runs"].as_array().into_iter().flatten();
+            let absent = runs.filter(|run| run["state"] == "WAITING").map(|run| word(&run["host"]));
+            let absent = some_of(number(&status["counts"]["WAITING"]), absent);
+            session
+                .printer
+                .say(&format!("out of contact, and will follow when they return: {absent}"));
+            Ok(())
+        }
         (_, true) => Err(Failure::of(
             exit::FAILED,
             "OPERATION_FAILED",

@@ -129,7 +129,8 @@ pub(in crate::command) async fn run(arguments: &Arguments, global: &Global) -> R
     if manifests.is_some() || arguments.push && arguments.tag.is_none() {
         let files = arguments.deploy.as_deref().zip(manifests);
         result["applied"] =
-            Session::with(global, async |session| deploy(session, local, files).await).await?;
+            Box::pin(Session::with(global, async |session| deploy(session, local, files).await))
+                .await?;
     }
     if printer.is_structured() { printer.document(&result) } else { Ok(()) }
 }

@@ -1,8 +1,8 @@
 //! Operations on hosts: their creation, their steps, and the reports of agents.
 
 use crate::{
-    Event, HostAction, HostRun, HostRunState, HostState, Maintenance, Name, Object, ObjectKind,
-    ObjectSpec, Operation, Rejection, Revision,
+    Event, HostAction, HostRun, HostRunState, HostState, LEVEL_ROLLOUTS, Maintenance, Name, Object,
+    ObjectKind, ObjectSpec, Operation, PlantedBug, Rejection, Revision,
     decide::{Decided, Decision, check, check::Checked, done},
     limits::{HOST_RUNS_MAX, TEXT_MAX_BYTES},
     rejection::Code,
@@ -98,6 +98,7 @@ impl Decision<'_> {
             since: self.context.time,
             id: Revision(0),
             text: String::new(),
+            check: Default::default(),
         });
         self.emit(Event::HostRunsChanged { tenant: tenant.clone(), host: host.clone(), runs });
         Ok(())
@@ -145,6 +146,19 @@ impl Decision<'_> {
         if run.state != state {
             (run.state, run.since) = (state, self.context.time);
             run.id = if state == HostRunState::Running { self.context.revision } else { run.id };
+            if state == HostRunState::Running && self.context.feature_level >= LEVEL_ROLLOUTS {
+                let mut check = self.state.run_check(tenant, host);
+                // The jobs that a failed try has broken have to run again.
+                let failed = self.state.host(tenant, host).and_then(|row| row.failed_try(run.uid));
+                if let Some(before) = failed.and_then(|run| run.check.as_ref()) {
+                    check.unhealthy.retain(|key| before.unhealthy.contains(key));
+                    check.had_jobs |= before.had_jobs;
+                }
+                run.check.0 = Some(Box::new(check));
+            } else if let Some(check) = run.check.as_mut().filter(|_| state != HostRunState::Failed)
+            {
+                check.unhealthy.clear();
+            }
         }
         text.clone_into(&mut run.text);
         self.emit(Event::HostRunsChanged { tenant: tenant.clone(), host: host.clone(), runs });
@@ -170,6 +184,7 @@ impl Decision<'_> {
                 // A host with too many waiting operations must not stop the policy for all.
                 drop(self.queue_run(tenant, host, &row));
             } else {
+                let text = check::cut(text, TEXT_MAX_BYTES);
                 self.change_run(tenant, host, |run| run.uid == row.meta.uid, (*state, text));
             }
         }
@@ -193,10 +208,38 @@ impl Decision<'_> {
         state: HostRunState,
         text: &str,
     ) -> Decided {
-        self.need_trusted_host(tenant, host)?;
-        let is_meant = |run: &HostRun| {
-            run.id == id && run.state == HostRunState::Running && state != HostRunState::Waiting
+        let row = self.need_trusted_host(tenant, host)?;
+        let Some(run) = row.present_run().filter(|run| run.id == id) else {
+            return done("", false);
         };
-        done("", self.change_run(tenant, host, is_meant, (state, check::cut(text, TEXT_MAX_BYTES))))
+        let text = check::cut(text, TEXT_MAX_BYTES);
+        let is_checked = run.check.is_some() && !PlantedBug::TrustHostReport.is_planted();
+        match (state, run.watched()) {
+            (HostRunState::Waiting, _) | (HostRunState::Running, Some(_)) => {
+                return done("", false);
+            }
+            (HostRunState::Succeeded, None) if is_checked => {
+                let (mut runs, reported) =
+                    (row.runs.0.clone(), (self.context.time, row.contact.session()));
+                for run in runs.iter_mut().filter(|run| run.id == id) {
+                    run.check.iter_mut().for_each(|check| check.reported = Some(reported));
+                    text.clone_into(&mut run.text);
+                }
+                self.emit(Event::HostRunsChanged {
+                    tenant: tenant.clone(),
+                    host: host.clone(),
+                    runs,
+                });
+                return done("", true);
+            }
+            (HostRunState::Succeeded, Some(_))
+                if self.state.soaked_run(tenant, host, self.context.time).is_none() =>
+            {
+                return done("", false);
+            }
+            _ => {}
+        }
+        let is_meant = |run: &HostRun| run.id == id && run.state == HostRunState::Running;
+        done("", self.change_run(tenant, host, is_meant, (state, text)))
     }
 }

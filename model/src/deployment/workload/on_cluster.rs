@@ -1,21 +1,25 @@
 //! Workloads with the changes for one cluster.
 
 use crate::{
-    Cluster, DeploymentSpec, Name, Package, Revision, State, Value, Workload,
-    deployment::settings::Choice, state::index::Triple,
+    Cluster, Deployment, Name, Revision, State, Value, Workload, deployment::settings::Choice,
+    state::index::Triple,
 };
+
+/// The variable whose change restarts the jobs of one cluster. Agents do not pass it on.
+pub(crate) const RESTARTS_HERE: &str = "MUSTER_RESTARTS_HERE";
 
 /// The workloads of a spec on one cluster.
 pub(crate) fn on_one_cluster(
     state: &State,
     (tenant, deployment, cluster): &Triple,
-    (revision, spec): (Revision, &DeploymentSpec),
+    (row, revision): (&Deployment, Revision),
 ) -> Vec<(Name, Workload)> {
-    let (row, package) = (state.cluster(tenant, cluster), state.package_of(tenant, spec));
+    let (here, spec) = (state.cluster(tenant, cluster), row.spec_at(revision).1);
     let all = state.workloads_of(tenant, deployment, revision);
-    all.filter(|((.., application), _)| row.is_none_or(|row| spec.runs_on(application, row)))
+    all.filter(|((.., application), _)| here.is_none_or(|here| spec.runs_on(application, here)))
         .map(|((.., application), workload)| {
-            let changed = row.and_then(|row| overridden(package, spec, row, application, workload));
+            let changed =
+                here.and_then(|here| overridden(state, (tenant, row), here, application, workload));
             let workload = changed.unwrap_or_else(|| Workload::clone(workload));
             (application.clone(), Workload { spec_revision: Revision::default(), ..workload })
         })
@@ -24,13 +28,15 @@ pub(crate) fn on_one_cluster(
 
 /// The workload with the changes for a cluster; `None` if there are none.
 pub(crate) fn overridden(
-    package: Option<&Package>,
-    spec: &DeploymentSpec,
+    state: &State,
+    (tenant, row): (&Name, &Deployment),
     cluster: &Cluster,
     application: &Name,
     workload: &Workload,
 ) -> Option<Workload> {
-    let entries: Vec<_> = spec.entries_for(cluster).collect();
+    let spec = row.spec_at(workload.spec_revision).1;
+    let package = state.package_of(tenant, spec);
+    let entries = state.entries_on((tenant, row), workload.spec_revision, cluster);
     let chooses =
         entries.iter().any(|entry| entry.profile.is_some() || !entry.parameters.is_empty());
     let mut changed = package.filter(|_| chooses).and_then(|package| {
@@ -48,7 +54,7 @@ pub(crate) fn overridden(
     let restarts = here("*").saturating_add(here(application.as_str()));
     if restarts > 0 {
         let env = &mut changed.get_or_insert_with(|| workload.clone()).env;
-        env.insert("MUSTER_RESTARTS_HERE".into(), Value::Literal(restarts.to_string()));
+        env.insert(RESTARTS_HERE.into(), Value::Literal(restarts.to_string()));
     }
     changed
 }

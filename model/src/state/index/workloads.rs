@@ -18,10 +18,10 @@ impl State {
         };
         let (mut had, has) = (revisions(before), revisions(after));
         let mut outdated: Vec<Revision> = had.difference(&has).copied().collect();
-        // One command can apply a deployment twice. Both specs then have its revision.
+        // One command can apply a deployment twice, or relabel it first. Both specs then have its revision.
         if let Some((was, is)) = before.zip(after)
             && was.meta.generation != is.meta.generation
-            && was.meta.spec_revision == is.meta.spec_revision
+            && [was.meta.spec_revision, was.workload_revision].contains(&is.meta.spec_revision)
             && had.remove(&is.workload_revision)
         {
             outdated.push(is.workload_revision);
@@ -83,11 +83,11 @@ impl State {
         if !spec.varies_by_cluster() {
             return;
         }
-        let package = self.package_of(tenant, spec);
         let workloads = self.workloads_of(tenant, deployment, revision);
         let changed: Vec<_> = workloads
             .filter_map(|((.., application), workload)| {
-                let changed = workload::overridden(package, spec, here, application, workload)?;
+                let changed =
+                    workload::overridden(self, (tenant, row), here, application, workload)?;
                 Some((application.clone(), Arc::new(changed)))
             })
             .collect();

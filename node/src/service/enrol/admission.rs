@@ -1,4 +1,4 @@
-//! Finds the host that a joining machine is, and registers an unknown one for approval.
+//! Finds the host that a joining machine is, and registers an unknown one.
 
 use super::{Enrol, refused};
 use crate::{access::Granted, rpc::grpc_status::rejection, service::of_tenant};
@@ -45,10 +45,11 @@ impl<L: Ledger> Enrol<L> {
             }
             Admission::Waits(host) => host,
             Admission::Unknown(name, annotations) => {
-                if of_tenant(&state.hosts, tenant, None)
-                    .filter(|(_, row)| row.awaits_approval())
-                    .count()
-                    >= PENDING_MAX
+                if rules.approval
+                    && of_tenant(&state.hosts, tenant, None)
+                        .filter(|(_, row)| row.awaits_approval())
+                        .count()
+                        >= PENDING_MAX
                 {
                     return Err(waiting(
                         &format!("{PENDING_MAX} other hosts wait for approval"),
@@ -63,8 +64,17 @@ impl<L: Ledger> Enrol<L> {
                 };
                 let command =
                     Command::ApplyHost { tenant: tenant.clone(), draft, site: None, zone: None };
-                // If another machine took the name meanwhile, the next request finds a free one.
-                self.0.propose(Caller::Node(self.0.node_id), None, command, call.deadline).await?;
+                let caller = Caller::Node(self.0.node_id);
+                let outcome = self.0.propose(caller, None, command, call.deadline).await?;
+                match outcome.result {
+                    // Another machine has taken the name meanwhile. The next request finds a free one.
+                    Err(rejection) if matches!(rejection.code.as_str(), "CONFLICT" | "EXISTS") => {
+                        return Err(api::status::overloaded());
+                    }
+                    Err(rejection) => return Err(refused(rejection)),
+                    Ok(_) if !rules.approval => return Ok(name),
+                    Ok(_) => {}
+                }
                 name
             }
         };

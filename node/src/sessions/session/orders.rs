@@ -46,8 +46,8 @@ impl<L: Ledger> Session<L> {
                     machine_orders(state, (tenant, host), state.time_at(now)),
                 )
             });
-        let table = (full || self.routing.is_due())
-            .then(|| ledger.read(State::clone).routing_table(tenant, host));
+        let fork = (full || self.routing.is_due()).then(|| ledger.read(State::clone));
+        let table = fork.map(|state| (state.routing_table(tenant, host), state.globals.revision));
         let routing = table.and_then(|table| self.routing.replace(table, full));
         let (changed, removed) = self.difference(&orders, full);
         if full {

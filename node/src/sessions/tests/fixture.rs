@@ -52,7 +52,7 @@ use tokio_util::sync::CancellationToken;
 
 pub(super) const TTL_MS: u64 = 4_000;
 pub(super) const GRACE_MS: u64 = 1_000;
-const ADDR: &str = "node-1:7400";
+pub(super) const ADDR: &str = "node-1:7400";
 
 /// An in-memory network that can be interrupted.
 #[derive(Clone, Default)]

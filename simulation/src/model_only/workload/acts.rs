@@ -63,7 +63,7 @@ impl ModelSimulation {
     }
 
     /// Adds a command to the log before the first event.
-    fn found_one(&mut self, caller: Caller, command: Command) {
+    pub(super) fn found_one(&mut self, caller: Caller, command: Command) {
         use crate::model_only::ledger::Entry;
         let stamp = model::Stamp {
             time: model::Timestamp(crate::model_only::ledger::EPOCH_MS),

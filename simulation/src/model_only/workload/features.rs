@@ -28,6 +28,7 @@ const FEATURES: &[(Feature, u64)] = &[
     (super::databases::FEATURE, 2),
     (super::stop_after::FEATURE, 1),
     (super::restores::FEATURE, 1),
+    (super::restarts::FEATURE, 1),
 ];
 
 /// The random stream that chooses the seeds. It chooses none that `bugs.json` has for this simulation.
@@ -113,7 +114,11 @@ impl ModelSimulation {
     /// The features of this run, with their weights.
     fn features(&self) -> impl Iterator<Item = &'static (Feature, u64)> + use<> {
         let is_on = self.settings.scenario.is_none() && is_chosen(self.settings.seed);
-        FEATURES.iter().filter(move |(_, weight)| is_on && *weight > 0)
+        let breaks = self.settings.breaking_change.is_some();
+        FEATURES.iter().filter(move |(feature, weight)| match breaks {
+            true => feature.name == super::operations::FEATURE.name,
+            false => is_on && *weight > 0,
+        })
     }
 
     /// The commands that come before the packages.

@@ -30,6 +30,7 @@ fn request(rng: &mut Rng, state: &State, _: Timestamp) -> Option<Command> {
         parallel: 2,
         repeat: false,
         now: rng.permille(400),
+        soak_ms: Default::default(),
     };
     Some(apply_object(operation.as_str(), ObjectSpec::Operation(spec)))
 }
@@ -62,10 +63,16 @@ fn work(world: &mut ModelSimulation, node: usize, host: usize) {
         }
         return;
     }
-    if world.hosts[host].agent.as_ref().is_some_and(|agent| !agent.busy.is_empty()) {
+    let (state, now) = (&world.nodes[node].state, world.nodes[node].wall(world.now));
+    // The session repeats the report once the host has soaked.
+    let is_watched = run.watched().is_some();
+    if is_watched && state.soaked_run(&tenant, &named, state.time_at(now)).is_none()
+        || world.hosts[host].agent.as_ref().is_some_and(|agent| !agent.busy.is_empty())
+    {
         return;
     }
-    let fails = world.settings.faults.jobs && !world.healing && world.rng.permille(150);
+    let fails =
+        !is_watched && world.settings.faults.jobs && !world.healing && world.rng.permille(150);
     let state = if fails { HostRunState::Failed } else { HostRunState::Succeeded };
     let text = String::new();
     let report = InfrastructureCommand::Report { tenant, host: named, run: run.id, state, text };

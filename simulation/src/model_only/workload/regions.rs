@@ -6,8 +6,8 @@ use crate::{
     rng::Rng,
 };
 use model::{
-    Command, DeploymentSpec, Labels, ObjectSpec, PRODUCTION, Region, Site, State, Targets,
-    Timestamp,
+    ClusterOverride, Command, DeploymentSpec, Labels, ObjectSpec, Override, PRODUCTION, Region,
+    Site, State, Targets, Timestamp, Value,
 };
 
 pub(super) const FEATURE: Feature =
@@ -45,6 +45,13 @@ fn found() -> Vec<Command> {
 fn deployment(rng: &mut Rng, spec: &mut DeploymentSpec) {
     if rng.permille(200) {
         spec.targets = Targets::Selector(gold());
+    }
+    if rng.permille(400) {
+        let env = [("TIER".to_owned(), Value::Literal("gold".to_owned()))].into();
+        let overrides = [(name("web"), Override { env, ..Override::default() })].into();
+        let (clusters, profile, parameters) =
+            (Targets::Selector(gold()), None.into(), Default::default());
+        spec.on_clusters.push(ClusterOverride { clusters, overrides, profile, parameters });
     }
 }
 

@@ -3,7 +3,7 @@
 use super::{addresses, apply, curl, example, manifest, output, run};
 use serde_json::json;
 use std::{fs, net::TcpListener, process::Command};
-use tests::{Cluster, Process, until};
+use tests::{Cluster, CommandOutput, Process, until};
 
 /// Answers on each of its ports with the port's name and the path.
 const ECHO: &str = "for (const name of ['a', 'b', 'c']) require('http')
@@ -57,14 +57,18 @@ pub(super) fn prepare(cluster: &Cluster) {
     fs::write(folder.join(format!("echo/package.exe.{}", std::env::consts::ARCH)), program)
         .unwrap();
     run(cluster, &["deploy", folder.to_str().unwrap(), "--cluster", "edge"]).ok();
+    set_certificate(cluster, "bank.example.org").ok();
+}
+
+/// Sets the secret `bank-tls` to a new certificate. Its files are also those that nginx reads.
+pub(crate) fn set_certificate(cluster: &Cluster, name: &str) -> CommandOutput {
     let root = cluster.root().to_str().unwrap();
     let script = "cd $0; openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=bank \
-                  -addext subjectAltName=DNS:bank.example.org -keyout TLS_BANK_TLS_KEY -out TLS_BANK_TLS_CRT";
-    output("sh", &["-c", script, root]);
+                  -addext subjectAltName=DNS:$1 -keyout TLS_BANK_TLS_KEY -out TLS_BANK_TLS_CRT";
+    output("sh", &["-c", script, root, name]);
     let [certificate, key] =
         [format!("tls.crt={root}/TLS_BANK_TLS_CRT"), format!("tls.key={root}/TLS_BANK_TLS_KEY")];
     run(cluster, &["secret", "set", "bank-tls", "--from-file", &certificate, "--from-file", &key])
-        .ok();
 }
 
 fn apply_routes(cluster: &Cluster) {
@@ -107,7 +111,7 @@ fn apply_routes(cluster: &Cluster) {
 }
 
 /// Starts nginx with the example's configuration, and returns its addresses for HTTP and HTTPS.
-fn start_nginx(cluster: &Cluster) -> (Process, [String; 2]) {
+pub(crate) fn start_nginx(cluster: &Cluster) -> (Process, [String; 2]) {
     let root = cluster.root();
     let [http, https] = [(); 2]
         .map(|()| TcpListener::bind("127.0.0.1:0").unwrap())

@@ -39,6 +39,8 @@ pub(super) fn facts(host: &Value) -> Vec<Fact> {
             Some("updates") => facts
                 .push(("Updates", format!("{}: {}", word(&part["name"]), word(&part["detail"])))),
             Some("program") => facts.push(("Program", word(&part["name"]))),
+            Some("problem") => facts
+                .push(("Problem", format!("{}: {}", word(&part["name"]), word(&part["detail"])))),
             _ => {}
         }
     }

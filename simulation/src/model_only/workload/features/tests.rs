@@ -111,6 +111,9 @@ const SIGNS: &[Sign] = &[
         let Command::Task(command) = command else { return false };
         matches!(**command, model::TaskCommand::DropDatabase { .. })
     }),
+    ("restarts", "a job is restarted in the version that it runs", |_, state| {
+        state.jobs.iter().flat_map(|(_, job)| &job.placements).any(|copy| copy.restarted.0.0 > 0)
+    }),
     ("stopAfter", "a wait ends", |command, _| matches!(command, Command::EndStopWait(_))),
     ("restores", "a `stop` job waits for a host that has not reported", |_, state| {
         let mut waits = state.hosts.iter().filter_map(|(at, _)| state.next_stop_wait(&at.0, &at.1));

@@ -1,0 +1,83 @@
+//! Turns a change of a cluster's labels into rollouts of the deployments whose overrides select by them.
+
+use super::Decision;
+use crate::{
+    Cluster, Deployment, DeploymentSpec, Event, LEVEL_ROLLOUTS, Name, PlantedBug, RolloutPhase,
+    RolloutStep,
+};
+
+impl Decision<'_> {
+    /// Keeps the running jobs of a cluster on their settings. Returns the deployments that would have changed.
+    pub(super) fn pin_entries(&mut self, tenant: &Name, before: &Cluster) -> Vec<Name> {
+        let (state, cluster) = (&self.state, &before.meta.name);
+        let applies =
+            self.context.feature_level >= LEVEL_ROLLOUTS && !PlantedBug::RelabelAtOnce.is_planted();
+        let Some(after) = state.cluster(tenant, cluster).filter(|_| applies) else {
+            return Vec::new();
+        };
+        let changed = state.deployments_on(tenant, cluster).filter_map(|name| {
+            let row = state.deployment(tenant, name)?;
+            let part = state.target(tenant, row, cluster)?;
+            let mut pinned = row.pins_after(part, (before, after), self.context.revision);
+            let mut jobs = state.jobs_of_deployment_cluster(tenant, name, cluster);
+            if !pinned.is_empty() && !jobs.any(|(_, job)| job.active && !job.placements.is_empty())
+            {
+                pinned.clear();
+            }
+            (pinned != *part.pinned).then(|| (name.clone(), pinned))
+        });
+        let mut waiting = Vec::new();
+        for (deployment, pinned) in changed.collect::<Vec<_>>() {
+            waiting.push(deployment.clone());
+            let (tenant, cluster) = (tenant.clone(), cluster.clone());
+            self.emit(Event::EntriesPinned { tenant, deployment, cluster, pinned });
+        }
+        waiting
+    }
+
+    /// The events that keep clusters on their settings in the restart `spec`, while their labels are held or wait.
+    pub(super) fn pins_of_restart(
+        &self,
+        tenant: &Name,
+        row: &Deployment,
+        spec: &DeploymentSpec,
+    ) -> Vec<Event> {
+        let parts = self.state.deployment_clusters_of(tenant, &row.meta.name);
+        let events = parts.filter(|(_, part)| !part.pinned.is_empty()).filter_map(|(at, part)| {
+            let mut known = [row.revision_on(part), row.workload_revision].into_iter();
+            let like = known.find(|it| row.spec_at(*it).1.on_clusters == spec.on_clusters)?;
+            let mut pinned = part.pinned.0.clone();
+            pinned.insert(self.context.revision, part.pinned.get(&like)?.clone());
+            let (tenant, deployment, cluster) = at.clone();
+            Some(Event::EntriesPinned { tenant, deployment, cluster, pinned })
+        });
+        events.collect()
+    }
+
+    /// Begins a rollout if one cluster, or any, keeps entries of the newest spec. It waits for the end of another
+    /// update, whose version would share its urgency and its failure.
+    pub(super) fn roll_out_labels(&mut self, tenant: &Name, name: &Name, only: Option<&Name>) {
+        let row = self.state.deployment(tenant, name);
+        let Some(row) = row.filter(|row| !row.spec.on_clusters.is_empty()) else { return };
+        let is_pinned = |part: &crate::DeploymentCluster| {
+            part.targeted && part.pinned.contains_key(&row.workload_revision)
+        };
+        let is_due = match only {
+            Some(cluster) => self.state.target(tenant, row, cluster).is_some_and(is_pinned),
+            None => self.state.deployment_clusters_of(tenant, name).any(|it| is_pinned(it.1)),
+        };
+        let rollout = row.rollout.as_deref();
+        let waits = rollout.is_some() && !row.is_relabelling();
+        if !is_due || waits || row.meta.deletion.is_some() {
+            return;
+        }
+        let is_paused =
+            rollout.is_some_and(|it| it.phase == RolloutPhase::Paused && !it.has_failed());
+        self.emit(Event::DeploymentRelabelled { tenant: tenant.clone(), deployment: name.clone() });
+        if is_paused {
+            let (tenant, step) = (tenant.clone(), Box::new(RolloutStep::Pause));
+            self.emit(Event::RolloutStepped { tenant, deployment: name.clone(), step });
+        }
+        self.retarget_deployment(tenant, name);
+    }
+}

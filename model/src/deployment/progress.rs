@@ -1,0 +1,112 @@
+//! How far the newest change of a deployment has come. It is computed for each reader, from what the jobs run.
+
+use super::rollout::{Proof, is_reachable};
+use crate::{
+    Deployment, DeploymentCluster, DeploymentState, Job, JobKey, Name, RolloutPhase, State,
+    Timestamp, expected_workload, state::index::Triple,
+};
+
+/// The progress of a deployment.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Progress<'a> {
+    /// Whether all jobs on hosts in contact run the newest spec, and there are some.
+    pub is_done: bool,
+    /// The clusters with jobs on hosts out of contact, or without any host in contact.
+    pub absent: Vec<&'a Name>,
+    /// The clusters on which a job has another version than the newest, each with that version.
+    pub behind: Vec<(&'a Name, &'a str)>,
+    /// The obstacle of the change on a cluster in contact; may be empty.
+    pub waiting: String,
+}
+
+impl State {
+    /// The progress of a deployment. It reads all its clusters, unless it runs.
+    pub fn progress<'a>(&'a self, tenant: &Name, row: &Deployment, now: Timestamp) -> Progress<'a> {
+        if row.state == DeploymentState::Running && row.restart.is_none() {
+            return Progress { is_done: !row.in_progress, ..Progress::default() };
+        }
+        let (mut progress, mut runs, mut is_open) = (Progress::default(), false, false);
+        for (at, part) in self.deployment_clusters_of(tenant, &row.meta.name) {
+            if !part.targeted || row.spec.is_stopped_on(&at.2) {
+                continue;
+            }
+            let (proof, is_reachable) = (Proof::of(self, row, (at, part)), is_reachable(self, at));
+            let is_absent = !is_reachable || proof.is_dark();
+            let is_done = row.revision_on(part) == row.workload_revision
+                && part.state != DeploymentState::Error
+                && proof.is_settled()
+                && row.restart.as_ref().is_none_or(|restart| restart.is_done_on(self, at, part));
+            progress.absent.extend((is_absent || part.counts.unknown > 0).then_some(&at.2));
+            if part.state != DeploymentState::Running || !is_done {
+                progress.behind.extend(self.older_version(row, at).map(|it| (&at.2, it)));
+            }
+            runs |= is_done && proof.holds();
+            is_open |= !is_done && !is_absent;
+            if !is_done && !is_absent && progress.waiting.is_empty() {
+                progress.waiting = self.obstacle_on(row, at, part).unwrap_or_default();
+            }
+        }
+        let restart = row.restart.as_deref();
+        if let Some(text) = restart.and_then(|it| it.waiting(self, (tenant, row), now)) {
+            progress.waiting = text;
+        }
+        let is_halted = restart.is_some_and(|it| !it.failure.is_empty())
+            || row
+                .rollout
+                .as_ref()
+                .is_some_and(|it| matches!(it.phase, RolloutPhase::Held | RolloutPhase::Paused));
+        let is_sound = row.meta.deletion.is_none() && row.state != DeploymentState::InternalError;
+        // Without absent sites the rollout ends by itself, and may still find a failure before that.
+        let is_ending = progress.absent.is_empty() && (row.rollout.is_some() || restart.is_some());
+        Progress { is_done: runs && is_sound && !is_open && !is_halted && !is_ending, ..progress }
+    }
+
+    /// The version of the first copy on a cluster that was not ordered to run the newest one.
+    fn older_version(&self, row: &Deployment, (tenant, name, cluster): &Triple) -> Option<&str> {
+        let mut jobs = self.jobs_of_deployment_cluster(tenant, name, cluster);
+        jobs.find_map(|(key, job)| {
+            let at = (tenant.clone(), name.clone(), row.workload_revision, key.application.clone());
+            let (own, newest) = (&job.workload, self.index.workloads.get(&at)?);
+            let differs = (own.image, &own.version) != (newest.image, &newest.version);
+            (job.active && differs && !job.placements.is_empty()).then_some(own.version.as_str())
+        })
+    }
+
+    fn obstacle_on(
+        &self,
+        row: &Deployment,
+        at: &Triple,
+        part: &DeploymentCluster,
+    ) -> Option<String> {
+        if let Some(wait) = part.queued.as_deref() {
+            return Some(format!("{} is {}", at.2, wait.text));
+        }
+        let mut jobs = self.jobs_of_deployment_cluster(&at.0, &at.1, &at.2);
+        (row.revision_on(part) == row.workload_revision)
+            .then(|| jobs.find_map(|(key, job)| self.update_waits_for(key, job)))?
+    }
+
+    /// The required deployment, database, task or migration that the update of a job waits for.
+    pub fn update_waits_for(&self, key: &JobKey, job: &Job) -> Option<String> {
+        let next = expected_workload(self, key).filter(|next| *next != job.workload)?;
+        match self.provider_before_update(key, job, &next) {
+            Some(provider) => {
+                Some(format!("deployment {provider} has to run on cluster {} first", key.cluster))
+            }
+            None => Some(format!("cluster {}: {}", key.cluster, self.task_obstacle(key, &next)?)),
+        }
+    }
+
+    /// Whether a job of a deployment is kept from the newest version or settings, so that a new spec would not restart it.
+    pub fn is_behind(&self, tenant: &Name, row: &Deployment) -> bool {
+        let mut jobs = self.jobs_of(tenant, &row.meta.name);
+        row.restart.as_ref().is_some_and(|restart| restart.failure.is_empty())
+            || row.rollout.is_some() && !row.spec.runs_like(row.stable_spec())
+            || row.is_relabelling()
+            || row.rollout.as_ref().is_some_and(|rollout| rollout.has_failed())
+            || row.state != DeploymentState::Running
+                && jobs.any(|(key, job)| {
+                    job.held.is_some() || self.update_waits_for(key, job).is_some()
+                })
+    }
+}

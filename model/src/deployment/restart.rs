@@ -1,0 +1,261 @@
+//! Restarts jobs in the versions that they run, while an update waits or is held.
+//!
+//! Any other restart is an update that changes a counter of the spec. This one leaves the specs alone, and has the same
+//! waves, soak times and windows.
+
+use super::{
+    queue::Queue,
+    rollout::{Candidates, is_reachable},
+    workload::RESTARTS_HERE,
+};
+use crate::{
+    Deployment, DeploymentCluster, Job, JobKey, Name, Placement, Revision, Scheduled, State,
+    Timestamp, Value,
+    job::counts::{JobHealth, breakage, job_health},
+    state::index::Triple,
+};
+use serde::{Deserialize, Serialize};
+use std::{collections::BTreeMap, fmt, sync::Arc};
+
+/// The jobs of a restart.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct RestartScope {
+    /// Their cluster; `None`: any.
+    pub cluster: Option<Name>,
+    /// Their application; `None`: any.
+    pub application: Option<Name>,
+}
+
+/// A restart that has not reached all its clusters.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Restart {
+    /// The revision of its request.
+    pub id: Revision,
+    /// Its jobs.
+    pub scope: RestartScope,
+    /// Whether it ignores windows and freezes.
+    pub now: bool,
+    /// Number of the wave, from 1; 0 before the first.
+    pub wave: u32,
+    /// The end of the time for which the clusters of the wave are watched.
+    pub soaks_until: Option<Timestamp>,
+    /// The failure that has halted it; may be empty.
+    pub failure: String,
+}
+
+/// The place of a cluster in a restart.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum RestartTurn {
+    /// Its wave has begun, but it waits for a window.
+    #[default]
+    Queued,
+    /// It restarts, but its jobs did not run before, so it proves nothing.
+    Begun,
+    /// It restarts, and the next wave waits for it.
+    Awaited,
+}
+
+/// The part of a cluster in restarts. It outlasts them, for hosts that were away.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct PartRestart {
+    /// The last restart whose wave included it.
+    pub id: Revision,
+    /// Its place in that restart.
+    pub turn: RestartTurn,
+    /// The last restart that has begun here, by application.
+    pub begun: BTreeMap<Name, Revision>,
+}
+
+/// A step of a restart.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct RestartStep {
+    /// The restart after it; `None` if it has ended.
+    pub restart: Option<Restart>,
+    /// The clusters that get a turn.
+    pub clusters: Vec<(Name, RestartTurn)>,
+}
+
+impl fmt::Display for RestartStep {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.restart {
+            None => f.write_str("has ended"),
+            Some(it) if !it.failure.is_empty() => write!(f, "failed: {}", it.failure),
+            Some(it) if it.wave == 0 => f.write_str("is requested"),
+            Some(it) if it.soaks_until.is_some() => write!(f, "watches wave {}", it.wave),
+            Some(it) => {
+                write!(f, "is in wave {}", it.wave)?;
+                self.clusters.iter().take(5).try_for_each(|(name, turn)| match turn {
+                    RestartTurn::Queued => write!(f, ", {name} waits"),
+                    RestartTurn::Begun => write!(f, ", {name} restarts unwatched"),
+                    RestartTurn::Awaited => write!(f, ", {name} restarts"),
+                })
+            }
+        }
+    }
+}
+
+impl Restart {
+    /// The place of a cluster in it; `None` before its wave.
+    fn turn_of(&self, part: &DeploymentCluster) -> Option<RestartTurn> {
+        part.restart.as_ref().filter(|own| own.id == self.id).map(|own| own.turn)
+    }
+
+    /// Its jobs on one cluster.
+    pub(crate) fn jobs<'a>(
+        &'a self,
+        state: &'a State,
+        (tenant, deployment, cluster): &Triple,
+    ) -> impl Iterator<Item = (&'a JobKey, &'a Job)> + use<'a> {
+        let RestartScope { cluster: only, application } = &self.scope;
+        state.jobs_of_deployment_cluster(tenant, deployment, cluster).filter(move |(key, job)| {
+            only.as_ref().is_none_or(|it| *it == key.cluster)
+                && application.as_ref().is_none_or(|it| *it == key.application)
+                && job.placements.iter().any(|copy| copy.scheduled.active)
+        })
+    }
+
+    /// Whether one of its jobs runs on a cluster; `None` while one on a host in contact does not, or has yet to restart.
+    fn proof(&self, state: &State, at: &Triple) -> Option<bool> {
+        self.jobs(state, at).try_fold(false, |runs, (key, job)| {
+            let has_answered = |copy: &Placement| {
+                copy.current.as_ref().is_some_and(|it| it.order == copy.scheduled.revision)
+            };
+            match job_health(state, &key.tenant, job) {
+                JobHealth::Unknown { seen: false } => Some(runs),
+                JobHealth::Running(_) => {
+                    let is_done =
+                        !is_due(state, key, job) && job.placements.iter().any(has_answered);
+                    is_done.then_some(true)
+                }
+                _ => None,
+            }
+        })
+    }
+
+    /// The wait of the first cluster that is queued for a window.
+    pub(super) fn waiting(
+        &self,
+        state: &State,
+        of: (&Name, &Deployment),
+        now: Timestamp,
+    ) -> Option<String> {
+        let queue = Queue::new(state, of, self.now, now);
+        let mut parts = state.deployment_clusters_of(of.0, &of.1.meta.name);
+        let (at, _) = parts.find(|(_, part)| self.turn_of(part) == Some(RestartTurn::Queued))?;
+        Some(format!("{} is {}", at.2, queue.closed(&at.2)?.text))
+    }
+
+    /// Whether nothing is left to do for it on a cluster, apart from the jobs of absent hosts.
+    pub(super) fn is_done_on(&self, state: &State, at: &Triple, part: &DeploymentCluster) -> bool {
+        self.jobs(state, at).next().is_none()
+            || self.turn_of(part).is_some_and(|turn| turn != RestartTurn::Queued)
+                && self.proof(state, at).is_some()
+    }
+}
+
+/// The last restart that has begun for a job.
+pub(crate) fn asked(state: &State, key: &JobKey) -> Option<Revision> {
+    let at = (key.tenant.clone(), key.deployment.clone(), key.cluster.clone());
+    state.deployment_clusters.get(&at)?.restart.as_ref()?.begun.get(&key.application).copied()
+}
+
+/// Whether a copy has been on its host since before a restart, which has not reached it.
+pub(crate) fn is_older(copy: &Placement, id: Revision) -> bool {
+    copy.scheduled.active && copy.assignment.0 < id.0 && *copy.restarted < id
+}
+
+/// Whether a job has yet to restart.
+pub(crate) fn is_due(state: &State, key: &JobKey, job: &Job) -> bool {
+    asked(state, key).is_some_and(|id| job.placements.iter().any(|copy| is_older(copy, id)))
+}
+
+/// The order of a copy with its last restart in the environment, whose change restarts it on agents of all releases.
+pub(crate) fn with_restart(mut order: Scheduled, copy: &Placement) -> Scheduled {
+    if copy.restarted.0.0 > 0 {
+        let env = &mut Arc::make_mut(&mut order.workload).env;
+        let counted = match env.get(RESTARTS_HERE) {
+            Some(Value::Literal(count)) => count.as_str(),
+            _ => "0",
+        };
+        let mark = format!("{counted}.{}", *copy.restarted);
+        env.insert(RESTARTS_HERE.to_owned(), Value::Literal(mark));
+    }
+    order
+}
+
+/// The next step of a deployment's restart at `now`, if there is one.
+pub fn restart_step(
+    state: &State,
+    tenant: &Name,
+    name: &Name,
+    now: Timestamp,
+) -> Option<RestartStep> {
+    let row = state.deployment(tenant, name)?;
+    let restart = row.restart.as_deref().filter(|it| it.failure.is_empty())?;
+    let step = |restart, clusters| Some(RestartStep { restart, clusters });
+    let changed = |restart| step(Some(restart), Vec::new());
+    let parts = state.deployment_clusters_of(tenant, name);
+    let parts: Vec<_> = parts.filter(|(at, _)| restart.jobs(state, at).next().is_some()).collect();
+    let with = |turn| -> Vec<&Triple> {
+        parts.iter().filter(|(_, part)| restart.turn_of(part) == turn).map(|(at, _)| *at).collect()
+    };
+    let (awaited, queued, rest) =
+        (with(Some(RestartTurn::Awaited)), with(Some(RestartTurn::Queued)), with(None));
+    let jobs = awaited.iter().flat_map(|at| restart.jobs(state, at));
+    let mut jobs = jobs.filter(|(key, job)| !is_due(state, key, job));
+    if let Some((key, text)) = jobs.find_map(|(key, job)| Some((key, breakage(job)?))) {
+        let failure = format!("cluster {}: app {}: {text}", key.cluster, key.application);
+        return changed(Restart { failure, soaks_until: None, ..restart.clone() });
+    }
+    let interrupted = || {
+        restart.soaks_until.and_then(|_| changed(Restart { soaks_until: None, ..restart.clone() }))
+    };
+    let Some(proofs) =
+        awaited.iter().map(|at| restart.proof(state, at)).collect::<Option<Vec<_>>>()
+    else {
+        return interrupted();
+    };
+    let (queue, proven) =
+        (Queue::new(state, (tenant, row), restart.now, now), proofs.contains(&true));
+    let runs = |at: &Triple| restart.proof(state, at) == Some(true);
+    // If the jobs run nowhere, the restart is meant to repair them, and has to show that it does.
+    let is_repair = !proven && !parts.iter().any(|(at, _)| runs(at));
+    let turn = |cluster: Name| {
+        let at = (tenant.clone(), name.clone(), cluster.clone());
+        let turn = match queue.closed(&cluster) {
+            Some(_) => RestartTurn::Queued,
+            None if runs(&at) || is_repair && is_reachable(state, &at) => RestartTurn::Awaited,
+            None => RestartTurn::Begun,
+        };
+        (cluster, turn)
+    };
+    let mut open: Vec<_> = queued.iter().map(|at| turn(at.2.clone())).collect();
+    open.retain(|(_, turn)| *turn != RestartTurn::Queued);
+    if !open.is_empty() {
+        return step(Some(Restart { soaks_until: None, ..restart.clone() }), open);
+    }
+    if queued.iter().any(|at| rest.is_empty() || is_reachable(state, at)) {
+        return interrupted();
+    }
+    let wave = (restart.wave as usize).checked_sub(1).and_then(|wave| row.waves().get(wave));
+    match (restart.soaks_until, wave.map_or(0, |wave| wave.soak_ms)) {
+        _ if rest.is_empty() => return step(None, Vec::new()),
+        (Some(until), _) if now < until => return None,
+        (None, soak_ms @ 1..) if proven => {
+            return changed(Restart { soaks_until: Some(now.plus_ms(soak_ms)), ..restart.clone() });
+        }
+        _ => {}
+    }
+    let mut proving: Vec<_> = rest.iter().copied().filter(|at| runs(at)).collect();
+    if proving.is_empty() && !proven {
+        proving = rest.iter().copied().filter(|at| is_reachable(state, at)).collect();
+    }
+    proving.sort_by_cached_key(|at| (queue.closed(&at.2).map(|wait| wait.until), &at.2));
+    let candidates =
+        Candidates { done: parts.len() - rest.len(), rest, proving, touched: 0, proven };
+    let Some((wave, clusters)) = candidates.next_wave(state, row.waves(), restart.wave) else {
+        return interrupted();
+    };
+    let next = Restart { wave, soaks_until: None, ..restart.clone() };
+    step(Some(next), clusters.into_iter().map(turn).collect())
+}

@@ -1,0 +1,119 @@
+//! The evidence that a cluster gives about an update.
+
+use crate::{
+    Deployment, DeploymentCluster, Name, State,
+    deployment::workload,
+    state::index::{Triple, in_contact},
+};
+use std::collections::BTreeSet;
+
+/// The copies of a deployment on one cluster, as far as they say something about an update.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Proof {
+    total: u64,
+    /// They have run the cluster's spec for the anti-flap time.
+    running: u64,
+    /// All their hosts are out of contact.
+    pub(crate) dark: u64,
+}
+
+impl Proof {
+    pub(crate) fn of(
+        state: &State,
+        row: &Deployment,
+        (at, part): (&Triple, &DeploymentCluster),
+    ) -> Self {
+        let (tenant, deployment, cluster) = at;
+        let revision = row.revision_on(part);
+        let mut proof = Self::default();
+        for ((.., application), workload) in state.workloads_of(tenant, deployment, revision) {
+            let of = (tenant.clone(), deployment.clone(), cluster.clone(), application.clone());
+            proof.total += workload::copies(state, (tenant, row), (cluster, application), workload);
+            if let Some(jobs) = state.index.job_counts.get(&of) {
+                proof.running += jobs.running.get(&revision).copied().unwrap_or(0);
+                proof.dark += jobs.unknown - jobs.unknown_seen;
+            }
+        }
+        // A stopped cluster proves nothing, and holds nobody up.
+        match row.spec.stopped_on.contains(cluster) {
+            true => Self { running: 0, dark: proof.total, ..proof },
+            false => proof,
+        }
+    }
+
+    /// Whether no copy on a reachable host is left to wait for.
+    pub(crate) fn is_settled(self) -> bool {
+        self.running + self.dark >= self.total
+    }
+
+    /// Whether all its copies are on hosts out of contact.
+    pub(crate) fn is_dark(self) -> bool {
+        self.total > 0 && self.dark >= self.total
+    }
+
+    /// Whether the cluster shows that its spec works.
+    pub(crate) fn holds(self) -> bool {
+        self.running > 0 && self.is_settled()
+    }
+}
+
+/// Whether the newest spec changes the jobs of a cluster.
+pub(crate) fn is_affected(
+    state: &State,
+    row: &Deployment,
+    (at, part): (&Triple, &DeploymentCluster),
+) -> bool {
+    let runs = row.revision_on(part);
+    let plain =
+        [runs, row.workload_revision].iter().all(|it| !row.spec_at(*it).1.varies_by_cluster());
+    let workloads = |revision| workload::on_one_cluster(state, at, (row, revision));
+    plain || workloads(runs) != workloads(row.workload_revision)
+}
+
+/// Whether a cluster can prove the newest spec: it changes there, and the spec before runs.
+pub(super) fn can_prove(
+    state: &State,
+    row: &Deployment,
+    it: (&Triple, &DeploymentCluster),
+) -> bool {
+    is_touched(row, it.1) && is_reachable(state, it.0)
+        || Proof::of(state, row, it).holds() && is_affected(state, row, it)
+}
+
+/// Whether a cluster has an earlier update that nothing has proven. It gets the newest one first, so that no
+/// other cluster has something unproven.
+pub(super) fn is_touched(row: &Deployment, part: &DeploymentCluster) -> bool {
+    row.rollout.as_ref().is_some_and(|it| it.stable != row.revision_on(part))
+}
+
+/// Whether a host of the cluster is in contact.
+pub(crate) fn is_reachable(state: &State, (tenant, _, cluster): &Triple) -> bool {
+    let members = state.cluster(tenant, cluster).map(|row| &row.spec.members);
+    members.into_iter().flatten().any(|host| state.host(tenant, host).is_some_and(in_contact))
+}
+
+/// The clusters of a wave whose jobs the rollout waits for. A cluster that did not run before does not hold the
+/// others up, unless nothing else has proven the update yet.
+pub(crate) fn awaited(
+    state: &State,
+    row: &Deployment,
+    wave: &[(Triple, DeploymentCluster)],
+) -> BTreeSet<Name> {
+    let names = |proves: &dyn Fn(&(Triple, DeploymentCluster)) -> bool| {
+        let proving = wave.iter().filter(|it| proves(it));
+        proving.map(|(at, _)| at.2.clone()).collect::<BTreeSet<_>>()
+    };
+    let running = names(&|(at, part)| can_prove(state, row, (at, part)));
+    let Some((first, _)) = wave.first() else { return running };
+    let mut parts = state.deployment_clusters_of(&first.0, &first.1);
+    let is_proven =
+        parts.any(|it| has_update(row, it.1) && *it.1.awaited && Proof::of(state, row, it).holds());
+    match running.is_empty() && !is_proven {
+        true => names(&|(at, _)| is_reachable(state, at)),
+        false => running,
+    }
+}
+
+pub(super) fn has_update(row: &Deployment, part: &DeploymentCluster) -> bool {
+    part.targeted && row.revision_on(part) == row.workload_revision
+}

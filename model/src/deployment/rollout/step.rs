@@ -1,0 +1,150 @@
+//! The next step of a rollout.
+
+use super::{
+    Candidates, RolloutPhase, RolloutStep,
+    proof::{Proof, can_prove, has_update, is_reachable, is_touched},
+};
+use crate::{
+    Deployment, DeploymentCluster, DeploymentState, LEVEL_ROLLOUTS, LOOPBACK, Name, PlantedBug,
+    State, Timestamp,
+    deployment::{queue::Queue, surge, workload::on_one_cluster},
+    job::counts::worst_error,
+    state::index::Triple,
+};
+
+type Part<'a> = (&'a Triple, &'a DeploymentCluster);
+
+/// The next step of a deployment's rollout at `now`, if there is one.
+pub fn rollout_step(
+    state: &State,
+    tenant: &Name,
+    deployment: &Name,
+    now: Timestamp,
+) -> Option<RolloutStep> {
+    let row = state.deployment(tenant, deployment)?;
+    let rollout = row.rollout.as_deref()?;
+    let soaks_until = match rollout.phase {
+        RolloutPhase::Updating => None,
+        RolloutPhase::Soaking(until) => Some(until),
+        RolloutPhase::Paused | RolloutPhase::Held => return None,
+    };
+    if row.meta.deletion.is_some() || *row.spec.stopped {
+        return None;
+    }
+    if let Some((provider, reason)) = state.failed_provider(tenant, row) {
+        let reason = format!("the required deployment {provider}: {reason}");
+        return Some(RolloutStep::Fail { reason });
+    }
+    let parts = state.deployment_clusters_of(tenant, deployment).filter(|(_, part)| part.targeted);
+    let (updated, rest): (Vec<_>, Vec<_>) = parts.partition(|(_, part)| has_update(row, part));
+    // All waves wait, so that none of those for production is skipped.
+    let is_barred = state.is_barred(tenant, Some(row), &row.spec)
+        && rest.iter().any(|it| state.updates_production(row, *it));
+    let awaited: Vec<_> = updated.iter().copied().filter(|(_, part)| *part.awaited).collect();
+    if let Some(reason) = failure(state, row, &awaited) {
+        return Some(RolloutStep::Fail { reason });
+    }
+    let queue = Queue::new(state, (tenant, row), *rollout.now, now);
+    let (queued, rest): (Vec<_>, Vec<_>) =
+        rest.into_iter().partition(|(_, part)| part.queued.is_some());
+    if let Some(step) = queue.step(rollout.wave, &queued).filter(|_| !is_barred) {
+        // A cluster that was away in its wave may return while that wave is still being proven.
+        let is_earlier = |it: &&Part<'_>| *it.1.wave < rollout.wave;
+        let is_early = state.globals.feature_level >= LEVEL_ROLLOUTS
+            && matches!(step, RolloutStep::Begin { .. })
+            && awaited.iter().filter(is_earlier).any(|it| !Proof::of(state, row, *it).is_settled());
+        return (!is_early).then_some(step);
+    }
+    // Clusters out of contact do not hold up the next wave, but the update is not finished without them.
+    if queued.iter().any(|(at, _)| is_reachable(state, at)) || !queued.is_empty() && rest.is_empty()
+    {
+        return soaks_until.map(|_| RolloutStep::Interrupt);
+    }
+    let planted = PlantedBug::NextWaveTooEarly.is_planted();
+    // Hosts out of contact do not hold the others up, but prove nothing.
+    // Those that are probably not settled come first, so that a wave under way costs one proof.
+    let (busy, calm): (Vec<_>, Vec<_>) =
+        awaited.into_iter().partition(|it| it.1.counts.pending > 0);
+    let proofs = busy.into_iter().chain(calm).map(|it| Proof::of(state, row, it));
+    let settled = proofs.map(|it| (planted || it.is_settled()).then_some(it));
+    let Some(proofs) = settled.collect::<Option<Vec<_>>>() else {
+        return soaks_until.map(|_| RolloutStep::Interrupt);
+    };
+    let proven = planted || proofs.iter().any(|it| it.holds());
+    let wave = (rollout.wave as usize).checked_sub(1).and_then(|wave| row.waves().get(wave));
+    let soak_ms = wave.map_or(0, |wave| wave.soak_ms);
+    match soaks_until {
+        Some(until) if now < until => None,
+        None if soak_ms > 0 && proven && !rest.is_empty() => {
+            Some(RolloutStep::Soak { until: now.plus_ms(soak_ms) })
+        }
+        _ if rest.is_empty() => {
+            let is_over = proven || proofs.iter().all(|it| it.dark == 0);
+            is_over.then_some(RolloutStep::Finish)
+        }
+        _ if is_barred => None,
+        _ => next_wave(state, row, &queue, (updated.len() + queued.len(), proven), &rest)
+            .map(|step| queue.hold_back(step)),
+    }
+}
+
+/// The trouble of the first awaited cluster on which the update has failed.
+fn failure(state: &State, row: &Deployment, awaited: &[Part<'_>]) -> Option<String> {
+    let tenant = &awaited.first()?.0.0;
+    let is_new = state.globals.feature_level >= LEVEL_ROLLOUTS;
+    // A restart must not fail for the way in which its copies have always listened.
+    let checks_ports = is_new
+        && state.routes(tenant).any(|(_, route)| route.deployment == row.meta.name)
+        && !row.spec.runs_like(row.stable_spec());
+    let unreachable = |at: &Triple| {
+        let mut jobs = state.jobs_of_deployment_cluster(&at.0, &at.1, &at.2);
+        jobs.find_map(|(key, job)| {
+            let error = worst_error(job).filter(|error| error.reason == LOOPBACK)?;
+            let before = on_one_cluster(state, at, (row, row.rollout.as_ref()?.stable));
+            let is_unchanged =
+                before.iter().any(|it| it.0 == key.application && it.1.runs_like(&job.workload));
+            (job.workload.spec_revision == row.workload_revision && !is_unchanged)
+                .then(|| format!("app {}: {LOOPBACK}: {}", key.application, error.text))
+        })
+    };
+    awaited.iter().find_map(|(at, part)| {
+        let text = (part.state == DeploymentState::Error).then(|| part.status.text.clone());
+        let text = text
+            .or_else(|| checks_ports.then(|| unreachable(at))?)
+            .or_else(|| surge::failure(state, row, at))?;
+        Some(format!("cluster {}: {text}", at.2))
+    })
+}
+
+/// Chooses the clusters of the next wave among the `rest`, which do not have the update.
+fn next_wave(
+    state: &State,
+    row: &Deployment,
+    queue: &Queue<'_>,
+    (updated, proven): (usize, bool),
+    rest: &[Part<'_>],
+) -> Option<RolloutStep> {
+    let mut proving: Vec<_> =
+        rest.iter().copied().filter(|it| can_prove(state, row, *it)).collect();
+    if proving.is_empty() && !proven {
+        proving = rest.iter().copied().filter(|(at, _)| is_reachable(state, at)).collect();
+    }
+    // A cluster that is healthy with an earlier update has something to lose, so it takes its turn.
+    let is_new = state.globals.feature_level >= LEVEL_ROLLOUTS;
+    let needs_repair =
+        |it: Part<'_>| is_touched(row, it.1) && !(is_new && Proof::of(state, row, it).holds());
+    proving.sort_by_cached_key(|&(at, part)| {
+        let wait = queue.wait(&at.2).map(|wait| wait.until);
+        (!needs_repair((at, part)), wait, !is_touched(row, part), &at.2)
+    });
+    let candidates = Candidates {
+        touched: proving.iter().filter(|it| needs_repair(**it)).count(),
+        proving: proving.iter().map(|(at, _)| *at).collect(),
+        rest: rest.iter().map(|(at, _)| *at).collect(),
+        done: updated,
+        proven,
+    };
+    let begun = row.rollout.as_ref().map_or(0, |it| it.wave);
+    let (wave, clusters) = candidates.next_wave(state, row.waves(), begun)?;
+    Some(RolloutStep::Begin { wave, clusters })
+}

@@ -1,0 +1,28 @@
+//! Events about resources of simple kinds.
+
+use super::StateWriter;
+use crate::{Meta, Name, Object, ObjectKind, ObjectSpec, WrittenMeta};
+
+impl StateWriter<'_> {
+    pub(super) fn object_applied(
+        &mut self,
+        tenant: &Name,
+        written: &WrittenMeta,
+        spec: &ObjectSpec,
+    ) {
+        let at = (tenant.clone(), spec.kind(), written.name.clone());
+        let before = self.state.objects.get(&at);
+        let meta = Meta::written(before.map(|row| &row.meta), written, self.context);
+        let previous = before.map(|row| row.previous.clone()).unwrap_or_default();
+        let mut control = before.map(|row| row.control.clone()).unwrap_or_default();
+        let is_new = before.is_none() || written.respecified;
+        if is_new && matches!(at.1, ObjectKind::Task | ObjectKind::Database) {
+            control.by = self.context.caller.to_string();
+        }
+        let calendars =
+            before.filter(|_| !is_new).map(|row| row.calendars.clone()).unwrap_or_default();
+        self.state
+            .objects
+            .put(at, Object { meta, spec: spec.clone(), previous, control, calendars });
+    }
+}

@@ -1,0 +1,38 @@
+//! Events about restarts of running versions.
+
+use super::StateWriter;
+use crate::{JobKey, Name, RestartStep, RestartTurn, deployment::restart};
+
+impl StateWriter<'_> {
+    pub(super) fn restart_stepped(&mut self, tenant: &Name, deployment: &Name, step: &RestartStep) {
+        self.change_deployment(tenant, deployment, |row| {
+            row.restart.0 = step.restart.clone().map(Box::new);
+        });
+        let Some(restart) = &step.restart else { return };
+        for (cluster, turn) in &step.clusters {
+            let at = (tenant.clone(), deployment.clone(), cluster.clone());
+            let jobs = restart.jobs(self.state, &at).filter(|_| *turn != RestartTurn::Queued);
+            let begun: Vec<_> =
+                jobs.map(|(key, _)| (key.application.clone(), restart.id)).collect();
+            self.change_part(at, |part| {
+                let own = part.restart.get_or_insert_default();
+                (own.id, own.turn) = (restart.id, *turn);
+                own.begun.extend(begun);
+            });
+        }
+    }
+
+    pub(super) fn job_restarted(&mut self, key: &JobKey) {
+        let Some(id) = restart::asked(self.state, key) else { return };
+        let (revision, now) = (self.context.revision, self.context.time);
+        self.change_job(key, |job| {
+            (job.trouble, job.progress_since) = (None, now);
+            for copy in job.placements.iter_mut().filter(|copy| restart::is_older(copy, id)) {
+                (copy.restarted.0, copy.scheduled.revision) = (id, revision);
+                if let Some(current) = &mut copy.current {
+                    (current.since, current.stable) = (now, false);
+                }
+            }
+        });
+    }
+}

@@ -1,0 +1,122 @@
+//! The reasons why a run cannot begin on a host.
+
+use super::{DELETED_WHILE_RUNNING, HostAction, HostRunState, Maintenance, Operation};
+use crate::{
+    Cluster, Contact, Host, HostState, JobKey, LEVEL_ROLLOUTS, Name, State, Timestamp,
+    deployment::workload,
+    job::counts::{JobHealth, job_health},
+    state::index::in_contact,
+};
+use std::collections::BTreeMap;
+
+/// After the deletion of an operation that ran on a host, the other hosts of its cluster wait this long.
+const DELETED_PAUSE_MS: u64 = 15 * 60_000;
+
+impl State {
+    /// Why a host cannot begin, apart from its turn.
+    pub fn obstacle_of_run(
+        &self,
+        tenant: &Name,
+        operation: &Operation,
+        host: &Host,
+        maintenance: &Maintenance<'_>,
+    ) -> Option<String> {
+        if !in_contact(host) {
+            return Some("waiting for the host, which is out of contact".to_owned());
+        }
+        let wait = (!operation.now).then(|| maintenance.of_host(&host.meta.name, operation.repeat));
+        match wait.flatten() {
+            Some(wait) => Some(wait.text),
+            None => self.obstacle_in_cluster(tenant, operation, host, maintenance.now),
+        }
+    }
+
+    /// Why a host in contact cannot begin although its window is open.
+    pub fn obstacle_in_cluster(
+        &self,
+        tenant: &Name,
+        operation: &Operation,
+        host: &Host,
+        now: Timestamp,
+    ) -> Option<String> {
+        if let Some(other) = host.present_run() {
+            return Some(format!("waiting for operation {}", other.operation));
+        }
+        let cluster = self
+            .cluster(tenant, self.cluster_of(tenant, &host.meta.name)?)
+            .filter(|_| takes_jobs_down(operation.action))?;
+        let is_down = |other: &&Name| {
+            self.host(tenant, other)
+                .is_some_and(|other| other.meta.name != host.meta.name && may_be_down(other, now))
+        };
+        if let Some(other) = cluster.spec.members.iter().find(is_down) {
+            return Some(format!("waiting for host {other} of the same cluster"));
+        }
+        (self.globals.feature_level >= LEVEL_ROLLOUTS && cluster.spec.members.len() > 1).then(
+            || self.last_living(tenant, cluster, host).or_else(|| self.unavailable(tenant, host)),
+        )?
+    }
+
+    /// The wait of a host that carries its cluster alone. Hosts that never joined, or will not return, do not count.
+    fn last_living(&self, tenant: &Name, cluster: &Cluster, host: &Host) -> Option<String> {
+        let members = cluster.spec.members.iter().filter_map(|name| self.host(tenant, name));
+        let mut others = members.filter(|other| {
+            other.meta.name != host.meta.name
+                && other.state == HostState::Onboarded
+                && other.contact != Contact::Never
+                && !other.declared_lost
+        });
+        let first = others.next().filter(|first| !in_contact(first))?;
+        others.all(|other| !in_contact(other)).then(|| {
+            format!(
+                "waiting for host {}, because this is the last living host of cluster {}",
+                first.meta.name, cluster.meta.name
+            )
+        })
+    }
+
+    /// The wait for an application that has no room in its `maxUnavailable`, because copies on other hosts are down.
+    /// As in a rollout, copies on hosts out of contact count only if this host has the last running ones.
+    fn unavailable(&self, tenant: &Name, host: &Host) -> Option<String> {
+        let mut here = BTreeMap::<_, (&JobKey, u64, u64)>::new();
+        for (key, job) in self.jobs_on(tenant, &host.meta.name).filter(|(_, job)| job.active) {
+            let at = (
+                tenant.clone(),
+                key.deployment.clone(),
+                key.cluster.clone(),
+                key.application.clone(),
+            );
+            let (_, all, running) = here.entry(at).or_insert((key, 0, 0));
+            *all += 1;
+            *running += u64::from(matches!(job_health(self, tenant, job), JobHealth::Running(_)));
+        }
+        here.into_iter().find_map(|(at, (key, all, running))| {
+            let (row, jobs) = self.deployment(tenant, &at.1).zip(self.index.job_counts.get(&at))?;
+            let workload = workload::expected_workload(self, key).filter(|_| running > 0)?;
+            let total = workload::copies(self, (tenant, row), (&at.2, &at.3), &workload);
+            let running_elsewhere = jobs.available().saturating_sub(running);
+            let dark = if running_elsewhere > 0 { jobs.unknown - jobs.unknown_seen } else { 0 };
+            let down = total.saturating_sub(all + running_elsewhere + dark);
+            (down > 0 && down + running > row.spec.strategy.max_unavailable.into()).then(|| {
+                format!("waiting for the other copies of {}/{}, within maxUnavailable", at.1, at.3)
+            })
+        })
+    }
+}
+
+/// Whether a run has taken a host down: it goes on, it has lost its host, or its operation was deleted a moment ago.
+fn may_be_down(host: &Host, now: Timestamp) -> bool {
+    let begun = host.runs.iter().filter(|run| run.id.0 > 0).max_by_key(|run| run.id);
+    begun.filter(|run| takes_jobs_down(run.action)).is_some_and(|run| match run.state {
+        HostRunState::Running => true,
+        HostRunState::Failed => !in_contact(host) && !host.declared_lost,
+        HostRunState::Skipped => {
+            run.text == DELETED_WHILE_RUNNING && now < run.since.plus_ms(DELETED_PAUSE_MS)
+        }
+        HostRunState::Waiting | HostRunState::Succeeded => false,
+    })
+}
+
+pub(super) fn takes_jobs_down(action: HostAction) -> bool {
+    !matches!(action, HostAction::Upgrade(_))
+}

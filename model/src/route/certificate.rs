@@ -1,0 +1,40 @@
+//! The certificates of routes, which proxies get without a restart.
+
+use crate::{Deployment, DriverKind, LEVEL_ROLLOUTS, Name, Revision, State, Value};
+
+impl Value {
+    /// Whether a variable is the file from which a proxy reads the certificate or the key of a route.
+    pub fn is_certificate_file(&self, variable: &str) -> bool {
+        let Self::SecretRef { name, key, file, .. } = self else { return false };
+        **file && super::tls_variables(name).iter().any(|own| own.0 == variable && own.1 == key)
+    }
+}
+
+impl State {
+    /// Whether a deployment has a value of a secret only as the certificate of a route, in files that its agents replace.
+    pub(crate) fn renews_in_place(
+        &self,
+        (tenant, row): (&Name, &Deployment),
+        revision: Revision,
+        (secret, key): &(Name, String),
+    ) -> bool {
+        let is_routed = self.globals.feature_level >= LEVEL_ROLLOUTS
+            && self.routes(tenant).any(|(_, route)| route.tls_secret.as_ref() == Some(secret));
+        if !is_routed {
+            return false;
+        }
+        let is_meant = |value: &Value| matches!(value, Value::SecretRef { name, key: own, .. } if name == secret && own == key);
+        let uses = self.variables_at(tenant, row, revision).into_iter().filter(|it| is_meant(it));
+        let workloads = self.workloads_of(tenant, &row.meta.name, revision);
+        let files = workloads
+            .filter(|(_, it)| matches!(it.driver, DriverKind::Exec | DriverKind::Container))
+            .flat_map(|(_, it)| &it.env)
+            .filter(|(variable, value)| is_meant(value) && value.is_certificate_file(variable));
+        let mut copies = self.jobs_of(tenant, &row.meta.name).flat_map(|(_, job)| &job.placements);
+        files.count() == uses.count()
+            && copies.all(|copy| {
+                self.host(tenant, &copy.host)
+                    .is_some_and(|it| it.agent.feature_level >= LEVEL_ROLLOUTS)
+            })
+    }
+}
