@@ -19,8 +19,8 @@ use std::{
     time::Duration,
 };
 
-/// A seed that takes longer in real time counts as hanging.
-const SEED: Duration = Duration::from_secs(300);
+/// A seed that takes longer in real time counts as hanging. Beside the gate's tests it may get a hundredth of a core.
+const SEED: Duration = Duration::from_secs(1_800);
 
 /// Runs one seed in a child process.
 ///

@@ -47,7 +47,7 @@ impl WatcherStats {
 /// Watches from a revision on, and checks that every write arrives once and in order.
 async fn watch(operator: Operator, after: u64, seen: Arc<WatcherStats>) {
     let mut events = operator.watch(0, after, None).await.expect("the watch begins");
-    let mut next = 0;
+    let (mut next, mut has_begun) = (0, false);
     while let Ok(Some(event)) = events.message().await {
         match event.resource.and_then(|it| it.resource) {
             Some(api::v1::resource::Resource::Tenant(tenant)) => {
@@ -55,8 +55,9 @@ async fn watch(operator: Operator, after: u64, seen: Arc<WatcherStats>) {
                 seen.note(next);
                 next += 1;
             }
-            // The first message shows that the watch has begun.
-            _ if event.revision == after => {
+            // The first message shows that the watch has begun. An idle watch repeats it.
+            _ if event.revision == after && !has_begun => {
+                has_begun = true;
                 seen.began.fetch_add(1, Ordering::SeqCst);
             }
             _ => {}
