@@ -8,6 +8,7 @@ mod attempt;
 pub(crate) mod database;
 pub(crate) mod input;
 mod journal;
+pub(crate) mod mask;
 mod schedule;
 #[cfg(test)]
 mod tests;

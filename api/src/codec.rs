@@ -2,8 +2,16 @@
 //!
 //! tonic's default is 8 KiB in each direction. A node has thousands of sessions, whose messages are mostly a few bytes.
 
+mod size;
+
+pub use size::charging;
+
+use bytes::Buf;
 use std::marker::PhantomData;
-use tonic::codec::{BufferSettings, Codec};
+use tonic::{
+    Status,
+    codec::{BufferSettings, Codec, DecodeBuf, Decoder},
+};
 use tonic_prost::{ProstCodec, ProstDecoder, ProstEncoder};
 
 /// A buffer grows with its messages.
@@ -18,18 +26,38 @@ pub(crate) struct SmallBuffers<T, U>(PhantomData<(T, U)>);
 impl<T, U> Codec for SmallBuffers<T, U>
 where
     T: prost::Message + Send + 'static,
-    U: prost::Message + Default + Send + 'static,
+    U: prost::Message + prost::Name + Default + Send + 'static,
 {
     type Encode = T;
     type Decode = U;
     type Encoder = ProstEncoder<T>;
-    type Decoder = ProstDecoder<U>;
+    type Decoder = SizeChecked<U>;
 
     fn encoder(&mut self) -> Self::Encoder {
         ProstCodec::<T, U>::raw_encoder(BufferSettings::new(FIRST_BYTES, TOGETHER_BYTES))
     }
 
     fn decoder(&mut self) -> Self::Decoder {
-        ProstCodec::<T, U>::raw_decoder(BufferSettings::new(FIRST_BYTES, TOGETHER_BYTES))
+        SizeChecked(ProstCodec::<T, U>::raw_decoder(BufferSettings::new(
+            FIRST_BYTES,
+            TOGETHER_BYTES,
+        )))
+    }
+}
+
+/// Decodes only messages that fit into memory.
+pub(crate) struct SizeChecked<U>(ProstDecoder<U>);
+
+impl<U: prost::Message + prost::Name + Default> Decoder for SizeChecked<U> {
+    type Item = U;
+    type Error = Status;
+
+    fn decode(&mut self, bytes: &mut DecodeBuf<'_>) -> Result<Option<U>, Status> {
+        size::check(U::NAME, bytes.chunk())?;
+        self.0.decode(bytes)
+    }
+
+    fn buffer_settings(&self) -> BufferSettings {
+        self.0.buffer_settings()
     }
 }

@@ -9,7 +9,7 @@
 //! (connections between machines: TCP here, simulated in the simulation).
 
 pub mod access;
-mod codec;
+pub mod codec;
 pub mod convert;
 pub mod job_reason;
 pub mod json;

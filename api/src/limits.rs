@@ -4,6 +4,9 @@
 /// (`raft.command_bytes_max`, 2 MiB), so that a command that is too large gets a proper rejection.
 pub const REQUEST_BYTES_MAX: usize = 5 << 20;
 
+/// Most memory for the items of all lists and maps in one decoded request, in bytes.
+pub const DECODED_BYTES_MAX: usize = 32 << 20;
+
 /// Largest answer that a client decodes, in bytes: a page of 500 resources.
 pub const RESPONSE_BYTES_MAX: usize = 64 << 20;
 

@@ -160,6 +160,9 @@ impl Call {
             |why: String| bad_field("body", format!("the body cannot be read: {why}"), remedy);
         let text =
             if is_plain { &[] } else { body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&body) };
+        model::check_json_size(text).map_err(|error| {
+            bad_field("body", format!("the body cannot be read: {error}"), "send less at a time")
+        })?;
         let mut objects =
             serde_json::Deserializer::from_slice(text).into_iter::<Map<String, Value>>();
         let mut first =

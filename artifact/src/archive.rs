@@ -9,7 +9,7 @@
 //! blobs/sha256/<hex>   their content
 //! ```
 
-use crate::{Digest, layout::OCI_LAYOUT};
+use crate::{Digest, allowance::too_large, layout::OCI_LAYOUT, tar_file};
 use flate2::read::MultiGzDecoder;
 use serde::{Deserialize, Serialize};
 use std::{
@@ -67,7 +67,7 @@ pub fn blob_path(digest: &Digest) -> String {
 
 /// The media type of a manifest or an index. Neither has to state it.
 pub fn media_type_of(document: &[u8]) -> String {
-    let document: serde_json::Value = serde_json::from_slice(document).unwrap_or_default();
+    let document: serde_json::Value = crate::container::json(document).unwrap_or_default();
     let usual = match document["manifests"].is_array() {
         true => "application/vnd.oci.image.index.v1+json",
         false => crate::chart::MANIFEST,
@@ -106,17 +106,15 @@ pub fn is_archive(head: &[u8]) -> bool {
 /// # Errors
 /// If the archive is damaged or too large.
 pub fn files(archive: &[u8]) -> io::Result<BTreeMap<String, Vec<u8>>> {
-    let plain: Box<dyn Read> =
+    let mut plain: Box<dyn Read> =
         if is_gzip(archive) { Box::new(MultiGzDecoder::new(archive)) } else { Box::new(archive) };
-    let (mut archive, mut files, mut kept) =
-        (tar::Archive::new(plain.take(UNPACKED_MAX)), BTreeMap::new(), 0);
-    for entry in archive.entries()? {
-        let mut entry = entry?;
+    let (mut files, mut kept) = (BTreeMap::new(), 0);
+    tar_file::each(&mut plain, UNPACKED_MAX, |entry| {
         let path = entry.path()?.to_string_lossy().trim_start_matches("./").to_owned();
         let is_hidden =
             path.split('/').any(|part| part.starts_with('.') && part != ".." || part == "__MACOSX");
         if is_hidden || entry.header().entry_type().is_dir() {
-            continue;
+            return Ok(());
         }
         if !entry.header().entry_type().is_file() || entry.size() > FILE_MAX {
             // Without it another file of that name could count, or a package could be missing.
@@ -127,7 +125,7 @@ pub fn files(archive: &[u8]) -> io::Result<BTreeMap<String, Vec<u8>>> {
                     FILE_MAX >> 20
                 )));
             }
-            continue;
+            return Ok(());
         }
         kept += entry.size() + path.len() as u64;
         if kept > KEPT_MAX || files.len() == FILES_MAX {
@@ -136,17 +134,12 @@ pub fn files(archive: &[u8]) -> io::Result<BTreeMap<String, Vec<u8>>> {
                 KEPT_MAX >> 20
             )));
         }
-        let mut bytes = Vec::new();
-        if entry.read_to_end(&mut bytes)? as u64 != entry.size() {
-            return Err(io::Error::other("it is cut off"));
-        }
-        files.insert(path, bytes);
-    }
+        files.insert(path, tar_file::content(entry, FILE_MAX)?);
+        Ok(())
+    })?;
     // The checksum of gzip is at its end.
-    let mut rest = archive.into_inner();
-    io::copy(&mut rest, &mut io::sink())?;
-    if rest.limit() == 0 {
-        return Err(io::Error::other(format!("it has more than {} MiB", UNPACKED_MAX >> 20)));
+    if io::copy(&mut plain.take(KEPT_MAX), &mut io::sink())? == KEPT_MAX {
+        return Err(too_large("after its end it has", KEPT_MAX));
     }
     Ok(files)
 }

@@ -1,9 +1,9 @@
 //! Helm charts as archives, and as images of a registry.
 
-use crate::Digest;
+use crate::{Digest, tar_file};
 use flate2::read::GzDecoder;
 use serde_json::{Value, json};
-use std::io::{self, Read};
+use std::io;
 
 /// Media type of an OCI manifest.
 pub const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
@@ -13,7 +13,8 @@ pub const CONFIG: &str = "application/vnd.cncf.helm.config.v1+json";
 pub const CONTENT: &str = "application/vnd.cncf.helm.chart.content.v1.tar+gzip";
 
 /// Most bytes of an unpacked chart, as with Helm.
-const UNPACKED_MAX: u64 = 100 << 20;
+pub const UNPACKED_MAX: u64 = 100 << 20;
+const CHART_YAML_MAX: u64 = 1 << 20;
 
 /// The text of `Chart.yaml` in an archive.
 ///
@@ -21,13 +22,13 @@ const UNPACKED_MAX: u64 = 100 << 20;
 /// If the archive is damaged or too large, or has no such file.
 pub fn chart_yaml(archive: &[u8]) -> io::Result<String> {
     let mut text = None;
-    for entry in tar::Archive::new(GzDecoder::new(archive).take(UNPACKED_MAX)).entries()? {
-        let mut entry = entry?;
+    tar_file::each(GzDecoder::new(archive), UNPACKED_MAX, |entry| {
         let path = entry.path()?;
         if path.ends_with("Chart.yaml") && path.components().count() == 2 {
-            text = Some(io::read_to_string(&mut entry)?);
+            text = Some(io::read_to_string(&tar_file::content(entry, CHART_YAML_MAX)?[..])?);
         }
-    }
+        Ok(())
+    })?;
     text.ok_or_else(|| io::Error::other("it has no Chart.yaml"))
 }
 

@@ -15,6 +15,15 @@ pub const CHART_PREREQUISITES: &str = "muster-prerequisites";
 /// Largest manifest, index or configuration, in bytes.
 pub const DOCUMENT_BYTES_MAX: u64 = 8 << 20;
 
+/// Parses a manifest, index, configuration or list of a registry.
+///
+/// # Errors
+/// If it has too many values, or is no JSON of this type.
+pub fn json<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> serde_json::Result<T> {
+    model::check_json_size(bytes).map_err(serde::de::Error::custom)?;
+    serde_json::from_slice(bytes)
+}
+
 /// A document that cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
@@ -129,7 +138,7 @@ impl Document {
         let unreadable = |bad: serde_json::Error| {
             ContainerError::new(format!("the manifest does not describe a container image: {bad}"))
         };
-        let fields: serde_json::Value = serde_json::from_slice(bytes).map_err(unreadable)?;
+        let fields: serde_json::Value = json(bytes).map_err(unreadable)?;
         if fields.get("manifests").is_some() {
             let index: Index = serde_json::from_value(fields).map_err(unreadable)?;
             return Ok(Self::Index(index.manifests));
@@ -184,7 +193,7 @@ impl Config {
     /// # Errors
     /// When it has no architecture or no layers, or is no JSON.
     pub fn read(bytes: &[u8]) -> Result<Self, ContainerError> {
-        serde_json::from_slice(bytes).map_err(|bad| {
+        json(bytes).map_err(|bad| {
             ContainerError::new(format!("the image's configuration cannot be read: {bad}"))
         })
     }

@@ -21,8 +21,8 @@ use crate::{
     store::{Store, StoreError},
 };
 
-/// Images up to this size are validated in place.
-const IN_PLACE_BYTES_MAX: u64 = 4 << 20;
+/// Images up to this size are validated in place. They inflate to at most 25 MiB.
+const IN_PLACE_BYTES_MAX: u64 = 64 << 10;
 /// Bytes of a blob that are read at a time.
 const STEP_BYTES: usize = 256 * 1024;
 

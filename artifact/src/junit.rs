@@ -3,19 +3,33 @@
 //! The format has no standard. `testcase` elements count, however they are nested, and so does the error of a whole
 //! suite. The numbers that suites state are ignored.
 
-use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
+mod encoding;
+
+use crate::allowance::Allowance;
 use quick_xml::{
     Reader,
     escape::unescape,
     events::{BytesStart, Event},
 };
 use serde::{Deserialize, Serialize};
-use std::{borrow::Cow, collections::BTreeMap};
+use std::{
+    borrow::Cow,
+    collections::BTreeMap,
+    io::{self, BufRead, Read, Seek},
+};
 
 /// Characters that are kept of a message, and of each part of a name.
 const TEXT_MAX: usize = 300;
 /// Innermost suites that are part of a test's name.
 const SUITES_MAX: usize = 4;
+/// Most tests of a run, and most bytes of their names and messages.
+const TESTS_MAX: usize = 200_000;
+const TESTS_BYTES_MAX: usize = 24 << 20;
+/// Largest tag, and largest text between two tags.
+const ITEM_BYTES_MAX: u64 = 32 << 20;
+/// Deepest nesting of elements, and longest name of one. The parser keeps the names of all open ones.
+const DEPTH_MAX: usize = 1_000;
+const ELEMENT_NAME_MAX: usize = 1_000;
 
 /// The result of a test, from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -61,37 +75,97 @@ pub struct JunitError {
     why: String,
 }
 
-/// Reads the tests of a file. Other XML has none.
+/// Reads the tests of a file, which count for the limits together with the `earlier` ones of its run. Other XML has none.
 ///
 /// # Errors
-/// When the XML is broken or incomplete.
-pub fn read(bytes: &[u8]) -> Result<Vec<TestCase>, JunitError> {
-    let text = decoded(bytes);
-    let mut reader = Reader::from_str(&text);
+/// When the XML is broken, incomplete or beyond a limit.
+pub fn read(mut file: impl Read + Seek, earlier: &[TestCase]) -> Result<Vec<TestCase>, JunitError> {
+    let unreadable = |error: io::Error| JunitError { line: 1, why: error.to_string() };
+    let allowance = Allowance::new(ITEM_BYTES_MAX, "one of its elements has");
+    let text = encoding::decoded(&mut file).map_err(unreadable)?;
+    let mut reader = Reader::from_reader(allowance.limit(text));
     reader.config_mut().expand_empty_elements = true;
     reader.config_mut().allow_dangling_amp = true;
-    cases(&mut reader).map_err(|why| {
-        let before = text.bytes().take(reader.buffer_position().try_into().unwrap_or(0));
-        JunitError { line: before.filter(|it| *it == b'\n').count() + 1, why: line(&why) }
-    })
+    let mut tests = Tests::default();
+    let read = earlier.iter().try_for_each(|case| tests.count(case));
+    let Err(why) = read.and_then(|()| cases(&mut reader, &allowance, &mut tests)) else {
+        return Ok(tests.all);
+    };
+    drop(reader);
+    let before = encoding::lines_before(&mut file, allowance.position()).map_err(unreadable)?;
+    Err(JunitError { line: before + 1, why: line(&why) })
 }
 
-fn cases(reader: &mut Reader<&[u8]>) -> Result<Vec<TestCase>, String> {
-    let (mut all, mut suites, mut depth) = (Vec::new(), Vec::new(), 0_usize);
+fn why_unreadable(error: quick_xml::Error) -> String {
+    match error {
+        quick_xml::Error::Io(error) => error.to_string(),
+        error => error.to_string(),
+    }
+}
+
+/// The tests so far, within their limits.
+#[derive(Default)]
+struct Tests {
+    all: Vec<TestCase>,
+    number: usize,
+    bytes: usize,
+}
+
+impl Tests {
+    fn count(&mut self, case: &TestCase) -> Result<(), String> {
+        self.number += 1;
+        self.bytes += case.name.len() + case.message.len();
+        if self.number > TESTS_MAX || self.bytes > TESTS_BYTES_MAX {
+            let size = TESTS_BYTES_MAX >> 20;
+            return Err(format!(
+                "a run has at most {TESTS_MAX} tests, with {size} MiB of names and messages"
+            ));
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, case: Option<TestCase>) -> Result<(), String> {
+        case.iter().try_for_each(|case| self.count(case))?;
+        self.all.extend(case);
+        Ok(())
+    }
+}
+
+/// Adds a part to the text of a result, unless it has more than is kept of it.
+fn append(text: &mut Option<String>, part: &str) {
+    if let Some(text) = text.as_mut().filter(|text| text.len() < 4 * TEXT_MAX) {
+        let part = if text.is_empty() { part.trim_start() } else { part };
+        text.extend(part.chars().take(4 * TEXT_MAX));
+    }
+}
+
+fn cases(
+    reader: &mut Reader<impl BufRead>,
+    allowance: &Allowance,
+    all: &mut Tests,
+) -> Result<(), String> {
+    let (mut buffer, mut suites, mut depth) = (Vec::new(), Vec::new(), 0_usize);
     let (mut open, mut is_of_suite) = (None::<TestCase>, false);
     // The text of a result without the attribute `message`.
     let mut text: Option<String> = None;
     loop {
-        match reader.read_event().map_err(|error| error.to_string())? {
+        allowance.renew(0);
+        buffer.clear();
+        match reader.read_event_into(&mut buffer).map_err(why_unreadable)? {
+            Event::Start(tag) if depth == DEPTH_MAX || tag.name().0.len() > ELEMENT_NAME_MAX => {
+                return Err(format!(
+                    "elements have at most {DEPTH_MAX} levels, and names of {ELEMENT_NAME_MAX} bytes"
+                ));
+            }
             Event::Start(tag) => {
                 depth += 1;
                 match (tag.local_name().into_inner(), &mut open) {
                     ("testsuite", _) => suites.push(attribute(&tag, "name")),
-                    ("testcase", _) => all.extend(open.replace(case(&tag, &suites))),
+                    ("testcase", _) => all.add(open.replace(case(&tag, &suites)))?,
                     // Node.js adds the expected failure of an unfinished test.
                     ("skipped", Some(case)) if attribute(&tag, "type") == "todo" => {
                         case.status = TestStatus::Skipped;
-                        all.extend(open.take());
+                        all.add(open.take())?;
                     }
                     // Ant writes this for a class that cannot be loaded.
                     (name @ ("error" | "failure"), None) if !suites.is_empty() => {
@@ -117,20 +191,18 @@ fn cases(reader: &mut Reader<&[u8]>) -> Result<Vec<TestCase>, String> {
                 }
                 match tag.local_name().into_inner() {
                     "testsuite" => drop(suites.pop()),
-                    "testcase" => all.extend(open.take()),
+                    "testcase" => all.add(open.take())?,
                     "error" | "failure" if std::mem::take(&mut is_of_suite) => {
-                        all.extend(open.take())
+                        all.add(open.take())?
                     }
                     _ => {}
                 }
             }
-            Event::Text(part) => text.iter_mut().for_each(|it| it.push_str(&part)),
-            Event::CData(part) => text.iter_mut().for_each(|it| it.push_str(&part)),
-            Event::GeneralRef(name) => {
-                text.iter_mut().for_each(|it| it.push_str(&unescaped(&format!("&{};", &*name))))
-            }
+            Event::Text(part) => append(&mut text, &part),
+            Event::CData(part) => append(&mut text, &part),
+            Event::GeneralRef(name) => append(&mut text, &unescaped(&format!("&{};", &*name))),
             Event::Eof if depth > 0 => return Err("the file ends inside an element".to_owned()),
-            Event::Eof => return Ok(all),
+            Event::Eof => return Ok(()),
             _ => {}
         }
     }
@@ -174,23 +246,6 @@ fn line(text: &str) -> String {
     text.trim().chars().take(TEXT_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
 
-/// Decodes by byte order mark, else by declaration, else as UTF-8 or Windows-1252.
-fn decoded(bytes: &[u8]) -> Cow<'_, str> {
-    let head = String::from_utf8_lossy(&bytes[..bytes.len().min(100)]);
-    let label = head
-        .split_once("?>")
-        .and_then(|(it, _)| it.split_once("encoding")?.1.split(['"', '\'']).nth(1));
-    let encoding = match (bytes, label.and_then(|it| Encoding::for_label(it.as_bytes()))) {
-        ([b'<', 0, ..], _) => UTF_16LE,
-        ([0, b'<', ..], _) => UTF_16BE,
-        // A declaration that reads as ASCII is not UTF-16, whatever it says.
-        (_, Some(declared)) => declared.output_encoding(),
-        _ if std::str::from_utf8(bytes).is_ok() => UTF_8,
-        _ => WINDOWS_1252,
-    };
-    encoding.decode(bytes).0
-}
-
 /// Marks each test's change, and adds the removed ones. Tests of equal names get numbers.
 pub fn compare(mut now: Vec<TestCase>, before: Vec<TestCase>) -> Vec<TestCase> {
     let before = before.into_iter().filter(|it| it.change != TestChange::Removed);
@@ -213,80 +268,4 @@ pub fn compare(mut now: Vec<TestCase>, before: Vec<TestCase>) -> Vec<TestCase> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn lines(bytes: &[u8]) -> Vec<String> {
-        read(bytes)
-            .unwrap()
-            .iter()
-            .map(|it| format!("{} {:?} {}", it.name, it.status, it.message))
-            .collect()
-    }
-
-    #[test]
-    fn tests_are_found_in_nested_suites_and_several_roots() {
-        let text = r#"<?xml version="1.0"?><testsuites tests="99"><testsuite name="a"><testsuite name="b">
-            <testcase classname="b" name="x &amp; y"><flakyFailure/><system-out>a & b</system-out></testcase>
-            <testcase name="both"><failure message="no"/><error>1 &lt; 2<![CDATA[ <testcase/>]]></error></testcase>
-            </testsuite><testcase name="off" status="notrun"/></testsuite></testsuites>
-            <?xml version="1.0"?><testsuite><testcase name='s'><skipped message="a&#10;b"/></testcase></testsuite>"#;
-        let expected = [
-            "a / b / x & y Passed ",
-            "a / b / both Error 1 < 2 <testcase/>",
-            "a / off Skipped ",
-            "s Skipped a b",
-        ];
-        assert_eq!(lines(text.as_bytes()), expected);
-        assert_eq!(
-            lines(b"<testcase name='t'><skipped type='todo'/><failure/></testcase>"),
-            ["t Skipped "]
-        );
-        assert!(lines(b"<coverage/>").is_empty());
-        assert_eq!(read(b"<testsuite>\n<testcase/>").unwrap_err().line, 2);
-    }
-
-    #[test]
-    fn encodings_are_recognised() {
-        let text = |label: &str| {
-            format!("<?xml version='1.0' encoding='{label}'?><testcase name='größe'/>")
-        };
-        let marked = format!("\u{feff}{}", text("utf-8"));
-        for bytes in [
-            marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
-            text("UTF-16").encode_utf16().flat_map(u16::to_be_bytes).collect(),
-            WINDOWS_1252.encode(&text("ISO-8859-1")).0.to_vec(),
-            WINDOWS_1252.encode(&text("")).0.to_vec(),
-            text("utf-16").into_bytes(),
-            marked.into_bytes(),
-        ] {
-            assert_eq!(lines(&bytes), ["größe Passed "]);
-        }
-    }
-
-    #[test]
-    fn error_of_a_whole_suite_counts() {
-        let text = "<testsuite name='pay'><error>no class</error><testcase name='a'><error message='b'/></testcase></testsuite>";
-        assert_eq!(lines(text.as_bytes()), ["pay Error no class", "pay / a Error b"]);
-    }
-
-    #[test]
-    fn each_test_is_compared_with_the_previous_run() {
-        use TestChange::*;
-        let run = |tests: &[(&str, &str)]| {
-            let tests = tests
-                .iter()
-                .map(|(name, result)| format!("<testcase name='{name}'><{result}/></testcase>"));
-            read(tests.collect::<String>().as_bytes()).unwrap()
-        };
-        let first =
-            compare(run(&[("a", "ok"), ("a", "ok"), ("b", "error"), ("c", "ok")]), Vec::new());
-        let second =
-            compare(run(&[("a", "ok"), ("a", "failure"), ("b", "ok"), ("d", "ok")]), first);
-        assert_eq!(
-            second.iter().map(|it| it.change).collect::<Vec<_>>(),
-            [Unchanged, Regressed, Recovered, Added, Removed]
-        );
-        assert_eq!(compare(run(&[("c", "ok")]), second)[0].change, Added);
-    }
-}
+mod tests;

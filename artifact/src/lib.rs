@@ -2,7 +2,8 @@
 //!
 //! [`app_image`] defines the application image: its format, its rules, and how to pack and unpack
 //! it, and [`container`] reads container images. [`Digest`] identifies content, [`Store`] keeps it on a disk, and [`Inspector`] validates the
-//! images in a store. [`junit`] reads test results, and [`npm`] packages of npm. This crate handles only bytes and files. Other crates handle tenants and
+//! images in a store. [`junit`] reads test results, and [`npm`] packages of npm.
+//! All tar archives are read through [`tar_file`]. This crate handles only bytes and files. Other crates handle tenants and
 //! deployments.
 
 pub mod app_image;
@@ -12,7 +13,9 @@ pub mod container;
 pub mod defaults;
 pub mod junit;
 pub mod npm;
+pub mod tar_file;
 
+mod allowance;
 mod digest;
 mod inspect;
 mod layout;

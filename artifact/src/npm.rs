@@ -1,17 +1,28 @@
-//! The metadata of npm packages, and the rules for changing it. Nothing here does I/O.
+//! The metadata of npm packages, and the rules for changing it.
 
+mod attachment;
+mod document;
 mod tarball;
 #[cfg(test)]
 mod tests;
+mod version;
 
+pub use document::Document;
 pub use tarball::{Publication, TARBALL_BYTES_MAX, verify};
+pub use version::Version;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io::{self, BufReader, Read, Write},
+};
 
+/// Most bytes of the stored metadata of a package.
+pub const METADATA_BYTES_MAX: usize = 64 << 20;
 const NAME_BYTES_MAX: usize = 214;
 const TAG_BYTES_MAX: usize = 100;
+const TAGS_MAX: usize = 10_000;
 const LATEST: &str = "latest";
 
 /// Why a request changes nothing.
@@ -56,7 +67,7 @@ pub struct Packument {
     /// Whether it is a copy from another registry.
     pub is_copy: bool,
     /// The manifest of each version.
-    pub versions: BTreeMap<String, Value>,
+    pub versions: BTreeMap<String, Version>,
     /// The version of each dist-tag.
     pub tags: BTreeMap<String, String>,
     /// Counts its changes.
@@ -87,6 +98,22 @@ impl Packument {
         Self { name: name.to_owned(), ..Self::default() }
     }
 
+    /// Reads stored metadata.
+    ///
+    /// # Errors
+    /// Those of `text`, and if it is damaged.
+    pub fn read(text: &mut dyn Read) -> io::Result<Self> {
+        Ok(serde_json::from_reader(BufReader::with_capacity(64 << 10, text))?)
+    }
+
+    /// Writes it for the store.
+    ///
+    /// # Errors
+    /// Those of `to`.
+    pub fn write(&self, to: &mut dyn Write) -> io::Result<()> {
+        Ok(serde_json::to_writer(to, self)?)
+    }
+
     /// The file name of a version's tarball.
     fn file(&self, version: &str) -> String {
         format!("{}-{version}.tgz", self.name.rsplit('/').next().unwrap_or_default())
@@ -100,15 +127,20 @@ impl Packument {
     /// The manifest of a version or dist-tag, for a client of the registry at `address`.
     pub fn manifest(&self, version_or_tag: &str, address: &str) -> Option<Value> {
         let version = self.tags.get(version_or_tag).map_or(version_or_tag, String::as_str);
-        let mut manifest = self.versions.get(version)?.clone();
+        self.manifest_of(version, address)
+    }
+
+    fn manifest_of(&self, version: &str, address: &str) -> Option<Value> {
+        let mut manifest = self.versions.get(version)?.value();
         let dist = manifest.get_mut("dist")?.as_object_mut()?;
         dist.insert("tarball".into(), format!("{address}/{}", self.tarball_path(version)).into());
         Some(manifest)
     }
 
     /// The manifest of the dist-tag `latest`; null without one.
-    pub fn latest(&self) -> &Value {
-        self.tags.get(LATEST).and_then(|version| self.versions.get(version)).unwrap_or(&Value::Null)
+    pub fn latest(&self) -> Value {
+        let latest = self.tags.get(LATEST).and_then(|version| self.versions.get(version));
+        latest.map(Version::value).unwrap_or_default()
     }
 
     /// The time of its last change.
@@ -116,14 +148,23 @@ impl Packument {
         self.time.get("modified").map_or("", String::as_str)
     }
 
-    /// The document for a client of the registry at `address`.
-    pub fn document(&self, address: &str) -> Value {
-        let versions: BTreeMap<_, _> =
-            self.versions.keys().map(|it| (it, self.manifest(it, address))).collect();
-        json!({
+    /// Writes the document for a client of the registry at `address`.
+    ///
+    /// # Errors
+    /// Those of `to`.
+    pub fn write_document(&self, address: &str, to: &mut dyn Write) -> io::Result<()> {
+        let head = json!({
             "_id": self.name, "_rev": self.revision.to_string(), "name": self.name, "dist-tags": self.tags,
-            "description": self.latest()["description"], "versions": versions, "time": self.time, "readme": self.readme,
-        })
+            "description": self.latest()["description"], "time": self.time, "readme": self.readme,
+        });
+        let head = head.to_string();
+        write!(to, "{},\"versions\":{{", head.strip_suffix('}').unwrap_or_default())?;
+        for (at, version) in self.versions.keys().enumerate() {
+            let manifest = self.manifest_of(version, address).unwrap_or_default();
+            write!(to, "{}{}:{manifest}", if at == 0 { "" } else { "," }, json!(version))?;
+        }
+        to.write_all(b"}}")?;
+        to.flush()
     }
 
     /// Notes a change at a time in RFC 3339.
@@ -150,7 +191,10 @@ impl Packument {
         let (name, version) = (&self.name, &new.version);
         match self.versions.get(version) {
             // A client repeats its request when the answer is lost.
-            Some(old) if old["dist"]["integrity"] == new.manifest["dist"]["integrity"] => {
+            Some(old)
+                if old.value()["dist"]["integrity"]
+                    == new.manifest.value()["dist"]["integrity"] =>
+            {
                 return Ok(());
             }
             None if !self.retired.contains(version) => {}
@@ -179,6 +223,9 @@ impl Packument {
         }
         if !self.versions.contains_key(version) {
             return Err(NpmError::Missing(format!("{} has no version {version:.100}", self.name)));
+        }
+        if self.tags.len() >= TAGS_MAX && !self.tags.contains_key(tag) {
+            return invalid(format!("a package has at most {TAGS_MAX} dist-tags"));
         }
         self.tags.insert(tag.to_owned(), version.to_owned());
         Ok(())
@@ -216,15 +263,14 @@ impl Packument {
     ///
     /// # Errors
     /// It has no versions, or one that was never published.
-    pub fn deprecate(&mut self, sent: &Value) -> Result<(), NpmError> {
-        for (version, manifest) in sent_versions(sent)? {
-            let Some(Value::Object(own)) = self.versions.get_mut(version) else {
+    pub fn deprecate(&mut self, sent: &Document) -> Result<(), NpmError> {
+        for (version, manifest) in sent.versions()? {
+            let Some(own) = self.versions.get_mut(version) else {
                 return invalid(format!("version {version:.100} has no tarball: use npm publish"));
             };
-            match manifest["deprecated"].as_str().filter(|text| !text.is_empty()) {
-                Some(text) => own.insert("deprecated".to_owned(), format!("{text:.4096}").into()),
-                None => own.remove("deprecated"),
-            };
+            let manifest = manifest.value();
+            let text = manifest["deprecated"].as_str().filter(|text| !text.is_empty());
+            own.set_deprecated(text.map(|text| format!("{text:.4096}").into()));
         }
         Ok(())
     }
@@ -233,8 +279,8 @@ impl Packument {
     ///
     /// # Errors
     /// The document is not about versions.
-    pub fn unpublish(&mut self, sent: &Value) -> Result<(), NpmError> {
-        let kept = sent_versions(sent)?;
+    pub fn unpublish(&mut self, sent: &Document) -> Result<(), NpmError> {
+        let kept = sent.versions()?;
         for (version, _) in self.versions.extract_if(.., |version, _| !kept.contains_key(version)) {
             self.time.remove(&version);
             self.retired.insert(version);
@@ -247,63 +293,40 @@ impl Packument {
         Ok(())
     }
 
-    /// Reads the document of another registry, without the large fields of versions that no install needs.
-    pub fn read_foreign(bytes: &[u8]) -> Option<Value> {
-        const UNUSED: [&str; 7] = [
-            "readme",
-            "devDependencies",
-            "maintainers",
-            "contributors",
-            "exports",
-            "_npmOperationalInternal",
-            "_npmUser",
-        ];
-        let mut document: Value = serde_json::from_slice(bytes).ok()?;
-        let versions = document.get_mut("versions").and_then(Value::as_object_mut);
-        for manifest in
-            versions.into_iter().flat_map(|all| all.values_mut()).filter_map(Value::as_object_mut)
-        {
-            manifest.retain(|key, _| !UNUSED.contains(&key.as_str()));
-        }
-        Some(document)
-    }
-
     /// Takes the document of another registry. Versions in `served` stay as they are, even if it changed or lost them.
     ///
     /// # Errors
     /// It is not the document of this package.
-    pub fn copy(&mut self, other: &Value, served: impl Fn(&str) -> bool) -> Result<(), NpmError> {
-        let (true, Ok(versions)) = (other["name"] == self.name, sent_versions(other)) else {
+    pub fn copy(
+        &mut self,
+        other: &Document,
+        served: impl Fn(&str) -> bool,
+    ) -> Result<(), NpmError> {
+        let (true, Ok(versions)) = (other.fields["name"] == self.name, other.versions()) else {
             return invalid(format!("its answer is not the package {}", self.name));
         };
         self.versions.retain(|version, _| served(version));
-        for (version, manifest) in versions.iter().filter(|(_, it)| it["dist"].is_object()) {
-            let Value::Object(own) =
-                self.versions.entry(version.clone()).or_insert_with(|| manifest.clone())
-            else {
-                continue;
-            };
-            own.remove("deprecated");
-            own.extend(
-                manifest.get("deprecated").map(|text| ("deprecated".to_owned(), text.clone())),
-            );
+        for (version, manifest) in versions {
+            self.versions
+                .entry(version.clone())
+                .and_modify(|own| own.set_deprecated(manifest.value().get("deprecated").cloned()))
+                .or_insert_with(|| manifest.clone());
         }
         let texts = |field: &str| {
-            let all = other[field].as_object().into_iter().flatten();
+            let all = other.fields[field].as_object().into_iter().flatten();
             all.filter_map(|(key, text)| Some((key.clone(), text.as_str()?.to_owned())))
         };
         self.tags =
             texts("dist-tags").filter(|(_, version)| self.versions.contains_key(version)).collect();
+        if self.tags.len() > TAGS_MAX {
+            return invalid(format!("the package has more than {TAGS_MAX} dist-tags"));
+        }
         self.time.extend(texts("time").filter(|(key, _)| key != "modified"));
+        self.time.retain(|key, _| {
+            self.versions.contains_key(key) || ["created", "modified"].contains(&&**key)
+        });
         (self.is_copy, self.readme) =
-            (true, other["readme"].as_str().unwrap_or_default().to_owned());
+            (true, other.fields["readme"].as_str().unwrap_or_default().to_owned());
         Ok(())
     }
-}
-
-fn sent_versions(sent: &Value) -> Result<&serde_json::Map<String, Value>, NpmError> {
-    sent["versions"].as_object().map_or_else(
-        || invalid("this registry has no owners or stars: roles say who may publish"),
-        Ok,
-    )
 }

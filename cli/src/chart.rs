@@ -16,8 +16,7 @@ use manifest::{text, yaml};
 use serde_json::{Value, json};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    env, fs,
-    io::{self, Read},
+    env, fs, io,
     os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
     process::{self, Command},
@@ -152,14 +151,12 @@ fn packaged(folder: &Path) -> Result<Chart, Failure> {
 
 fn unpacked(archive: &[u8]) -> io::Result<Files> {
     let mut files = Files::new();
-    for entry in tar::Archive::new(GzDecoder::new(archive)).entries()? {
-        let mut entry = entry?;
+    artifact::tar_file::each(GzDecoder::new(archive), artifact::chart::UNPACKED_MAX, |entry| {
         if entry.header().entry_type().is_file() {
-            let mut bytes = Vec::new();
-            entry.read_to_end(&mut bytes)?;
-            files.insert(entry.path()?.into_owned(), bytes);
+            files.insert(entry.path()?.into_owned(), artifact::tar_file::content(entry, u64::MAX)?);
         }
-    }
+        Ok(())
+    })?;
     Ok(files)
 }
 

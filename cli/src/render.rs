@@ -40,7 +40,9 @@ pub(crate) fn say(line: &str) {
 pub(crate) fn visible(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
     for letter in text.chars() {
-        match letter.is_control() && !['\n', '\t'].contains(&letter) {
+        // Separators of lines, and marks that reverse the text after them.
+        let moves_text = matches!(letter, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+        match moves_text || letter.is_control() && !['\n', '\t'].contains(&letter) {
             true => shown.push_str(&format!("\\u{:04x}", u32::from(letter))),
             false => shown.push(letter),
         }

@@ -24,27 +24,44 @@ const DEPTH_MAX: usize = 48;
 /// # Errors
 /// If it is not valid YAML, or not an object.
 pub fn values(text: &str) -> Result<Vec<String>, SyntaxError> {
-    let document = |part: &Part| {
+    let mut bytes = 0;
+    let mut document = |part: &Part| {
         let options = serde_saphyr::options! {
             with_snippet: false,
             non_finite_float_policy: NonFiniteFloatPolicy::PassThrough,
             duplicate_keys: DuplicateKeyPolicy::LastWins,
             legacy_octal_numbers: true,
-            budget: serde_saphyr::budget! { max_depth: DEPTH_MAX },
+            budget: serde_saphyr::budget! {
+                max_depth: DEPTH_MAX,
+                max_nodes: yaml::NODES_MAX,
+                max_total_scalar_bytes: yaml::BYTES_MAX,
+            },
         };
-        match yaml::read(part, options)? {
-            Value::Null => Ok(None),
-            object @ Value::Object(_) => Ok(Some(object.to_string())),
-            _ => Err(SyntaxError {
-                position: Position {
-                    line: u32::try_from(part.lines_before + 1).unwrap_or(1),
-                    column: 1,
-                },
-                message: "the values are not an object".to_owned(),
-                remedy: "write them like `replicas: 2`".to_owned(),
-                is_too_large: false,
-            }),
+        let error = |message: String, remedy: &str, is_too_large| SyntaxError {
+            position: Position {
+                line: u32::try_from(part.lines_before + 1).unwrap_or(1),
+                column: 1,
+            },
+            message,
+            remedy: remedy.to_owned(),
+            is_too_large,
+        };
+        let json = match yaml::read(part, options)? {
+            Value::Null => return Ok(None),
+            object @ Value::Object(_) => object.to_string(),
+            _ => {
+                let message = "the values are not an object".to_owned();
+                return Err(error(message, "write them like `replicas: 2`", false));
+            }
+        };
+        bytes += json.len();
+        if bytes > yaml::BYTES_MAX {
+            let size = yaml::BYTES_MAX >> 20;
+            let message =
+                format!("with their aliases expanded, the values have more than {size} MiB");
+            return Err(error(message, "use fewer aliases", true));
         }
+        Ok(Some(json))
     };
     text::split(text).iter().filter_map(|part| document(part).transpose()).collect()
 }

@@ -94,8 +94,11 @@ pub(crate) fn documents_among(
             };
             bytes += tree.size();
             if bytes > TREES_BYTES_MAX {
-                let message = "the manifests are too large, with their aliases expanded";
-                return Err(invalid(message, "apply fewer at a time, or use fewer aliases"));
+                let size = TREES_BYTES_MAX >> 20;
+                let message = format!(
+                    "the manifests are too large: with their aliases expanded, they take more than {size} MiB"
+                );
+                return Err(invalid(&message, "apply fewer at a time, or use fewer aliases"));
             }
             let (file, origins) = (file.name.clone(), Vec::new());
             documents.push(Document { file, number, part, tree, syntax_error, origins });
@@ -109,6 +112,11 @@ pub(crate) fn documents_among(
 }
 
 impl Document {
+    /// The memory that it takes, roughly, in bytes.
+    pub fn size(&self) -> usize {
+        self.part.text.len() + self.tree.size()
+    }
+
     /// The manifest that this document of another format becomes. Of the `origins` that match a field, the last counts.
     pub(crate) fn converted(
         &self,

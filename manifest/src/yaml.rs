@@ -15,9 +15,9 @@ use std::fmt;
 /// Deepest nesting of a manifest. The parser is recursive, and needs 32 KiB of stack for a level unless optimised.
 const DEPTH_MAX: usize = 24;
 /// Most values of a manifest, with its aliases expanded.
-const NODES_MAX: usize = 250_000;
+pub(crate) const NODES_MAX: usize = 250_000;
 /// Most bytes of the strings of a manifest, with its aliases expanded.
-const BYTES_MAX: usize = 8 << 20;
+pub(crate) const BYTES_MAX: usize = 8 << 20;
 
 /// A line and a column of a file, from 1. Both are 0 for values that come from no file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -162,6 +162,16 @@ impl Node {
     }
 }
 
+/// Whether a text may have an anchor, whose aliases can make its values much larger than it.
+pub fn may_have_anchor(text: &str) -> bool {
+    // Not `2>&1`, `a & b`, or the query of a URL.
+    let is_anchor = |(at, _): (usize, &str)| {
+        !text[..at].ends_with(|c: char| c.is_alphanumeric() || matches!(c, '>' | '&'))
+            && !text[at + 1..].starts_with([' ', '\n'])
+    };
+    text.contains('*') && text.match_indices('&').any(is_anchor)
+}
+
 /// Reads a document of another program, such as a Kubernetes resource.
 ///
 /// # Errors
@@ -207,7 +217,13 @@ fn explain(part: &Part, error: &Error) -> SyntaxError {
              between two documents"
         }
     };
-    let message = UserMessageFormatter.format_message(error).into_owned();
+    let mut message = UserMessageFormatter.format_message(error).into_owned();
+    if matches!(error, Error::Budget { .. }) {
+        let size = BYTES_MAX >> 20;
+        message += &format!(
+            " (with its aliases expanded, a document has at most {NODES_MAX} values and {size} MiB)"
+        );
+    }
     let remedy = odd_spaces(part, position.line).unwrap_or_else(|| remedy.to_owned());
     SyntaxError { position, message, remedy, is_too_large: matches!(error, Error::Budget { .. }) }
 }

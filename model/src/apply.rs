@@ -4,7 +4,7 @@ use crate::{
     Caller, Command, Context, Event, Key, Outcome, PlantedBug, Rejection, RequestId, Row,
     RowChange, State, Table, Timestamp,
     common::feature_level::{LEVEL_CLOCK_SET_BACK, LEVEL_IDS_AHEAD},
-    decide::{Decision, needs_no_fork},
+    decide::{Decision, Matcher, needs_no_fork},
     limits::{
         REMEMBERED_ITEMS_MAX, REQUEST_AHEAD_MS, REQUEST_WINDOW_MS, REQUESTS_AHEAD_MAX,
         REQUESTS_MAX, STANDSTILL_MS,
@@ -69,6 +69,20 @@ impl State {
     /// A repeated request id gets the first answer. A rejection changes only the revision, the time
     /// and the remembered answer.
     pub fn apply(&mut self, stamp: &Stamp, command: &Command) -> Applied {
+        self.apply_by(stamp, command, None)
+    }
+
+    /// [`State::apply`] for a fork, before the command enters the log. It checks all values with their validators.
+    pub fn try_out(&mut self, stamp: &Stamp, command: &Command, matcher: Matcher<'_>) -> Applied {
+        self.apply_by(stamp, command, Some(matcher))
+    }
+
+    fn apply_by(
+        &mut self,
+        stamp: &Stamp,
+        command: &Command,
+        matcher: Option<Matcher<'_>>,
+    ) -> Applied {
         let feature_level = stamp.feature_level.max(self.globals.feature_level);
         let context = Context {
             revision: self.globals.revision.next(),
@@ -86,11 +100,16 @@ impl State {
             self.globals.clock_behind_ms = context.time.since_ms(stamp.time).into();
         }
         self.forget(feature_level);
-        let (outcome, events) = self.answer(&context, command);
+        let (outcome, events) = self.answer(&context, command, matcher);
         Applied { outcome, events, changes: self.take_changes() }
     }
 
-    fn answer(&mut self, context: &Context, command: &Command) -> (Outcome, Vec<Event>) {
+    fn answer(
+        &mut self,
+        context: &Context,
+        command: &Command,
+        matcher: Option<Matcher<'_>>,
+    ) -> (Outcome, Vec<Event>) {
         let revision = context.revision;
         if let Some(id) = &context.request_id {
             if let Some(first) = self.answer_to(id) {
@@ -101,7 +120,9 @@ impl State {
             }
         }
         let before = (!needs_no_fork(command)).then(|| self.clone());
-        let (after, mut events, result) = Decision::new(std::mem::take(self), context).run(command);
+        let mut decision = Decision::new(std::mem::take(self), context);
+        decision.matcher = matcher;
+        let (after, mut events, result) = decision.run(command);
         *self = match before.filter(|_| result.is_err()) {
             Some(before) => {
                 events.clear();

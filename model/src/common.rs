@@ -4,6 +4,7 @@ pub(crate) mod added;
 pub(crate) mod digest;
 pub(crate) mod feature_level;
 pub(crate) mod id;
+pub(crate) mod json;
 pub(crate) mod meta;
 pub(crate) mod name;
 pub mod retry;

@@ -52,8 +52,10 @@ use crate::{
     limits::{BATCH_MAX, ITEMS_MAX},
     rejection::Code,
 };
+use std::{cell::RefCell, collections::BTreeMap};
 
 pub use catalog::parameters::{PARAMETER_DETAIL, ParameterProblem};
+pub use catalog::work::{Matcher, STEPS_DETAIL};
 pub(crate) use deletion::waiting_on;
 pub use job::{is_evictable, is_placeable};
 pub use sync::rollout_allowance;
@@ -84,12 +86,24 @@ pub(crate) struct Decision<'a> {
     ordinal: u32,
     /// Length of the chain of required deployments that are being applied.
     depth: u32,
+    /// The work of its checks so far, by tenant.
+    work: RefCell<BTreeMap<crate::Name, catalog::work::Work<'a>>>,
+    /// In a trial, the function that runs validators.
+    pub(crate) matcher: Option<Matcher<'a>>,
 }
 
 impl<'a> Decision<'a> {
     /// Starts a decision on `state`, a fork.
     pub(crate) fn new(state: State, context: &'a Context) -> Self {
-        Self { state, context, events: Vec::new(), ordinal: 0, depth: 0 }
+        Self {
+            state,
+            context,
+            events: Vec::new(),
+            ordinal: 0,
+            depth: 0,
+            work: RefCell::default(),
+            matcher: None,
+        }
     }
 
     /// Decides `command` and returns the fork, the events and the answer. After a rejection the events are void.

@@ -58,17 +58,19 @@ pub use command::{Assign, Command, Context, Draft, HostProfile, Report, RequestI
 pub use common::added::{Added, FIRST_LEVEL, added_variant, at_level};
 pub use common::digest::{BadDigest, Digest};
 pub use common::feature_level::{
-    FEATURE_LEVEL_MAX, LEVEL_CATALOG, LEVEL_CHARTS, LEVEL_CONSOLE, LEVEL_DATA, LEVEL_EXEC,
-    LEVEL_GATE, LEVEL_INFRASTRUCTURE, LEVEL_REQUEST_HASH, LEVEL_ROLLOUTS, LEVEL_ROUTES,
+    FEATURE_LEVEL_MAX, LEVEL_BOUNDS, LEVEL_CATALOG, LEVEL_CHARTS, LEVEL_CONSOLE, LEVEL_DATA,
+    LEVEL_EXEC, LEVEL_GATE, LEVEL_INFRASTRUCTURE, LEVEL_REQUEST_HASH, LEVEL_ROLLOUTS, LEVEL_ROUTES,
     LEVEL_SCALE, LEVEL_STOP_AFTER, LEVEL_TASKS, LEVEL_VOLUMES,
 };
 pub use common::id::{Assignment, NodeId, Revision, Uid};
+pub use common::json::{JsonCount, JsonTooLarge, check_json_size};
 pub use common::meta::{Condition, Deletion, Indicator, Labels, Meta, OwnerRef, Status};
 pub use common::name::{BadName, Name};
 pub use common::retry;
 pub use common::time::{Clock, Timestamp};
 pub use decide::{
-    PARAMETER_DETAIL, ParameterProblem, decide, is_evictable, is_placeable, rollout_allowance,
+    Matcher, PARAMETER_DETAIL, ParameterProblem, STEPS_DETAIL, decide, is_evictable, is_placeable,
+    rollout_allowance,
 };
 pub use deployment::generation::{GenerationNote, NOW_ANNOTATION, REASON_ANNOTATION};
 pub use deployment::labels::PinnedEntries;

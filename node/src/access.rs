@@ -10,23 +10,30 @@
 //! response.
 //!
 //! `rules` has the rules. Long streams are authorized repeatedly: [`NodeContext::while_granted`].
-//! `quota`, `request_budget` and `watch_quota` limit each caller's share of a node.
+//! `quota`, `shares`, `turns`, `request_budget` and `watch_quota` limit each caller's share of a node.
 
 mod layer;
 mod quota;
 mod request_budget;
 mod response_memory;
 mod rules;
+mod shares;
 mod stream_auth;
+mod turns;
 mod watch_quota;
 
 pub(crate) use layer::AccessLayer;
 use quota::CallQuota;
+pub(crate) use quota::Party;
+pub(crate) use request_budget::time_for;
 pub(crate) use response_memory::ResponseMemory;
 pub use rules::Denied;
-pub(crate) use rules::Visibility;
 use rules::authorized;
+pub(crate) use rules::{Visibility, authorized_somewhere};
+pub(crate) use shares::{Share, Shares, is_fair};
 use stream_auth::CallAuth;
+pub use turns::NodeTurns;
+pub(crate) use turns::{MEMORY_SHARE, Turn, parsed_size};
 pub(crate) use watch_quota::{ReservedBytes, WatchQuota, WatchSlot};
 
 use crate::{NodeContext, rpc::grpc_status};
@@ -255,6 +262,22 @@ impl<T> Granted<T> {
         tenant: Option<&Name>,
     ) -> bool {
         authorized(state, self.auth.principal.as_ref(), (requirement, tenant)).is_ok()
+    }
+
+    /// Makes `requirement` that of the call, so that its stream ends when the caller no longer meets it.
+    pub(crate) fn raise_requirement(&mut self, requirement: &'static Requirement) {
+        self.auth.requirement = requirement;
+    }
+
+    /// The party whose turns the call takes.
+    pub(crate) fn party<L: Ledger>(&self, context: &NodeContext<L>) -> Party {
+        match (&self.auth.tenant, &self.caller) {
+            (Some(tenant), _) => Party::Tenant(tenant.clone()),
+            (None, Caller::Operator(name)) => {
+                context.ledger.read(|state| Party::of_operator(state, name))
+            }
+            (None, _) => Party::Anonymous,
+        }
     }
 
     /// Rejects a caller whose certificate has expired since the call began. For long streams.

@@ -27,6 +27,7 @@ mod pull;
 mod repair;
 mod resolve;
 mod run_files;
+pub(crate) mod spool;
 mod upload;
 mod upstream;
 
@@ -36,7 +37,12 @@ pub(crate) use errors::{field, of_store};
 pub(crate) use local_store::{Item, Source, StoredPart};
 pub(crate) use upload::Chunk;
 
-use crate::{NodeContext, membership::raft_group::RaftGroup, rpc::grpc_status};
+use crate::{
+    NodeContext,
+    access::{Share, Shares},
+    membership::raft_group::RaftGroup,
+    rpc::grpc_status,
+};
 use artifact::{Digest, Inspector};
 use bytes::Bytes;
 use consensus::Ledger;
@@ -50,7 +56,7 @@ use std::{
 };
 use storage::{Disk, Fault};
 use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore, mpsc},
+    sync::{Semaphore, mpsc},
     task::JoinHandle,
     time::{Instant, timeout},
 };
@@ -78,7 +84,7 @@ struct Inner<L: Ledger, D: Disk> {
     local: LocalStore<D>,
     inspector: Inspector,
     pushes: Arc<Semaphore>,
-    downloads: Arc<Semaphore>,
+    downloads: Arc<Shares>,
     agent_downloads: agent_downloads::AgentDownloads,
     /// Known offset of an upload on another node, while this node pushes to it.
     pushing: KeyedLocks<(model::NodeId, artifact::UploadId), u64>,
@@ -116,7 +122,7 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
             local,
             inspector: Inspector::new(limits),
             pushes: slots(config.pushes_max),
-            downloads: slots(config.downloads_max),
+            downloads: Shares::new(config.downloads_max),
             agent_downloads: agent_downloads::AgentDownloads::new(config.downloads_max),
             pushing: KeyedLocks::default(),
             fetching: KeyedLocks::default(),
@@ -233,9 +239,8 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
     }
 
     /// A permit for one download.
-    pub(crate) fn download_slot(&self) -> Result<OwnedSemaphorePermit, Status> {
-        let slot = self.inner.downloads.clone().try_acquire_owned();
-        slot.map_err(|_full| api::status::overloaded())
+    pub(crate) fn download_slot(&self, tenant: &Name) -> Result<Share, Status> {
+        self.inner.downloads.one_for(tenant)
     }
 
     /// The turns of agents' downloads.
@@ -249,7 +254,7 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         &self,
         item: Item,
         part: SentPart,
-        slot: OwnedSemaphorePermit,
+        slot: impl Send + 'static,
         wrap: impl Fn(u64, Bytes) -> M + Send + Sync + 'static,
     ) -> api::BoxStream<'static, Result<M, Status>> {
         let (sender, receiver) = mpsc::channel(2);
@@ -330,7 +335,7 @@ impl<K: Ord + Clone, V: Default> KeyedLocks<K, V> {
     }
 }
 
-/// Computes on another thread, because this one also serves Raft.
+/// Computes on another thread, because this one serves everybody.
 #[expect(
     clippy::disallowed_methods,
     reason = "pure functions of files, which no simulated cluster has"

@@ -24,19 +24,20 @@ use api::{json::Schema, v1};
 use consensus::Ledger;
 use model::{Command, Outcome, Rejection, RequestId, State, rejection::Code};
 use sha2::{Digest, Sha256};
-use std::sync::{Arc, OnceLock};
-use tokio::{
-    sync::Semaphore,
-    time::{Instant, timeout_at},
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
 };
+use tokio::time::Instant;
 use tonic::Status;
 use trial::Trial;
 
 /// Most attempts of one request. In each round one of the concurrent changes of a resource wins.
 const ATTEMPTS_MAX: u32 = 100;
 
-/// Most requests that are computed at a time. Each may take a core, and 100 MB for a large request.
-const THREADS_MAX: usize = 2;
+/// A change whose trial took this long keeps its turn until it is applied, so that its tenant cannot fill the log with
+/// such changes.
+const COSTLY: Duration = Duration::from_millis(20);
 
 /// Carries out these changes. Clones share all data.
 #[derive(Clone)]
@@ -46,7 +47,6 @@ pub(crate) struct Changes<L: Ledger> {
     images: Option<Arc<dyn ImageSource>>,
     /// Loaded at the first request.
     schema: Arc<OnceLock<Option<Schema>>>,
-    threads: Arc<Semaphore>,
 }
 
 /// The options that all these requests have.
@@ -75,12 +75,7 @@ trait Plan: Send + Sync + 'static {
 
 impl<L: Ledger> Changes<L> {
     pub(crate) fn new(context: NodeContext<L>, images: Option<Arc<dyn ImageSource>>) -> Self {
-        Self {
-            context,
-            images,
-            schema: Arc::default(),
-            threads: Arc::new(Semaphore::new(THREADS_MAX)),
-        }
+        Self { context, images, schema: Arc::default() }
     }
 
     fn options<T: api::json::Message>(
@@ -106,28 +101,14 @@ impl<L: Ledger> Changes<L> {
         self.schema.get_or_init(|| Schema::load().ok()).as_ref().ok_or_else(api::status::fault)
     }
 
-    /// Runs `work` on another thread, because this one also serves Raft and manifests may be large.
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "the work is a pure function, and no simulation sends manifests"
-    )]
-    async fn compute<T: Send + 'static>(
+    /// Runs `work` on another thread, because this one serves everybody and manifests may be large.
+    async fn compute<T, R: Send + 'static>(
         &self,
-        deadline: Instant,
-        work: impl FnOnce(&Self) -> Result<T, Status> + Send + 'static,
-    ) -> Result<T, Status> {
+        call: &Granted<T>,
+        work: impl FnOnce(&Self) -> Result<R, Status> + Send + 'static,
+    ) -> Result<R, Status> {
         let changes = self.clone();
-        let permit = timeout_at(deadline, self.threads.clone().acquire_owned()).await;
-        let permit = permit.map_err(|_| api::status::overloaded())?;
-        let done = tokio::task::spawn_blocking(move || {
-            // The work continues if its caller leaves, so it holds the permit.
-            let _permit = permit;
-            work(&changes)
-        })
-        .await;
-        done.map_err(|error| {
-            Status::internal(format!("the change could not be computed: {error}"))
-        })?
+        self.context.plan(call, move || work(&changes)).await?.0
     }
 
     /// The answer to an earlier try of the same request, if the log has a final one.
@@ -155,13 +136,22 @@ impl<L: Ledger> Changes<L> {
                 Some(outcome) => (outcome, trial::Details::default()),
                 None => {
                     let (own, plan, caller) = (options.clone(), plan.clone(), call.caller.clone());
-                    let built = self.compute(call.deadline, move |changes| {
+                    let (changes, deadline) = (self.clone(), call.deadline);
+                    let built = self.context.plan(call, move || {
+                        let (context, began) = (changes.context.clone(), Instant::now());
                         let mut trial =
-                            Trial::new(changes.context.clone(), caller, state, &own.registrations)?;
+                            Trial::new(context, caller, state, &own.registrations, deadline)?;
                         plan.build(changes.schema()?, &mut trial)?;
-                        Ok(trial.finish(own.at_revision, own.validate_only, (&own.reason, own.now)))
+                        let finished = trial.finish(
+                            own.at_revision,
+                            own.validate_only,
+                            (&own.reason, own.now),
+                        );
+                        Ok::<_, Status>((finished, began.elapsed()))
                     });
-                    let (command, outcome, details) = built.await?;
+                    let (built, turn) = built.await?;
+                    let ((command, outcome, details), took) = built?;
+                    let _turn = (took >= COSTLY).then_some(turn);
                     let outcome = match outcome {
                         Some(outcome) => outcome,
                         None => {

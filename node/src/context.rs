@@ -4,7 +4,13 @@
 //! and simulation run the same services over a `MemoryLedger`. It proposes and reads for a caller
 //! within a deadline; the services decide what to propose.
 
-use crate::{Config, Folders, Peers, rpc::grpc_status};
+use crate::{
+    Config, Folders, Peers,
+    access::{Granted, Turn},
+    artifacts::aside,
+    rpc::grpc_status,
+    trial_time::TrialTime,
+};
 use consensus::{Ledger, Proposal};
 use identity::{Authority, Entropy};
 use model::{
@@ -54,6 +60,8 @@ pub struct NodeContext<L: Ledger> {
     pub web: Arc<OnceLock<String>>,
     /// The state of its automatic backups.
     pub backups: crate::BackupStatus,
+    /// Threads and memory, divided among tenants.
+    pub turns: Arc<crate::NodeTurns>,
 }
 
 /// Jobs in a state whose forecast takes less than a few milliseconds.
@@ -88,34 +96,61 @@ impl<L: Ledger> NodeContext<L> {
 
     /// The outcome that a command would have on this node's state. Changes and proposes nothing.
     pub fn dry_run(&self, caller: Caller, command: &Command) -> Outcome {
-        self.try_on(&mut self.ledger.read(State::clone), caller, command).0
+        self.try_on(&mut self.ledger.read(State::clone), caller, command, &TrialTime::default()).0
     }
 
-    /// [`NodeContext::dry_run`], with the effect on jobs. A large fleet is looked through on another thread,
-    /// because this one also serves Raft.
-    ///
-    /// # Errors
-    /// INTERNAL if that thread fails.
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "a forecast is a pure function of two forks; no simulated cluster has so many jobs"
-    )]
-    pub async fn forecast(
+    /// [`NodeContext::dry_run`], with the effect on jobs. A large fleet or a costly command takes another thread,
+    /// because this one serves everybody.
+    pub(crate) async fn forecast<T>(
         &self,
-        caller: Caller,
-        command: &Command,
+        call: &Granted<T>,
+        command: Command,
     ) -> Result<(Outcome, Forecast), Status> {
-        let before = self.ledger.read(State::clone);
-        let mut after = before.clone();
-        let (outcome, changes) = self.try_on(&mut after, caller, command);
-        if before.jobs.len() + before.clusters.len() <= FORECAST_HERE_JOBS {
-            return Ok((outcome, planner::forecast(&before, &after, &changes)));
+        let (before, context, caller) =
+            (self.ledger.read(State::clone), self.clone(), call.caller.clone());
+        let is_small = before.jobs.len() + before.clusters.len() <= FORECAST_HERE_JOBS
+            && !before.is_costly(&command);
+        let make = move || {
+            let mut after = before.clone();
+            let (outcome, changes) =
+                context.try_on(&mut after, caller, &command, &TrialTime::default());
+            (outcome, planner::forecast(&before, &after, &changes))
+        };
+        if is_small { Ok(make()) } else { self.plan(call, make).await.map(|(made, _)| made) }
+    }
+
+    /// Tries a costly command before it enters the log, which checks only a part of its values and makes every node wait.
+    /// The caller keeps the turn until the command is applied.
+    pub(crate) async fn try_if_costly<T>(
+        &self,
+        call: &Granted<T>,
+        command: &Command,
+        request_id: Option<&RequestId>,
+    ) -> Result<Option<Turn>, Status> {
+        if self.ledger.read(|state| lacks_package(state, command)) {
+            self.linearize(call.deadline).await?;
         }
-        let make = move || planner::forecast(&before, &after, &changes);
-        match tokio::task::spawn_blocking(make).await {
-            Ok(forecast) => Ok((outcome, forecast)),
-            Err(error) => Err(Status::internal(format!("the forecast failed: {error}"))),
+        if !self.ledger.read(|state| state.is_costly(command)) {
+            return Ok(None);
         }
+        self.linearize(call.deadline).await?;
+        if request_id.is_some_and(|id| self.ledger.read(|state| state.answer_to(id).is_some())) {
+            return Ok(None);
+        }
+        let (context, caller, command) = (self.clone(), call.caller.clone(), command.clone());
+        let (outcome, turn) = self.plan(call, move || context.dry_run(caller, &command)).await?;
+        outcome.result.map(|_| Some(turn)).map_err(|rejection| grpc_status::of_decision(&rejection))
+    }
+
+    /// Runs `work` on another thread, in a turn of the caller's party. The work continues if its caller leaves, so it
+    /// holds the turn.
+    pub(crate) async fn plan<T, R: Send + 'static>(
+        &self,
+        call: &Granted<T>,
+        work: impl FnOnce() -> R + Send + 'static,
+    ) -> Result<(R, Turn), Status> {
+        let turn = self.turns.plans.wait(&call.party(self), 1, call.deadline).await?;
+        aside(move || (work(), turn)).await
     }
 
     /// Applies a command to a fork of the state.
@@ -124,13 +159,14 @@ impl<L: Ledger> NodeContext<L> {
         fork: &mut State,
         caller: Caller,
         command: &Command,
+        time: &TrialTime,
     ) -> (Outcome, Vec<RowChange>) {
         if let Some(rejected) = consensus::rejected_by_level(command, fork) {
             return (rejected, Vec::new());
         }
         let Globals { revision, feature_level, .. } = fork.globals;
         let stamp = Stamp { time: self.clock.now(), feature_level, caller, request_id: None };
-        let applied = fork.apply(&stamp, command);
+        let applied = fork.try_out(&stamp, command, &|matches| time.run(matches));
         (Outcome { revision, ..applied.outcome }, applied.changes)
     }
 
@@ -178,6 +214,26 @@ impl<L: Ledger> NodeContext<L> {
     /// The latest deadline of a call that begins now.
     pub(crate) fn longest(&self) -> Instant {
         Instant::now() + Duration::from_millis(self.config.server.call_timeout_ms)
+    }
+}
+
+/// Whether a command has values for the parameters of a package that this node may not have yet.
+fn lacks_package(state: &State, command: &Command) -> bool {
+    match command {
+        Command::Batch(commands) | Command::BatchSince { commands, .. } => {
+            commands.iter().any(|command| lacks_package(state, command))
+        }
+        Command::ApplyDeployment { tenant, spec, .. } => {
+            let has_values = !spec.parameters.is_empty()
+                || spec.on_clusters.iter().any(|it| !it.parameters.is_empty());
+            has_values
+                && !state.packages.contains(&(
+                    tenant.clone(),
+                    spec.package.clone(),
+                    spec.version.clone(),
+                ))
+        }
+        _ => false,
     }
 }
 

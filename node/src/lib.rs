@@ -11,6 +11,7 @@ mod changes;
 pub mod config;
 mod context;
 mod fleet;
+mod journal;
 mod keys;
 mod membership;
 mod process;
@@ -21,9 +22,10 @@ mod service;
 mod sessions;
 #[cfg(test)]
 mod testing;
+mod trial_time;
 mod web;
 
-pub use access::{Denied, Granted};
+pub use access::{Denied, Granted, NodeTurns};
 pub use artifacts::ArtifactsConfig;
 pub use config::{
     Config, ConfigError, KvConfig, LeaseConfig, NodeConfig, PagesConfig, ServerConfig,

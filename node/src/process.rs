@@ -2,5 +2,6 @@
 
 pub(crate) mod clock;
 pub(crate) mod folders;
+pub(crate) mod memory;
 pub(crate) mod shutdown;
 pub(crate) mod telemetry;

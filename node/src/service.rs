@@ -94,12 +94,15 @@ impl<L: Ledger> ResourceApi<L> {
         let command = command.map_err(|bad| grpc_status::of_rejection(&bad))?;
         let request_id = call.request_id(&self.context, options.request_id)?;
         if !options.validate_only {
-            let caller = call.caller.clone();
+            let (caller, _turn) = (
+                call.caller.clone(),
+                self.context.try_if_costly(call, &command, request_id.as_ref()).await?,
+            );
             let outcome = self.context.propose(caller, request_id, command, call.deadline).await;
             return outcome.map(|outcome| (outcome, None));
         }
         self.context.linearize(call.deadline).await?;
-        let (outcome, forecast) = self.context.forecast(call.caller.clone(), &command).await?;
+        let (outcome, forecast) = self.context.forecast(call, command).await?;
         Ok((outcome, Some(forecast::to_proto(forecast))))
     }
 

@@ -37,7 +37,7 @@ use std::{
     },
     time::Duration,
 };
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, watch};
+use tokio::sync::{Notify, Semaphore, mpsc, watch};
 use tonic::{Status, Streaming};
 
 pub(crate) use exec::ExecInputs;
@@ -96,7 +96,7 @@ struct Inner<L: Ledger> {
     context: NodeContext<L>,
     entries: Mutex<BTreeMap<HostKey, SessionEntry>>,
     slots: Arc<Semaphore>,
-    log_slots: Arc<Semaphore>,
+    log_slots: Arc<crate::access::Shares>,
     admission: admission::Admission,
     log_ids: AtomicU64,
     copies: copies::FolderCopies,
@@ -118,7 +118,7 @@ impl<L: Ledger> Sessions<L> {
         let inner = Inner {
             entries: Mutex::default(),
             slots: permits(config.sessions_max),
-            log_slots: permits(config.logs_max),
+            log_slots: crate::access::Shares::new(config.logs_max),
             admission: admission::Admission::new(),
             log_ids: AtomicU64::new(1),
             copies: copies::FolderCopies::default(),
@@ -267,12 +267,11 @@ impl<L: Ledger> Sessions<L> {
     fn request_to(
         &self,
         host: &HostKey,
-    ) -> Result<(mpsc::Sender<SessionCommand>, OwnedSemaphorePermit, u64), Status> {
+    ) -> Result<(mpsc::Sender<SessionCommand>, crate::access::Share, u64), Status> {
         let commands = self.entries().get(host).and_then(|entry| entry.commands.clone());
         let disconnected = || api::status::host_disconnected(self.lost_after());
         let commands = commands.ok_or_else(disconnected)?;
-        let slot = self.inner.log_slots.clone().try_acquire_owned();
-        let slot = slot.map_err(|_full| grpc_status::of_ledger(&consensus::Error::Overloaded))?;
+        let slot = self.inner.log_slots.one_for(&host.0)?;
         Ok((commands, slot, self.inner.log_ids.fetch_add(1, Ordering::Relaxed)))
     }
 }

@@ -91,6 +91,7 @@ impl TestNode {
             started_at: clock.now(),
             web: Default::default(),
             backups: Default::default(),
+            turns: Default::default(),
         };
         let raft_group: Arc<dyn RaftGroup> = Arc::new(SingleNodeGroup(ledger));
         let bundle = bundle(&context, Principal::Node { id: 1 });

@@ -138,7 +138,7 @@ impl<L: Ledger, D: Disk> WebService for Web<L, D> {
     }
 
     fn tidy(&self) -> BoxFuture<'_, ()> {
-        Box::pin(self.registry.expire_uploads())
+        Box::pin(async { self.registry.expire_uploads() })
     }
 }
 

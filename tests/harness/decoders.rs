@@ -9,6 +9,7 @@
 mod certificates;
 mod disks;
 mod documents;
+mod files;
 mod fleet;
 mod images;
 mod messages;
@@ -46,22 +47,12 @@ pub const DECODERS: &[(&str, Decoder)] = &[
     ("scripts", scripts::scripts),
     ("peers", peers::peers),
     ("backups", disks::backups),
-    ("junit", |bytes| artifact::junit::read(bytes).is_ok()),
-    ("npm", |bytes| {
-        use artifact::npm::{Packument, Publication};
-        let Some(foreign) = Packument::read_foreign(bytes) else { return false };
-        let sent = serde_json::from_slice(bytes).unwrap_or_default();
-        let mut package = Packument::new("lib");
-        let copied = package.copy(&foreign, |_| true);
-        let published = Publication::read("lib", &sent, "ci")
-            .and_then(|new| package.publish(&new, |_| false, "now"));
-        drop((
-            package.deprecate(&sent),
-            package.document("https://example.com"),
-            package.unpublish(&sent),
-        ));
-        copied.is_ok() && published.is_ok()
-    }),
+    ("junit", files::junit),
+    ("npm", files::npm),
+    ("archives", files::archives),
+    ("charts", files::charts),
+    ("oci", files::oci),
+    ("rest", files::rest),
 ];
 
 /// Feeds the decoder of this name.

@@ -33,7 +33,7 @@ while :; do data="$data$data"; done
 "#;
 
 /// Writes an image with one shell script, for this machine's architecture and the other one.
-fn image(folder: &Path, name: &str, version: &str, script: &str) -> PathBuf {
+pub(crate) fn image(folder: &Path, name: &str, version: &str, script: &str) -> PathBuf {
     let image = folder.join(format!("{name}-{version}"));
     let module = image.join("main");
     fs::create_dir_all(&module).unwrap();

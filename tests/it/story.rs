@@ -12,6 +12,7 @@ mod docker;
 mod infrastructure;
 mod migrations;
 mod npm;
+mod readers;
 mod release;
 mod restore;
 mod routes;

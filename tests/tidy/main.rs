@@ -8,5 +8,6 @@ mod licences;
 mod outside_crates;
 mod plain_words;
 mod rejections;
+mod single_readers;
 mod test_features;
 mod tree;

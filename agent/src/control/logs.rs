@@ -15,12 +15,14 @@ use tokio::time::sleep;
 
 use crate::config::LogSendConfig;
 use crate::control::logs::lines::{DriverLog, LineReader, Piece, Selection};
+use crate::control::logs::masked::Masked;
 use crate::control::session::message;
 use crate::driver::{Cause, Driver, DriverError, JobId, LogStream};
 use crate::host::naming;
+use crate::tasks::mask::Mask;
 
 mod lines;
-
+mod masked;
 mod tail;
 
 pub(crate) use tail::last_output;
@@ -81,8 +83,13 @@ impl LogSenders {
         Self { config, driver, clock, tasks: JoinSet::new(), active: BTreeMap::new() }
     }
 
-    /// Starts to send a log.
-    pub(crate) fn start(&mut self, asked: v1::LogRequest, out: AgentMessages) {
+    /// Starts to send a log. `mask_of` gives the mask for the attempt of a task, if its secrets are known.
+    pub(crate) fn start(
+        &mut self,
+        asked: v1::LogRequest,
+        out: AgentMessages,
+        mask_of: impl FnOnce(&JobId) -> Option<Mask>,
+    ) {
         self.remove_finished();
         let id = asked.id;
         let rejection = if self.active.len() >= self.config.logs_max {
@@ -102,6 +109,10 @@ impl LogSenders {
         else {
             return end(&out, id, Some(&unknown_job()));
         };
+        let mask = (asked.masked && naming::is_task(&job)).then(|| mask_of(&job));
+        if matches!(mask, Some(None)) {
+            return end(&out, id, Some(&api::reason::cannot_mask()));
+        }
         let window = SendWindow::of(&asked);
         let sender = LogSender {
             config: self.config,
@@ -113,7 +124,7 @@ impl LogSenders {
             window: window.clone(),
         };
         let task = self.tasks.spawn(async move {
-            let ended = sender.send().await;
+            let ended = sender.send(Masked::by(mask.flatten())).await;
             let over = agent_message::Message::LogEnd(v1::LogEnd {
                 id,
                 rejection: ended.err().as_ref().map(api::convert::rejection::to_proto),
@@ -221,7 +232,7 @@ fn stream_of(stream: LogStream) -> v1::LogStream {
 }
 
 impl LogSender {
-    async fn send(&self) -> Result<(), Rejection> {
+    async fn send(&self, mut masked: Masked) -> Result<(), Rejection> {
         let part_bytes = self.config.part_bytes.max(1);
         let (driver, job) = (self.driver.clone(), self.job.clone());
         let log = DriverLog { driver, job, part_bytes };
@@ -241,13 +252,7 @@ impl LogSender {
                 self.pass_data(&part, Vec::new()).await?;
             }
             match lines.next(&log).await {
-                Ok(Some(piece)) => {
-                    if !part.takes(&piece, part_bytes) {
-                        self.pass(&mut part).await?;
-                    }
-                    part.push(&piece, self.asked.timestamps);
-                }
-
+                Ok(Some(piece)) => self.add(&mut part, &masked.pass(piece)).await?,
                 Ok(None) if self.asked.follow && !has_ended => {
                     self.pass(&mut part).await?;
                     has_ended = is_whole
@@ -266,7 +271,12 @@ impl LogSender {
                         "a part of the log was deleted",
                     ));
                 }
-                Ok(None) => return self.pass(&mut part).await,
+                Ok(None) => {
+                    for piece in masked.finish() {
+                        self.add(&mut part, &piece).await?;
+                    }
+                    return self.pass(&mut part).await;
+                }
                 // The job was removed from this host, and its log with it.
                 Err(error) if error.cause() == Cause::Unknown && !is_whole => {
                     return self.pass(&mut part).await;
@@ -274,6 +284,14 @@ impl LogSender {
                 Err(error) => return Err(rejection_of(&error)),
             }
         }
+    }
+
+    async fn add(&self, part: &mut Part, piece: &Piece) -> Result<(), Rejection> {
+        if !part.takes(piece, self.config.part_bytes.max(1)) {
+            self.pass(part).await?;
+        }
+        part.push(piece, self.asked.timestamps);
+        Ok(())
     }
 
     fn selection(&self) -> Selection {
@@ -333,19 +351,8 @@ pub(crate) fn rejection_of(error: &DriverError) -> Rejection {
 
 /// Formats a time as RFC 3339 in UTC.
 fn time_text(now: Timestamp) -> String {
-    let (days, of_day_ms) = (now.0 / 86_400_000, now.0 % 86_400_000);
-    // Days since 1 March of the year 0, in which leap days come last.
-    let shifted = days + 719_468;
-    let (era, of_era) = (shifted / 146_097, shifted % 146_097);
-    let year_of_era = (of_era - of_era / 1_460 + of_era / 36_524 - of_era / 146_096) / 365;
-    let of_year = of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let month_index = (5 * of_year + 2) / 153;
-    let day = of_year - (153 * month_index + 2) / 5 + 1;
-    let month = if month_index < 10 { month_index + 3 } else { month_index - 9 };
-    let year = era * 400 + year_of_era + u64::from(month <= 2);
-    let (seconds, ms) = (of_day_ms / 1_000, of_day_ms % 1_000);
-    let (hour, minute, second) = (seconds / 3_600, seconds / 60 % 60, seconds % 60);
-    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{ms:03}Z")
+    let time = jiff::Timestamp::from_millisecond(i64::try_from(now.0).unwrap_or_default());
+    format!("{:.3}", time.unwrap_or_default())
 }
 
 #[cfg(test)]
@@ -401,7 +408,11 @@ mod tests {
         let mut logs = LogSenders::new(config, driver, Arc::new(FixedClock));
         let (out, mut sent) = mpsc::channel(64);
         let key = Some(api::convert::job::key_to_proto(&key));
-        logs.start(v1::LogRequest { id: 3, key, parts_ahead: 4, ..Default::default() }, out);
+        logs.start(
+            v1::LogRequest { id: 3, key, parts_ahead: 4, ..Default::default() },
+            out,
+            |_| None,
+        );
         let mut text = Vec::new();
         for expected in ["0123", "0123456", "0123456789"] {
             // The log waits for its reader: nothing arrives within an hour.

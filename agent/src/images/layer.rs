@@ -5,19 +5,27 @@
 //!
 //! The archive of a volume is unpacked by the same rules, without whiteouts and devices.
 
+mod compression;
+mod folders;
+
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read};
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt, lchown, symlink};
 use std::path::{Component, Path, PathBuf};
 
-use artifact::{Digest, Hasher};
+use artifact::{
+    Digest, Hasher,
+    tar_file::{self, Entry as LayerEntry},
+};
 use nix::fcntl::AT_FDCWD;
 use nix::libc::{EINVAL, EOPNOTSUPP, EPERM};
 use nix::sys::stat::{Mode, SFlag, UtimensatFlags, makedev, mknod, utimensat};
 use nix::sys::time::TimeSpec;
 use nix::unistd::{geteuid, mkfifo};
-use tar::{Archive, Entry, EntryType};
+use tar::EntryType;
 
+use self::compression::decompressed;
+use self::folders::Folders;
 use crate::guard::container::like;
 use crate::images::in_root::{Found, Root};
 
@@ -28,10 +36,6 @@ const REMOVED: &str = ".wh.";
 const HIDES_ALL: &str = ".wh..wh..opq";
 /// Begins an extended attribute in an archive.
 pub(crate) const ATTRIBUTE: &str = "SCHILY.xattr.";
-const GZIP: [u8; 2] = [0x1f, 0x8b];
-const ZSTD: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
-/// Bytes 1 to 3 of a frame that zstd skips. Chunked layers have their index in such frames.
-const ZSTD_SKIPPABLE: [u8; 3] = [0x2a, 0x4d, 0x18];
 
 /// Unpacks a layer into the new folder `to`. `lower` are the layers below it, for links to their files and for folders
 /// that the layer does not describe.
@@ -73,25 +77,6 @@ pub(crate) fn unpack_volume(archive: impl Read, to: &Path) -> io::Result<(bool, 
         }
         None => Ok((volume.has_top, plain.0.finish())),
     }
-}
-
-/// The plain bytes of an archive that may be compressed.
-fn decompressed<'a>(mut archive: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
-    let mut begin = Vec::new();
-    archive.by_ref().take(4).read_to_end(&mut begin)?;
-    if begin == *b"\xfd7zX"
-        || begin.starts_with(b"BZh") && begin.last().is_some_and(u8::is_ascii_digit)
-    {
-        return Err(invalid("it is compressed with xz or bzip2, and only gzip and zstd are read"));
-    }
-    let is_gzip = begin.starts_with(&GZIP);
-    let is_zstd = begin == ZSTD || begin.ends_with(&ZSTD_SKIPPABLE) && begin[0] >> 4 == 5;
-    let packed = BufReader::with_capacity(1 << 18, io::Cursor::new(begin).chain(archive));
-    Ok(match (is_gzip, is_zstd) {
-        (true, _) => Box::new(flate2::bufread::MultiGzDecoder::new(packed)),
-        (_, true) => Box::new(zstd::Decoder::with_buffer(packed)?),
-        _ => Box::new(packed),
-    })
 }
 
 /// Fails at the end of its input. An archive has an end marker before that, unless it was cut off.
@@ -142,13 +127,6 @@ impl<R: Read> Read for Hashed<R> {
     }
 }
 
-/// Mode and time of a folder, set when its files are there.
-struct Folder {
-    path: PathBuf,
-    mode: u32,
-    time: TimeSpec,
-}
-
 struct Layer<'a> {
     root: Root,
     lower: &'a [PathBuf],
@@ -156,12 +134,10 @@ struct Layer<'a> {
     is_volume: bool,
     /// Whether an entry described the top folder.
     has_top: bool,
-    folders: Vec<Folder>,
+    folders: Folders,
     /// The folder of the last entry: the next one is usually there too.
     last: Option<(PathBuf, Found)>,
 }
-
-type LayerEntry<'a, 'r> = Entry<'a, &'r mut dyn Read>;
 
 impl<'a> Layer<'a> {
     fn create(to: &Path, lower: &'a [PathBuf], is_volume: bool) -> io::Result<Self> {
@@ -174,25 +150,20 @@ impl<'a> Layer<'a> {
             is_root,
             is_volume,
             has_top: false,
-            folders: Vec::new(),
+            folders: Folders::default(),
             last: None,
         })
     }
 
     fn fill(&mut self, plain: &mut dyn Read) -> io::Result<()> {
-        let mut archive = Archive::new(plain);
-        for entry in archive.entries()? {
-            let mut entry = entry?;
-            // It describes the archive, as with the commit in one from Git.
-            if entry.header().entry_type().is_pax_global_extensions() {
-                continue;
-            }
+        tar_file::each(plain, u64::MAX, |entry| {
             let path = inner_path(&entry.path()?)?;
-            self.add(&path, &mut entry).map_err(|error| {
+            self.add(&path, entry).map_err(|error| {
                 io::Error::new(error.kind(), format!("{}: {error}", path.display()))
             })?;
-        }
-        self.finish_folders()
+            self.folders.finish_if_many(&self.root, &path)
+        })?;
+        self.folders.finish(&self.root)
     }
 
     /// A path to the folder of an entry; the folder is created if no entry named it.
@@ -221,8 +192,7 @@ impl<'a> Layer<'a> {
             lchown(&made, Some(lower.uid()), Some(lower.gid()))?;
         }
         let mode = lower.map_or(0o755, |lower| lower.permissions().mode() & 0o7777);
-        let mode = if self.is_root { mode } else { mode | 0o700 };
-        fs::set_permissions(&made, PermissionsExt::from_mode(mode))?;
+        fs::set_permissions(&made, PermissionsExt::from_mode(self.folder_mode(mode)))?;
         self.root.find(path)
     }
 
@@ -232,7 +202,7 @@ impl<'a> Layer<'a> {
         let time = i64::try_from(entry.header().mtime().unwrap_or(0)).unwrap_or(0);
         let time = TimeSpec::new(time, 0);
         let Some(name) = path.file_name() else {
-            self.folders.push(Folder { path: PathBuf::new(), mode, time });
+            self.folders.add(Path::new(""), self.folder_mode(mode), time);
             self.has_top = true;
             let top = self.root.find(Path::new(""))?;
             return if self.is_volume {
@@ -278,7 +248,7 @@ impl<'a> Layer<'a> {
                 if !at.exists() {
                     fs::create_dir(&at)?;
                 }
-                self.folders.push(Folder { path: path.to_owned(), mode, time });
+                self.folders.add(path, self.folder_mode(mode), time);
             }
             EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
                 io::copy(entry, &mut File::create_new(&at)?)?;
@@ -358,15 +328,9 @@ impl<'a> Layer<'a> {
         Err(invalid(format!("a link to {}, which does not exist", target.display())))
     }
 
-    /// The deepest first: a new file changes its folder's time, and may need its rights.
-    fn finish_folders(&mut self) -> io::Result<()> {
-        for Folder { path, mode, time } in std::mem::take(&mut self.folders).into_iter().rev() {
-            let found = self.root.find(&path)?;
-            let mode = if self.is_root { mode } else { mode | 0o700 };
-            fs::set_permissions(found.path(), PermissionsExt::from_mode(mode))?;
-            utimensat(AT_FDCWD, &found.path(), &time, &time, UtimensatFlags::FollowSymlink)?;
-        }
-        Ok(())
+    /// An ordinary user has to be able to use a folder.
+    fn folder_mode(&self, mode: u32) -> u32 {
+        if self.is_root { mode } else { mode | 0o700 }
     }
 }
 

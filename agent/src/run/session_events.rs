@@ -68,7 +68,10 @@ impl<D: Disk> AgentLoop<D> {
             }
             SessionEvent::Received(Message::LogRequest(asked)) => {
                 if let Some(out) = &self.out {
-                    self.logs.start(asked, out.bulk.clone());
+                    let secrets = &self.executor.secrets;
+                    self.logs.start(asked, out.bulk.clone(), |job| {
+                        secrets.of_attempt(job).map(|values| crate::tasks::mask::Mask::of(&values))
+                    });
                 }
             }
             SessionEvent::Received(Message::DataRequest(_)) => self.report_data().await,

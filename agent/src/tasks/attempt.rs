@@ -4,15 +4,21 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use identity::Secret;
 use model::limits::TASK_OUTPUT_MAX_BYTES;
-use model::{Assignment, JobKey, OWN_PROGRAM, Slot, TaskOrder, TaskProgress, TaskState};
+use model::{
+    Assignment, JobKey, OWN_PROGRAM, Slot, TaskOrder, TaskProgress, TaskState, named_secrets,
+};
 use storage::{Disk, with_causes};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use super::journal::{Outcome, Run};
+use super::mask::Mask;
 use crate::control::logs::last_output;
-use crate::driver::{Cause, ExitReason, GuardPhase, JobExit, JobId, JobSpec, JobState};
+use crate::driver::{
+    Cause, DriverError, ExitReason, GuardPhase, JobExit, JobId, JobSpec, JobState,
+};
 use crate::executor::{Executor, id_of};
 use crate::host::naming::DataFolder;
 use crate::reconcile::{Failure, FailureStage};
@@ -30,8 +36,7 @@ const INPUT_PATIENCE: Duration = Duration::from_secs(60);
 const OUTPUT_BYTES_MAX: u64 = 256 << 20;
 const OUTPUT_FILES_MAX: u32 = 64;
 
-/// Shorter values of secrets stay in the output: hiding them would destroy it.
-const HIDDEN_BYTES_MIN: usize = 4;
+const WITHHELD: &str = "[muster: the output is not kept: the agent restarted, and no longer knows the secrets in it]\n";
 
 pub(super) struct Attempt<D: Disk> {
     executor: Arc<Executor<D>>,
@@ -108,40 +113,42 @@ impl<D: Disk> Attempt<D> {
             Ok(id) => id,
             Err(failure) => return Outcome::Ended(ended(TaskState::Failed, failure.text)),
         };
-        let secrets = self.executor.secrets(&self.order.workload).await;
-        let error = match &secrets {
-            _ if !is_new => None,
-            Ok(secrets) => self
-                .executor
-                .driver
-                .start(&id, secrets)
-                .await
-                .err()
-                .map(|error| with_causes(&error)),
-            Err(error) => Some(with_causes(error)),
+        if named_secrets(self.order.workload.env.values()).next().is_none() {
+            self.executor.secrets.keep_for_attempt(&id, &self.order.workload, Vec::new()).await;
+        }
+        let error = if is_new {
+            self.start(&id).await.err().map(|error| with_causes(&error))
+        } else {
+            None
         };
         let mut end = match self.wait(&id, stop).await {
             Some(end) => end,
             None if is_new => ended(TaskState::Failed, error.unwrap_or_default()),
-            None if is_same_boot => return Outcome::NotStarted,
+            None if is_same_boot => {
+                self.executor.secrets.forget_attempt(&id).await;
+                return Outcome::NotStarted;
+            }
             None => ended(TaskState::Unknown, "the host was restarted"),
         };
-        // A restarted agent may have got them only now. Without them it cannot hide them.
-        let secrets = if secrets.is_ok() {
-            secrets
-        } else {
-            self.executor.secrets(&self.order.workload).await
+        // The output goes into the log of the control nodes. The present values may be others than the attempt got.
+        let Some(values) = self.executor.secrets.of_attempt(&id) else {
+            let output = if is_new { String::new() } else { WITHHELD.to_owned() };
+            return Outcome::Ended(TaskProgress { output, output_cut: !is_new, ..end });
         };
-        let Ok(secrets) = secrets else {
-            return Outcome::Ended(TaskProgress { output_cut: !is_new, ..end });
-        };
-        let secrets: Vec<Vec<u8>> = secrets.into_iter().map(|secret| secret.value).collect();
-        let output = last_output(&self.executor.driver, &id, 2 * TASK_OUTPUT_MAX_BYTES).await;
-        let text = hidden(String::from_utf8_lossy(&output).into_owned(), &secrets);
+        let (output, is_cut) =
+            last_output(&self.executor.driver, &id, Mask::of(&values), 2 * TASK_OUTPUT_MAX_BYTES)
+                .await;
+        let text = String::from_utf8_lossy(&output);
         let start = text.ceil_char_boundary(text.len().saturating_sub(TASK_OUTPUT_MAX_BYTES));
-        (end.output, end.output_cut) =
-            (text[start..].to_owned(), start > 0 || output.len() >= 2 * TASK_OUTPUT_MAX_BYTES);
+        (end.output, end.output_cut) = (text[start..].to_owned(), start > 0 || is_cut);
         Outcome::Ended(end)
+    }
+
+    async fn start(&self, id: &JobId) -> Result<(), DriverError> {
+        let secrets = self.executor.secrets(&self.order.workload).await?;
+        let values = secrets.iter().map(|secret| Secret::new(secret.value.clone())).collect();
+        self.executor.secrets.keep_for_attempt(id, &self.order.workload, values).await;
+        self.executor.driver.start(id, &secrets).await.map(drop)
     }
 
     /// Waits for the job's end, and stops it on request or after its timeout. `None`: it never started, and no longer can.
@@ -202,21 +209,6 @@ impl<D: Disk> Attempt<D> {
     }
 }
 
-/// Replaces the values of secrets, and the passwords in URLs among them. The output goes into the log of the control nodes.
-pub(super) fn hidden(mut text: String, secrets: &[Vec<u8>]) -> String {
-    let values = secrets.iter().filter_map(|value| std::str::from_utf8(value).ok()).map(str::trim);
-    let password = |url: &'_ str| {
-        Some(url.split_once("://")?.1.split_once('@')?.0.split_once(':')?.1.to_owned())
-    };
-    let mut values: Vec<String> =
-        values.flat_map(|value| password(value).into_iter().chain([value.to_owned()])).collect();
-    values.sort_by_key(|value| std::cmp::Reverse(value.len()));
-    for value in values.iter().filter(|value| value.len() >= HIDDEN_BYTES_MIN) {
-        text = text.replace(value, "***");
-    }
-    text
-}
-
 /// Removes the job of a past attempt with its own data folder. Returns `false` if it still runs, or the disk fails.
 pub(super) async fn remove<D: Disk>(executor: &Executor<D>, job: &JobKey) -> bool {
     let (Ok(id), driver) = (id_of(job), &executor.driver) else { return true };
@@ -225,5 +217,10 @@ pub(super) async fn remove<D: Disk>(executor: &Executor<D>, job: &JobKey) -> boo
         Err(error) => error.cause() == Cause::Unknown,
     };
     let folder = DataFolder { key: job.clone(), deployment: None }.path(&executor.data);
-    is_over && driver.remove_data(&folder).await.is_ok() && driver.remove(&id).await.is_ok()
+    let is_removed =
+        is_over && driver.remove_data(&folder).await.is_ok() && driver.remove(&id).await.is_ok();
+    if is_removed {
+        executor.secrets.forget_attempt(&id).await;
+    }
+    is_removed
 }

@@ -7,7 +7,6 @@ use model::{
     Timestamp, Workload,
 };
 
-use super::attempt::hidden;
 use super::journal::{Journal, Outcome};
 use TaskState::*;
 
@@ -189,14 +188,4 @@ fn schedule_is_released_after_its_runs_and_a_resumed_one_has_missed_nothing() {
     assert_eq!(journal.reports().map(|it| it.progress.state).collect::<Vec<_>>(), [Waiting]);
     journal.accept(&[order], at(9 * MINUTE + 1));
     assert_eq!(runs(&mut journal, &[9 * MINUTE + 2, 10 * MINUTE]), [(10, Pending)]);
-}
-
-#[test]
-fn stored_output_has_no_secret() {
-    let secrets =
-        ["postgresql://app:hunter2@db/shop", "token\n", "1"].map(|it| it.as_bytes().to_vec());
-    assert_eq!(
-        hidden("1 token hunter2 postgresql://app:hunter2@db/shop".into(), &secrets),
-        "1 *** *** ***"
-    );
 }

@@ -256,11 +256,8 @@ fn a_watcher_is_told_what_happened_to_a_row() {
         Row::Host(Arc::new(host))
     };
     let key = crate::resource::parse("", "tenants/acme/hosts/h1").unwrap();
-    let moment = watch::EventContext {
-        revision: Revision(9),
-        time: Timestamp(1),
-        caller: &model::Caller::System,
-    };
+    let moment =
+        watch::EventContext { revision: Revision(9), time: Timestamp(1), caller: "system" };
     let tell = |before: Option<Row>, after: Option<Row>, previous| {
         watch::event(&moment, &RowChange { key: key.clone(), before, after }, previous).unwrap()
     };

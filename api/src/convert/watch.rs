@@ -2,7 +2,7 @@
 
 use super::field;
 use crate::{resource, v1};
-use model::{Caller, Revision, RowChange, Timestamp};
+use model::{Revision, RowChange, Timestamp};
 
 /// The common fields of all events of one revision.
 #[derive(Clone, Copy, Debug)]
@@ -12,7 +12,7 @@ pub struct EventContext<'a> {
     /// Time on the leader's clock.
     pub time: Timestamp,
     /// Caller of the change.
-    pub caller: &'a Caller,
+    pub caller: &'a str,
 }
 
 /// The event of one changed row; `None` for rows that are not resources. The caller must set
@@ -38,7 +38,7 @@ pub fn event(
         resource: read(&change.after),
         previous: if include_previous { read(&change.before) } else { None },
         last: false,
-        caller: moment.caller.to_string(),
+        caller: moment.caller.to_owned(),
     })
 }
 

@@ -1,10 +1,15 @@
 //! The request of `npm publish`, and the checksums of tarballs.
 
-use super::{NpmError, invalid};
+use super::{Document, NpmError, Version, invalid};
+use crate::tar_file;
 use base64::{Engine, prelude::BASE64_STANDARD};
-use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA256, SHA384, SHA512, digest};
+use ring::digest::{Algorithm, Context, SHA1_FOR_LEGACY_USE_ONLY, SHA256, SHA384, SHA512};
 use serde_json::{Value, json};
-use std::io::Read;
+use std::{
+    collections::BTreeMap,
+    io::{self, Read, Seek},
+    ops::ControlFlow,
+};
 
 /// Largest tarball.
 pub const TARBALL_BYTES_MAX: usize = 256 << 20;
@@ -20,29 +25,34 @@ const VERSION_BYTES_MAX: usize = 100;
 pub struct Publication {
     /// The version.
     pub version: String,
-    /// Its tarball.
-    pub tarball: Vec<u8>,
-    pub(super) manifest: Value,
+    pub(super) manifest: Version,
     pub(super) tags: Vec<String>,
     pub(super) readme: String,
 }
 
 impl Publication {
-    /// Whether a document has a tarball, and so is no deprecation.
-    pub fn is_in(sent: &Value) -> bool {
-        sent["_attachments"].as_object().is_some_and(|files| !files.is_empty())
+    /// The size of its metadata.
+    pub fn size_bytes(&self) -> u64 {
+        (self.manifest.text().len() + self.readme.len()) as u64
     }
 
     /// Reads the document that the operator `by` sent for a package.
     ///
     /// # Errors
     /// It has not exactly one version, or the tarball is not that of the version.
-    pub fn read(name: &str, sent: &Value, by: &str) -> Result<Self, NpmError> {
+    pub fn read(
+        name: &str,
+        sent: &Document,
+        tarball: impl Read + Seek,
+        by: &str,
+    ) -> Result<Self, NpmError> {
         if name.contains(|c: char| c.is_ascii_uppercase()) {
             return invalid("the name of a new package has no upper-case letters");
         }
-        let versions = sent["versions"].as_object().filter(|all| all.len() == 1);
-        let Some((version, Value::Object(manifest))) = versions.and_then(|all| all.iter().next())
+        let only =
+            sent.versions.as_ref().filter(|all| all.len() == 1).and_then(BTreeMap::first_key_value);
+        let Some((version, Value::Object(mut manifest))) =
+            only.map(|(name, it)| (name, it.value()))
         else {
             return invalid("publish one version at a time");
         };
@@ -50,16 +60,12 @@ impl Publication {
         if !is_plain || version.len() > VERSION_BYTES_MAX {
             return invalid("a version is like 1.2.3 or 1.2.3-rc.1, with up to 100 characters");
         }
-        let mut files = sent["_attachments"].as_object().into_iter().flatten();
-        let data =
-            files.find(|(file, _)| file.ends_with(".tgz")).and_then(|(_, it)| it["data"].as_str());
-        let tarball = data.and_then(|data| BASE64_STANDARD.decode(data).ok());
-        let Some(tarball) = tarball.filter(|it| it.len() <= TARBALL_BYTES_MAX) else {
+        if !sent.has_tarball {
             return invalid("the request needs a tarball of up to 256 MiB, in base64");
-        };
-        let mut manifest = manifest.clone();
-        verify(manifest.get("dist").unwrap_or(&Value::Null), &tarball)?;
-        let inner = package_json(&tarball).unwrap_or_default();
+        }
+        let mut sums = Sums { tarball, known: BTreeMap::new() };
+        sums.verify(manifest.get("dist").unwrap_or(&Value::Null))?;
+        let inner = package_json(&mut sums.tarball)?;
         // npm publishes v1.0.0 and 1.0.0+abc as 1.0.0.
         let packed = inner["version"]
             .as_str()
@@ -70,13 +76,13 @@ impl Publication {
         let readme = manifest
             .remove("readme")
             .filter(Value::is_string)
-            .unwrap_or_else(|| sent["readme"].clone());
+            .unwrap_or_else(|| sent.fields["readme"].clone());
         if serde_json::to_vec(&manifest).map_or(true, |it| it.len() as u64 > MANIFEST_BYTES_MAX) {
             return invalid("the manifest of a version has up to 1 MiB");
         }
         let dist = json!({
-            "integrity": format!("sha512-{}", BASE64_STANDARD.encode(digest(&SHA512, &tarball))),
-            "shasum": hex::encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, &tarball)),
+            "integrity": format!("sha512-{}", BASE64_STANDARD.encode(sums.of("sha512", &SHA512)?)),
+            "shasum": hex::encode(sums.of("sha1", &SHA1_FOR_LEGACY_USE_ONLY)?),
         });
         let own = [
             ("name", json!(name)),
@@ -85,12 +91,14 @@ impl Publication {
             ("_npmUser", json!({ "name": by })),
         ];
         manifest.extend(own.map(|(key, value)| (key.to_owned(), value)));
-        let tags =
-            sent["dist-tags"].as_object().into_iter().flatten().filter(|(_, it)| *it == version);
+        let tags = sent.fields["dist-tags"]
+            .as_object()
+            .into_iter()
+            .flatten()
+            .filter(|(_, it)| *it == version);
         Ok(Self {
             version: version.clone(),
-            tarball,
-            manifest: manifest.into(),
+            manifest: Version::of(&manifest.into()),
             tags: tags.map(|(tag, _)| tag.clone()).collect(),
             readme: readme.as_str().unwrap_or_default().chars().take(README_CHARS_MAX).collect(),
         })
@@ -101,47 +109,81 @@ impl Publication {
 ///
 /// # Errors
 /// One differs, or there is none.
-pub fn verify(dist: &Value, tarball: &[u8]) -> Result<(), NpmError> {
-    let algorithms = [
-        ("sha512", &SHA512),
-        ("sha384", &SHA384),
-        ("sha256", &SHA256),
-        ("sha1", &SHA1_FOR_LEGACY_USE_ONLY),
-    ];
-    let stated = dist["integrity"].as_str().unwrap_or_default();
-    let by_integrity = algorithms.into_iter().filter_map(|(word, algorithm)| {
-        let sums = stated
-            .split_whitespace()
-            .filter_map(|it| it.strip_prefix(word)?.strip_prefix('-')?.split('?').next());
-        let sums: Vec<&str> = sums.collect();
-        (!sums.is_empty())
-            .then(|| sums.contains(&&*BASE64_STANDARD.encode(digest(algorithm, tarball))))
-    });
-    let by_shasum = dist["shasum"].as_str().map(|it| {
-        it.eq_ignore_ascii_case(&hex::encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, tarball)))
-    });
-    match by_integrity.chain(by_shasum).min() {
-        Some(true) => Ok(()),
-        Some(false) => invalid("the tarball does not match its checksum"),
-        None => invalid("the version has neither dist.integrity nor dist.shasum"),
+pub fn verify(dist: &Value, tarball: impl Read + Seek) -> Result<(), NpmError> {
+    Sums { tarball, known: BTreeMap::new() }.verify(dist)
+}
+
+fn unreadable(error: io::Error) -> NpmError {
+    NpmError::Invalid(format!("the tarball cannot be read: {error}"))
+}
+
+/// A tarball with the checksums that were needed so far.
+struct Sums<R> {
+    tarball: R,
+    known: BTreeMap<&'static str, Vec<u8>>,
+}
+
+impl<R: Read + Seek> Sums<R> {
+    fn of(&mut self, word: &'static str, algorithm: &'static Algorithm) -> Result<&[u8], NpmError> {
+        let sum = self.known.entry(word).or_default();
+        if sum.is_empty() {
+            let (mut context, mut bytes) = (Context::new(algorithm), vec![0; 256 << 10]);
+            self.tarball.rewind().map_err(unreadable)?;
+            while let count @ 1.. = self.tarball.read(&mut bytes).map_err(unreadable)? {
+                context.update(&bytes[..count]);
+            }
+            sum.extend(context.finish().as_ref());
+        }
+        Ok(sum)
+    }
+
+    fn verify(&mut self, dist: &Value) -> Result<(), NpmError> {
+        let algorithms = [
+            ("sha512", &SHA512),
+            ("sha384", &SHA384),
+            ("sha256", &SHA256),
+            ("sha1", &SHA1_FOR_LEGACY_USE_ONLY),
+        ];
+        let (stated, mut results) = (dist["integrity"].as_str().unwrap_or_default(), Vec::new());
+        for (word, algorithm) in algorithms {
+            let sums = stated
+                .split_whitespace()
+                .filter_map(|it| it.strip_prefix(word)?.strip_prefix('-')?.split('?').next());
+            let mut sums = sums.peekable();
+            if sums.peek().is_some() {
+                let own = BASE64_STANDARD.encode(self.of(word, algorithm)?);
+                results.push(sums.any(|sum| sum == own));
+            }
+        }
+        if let Some(sum) = dist["shasum"].as_str() {
+            let own = hex::encode(self.of("sha1", &SHA1_FOR_LEGACY_USE_ONLY)?);
+            results.push(sum.eq_ignore_ascii_case(&own));
+        }
+        match results.into_iter().min() {
+            Some(true) => Ok(()),
+            Some(false) => invalid("the tarball does not match its checksum"),
+            None => invalid("the version has neither dist.integrity nor dist.shasum"),
+        }
     }
 }
 
-/// The file `FOLDER/package.json` of a tarball.
-fn package_json(tarball: &[u8]) -> Option<Value> {
-    let mut archive =
-        tar::Archive::new(flate2::read::GzDecoder::new(tarball).take(UNPACKED_BYTES_MAX));
-    // Raw, because the reader would hold a long name of any size in memory.
-    let entry = archive.entries().ok()?.raw(true).map_while(Result::ok).find(|entry| {
-        let path = entry.path_bytes();
-        let path = String::from_utf8_lossy(&path);
-        entry.header().entry_type().is_file()
-            && path
-                .trim_start_matches("./")
-                .split_once('/')
-                .is_some_and(|(_, file)| file == "package.json")
-    })?;
-    let mut text = String::new();
-    entry.take(MANIFEST_BYTES_MAX).read_to_string(&mut text).ok()?;
-    serde_json::from_str(text.trim_start_matches('\u{feff}')).ok()
+/// The file `FOLDER/package.json` of a tarball; null if it has none that can be read.
+fn package_json(mut tarball: impl Read + Seek) -> Result<Value, NpmError> {
+    tarball.rewind().map_err(unreadable)?;
+    let mut text = Vec::new();
+    let read =
+        tar_file::visit(flate2::read::GzDecoder::new(tarball), UNPACKED_BYTES_MAX, |entry| {
+            let path = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
+            let file = path.trim_start_matches("./").split_once('/').map(|(_, file)| file);
+            if !entry.header().entry_type().is_file() || file != Some("package.json") {
+                return Ok(ControlFlow::Continue(()));
+            }
+            text = tar_file::content(entry, MANIFEST_BYTES_MAX)?;
+            Ok(ControlFlow::Break(()))
+        });
+    if let Some(error) = read.err().filter(|error| error.kind() == io::ErrorKind::FileTooLarge) {
+        return Err(unreadable(error));
+    }
+    let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&text);
+    Ok(crate::container::json(text).unwrap_or_default())
 }

@@ -19,12 +19,63 @@ fn request(version: &str, content: &str) -> Value {
     })
 }
 
+fn read(name: &str, text: &str) -> Result<Publication, NpmError> {
+    let mut tarball = io::Cursor::new(Vec::new());
+    Publication::read(name, &Document::of_client(text.as_bytes(), &mut tarball)?, tarball, "ci")
+}
+
+fn sent(value: Value) -> Document {
+    Document::of_client(value.to_string().as_bytes(), io::sink()).unwrap()
+}
+
 fn publish(package: &mut Packument, version: &str, content: &str) -> Result<(), NpmError> {
-    package.publish(
-        &Publication::read("lib", &request(version, content), "ci")?,
-        |it| it == "1.0.0",
-        "now",
-    )
+    let new = read("lib", &request(version, content).to_string())?;
+    package.publish(&new, |it| it == "1.0.0", "now")
+}
+
+#[test]
+fn tarball_is_taken_out_of_the_stream_in_any_spelling() {
+    let bytes: Vec<u8> = (0..9_000_001_u32).map(|at| (at % 251) as u8).collect();
+    let data = BASE64_STANDARD.encode(&bytes).replace('/', "\\/");
+    let text = format!(
+        r#"{{"data": "x", "_attachments": {{"a.sigstore": {{"data": "{{"}}, "a.tgz": {{"data" : "{data}"}}}}, "_rev": "7"}}"#
+    );
+    let mut tarball = Vec::new();
+    let document = Document::of_client(text.as_bytes(), &mut tarball).unwrap();
+    assert!(tarball == bytes && document.is_publication() && document.revision() == Some("7"));
+    assert!(Document::of_client(&text.as_bytes()[..1_000], io::sink()).is_err());
+}
+
+#[test]
+fn limits_of_a_document_are_named() {
+    let error = |text: String| read("lib", &text).unwrap_err().to_string();
+    let versions: String = (0..50_001).map(|at| format!(r#""{at}":{{}},"#)).collect();
+    assert!(error(format!(r#"{{"versions":{{{versions}"#)).contains("50000 versions"));
+    let values = "0,".repeat(100_000);
+    assert!(error(format!(r#"{{"versions":{{"1":[{values}0]"#)).contains("100000 JSON values"));
+    assert!(error(format!(r#"{{"other":"{}"#, "a".repeat(9 << 20))).contains("8 MiB"));
+}
+
+#[test]
+fn number_of_tags_is_limited() {
+    let mut package = Packument::new("lib");
+    publish(&mut package, "1.0.0", "").unwrap();
+    let error = (0..).find_map(|at| package.set_tag(&format!("t{at}"), "1.0.0").err());
+    assert!(error.unwrap().to_string().contains("10000 dist-tags"));
+    package.set_tag("t0", "1.0.0").unwrap();
+}
+
+#[test]
+fn written_document_has_each_version_with_its_address() {
+    let mut package = Packument::new("lib");
+    ["1.0.0", "2.0.0"].into_iter().for_each(|it| publish(&mut package, it, "").unwrap());
+    let versions = json!({ "1.0.0": {}, "2.0.0": { "deprecated": "old" } });
+    package.deprecate(&sent(json!({ "versions": versions }))).unwrap();
+    let mut text = Vec::new();
+    package.write_document("https://a", &mut text).unwrap();
+    let written = &serde_json::from_slice::<Value>(&text).unwrap()["versions"];
+    assert_eq!(written["1.0.0"]["dist"]["tarball"], "https://a/lib/-/lib-1.0.0.tgz");
+    assert_eq!(written["2.0.0"]["deprecated"], "old");
 }
 
 #[test]
@@ -40,7 +91,7 @@ fn names_cannot_leave_their_path() {
 #[test]
 fn tarball_has_to_be_that_of_its_version() {
     let (good, other) = (request("1.0.0", ""), request("2.0.0", ""));
-    let error = |name, sent: &Value| Publication::read(name, sent, "ci").unwrap_err().to_string();
+    let error = |name, sent: &Value| read(name, &sent.to_string()).unwrap_err().to_string();
     let with = |field: &str, value: Value| {
         let mut sent = good.clone();
         sent[field] = value;
@@ -65,15 +116,15 @@ fn version_never_changes_or_returns() {
     publish(&mut package, "1.0.0", "a").unwrap();
     assert!(matches!(publish(&mut package, "1.0.0", "b"), Err(NpmError::Conflict(_))));
     package
-        .deprecate(
-            &json!({ "versions": { "1.0.0": { "dist": {}, "scripts": { "install": "x" } } } }),
-        )
+        .deprecate(&sent(
+            json!({ "versions": { "1.0.0": { "dist": {}, "scripts": { "install": "x" } } } }),
+        ))
         .unwrap();
-    assert!(package.unpublish(&json!({ "maintainers": [] })).is_err());
+    assert!(package.unpublish(&sent(json!({ "maintainers": [] }))).is_err());
     assert!(package.set_tag("1.x", "1.0.0").is_err());
     assert_eq!(package, before);
     package
-        .unpublish(&json!({ "versions": { "1.0.0": {}, "1.10.0": {}, "2.0.0-rc.1": {} } }))
+        .unpublish(&sent(json!({ "versions": { "1.0.0": {}, "1.10.0": {}, "2.0.0-rc.1": {} } })))
         .unwrap();
     assert_eq!(package.tags["latest"], "1.10.0");
     assert!(matches!(publish(&mut package, "1.9.0", "a"), Err(NpmError::Conflict(_))));
@@ -84,14 +135,15 @@ fn served_version_of_a_copy_stays_until_the_name_is_published() {
     let upstream = |sum: &str, versions: &[&str]| {
         let versions: BTreeMap<_, _> =
             versions.iter().map(|it| (it, json!({ "dist": { "shasum": sum } }))).collect();
-        json!({ "name": "lib", "versions": versions })
+        let text = json!({ "name": "lib", "versions": versions }).to_string();
+        Document::of_registry(text.as_bytes()).unwrap()
     };
     let (mut package, served) = (Packument::new("lib"), |it: &str| it == "1.0.0");
     package.copy(&upstream("a", &["1.0.0", "2.0.0"]), served).unwrap();
     package.copy(&upstream("b", &["1.0.0", "3.0.0"]), served).unwrap();
     package.copy(&upstream("b", &["3.0.0"]), served).unwrap();
     assert!(package.versions.keys().eq(["1.0.0", "3.0.0"]));
-    assert_eq!(package.versions["1.0.0"]["dist"]["shasum"], "a");
+    assert_eq!(package.versions["1.0.0"].value()["dist"]["shasum"], "a");
     assert!(publish(&mut package.clone(), "1.0.0", "").is_err());
     publish(&mut package, "3.0.0", "").unwrap();
     assert!(!package.is_copy && package.versions.keys().eq(["3.0.0"]));

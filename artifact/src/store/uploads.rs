@@ -142,13 +142,26 @@ impl<D: Disk> Store<D> {
     /// # Errors
     /// `Fault`. The remaining uploads are not removed then.
     pub async fn expire(&self, now_ms: u64) -> Result<Vec<UploadId>, StoreError> {
+        self.expire_among(|_| true, now_ms, self.inner.config.upload_idle_ms).await
+    }
+
+    /// Removes and returns those of the `chosen` uploads that were idle for `idle_ms`.
+    ///
+    /// # Errors
+    /// As [`Store::expire`].
+    pub async fn expire_among(
+        &self,
+        chosen: impl Fn(&UploadId) -> bool,
+        now_ms: u64,
+        idle_ms: u64,
+    ) -> Result<Vec<UploadId>, StoreError> {
         let idle = |slot: &UploadSlot<D::File>| {
             let touched = slot.touched_ms.load(Ordering::Relaxed);
-            now_ms.saturating_sub(touched) >= self.inner.config.upload_idle_ms
+            now_ms.saturating_sub(touched) >= idle_ms
         };
         let found: Vec<_> = {
             let uploads = self.inner.uploads();
-            let found = uploads.iter().filter(|(_, slot)| idle(slot));
+            let found = uploads.iter().filter(|(id, slot)| chosen(id) && idle(slot));
             found.map(|(id, slot)| (id.clone(), slot.clone())).collect()
         };
         let mut expired = Vec::new();

@@ -155,7 +155,7 @@ pub(super) fn problems(summary: &Value) -> String {
             age(&problem["since"])
         );
         let mut line = |line: String| text += &format!("{:12}{line}\n", "");
-        line(word(&problem["text"]).replace('\n', " "));
+        line(word(&problem["text"]));
         for shared in problem["shared"].as_array().into_iter().flatten() {
             line(format!(
                 "all have {}, and {} of {}",

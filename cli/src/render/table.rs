@@ -46,7 +46,7 @@ fn cut_text(columns: &[Column], rows: &mut [Vec<String>], width: usize) {
     }
 }
 
-/// Formats finished cells as a table.
+/// Formats finished cells as a table. Each row is one line, whatever text its cells have.
 pub(crate) fn cells(
     headings: Option<Vec<&str>>,
     rows: impl Iterator<Item = Vec<String>>,
@@ -58,7 +58,7 @@ pub(crate) fn cells(
         table.set_header(headings);
     }
     for row in rows {
-        table.add_row(row.iter().map(|cell| super::visible(cell)));
+        table.add_row(row.iter().map(|cell| super::visible(cell).replace(['\n', '\t'], " ")));
     }
     let last = table.column_count().saturating_sub(1);
     for (index, column) in table.column_iter_mut().enumerate() {
@@ -88,6 +88,12 @@ mod tests {
         let expected = "NAME          STATE\na-long-name   up\nb             -\n";
         assert_eq!(table(&columns, &rows, true, None), expected);
         assert_eq!(table(&columns, &rows[1..], false, None), "b   -\n");
+    }
+
+    #[test]
+    fn text_cannot_forge_a_row() {
+        let row = vec!["2".to_owned(), "fix\n3   forged\u{2028}".to_owned()];
+        assert_eq!(cells(None, [row].into_iter()), "2   fix 3   forged\\u2028\n");
     }
 
     #[test]

@@ -3,10 +3,10 @@
 use crate::client::now_ms;
 use serde_json::Value;
 
-/// Formats a scalar; `-` if it is missing.
+/// Formats a scalar as one line; `-` if it is missing.
 pub(crate) fn word(value: &Value) -> String {
     match value {
-        Value::String(text) if !text.is_empty() => text.clone(),
+        Value::String(text) if !text.is_empty() => text.replace('\n', " "),
         Value::Number(number) => number.to_string(),
         Value::Bool(true) => "yes".to_owned(),
         Value::Bool(false) => "no".to_owned(),

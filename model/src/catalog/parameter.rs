@@ -67,23 +67,37 @@ impl Parameter {
         values.get(&format!("{application}:{}", self.name)).or_else(|| values.get(&self.name))
     }
 
-    /// Its validator; `Ok(None)` if it has none.
-    pub(crate) fn compiled(&self) -> Result<Option<Regex>, String> {
+    /// Its validator, and an upper bound of its compiled size in bytes; `Ok(None)` if it has none.
+    pub(crate) fn compiled(&self) -> Result<Option<(Regex, usize)>, String> {
         if self.validator.is_empty() {
             return Ok(None);
         }
         if self.validator.len() > VALIDATOR_MAX_BYTES {
             return Err(format!("it has more than {VALIDATOR_MAX_BYTES} bytes"));
         }
-        let build = |text: &str| RegexBuilder::new(text).size_limit(COMPILED_MAX_BYTES).build();
+        let build = |text: &str, bytes| RegexBuilder::new(text).size_limit(bytes).build();
         // Alone first: `a)|(b` would be valid in the brackets.
-        let whole =
-            build(&self.validator).and_then(|_| build(&format!(r"\A(?:{})\z", self.validator)));
-        whole.map(Some).map_err(|error| error.to_string())
+        build(&self.validator, COMPILED_MAX_BYTES).map_err(|error| error.to_string())?;
+        // The library does not tell the size, only whether it is within a limit.
+        let (whole, mut bytes) = (format!(r"\A(?:{})\z", self.validator), COMPILED_MAX_BYTES >> 7);
+        loop {
+            match build(&whole, bytes) {
+                Ok(regex) => return Ok(Some((regex, bytes))),
+                Err(error) if bytes == COMPILED_MAX_BYTES => return Err(error.to_string()),
+                Err(_) => bytes *= 2,
+            }
+        }
     }
 
     /// The rule that a string breaks as its value, as the end of a sentence about the parameter.
     pub fn objection(&self, text: &str) -> Option<String> {
+        self.objection_by(text, || {
+            self.compiled().ok().flatten().is_none_or(|(validator, _)| validator.is_match(text))
+        })
+    }
+
+    /// [`Parameter::objection`] with a function that says whether the string passes the validator.
+    pub(crate) fn objection_by(&self, text: &str, passes: impl FnOnce() -> bool) -> Option<String> {
         let shown = check::shown(text);
         if self.secret {
             return Some("takes only a reference to a secret".to_owned());
@@ -97,10 +111,8 @@ impl Parameter {
             ParameterType::Boolean if !matches!(text, "true" | "false") => {
                 "be true or false".to_owned()
             }
-            _ => {
-                self.compiled().ok()?.filter(|validator| !validator.is_match(text))?;
-                format!("match {}", self.validator)
-            }
+            _ if self.validator.is_empty() || passes() => return None,
+            _ => format!("match {}", self.validator),
         };
         Some(format!("must {rule}, not {shown:?}"))
     }

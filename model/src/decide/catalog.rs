@@ -1,11 +1,13 @@
 //! The rules of the catalog: for the profiles of a package (`entry`), for a deployment's choice of them (`settings`,
 //! `parameters`), for required deployments (`providers`), and for the packages that new tenants get (`extensions`).
+//! `work` bounds their time.
 
 mod entry;
 mod extensions;
 pub(super) mod parameters;
 mod providers;
 pub(super) mod settings;
+pub(super) mod work;
 
 use crate::{Rejection, rejection::Code};
 use std::collections::{BTreeMap, VecDeque};

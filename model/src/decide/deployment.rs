@@ -29,9 +29,8 @@ impl Decision<'_> {
         let package = self.check_package(tenant, spec)?;
         check_overrides(&spec.overrides, &package.applications, "spec.overrides")?;
         check_cluster_overrides(spec, &package)?;
-        self.check_settings(tenant, spec, &package)?;
-        self.check_catalog_rules(tenant, name, spec, &package)?;
-        let without_secrets = self.check_parameters(tenant, before.as_ref(), spec, &package)?;
+        let without_secrets =
+            self.check_choices(tenant, name, (before.as_ref(), spec), &package)?;
         self.check_targets(tenant, &spec.targets, "spec.targets")?;
         self.check_restarts(tenant, before.as_ref(), spec, &package)?;
         self.check_stopped_on(tenant, before.as_ref(), spec)?;

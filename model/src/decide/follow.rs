@@ -4,7 +4,7 @@ use super::{Decision, check::Checked};
 use crate::{
     Caller, DeploymentSpec, Draft, Name, Rejection, ReleaseKey, RolloutPhase, rejection::Code,
 };
-use std::cmp::Reverse;
+use std::{cmp::Reverse, collections::BTreeSet};
 
 impl Decision<'_> {
     /// Only a submitted version says which others are newer.
@@ -27,11 +27,37 @@ impl Decision<'_> {
             let (labels, annotations) = (row.meta.labels.clone(), row.meta.annotations.clone());
             let draft = Draft { name: deployment.clone(), labels, annotations, if_revision: None };
             let (state, events) = (self.state.clone(), self.events.len());
-            let Err(rejection) = self.apply_deployment(tenant, &draft, &spec) else { return };
+            let unmatched = |decision: &Self| decision.with_work(tenant, |work| work.unmatched);
+            let (before, is_stricter) =
+                (unmatched(self), self.has_new_validators(tenant, &row.spec, &spec));
+            let rejection = match self.apply_deployment(tenant, &draft, &spec) {
+                Err(rejection) => rejection,
+                Ok(_) if is_stricter && unmatched(self) > before => Code::TooLarge.reject(
+                    "it has too many values for the new validators: deploy this version by hand",
+                ),
+                Ok(_) => return,
+            };
             self.state = state;
             self.events.truncate(events);
             self.note_not_followed(&key, deployment, &rejection);
         }
+    }
+
+    /// Whether a version has validators that the values have not passed. No trial precedes a change that the log makes itself.
+    fn has_new_validators(
+        &self,
+        tenant: &Name,
+        old: &DeploymentSpec,
+        new: &DeploymentSpec,
+    ) -> bool {
+        let [old, new]: [BTreeSet<_>; 2] = [old, new].map(|spec| {
+            let profiles =
+                self.state.package_of(tenant, spec).into_iter().flat_map(|it| spec.profiles(it));
+            let parameters =
+                profiles.flat_map(|it| &it.parameters).filter(|it| !it.validator.is_empty());
+            parameters.map(|it| (&it.name, &it.validator)).collect()
+        });
+        !new.is_subset(&old)
     }
 
     /// The certified versions that a deployment would take, the newest first. A revoked version is left for any of them.

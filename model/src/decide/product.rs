@@ -150,6 +150,14 @@ impl Decision<'_> {
         self.create_token(id, &TokenKind::Api { name }, secret_hash, (expires_at, 1))
     }
 
+    /// Takes tokens and role from all validators of a tenant.
+    pub(super) fn lock_out_validators(&mut self, tenant: &Name) {
+        let all = self.state.validators(tenant).filter_map(|(meta, _)| operator_of(meta));
+        for operator in all.collect::<Vec<_>>() {
+            self.lock_out(tenant, operator);
+        }
+    }
+
     /// Takes tokens and role from a validator's operator.
     fn lock_out(&mut self, tenant: &Name, operator: Name) {
         let kind = TokenKind::Api { name: operator.clone() };

@@ -62,6 +62,22 @@ impl StateWriter<'_> {
         self.state.packages.put(at, row);
     }
 
+    /// The caller, unless it belongs to another tenant: its certification or verdict updates deployments that follow a product.
+    fn author_in(&self, tenant: &Name) -> &crate::Caller {
+        let is_stranger = match &self.context.caller {
+            crate::Caller::Operator(name) => {
+                self.state.bindings_of(name).next().is_some()
+                    && self.state.roles_of(name, Some(tenant)).next().is_none()
+            }
+            crate::Caller::Agent { tenant: own, .. } => own != tenant,
+            crate::Caller::System | crate::Caller::Node(_) => false,
+        };
+        match is_stranger && self.context.feature_level >= crate::LEVEL_BOUNDS {
+            true => &crate::Caller::System,
+            false => &self.context.caller,
+        }
+    }
+
     pub(super) fn deployment_applied(
         &mut self,
         tenant: &Name,
@@ -74,7 +90,7 @@ impl StateWriter<'_> {
         let history = Added(self.state.history_after(tenant, before, spec, self.context.revision));
         let note = match self.context.feature_level >= LEVEL_CONSOLE {
             true => GenerationNote {
-                by: self.context.caller.to_string(),
+                by: self.author_in(tenant).to_string(),
                 at: self.context.time,
                 ..Default::default()
             },

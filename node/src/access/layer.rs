@@ -4,8 +4,8 @@
 //! request's extensions. It withholds the response of a service that did not ask for authorization.
 
 use super::{
-    Authenticated, Connection, Denied, authorized, caller_of,
-    quota::{CallQuota, QuotaOwner, QuotaSlot, Quotas},
+    Authenticated, Connection, Denied, Share, Shares, authorized, caller_of,
+    quota::{CallQuota, Party, QuotaSlot, Quotas},
     request_budget::MeteredBody,
     response_memory,
 };
@@ -46,9 +46,9 @@ pub(crate) struct AccessLayer<L: Ledger> {
     /// Concurrent calls of agents and control nodes. Busy operators cannot use these up.
     system_calls: Arc<Semaphore>,
     /// Request bytes of operators and callers without a certificate.
-    bytes: Arc<Semaphore>,
+    bytes: Arc<Shares>,
     /// Request bytes of agents and control nodes.
-    system_bytes: Arc<Semaphore>,
+    system_bytes: Arc<Shares>,
     /// Shares of `calls` by operator and tenant.
     quotas: Arc<Quotas>,
 }
@@ -59,7 +59,7 @@ impl<L: Ledger> AccessLayer<L> {
         let server = &context.config.server;
         let (calls, system_calls) = (slots(server.calls_max), slots(server.agent_calls_max));
         let (bytes, system_bytes) =
-            (slots(server.request_bytes_max), slots(server.agent_request_bytes_max));
+            (Shares::new(server.request_bytes_max), Shares::new(server.agent_request_bytes_max));
         let quotas =
             Quotas::new(server.calls_per_tenant_max.min((server.calls_max * 3 / 4).max(1)));
         Self { context, calls, system_calls, bytes, system_bytes, quotas }
@@ -70,19 +70,22 @@ impl<L: Ledger> AccessLayer<L> {
         let connection = request.extensions().get::<Connection>();
         let owner = match connection.and_then(|it| it.peer.as_deref()).map(|it| &it.principal) {
             Some(Principal::Agent { .. } | Principal::Node { .. }) => None,
-            Some(Principal::Operator { name }) => Some(QuotaOwner::Operator(name.to_string())),
-            None => Some(QuotaOwner::Anonymous),
+            Some(Principal::Operator { name }) => {
+                Some(self.context.ledger.read(|state| Party::of_operator(state, name)))
+            }
+            None => Some(Party::Anonymous),
         };
         let (calls, bytes) = match owner {
             None => (&self.system_calls, &self.system_bytes),
             Some(_) => (&self.calls, &self.bytes),
         };
+        let bytes = bytes.open(owner.clone());
         let quota = match owner {
             None => None,
             Some(owner) => Some(self.quotas.take(owner)?),
         };
         let slot = calls.clone().try_acquire_owned().ok()?;
-        Some(CallPermits { _slot: slot, quota, bytes: bytes.clone() })
+        Some(CallPermits { _slot: slot, quota, bytes })
     }
 }
 
@@ -90,8 +93,8 @@ impl<L: Ledger> AccessLayer<L> {
 struct CallPermits {
     _slot: OwnedSemaphorePermit,
     quota: Option<QuotaSlot>,
-    /// The budget for the bytes of its request.
-    bytes: Arc<Semaphore>,
+    /// The bytes of its request.
+    bytes: Share,
 }
 
 /// Releases the quota of a call when the call ends in any way.
@@ -154,9 +157,10 @@ where
             let granted = authenticated.granted.clone();
             request.extensions_mut().insert(authenticated);
             let (parts, body) = request.into_parts();
-            let (body, _permit) = MeteredBody::new(body, permits.bytes.clone(), until);
+            let (body, permit) = MeteredBody::new(body, permits.bytes, until);
             let request = Request::from_parts(parts, Body::new(body));
-            let response = inner.call(request).await?;
+            let charge = move |bytes| permit.lock().is_ok_and(|mut share| share.grow(bytes));
+            let response = api::codec::charging(charge, inner.call(request)).await?;
             if succeeds(&response) && !granted.load(Ordering::Relaxed) {
                 tracing::error!("a service answered without an authorization check");
                 return Ok(

@@ -1,10 +1,10 @@
 //! Limits each operator, each tenant and all callers without a certificate to a share of the calls
 //! and watches of a node.
 //!
-//! A call counts for its operator until its tenant is known, then for the tenant. A watch lasts
+//! A call counts for its operator's party until its tenant is known, then for the tenant. A watch lasts
 //! long and counts for both: see [`watch_quota`](super::watch_quota).
 
-use model::Name;
+use model::{Name, Scope, State};
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -12,7 +12,7 @@ use std::{
 
 /// The party that a slot is charged to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum QuotaOwner {
+pub(crate) enum Party {
     /// All callers without a certificate.
     Anonymous,
     /// An operator: watches, and calls whose tenant is unknown or that concern no tenant.
@@ -21,13 +21,24 @@ pub(super) enum QuotaOwner {
     Tenant(Name),
 }
 
+impl Party {
+    /// The party of an operator while its request names no tenant: its tenant if it has roles in only one.
+    pub(crate) fn of_operator(state: &State, operator: &Name) -> Self {
+        let mut scopes = state.bindings_of(operator).map(|binding| &binding.scope);
+        match (scopes.next(), scopes.next()) {
+            (Some(Scope::Tenant(tenant)), None) => Self::Tenant(tenant.clone()),
+            _ => Self::Operator(operator.to_string()),
+        }
+    }
+}
+
 /// The used slots of each owner, and a value that the slots of one owner share.
 pub(super) struct Quotas<T = ()> {
     usage: Mutex<Usage<T>>,
     max: usize,
 }
 
-type Usage<T> = BTreeMap<QuotaOwner, (usize, T)>;
+type Usage<T> = BTreeMap<Party, (usize, T)>;
 
 impl<T> Quotas<T> {
     /// At most `max` slots for each owner.
@@ -45,7 +56,7 @@ impl<T: Clone> Quotas<T> {
     /// first slot.
     pub(super) fn take_with(
         self: &Arc<Self>,
-        owner: QuotaOwner,
+        owner: Party,
         begin: impl FnOnce() -> T,
     ) -> Option<QuotaSlot<T>> {
         let mut usage = self.usage();
@@ -62,7 +73,7 @@ impl<T: Clone> Quotas<T> {
 
 impl Quotas {
     /// Takes a slot for `owner` if its quota allows.
-    pub(super) fn take(self: &Arc<Self>, owner: QuotaOwner) -> Option<QuotaSlot> {
+    pub(super) fn take(self: &Arc<Self>, owner: Party) -> Option<QuotaSlot> {
         self.take_with(owner, || ())
     }
 }
@@ -70,7 +81,7 @@ impl Quotas {
 /// A used slot, released when dropped.
 pub(super) struct QuotaSlot<T = ()> {
     quotas: Arc<Quotas<T>>,
-    owner: QuotaOwner,
+    owner: Party,
     /// The value that all slots of the owner share.
     pub(super) value: T,
 }
@@ -101,7 +112,9 @@ impl CallQuota {
     pub(super) fn charge_tenant(&self, tenant: &Name) -> bool {
         let mut slot = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(own) = slot.take() else { return true };
-        *slot = own.quotas.take(QuotaOwner::Tenant(tenant.clone()));
+        let quotas = own.quotas.clone();
+        drop(own);
+        *slot = quotas.take(Party::Tenant(tenant.clone()));
         slot.is_some()
     }
 
@@ -125,10 +138,10 @@ mod tests {
     #[test]
     fn quota_is_exhausted_released_and_charged_to_tenant() {
         let quotas: Arc<Quotas> = Quotas::new(2);
-        let alice = || quotas.take(QuotaOwner::Operator("alice".to_owned()));
+        let alice = || quotas.take(Party::Operator("alice".to_owned()));
         let (first, second) = (CallQuota::new(alice()), CallQuota::new(alice()));
         assert!(alice().is_none(), "her quota is two");
-        assert!(quotas.take(QuotaOwner::Anonymous).is_some(), "other owners have their own quota");
+        assert!(quotas.take(Party::Anonymous).is_some(), "other owners have their own quota");
         assert!(first.charge_tenant(&name("acme")) && second.charge_tenant(&name("acme")));
         let third = CallQuota::new(alice());
         assert!(third.0.lock().unwrap().is_some(), "her calls are charged to the tenant now");

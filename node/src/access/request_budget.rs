@@ -5,6 +5,7 @@
 //!
 //! Rejects requests over the memory limit. They have no effect.
 
+use super::Share;
 use crate::rpc::grpc_status;
 use hyper::body::{Body as HttpBody, Bytes, Frame, SizeHint};
 use std::{
@@ -13,26 +14,27 @@ use std::{
     task::{Context, Poll, ready},
     time::Duration,
 };
-use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore},
-    time::{Instant, Sleep, sleep_until},
-};
+use tokio::time::{Instant, Sleep, sleep_until};
 use tonic::{Status, body::Body};
 
 /// A request may arrive later than its deadline by the time that its bytes need at this rate, in bytes per second:
 /// 131 kbit/s. A chunk of an image takes long over a slow link.
 const SLOWEST_RATE: u64 = 16 << 10;
 
+/// The time that bytes take at the slowest rate.
+pub(crate) fn time_for(bytes: usize) -> Duration {
+    Duration::from_millis(bytes as u64 * 1_000 / SLOWEST_RATE)
+}
+
 /// Header before each gRPC message: 1 byte for compression and 4 for the length.
 const HEADER_BYTES: usize = 5;
 
 /// The memory permit of one call, released when the call and its body are both dropped.
-pub(super) type RequestPermit = Arc<Mutex<Option<OwnedSemaphorePermit>>>;
+pub(super) type RequestPermit = Arc<Mutex<Share>>;
 
 /// A request body that counts its bytes.
 pub(super) struct MeteredBody {
     inner: Body,
-    budget: Arc<Semaphore>,
     permit: RequestPermit,
     /// The position within the gRPC messages.
     position: MessagePosition,
@@ -81,16 +83,12 @@ impl MessagePosition {
 }
 
 impl MeteredBody {
-    /// Counts the bytes of `inner` against `budget`. `until` is the deadline for the whole request;
+    /// Counts the bytes of `inner` in `share`. `until` is the deadline for the whole request;
     /// `None` for a stream.
-    pub(super) fn new(
-        inner: Body,
-        budget: Arc<Semaphore>,
-        until: Option<Instant>,
-    ) -> (Self, RequestPermit) {
-        let permit = RequestPermit::default();
+    pub(super) fn new(inner: Body, share: Share, until: Option<Instant>) -> (Self, RequestPermit) {
+        let permit = Arc::new(Mutex::new(share));
         let (position, late) = (MessagePosition::default(), None);
-        (Self { inner, budget, permit: permit.clone(), position, until, late }, permit)
+        (Self { inner, permit: permit.clone(), position, until, late }, permit)
     }
 
     /// Reserves memory for `bytes`. In a stream, a new message releases the memory of the previous
@@ -99,20 +97,15 @@ impl MeteredBody {
         let begins = self.position.advance(bytes);
         let mut permit = self.permit.lock().unwrap_or_else(PoisonError::into_inner);
         if begins.is_some() && self.until.is_none() {
-            *permit = None;
+            permit.release();
         }
-        let bytes = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
-        let Ok(more) = self.budget.clone().try_acquire_many_owned(bytes) else {
-            *permit = None;
+        if !permit.grow(bytes.len()) {
+            permit.release();
             return Err(grpc_status::of_ledger(&consensus::Error::Overloaded));
-        };
-        match permit.as_mut() {
-            Some(permit) => permit.merge(more),
-            None => *permit = Some(more),
         }
         drop(permit);
         if let Some(until) = &mut self.until {
-            *until += Duration::from_millis(u64::from(bytes) * 1_000 / SLOWEST_RATE);
+            *until += time_for(bytes.len());
             if let Some(late) = &mut self.late {
                 late.as_mut().reset(*until);
             }
@@ -163,6 +156,7 @@ impl HttpBody for MeteredBody {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::access::Shares;
     use futures::StreamExt;
 
     fn message(length: u32) -> Vec<u8> {
@@ -218,33 +212,31 @@ mod tests {
 
     #[tokio::test]
     async fn request_counts_until_call_end_and_stream_counts_last_message() {
-        let budget = Arc::new(Semaphore::new(100));
+        let budget = Shares::new(100);
         let pieces = || vec![message(35), message(35)];
         let soon = Instant::now() + Duration::from_secs(5);
         for (until, left) in [(Some(soon), 20), (None, 60)] {
             let (mut body_read, permit) =
-                MeteredBody::new(body(pieces(), true), budget.clone(), until);
+                MeteredBody::new(body(pieces(), true), budget.open(None), until);
             while let Some(frame) = read(&mut body_read).await {
                 frame.unwrap();
             }
             drop(body_read);
-            assert_eq!(budget.available_permits(), left);
+            assert_eq!(budget.free(), left);
             drop(permit);
-            assert_eq!(
-                budget.available_permits(),
-                100,
-                "all memory is released at the end of the call"
-            );
+            assert_eq!(budget.free(), 100, "all memory is released at the end of the call");
         }
     }
 
     #[tokio::test]
     async fn request_over_memory_limit_is_rejected_and_releases_its_bytes() {
-        let budget = Arc::new(Semaphore::new(50));
+        let budget = Shares::new(50);
         let pieces = vec![message(35), vec![0; 20]];
-        let (mut body_read, _permit) = MeteredBody::new(body(pieces, true), budget.clone(), None);
+        let (mut body_read, _permit) =
+            MeteredBody::new(body(pieces, true), budget.open(None), None);
         read(&mut body_read).await.unwrap().unwrap();
-        budget.clone().try_acquire_many_owned(9).unwrap().forget();
+        let mut other = budget.open(None);
+        assert!(other.grow(9));
         let refused = read(&mut body_read).await.unwrap().unwrap();
         assert_eq!(
             refused.into_data().unwrap().len(),
@@ -252,30 +244,29 @@ mod tests {
             "the memory of the first message is released"
         );
         let (mut body_read, _permit) =
-            MeteredBody::new(body(vec![message(35)], true), budget.clone(), None);
+            MeteredBody::new(body(vec![message(35)], true), budget.open(None), None);
         let refused = read(&mut body_read).await.unwrap().unwrap_err();
         assert_eq!(api::status::ClientError::from(refused).reason, api::reason::OVERLOADED);
-        assert_eq!(budget.available_permits(), 21);
+        assert_eq!(budget.free(), 21);
     }
 
     #[tokio::test(start_paused = true)]
     async fn incomplete_request_times_out_but_stream_may_be_silent() {
-        let budget = Arc::new(Semaphore::new(50));
+        let budget = Shares::new(50);
         let until = Instant::now() + Duration::from_secs(5);
         let half = || body(vec![message(9)[..7].to_vec()], false);
-        let (mut body_read, _permit) = MeteredBody::new(half(), budget.clone(), Some(until));
+        let (mut body_read, _permit) = MeteredBody::new(half(), budget.open(None), Some(until));
         read(&mut body_read).await.unwrap().unwrap();
         let late = read(&mut body_read).await.unwrap().unwrap_err();
         assert_eq!((late.code(), Instant::now()), (tonic::Code::DeadlineExceeded, until));
         // Bytes that arrive extend the time: 32 KiB by 2 s.
-        let (budget, until) =
-            (Arc::new(Semaphore::new(1 << 20)), Instant::now() + Duration::from_secs(5));
+        let (budget, until) = (Shares::new(1 << 20), Instant::now() + Duration::from_secs(5));
         let slow = body(vec![message(1 << 20)[..32 << 10].to_vec()], false);
-        let (mut body_read, _permit) = MeteredBody::new(slow, budget.clone(), Some(until));
+        let (mut body_read, _permit) = MeteredBody::new(slow, budget.open(None), Some(until));
         read(&mut body_read).await.unwrap().unwrap();
         read(&mut body_read).await.unwrap().unwrap_err();
         assert_eq!(Instant::now(), until + Duration::from_secs(2));
-        let (mut body_read, _permit) = MeteredBody::new(half(), budget, None);
+        let (mut body_read, _permit) = MeteredBody::new(half(), budget.open(None), None);
         read(&mut body_read).await.unwrap().unwrap();
         let waited = tokio::time::timeout(Duration::from_secs(60), read(&mut body_read)).await;
         assert!(waited.is_err(), "a stream may be silent");

@@ -82,6 +82,27 @@ pub(super) fn authorized(
     }
 }
 
+/// Checks whether an operator may make the call at `path` in any tenant, before a large request is parsed to learn which.
+pub(crate) fn authorized_somewhere(
+    state: &State,
+    operator: &Name,
+    path: &str,
+) -> Result<(), Denied> {
+    let has = |role| state.bindings_of(operator).any(|binding| binding.includes(role));
+    let needed = match api::access::requirement(path).and_then(|it| it.role) {
+        Some(role) => role,
+        // The roles that may apply only some kinds.
+        None if path.starts_with("/muster.v1.Apply/")
+            && !has(Role::Exec)
+            && !has(Role::ReleaseManager) =>
+        {
+            Role::Operator
+        }
+        None => return Ok(()),
+    };
+    if has(needed) { Ok(()) } else { Err(Denied::Role { needed }) }
+}
+
 fn kind_of(principal: Option<&Principal>) -> CallerKind {
     match principal {
         None => CallerKind::Anonymous,

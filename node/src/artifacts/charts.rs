@@ -10,10 +10,10 @@ use super::{
     pull::{Progress, Pulled, UNREACHABLE},
     resolve::{full_name, read_reference},
 };
+use crate::access::{Turn, parsed_size};
 use api::status::ClientError;
 use artifact::{Digest, Reference, chart};
 use consensus::Ledger;
-use futures::TryStreamExt;
 use locate::{Classic, no_version};
 use manifest::chart::{Listed, about, listed, newest};
 use model::{
@@ -44,6 +44,7 @@ pub(super) struct Archive {
     bytes: Vec<u8>,
     config: Vec<u8>,
     manifest: String,
+    _memory: Turn,
 }
 
 fn blob(bytes: &[u8]) -> Blob {
@@ -51,7 +52,7 @@ fn blob(bytes: &[u8]) -> Blob {
 }
 
 impl Archive {
-    fn read(source: &Classic, bytes: Vec<u8>) -> Result<Self, Status> {
+    fn read(source: &Classic, (bytes, turn): (Vec<u8>, Turn)) -> Result<Self, Status> {
         let no_chart = |why: &dyn std::fmt::Display| {
             errors::field(
                 "reference",
@@ -65,7 +66,7 @@ impl Archive {
         let manifest = chart::manifest_of((chart::CONFIG, &config), (chart::CONTENT, &bytes));
         let digest = Some(Digest::of(manifest.as_bytes()).to_string());
         let reference = Reference { digest, ..source.copy(&about.name, &about.version) };
-        Ok(Self { reference, name: about.name, bytes, config, manifest })
+        Ok(Self { reference, name: about.name, bytes, config, manifest, _memory: turn })
     }
 
     fn repository(&self) -> Result<Repository, Status> {
@@ -160,7 +161,7 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         source: &Classic,
         progress: &Progress,
     ) -> Result<Fetched, Status> {
-        let _slot = self.download_slot()?;
+        let _slot = self.download_slot(tenant)?;
         let (mut url, mut digest) = (source.url.clone(), None);
         if let Some((name, constraint)) = &source.chart {
             let listed = self.look_up(tenant, source, (name, constraint), progress).await?;
@@ -186,20 +187,20 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
                 .filter(|it| !it.is_empty())
                 .map(|it| it.trim_start_matches("sha256:").to_lowercase());
         }
-        let bytes = match self.stored_archive(tenant, digest.as_deref()).await {
-            Some(bytes) => bytes,
+        let file = match self.stored_archive(tenant, digest.as_deref()).await {
+            Some(file) => file,
             None => self.get_file(tenant, source, url, (ARCHIVE_MAX, progress)).await?,
         };
-        if digest.is_some_and(|digest| digest != Digest::of(&bytes).to_hex()) {
-            let message = "the chart's archive does not have the digest that the index states";
-            return Err(errors::field(
-                "reference",
-                message,
-                "ask the repository's owner to index it again",
-            ));
-        }
         let source = source.clone();
-        aside(move || Archive::read(&source, bytes)).await?.map(Fetched::Archive)
+        let read = aside(move || {
+            if digest.is_some_and(|digest| digest != Digest::of(&file.0).to_hex()) {
+                let message = "the chart's archive does not have the digest that the index states";
+                let remedy = "ask the repository's owner to index it again";
+                return Err(errors::field("reference", message, remedy));
+            }
+            Archive::read(&source, file)
+        });
+        read.await?.map(Fetched::Archive)
     }
 
     /// The entry of the index for a chart and a constraint.
@@ -211,19 +212,28 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         progress: &Progress,
     ) -> Result<Listed, Status> {
         let remedy = "name the URL that `helm repo add` takes";
-        let no_index = || {
+        let no_index = |why: &str| {
             errors::field(
                 "reference",
-                &format!("{} has no index of charts", source.shown()),
+                &format!("{} has no index of charts: {why}", source.shown()),
                 remedy,
             )
         };
-        let url = below(&source.url, "index.yaml").ok_or_else(no_index)?;
-        let (index, own) =
-            (self.get_file(tenant, source, url, (INDEX_MAX, progress)).await?, name.to_owned());
-        let all = aside(move || listed(&String::from_utf8_lossy(&index), &own))
-            .await?
-            .ok_or_else(no_index)?;
+        let url =
+            below(&source.url, "index.yaml").ok_or_else(|| no_index("it is no URL of a folder"))?;
+        let (mut index, turn) = self.get_file(tenant, source, url, (INDEX_MAX, progress)).await?;
+        let own = name.to_owned();
+        let read = aside(move || {
+            // In place, because a copy would double the memory.
+            let mut valid = 0;
+            while let Err(error) = std::str::from_utf8(&index[valid..]) {
+                valid += error.valid_up_to();
+                index[valid] = b'?';
+            }
+            (listed(&String::from_utf8_lossy(&index), &own), turn)
+        });
+        let (all, _turn) = read.await?;
+        let all = all.map_err(|why| no_index(&why))?;
         let versions = || all.iter().map(|it| it.version.as_str());
         let version = newest(versions(), constraint);
         let found = all.iter().find(|it| Some(it.version.as_str()) == version).cloned();
@@ -233,13 +243,12 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
     }
 
     /// The archive with this digest, if the tenant has it already.
-    async fn stored_archive(&self, tenant: &Name, digest: Option<&str>) -> Option<Vec<u8>> {
+    async fn stored_archive(&self, tenant: &Name, digest: Option<&str>) -> Option<(Vec<u8>, Turn)> {
         let digest: model::Digest = format!("sha256:{}", digest?).parse().ok()?;
         let size_bytes = self.inner.context.ledger.read(|state| state.blob_size(tenant, digest));
         let size_bytes = size_bytes.filter(|size| *size <= ARCHIVE_MAX as u64)?;
-        let parts =
-            self.content(tenant, Blob { digest, size_bytes }, (0, size_bytes)).await.ok()?;
-        parts.map_ok(Vec::from).try_concat().await.ok()
+        let turn = self.file_turn(tenant, parsed_size(size_bytes)).await.ok()?;
+        Some((self.read_whole(tenant, Blob { digest, size_bytes }).await.ok()?, turn))
     }
 
     /// Stores a file of a package that is too large for the state. It is registered like an image, so that it is kept while

@@ -5,9 +5,8 @@
 
 use super::{Artifacts, Item, SentPart, errors, lock};
 use artifact::{Digest, Staging, UploadId, container::DOCUMENT_BYTES_MAX};
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use consensus::Ledger;
-use futures::StreamExt;
 use model::{Blob, Command, Name, NodeId, Timestamp};
 use std::{collections::BTreeMap, time::Duration};
 use storage::Disk;
@@ -81,7 +80,7 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         let item = Item::copy(tenant, digest, blob.size_bytes);
         let item = item.ok_or_else(errors::unknown_upload)?;
         self.ensure(&item).await?;
-        let slot = self.download_slot()?;
+        let slot = self.download_slot(tenant)?;
         let part = SentPart { offset, end, chunk_bytes_max: u64::MAX };
         Ok(self.send(item, part, slot, |_offset, bytes| bytes))
     }
@@ -112,12 +111,7 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
             );
             return Err(errors::field("reference", &message, "name an image"));
         }
-        let mut parts = self.content(tenant, blob, (0, blob.size_bytes)).await?;
-        let mut whole = BytesMut::new();
-        while let Some(part) = parts.next().await {
-            whole.extend_from_slice(&part?);
-        }
-        Ok(whole.freeze())
+        self.read_whole(tenant, blob).await.map(Bytes::from)
     }
 
     /// Removes content of repositories that nothing has used for `content_unused_ms`, on the leader.

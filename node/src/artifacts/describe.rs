@@ -160,7 +160,7 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         let blobs: BTreeSet<Blob> =
             all.map(|part| self.part(tenant, origin, part)).collect::<Result<_, _>>()?;
         let text = self.config(tenant, origin, &manifest.config).await?;
-        let chart: Chart = serde_json::from_slice(&text).map_err(|bad| unusable(&bad))?;
+        let chart: Chart = artifact::container::json(&text).map_err(|bad| unusable(&bad))?;
         let application =
             defaults::of_chart(&chart.name, reference, digest).map_err(|bad| unusable(&bad))?;
         Ok((
@@ -183,7 +183,7 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         match origin {
             // The defaults are in the layer. No row names this copy, so this node removes it after a while.
             Origin::Upstream(upstream) if owned.is_none() => {
-                let _slot = self.download_slot()?;
+                let _slot = self.download_slot(tenant)?;
                 let staging = self.download(upstream, layer, &Default::default()).await?;
                 staging.finish().await.map_err(errors::of_store)?;
                 self.touch(&layer.digest);

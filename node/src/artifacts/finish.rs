@@ -127,6 +127,10 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         if blob.size_bytes != item.size_bytes {
             return Err(ValidationFailure::Inconclusive(errors::unknown_upload()));
         }
+        let party = crate::access::Party::Tenant(item.tenant.clone());
+        let turn =
+            self.context().turns.images.wait(&party, 1, Instant::now() + self.finish_limit(item));
+        let _turn = turn.await.map_err(ValidationFailure::Inconclusive)?;
         match self.inner.inspector.validate(&local.store, &item.digest).await {
             Ok(valid) => Ok(valid),
             Err(InspectError::Invalid(Invalid::Violations(violations))) => {

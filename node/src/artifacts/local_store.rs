@@ -5,7 +5,7 @@
 //! compares the new upload with them and records its progress as the tenant's proof. Proofs are
 //! kept in memory; after a restart the upload begins again.
 
-use crate::artifacts::ArtifactsConfig;
+use crate::{access::is_fair, artifacts::ArtifactsConfig};
 use artifact::{Begun, Blob, BlobCheck, Digest, Store, StoreError, UploadId};
 use bytes::Bytes;
 use model::{Clock, Name};
@@ -41,6 +41,11 @@ impl Item {
         let id = digest.to_hex().parse().ok()?;
         Some(Self { id, tenant: tenant.clone(), digest, size_bytes })
     }
+}
+
+/// The tenant of an upload; `None` for a copy.
+fn tenant_of(id: &UploadId) -> Option<&str> {
+    Some(id.as_str().rsplit_once('-')?.0)
 }
 
 /// The part of an item that a node has.
@@ -134,17 +139,39 @@ impl<D: Disk> LocalStore<D> {
         }
     }
 
-    /// Begins an upload, or finds the existing one.
+    /// Begins an upload, or finds the existing one. If there is no room, the tenant's stalled uploads lose theirs, and if
+    /// it has none left, those of all.
     pub(crate) async fn begin(&self, item: &Item) -> Result<Begun, StoreError> {
-        let is_copy = |id: &UploadId| !id.as_str().contains('-');
-        let uploads = self.store.uploads();
-        let others = || uploads.iter().filter(|one| !is_copy(&one.id) && one.id != item.id);
-        let (number, bytes) = (others().count(), others().map(|one| one.size_bytes).sum::<u64>());
-        let room = self.config.uploads_bytes_max.saturating_sub(bytes);
-        if !is_copy(&item.id) && (number >= self.config.uploads_max || item.size_bytes > room) {
-            return Err(StoreError::Busy { uploads: number, bytes });
+        let is_own = |id: &UploadId| tenant_of(id) == tenant_of(&item.id);
+        let (now_ms, stall_ms) = (self.now_ms(), self.config.stall_ms);
+        if self.check_room(item).is_err() {
+            self.store.expire_among(is_own, now_ms, stall_ms).await?;
+            if self.check_room(item).is_err()
+                && !self.store.uploads().iter().any(|it| is_own(&it.id))
+            {
+                self.store.expire_among(|id| tenant_of(id).is_some(), now_ms, stall_ms).await?;
+            }
+            self.check_room(item)?;
         }
         self.store.begin(&item.id, item.digest, item.size_bytes, self.now_ms()).await
+    }
+
+    /// Rejects a new upload beyond the limits of the node, or beyond the share of its tenant.
+    fn check_room(&self, item: &Item) -> Result<(), StoreError> {
+        let mut uploads = self.store.uploads();
+        uploads.retain(|upload| tenant_of(&upload.id).is_some());
+        let Some(tenant) = tenant_of(&item.id) else { return Ok(()) };
+        if uploads.iter().any(|upload| upload.id == item.id) {
+            return Ok(());
+        }
+        let (number, bytes) = (uploads.len(), uploads.iter().map(|it| it.size_bytes).sum::<u64>());
+        let places = self.config.uploads_max.saturating_sub(number) as u64;
+        let room = self.config.uploads_bytes_max.saturating_sub(bytes);
+        uploads.retain(|upload| tenant_of(&upload.id) == Some(tenant));
+        let has_room = item.size_bytes <= room
+            && is_fair(uploads.len() as u64, places)
+            && is_fair(uploads.iter().map(|it| it.size_bytes).sum(), room);
+        if has_room { Ok(()) } else { Err(StoreError::Busy { uploads: number, bytes }) }
     }
 
     /// Stores bytes durably and skips those that are already stored. Returns the number of bytes

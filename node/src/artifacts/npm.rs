@@ -2,15 +2,23 @@
 
 mod upstream;
 
-use super::{Artifacts, aside};
-use artifact::npm::{NpmError, Packument, Publication};
+use super::{
+    Artifacts, aside,
+    spool::{TempFile, of_io},
+};
+use crate::access::{Turn, parsed_size};
+use artifact::npm::{Document, METADATA_BYTES_MAX, NpmError, Packument, Publication};
 use consensus::Ledger;
-use futures::TryStreamExt;
 use model::{
     Blob, Caller, CatalogCommand, Command, ContentDigest, ContentManifest, ContentName,
     ContentValue, NPM_METADATA, Name, Repository, State, npm_tag,
 };
-use std::{collections::BTreeMap, sync::Mutex, time::Duration};
+use std::{
+    collections::BTreeMap,
+    io::{self, BufWriter, Seek},
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 use storage::Disk;
 use tokio::time::Instant;
 use tonic::{Code, Status};
@@ -20,7 +28,8 @@ const PUBLISHED: &str = "application/vnd.muster.npm.published+json";
 const COPIED: &str = "application/vnd.muster.npm.copied+json";
 const TARBALL: &str = "application/gzip";
 
-const METADATA_BYTES_MAX: usize = 64 << 20;
+/// A smaller temporary file stays in memory.
+const IN_MEMORY_BYTES: usize = 256 << 10;
 
 /// Attempts of a change while other nodes change the same package.
 const ATTEMPTS: u32 = 64;
@@ -40,6 +49,26 @@ pub(crate) struct NpmPlace {
     pub(crate) caller: Caller,
     pub(crate) tenant: Name,
     pub(crate) name: String,
+}
+
+/// The request of a client.
+pub(crate) struct Sent {
+    pub(crate) document: Document,
+    tarball: TempFile,
+    pub(crate) turn: Turn,
+}
+
+/// A file that keeps its error, which is not the fault of the request that is parsed into it.
+struct Watched(TempFile, Option<io::Error>);
+
+impl io::Write for Watched {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.write(bytes).map_err(|error| self.1.insert(error).kind().into())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 impl NpmPlace {
@@ -64,6 +93,28 @@ pub(crate) fn of_npm(error: NpmError) -> Status {
 pub(crate) fn is_copy(state: &State, tenant: &Name, package: &Repository) -> bool {
     let metadata = state.tagged(tenant, package, NPM_METADATA).map(|(_, row)| &row.value);
     matches!(metadata, Some(ContentValue::Manifest(it)) if it.media_type == COPIED)
+}
+
+/// A change of metadata. It also gets a function that tells the versions whose tarball is stored.
+trait Edit:
+    Fn(&mut Packument, &dyn Fn(&str) -> bool) -> Result<(), Status> + Send + Sync + 'static
+{
+}
+
+impl<F> Edit for F where
+    F: Fn(&mut Packument, &dyn Fn(&str) -> bool) -> Result<(), Status> + Send + Sync + 'static
+{
+}
+
+/// Applies a change on another thread: it may parse every version.
+async fn edited(
+    mut package: Packument,
+    (state, at): (&State, &NpmPlace),
+    edit: Arc<impl Edit>,
+) -> Result<Packument, Status> {
+    let (state, tenant, repository) = (state.clone(), at.tenant.clone(), at.repository());
+    let served = move |version: &str| state.npm_tarball(&tenant, &repository, version).is_some();
+    aside(move || edit(&mut package, &served).map(|()| package)).await?
 }
 
 /// Stored bytes under a tag.
@@ -107,10 +158,24 @@ impl<L: Ledger, D: Disk> NpmStore<L, D> {
         Ok(context.ledger.read(State::clone))
     }
 
+    /// Waits until there is memory for the metadata of a package and for `more_bytes` of JSON.
+    pub(crate) async fn turn(
+        &self,
+        tenant: &Name,
+        package: &Repository,
+        more_bytes: u64,
+    ) -> Result<Turn, Status> {
+        let stored = self.artifacts.context().ledger.read(|state| {
+            state.tagged(tenant, package, NPM_METADATA).and_then(|(_, row)| row.blob())
+        });
+        let bytes = stored.map_or(0, |blob| blob.size_bytes) + more_bytes;
+        self.artifacts.file_turn(tenant, parsed_size(bytes)).await
+    }
+
     /// The metadata that a state names.
     pub(crate) async fn stored(
         &self,
-        state: &State,
+        (state, _turn): (&State, &Turn),
         tenant: &Name,
         repository: &Repository,
     ) -> Result<Option<Packument>, Status> {
@@ -128,57 +193,85 @@ impl<L: Ledger, D: Disk> NpmStore<L, D> {
         if is_from_backup && self.artifacts.is_lost(tenant, blob).await {
             return Ok(Some(Packument::lost(repository.npm_package().unwrap_or_default())));
         }
-        let parts: Vec<_> =
-            self.artifacts.content(tenant, blob, (0, blob.size_bytes)).await?.try_collect().await?;
-        aside(move || serde_json::from_slice(&parts.concat()))
-            .await?
-            .map_err(|error| Status::internal(error.to_string()))
+        self.artifacts.parse(tenant, blob, Packument::read).await.map(Some)
     }
 
-    async fn keep(&self, tenant: &Name, bytes: &[u8]) -> Result<Blob, Status> {
-        let mut staging = self.artifacts.stage(self.artifacts.push_id()?).await?;
-        staging.append(bytes).await.map_err(super::of_store)?;
-        self.artifacts.keep_content(tenant, staging).await
-    }
-
-    async fn keep_metadata(
-        &self,
-        tenant: &Name,
-        package: Packument,
-    ) -> Result<(Packument, Blob), Status> {
-        let (bytes, package) = aside(move || (serde_json::to_vec(&package), package)).await?;
-        let bytes = bytes.map_err(|error| Status::internal(error.to_string()))?;
-        if bytes.len() > METADATA_BYTES_MAX {
+    async fn keep_metadata(&self, tenant: &Name, package: Packument) -> Result<Blob, Status> {
+        let (name, mut text) =
+            (package.name.clone(), BufWriter::new(self.artifacts.temp_file(IN_MEMORY_BYTES)));
+        let written = aside(move || -> io::Result<_> {
+            package.write(&mut text)?;
+            Ok((text.stream_position()?, text.into_parts().0))
+        });
+        let (size, text) = written.await?.map_err(of_io)?;
+        if size > METADATA_BYTES_MAX as u64 {
             return Err(Status::failed_precondition(format!(
-                "the metadata of {} would have more than 64 MiB",
-                package.name
+                "the metadata of {name} would have more than 64 MiB"
             )));
         }
-        Ok((package, self.keep(tenant, &bytes).await?))
+        self.artifacts.keep_temp_file(tenant, text).await
     }
 
-    /// Adds a version. Returns its tarball.
-    pub(crate) async fn publish(&self, at: &NpmPlace, new: &Publication) -> Result<Blob, Status> {
-        let (blob, now) = (self.keep(&at.tenant, &new.tarball).await?, self.now());
-        let add = |package: &mut Packument, served: &dyn Fn(&str) -> bool| {
-            package.publish(new, served, &now).map_err(of_npm)
+    /// Reads the request of a client. Returns it with its tarball, and with the turn for its memory.
+    pub(crate) async fn request(
+        &self,
+        at: &NpmPlace,
+        (text, size): (TempFile, u64),
+    ) -> Result<Sent, Status> {
+        let turn = self.turn(&at.tenant, &at.repository(), size).await?;
+        let mut tarball = Watched(self.artifacts.temp_file(IN_MEMORY_BYTES), None);
+        let read = aside(move || {
+            let document = Document::of_client(text, &mut tarball);
+            match tarball {
+                Watched(_, Some(error)) => Err(of_io(error)),
+                Watched(tarball, None) => {
+                    Ok(Sent { document: document.map_err(of_npm)?, tarball, turn })
+                }
+            }
+        });
+        read.await?
+    }
+
+    /// Adds the version that the operator `by` sent. Returns its name and its tarball.
+    pub(crate) async fn publish(
+        &self,
+        at: &NpmPlace,
+        sent: Sent,
+        by: String,
+    ) -> Result<(String, Blob), Status> {
+        let name = at.name.clone();
+        let read = aside(move || {
+            let Sent { document, mut tarball, turn: _turn } = sent;
+            Publication::read(&name, &document, &mut tarball, &by).map(|new| (new, tarball))
+        });
+        let (new, tarball) = read.await?.map_err(of_npm)?;
+        let blob = self.artifacts.keep_temp_file(&at.tenant, tarball).await?;
+        let (version, now) = (new.version.clone(), self.now());
+        let turn = self.turn(&at.tenant, &at.repository(), new.size_bytes()).await?;
+        let add = move |package: &mut Packument, served: &dyn Fn(&str) -> bool| {
+            package.publish(&new, served, &now).map_err(of_npm)
         };
-        self.change(at, Some((&new.version, blob)), add).await?;
-        Ok(blob)
+        self.change((at, &turn), Some((&version, blob)), add).await?;
+        Ok((version, blob))
     }
 
-    /// Changes the metadata of a package that the tenant has published.
+    /// Changes the metadata of a package that the tenant has published, in the turn of its request if that has one.
     pub(crate) async fn edit(
         &self,
         at: &NpmPlace,
-        edit: impl Fn(&mut Packument) -> Result<(), NpmError>,
-    ) -> Result<Packument, Status> {
-        self.change(at, None, |package, _| match package {
-            Packument { is_copy: true, .. } => Err(Status::failed_precondition(format!(
-                "{} is a copy from another registry",
-                at.name
-            ))),
-            _ if package.versions.is_empty() => Err(at.missing()),
+        turn: Option<Turn>,
+        edit: impl Fn(&mut Packument) -> Result<(), NpmError> + Send + Sync + 'static,
+    ) -> Result<(), Status> {
+        let turn = match turn {
+            Some(turn) => turn,
+            None => self.turn(&at.tenant, &at.repository(), 0).await?,
+        };
+        let missing = at.missing();
+        self.change((at, &turn), None, move |package, _| match package {
+            Packument { is_copy: true, name, .. } => {
+                Err(Status::failed_precondition(format!("{name} is a copy from another registry")))
+            }
+            _ if package.versions.is_empty() => Err(missing.clone()),
             _ => edit(package).map_err(of_npm),
         })
         .await
@@ -189,14 +282,14 @@ impl<L: Ledger, D: Disk> NpmStore<L, D> {
         format!("{:.3}", jiff::Timestamp::from_millisecond(ms).unwrap_or_default())
     }
 
-    /// Applies `edit` to the newest metadata, and stores the result with a tarball. `edit` also gets a function that tells
-    /// the versions whose tarball is stored.
+    /// Applies `edit` to the newest metadata, and stores the result with a tarball.
     async fn change(
         &self,
-        at: &NpmPlace,
+        (at, turn): (&NpmPlace, &Turn),
         tarball: Option<(&str, Blob)>,
-        edit: impl Fn(&mut Packument, &dyn Fn(&str) -> bool) -> Result<(), Status>,
-    ) -> Result<Packument, Status> {
+        edit: impl Edit,
+    ) -> Result<(), Status> {
+        let edit = Arc::new(edit);
         let (context, tenant, repository) = (self.artifacts.context(), &at.tenant, at.repository());
         let _turn = self.turns[at.name.bytes().map(usize::from).sum::<usize>() % self.turns.len()]
             .lock()
@@ -206,12 +299,11 @@ impl<L: Ledger, D: Disk> NpmStore<L, D> {
             let before =
                 state.tagged(tenant, &repository, NPM_METADATA).map(|(digest, _)| digest.clone());
             let old = self
-                .stored(&state, tenant, &repository)
+                .stored((&state, turn), tenant, &repository)
                 .await?
                 .unwrap_or_else(|| Packument::new(&at.name));
             let served = |version: &str| state.npm_tarball(tenant, &repository, version).is_some();
-            let mut new = old.clone();
-            edit(&mut new, &served)?;
+            let mut new = edited(old.clone(), (&state, at), edit.clone()).await?;
             let gone =
                 old.versions.keys().filter(|it| !new.versions.contains_key(*it) && served(it));
             let mut remove: Vec<_> =
@@ -229,13 +321,9 @@ impl<L: Ledger, D: Disk> NpmStore<L, D> {
             // A tarball moves the metadata's tag too: others decide by the tarballs that they saw.
             if new != old || !items.is_empty() {
                 new.touch(&self.now());
-                let blob;
-                (new, blob) = self.keep_metadata(tenant, new).await?;
-                items.extend(tagged(
-                    NPM_METADATA.to_owned(),
-                    blob,
-                    if new.is_copy { COPIED } else { PUBLISHED },
-                ));
+                let media_type = if new.is_copy { COPIED } else { PUBLISHED };
+                let blob = self.keep_metadata(tenant, new).await?;
+                items.extend(tagged(NPM_METADATA.to_owned(), blob, media_type));
                 // A backup may name the old metadata. Named again, it stays as long as other unused content.
                 match state.tagged(tenant, &repository, NPM_METADATA) {
                     Some((digest, _)) if old.is_copy => {
@@ -248,7 +336,7 @@ impl<L: Ledger, D: Disk> NpmStore<L, D> {
                 }
             }
             if items.is_empty() {
-                return Ok(new);
+                return Ok(());
             }
             let (tenant, repository, unchanged) =
                 (tenant.clone(), repository.clone(), (NPM_METADATA.to_owned(), before));
@@ -257,7 +345,7 @@ impl<L: Ledger, D: Disk> NpmStore<L, D> {
             )));
             match context.decided(at.caller.clone(), None, command, self.deadline()).await {
                 Err(status) if status.code() == Code::Aborted => {}
-                decided => return decided.map(|_| new),
+                decided => return decided.map(drop),
             }
         }
         Err(Status::unavailable(format!(

@@ -85,7 +85,14 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         pulled.await
     }
 
-    /// Starts a pull unless it runs, and waits for it for a while.
+    /// Whether the tenant at the start of a pull's key may begin another one.
+    fn has_room_for_pull(&self, key: &str) -> bool {
+        let pulls = lock(&self.inner.pulls);
+        let own = pulls.keys().filter(|other| other.split('/').next() == key.split('/').next());
+        crate::access::is_fair(own.count() as u64, PULLS_MAX.saturating_sub(pulls.len()) as u64)
+    }
+
+    /// Starts a pull unless it runs, and waits for it for a while. Its `key` begins with `TENANT/`.
     pub(super) async fn pull_with<
         F: Future<Output = Result<Reference, Status>> + Send + 'static,
     >(
@@ -96,7 +103,7 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         let known = lock(&self.inner.pulls).get(&key).cloned();
         let mut pull = match known {
             Some(pull) => pull,
-            None if lock(&self.inner.pulls).len() >= PULLS_MAX => {
+            None if !self.has_room_for_pull(&key) => {
                 return Err(api::status::overloaded());
             }
             None => {

@@ -1,11 +1,13 @@
 //! Files of validators' runs in the content store, and the test results in them.
 
-use super::{Artifacts, aside, errors};
+use super::{Artifacts, aside, errors, spool::of_io};
+use crate::access::{MEMORY_SHARE, Turn, parsed_size};
 use api::{BoxStream, v1};
 use artifact::junit::{self, TestCase, TestChange, TestStatus};
 use consensus::Ledger;
 use futures::{StreamExt, TryStreamExt, stream};
 use model::{Blob, Name, Run, RunReport, TestCounts, TestResults, limits::COMMENT_MAX_BYTES};
+use std::io::{self, BufReader, BufWriter, Write};
 use storage::Disk;
 use tonic::Status;
 
@@ -46,20 +48,19 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         Ok(Box::pin(stream::iter(chunks.try_next().await?.map(Ok)).chain(chunks)))
     }
 
-    async fn read_parts(&self, tenant: &Name, parts: &[Blob]) -> Result<Vec<u8>, Status> {
-        self.send_parts(tenant, parts, 0).map_ok(|chunk| Vec::from(chunk.data)).try_concat().await
+    /// Reads the stored list of a run's tests. The caller has a turn for it.
+    async fn read_tests(&self, tenant: &Name, list: Blob) -> Result<Vec<TestCase>, Status> {
+        self.parse(tenant, list, |text| Ok(serde_json::from_reader(BufReader::new(text))?)).await
     }
 
-    /// Reads the stored list of a run's tests.
+    /// The tests of a run, with the turn for their memory.
     pub(crate) async fn test_cases(
         &self,
         tenant: &Name,
         list: Blob,
-    ) -> Result<Vec<TestCase>, Status> {
-        let text = self.read_parts(tenant, &[list]).await?;
-        aside(move || serde_json::from_slice(&text))
-            .await?
-            .map_err(|error| Status::internal(error.to_string()))
+    ) -> Result<(Vec<TestCase>, Turn), Status> {
+        let turn = self.file_turn(tenant, (list.size_bytes as usize).saturating_mul(4)).await?;
+        Ok((self.read_tests(tenant, list).await?, turn))
     }
 
     /// Completes a run's final report: whole files, and its tests compared with the list `before`. An unreadable
@@ -71,7 +72,7 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         before: Option<Blob>,
         report: &mut RunReport,
     ) -> Result<(), Status> {
-        let mut cases = Vec::new();
+        let (mut cases, mut turn) = (Vec::new(), None);
         for (name, file) in &run.files {
             if file.parts.len() > 1 {
                 report.joined.insert(name.clone(), self.join(tenant, &file.parts).await?);
@@ -79,8 +80,17 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
             if !name.to_ascii_lowercase().ends_with(".xml") {
                 continue;
             }
-            let text = self.read_parts(tenant, &file.parts).await?;
-            let note = match aside(move || junit::read(&text)).await? {
+            if turn.is_none() {
+                // Each test repeats the names of its suites, so even a small file can take a whole share.
+                let blobs = run.files.values().flat_map(|file| &file.parts).chain(&before);
+                let memory = parsed_size(blobs.map(|blob| blob.size_bytes).sum()).max(MEMORY_SHARE);
+                turn = Some(self.file_turn(tenant, memory).await?);
+            }
+            let parts = self.send_parts(tenant, &file.parts, 0).map_ok(|chunk| chunk.data);
+            let (text, _) = self.spool(parts, usize::MAX, api::status::fault).await?;
+            let found;
+            (found, cases, turn) = aside(move || (junit::read(text, &cases), cases, turn)).await?;
+            let note = match found {
                 Ok(found) if found.is_empty() => format!("{name} has no JUnit tests"),
                 Ok(found) => {
                     cases.extend(found);
@@ -99,18 +109,20 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         let before = match before {
             // A backup has no files.
             Some(list) if self.is_available(tenant, list).await => {
-                self.test_cases(tenant, list).await?
+                self.read_tests(tenant, list).await?
             }
             _ => Vec::new(),
         };
-        let (counts, text) = aside(move || {
-            let cases = junit::compare(cases, before);
-            (counts(&cases), serde_json::to_vec(&cases))
-        })
-        .await?;
-        let text = text.map_err(|error| Status::internal(error.to_string()))?;
+        let mut text = BufWriter::new(self.temp_file(256 << 10));
+        let written = aside(move || -> io::Result<_> {
+            let (cases, _turn) = (junit::compare(cases, before), turn);
+            serde_json::to_writer(&mut text, &cases)?;
+            text.flush()?;
+            Ok((counts(&cases), text.into_parts().0))
+        });
+        let (counts, text) = written.await?.map_err(of_io)?;
         report.tests =
-            Some(TestResults { counts, list: Some(self.keep_bytes(tenant, &text).await?) });
+            Some(TestResults { counts, list: Some(self.keep_temp_file(tenant, text).await?) });
         Ok(())
     }
 

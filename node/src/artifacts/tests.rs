@@ -438,3 +438,15 @@ async fn content_of_a_repository_is_on_a_majority_before_it_is_acknowledged() {
     three.kill(3).await;
     push_content(&three, "three", b"three").await.unwrap_err();
 }
+
+#[tokio::test]
+async fn one_tenant_cannot_take_all_uploads() {
+    let three =
+        ThreeNodeCluster::start(crate::ArtifactsConfig { uploads_max: 4, ..config() }).await;
+    let mut client = three.client(1, operator("root"));
+    for bytes in [b"1", b"2", b"3"] {
+        begin(&mut client, "acme", bytes).await.unwrap();
+    }
+    assert_eq!(reason(&begin(&mut client, "acme", b"4").await.unwrap_err()), "OVERLOADED");
+    begin(&mut client, "other", b"4").await.unwrap();
+}

@@ -21,6 +21,8 @@ const MANIFESTS: &str = "application/vnd.oci.image.index.v1+json, \
     application/vnd.docker.distribution.manifest.v2+json";
 /// Most pages of a list of tags.
 const TAG_PAGES_MAX: usize = 200;
+/// Most memory for the tags of a repository, in bytes.
+const TAGS_BYTES_MAX: usize = 8 << 20;
 
 /// Why another registry did not send something.
 #[derive(Debug, thiserror::Error)]
@@ -123,7 +125,7 @@ impl Upstream {
             let next =
                 link.and_then(|link| Some(link.split_once('?')?.1.split_once('>')?.0.to_owned()));
             let page: serde_json::Value =
-                serde_json::from_slice(&self.document(response).await?).unwrap_or_default();
+                artifact::container::json(&self.document(response).await?).unwrap_or_default();
             tags.extend(
                 page["tags"]
                     .as_array()
@@ -131,6 +133,9 @@ impl Upstream {
                     .flatten()
                     .filter_map(|it| it.as_str().map(str::to_owned)),
             );
+            if tags.iter().map(|tag: &String| 32 + tag.len()).sum::<usize>() > TAGS_BYTES_MAX {
+                break;
+            }
             let Some(next) = next else { return Ok(tags) };
             query = next;
         }

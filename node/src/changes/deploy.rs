@@ -92,8 +92,7 @@ impl<L: Ledger> Changes<L> {
                 let typed = move |_: &Self| {
                     deploy::make_typed(&state, &tenant, &mut settings).map(|()| settings)
                 };
-                settings =
-                    self.compute(call.deadline, |changes| typed(changes).map_err(rejected)).await?;
+                settings = self.compute(&call, |changes| typed(changes).map_err(rejected)).await?;
             }
             if let Some(chart) = &mut settings.chart {
                 let stored = self.store_values(

@@ -121,7 +121,7 @@ impl<L: Ledger> Changes<L> {
             objects.filter_map(|draft| api::convert::draft::apply(Some(draft.clone())).ok());
         for command in commands.chain(manifests.logins(&self.context, &fork)?) {
             // The trial reports a rejection, with its line.
-            self.context.try_on(&mut fork, call.caller.clone(), &command);
+            self.context.try_on(&mut fork, call.caller.clone(), &command, &Default::default());
         }
         Ok(Self {
             images: self.images.as_ref().map(|images| images.with_registries(fork)),

@@ -194,6 +194,9 @@ impl Plan for Manifests {
         let (mut errors, mut first) = (self.import.errors.clone(), None);
         let mut failed: Vec<&Document> = Vec::new();
         for entry in &self.entries {
+            if tokio::time::Instant::now() > trial.deadline {
+                return Err(api::status::overloaded());
+            }
             match self.add(schema, trial, entry) {
                 Ok(()) => continue,
                 Err(Failure::Invalid(found)) => errors.extend(found),
@@ -261,10 +264,13 @@ impl<L: Ledger> Changes<L> {
         let mut options = self.options(&call, *validate_only, request_id, *at_revision)?;
         options.reason.clone_from(&call.request.reason);
         options.now = call.request.now;
+        let mut memory = self.admit(&call).await?;
         let import = self.sources(&mut call).await?;
+        // The request may now wait for other registries. Its drafts and changes are copies of the documents.
+        memory.shrink(4 * import.documents.iter().map(Document::size).sum::<usize>());
         let (tenant, mode) = (call.request.tenant.clone(), call.request.mode);
         let read = move |changes: &Self| Manifests::read(changes.schema()?, import, tenant, mode);
-        let mut manifests = self.compute(call.deadline, read).await?;
+        let mut manifests = self.compute(&call, read).await?;
         // Before any resource or image is read: errors and changed fields would show them.
         for (position, entry) in manifests.entries.iter().enumerate() {
             let Ok((target, _)) = &entry.read else { continue };

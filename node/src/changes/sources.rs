@@ -1,7 +1,11 @@
 //! Turns the files of an `ApplyManifests` into manifests: unpacks an archive, and converts foreign documents.
 
 use super::{Changes, manifests::Call};
-use crate::service::{name_in, rejected};
+use crate::{
+    access::{MEMORY_SHARE, Turn, authorized_somewhere, parsed_size},
+    rpc::grpc_status,
+    service::{name_in, rejected},
+};
 use api::{
     reason::{INVALID_MANIFEST, bad_field},
     v1,
@@ -12,7 +16,7 @@ use manifest::{
     import::{self, Import},
     text::decode,
 };
-use model::{Rejection, State};
+use model::{Caller, Rejection, State};
 use tonic::Status;
 
 /// The name of the file in the field `data`.
@@ -36,7 +40,10 @@ fn unpacked(data: &[u8]) -> Result<Vec<v1::ManifestFile>, Status> {
     let all = archive::files(data).map_err(|error| {
         invalid(
             format!("the archive cannot be read: {error}"),
-            "pack it again with `tar czhf FILE --hard-dereference FOLDER`",
+            match error.kind() {
+                std::io::ErrorKind::FileTooLarge => "pack only the manifests and their values",
+                _ => "pack it again with `tar czhf FILE --hard-dereference FOLDER`",
+            },
         )
     })?;
     if all.contains_key(archive::MARKER.0) {
@@ -58,7 +65,50 @@ fn unpacked(data: &[u8]) -> Result<Vec<v1::ManifestFile>, Status> {
     Ok(import::among(files))
 }
 
+/// The memory that the manifests of a request may take. That of archives, aliases and imports is unknown until they are read.
+fn memory_for(request: &v1::ApplyManifestsRequest) -> usize {
+    let body = String::from_utf8_lossy(&request.data);
+    let texts = || request.files.iter().map(|file| file.text.as_str()).chain([&*body]);
+    let expands = |text: &str| manifest::yaml::may_have_anchor(text) || text.contains("specSchema");
+    match archive::is_archive(&request.data) || body.contains('\0') || texts().any(expands) {
+        true => MEMORY_SHARE,
+        false => parsed_size(texts().map(|text| text.len() as u64).sum()),
+    }
+}
+
 impl<L: Ledger> Changes<L> {
+    /// Rejects a caller that may apply nothing, before anything is unpacked or parsed. Reserves memory for the others.
+    pub(super) async fn admit(&self, call: &Call) -> Result<Turn, Status> {
+        let may_apply = || match &call.caller {
+            Caller::Operator(name) => self
+                .context
+                .ledger
+                .read(|state| authorized_somewhere(state, name, "/muster.v1.Apply/ApplyManifests")),
+            _ => Ok(()),
+        };
+        if may_apply().is_err() {
+            // Another node may just have granted the role.
+            self.context.linearize(call.deadline).await?;
+        }
+        if let Err(denied) = may_apply() {
+            let tenant = format!("tenants/{}", call.request.tenant);
+            let status = match api::access::applying(v1::Kind::Package, &tenant) {
+                Ok(_) => self.require_applying(call, v1::Kind::Package, &tenant).await.err(),
+                Err(_) => None,
+            };
+            let mut refusal = super::manifests::rejection_of(
+                status.unwrap_or_else(|| grpc_status::of_denied(denied)),
+            )?;
+            if refusal.class == model::Class::PermissionDenied {
+                refusal.remedy +=
+                    "; for tasks the role exec is enough, and for products release-manager";
+            }
+            return Err(rejected(refusal));
+        }
+        let party = call.party(&self.context);
+        self.context.turns.requests.wait(&party, memory_for(&call.request), call.deadline).await
+    }
+
     /// The manifests of a request, whose files it takes.
     pub(super) async fn sources(&self, call: &mut Call) -> Result<Import, Status> {
         let (mut files, data) =
@@ -70,7 +120,7 @@ impl<L: Ledger> Changes<L> {
                 false => manifest::documents(&files).map(Ok).map_err(rejected),
             }
         };
-        let files = match self.compute(call.deadline, read).await? {
+        let files = match self.compute(call, read).await? {
             Ok(documents) => return Ok(Import { documents, ..Import::default() }),
             Err(foreign) => foreign,
         };
@@ -86,9 +136,7 @@ impl<L: Ledger> Changes<L> {
         self.require_applying(call, v1::Kind::Package, &format!("tenants/{tenant}")).await?;
         self.context.linearize(call.deadline).await?;
         let state = self.context.ledger.read(State::clone);
-        self.compute(call.deadline, move |_| {
-            import::convert(&files, &state, &tenant).map_err(rejected)
-        })
-        .await
+        self.compute(call, move |_| import::convert(&files, &state, &tenant).map_err(rejected))
+            .await
     }
 }

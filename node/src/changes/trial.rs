@@ -4,12 +4,14 @@ use super::{required, restart, warnings};
 use crate::{
     NodeContext,
     service::{databases::missing_seeds, deleted_releases, forecast, rejected},
+    trial_time::TrialTime,
 };
 use api::{json::Schema, v1};
 use consensus::Ledger;
 use manifest::{Change, Present, Target};
 use model::{Caller, Command, Name, Outcome, Rejection, Revision, State};
 use std::collections::BTreeSet;
+use tokio::time::Instant;
 use tonic::Status;
 
 /// The parts of an answer that the log does not have.
@@ -36,6 +38,9 @@ pub(super) struct Trial<L: Ledger> {
     fields: Vec<Vec<v1::FieldChange>>,
     resources: BTreeSet<String>,
     pub(super) warnings: Vec<v1::Warning>,
+    time: TrialTime,
+    /// The caller stops waiting at this time.
+    pub(super) deadline: Instant,
 }
 
 impl<L: Ledger> Trial<L> {
@@ -45,11 +50,12 @@ impl<L: Ledger> Trial<L> {
         caller: Caller,
         mut state: State,
         registrations: &[Command],
+        deadline: Instant,
     ) -> Result<Self, Status> {
-        let revision = state.globals.revision;
+        let (revision, time) = (state.globals.revision, TrialTime::default());
         for command in registrations {
             context
-                .try_on(&mut state, Caller::Node(context.node_id), command)
+                .try_on(&mut state, Caller::Node(context.node_id), command, &time)
                 .0
                 .result
                 .map_err(rejected)?;
@@ -65,6 +71,8 @@ impl<L: Ledger> Trial<L> {
             fields,
             resources,
             warnings,
+            time,
+            deadline,
         })
     }
 
@@ -90,7 +98,8 @@ impl<L: Ledger> Trial<L> {
             Target::of(&change.document).map(|target| target.resource).unwrap_or_default();
         let mut command = api::convert::draft::command(change.document.clone())?;
         restart::check_not_held(&self.after, &command)?;
-        let (outcome, _) = self.context.try_on(&mut self.after, self.caller.clone(), &command);
+        let (outcome, _) =
+            self.context.try_on(&mut self.after, self.caller.clone(), &command, &self.time);
         outcome.result.map_err(|rejection| change.in_written_order(rejection))?;
         if !self.resources.insert(resource) {
             // Revisions of the fork mean nothing to the log. The first manifest's guard covers the batch.
@@ -114,7 +123,7 @@ impl<L: Ledger> Trial<L> {
 
     /// Adds a resource that has no manifest.
     pub(super) fn add_command(&mut self, command: Command) -> Result<(), Rejection> {
-        self.context.try_on(&mut self.after, self.caller.clone(), &command).0.result?;
+        self.context.try_on(&mut self.after, self.caller.clone(), &command, &self.time).0.result?;
         self.commands.push(command);
         self.fields.push(Vec::new());
         Ok(())
@@ -126,19 +135,7 @@ impl<L: Ledger> Trial<L> {
         secrets.into_iter().try_for_each(|command| self.add_command(command)).map_err(rejected)
     }
 
-    /// The command for all resources, and with `validate_only` the outcome that it would have.
-    pub(super) fn finish(
-        mut self,
-        at_revision: u64,
-        validate_only: bool,
-        (reason, now): (&str, bool),
-    ) -> (Command, Option<Outcome>, Details) {
-        for command in &mut self.commands {
-            api::convert::command::add_reason(command, reason, &self.before);
-            if now {
-                api::convert::command::add_now(command, &self.before);
-            }
-        }
+    fn details(&mut self) -> Details {
         let warnings = self.commands.iter().filter_map(deployment_of);
         let warnings =
             warnings.flat_map(|(tenant, name)| warnings::of_deployment(&self.after, tenant, name));
@@ -166,10 +163,9 @@ impl<L: Ledger> Trial<L> {
             .commands
             .iter()
             .filter_map(|it| deleted_releases::of_change(&self.before, &self.after, it));
-        let mut details = Details {
-            fields: self.fields,
-            warnings: self
-                .warnings
+        Details {
+            fields: std::mem::take(&mut self.fields),
+            warnings: std::mem::take(&mut self.warnings)
                 .into_iter()
                 .chain(warnings)
                 .chain(of_clusters)
@@ -186,16 +182,42 @@ impl<L: Ledger> Trial<L> {
                 &self.after,
                 self.commands.iter().filter_map(deployment_of).collect(),
             ),
-        };
+        }
+    }
+
+    /// The command for all resources. With `validate_only`, or if it is too costly for the log, also its outcome.
+    pub(super) fn finish(
+        mut self,
+        at_revision: u64,
+        validate_only: bool,
+        (reason, now): (&str, bool),
+    ) -> (Command, Option<Outcome>, Details) {
+        for command in &mut self.commands {
+            api::convert::command::add_reason(command, reason, &self.before);
+            if now {
+                api::convert::command::add_now(command, &self.before);
+            }
+        }
+        let mut details = self.details();
         let command = match at_revision {
             0 => Command::Batch(self.commands),
             since => Command::BatchSince { since: Revision(since), commands: self.commands },
         };
-        if !validate_only {
+        let is_one = matches!(&command, Command::Batch(all) if all.len() == 1);
+        if !validate_only && (is_one || !self.after.is_costly(&command)) {
             return (command, None, details);
         }
         let mut after = self.before.clone();
-        let (outcome, rows) = self.context.try_on(&mut after, self.caller, &command);
+        let (outcome, rows) =
+            self.context.try_on(&mut after, self.caller, &command, &TrialTime::default());
+        if !validate_only {
+            // Resources that fit the budget one by one may exceed it together.
+            let is_over = outcome
+                .result
+                .as_ref()
+                .is_err_and(|it| it.details.contains_key(model::STEPS_DETAIL));
+            return (command, is_over.then_some(outcome), details);
+        }
         details.forecast = Some(forecast::to_proto(planner::forecast(&self.before, &after, &rows)));
         (command, Some(Outcome { revision: self.revision, ..outcome }), details)
     }

@@ -36,7 +36,7 @@ impl Default for SessionsConfig {
             send_ms: 10_000,
             propose_ms: 10_000,
             reports_waiting_max: 4,
-            logs_max: 64,
+            logs_max: 96,
             log_parts_max: 64,
             sweep_ms: 500,
         }

@@ -25,7 +25,8 @@ pub(crate) fn text(change: &RowChange) -> Option<String> {
         (_, Some(before), Some(after)) => changed(before, after),
         (_, None, None) => None,
     };
-    text.map(|text| cut(&text, TEXT_MAX))
+    // An event is one line, whatever a reason or an error has in it.
+    text.map(|text| cut(&text, TEXT_MAX).replace(char::is_control, " "))
 }
 
 /// The envelope of a row of a kind with events.

@@ -7,6 +7,7 @@ use api::{
 };
 use artifact::Digest;
 use consensus::Ledger;
+use futures::future::Either;
 use model::Name;
 use storage::Disk;
 use tonic::{Request, Response, Status};
@@ -108,7 +109,7 @@ impl<L: Ledger, D: Disk> Service for Artifacts<L, D> {
         let offset = call.request.offset;
         let (tenant, digest) = named(&call.request.tenant, &call.request.digest)?;
         let is_agent = matches!(call.caller, model::Caller::Agent { .. });
-        let slot = if is_agent { None } else { Some(self.0.download_slot()?) };
+        let slot = if is_agent { None } else { Some(self.0.download_slot(&tenant)?) };
         let item = self.0.for_download(&tenant, digest, call.deadline).await?;
         let size_bytes = item.size_bytes;
         if offset > size_bytes {
@@ -118,9 +119,9 @@ impl<L: Ledger, D: Disk> Service for Artifacts<L, D> {
         let wrap = move |offset, data| v1::DownloadChunk { offset, data, size_bytes };
         let turns = self.0.agent_downloads();
         let slot = match (slot, call.request.size_bytes_max) {
-            (Some(slot), _) => slot,
-            (None, 0) => turns.large().await?,
-            (None, max) if size_bytes <= max => turns.small().await?,
+            (Some(slot), _) => Either::Left(slot),
+            (None, 0) => Either::Right(turns.large().await?),
+            (None, max) if size_bytes <= max => Either::Right(turns.small().await?),
             (None, _) => {
                 turns.invite().await?;
                 let only_size = wrap(offset, Default::default());

@@ -138,7 +138,7 @@ impl<L: Ledger> Service for Deployments<L> {
         let (before, _) = self.0.context.fork();
         let (command, mut after) = (earlier(&before, &call.request), before.clone());
         if let Ok(command) = &command {
-            self.0.context.try_on(&mut after, call.caller.clone(), command);
+            self.0.context.try_on(&mut after, call.caller.clone(), command, &Default::default());
         }
         let named = deployment_named(&before, &call.request.resource);
         let warnings =

@@ -1,15 +1,18 @@
 //! Lists events. The journal is read forwards, so a list reads one window of revisions after the other, going back.
 
 use super::{fleet::Fleet, rejected, watch::Filter};
-use crate::fleet::{View, events};
+use crate::{
+    fleet::{View, events},
+    journal::{Audience, Entry, Journal},
+};
 use api::{
     convert::time_to_proto,
     json::Schema,
     page::Page,
     v1::{self, events_server::Events as Service},
 };
-use consensus::{Ledger, WatchError, WatchEvent};
-use model::{Caller, Revision, RowChange, Timestamp};
+use consensus::{Ledger, WatchError};
+use model::{Revision, RowChange, Timestamp};
 use tonic::{Request, Response, Status};
 
 /// Revisions in a window.
@@ -45,8 +48,10 @@ impl<L: Ledger> Service for Events<L> {
             ..Default::default()
         });
         let (filter, ledger) = (filter.map_err(rejected)?, self.0.context.ledger.clone());
-        let listed = self.0.look(&call.request.tenant, call.deadline, move |view, schema| {
-            Ok(Reader { ledger, view, schema, asked, filter }.page(size))
+        let (tenant, deadline) = (call.request.tenant.clone(), call.deadline);
+        let listed = self.0.look(&tenant, deadline, move |view, schema| {
+            let audience = Audience::of(view.state, &call, Some(view.tenant));
+            Ok(Reader { ledger, audience, view, schema, asked, filter }.page(size))
         });
         listed.await.map(Response::new)
     }
@@ -54,6 +59,7 @@ impl<L: Ledger> Service for Events<L> {
 
 struct Reader<'a, L> {
     ledger: L,
+    audience: Audience,
     view: View<'a>,
     schema: &'a Schema,
     asked: v1::ListEventsRequest,
@@ -108,7 +114,7 @@ impl<L: Ledger> Reader<'_, L> {
     }
 
     /// The entries after one revision up to another. The error is the revision after which the journal has them.
-    fn window(&self, after: u64, last: u64) -> Result<Vec<WatchEvent>, Option<u64>> {
+    fn window(&self, after: u64, last: u64) -> Result<Vec<Entry>, Option<u64>> {
         let begins = |error| {
             if let WatchError::Compacted { oldest } = error {
                 Some(oldest.0.saturating_sub(1))
@@ -116,8 +122,10 @@ impl<L: Ledger> Reader<'_, L> {
                 None
             }
         };
-        let (mut journal, mut entries) =
-            (self.ledger.watch(Revision(after)).map_err(begins)?, Vec::new());
+        let (mut journal, mut entries) = (
+            Journal::open(&self.ledger, self.audience.clone(), Revision(after)).map_err(begins)?,
+            Vec::new(),
+        );
         while journal.position().0 < last
             && let Some(entry) = journal.try_next()
         {
@@ -126,10 +134,9 @@ impl<L: Ledger> Reader<'_, L> {
         Ok(entries)
     }
 
-    fn events_of(&mut self, entry: &WatchEvent) -> Vec<v1::Event> {
+    fn events_of(&mut self, entry: &Entry) -> Vec<v1::Event> {
         self.filter.select_towards(&entry.changes, |change| &change.before);
-        let operator =
-            if let Caller::Operator(name) = &entry.caller { Some(name.as_str()) } else { None };
+        let operator = entry.caller.operator();
         let wanted = self.asked.operator.as_str();
         if !wanted.is_empty() && operator.is_none_or(|own| wanted != "*" && own != wanted) {
             return Vec::new();

@@ -2,7 +2,7 @@
 
 use crate::{
     NodeContext,
-    access::{Granted, WatchQuota},
+    access::{Granted, Party, WatchQuota},
     fleet::{RouteFacts, View},
     service::{rejected, tenant_of, unknown},
 };
@@ -19,14 +19,9 @@ use std::{
     sync::{Arc, OnceLock},
     time::Duration,
 };
-use tokio::{
-    sync::Semaphore,
-    time::{Instant, sleep, timeout, timeout_at},
-};
+use tokio::time::{Instant, sleep, timeout};
 use tonic::{Request, Response, Status};
 
-/// Most views that are computed at a time.
-const THREADS_MAX: usize = 2;
 /// Shortest time between two summaries of a watch.
 const PAUSE: Duration = Duration::from_secs(1);
 /// A watch sends a summary this long after its pause even without a change, so that its client notices a dead connection.
@@ -37,19 +32,13 @@ const HEARTBEAT: Duration = Duration::from_secs(4);
 pub(crate) struct Fleet<L: Ledger> {
     pub(crate) context: NodeContext<L>,
     schema: Arc<OnceLock<Option<Schema>>>,
-    threads: Arc<Semaphore>,
     streams: Arc<WatchQuota>,
 }
 
 impl<L: Ledger> Fleet<L> {
     pub(crate) fn new(context: NodeContext<L>) -> Self {
         let streams = Arc::new(WatchQuota::new(&context.config.watch));
-        Self {
-            context,
-            schema: Arc::default(),
-            threads: Arc::new(Semaphore::new(THREADS_MAX)),
-            streams,
-        }
+        Self { context, schema: Arc::default(), streams }
     }
 
     /// Counts a stream for its caller and its tenant, for as long as it lasts.
@@ -77,13 +66,14 @@ impl<L: Ledger> Fleet<L> {
         work: impl FnOnce(View<'_>, &Schema) -> Result<T, Rejection> + Send + 'static,
     ) -> Result<T, Status> {
         self.context.linearize(deadline).await?;
-        let permit = timeout_at(deadline, self.threads.clone().acquire_owned()).await;
-        let permit = permit.map_err(|_| api::status::overloaded())?;
+        let tenant =
+            self.context.ledger.read(|state| tenant_of(state, tenant)).map_err(rejected)?;
+        let turn =
+            self.context.turns.views.wait(&Party::Tenant(tenant.clone()), 1, deadline).await?;
         let ((state, now), schema) = (self.context.fork(), self.schema.clone());
-        let tenant = tenant_of(&state, tenant).map_err(rejected)?;
         let context = self.context.clone();
         let done = tokio::task::spawn_blocking(move || {
-            let _permit = permit;
+            let _turn = turn;
             let schema = schema
                 .get_or_init(|| Schema::load().ok())
                 .as_ref()

@@ -20,9 +20,12 @@ impl<L: Ledger> Service for Infrastructure<L> {
     ) -> Result<Response<v1::PlaceTree>, Status> {
         let call = self.0.context.granted_in_tenant(request).await?;
         self.0.context.linearize(call.deadline).await?;
+        let turn =
+            self.0.context.turns.views.wait(&call.party(&self.0.context), 1, call.deadline).await?;
         let (state, now) = self.0.context.fork();
         let tenant = tenant_of(&state, &call.request.tenant).map_err(rejected)?;
-        aside(move || View::new(&state, &tenant, now).tree()).await.map(Response::new)
+        let (tree, _) = aside(move || (View::new(&state, &tenant, now).tree(), turn)).await?;
+        Ok(Response::new(tree))
     }
 
     async fn retry_operation(

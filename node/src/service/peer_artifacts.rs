@@ -75,7 +75,7 @@ impl<L: Ledger, D: Disk> Service for PeerArtifacts<L, D> {
         let v1::PeerFetchRequest { tenant, digest, offset } =
             self.0.context().granted(request)?.request;
         let item = item::<L, D>(&tenant, &digest, 0)?;
-        let slot = self.0.download_slot()?;
+        let slot = self.0.download_slot(&item.tenant)?;
         let held = self.0.stored_part(&item).await?;
         let size_bytes = held.size_bytes;
         let wrap = move |offset, data| v1::PeerChunk {

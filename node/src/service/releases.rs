@@ -243,7 +243,7 @@ impl<L: Ledger, D: Disk> Service for Releases<L, D> {
         let mut found = release::run_to_proto(&key, &run);
         found.phase = release::phase_to_proto(run.phase_at(now));
         if let Some(list) = run.tests.and_then(|it| it.list).filter(|_| call.request.cases) {
-            let cases = self.1.test_cases(&key.release.tenant, list).await?;
+            let (cases, _turn) = self.1.test_cases(&key.release.tenant, list).await?;
             found.cases.extend(cases.into_iter().map(|it| v1::TestCase {
                 name: it.name,
                 status: format!("{:?}", it.status).to_lowercase(),

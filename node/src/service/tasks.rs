@@ -171,9 +171,13 @@ impl<L: Ledger> Service for Tasks<L> {
         &self,
         request: Request<v1::ReadTaskOutputRequest>,
     ) -> Result<Response<Self::ReadOutputStream>, Status> {
-        let call = self.0.context.granted_in_tenant(request).await?;
+        let mut call = self.0.context.granted_in_tenant(request).await?;
         let found = self.find(&call, &call.request.resource, None).await?;
-        let chunks = output::read(self.1.clone(), &found, &call.request)?;
+        // A caller that may run tasks can use their secrets anyway.
+        let exact = api::access::requirement("/muster.v1.Tasks/Retry")
+            .filter(|exec| call.is_still_allowed(&found.state, exec, Some(&found.tenant)));
+        exact.into_iter().for_each(|exec| call.raise_requirement(exec));
+        let chunks = output::read(self.1.clone(), &found, &call.request, exact.is_none())?;
         Ok(Response::new(self.0.context.while_granted(&call, chunks)))
     }
 

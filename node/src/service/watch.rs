@@ -18,6 +18,7 @@ mod queue;
 use crate::{
     NodeContext, WatchConfig,
     access::{Granted, ResponseMemory, WatchQuota},
+    journal::{Audience, Journal},
     rpc::grpc_status,
 };
 use api::{
@@ -26,7 +27,7 @@ use api::{
     convert::watch::bookmark,
     v1::{self, watch_server::Watch as Service},
 };
-use consensus::{Ledger, WatchError, WatchStream};
+use consensus::{Ledger, WatchError};
 pub(super) use filter::Filter;
 use model::{Caller, Key, Revision, Role, RowChange, State};
 use queue::{Queue, messages, queue};
@@ -122,10 +123,7 @@ impl<L: Ledger> Service for Watch<L> {
         let (requirement, tenant) = filter.requirement();
         call.require(context, requirement, tenant).await?;
         let slot = self.quota.acquire(&call.caller, tenant)?;
-        let begins = context.ledger.read(|state| {
-            let own = tenant.filter(|_| !call.is_still_allowed(state, &EVERYTHING, None));
-            own.and_then(|name| state.tenants.get(name)).map(|row| row.meta.created_at)
-        });
+        let audience = context.ledger.read(|state| Audience::of(state, &call, tenant));
         let from = match call.request.from_revision {
             Some(revision) => Some(existing(context, Revision(revision), call.deadline).await?),
             None => context.linearize(call.deadline).await.map(|_| None)?,
@@ -135,14 +133,13 @@ impl<L: Ledger> Service for Watch<L> {
             filter.select_existing(state);
             from.unwrap_or(state.globals.revision)
         });
-        let events = context.ledger.watch(after).map_err(ended)?;
+        let events = Journal::open(&context.ledger, audience, after).map_err(ended)?;
         let config = context.config.watch.clone();
         let memory = ResponseMemory::default();
         let (queue, waiting) = queue(&config, slot);
         let watcher = Watcher {
             context: context.clone(),
             sees_grants: context.ledger.read(|state| call.is_still_allowed(state, &GRANTS, None)),
-            begins,
             call,
             filter,
             config,
@@ -162,8 +159,6 @@ struct Watcher<L: Ledger> {
     call: Granted<v1::WatchRequest>,
     filter: Filter,
     sees_grants: bool,
-    /// For a caller with a role only in the tenant, its creation: an earlier tenant of the same name is another one.
-    begins: Option<model::Timestamp>,
     config: WatchConfig,
     queue: Queue,
     wakeup: watch::Receiver<()>,
@@ -171,7 +166,7 @@ struct Watcher<L: Ledger> {
 
 impl<L: Ledger> Watcher<L> {
     /// Sends events until the client disconnects, the node stops or the watch fails.
-    async fn run(mut self, mut events: WatchStream) {
+    async fn run(mut self, mut events: Journal<L>) {
         // One slot of the queue is reserved for the final error.
         let Ok(end_slot) = self.queue.parts.clone().reserve_owned().await else { return };
         let end = match self.send_bookmark(events.position()).await {
@@ -193,7 +188,7 @@ impl<L: Ledger> Watcher<L> {
 
     /// Follows the ledger until the watch must end, and returns the error; `None` if the client
     /// disconnected.
-    async fn follow(&mut self, events: &mut WatchStream) -> Option<Status> {
+    async fn follow(&mut self, events: &mut Journal<L>) -> Option<Status> {
         let pause = Duration::from_millis(self.config.bookmark_ms);
         let mut bookmark_at = Instant::now() + pause;
         let (began, mut catches_up, mut looked_at) = (events.position(), true, 0);

@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 use tokio::{
-    sync::{OwnedSemaphorePermit, mpsc, oneshot},
+    sync::{mpsc, oneshot},
     time::timeout,
 };
 use tonic::{Status, Streaming};
@@ -50,7 +50,7 @@ struct EndExec<L: Ledger> {
     host: HostKey,
     id: u64,
     commands: mpsc::Sender<SessionCommand>,
-    _slot: OwnedSemaphorePermit,
+    _slot: crate::access::Share,
 }
 
 impl<L: Ledger> Drop for EndExec<L> {

@@ -5,6 +5,7 @@
 //! release sends without permission; its log ends when the queue is full, because the session must
 //! not wait: leases use the same stream. When a reader disconnects, the agent is asked to stop.
 
+use crate::access::Share;
 use api::v1;
 use futures::{FutureExt, future::BoxFuture};
 use std::{
@@ -12,7 +13,7 @@ use std::{
     pin::Pin,
     task::{Context, Poll, ready},
 };
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::sync::mpsc;
 use tonic::Status;
 
 type Chunk = Result<v1::LogsChunk, Status>;
@@ -57,7 +58,7 @@ pub(crate) struct LogStream {
     step: u32,
     /// The pending message with a permission.
     notifying: Option<BoxFuture<'static, ()>>,
-    _slot: OwnedSemaphorePermit,
+    _slot: Share,
 }
 
 impl LogStream {
@@ -65,7 +66,7 @@ impl LogStream {
         id: u64,
         (asked, former): (&v1::ReadLogsRequest, bool),
         commands: mpsc::Sender<SessionCommand>,
-        (slot, parts_max): (OwnedSemaphorePermit, usize),
+        (slot, parts_max): (Share, usize),
     ) -> Result<Self, Status> {
         let parts_ahead = u32::try_from(parts_max.max(1)).unwrap_or(u32::MAX);
         let (sender, chunks) = mpsc::channel(parts_max.max(1) + 1);
@@ -81,6 +82,7 @@ impl LogStream {
             parts_ahead,
             since_ms: asked.since_ms,
             former,
+            masked: asked.masked,
         };
         let reader = LogReader { chunks: sender, end_slot };
         let begun = commands.send(SessionCommand::Start(Box::new(request), reader)).await;
@@ -179,14 +181,12 @@ impl LogReaders {
 mod tests {
     use super::*;
     use futures::StreamExt;
-    use std::sync::Arc;
-    use tokio::sync::Semaphore;
 
     /// Simulates an agent that sends as many parts as permitted.
     #[tokio::test]
     async fn slow_reader_gets_the_whole_log() {
         const PARTS: u64 = 40;
-        let slot = Arc::new(Semaphore::new(1)).acquire_owned().await.unwrap();
+        let slot = crate::access::Shares::new(1).open(None);
         let (commands, mut asked) = mpsc::channel(1);
         let request = v1::ReadLogsRequest::default();
         let mut stream = LogStream::begin(7, (&request, false), commands, (slot, 4)).await.unwrap();

@@ -1,5 +1,6 @@
 //! The npm registry of each tenant, at `/npm/TENANT/`. It has the tokens, roles and content store of the OCI registry.
 
+mod body;
 mod path;
 mod search;
 
@@ -8,13 +9,15 @@ use super::{
     credentials::{Unproven, caller},
     full,
     registry::Right,
-    whole,
 };
-use crate::artifacts::{
-    Artifacts, aside,
-    npm::{NpmPlace, NpmStore, of_npm},
+use crate::{
+    access::Shares,
+    artifacts::{
+        Artifacts,
+        npm::{NpmPlace, NpmStore, Sent},
+    },
 };
-use artifact::npm::{Publication, TARBALL_BYTES_MAX};
+use artifact::npm::Document;
 use consensus::Ledger;
 use futures::StreamExt;
 use http_body_util::{BodyExt, StreamBody};
@@ -31,19 +34,13 @@ use serde_json::{Value, json};
 use storage::Disk;
 use tonic::{Code, Status};
 
-/// A tarball in base64, with its manifest.
-const DOCUMENT_BYTES_MAX: usize = TARBALL_BYTES_MAX / 2 * 3;
-/// A login, which anybody may send, or a dist-tag.
-const SMALL_BYTES_MAX: usize = 16 << 10;
-
-/// Each value takes more memory than its text.
-const VALUES_MAX: usize = 2_000_000;
-/// Requests of more than 1 MiB that are in memory at a time.
-const LARGE_REQUESTS: usize = 2;
+/// Longest `host:port`.
+const HOST_BYTES_MAX: usize = 260;
 
 type Answer = Result<Response<Body>, Status>;
 
-pub(super) struct Npm<L: Ledger, D: Disk>(NpmStore<L, D>, tokio::sync::Semaphore);
+/// The packages, and the uploads that are arriving.
+pub(super) struct Npm<L: Ledger, D: Disk>(NpmStore<L, D>, std::sync::Arc<Shares>);
 
 fn answer(status: StatusCode, value: &Value) -> Response<Body> {
     let mut response = Response::new(full(value.to_string()));
@@ -79,26 +76,10 @@ fn unsupported() -> Status {
     Status::not_found("this registry does not have that function of npm")
 }
 
-async fn document(body: Body, most: usize) -> Result<Value, Status> {
-    let bytes = whole(body, most).await;
-    let bytes = bytes.ok_or_else(|| {
-        Status::invalid_argument(
-            "the request is too large or broke off; a tarball has up to 256 MiB",
-        )
-    })?;
-    aside(move || {
-        if bytes.iter().filter(|byte| b",[".contains(byte)).count() > VALUES_MAX {
-            return Err(Status::invalid_argument("the request has too many values"));
-        }
-        serde_json::from_slice(&bytes)
-            .map_err(|error| Status::invalid_argument(format!("the request is not JSON: {error}")))
-    })
-    .await?
-}
-
 impl<L: Ledger, D: Disk> Npm<L, D> {
     pub(super) fn new(artifacts: Artifacts<L, D>) -> Self {
-        Self(NpmStore::new(artifacts), tokio::sync::Semaphore::new(LARGE_REQUESTS))
+        let uploads = Shares::new(artifacts.context().config.web.uploads_max);
+        Self(NpmStore::new(artifacts), uploads)
     }
 
     pub(super) async fn answer(&self, request: Request<Body>) -> Response<Body> {
@@ -119,7 +100,7 @@ impl<L: Ledger, D: Disk> Npm<L, D> {
         let (head, body) = request.into_parts();
         let (tenant, target) = path::read(head.uri.path()).ok_or_else(unsupported)?;
         if (&head.method, &target) == (&Method::PUT, &Target::Login) {
-            return self.log_in(&document(body, SMALL_BYTES_MAX).await?).await;
+            return self.log_in(&self.small(body).await?).await;
         }
         let principal = self.caller(&head.headers).await?;
         let right = match (&head.method, &target) {
@@ -169,19 +150,19 @@ impl<L: Ledger, D: Disk> Npm<L, D> {
         let host = header("x-forwarded-host")
             .or(header(HOST.as_str()))
             .or(head.uri.authority().map(|it| it.as_str()));
-        format!("{scheme}://{}/npm/{tenant}", host.unwrap_or_default())
+        format!(
+            "{scheme}://{}/npm/{tenant}",
+            host.filter(|it| it.len() <= HOST_BYTES_MAX).unwrap_or_default()
+        )
     }
 
     async fn read(&self, at: &NpmPlace, part: &Part, head: &Parts) -> Answer {
         let address = self.address(&at.tenant, head);
         match part {
-            Part::Whole => {
-                let package = self.0.package(at).await?;
-                aside(move || ok(&package.document(&address))).await?
-            }
-            Part::Tags => ok(&json!(self.0.package(at).await?.tags)),
+            Part::Whole => self.document(at, address).await,
+            Part::Tags => ok(&json!(self.0.package(at).await?.0.tags)),
             Part::Version(version) => {
-                let manifest = self.0.package(at).await?.manifest(version, &address);
+                let manifest = self.0.package(at).await?.0.manifest(version, &address);
                 ok(&manifest.ok_or_else(|| {
                     Status::not_found(format!("{} has no version {version:.100}", at.name))
                 })?)
@@ -209,36 +190,41 @@ impl<L: Ledger, D: Disk> Npm<L, D> {
         (body, by): (Body, String),
     ) -> Answer {
         let store = &self.0;
-        let is_small =
-            hyper::body::Body::size_hint(&body).upper().is_some_and(|bytes| bytes <= 1 << 20);
-        let _turn = if is_small { None } else { self.1.acquire().await.ok() };
         match request {
             (&Method::PUT, Part::Whole) => {
-                let sent = document(body, DOCUMENT_BYTES_MAX).await?;
-                if Publication::is_in(&sent) {
+                let sent = self.large(at, body).await?;
+                if sent.document.is_publication() {
                     return self.publish(at, sent, by).await;
                 }
-                let revision = sent["_rev"].as_str();
+                let Sent { document, turn, .. } = sent;
+                let edit = store.edit(at, Some(turn), move |it| {
+                    document.revision().map_or(Ok(()), |own| it.check_revision(own))?;
+                    it.deprecate(&document)
+                });
+                edit.await?
+            }
+            (&Method::PUT | &Method::POST, Part::Tag(tag)) => {
+                let version = self.small(body).await?;
                 store
-                    .edit(at, |it| {
-                        revision
-                            .map_or(Ok(()), |own| it.check_revision(own))
-                            .and_then(|()| it.deprecate(&sent))
+                    .edit(at, None, move |it| {
+                        it.set_tag(&tag, version.as_str().unwrap_or_default())
                     })
                     .await?
             }
-            (&Method::PUT | &Method::POST, Part::Tag(tag)) => {
-                let version = document(body, SMALL_BYTES_MAX).await?;
-                store.edit(at, |it| it.set_tag(&tag, version.as_str().unwrap_or_default())).await?
+            (&Method::DELETE, Part::Tag(tag)) => {
+                store.edit(at, None, move |it| it.remove_tag(&tag)).await?
             }
-            (&Method::DELETE, Part::Tag(tag)) => store.edit(at, |it| it.remove_tag(&tag)).await?,
             (method @ (&Method::PUT | &Method::DELETE), Part::Revision(revision)) => {
-                let kept = match *method {
-                    Method::PUT => document(body, DOCUMENT_BYTES_MAX).await?,
-                    _ => json!({ "versions": {} }),
+                let (kept, turn) = match *method {
+                    Method::PUT => {
+                        self.large(at, body).await.map(|it| (it.document, Some(it.turn)))?
+                    }
+                    _ => (Document::without_versions(), None),
                 };
                 store
-                    .edit(at, |it| it.check_revision(&revision).and_then(|()| it.unpublish(&kept)))
+                    .edit(at, turn, move |it| {
+                        it.check_revision(&revision).and_then(|()| it.unpublish(&kept))
+                    })
                     .await?
             }
             // It went with its version, in the request before.
@@ -248,11 +234,9 @@ impl<L: Ledger, D: Disk> Npm<L, D> {
         ok(&json!({ "ok": true }))
     }
 
-    async fn publish(&self, at: &NpmPlace, sent: Value, by: String) -> Answer {
-        let name = at.name.clone();
-        let new = aside(move || Publication::read(&name, &sent, &by).map_err(of_npm)).await??;
-        let blob = self.0.publish(at, &new).await?;
-        let id = format!("{}@{}", at.name, new.version);
+    async fn publish(&self, at: &NpmPlace, sent: Sent, by: String) -> Answer {
+        let (version, blob) = self.0.publish(at, sent, by).await?;
+        let id = format!("{}@{version}", at.name);
         Ok(answer(
             StatusCode::CREATED,
             &json!({ "ok": true, "id": id, "digest": blob.digest.to_string(), "size": blob.size_bytes }),

@@ -6,7 +6,8 @@
 use super::{Body, credentials::Proof, full, sign_in};
 use crate::{
     NodeContext,
-    access::{AccessLayer, Connection},
+    access::{AccessLayer, Connection, Party, Share, authorized_somewhere, parsed_size},
+    artifacts::aside,
     rpc::grpc_status,
     service::rejected,
 };
@@ -41,6 +42,8 @@ const JSON: &str = "application/json";
 const PLAIN: &str = "application/octet-stream";
 /// A flag and the length come before each gRPC message.
 const PREFIX_BYTES: usize = 5;
+/// A body up to this size is parsed in place, and for every caller, who then learns which role it lacks in which tenant.
+const SMALL_BYTES: usize = 64 << 10;
 /// An idle stream checks its token this often.
 const CHECK_EVERY: Duration = Duration::from_millis(200);
 
@@ -116,8 +119,7 @@ impl<L: Ledger> Rest<L> {
         {
             call.set(&name, &text);
         }
-        let body =
-            call.request(self.read(body).await?, is_file(&head.headers)).map_err(rejected)?;
+        let body = self.messages(&call, &name, body, is_file(&head.headers)).await?;
         // The caller has proved no key, so it cannot ask for a certificate.
         let peer = Peer {
             principal: Principal::Operator { name },
@@ -153,8 +155,39 @@ impl<L: Ledger> Rest<L> {
         }
     }
 
-    async fn read(&self, mut body: Body) -> Result<Bytes, Status> {
-        let (mut bytes, mut total) = (BytesMut::new(), 0_usize);
+    /// The gRPC body for the body of a request.
+    async fn messages(
+        &self,
+        call: &Call,
+        operator: &Name,
+        body: Body,
+        is_file: bool,
+    ) -> Result<Bytes, Status> {
+        let context = &self.context;
+        let party = context.ledger.read(|state| Party::of_operator(state, operator));
+        let mut memory = context.turns.bodies.open(Some(party.clone()));
+        let body = self.read(body, &mut memory).await?;
+        if body.len() <= SMALL_BYTES {
+            return call.request(body, is_file).map_err(rejected);
+        }
+        let allowed =
+            || context.ledger.read(|state| authorized_somewhere(state, operator, &call.path()));
+        if allowed().is_err() {
+            // Another node may just have granted the role.
+            context.linearize(context.longest()).await?;
+            allowed().map_err(grpc_status::of_denied)?;
+        }
+        if is_file {
+            return call.request(body, is_file).map_err(rejected);
+        }
+        let turn =
+            context.turns.requests.wait(&party, parsed_size(body.len() as u64), context.longest());
+        let (turn, call) = (turn.await?, call.clone());
+        aside(move || (call.request(body, is_file), turn)).await?.0.map_err(rejected)
+    }
+
+    async fn read(&self, mut body: Body, memory: &mut Share) -> Result<Bytes, Status> {
+        let (mut bytes, mut total, mut has_memory) = (BytesMut::new(), 0_usize, true);
         let invalid = |message: String| {
             bad_field(
                 "body",
@@ -170,7 +203,13 @@ impl<L: Ledger> Rest<L> {
                     .into_data()
                     .unwrap_or_default();
                 total = total.saturating_add(data.len());
-                bytes.extend((total <= REQUEST_BYTES_MAX).then_some(data));
+                has_memory = has_memory && total <= REQUEST_BYTES_MAX && memory.grow(data.len());
+                if has_memory {
+                    bytes.extend_from_slice(&data);
+                } else {
+                    bytes = BytesMut::new();
+                    memory.release();
+                }
             }
             Ok(())
         });
@@ -183,7 +222,7 @@ impl<L: Ledger> Rest<L> {
         }
         read.map_err(|_| Status::deadline_exceeded("the request did not arrive in time"))?
             .map_err(rejected)?;
-        Ok(bytes.freeze())
+        if has_memory { Ok(bytes.freeze()) } else { Err(api::status::overloaded()) }
     }
 }
 

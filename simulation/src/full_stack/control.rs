@@ -268,6 +268,7 @@ impl ControlMachine {
             started_at: self.clock.now(),
             web: Default::default(),
             backups: Default::default(),
+            turns: Default::default(),
         }
     }
 

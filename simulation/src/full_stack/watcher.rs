@@ -249,8 +249,11 @@ impl ClientHistory {
         change: &RowChange,
         asked: &v1::WatchRequest,
     ) -> Result<(), String> {
-        let moment =
-            watch::EventContext { revision: row.revision, time: row.time, caller: &row.caller };
+        let moment = watch::EventContext {
+            revision: row.revision,
+            time: row.time,
+            caller: &row.caller.to_string(),
+        };
         let last = watch::event(&moment, change, false).filter(|last| is_asked(last, asked));
         let Some(last) = last else { return Ok(()) };
         let known = self.resources.get(&last.name);

@@ -3,14 +3,18 @@
 use std::sync::Arc;
 
 use super::lines::{DriverLog, LineReader, Selection};
+use super::masked::Masked;
 use crate::driver::{Driver, JobId, LogStream};
+use crate::tasks::mask::Mask;
 
-/// The last `bytes_max` bytes of both streams, merged by time. A log that cannot be read gives what was read so far.
+/// About the last `bytes_max` bytes of both streams, masked and merged by time, and whether there were more. A log that
+/// cannot be read gives what was read so far.
 pub(crate) async fn last_output(
     driver: &Arc<dyn Driver>,
     job: &JobId,
+    mask: Mask,
     bytes_max: usize,
-) -> Vec<u8> {
+) -> (Vec<u8>, bool) {
     let log = DriverLog { driver: driver.clone(), job: job.clone(), part_bytes: bytes_max };
     let (streams, most) = (vec![LogStream::Stdout, LogStream::Stderr], bytes_max as u64);
     let selection = Selection {
@@ -20,13 +24,20 @@ pub(crate) async fn last_output(
         since_ms: None,
         follow: false,
     };
-    let mut output = Vec::new();
-    let Ok(mut lines) = LineReader::open(&log, &selection).await else { return output };
+    let (mut output, mut masked) = (Vec::new(), Masked::by(Some(mask)));
+    let Ok(mut lines) = LineReader::open(&log, &selection).await else { return (output, false) };
     while let Ok(Some(piece)) = lines.next(&log).await {
-        output.extend_from_slice(&piece.bytes);
+        output.extend_from_slice(&masked.pass(piece).bytes);
         if output.len() > 2 * bytes_max {
             output.drain(..output.len() - bytes_max);
         }
     }
-    output.split_off(output.len().saturating_sub(bytes_max))
+    output.extend(masked.finish().flat_map(|piece| piece.bytes));
+    // The search for the last lines leaves out the one that it begins in.
+    let mut stored = 0;
+    for stream in selection.streams {
+        let ends = driver.log_ends(job, stream).await.unwrap_or_default();
+        stored += ends.iter().map(|end| end.offset).sum::<u64>();
+    }
+    (output, stored > most)
 }

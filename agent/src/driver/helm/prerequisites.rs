@@ -1,11 +1,11 @@
 //! Namespaces and definitions of kinds among resource files. Helm would apply definitions only at the first
 //! installation, and would delete a namespace with all that others have in it.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use artifact::container::CHART_PREREQUISITES;
+use artifact::{chart::UNPACKED_MAX, container::CHART_PREREQUISITES, tar_file};
 use flate2::{Compression, read::GzDecoder, write::GzEncoder};
 
 use super::{Kubernetes, disk};
@@ -19,28 +19,40 @@ pub(super) async fn apply(
     chart: &Path,
     folder: &Path,
 ) -> Result<PathBuf, DriverError> {
-    let (documents, rest) = split(chart).map_err(disk("read the chart"))?;
+    let documents = documents(chart).map_err(disk("read the chart"))?;
     if documents.is_empty() {
         return Ok(chart.to_owned());
     }
     kubernetes.patient().apply(&documents, &format!("muster-{release}"), true).await?;
     let path = folder.join("chart.tgz");
-    fs::write(&path, rest).map_err(disk("write the chart"))?;
+    write_rest(chart, &path).map_err(disk("write the chart"))?;
     Ok(path)
 }
 
-fn split(chart: &Path) -> io::Result<(String, Vec<u8>)> {
+fn is_prerequisite(entry: &tar_file::Entry<'_, '_>) -> io::Result<bool> {
+    Ok(entry.path()?.iter().nth(1).is_some_and(|folder| folder == CHART_PREREQUISITES))
+}
+
+fn documents(chart: &Path) -> io::Result<String> {
     let mut documents = String::new();
-    let mut rest = tar::Builder::new(GzEncoder::new(Vec::new(), Compression::none()));
-    for entry in tar::Archive::new(GzDecoder::new(File::open(chart)?)).entries()? {
-        let mut entry = entry?;
-        if entry.path()?.iter().nth(1).is_some_and(|folder| folder == CHART_PREREQUISITES) {
+    tar_file::each(GzDecoder::new(File::open(chart)?), UNPACKED_MAX, |entry| {
+        if is_prerequisite(entry)? {
             documents.push_str("\n---\n");
             entry.read_to_string(&mut documents)?;
-        } else if entry.header().entry_type().is_file() {
-            let (mut header, path) = (entry.header().clone(), entry.path()?.into_owned());
-            rest.append_data(&mut header, path, &mut entry)?;
         }
-    }
-    Ok((documents, rest.into_inner()?.finish()?))
+        Ok(())
+    })?;
+    Ok(documents)
+}
+
+fn write_rest(chart: &Path, to: &Path) -> io::Result<()> {
+    let mut rest = tar::Builder::new(GzEncoder::new(File::create(to)?, Compression::none()));
+    tar_file::each(GzDecoder::new(File::open(chart)?), UNPACKED_MAX, |entry| {
+        if is_prerequisite(entry)? || !entry.header().entry_type().is_file() {
+            return Ok(());
+        }
+        let (mut header, path) = (entry.header().clone(), entry.path()?.into_owned());
+        rest.append_data(&mut header, path, entry)
+    })?;
+    rest.into_inner()?.finish().map(drop)
 }

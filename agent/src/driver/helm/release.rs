@@ -3,7 +3,7 @@
 //! Helm has no command to give up an interrupted operation, or to leave an object out of an uninstall. So these two change
 //! the last revision: JSON, compressed with gzip, in base64.
 
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -151,8 +151,8 @@ impl Release {
 
 pub(super) fn decoded(text: &str) -> Option<Value> {
     let compressed = STANDARD.decode(STANDARD.decode(text).ok()?).ok()?;
-    let record: Value =
-        serde_json::from_reader(io::BufReader::new(GzDecoder::new(&compressed[..]))).ok()?;
+    let plain = GzDecoder::new(&compressed[..]).take(artifact::chart::UNPACKED_MAX);
+    let record: Value = serde_json::from_reader(io::BufReader::new(plain)).ok()?;
     record["info"].is_object().then_some(record)
 }
 

@@ -49,11 +49,11 @@ impl Export {
                 file = plain;
             }
             let mut places = BTreeMap::new();
-            for entry in tar::Archive::new(&file).entries_with_seek()? {
-                let entry = entry?;
+            artifact::tar_file::each(&file, u64::MAX, |entry| {
                 let path = entry.path()?.to_string_lossy().trim_start_matches("./").to_owned();
                 places.insert(path, (entry.raw_file_position(), entry.size()));
-            }
+                Ok(())
+            })?;
             Ok((file, places))
         };
         let (file, places) = read().map_err(|error| damaged(&name, error))?;

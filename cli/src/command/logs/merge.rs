@@ -154,6 +154,7 @@ impl<'a> Merge<'a> {
             timestamps: true,
             host: copy.host.clone(),
             since_ms: since.map(crate::parse::ms),
+            masked: false,
         };
         let call = self.session.client.call(|channel| {
             let request = request.clone();

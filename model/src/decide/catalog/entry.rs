@@ -1,6 +1,6 @@
 //! Checks the profiles and the description of a package.
 
-use super::{cycle, invalid, path, settings::check_changed};
+use super::{cycle, invalid, path, settings::check_changed, work::Work};
 use crate::{
     Application, CatalogEntry, DriverKind, Name, Parameter, Profile, Value,
     decide::{
@@ -38,7 +38,7 @@ impl Decision<'_> {
         }
         for (position, profile) in catalog.profiles.iter().enumerate() {
             let at = format!("{field}[{position}]");
-            check_profile(profile, applications, &at)?;
+            self.with_work(tenant, |work| check_profile(profile, applications, &at, work))?;
             self.check_no_cycle(tenant, (name, version), profile)
                 .map_err(|it| it.at(format!("{at}.requires")))?;
         }
@@ -113,7 +113,12 @@ fn check_texts(display_name: &str, description: &str, at: &str) -> Checked {
     Ok(())
 }
 
-fn check_profile(profile: &Profile, applications: &[Application], at: &str) -> Checked {
+fn check_profile(
+    profile: &Profile,
+    applications: &[Application],
+    at: &str,
+    work: &mut Work,
+) -> Checked {
     check_texts(&profile.display_name, &profile.description, at)?;
     check_overrides(&profile.overrides, applications, &format!("{at}.overrides"))?;
     for application in applications {
@@ -122,6 +127,7 @@ fn check_profile(profile: &Profile, applications: &[Application], at: &str) -> C
         if changes.targets.is_some() {
             return Err(invalid(format!("{at}.targets"), "only a deployment names clusters"));
         }
+        work.spend_on(application, &at)?;
         let mut changed = application.clone();
         changes.apply(&mut changed);
         check_changed(changed, &at)?;
@@ -146,16 +152,18 @@ fn check_profile(profile: &Profile, applications: &[Application], at: &str) -> C
     for (position, parameter) in profile.parameters.iter().enumerate() {
         let at = format!("{at}.parameters[{position}]");
         known(&parameter.application, &at)?;
+        let earlier = profile.parameters[..position].iter().filter(|it| it.name == parameter.name);
+        let earlier: Vec<_> = earlier.collect();
         for application in applications.iter().filter(|it| parameter.is_for(&it.name)) {
+            work.spend(500 + 10 * (parameter.name.len() + earlier.len()), &at)?;
             check_name(parameter, application, &at)?;
-            let earlier = &profile.parameters[..position];
-            if earlier.iter().any(|it| it.name == parameter.name && it.is_for(&application.name)) {
+            if earlier.iter().any(|it| it.is_for(&application.name)) {
                 return Err(Code::Duplicate
                     .reject(format!("{} is named twice", parameter.name))
                     .at(at));
             }
         }
-        check_parameter(parameter, &at)?;
+        check_parameter(parameter, &at, work)?;
     }
     for (position, requirement) in profile.requires.iter().enumerate() {
         let at = format!("{at}.requires[{position}]");
@@ -193,14 +201,14 @@ fn check_name(parameter: &Parameter, application: &Application, at: &str) -> Che
     Err(invalid(format!("{at}.name"), message))
 }
 
-fn check_parameter(parameter: &Parameter, at: &str) -> Checked {
+fn check_parameter(parameter: &Parameter, at: &str, work: &mut Work) -> Checked {
     let name = &parameter.name;
     check_texts("", &parameter.description, at)?;
     let validator = format!("{at}.validator");
     if parameter.validator.contains(char::is_control) {
         return Err(invalid(validator, "write control characters as escapes, such as \\n"));
     }
-    parameter.compiled().map_err(|why| {
+    work.compile(parameter, &validator)?.map_err(|why| {
         invalid(&validator, format!("the validator of {name} is not a regular expression: {why}"))
     })?;
     if parameter.secret && !parameter.validator.is_empty() {
@@ -227,8 +235,9 @@ fn check_parameter(parameter: &Parameter, at: &str) -> Checked {
     for (part, text) in
         default.chain(parameter.suggested_values.iter().map(|text| ("suggested_values", text)))
     {
-        if let Some(rule) = parameter.objection(text) {
-            return Err(invalid(format!("{at}.{part}"), format!("{name} {rule}")));
+        let at = format!("{at}.{part}");
+        if let Some(rule) = work.objection(parameter, text, &at)? {
+            return Err(invalid(at, format!("{name} {rule}")));
         }
     }
     Ok(())

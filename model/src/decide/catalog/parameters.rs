@@ -1,5 +1,6 @@
 //! Checks the values that a deployment gives the parameters of its profiles, and reports all problems at once.
 
+use super::work::Work;
 use crate::{
     ClusterOverride, Deployment, DeploymentSpec, DriverKind, Name, Package, Parameter,
     ParameterType, ParameterValues, Profile, Rejection, Targets, Value,
@@ -12,6 +13,8 @@ use std::collections::BTreeMap;
 
 /// Begins the key of a rejection's detail about one parameter. The detail is `PROBLEM: SENTENCE`.
 pub const PARAMETER_DETAIL: &str = "parameter.";
+
+const FIELD: &str = "spec.parameters";
 
 /// Most problems that a rejection lists.
 const LISTED_MAX: usize = 64;
@@ -54,14 +57,21 @@ impl Decision<'_> {
         package: &Package,
     ) -> Result<Option<Rejection>, Rejection> {
         let (profiles, mut problems) = (spec.profiles(package), Problems::new());
+        let declared: usize = profiles.iter().map(|it| it.parameters.len()).sum();
+        let spend = |steps| self.with_work(tenant, |work| work.spend(steps, FIELD));
         for values in all_values(spec) {
             check_size(values)?;
             for (key, value) in values {
-                let is_new = before
-                    .is_none_or(|row| all_values(&row.spec).all(|it| it.get(key) != Some(value)));
-                let secret = self.missing_secret(tenant, value).filter(|_| is_new);
-                if let Some(problem) = problem_of(package, &profiles, values, key, value).or(secret)
-                {
+                spend(5 * declared)?;
+                let mut secret = self.missing_secret(tenant, value);
+                if let Some(row) = before.filter(|_| secret.is_some()) {
+                    spend(50 * row.spec.on_clusters.len())?;
+                    secret.take_if(|_| all_values(&row.spec).any(|it| it.get(key) == Some(value)));
+                }
+                let problem = self.with_work(tenant, |work| {
+                    problem_of(package, &profiles, values, (key, value), work)
+                })?;
+                if let Some(problem) = problem.or(secret) {
                     problems
                         .entry(key.chars().filter(|c| !c.is_control()).take(100).collect())
                         .or_insert(problem);
@@ -73,7 +83,12 @@ impl Decision<'_> {
                 .is_some_and(|row| self.state.users_of(tenant, &row.meta.name).next().is_some());
             let anywhere = is_provider.then(Default::default);
             for (place, entries) in anywhere.into_iter().chain(variants(spec)) {
-                add_missing(package, &Choice::new(package, spec, entries), &place, &mut problems);
+                let layers = entries.len() + 1;
+                let choice = Choice::new(package, spec, entries);
+                let own = choice.profile.iter().flat_map(|it| &it.parameters);
+                let mandatory = own.filter(|it| it.mandatory).count();
+                spend(100 * mandatory * layers * package.applications.len())?;
+                add_missing(package, &choice, &place, &mut problems);
             }
         }
         let is_final = problems.values().any(|(problem, _)| *problem != ParameterProblem::NoSecret);
@@ -100,10 +115,10 @@ fn check_size(values: &ParameterValues) -> check::Checked {
     let size = |value: &Value| if let Value::Literal(text) = value { text.len() } else { 0 };
     let bytes: usize = values.iter().map(|(key, value)| key.len() + size(value)).sum();
     if values.len() > PARAMETERS_MAX {
-        return Err(check::too_many("spec.parameters", values.len(), PARAMETERS_MAX));
+        return Err(check::too_many(FIELD, values.len(), PARAMETERS_MAX));
     }
     if bytes > ENV_MAX_BYTES {
-        return Err(check::too_large("spec.parameters", bytes, ENV_MAX_BYTES));
+        return Err(check::too_large(FIELD, bytes, ENV_MAX_BYTES));
     }
     Ok(())
 }
@@ -113,9 +128,9 @@ fn problem_of(
     package: &Package,
     profiles: &[&Profile],
     values: &ParameterValues,
-    key: &str,
-    value: &Value,
-) -> Option<(ParameterProblem, String)> {
+    (key, value): (&str, &Value),
+    work: &mut Work,
+) -> Result<Option<(ParameterProblem, String)>, Rejection> {
     let (only, name) = key.split_once(':').map_or((None, key), |(only, name)| (Some(only), name));
     let mut is_known = false;
     for parameter in profiles.iter().flat_map(|it| &it.parameters).filter(|it| it.name == name) {
@@ -123,6 +138,7 @@ fn problem_of(
             parameter.is_for(&it.name) && only.is_none_or(|only| only == it.name.as_str())
         });
         let getting: Vec<_> = getting.collect();
+        work.spend(10 * package.applications.len() + 200 * getting.len(), FIELD)?;
         is_known |= !getting.is_empty();
         let mut reached = getting
             .iter()
@@ -130,24 +146,33 @@ fn problem_of(
             .peekable();
         if reached.peek().is_some()
             && let Some(rule) =
-                objection(parameter, value, reached.any(|it| it.driver == DriverKind::Helm))
+                objection(parameter, value, reached.any(|it| it.driver == DriverKind::Helm), work)?
         {
-            return Some((ParameterProblem::Invalid, rule));
+            return Ok(Some((ParameterProblem::Invalid, rule)));
         }
     }
+    if is_known {
+        return Ok(None);
+    }
+    work.spend(100 * profiles.len(), FIELD)?;
     let names: Vec<_> = profiles.iter().map(|profile| profile.name.as_str()).collect();
     let owner = if names.is_empty() {
         "the package".to_owned()
     } else {
         format!("profile {}", names.join(" or "))
     };
-    (!is_known).then(|| (ParameterProblem::Unknown, format!("is not a parameter of {owner}")))
+    Ok(Some((ParameterProblem::Unknown, format!("is not a parameter of {owner}"))))
 }
 
-fn objection(parameter: &Parameter, value: &Value, is_chart: bool) -> Option<String> {
+fn objection(
+    parameter: &Parameter,
+    value: &Value,
+    is_chart: bool,
+    work: &mut Work,
+) -> Result<Option<String>, Rejection> {
     let variable = [("A".to_owned(), value.clone())].into();
     let rule = match value {
-        Value::Literal(text) => return parameter.objection(text),
+        Value::Literal(text) => return work.objection(parameter, text, FIELD),
         Value::DatabaseRef { .. } => "cannot refer to a database: set a variable in `overrides`",
         _ if !parameter.secret
             && (parameter.kind != ParameterType::String || !parameter.validator.is_empty()) =>
@@ -158,9 +183,9 @@ fn objection(parameter: &Parameter, value: &Value, is_chart: bool) -> Option<Str
             "is a value of a chart, so it cannot be a file"
         }
         _ if check::env(&variable, "").is_err() => "names a secret with an invalid key or path",
-        _ => return None,
+        _ => return Ok(None),
     };
-    Some(rule.to_owned())
+    Ok(Some(rule.to_owned()))
 }
 
 /// The combinations of entries that need all mandatory values, each with the words for its clusters. Labels may change, so
@@ -212,7 +237,7 @@ fn rejection(package: &Package, problems: &Problems) -> Option<Rejection> {
     );
     let message =
         format!("parameters of {}@{}: {}", package.meta.name, package.version, texts.join("; "));
-    let rejection = Code::Parameters.reject(message).at("spec.parameters");
+    let rejection = Code::Parameters.reject(message).at(FIELD);
     Some(listed.fold(rejection, |rejection, (key, (problem, text))| {
         rejection.with(&format!("{PARAMETER_DETAIL}{key}"), format!("{}: {text}", problem.as_str()))
     }))

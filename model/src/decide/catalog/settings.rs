@@ -1,9 +1,9 @@
 //! Checks the profiles and overrides of a deployment, and whether it may have its package.
 
-use super::invalid;
+use super::{invalid, work::Work};
 use crate::{
-    Application, Caller, ClusterOverride, DeploymentSpec, Name, Override, Package, Rejection, Role,
-    Scope, Targets,
+    Application, Caller, ClusterOverride, Deployment, DeploymentSpec, LEVEL_BOUNDS, Name, Override,
+    Package, Rejection, Role, Scope, Targets,
     decide::{
         Decision,
         check::{self, Checked},
@@ -40,12 +40,31 @@ pub(super) fn check_changed(mut application: Application, at: &str) -> Checked {
 }
 
 impl Decision<'_> {
-    pub(in crate::decide) fn check_settings(
+    /// Checks profiles, overrides and parameters. If only secrets are missing, returns that rejection instead.
+    ///
+    /// Unchanged ones are not checked again: a stop or restart must not fail for the budget.
+    pub(in crate::decide) fn check_choices(
         &self,
         tenant: &Name,
-        spec: &DeploymentSpec,
+        name: &Name,
+        (before, spec): (Option<&Deployment>, &DeploymentSpec),
         package: &Package,
-    ) -> Checked {
+    ) -> Result<Option<Rejection>, Rejection> {
+        let is_same = before.is_some_and(|Deployment { spec: old, .. }| {
+            old.has_version_of(spec)
+                && (&old.profile, &old.overrides, &old.targets)
+                    == (&spec.profile, &spec.overrides, &spec.targets)
+                && (&old.on_clusters, &old.parameters) == (&spec.on_clusters, &spec.parameters)
+        });
+        if is_same && self.context.feature_level >= LEVEL_BOUNDS {
+            return Ok(None);
+        }
+        self.check_settings(tenant, spec, package)?;
+        self.check_catalog_rules(tenant, name, spec, package)?;
+        self.check_parameters(tenant, before, spec, package)
+    }
+
+    fn check_settings(&self, tenant: &Name, spec: &DeploymentSpec, package: &Package) -> Checked {
         for (name, changes) in &spec.overrides {
             let at = format!("spec.overrides[{name}].targets");
             match &*changes.targets {
@@ -54,7 +73,8 @@ impl Decision<'_> {
                 None => {}
             }
         }
-        check_applications(spec, package, None, "spec")?;
+        self.with_work(tenant, |work| work.checked_profiles.clear());
+        self.with_work(tenant, |work| check_applications(spec, package, None, "spec", work))?;
         for (position, entry) in spec.on_clusters.iter().enumerate() {
             let at = format!("spec.on_clusters[{position}]");
             if entry.clusters == Targets::Required {
@@ -65,13 +85,15 @@ impl Decision<'_> {
                 let message = "the targets of an application belong in spec.overrides";
                 return Err(invalid(format!("{at}.overrides[{name}].targets"), message));
             }
-            check_applications(spec, package, Some(entry), &at)?;
+            self.with_work(tenant, |work| {
+                check_applications(spec, package, Some(entry), &at, work)
+            })?;
         }
         Ok(())
     }
 
     /// Rejects a second deployment of a `single` package, a hidden package, and another package for a provider.
-    pub(in crate::decide) fn check_catalog_rules(
+    fn check_catalog_rules(
         &self,
         tenant: &Name,
         name: &Name,
@@ -127,6 +149,7 @@ fn check_applications(
     package: &Package,
     entry: Option<&ClusterOverride>,
     at: &str,
+    work: &mut Work,
 ) -> Checked {
     let overrides = entry.map_or(&spec.overrides, |entry| &entry.overrides);
     let has_profile = entry.is_some_and(|entry| entry.profile.is_some());
@@ -134,6 +157,12 @@ fn check_applications(
         let name = &application.name;
         let own = overrides.get(name).filter(|changes| **changes.process != Default::default());
         if own.is_none() && !has_profile {
+            continue;
+        }
+        if let Some(profile) =
+            entry.and_then(|it| it.profile.as_ref()).filter(|_| !overrides.contains_key(name))
+            && !work.checked_profiles.insert((profile.clone(), name.clone()))
+        {
             continue;
         }
         let at =
@@ -149,6 +178,8 @@ fn check_applications(
             changed
         };
         let (changed, usual) = (with(entry), with(None));
+        work.spend_on(&changed, &at)?;
+        work.spend_on(&usual, &at)?;
         // A label that changes must not cost a cluster its data.
         if changed.num_partitions != usual.num_partitions
             || changed.process.namespace != usual.process.namespace

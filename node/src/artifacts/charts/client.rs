@@ -2,15 +2,18 @@
 //! are followed here.
 
 use super::locate::Classic;
+use crate::access::{Turn, parsed_size};
 use crate::artifacts::{
-    Artifacts,
+    Artifacts, aside,
     pull::{Progress, of_upstream},
+    spool::of_io,
     upstream::{self, UpstreamError, place},
 };
 use consensus::Ledger;
+use futures::TryStreamExt;
 use model::{Name, RegistryType, Rejection, rejection::Code};
 use reqwest::{Response, StatusCode, Url};
-use std::sync::atomic::Ordering;
+use std::{io::Read, sync::atomic::Ordering};
 use storage::Disk;
 use tonic::Status;
 
@@ -24,16 +27,16 @@ fn host_of(url: &Url) -> String {
 }
 
 impl<L: Ledger, D: Disk> Artifacts<L, D> {
-    /// A whole file of at most `bytes_max`.
+    /// A whole file of at most `bytes_max`, with the turn for its memory.
     pub(super) async fn get_file(
         &self,
         tenant: &Name,
         source: &Classic,
         url: Url,
         (bytes_max, progress): (usize, &Progress),
-    ) -> Result<Vec<u8>, Status> {
+    ) -> Result<(Vec<u8>, Turn), Status> {
         let get = |url| async move { self.request(tenant, source, &url).await };
-        let mut response = upstream::follow(url, get).await?;
+        let response = upstream::follow(url, get).await?;
         let (host, url) = (host_of(response.url()), response.url().clone());
         match response.status() {
             status @ (StatusCode::NOT_FOUND | StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => {
@@ -52,20 +55,21 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
             }
             StatusCode::OK => {
                 progress.total.fetch_add(response.content_length().unwrap_or(0), Ordering::Relaxed);
-                let (mut bytes, lost) = (Vec::new(), |error| {
-                    of_upstream(upstream::failed(&host, &error).after_answer())
-                });
-                while let Some(part) = response.chunk().await.map_err(lost)? {
-                    progress.fetched.fetch_add(part.len() as u64, Ordering::Relaxed);
-                    bytes.extend_from_slice(&part);
-                    if bytes.len() > bytes_max {
-                        return Err(failed(
-                            &host,
-                            format!("{} has more than {} MiB", url.path(), bytes_max >> 20),
-                        ));
-                    }
-                }
-                Ok(bytes)
+                let parts = response
+                    .bytes_stream()
+                    .inspect_ok(|part| {
+                        _ = progress.fetched.fetch_add(part.len() as u64, Ordering::Relaxed)
+                    })
+                    .map_err(|error| of_upstream(upstream::failed(&host, &error).after_answer()));
+                let too_large = || {
+                    failed(&host, format!("{} has more than {} MiB", url.path(), bytes_max >> 20))
+                };
+                let (mut file, size) = self.spool(parts, bytes_max, too_large).await?;
+                let turn = self.file_turn(tenant, parsed_size(size)).await?;
+                let mut bytes = Vec::with_capacity(size as usize);
+                aside(move || file.read_to_end(&mut bytes).map(|_| (bytes, turn)))
+                    .await?
+                    .map_err(of_io)
             }
             status => Err(failed(&host, format!("it answered {status}"))),
         }

@@ -1,14 +1,18 @@
 //! Reads npm packages, and copies those that the tenant has not published from its other registries.
 
 use super::{NpmPlace, NpmStore};
+use crate::access::Turn;
 use crate::artifacts::{
     aside, lock,
+    spool::TempFile,
     upstream::{self, UpstreamError, place},
 };
-use artifact::npm::{Packument, TARBALL_BYTES_MAX, verify};
+use artifact::npm::{Document, Packument, TARBALL_BYTES_MAX, verify};
 use consensus::Ledger;
-use model::{Blob, Name, Registry, State};
+use futures::TryStreamExt;
+use model::{Blob, NPM_METADATA, Name, Registry, State};
 use reqwest::{StatusCode, header::ACCEPT};
+use serde_json::Value;
 use std::time::Duration;
 use storage::Disk;
 use tokio::time::Instant;
@@ -24,15 +28,22 @@ fn failed(registry: &Registry, problem: impl std::fmt::Display) -> Status {
 }
 
 impl<L: Ledger, D: Disk> NpmStore<L, D> {
-    /// The metadata of a package with versions. A copy is also served while its registry fails.
-    pub(crate) async fn package(&self, at: &NpmPlace) -> Result<Packument, Status> {
-        let (state, key) = (self.state().await?, (at.tenant.clone(), at.repository()));
-        let mut package = self.stored(&state, &key.0, &key.1).await?;
+    /// The metadata of a package with versions, and the turn for its memory. A copy is also served while its registry fails.
+    pub(crate) async fn package(&self, at: &NpmPlace) -> Result<(Packument, Turn), Status> {
+        let (mut state, key) = (self.state().await?, (at.tenant.clone(), at.repository()));
+        let is_copy = super::is_copy(&state, &key.0, &key.1);
+        // After a restore the bytes of a copy may be gone.
+        let mut is_stored =
+            match state.tagged(&key.0, &key.1, NPM_METADATA).and_then(|(_, row)| row.blob()) {
+                Some(blob) => !is_copy || self.artifacts.is_available(&key.0, blob).await,
+                None => false,
+            };
         let is_fresh = lock(&self.asked).get(&key).is_some_and(|at| at.elapsed() < FRESH);
-        if package.as_ref().is_none_or(|it| it.is_copy && !is_fresh) {
+        if !is_stored || is_copy && !is_fresh {
             match self.copy(&state, at).await {
-                Ok(new) => package = new.or(package),
-                Err(error) if package.is_none() => return Err(error),
+                Ok(false) => {}
+                Ok(true) => (state, is_stored) = (self.state().await?, true),
+                Err(error) if !is_stored => return Err(error),
                 Err(error) => tracing::warn!(
                     package = at.name,
                     error = error.message(),
@@ -43,37 +54,54 @@ impl<L: Ledger, D: Disk> NpmStore<L, D> {
             if asked.len() >= ASKED_MAX {
                 asked.clear();
             }
-            asked.extend(package.as_ref().map(|_| (key, Instant::now())));
+            asked.extend(is_stored.then(|| (key.clone(), Instant::now())));
         }
-        package.filter(|it| !it.versions.is_empty()).ok_or_else(|| at.missing())
+        let turn = self.turn(&key.0, &key.1, 0).await?;
+        let package = self.stored((&state, &turn), &key.0, &key.1).await?;
+        let package = package.filter(|it| !it.versions.is_empty()).ok_or_else(|| at.missing())?;
+        Ok((package, turn))
     }
 
     /// Stores the metadata of the first registry that has the package. One that fails is not passed over: the next might
     /// have another package of that name.
-    async fn copy(&self, state: &State, at: &NpmPlace) -> Result<Option<Packument>, Status> {
+    async fn copy(&self, state: &State, at: &NpmPlace) -> Result<bool, Status> {
         for registry in state.npm_registries(&at.tenant) {
-            let Some(bytes) = self.get(&at.tenant, registry, &at.name.replace('/', "%2f")).await?
+            let Some((text, size)) =
+                self.get(&at.tenant, registry, &at.name.replace('/', "%2f")).await?
             else {
                 continue;
             };
-            let other = aside(move || Packument::read_foreign(&bytes))
-                .await?
-                .ok_or_else(|| failed(registry, "its answer is not JSON"))?;
-            if other["time"]["unpublished"].is_object() {
-                return Ok(None);
+            let turn = self.turn(&at.tenant, &at.repository(), size).await?;
+            let (other, turn) = aside(move || (Document::of_registry(text), turn)).await?;
+            let other = other.map_err(|error| failed(registry, error))?;
+            if other.is_unpublished() {
+                return Ok(false);
             }
-            let copy = |package: &mut Packument, served: &dyn Fn(&str) -> bool| {
+            let registry = registry.clone();
+            let copy = move |package: &mut Packument, served: &dyn Fn(&str) -> bool| {
                 // The tenant may have published the name meanwhile.
-                let is_own = !package.is_copy && *package != Packument::new(&at.name);
+                let is_own = !package.is_copy && *package != Packument::new(&package.name);
                 if is_own {
                     Ok(())
                 } else {
-                    package.copy(&other, served).map_err(|error| failed(registry, error))
+                    package.copy(&other, served).map_err(|error| failed(&registry, error))
                 }
             };
-            return self.change(at, None, copy).await.map(Some);
+            return self.change((at, &turn), None, copy).await.map(|()| true);
         }
-        Ok(None)
+        Ok(false)
+    }
+
+    /// The field `dist` of a copied version, and the usual path of its tarball. The error says whether the package is a copy.
+    async fn source(
+        &self,
+        at: &NpmPlace,
+        version: &str,
+    ) -> Result<Result<(Value, String), bool>, Status> {
+        let (package, _turn) = self.package(at).await?;
+        let manifest = package.versions.get(version).filter(|_| package.is_copy);
+        let source = manifest.map(|it| (it.value()["dist"].take(), package.tarball_path(version)));
+        Ok(source.ok_or(package.is_copy))
     }
 
     /// The tarball of a version. That of a copy is fetched once.
@@ -86,35 +114,33 @@ impl<L: Ledger, D: Disk> NpmStore<L, D> {
         {
             return Ok(blob);
         }
-        let mut package = self.package(at).await?;
-        if package.is_copy && !package.versions.contains_key(version) {
-            // A lock file may know a newer version than the copy.
-            package = self.copy(&state, at).await?.unwrap_or(package);
+        let mut source = self.source(at, version).await?;
+        // A lock file may know a newer version than the copy.
+        if source == Err(true) && self.copy(&state, at).await? {
+            source = self.source(at, version).await?;
         }
-        let missing = || Status::not_found(format!("{} has no version {version:.100}", at.name));
-        let dist =
-            &package.versions.get(version).filter(|_| package.is_copy).ok_or_else(missing)?["dist"];
+        let missing = Status::not_found(format!("{} has no version {version:.100}", at.name));
+        let Ok((dist, usual_path)) = source else { return Err(missing) };
         for registry in state.npm_registries(&at.tenant) {
             // Metadata must not send a control node, or its credentials, to another place.
             let own = format!("{}/", place::url(&registry.address));
             let stated = dist["tarball"].as_str().and_then(|url| url.strip_prefix(&own));
-            let path = stated.map_or_else(|| package.tarball_path(version), str::to_owned);
-            let Some(bytes) = self.get(&at.tenant, registry, &path).await? else { continue };
-            let sums = dist.clone();
-            let bytes = aside(move || verify(&sums, &bytes).map(|()| bytes))
+            let path = stated.unwrap_or(&usual_path);
+            let Some((mut file, _)) = self.get(&at.tenant, registry, path).await? else { continue };
+            let (file, dist) = aside(move || verify(&dist, &mut file).map(|()| (file, dist)))
                 .await?
                 .map_err(|error| failed(registry, error))?;
-            let blob = self.keep(&at.tenant, &bytes).await?;
-            let is_same = |now: &mut Packument, _: &dyn Fn(&str) -> bool| {
-                now.versions
-                    .get(version)
-                    .filter(|it| now.is_copy && it["dist"] == *dist)
-                    .map(drop)
-                    .ok_or_else(missing)
+            let (blob, name) =
+                (self.artifacts.keep_temp_file(&at.tenant, file).await?, version.to_owned());
+            let is_same = move |now: &mut Packument, _: &dyn Fn(&str) -> bool| {
+                let same =
+                    now.versions.get(&name).filter(|it| now.is_copy && it.value()["dist"] == dist);
+                same.map(drop).ok_or_else(|| missing.clone())
             };
-            return self.change(at, Some((version, blob)), is_same).await.map(|_| blob);
+            let turn = self.turn(&at.tenant, &at.repository(), 0).await?;
+            return self.change((at, &turn), Some((version, blob)), is_same).await.map(|()| blob);
         }
-        Err(missing())
+        Err(missing)
     }
 
     /// A file of a registry; `None` if it has none.
@@ -123,8 +149,8 @@ impl<L: Ledger, D: Disk> NpmStore<L, D> {
         tenant: &Name,
         registry: &Registry,
         path: &str,
-    ) -> Result<Option<Vec<u8>>, Status> {
-        let mut response = self.follow(tenant, registry, path).await?;
+    ) -> Result<Option<(TempFile, u64)>, Status> {
+        let response = self.follow(tenant, registry, path).await?;
         match response.status() {
             StatusCode::NOT_FOUND => return Ok(None),
             status if !status.is_success() => {
@@ -132,18 +158,11 @@ impl<L: Ledger, D: Disk> NpmStore<L, D> {
             }
             _ => {}
         }
-        let mut bytes = Vec::new();
-        while let Some(part) = response
-            .chunk()
-            .await
-            .map_err(|error| failed(registry, upstream::failed("its download", &error)))?
-        {
-            bytes.extend_from_slice(&part);
-            if bytes.len() > TARBALL_BYTES_MAX {
-                return Err(failed(registry, "it sent more than 256 MiB"));
-            }
-        }
-        Ok(Some(bytes))
+        let parts = response
+            .bytes_stream()
+            .map_err(|error| failed(registry, upstream::failed("its download", &error)));
+        let too_large = || failed(registry, "it sent more than 256 MiB");
+        self.artifacts.spool(parts, TARBALL_BYTES_MAX, too_large).await.map(Some)
     }
 
     /// Follows redirects itself, so that only the registry gets its credentials.

@@ -162,6 +162,7 @@ impl ThreeNodeCluster {
                 started_at: clock.now(),
                 web: Default::default(),
                 backups: Default::default(),
+                turns: Default::default(),
             };
             nodes.push(ClusterNode::start(context, (&bundle, incoming), folder).await);
         }

@@ -200,7 +200,7 @@ impl<L: Ledger> Merge<L> {
             follow: self.asked.follow,
             tail_lines: Some(self.asked.tail_lines),
             timestamps: true,
-            since_ms: None,
+            ..Default::default()
         };
         let (logs, own) = (self.logs.clone(), copy.clone());
         let mut splitter = Splitter {

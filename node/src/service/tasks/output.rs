@@ -1,4 +1,6 @@
 //! Streams the output of one run: from its host while that has it, and otherwise the end that the state keeps.
+//!
+//! Only the host knows the values of secrets that a run got, so it masks them.
 
 use super::Found;
 use crate::{
@@ -8,9 +10,12 @@ use crate::{
 use api::{BoxStream, reason::bad_field, v1};
 use consensus::Ledger;
 use futures::{StreamExt, stream};
-use model::{Contact, JobKey, Slot, TaskKey, TaskProgress, TaskRun, TaskState, Uid};
+use model::{
+    Contact, JobKey, LEVEL_BOUNDS, Slot, TaskKey, TaskProgress, TaskRun, TaskState, Uid,
+    named_secrets,
+};
 use std::{collections::BTreeMap, time::Duration};
-use tonic::Status;
+use tonic::{Code, Status};
 
 const POLL: Duration = Duration::from_millis(50);
 
@@ -23,6 +28,8 @@ struct Attempt {
     /// By stream: bytes sent to the reader, and bytes read since the log was last opened.
     bytes: BTreeMap<i32, (usize, usize)>,
     is_complete: bool,
+    /// Whether the host cannot mask it.
+    is_withheld: bool,
 }
 
 struct Reader<L: Ledger> {
@@ -31,6 +38,7 @@ struct Reader<L: Ledger> {
     uid: Uid,
     number: u64,
     follow: bool,
+    masked: bool,
     attempt: Attempt,
     live: Option<Chunks>,
     /// Whether the host was asked once more after the run had ended.
@@ -44,6 +52,7 @@ pub(super) fn read<L: Ledger>(
     sessions: Sessions<L>,
     found: &Found,
     asked: &v1::ReadTaskOutputRequest,
+    masked: bool,
 ) -> Result<Chunks, Status> {
     let named =
         found.targets().filter(|(key, _)| asked.target.is_empty() || key.target() == asked.target);
@@ -72,8 +81,19 @@ pub(super) fn read<L: Ledger>(
     }
     let (key, uid, follow) = ((*key).clone(), row.uid, asked.follow);
     let (attempt, live, has_asked, is_over, end) = Default::default();
-    let reader =
-        Reader { sessions, key, uid, number, follow, attempt, live, has_asked, is_over, end };
+    let reader = Reader {
+        sessions,
+        key,
+        uid,
+        number,
+        follow,
+        masked,
+        attempt,
+        live,
+        has_asked,
+        is_over,
+        end,
+    };
     Ok(Box::pin(stream::unfold(reader, |mut reader| async move {
         reader.next().await.map(|chunk| (chunk, reader))
     })))
@@ -118,6 +138,8 @@ impl<L: Ledger> Reader<L> {
     async fn next_live(&mut self) -> Option<v1::LogsChunk> {
         loop {
             let item = self.live.as_mut()?.next().await;
+            self.attempt.is_withheld =
+                matches!(&item, Some(Err(it)) if it.code() == Code::PermissionDenied);
             let Some(Ok(mut chunk)) = item else {
                 (self.live, self.attempt.is_complete) = (None, item.is_none());
                 tokio::time::sleep(POLL).await;
@@ -135,12 +157,23 @@ impl<L: Ledger> Reader<L> {
 
     async fn open(&mut self, run: &TaskRun) -> Option<Chunks> {
         let (key, host) = (&self.key, run.host.clone()?);
-        let contact = self
-            .sessions
-            .context()
-            .ledger
-            .read(|state| state.host(&key.tenant, &host).map(|row| row.contact));
-        let Some(Contact::Connected { node, .. }) = contact else { return None };
+        let (node, is_withheld) = self.sessions.context().ledger.read(|state| {
+            let row = state.host(&key.tenant, &host)?;
+            // An earlier agent or control node would send the exact bytes.
+            let can_mask = row.agent.feature_level.min(state.globals.feature_level) >= LEVEL_BOUNDS;
+            let order = state.tasks.get(key).and_then(|it| it.order.as_ref());
+            let has_no_secret = order.is_some_and(|order| {
+                order.schedule.is_none()
+                    && order.run == self.number
+                    && named_secrets(order.workload.env.values()).next().is_none()
+            });
+            let Contact::Connected { node, .. } = row.contact else { return None };
+            Some((node, self.masked && !can_mask && !has_no_secret))
+        })?;
+        self.attempt.is_withheld = is_withheld;
+        if is_withheld {
+            return None;
+        }
         // The slot alone names an attempt on its host.
         let (tenant, name) = (key.tenant.clone(), key.owner.name().clone());
         let job = JobKey {
@@ -152,7 +185,12 @@ impl<L: Ledger> Reader<L> {
         };
         let job = Some(api::convert::job::key_to_proto(&job));
         self.attempt.bytes.values_mut().for_each(|(_, read)| *read = 0);
-        let asked = v1::ReadLogsRequest { job, follow: self.follow, ..Default::default() };
+        let asked = v1::ReadLogsRequest {
+            job,
+            follow: self.follow,
+            masked: self.masked,
+            ..Default::default()
+        };
         open_on(&self.sessions, (key.tenant.clone(), host), node, asked).await.ok()
     }
 
@@ -163,7 +201,9 @@ impl<L: Ledger> Reader<L> {
         if self.attempt.is_complete && (has_part || !has_ended) {
             return None;
         }
-        if !has_ended && self.attempt.slot > 0 {
+        if self.attempt.is_withheld && !has_part {
+            self.end = (!has_ended).then(|| rejected(api::reason::cannot_mask()));
+        } else if !has_ended && self.attempt.slot > 0 {
             self.end = Some(api::status::host_not_connected());
         } else if self.follow && (has_part || progress.output_cut) {
             self.end = Some(Status::data_loss("the host could not send all of the output"));

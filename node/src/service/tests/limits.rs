@@ -94,7 +94,8 @@ async fn slow_reads_of_one_tenant_do_not_block_others() {
         let mut tenants = v1::tenants_client::TenantsClient::new(channel.clone());
         tenants.get(get(of, 0)).await.unwrap();
     }
-    let denied = tenants.get(get("beta", 0)).await.unwrap_err();
+    let mut stranger = v1::tenants_client::TenantsClient::new(beta.clone());
+    let denied = stranger.get(get("acme", 0)).await.unwrap_err();
     assert_eq!(
         denied.code(),
         Code::NotFound,

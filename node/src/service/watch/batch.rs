@@ -6,15 +6,15 @@
 
 use super::{
     Watcher, ended,
-    filter::tenant_of,
     queue::{BatchSize, QueueSpace, SizedEvent},
 };
+use crate::journal::{Entry, Journal};
 use api::{
     convert::watch::{self as convert, EventContext},
     v1,
 };
-use consensus::{Ledger, WatchError, WatchEvent, WatchStream};
-use model::{Caller, Revision};
+use consensus::{Ledger, WatchError};
+use model::Revision;
 use std::{pin::pin, time::Duration};
 use storage::Failpoint;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -69,8 +69,8 @@ impl<L: Ledger> Watcher<L> {
     /// continues after this revision, and `before` is the revision to resume from after a timeout.
     pub(super) async fn send_event(
         &mut self,
-        mut event: WatchEvent,
-        events: &mut WatchStream,
+        mut event: Entry,
+        events: &mut Journal<L>,
         before: Revision,
     ) -> Result<bool, Status> {
         self.call.check_not_expired(self.context.clock.now())?;
@@ -113,18 +113,13 @@ impl<L: Ledger> Watcher<L> {
 
     /// Makes a batch of the changes from index `from` that pass the filter: at least one, and more
     /// up to `bytes_max`. The last message of the revision is marked.
-    fn batch(&self, event: &WatchEvent, from: usize, bytes_max: usize) -> EventBatch {
-        let moment = EventContext {
-            revision: event.revision,
-            time: event.time,
-            caller: self.shown_caller(event),
-        };
+    fn batch(&self, event: &Entry, from: usize, bytes_max: usize) -> EventBatch {
+        let caller = event.caller.to_string();
+        let moment = EventContext { revision: event.revision, time: event.time, caller: &caller };
         let previous = self.call.request.include_previous;
         let mut batch = EventBatch::default();
         for (at, change) in event.changes.iter().enumerate().skip(from) {
-            if self.begins.is_some_and(|begins| event.time < begins)
-                || !self.filter.passes_change(change, self.sees_grants)
-            {
+            if !self.filter.passes_change(change, self.sees_grants) {
                 continue;
             }
             let Some(message) = convert::event(&moment, change, previous) else { continue };
@@ -139,31 +134,15 @@ impl<L: Ledger> Watcher<L> {
         batch
     }
 
-    /// The caller of a revision, unless it acted in another tenant and has no role in the watched one.
-    fn shown_caller<'a>(&self, event: &'a WatchEvent) -> &'a Caller {
-        let Some(own) = self.filter.requirement().1 else { return &event.caller };
-        let mut tenants = event.changes.iter().filter_map(|change| tenant_of(&change.key));
-        let is_stranger = tenants.any(|tenant| tenant != own)
-            && match &event.caller {
-                Caller::Agent { tenant, .. } => tenant != own,
-                Caller::Operator(name) => self
-                    .context
-                    .ledger
-                    .read(|state| state.roles_of(name, Some(own)).next().is_none()),
-                Caller::System | Caller::Node(_) => false,
-            };
-        if is_stranger { &Caller::System } else { &event.caller }
-    }
-
     /// Waits for queue space for a batch of `event` and returns both; `None` if the client
     /// disconnected.
     async fn wait(
         &self,
         size: BatchSize,
-        event: WatchEvent,
-        events: &mut WatchStream,
+        event: Entry,
+        events: &mut Journal<L>,
         before: Revision,
-    ) -> Result<Option<(QueueSpace, WatchEvent)>, Status> {
+    ) -> Result<Option<(QueueSpace, Entry)>, Status> {
         let now = Instant::now();
         let until = now + Duration::from_millis(self.config.send_ms);
         let mut space = pin!(self.queue.space(size));
@@ -172,7 +151,7 @@ impl<L: Ledger> Watcher<L> {
         }
         let revision = event.revision;
         drop(event);
-        *events = self.context.ledger.watch(before).map_err(|_gone| lagged(before))?;
+        events.return_to(before).map_err(|_gone| lagged(before))?;
         let space = timeout_at(until, space).await.map_err(|_elapsed| lagged(before))?;
         let Some(space) = space else { return Ok(None) };
         match events.try_next() {

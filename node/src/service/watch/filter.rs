@@ -1,6 +1,7 @@
 //! Decides which changes a watch sends.
 
 use super::{EVERYTHING, ONE_TENANT};
+use crate::journal::tenant_of;
 use api::{
     access::Requirement, limits::WATCH_RESOURCES_MAX, reason::bad_field, selector::Selector, v1,
 };
@@ -185,34 +186,6 @@ fn labels(row: &Row) -> Option<&Labels> {
         _ => return None,
     };
     Some(&meta.labels)
-}
-
-/// The tenant whose viewers may see a row; `None` for rows of the whole cluster, role bindings and
-/// tokens.
-pub(super) fn tenant_of(key: &Key) -> Option<&Name> {
-    match key {
-        Key::Tenant(tenant)
-        | Key::Host(tenant, _)
-        | Key::Cluster(tenant, _)
-        | Key::Image(tenant, _)
-        | Key::Package(tenant, ..)
-        | Key::Deployment(tenant, _)
-        | Key::DeploymentCluster(tenant, ..)
-        | Key::Object(tenant, ..)
-        | Key::Content(tenant, ..) => Some(tenant),
-        Key::Job(key) => Some(&key.tenant),
-        Key::Task(key) | Key::TaskRun(key, _) => Some(&key.tenant),
-        Key::Volume(key) => Some(&key.tenant),
-        Key::Release(key) => Some(&key.tenant),
-        Key::Run(key) => Some(&key.release.tenant),
-        Key::Binding(..)
-        | Key::Token(_)
-        | Key::Node(_)
-        | Key::Tombstone(..)
-        | Key::Request(_)
-        | Key::RemovedNode(_)
-        | Key::Frozen(..) => None,
-    }
 }
 
 #[cfg(test)]

@@ -151,6 +151,7 @@ impl SessionFixture {
             started_at: clock.now(),
             web: Default::default(),
             backups: Default::default(),
+            turns: Default::default(),
         };
         let network = MemoryNetwork::default();
         let raft_group: Arc<dyn RaftGroup> = Arc::new(SingleNodeGroup(ledger));

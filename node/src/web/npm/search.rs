@@ -9,6 +9,9 @@ use tonic::Status;
 
 const SIZE: usize = 20;
 const SIZE_MAX: usize = 250;
+/// All matches are in memory together.
+const KEYWORDS_MAX: usize = 100;
+const KEYWORD_BYTES_MAX: usize = 100;
 
 impl<L: Ledger, D: Disk> Npm<L, D> {
     /// The packages with all words of the query in their name, description or keywords.
@@ -26,7 +29,8 @@ impl<L: Ledger, D: Disk> Npm<L, D> {
             .filter(|it| !crate::artifacts::npm::is_copy(&state, tenant, it))
             .collect();
         for repository in published {
-            let package = match self.0.stored(&state, tenant, &repository).await {
+            let turn = self.0.turn(tenant, &repository, 0).await?;
+            let package = match self.0.stored((&state, &turn), tenant, &repository).await {
                 Ok(Some(package)) => package,
                 Ok(None) => continue,
                 // One package whose bytes are lost must not hide all others.
@@ -41,8 +45,11 @@ impl<L: Ledger, D: Disk> Npm<L, D> {
                 .into_iter()
                 .flatten()
                 .filter_map(Value::as_str)
+                .filter(|word| word.len() <= KEYWORD_BYTES_MAX)
+                .take(KEYWORDS_MAX)
                 .collect();
-            let description = latest["description"].as_str().unwrap_or_default();
+            let description =
+                format!("{:.1000}", latest["description"].as_str().unwrap_or_default());
             let text =
                 format!("{} {description} {}", package.name, keywords.join(" ")).to_lowercase();
             if !latest.is_null() && words.split_whitespace().all(|word| text.contains(word)) {

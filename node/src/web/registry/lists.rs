@@ -6,6 +6,7 @@ use super::{
     full,
     manifests::Manifest,
 };
+use crate::access::parsed_size;
 use consensus::Ledger;
 use hyper::{
     Response,
@@ -13,8 +14,12 @@ use hyper::{
 };
 use identity::Principal;
 use model::{ContentDigest, ContentName, ContentValue, Name, Repository, Role, State};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 use storage::Disk;
+
+/// A page of referrers ends after manifests of this size.
+const REFERRERS_PAGE_BYTES: u64 = 1 << 20;
 
 const INDEX: &str = "application/vnd.oci.image.index.v1+json";
 const FILTERS: HeaderName = HeaderName::from_static("oci-filters-applied");
@@ -108,9 +113,19 @@ impl<L: Ledger, D: Disk> Registry<L, D> {
         let wanted = query.get("artifactType");
         let mut manifests = self.statements_about(access, &digest);
         manifests.retain(|it| wanted.is_none_or(|wanted| it["artifactType"] == wanted));
-        for (digest, row) in found {
+        let (subject, last, mut size, mut next) = (digest, query.get("last"), 0, None);
+        if last.is_some() {
+            manifests.clear();
+        }
+        let memory = parsed_size(found.iter().map(|(_, row)| row.blob.size_bytes).sum());
+        let _turn = self.artifacts.file_turn(&access.tenant, memory).await?;
+        let mut found =
+            found.into_iter().filter(|(digest, _)| last < Some(digest.as_str())).peekable();
+        while let Some((digest, row)) = found.next_if(|_| size < REFERRERS_PAGE_BYTES) {
+            size += row.blob.size_bytes;
+            next = Some(digest.clone());
             let bytes = self.artifacts.whole_content(&access.tenant, row.blob).await?;
-            let Ok(manifest) = serde_json::from_slice::<Manifest>(&bytes) else { continue };
+            let Ok(manifest) = artifact::container::json::<Manifest>(&bytes) else { continue };
             // An image manifest without an artifact type has that of its configuration.
             let kind = manifest.artifact_type.or(manifest.config.map(|it| it.media_type));
             if wanted.is_some() && kind.as_deref() != wanted {
@@ -132,6 +147,15 @@ impl<L: Ledger, D: Disk> Registry<L, D> {
         let index = json!({"schemaVersion": 2, "mediaType": INDEX, "manifests": manifests});
         let mut response = Response::new(full(index.to_string()));
         add(response.headers_mut(), CONTENT_TYPE, INDEX);
+        if let Some(last) = next.filter(|_| found.peek().is_some()) {
+            let filter = wanted.map(|it| utf8_percent_encode(it, NON_ALPHANUMERIC));
+            let filter = filter.map(|it| format!("&artifactType={it}")).unwrap_or_default();
+            let link = format!(
+                "</v2/{}/referrers/{subject}?last={last}{filter}>; rel=\"next\"",
+                access.name()
+            );
+            add(response.headers_mut(), LINK, &link);
+        }
         if wanted.is_some() {
             add(response.headers_mut(), FILTERS, "artifactType");
         }

@@ -5,6 +5,10 @@ use super::{
     failure::{Code, Failure},
     full,
 };
+use crate::{
+    access::{Party, Share, parsed_size},
+    artifacts::aside,
+};
 use artifact::container::DOCUMENT_BYTES_MAX;
 use bytes::{Bytes, BytesMut};
 use consensus::Ledger;
@@ -93,7 +97,7 @@ impl Parts {
     /// Reads a manifest that was sent with this media type.
     fn of(bytes: &[u8], sent: Option<String>) -> Result<Self, Failure> {
         let invalid = |message: String| Failure::new(Code::ManifestInvalid, message);
-        let manifest: Manifest = serde_json::from_slice(bytes)
+        let manifest: Manifest = artifact::container::json(bytes)
             .map_err(|bad| invalid(format!("the manifest cannot be read: {bad}")))?;
         let media_type = match (sent, &manifest.media_type) {
             (Some(sent), Some(own)) if sent != *own => {
@@ -172,8 +176,14 @@ impl<L: Ledger, D: Disk> Registry<L, D> {
         self.check_level(access)?;
         let sent = request.headers().get(CONTENT_TYPE).and_then(|it| it.to_str().ok());
         let sent = sent.map(|it| it.split(';').next().unwrap_or(it).trim().to_owned());
-        let bytes = self.read(request).await?;
-        let Parts { media_type, uses: wanted, subject } = Parts::of(&bytes, sent)?;
+        let mut memory =
+            self.context().turns.bodies.open(Some(Party::Tenant(access.tenant.clone())));
+        let bytes = self.read(request, &mut memory).await?;
+        let turn =
+            self.artifacts.file_turn(&access.tenant, parsed_size(bytes.len() as u64)).await?;
+        let text = bytes.clone();
+        let Parts { media_type, uses: wanted, subject } =
+            aside(move || (Parts::of(&text, sent), turn)).await?.0?;
         let mut uses = Vec::new();
         for used in wanted {
             // An export has only the architectures that its installation had copied.
@@ -207,7 +217,7 @@ impl<L: Ledger, D: Disk> Registry<L, D> {
         Ok(response)
     }
 
-    async fn read(&self, request: Request<Body>) -> Result<Bytes, Failure> {
+    async fn read(&self, request: Request<Body>, memory: &mut Share) -> Result<Bytes, Failure> {
         let limit = Duration::from_millis(self.context().config.server.call_timeout_ms);
         let (mut body, mut bytes, until) =
             (request.into_body(), BytesMut::new(), Instant::now() + limit);
@@ -222,6 +232,9 @@ impl<L: Ledger, D: Disk> Registry<L, D> {
         {
             let frame = frame.map_err(|error| broken(error.to_string()))?;
             if let Ok(part) = frame.into_data() {
+                if !memory.grow(part.len()) {
+                    return Err(api::status::overloaded().into());
+                }
                 bytes.extend_from_slice(&part);
             }
             if bytes.len() as u64 > DOCUMENT_BYTES_MAX {

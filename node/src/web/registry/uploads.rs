@@ -15,7 +15,7 @@ use hyper::{
     HeaderMap, Request, Response, StatusCode,
     header::{CONTENT_RANGE, HeaderName, LOCATION, RANGE},
 };
-use model::{Blob, Command, ContentDigest, ContentName, ContentValue, Digest, State};
+use model::{Blob, Command, ContentDigest, ContentName, ContentValue, Digest, Name, State};
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -69,11 +69,25 @@ impl<L: Ledger, D: Disk> Registry<L, D> {
     }
 
     /// Removes uploads that no client has continued for `artifacts.upload_idle_ms`.
-    pub(in crate::web) async fn expire_uploads(&self) {
-        let limit = Duration::from_millis(self.context().config.artifacts.upload_idle_ms);
+    pub(in crate::web) fn expire_uploads(&self) {
+        self.remove_idle(None, self.context().config.artifacts.upload_idle_ms);
+    }
+
+    /// Whether the node and the tenant's share have room for another upload.
+    fn has_room(&self, tenant: &Name) -> bool {
+        let uploads = self.uploads();
+        let own = uploads.0.values().filter(|upload| upload.place.0 == *tenant).count();
+        let free = self.context().config.web.uploads_max.saturating_sub(uploads.0.len());
+        crate::access::is_fair(own as u64, free as u64)
+    }
+
+    /// Removes the idle uploads of one tenant, or of all.
+    fn remove_idle(&self, tenant: Option<&Name>, limit_ms: u64) {
+        let limit = Duration::from_millis(limit_ms);
         let idle: Vec<_> = {
             let uploads = self.uploads();
             let idle = uploads.0.iter().filter(|(_, upload)| upload.idle() >= limit);
+            let idle = idle.filter(|(_, upload)| tenant.is_none_or(|it| upload.place.0 == *it));
             idle.map(|(id, upload)| (id.clone(), upload.clone())).collect()
         };
         for (id, upload) in idle {
@@ -100,10 +114,19 @@ impl<L: Ledger, D: Disk> Registry<L, D> {
                 return self.name_blob(access, digest, blob).await;
             }
         }
-        let max = self.context().config.web.uploads_max;
-        if self.uploads().0.len() >= max {
-            let message =
-                format!("{max} uploads are in progress, which is the limit; try again later");
+        if !self.has_room(&access.tenant) {
+            // The uploads of others count only for a tenant that has none.
+            let has_own = self.uploads().0.values().any(|upload| upload.place.0 == access.tenant);
+            self.remove_idle(
+                has_own.then_some(&access.tenant),
+                self.context().config.artifacts.stall_ms,
+            );
+        }
+        if !self.has_room(&access.tenant) {
+            let max = self.context().config.web.uploads_max;
+            let message = format!(
+                "the tenant has its share of the node's {max} uploads in progress; try again later"
+            );
             return Err(Failure::new(Code::TooManyRequests, message));
         }
         let id = self.artifacts.push_id()?;

@@ -1,0 +1,188 @@
+//! Replaces the values of secrets in the output of a task with `***`.
+//!
+//! The output arrives in pieces that may end anywhere, so bytes that could begin a value are held back. The result does not
+//! depend on the pieces: a reader that connects again skips what it has by counting bytes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use identity::Secret;
+use percent_encoding::percent_decode;
+use serde_json::Value;
+
+/// Shorter values stay in the output: hiding them would destroy it.
+const BYTES_MIN: usize = 4;
+const MASK: &[u8] = b"***";
+
+/// The texts to hide, by their first bytes.
+type Texts = BTreeMap<[u8; BYTES_MIN], BTreeSet<Vec<u8>>>;
+
+/// The mask for one stream.
+#[derive(Clone)]
+pub(crate) struct Mask {
+    texts: Arc<Texts>,
+    /// For each byte, whether a text begins with it.
+    begins: [bool; 256],
+    held: Vec<u8>,
+    /// Number of next bytes that belong to the last `***`.
+    covered: usize,
+}
+
+/// The forms in which programs print a value: whole, line by line, in JSON, and the passwords in it.
+fn forms(value: &[u8]) -> Vec<Vec<u8>> {
+    let lines = value.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
+    let mut forms: Vec<Vec<u8>> = lines.chain([value.trim_ascii()]).map(Vec::from).collect();
+    if let Ok(text) = std::str::from_utf8(value.trim_ascii()) {
+        forms.extend(in_json(text).map(String::into_bytes));
+        let passwords = text.lines().filter_map(|url| {
+            Some(url.split_once("://")?.1.split_once('@')?.0.split_once(':')?.1.as_bytes())
+        });
+        forms.extend(passwords.flat_map(|it| [it.to_vec(), percent_decode(it).collect()]));
+        // A file of credentials may be printed with other line breaks.
+        let fields = Some(text).filter(|text| model::check_json_size(text.as_bytes()).is_ok());
+        let mut open =
+            Vec::from_iter(fields.and_then(|text| serde_json::from_str::<Value>(text).ok()));
+        while let Some(value) = open.pop() {
+            match value {
+                Value::Object(fields) => open.extend(fields.into_values()),
+                Value::Array(items) => open.extend(items),
+                Value::String(text) if text.len() >= 2 * BYTES_MIN => {
+                    forms.extend(
+                        in_json(&text)
+                            .chain(text.lines().map(str::to_owned))
+                            .map(String::into_bytes),
+                    );
+                }
+                _ => {}
+            }
+        }
+    }
+    forms
+}
+
+/// A text as the content of a JSON string: plain, in ASCII as from Python, and safe for HTML as from Go.
+fn in_json(text: &str) -> impl Iterator<Item = String> + use<> {
+    let json = Value::from(text).to_string();
+    let rules: [fn(char) -> bool; 3] =
+        [|_| false, |c| !c.is_ascii(), |c| "<>&\u{2028}\u{2029}".contains(c)];
+    rules.into_iter().map(move |is_escaped| {
+        let mut form = String::new();
+        for letter in json[1..json.len() - 1].chars() {
+            match is_escaped(letter) {
+                true => form.extend(
+                    letter.encode_utf16(&mut [0; 2]).iter().map(|unit| format!("\\u{unit:04x}")),
+                ),
+                false => form.push(letter),
+            }
+        }
+        form
+    })
+}
+
+impl Mask {
+    pub(crate) fn of(values: &[Secret<Vec<u8>>]) -> Self {
+        let (mut texts, mut begins) = (Texts::new(), [false; 256]);
+        for text in values.iter().flat_map(|value| forms(value.expose())) {
+            if let Some(first) = text.first_chunk::<BYTES_MIN>() {
+                begins[usize::from(first[0])] = true;
+                texts.entry(*first).or_default().insert(text);
+            }
+        }
+        Self { texts: Arc::new(texts), begins, held: Vec::new(), covered: 0 }
+    }
+
+    /// Takes the next piece, and returns the bytes that can be shown.
+    pub(crate) fn push(&mut self, piece: &[u8]) -> Vec<u8> {
+        self.held.extend_from_slice(piece);
+        self.show(false)
+    }
+
+    /// Returns the rest. The beginning of a value counts as the value: the task may have been stopped within it.
+    pub(crate) fn finish(&mut self) -> Vec<u8> {
+        self.show(true)
+    }
+
+    fn show(&mut self, is_end: bool) -> Vec<u8> {
+        let (mut shown, mut at) = (Vec::with_capacity(self.held.len()), 0);
+        while let Some(&byte) = self.held.get(at) {
+            if self.begins[usize::from(byte)] {
+                let (length, is_open) = self.hidden_at(&self.held[at..]);
+                if is_open && !is_end {
+                    break;
+                }
+                if length > 0 && self.covered == 0 {
+                    shown.extend_from_slice(MASK);
+                }
+                self.covered = self.covered.max(length);
+            }
+            match self.covered {
+                0 => shown.push(byte),
+                _ => self.covered -= 1,
+            }
+            at += 1;
+        }
+        self.held.drain(..at);
+        shown
+    }
+
+    /// The number of bytes to hide at the start of `rest`, and whether more bytes could change that.
+    fn hidden_at(&self, rest: &[u8]) -> (usize, bool) {
+        let Some(first) = rest.first_chunk::<BYTES_MIN>() else {
+            let mut lowest = [0; BYTES_MIN];
+            lowest[..rest.len()].copy_from_slice(rest);
+            return (
+                0,
+                self.texts.range(lowest..).next().is_some_and(|(it, _)| it.starts_with(rest)),
+            );
+        };
+        let texts = || self.texts.get(first).into_iter().flatten();
+        if texts().any(|text| text.len() > rest.len() && text.starts_with(rest)) {
+            return (rest.len(), true);
+        }
+        (texts().filter(|text| rest.starts_with(text)).map(Vec::len).max().unwrap_or(0), false)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The masked text, which has to be the same in pieces of each size.
+    fn masked(values: &[&[u8]], text: &[u8]) -> String {
+        let values: Vec<_> = values.iter().map(|it| Secret::new(it.to_vec())).collect();
+        let in_pieces = |size| {
+            let mut mask = Mask::of(&values);
+            let shown: Vec<u8> = text.chunks(size).flat_map(|piece| mask.push(piece)).collect();
+            String::from_utf8([shown, mask.finish()].concat()).unwrap()
+        };
+        assert!((1..text.len()).all(|size| in_pieces(size) == in_pieces(text.len())));
+        in_pieces(text.len())
+    }
+
+    #[test]
+    fn values_and_passwords_of_urls_are_hidden() {
+        let values: [&[u8]; 4] =
+            [b"postgresql://app:hun%2Fter@db/shop", b"token\n", b"1", b"\xff\0\xfeb"];
+        let text = b"1 token hun/ter postgresql://app:hun%2Fter@db/shop \xff\0\xfeb tokyo to";
+        assert_eq!(masked(&values, text), "1 *** *** *** *** tokyo to");
+    }
+
+    #[test]
+    fn each_line_of_a_value_is_hidden_whatever_stands_around_it() {
+        let key: [&[u8]; 1] = [b"BEGIN KEY\r\nabcdefgh\r\nEND\r\n"];
+        assert_eq!(masked(&key, b"1: BEGIN KEY\n2: abcdefgh\n"), "1: ***\n2: ***\n");
+        assert_eq!(masked(&key, br#"{"key":"BEGIN KEY\r\nabcdefgh\r\nEND"}"#), r#"{"key":"***"}"#);
+    }
+
+    #[test]
+    fn json_of_other_languages_and_fields_of_a_file_are_hidden() {
+        let values = ["Grüße&1".as_bytes(), b"{\n  \"password\": \"inner-secret\"\n}"];
+        let text = r#"Gr\u00fc\u00dfe&1 Grüße\u00261 {"password":"inner-secret"}"#;
+        assert_eq!(masked(&values, text.as_bytes()), r#"*** *** {"password":"***"}"#);
+    }
+
+    #[test]
+    fn overlapping_and_unfinished_values_leave_nothing() {
+        assert_eq!(masked(&[b"abcdef", b"defghi"], b"<abcdefghi> abcde"), "<***> ***");
+    }
+}

@@ -1,0 +1,131 @@
+//! The one reader of tar archives. The library keeps long names and extended headers in memory, whatever their size.
+
+use crate::allowance::{Allowance, too_large};
+use std::{
+    io::{self, Read},
+    ops::ControlFlow,
+};
+
+/// Most bytes of the headers before one entry. Resource forks of macOS reach 4 MB.
+const HEADERS_BYTES_MAX: u64 = 8 << 20;
+/// Longest path and longest target of a link, as in Linux.
+const PATH_BYTES_MAX: usize = 4_096;
+const BLOCK_BYTES: u64 = 512;
+
+/// A file, folder or link with its content.
+pub type Entry<'a, 'r> = tar::Entry<'a, &'r mut dyn Read>;
+
+/// Visits the entries of a plain archive whose files have up to `bytes_max` together, until `visit` breaks.
+///
+/// # Errors
+/// Those of `visit`, and if the archive is damaged or beyond a limit. The kind of the latter is `FileTooLarge`.
+pub fn visit(
+    plain: impl Read,
+    bytes_max: u64,
+    mut visit: impl FnMut(&mut Entry<'_, '_>) -> io::Result<ControlFlow<()>>,
+) -> io::Result<()> {
+    let allowance =
+        Allowance::new(HEADERS_BYTES_MAX, "the name and attributes of one of its files have");
+    let mut limited = allowance.limit(plain);
+    let mut archive = tar::Archive::new(&mut limited as &mut dyn Read);
+    // The holes of sparse files, which take no room in the archive.
+    let mut holes = 0_u64;
+    for entry in archive.entries()? {
+        let mut entry = entry?;
+        let stored = match entry.header().entry_type().is_gnu_sparse() {
+            true => entry.header().entry_size()?,
+            false => entry.size(),
+        };
+        if allowance.position().saturating_add(holes).saturating_add(entry.size()) > bytes_max {
+            return Err(too_large("unpacked, it has", bytes_max));
+        }
+        holes = holes.saturating_add(entry.size().saturating_sub(stored));
+        let target = entry.link_name_bytes().map_or(0, |name| name.len());
+        if entry.path_bytes().len().max(target) > PATH_BYTES_MAX {
+            let message = format!("one of its paths has more than {PATH_BYTES_MAX} bytes");
+            return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
+        }
+        allowance.renew(stored.saturating_add(BLOCK_BYTES));
+        // It describes the archive, as with the commit in one from Git.
+        let is_comment = entry.header().entry_type().is_pax_global_extensions();
+        if !is_comment && visit(&mut entry)?.is_break() {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// [`visit`] for all entries.
+///
+/// # Errors
+/// As [`visit`].
+pub fn each(
+    plain: impl Read,
+    bytes_max: u64,
+    mut each: impl FnMut(&mut Entry<'_, '_>) -> io::Result<()>,
+) -> io::Result<()> {
+    visit(plain, bytes_max, |entry| each(entry).map(ControlFlow::Continue))
+}
+
+/// The content of an entry of up to `bytes_max`.
+///
+/// # Errors
+/// If it is larger, or cut off.
+pub fn content(entry: &mut Entry<'_, '_>, bytes_max: u64) -> io::Result<Vec<u8>> {
+    if entry.size() > bytes_max {
+        return Err(too_large(&format!("{:?} has", entry.path()?), bytes_max));
+    }
+    let mut bytes = Vec::new();
+    match entry.read_to_end(&mut bytes)? as u64 == entry.size() {
+        true => Ok(bytes),
+        false => Err(io::Error::other("it is cut off")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tar::{EntryType, Header};
+
+    fn header(kind: EntryType, size: u64) -> io::Cursor<Vec<u8>> {
+        let mut header = Header::new_gnu();
+        header.set_path("a").unwrap();
+        header.set_entry_type(kind);
+        header.set_size(size);
+        header.set_cksum();
+        io::Cursor::new(header.as_bytes().to_vec())
+    }
+
+    fn error(archive: impl Read, bytes_max: u64) -> String {
+        each(archive, bytes_max, |_| Ok(())).unwrap_err().to_string()
+    }
+
+    #[test]
+    fn endless_headers_of_each_kind_are_refused_also_after_a_file() {
+        for kind in [EntryType::GNULongName, EntryType::GNULongLink, EntryType::XHeader] {
+            let file = header(EntryType::Regular, 9 << 20).chain(io::repeat(1).take(9 << 20));
+            let archive = file.chain(header(kind, 1 << 32)).chain(io::repeat(b'a'));
+            assert!(error(archive, u64::MAX).ends_with("more than 8 MiB"), "{kind:?}");
+        }
+    }
+
+    #[test]
+    fn large_file_is_refused_by_its_header_alone() {
+        let said = error(header(EntryType::Regular, 300 << 20), 256 << 20);
+        assert_eq!(said, "unpacked, it has more than 256 MiB");
+    }
+
+    #[test]
+    fn path_and_attributes_may_be_as_large_as_real_ones() {
+        let archive = |path: &str| {
+            let (mut archive, mut header) = (tar::Builder::new(Vec::new()), Header::new_gnu());
+            let fork = vec![7; 4 << 20];
+            archive.append_pax_extensions([("SCHILY.xattr.com.apple.fork", &fork[..])]).unwrap();
+            header.set_size(0);
+            archive.append_data(&mut header, path, io::empty()).unwrap();
+            io::Cursor::new(archive.into_inner().unwrap())
+        };
+        each(archive(&"a".repeat(4_096)), u64::MAX, |_| Ok(())).unwrap();
+        assert!(error(archive(&"a".repeat(4_097)), u64::MAX).ends_with("4096 bytes"));
+    }
+}

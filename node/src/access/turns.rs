@@ -1,0 +1,158 @@
+//! Turns for work that takes a thread or much memory, and that ends by itself. A party waits for its own share first, so
+//! its backlog delays nobody else.
+//!
+//! Work never waits for a client or another registry while it has a turn for files, and never takes a second turn of the
+//! same kind.
+
+use super::{
+    Party, Shares,
+    quota::{QuotaSlot, Quotas},
+};
+use std::sync::Arc;
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore},
+    time::{Instant, timeout_at},
+};
+use tonic::Status;
+
+/// Memory for the parsed documents of one party, in bytes.
+pub(crate) const MEMORY_SHARE: usize = 128 << 20;
+/// A text of more than 16 MiB can take nearly two shares, so a node parses only one at a time.
+const HUGE: usize = BYTES_PER_BYTE * (16 << 20);
+/// Memory of JSON or YAML as values, at worst, for each byte of its text.
+const BYTES_PER_BYTE: usize = 100;
+/// Memory for the bodies of REST calls and OCI manifests that are arriving, in bytes.
+const BODIES_BYTES: usize = 64 << 20;
+
+/// The turns and shares that all services of a node have in common.
+pub struct NodeTurns {
+    /// Threads that read manifests and try changes.
+    pub(crate) plans: Turns,
+    /// Threads that compute views of a fleet.
+    pub(crate) views: Turns,
+    /// Places in the queue for the validation of images.
+    pub(crate) images: Turns,
+    /// Memory for parsed requests. A request may need a turn for files while it has this one.
+    pub(crate) requests: Turns,
+    /// Memory for parsed files: metadata of npm, charts and test results.
+    pub(crate) files: Turns,
+    pub(crate) bodies: Arc<Shares>,
+}
+
+impl Default for NodeTurns {
+    fn default() -> Self {
+        Self {
+            plans: Turns::new(3, 2),
+            views: Turns::new(3, 2),
+            images: Turns::new(64, 1),
+            requests: Turns::new(2 * MEMORY_SHARE, MEMORY_SHARE),
+            files: Turns::new(2 * MEMORY_SHARE, MEMORY_SHARE),
+            bodies: Shares::new(BODIES_BYTES),
+        }
+    }
+}
+
+/// The memory that a text of this size may take when it is parsed.
+pub(crate) fn parsed_size(bytes: u64) -> usize {
+    usize::try_from(bytes).unwrap_or(usize::MAX).saturating_mul(BYTES_PER_BYTE)
+}
+
+/// An amount of which each party has a share at most.
+pub(crate) struct Turns {
+    all: Arc<Semaphore>,
+    parties: Arc<Quotas<Arc<Semaphore>>>,
+    share: usize,
+    huge: Arc<Semaphore>,
+}
+
+/// A turn, which ends when it is dropped.
+pub(crate) struct Turn {
+    permits: [OwnedSemaphorePermit; 2],
+    _huge: OwnedSemaphorePermit,
+    _party: QuotaSlot<Arc<Semaphore>>,
+}
+
+impl Turn {
+    /// Gives back all but `amount`.
+    pub(crate) fn shrink(&mut self, amount: usize) {
+        for permit in &mut self.permits {
+            drop(permit.split(permit.num_permits().saturating_sub(amount)));
+        }
+    }
+}
+
+impl Turns {
+    fn new(all: usize, share: usize) -> Self {
+        let [all, huge] = [all, 1].map(|amount| Arc::new(Semaphore::new(amount)));
+        Self { all, parties: Quotas::new(usize::MAX), share, huge }
+    }
+
+    /// Waits for an amount. More than a share counts as a whole one, and a tiny one only for the party's own.
+    ///
+    /// # Errors
+    /// `OVERLOADED` at the deadline.
+    pub(crate) async fn wait(
+        &self,
+        party: &Party,
+        amount: usize,
+        deadline: Instant,
+    ) -> Result<Turn, Status> {
+        let is_huge = amount > HUGE;
+        let amount = u32::try_from(amount.min(self.share)).unwrap_or(u32::MAX);
+        let common = if amount as usize <= self.share / 64 { 0 } else { amount };
+        let turn = async {
+            let party =
+                self.parties.take_with(party.clone(), || Arc::new(Semaphore::new(self.share)))?;
+            let own = party.value.clone().acquire_many_owned(amount).await.ok()?;
+            let huge = self.huge.clone().acquire_many_owned(is_huge.into()).await.ok()?;
+            let common = self.all.clone().acquire_many_owned(common).await.ok()?;
+            Some(Turn { permits: [own, common], _huge: huge, _party: party })
+        };
+        let turn = timeout_at(deadline, turn).await.ok().flatten();
+        if turn.is_some() && amount as usize >= MEMORY_SHARE / 2 {
+            crate::artifacts::aside(crate::process::memory::release_free).await?;
+        }
+        turn.ok_or_else(api::status::overloaded)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::name;
+    use futures::FutureExt;
+    use std::time::Duration;
+
+    #[tokio::test(start_paused = true)]
+    async fn backlog_of_one_tenant_delays_no_other() {
+        let (turns, deadline) = (Turns::new(3, 2), Instant::now() + Duration::from_secs(9));
+        let [busy, other] = ["busy", "other"].map(|it| Party::Tenant(name(it)));
+        let _whole_share = turns.wait(&busy, usize::MAX, deadline).await.unwrap();
+        let mut backlog = Box::pin(turns.wait(&busy, 1, deadline));
+        assert!(backlog.as_mut().now_or_never().is_none());
+        assert!(turns.wait(&other, 1, deadline).now_or_never().is_some_and(|turn| turn.is_ok()));
+        assert!(backlog.await.is_err());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn small_requests_pass_while_large_ones_have_all_memory() {
+        let (turns, deadline) = (Turns::new(256, 128), Instant::now() + Duration::from_secs(9));
+        let [a, b, c] = ["a", "b", "c"].map(|it| Party::Tenant(name(it)));
+        let mut first = turns.wait(&a, 128, deadline).await.unwrap();
+        let _second = turns.wait(&b, 128, deadline).await.unwrap();
+        let mut large = Box::pin(turns.wait(&c, 100, deadline));
+        assert!(large.as_mut().now_or_never().is_none());
+        turns.wait(&c, 2, deadline).await.unwrap();
+        first.shrink(20);
+        large.await.unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_one_huge_text_is_parsed_at_a_time() {
+        let (turns, deadline) = (Turns::new(256, 128), Instant::now() + Duration::from_secs(9));
+        let [a, b] = ["a", "b"].map(|it| Party::Tenant(name(it)));
+        let _first = turns.wait(&a, HUGE + 1, deadline).await.unwrap();
+        drop(turns.wait(&b, HUGE, deadline).await.unwrap());
+        assert!(turns.wait(&b, HUGE + 1, deadline).await.is_err());
+    }
+}

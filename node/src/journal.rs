@@ -1,0 +1,140 @@
+//! The journal as a reader may see it. Everything that shows it reads it here.
+//!
+//! One command can change several tenants: the verdict of one subscriber's validator opens the stage of another. An
+//! [`Entry`] has only the rows of the reader's tenant, and no caller of another one.
+
+use crate::access::{Granted, Visibility};
+use consensus::{Ledger, WatchError, WatchEvent, WatchStream};
+use model::{Caller, Key, Name, PlantedBug, Revision, Role, RowChange, State, Timestamp};
+use std::{fmt, sync::Arc};
+
+/// The part of the journal that a reader may see.
+#[derive(Clone)]
+pub(crate) struct Audience {
+    /// `None`: all tenants, and the cluster's own rows.
+    tenant: Option<Name>,
+    /// For a reader with a role only in the tenant, its creation: an earlier tenant of the same name is another one.
+    begins: Option<Timestamp>,
+}
+
+impl Audience {
+    /// The audience of a call that is authorized for `tenant`, or for everything.
+    pub(crate) fn of<T>(state: &State, call: &Granted<T>, tenant: Option<&Name>) -> Self {
+        let own = tenant.filter(|_| call.visibility(state, Role::Viewer) != Visibility::All);
+        let begins = own.and_then(|name| state.tenants.get(name)).map(|row| row.meta.created_at);
+        Self { tenant: tenant.cloned(), begins }
+    }
+}
+
+/// The entries after a revision, one by one.
+pub(crate) struct Journal<L> {
+    ledger: L,
+    audience: Audience,
+    events: WatchStream,
+}
+
+/// One revision.
+pub(crate) struct Entry {
+    pub(crate) revision: Revision,
+    pub(crate) time: Timestamp,
+    pub(crate) caller: ShownCaller,
+    pub(crate) changes: Arc<[RowChange]>,
+}
+
+/// The caller of a revision as the reader may know it. It can only be printed.
+pub(crate) struct ShownCaller(Caller);
+
+impl ShownCaller {
+    /// Its name, if it is an operator.
+    pub(crate) fn operator(&self) -> Option<&str> {
+        if let Caller::Operator(name) = &self.0 { Some(name.as_str()) } else { None }
+    }
+}
+
+impl fmt::Display for ShownCaller {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl<L: Ledger> Journal<L> {
+    pub(crate) fn open(
+        ledger: &L,
+        audience: Audience,
+        after: Revision,
+    ) -> Result<Self, WatchError> {
+        Ok(Self { events: ledger.watch(after)?, ledger: ledger.clone(), audience })
+    }
+
+    /// Continues after an earlier revision.
+    pub(crate) fn return_to(&mut self, after: Revision) -> Result<(), WatchError> {
+        self.ledger.watch(after).map(|events| self.events = events)
+    }
+
+    /// The last revision that was read.
+    pub(crate) fn position(&self) -> Revision {
+        self.events.position()
+    }
+
+    /// The next entry, if there is one already.
+    pub(crate) fn try_next(&mut self) -> Option<Result<Entry, WatchError>> {
+        Some(self.events.try_next()?.map(|event| self.shown(event)))
+    }
+
+    fn shown(&self, event: WatchEvent) -> Entry {
+        let WatchEvent { revision, time, mut caller, mut changes } = event;
+        let Some(own) = &self.audience.tenant else {
+            return Entry { revision, time, caller: ShownCaller(caller), changes };
+        };
+        let is_foreign = |change: &RowChange| tenant_of(&change.key).is_some_and(|it| it != own);
+        if self.audience.begins.is_some_and(|begins| time < begins) {
+            (caller, changes) = (Caller::System, Arc::default());
+        } else if changes.iter().any(is_foreign) {
+            if self.is_stranger(&caller, own) {
+                caller = Caller::System;
+            }
+            if !PlantedBug::ShowOtherTenants.is_planted() {
+                changes = changes.iter().filter(|change| !is_foreign(change)).cloned().collect();
+            }
+        }
+        Entry { revision, time, caller: ShownCaller(caller), changes }
+    }
+
+    fn is_stranger(&self, caller: &Caller, own: &Name) -> bool {
+        match caller {
+            Caller::Agent { tenant, .. } => tenant != own,
+            Caller::Operator(name) => {
+                self.ledger.read(|state| state.roles_of(name, Some(own)).next().is_none())
+            }
+            Caller::System | Caller::Node(_) => false,
+        }
+    }
+}
+
+/// The tenant whose viewers may see a row; `None` for rows of the whole cluster, role bindings and
+/// tokens.
+pub(crate) fn tenant_of(key: &Key) -> Option<&Name> {
+    match key {
+        Key::Tenant(tenant)
+        | Key::Host(tenant, _)
+        | Key::Cluster(tenant, _)
+        | Key::Image(tenant, _)
+        | Key::Package(tenant, ..)
+        | Key::Deployment(tenant, _)
+        | Key::DeploymentCluster(tenant, ..)
+        | Key::Object(tenant, ..)
+        | Key::Content(tenant, ..) => Some(tenant),
+        Key::Job(key) => Some(&key.tenant),
+        Key::Task(key) | Key::TaskRun(key, _) => Some(&key.tenant),
+        Key::Volume(key) => Some(&key.tenant),
+        Key::Release(key) => Some(&key.tenant),
+        Key::Run(key) => Some(&key.release.tenant),
+        Key::Binding(..)
+        | Key::Token(_)
+        | Key::Node(_)
+        | Key::Tombstone(..)
+        | Key::Request(_)
+        | Key::RemovedNode(_)
+        | Key::Frozen(..) => None,
+    }
+}

@@ -1,0 +1,21 @@
+//! The time that the validators of one request may take, in its trial before the log.
+
+use std::{cell::Cell, time::Duration};
+use tokio::time::Instant;
+
+/// Real validators need a few milliseconds for the values of a thousand clusters.
+const MATCHES_MAX: Duration = Duration::from_secs(2);
+
+/// The time of all matches so far.
+#[derive(Default)]
+pub(crate) struct TrialTime(Cell<Duration>);
+
+impl TrialTime {
+    /// A [`model::Matcher`].
+    pub(crate) fn run(&self, matches: &dyn Fn() -> bool) -> Option<bool> {
+        let began = Instant::now();
+        let verdict = (self.0.get() < MATCHES_MAX).then(matches)?;
+        self.0.set(self.0.get() + began.elapsed());
+        Some(verdict)
+    }
+}

@@ -1,0 +1,102 @@
+//! The bodies of requests and answers. Large ones go through a file, so a slow client holds no memory.
+
+use super::{Answer, Npm};
+use crate::{
+    access::time_for,
+    artifacts::{
+        aside,
+        npm::{NpmPlace, Sent},
+        spool::{of_io, parts},
+    },
+    web::{Body, full, whole},
+};
+use artifact::npm::TARBALL_BYTES_MAX;
+use consensus::Ledger;
+use futures::{TryStreamExt, stream};
+use http_body_util::{BodyExt, StreamBody};
+use hyper::{
+    Response,
+    body::{Body as _, Frame},
+    header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderValue},
+};
+use serde_json::Value;
+use std::{
+    io::{self, BufWriter, Seek},
+    time::Duration,
+};
+use storage::Disk;
+use tempfile::SpooledData;
+use tokio::time::{Instant, timeout_at};
+use tonic::Status;
+
+/// A tarball in base64, with its manifest.
+const LARGE_BYTES_MAX: usize = TARBALL_BYTES_MAX / 2 * 3;
+/// A login, which anybody may send, or a dist-tag.
+const SMALL_BYTES_MAX: usize = 16 << 10;
+/// An answer up to this size stays in memory, and may be compressed.
+const ANSWER_BYTES: usize = 2 << 20;
+
+impl<L: Ledger, D: Disk> Npm<L, D> {
+    pub(super) async fn small(&self, body: Body) -> Result<Value, Status> {
+        let bytes = timeout_at(self.0.deadline(), whole(body, SMALL_BYTES_MAX)).await;
+        let broken = || Status::invalid_argument("the request has more than 16 KiB, or broke off");
+        serde_json::from_slice(&bytes.ok().flatten().ok_or_else(broken)?)
+            .map_err(|error| Status::invalid_argument(format!("the request is not JSON: {error}")))
+    }
+
+    /// Receives and reads a package. An upload that pauses, or falls behind the slowest rate, for `stall_ms` loses its place.
+    pub(super) async fn large(&self, at: &NpmPlace, mut body: Body) -> Result<Sent, Status> {
+        let too_large = || {
+            Status::invalid_argument(
+                "the request has more than 384 MiB; a tarball has up to 256 MiB",
+            )
+        };
+        let place = match body.size_hint().lower() > LARGE_BYTES_MAX as u64 {
+            true => Err(too_large()),
+            false => self.1.one_for(&at.tenant),
+        };
+        if place.is_err() {
+            // A client reads the answer only after it has sent all.
+            let drain = async { while let Some(Ok(_)) = body.frame().await {} };
+            drop(timeout_at(self.0.deadline(), drain).await);
+        }
+        let _place = place?;
+        let artifacts = self.0.artifacts();
+        let stall = Duration::from_millis(artifacts.context().config.artifacts.stall_ms);
+        let parts =
+            stream::try_unfold((body, Instant::now() + stall), |(mut body, until)| async move {
+                let stalled =
+                    |_| Status::deadline_exceeded("the upload stalled, or is slower than 16 KiB/s");
+                let Some(frame) = timeout_at(until, body.frame()).await.map_err(stalled)? else {
+                    return Ok(None);
+                };
+                let frame = frame.map_err(|_| Status::invalid_argument("the request broke off"))?;
+                let part = frame.into_data().unwrap_or_default();
+                let until = (until + time_for(part.len())).min(Instant::now() + stall);
+                Ok(Some((part, (body, until))))
+            });
+        self.0.request(at, artifacts.spool(parts, LARGE_BYTES_MAX, too_large).await?).await
+    }
+
+    /// The whole package, for a client of the registry at `address`.
+    pub(super) async fn document(&self, at: &NpmPlace, address: String) -> Answer {
+        let (package, turn) = self.0.package(at).await?;
+        let mut text = BufWriter::new(self.0.artifacts().temp_file(ANSWER_BYTES));
+        let written = aside(move || -> io::Result<_> {
+            let _turn = turn;
+            package.write_document(&address, &mut text)?;
+            Ok((text.stream_position()?, text.into_parts().0))
+        });
+        let (size, file) = written.await?.map_err(of_io)?;
+        let mut response = Response::new(full(""));
+        if file.is_rolled() {
+            let frames = parts(file)?.map_ok(Frame::data).map_err(Into::into);
+            *response.body_mut() = StreamBody::new(frames).boxed_unsync();
+            response.headers_mut().insert(CONTENT_LENGTH, size.into());
+        } else if let SpooledData::InMemory(text) = file.into_inner() {
+            *response.body_mut() = full(text.into_inner());
+        }
+        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        Ok(response)
+    }
+}

@@ -1,0 +1,81 @@
+//! Files of other programs: test results, npm packages, tar archives, charts, OCI documents and bodies of REST calls.
+
+use api::json::Schema;
+use artifact::{
+    container::{Config, Document as OciDocument},
+    npm::{Document, Packument, Publication},
+    tar_file,
+};
+use std::{io, sync::LazyLock};
+
+pub(super) fn junit(bytes: &[u8]) -> bool {
+    let Ok(cases) = artifact::junit::read(io::Cursor::new(bytes), &[]) else { return false };
+    assert!(artifact::junit::compare(cases.clone(), cases.clone()).len() >= cases.len());
+    true
+}
+
+/// Reads a document as the answer of another registry and as the request of a client.
+pub(super) fn npm(bytes: &[u8]) -> bool {
+    let (mut package, mut tarball) = (Packument::new("lib"), io::Cursor::new(Vec::new()));
+    let copied = Document::of_registry(bytes).and_then(|other| package.copy(&other, |_| true));
+    let Ok(sent) = Document::of_client(bytes, &mut tarball) else { return false };
+    let published = Publication::read("lib", &sent, tarball, "ci")
+        .and_then(|new| package.publish(&new, |_| false, "now"));
+    drop(package.deprecate(&sent));
+    let mut text = Vec::new();
+    package.write_document("https://example.com", &mut text).expect("it can be written");
+    serde_json::from_slice::<serde::de::IgnoredAny>(&text).expect("the document is JSON");
+    drop(package.unpublish(&sent));
+    copied.is_ok() && published.is_ok()
+}
+
+/// Reads a tar archive in the ways of its users.
+pub(super) fn archives(bytes: &[u8]) -> bool {
+    drop(artifact::chart::chart_yaml(bytes));
+    drop(tar_file::each(bytes, 16 << 20, |entry| {
+        drop((entry.link_name()?, entry.header().mode(), entry.header().device_major()));
+        if entry.header().entry_type().is_file() {
+            entry.pax_extensions()?.into_iter().flatten().for_each(drop);
+        }
+        tar_file::content(entry, 1 << 20).map(drop)
+    }));
+    artifact::archive::files(bytes).is_ok_and(|files| !files.is_empty())
+}
+
+/// Reads a text as the index of a repository, as `Chart.yaml` and as values.
+pub(super) fn charts(bytes: &[u8]) -> bool {
+    let Ok(text) = std::str::from_utf8(bytes) else { return false };
+    let versions = manifest::chart::listed(text, "web").unwrap_or_default();
+    let constraint = text.lines().next().unwrap_or_default().trim_start_matches('#');
+    let newest = manifest::chart::newest(versions.iter().map(|it| it.version.as_str()), constraint);
+    assert!(newest.is_none_or(|newest| versions.iter().any(|it| it.version == newest)));
+    drop(manifest::chart::about(text));
+    manifest::chart::values(text).is_ok() && !versions.is_empty()
+}
+
+pub(super) fn oci(bytes: &[u8]) -> bool {
+    drop(artifact::archive::media_type_of(bytes));
+    let document = OciDocument::read(bytes);
+    if let Ok(OciDocument::Index(manifests)) = &document {
+        drop(artifact::container::for_architecture(manifests, "arm", "armv7l"));
+    }
+    document.is_ok() || Config::read(bytes).is_ok()
+}
+
+/// Reads a path with its query in the first line, and then a body.
+pub(super) fn rest(bytes: &[u8]) -> bool {
+    static SCHEMA: LazyLock<Schema> =
+        LazyLock::new(|| Schema::load().expect("the schema is valid"));
+    let Some((line, body)) = std::str::from_utf8(bytes).ok().and_then(|it| it.split_once('\n'))
+    else {
+        return false;
+    };
+    let (path, query) = line.split_once('?').unwrap_or((line, ""));
+    let find = |verb: &str| api::rest::Call::find(&SCHEMA, &verb.parse().ok()?, path);
+    let Some(mut call) = find("POST").or_else(|| find("GET")) else { return false };
+    query
+        .split('&')
+        .filter_map(|pair| pair.split_once('='))
+        .for_each(|(key, text)| call.set(key, text));
+    call.request(body.as_bytes().to_vec().into(), false).is_ok()
+}

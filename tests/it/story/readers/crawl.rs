@@ -1,0 +1,181 @@
+//! Makes every reading call of the descriptors over REST. The values of a request follow from the names of its fields, so a
+//! new call needs no line here.
+
+use api::{
+    access::{RequiredScope, requirement},
+    json::Schema,
+};
+use futures::{StreamExt, stream};
+use model::{ObjectKind, Role};
+use serde_json::Value;
+use std::{collections::BTreeSet, fs, path::Path, time::Duration};
+use tokio::{runtime::Runtime, time::timeout};
+
+/// A stream that sends nothing for this long has sent what there is.
+const QUIET: Duration = Duration::from_millis(1_500);
+
+type Query = Vec<(String, String)>;
+
+pub(super) struct Reader {
+    runtime: Runtime,
+    client: reqwest::Client,
+    url: String,
+    token: String,
+}
+
+/// The alternatives for a field that a request needs.
+fn values(field: &str, resources: &BTreeSet<String>) -> Vec<Query> {
+    let parts = |kind: &'static str| {
+        let all = resources.iter().map(|it| it.split('/').collect::<Vec<_>>());
+        all.filter(move |parts| parts.get(2) == Some(&kind))
+    };
+    let plain: Vec<String> = match field {
+        "resource" => resources.iter().cloned().collect(),
+        "tenant" => ["acme", "east", "west"].map(String::from).into(),
+        "kind" => {
+            let objects = ObjectKind::ALL.iter().map(|kind| kind.plural());
+            objects.chain(["hosts", "clusters", "deployments", "jobs"]).map(String::from).collect()
+        }
+        "digest" => parts("images").map(|parts| parts[3].to_owned()).collect(),
+        "package" => parts("packages").map(|parts| format!("{}@{}", parts[3], parts[5])).collect(),
+        "name" => vec!["log".to_owned()],
+        "url" => vec!["http://shop.example.com/".to_owned()],
+        "job" => {
+            let names = ["tenant", "deployment", "cluster", "application", "partition"];
+            let key = |parts: Vec<&str>| {
+                let values = [parts[1]].into_iter().chain(parts[3..].iter().copied());
+                names
+                    .iter()
+                    .zip(values)
+                    .map(|(name, it)| (format!("job.{name}"), it.to_owned()))
+                    .collect()
+            };
+            return parts("jobs").map(key).chain([Query::new()]).collect();
+        }
+        _ => return vec![Query::new()],
+    };
+    let plain: BTreeSet<_> = plain.into_iter().collect();
+    plain.into_iter().map(|value| vec![(field.to_owned(), value)]).collect()
+}
+
+/// The settings of a field that may make a request valid, or its answer larger. One of another type is just rejected.
+fn options(field: &str) -> Option<(String, String)> {
+    let value = match field {
+        "resource" | "tenant" | "stale" | "at_least" | "page_size" | "page_token" | "selector" => {
+            return None;
+        }
+        "from_revision" => "0",
+        "cluster" => "edge",
+        "deployment" => "shop",
+        "operator" => "*",
+        _ => "true",
+    };
+    Some((field.to_owned(), value.to_owned()))
+}
+
+impl Reader {
+    pub(super) fn new(url: &str, authority: &Path, token: String) -> Self {
+        let authority = reqwest::Certificate::from_pem(&fs::read(authority).unwrap()).unwrap();
+        let client = reqwest::Client::builder().no_proxy().add_root_certificate(authority).build();
+        let (runtime, client) = (Runtime::new().unwrap(), client.unwrap());
+        Self { runtime, client, url: url.to_owned(), token: token.trim().to_owned() }
+    }
+
+    /// The status and the text of an answer.
+    async fn get(&self, path: &str, query: &Query) -> (u16, String) {
+        let request = self.client.get(format!("{}{path}", self.url)).query(query);
+        let mut response = request.bearer_auth(&self.token).send().await.unwrap();
+        let (mut text, mut last) = (Vec::new(), None);
+        // A summary is repeated for ever.
+        while let Ok(Ok(Some(part))) = timeout(QUIET, response.chunk()).await {
+            text.extend_from_slice(&part);
+            if last.get_or_insert_with(tokio::time::Instant::now).elapsed() > 4 * QUIET {
+                break;
+            }
+        }
+        (response.status().as_u16(), String::from_utf8_lossy(&text).into_owned())
+    }
+
+    /// The names of all resources of all tenants that ever existed.
+    pub(super) fn resources(&self) -> BTreeSet<String> {
+        let query = Query::from_iter(options("from_revision"));
+        let (_, events) = self.runtime.block_on(self.get("/v1/Watch/Watch", &query));
+        let events = events.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+        let names = events.filter_map(|event| Some(event["name"].as_str()?.to_owned()));
+        names.filter(|name| name.starts_with("tenants/")).collect()
+    }
+
+    /// Returns each request with its answer, and the calls of viewers that never succeeded.
+    pub(super) fn read_all(
+        &self,
+        resources: &BTreeSet<String>,
+    ) -> (Vec<(String, String)>, Vec<String>) {
+        let schema = Schema::load().unwrap();
+        let index: Value = api::rest::index(&schema);
+        let calls = index.as_object().unwrap().iter().filter(|(path, _)| {
+            api::rest::Call::find(&schema, &reqwest::Method::GET, &path["/v1/".len()..]).is_some()
+        });
+        let all = stream::iter(calls).map(|(path, fields)| async move {
+            let fields: Vec<_> =
+                fields.as_array().unwrap().iter().filter_map(Value::as_str).collect();
+            let answers = self.call(path, &fields, resources).await;
+            let needs = requirement(&path.replace("/v1/", "/muster.v1.")).unwrap();
+            let is_for_viewers =
+                needs.role == Some(Role::Viewer) && needs.scope != RequiredScope::Cluster;
+            let is_refused =
+                is_for_viewers && answers.iter().all(|(_, (status, _))| *status != 200);
+            let refusal = is_refused.then(|| format!("{:?}", answers.first()));
+            (answers.into_iter().map(|(call, (_, text))| (call, text)).collect::<Vec<_>>(), refusal)
+        });
+        let all: Vec<_> = self.runtime.block_on(all.buffer_unordered(4).collect());
+        let (answers, refused): (Vec<_>, Vec<_>) = all.into_iter().unzip();
+        (answers.concat(), refused.into_iter().flatten().collect())
+    }
+
+    /// Tries all values of the needed fields, and then each option that is accepted, alone and with all others.
+    async fn call(
+        &self,
+        path: &str,
+        fields: &[&str],
+        resources: &BTreeSet<String>,
+    ) -> Vec<(String, (u16, String))> {
+        let mut queries = vec![Query::new()];
+        for field in fields {
+            let values = values(field, resources);
+            let with = |query: &Query| {
+                values.iter().map(|it| [&query[..], it].concat()).collect::<Vec<_>>()
+            };
+            queries = queries.iter().flat_map(with).collect();
+        }
+        // Without the others, as for a list of all tenants.
+        queries.push(Query::new());
+        let all = stream::iter(queries).map(|query| async move {
+            let mut answers = vec![(query.clone(), self.get(path, &query).await)];
+            let is_free = |(field, _): &(String, String)| query.iter().all(|(set, _)| set != field);
+            let is_worth_more = answers[0].1.0 == 200 || !fields.contains(&"resource");
+            let options = fields
+                .iter()
+                .filter_map(|it| options(it))
+                .filter(|it| is_worth_more && is_free(it));
+            let tried = options.map(|option| async {
+                let query = [query.clone(), vec![option]].concat();
+                (query.clone(), self.get(path, &query).await)
+            });
+            answers.extend(futures::future::join_all(tried).await);
+            let accepted = answers[1..].iter().filter(|(_, (status, _))| *status == 200);
+            let accepted = accepted.filter_map(|(query, _)| query.last().cloned());
+            let flags = accepted
+                .filter(|(field, _)| !["host", "cluster", "deployment"].contains(&field.as_str()));
+            let together: Query = query.iter().cloned().chain(flags).collect();
+            if together.len() > query.len() + 1 {
+                answers.push((together.clone(), self.get(path, &together).await));
+            }
+            answers
+        });
+        let all: Vec<_> = all.buffer_unordered(4).collect().await;
+        all.into_iter()
+            .flatten()
+            .map(|(query, answer)| (format!("{path} {query:?}"), answer))
+            .collect()
+    }
+}

@@ -1,0 +1,43 @@
+//! Data that is easy to read wrongly has one reader, which all others use.
+
+use crate::tree::{compare, sources};
+
+/// The files below `folder` whose code outside of tests has one of the words.
+fn users(folder: &str, words: &[&str]) -> Vec<String> {
+    let uses = |(name, text): &(String, String)| {
+        let product = text.split("#[cfg(test)]\nmod tests {").next().unwrap();
+        name.starts_with(folder)
+            && !name.contains("tests")
+            && words.iter().any(|it| product.contains(it))
+    };
+    sources().into_iter().filter(uses).map(|(name, _)| name).collect()
+}
+
+#[test]
+fn tar_archives_are_read_within_limits() {
+    let found = users("", &["tar::Archive", "tar::{Archive"]);
+    compare("use artifact::tar_file", &found, &["artifact/src/tar_file.rs"]);
+}
+
+#[test]
+fn readers_get_the_journal_without_the_callers_of_other_tenants() {
+    let found = users("node/", &[".watch(", ".journal(", "JournalRow"]);
+    compare("use node::journal", &found, &["node/src/journal.rs", "node/src/sessions/notifier.rs"]);
+}
+
+#[test]
+fn the_manual_has_the_role_of_each_call() {
+    let manual = std::fs::read_to_string(crate::tree::root().join("docs/roles.md")).unwrap();
+    let missing = api::access::TABLE.iter().filter(|(path, needs)| {
+        let (service, method) = path.trim_start_matches("/muster.v1.").split_once('/').unwrap();
+        let names = |row: &str| {
+            let has = |name: &str| row.contains(&format!("`{name}`"));
+            has(&format!("{service}.{method}"))
+                || row.contains(&format!("all of `{service}`"))
+                || has(method) && (has(service) || row.contains(&format!("`{service}.")))
+        };
+        needs.callers.contains(&api::access::CallerKind::Operator) && !manual.lines().any(names)
+    });
+    let missing: Vec<_> = missing.map(|(path, _)| path.to_string()).collect();
+    compare("docs/roles.md names each call", &missing, &[]);
+}
