@@ -87,7 +87,7 @@ fn parameter(text: &str) -> Parsed<Parameter> {
     Ok(parameter)
 }
 
-/// `A=1 web:B=@secret/key`.
+/// `A=1 web:B=@secret/key`. The value `LONG` stands for 16,000 letters.
 pub(crate) fn values(text: Option<String>) -> Parsed<ParameterValues> {
     let one = |pair: &str| {
         let (key, text) = pair.split_once('=').ok_or("wants KEY=VALUE")?;
@@ -98,6 +98,7 @@ pub(crate) fn values(text: Option<String>) -> Parsed<ParameterValues> {
                 file: false.into(),
                 path: Default::default(),
             },
+            None if text == "LONG" => Value::Literal("a".repeat(16_000)),
             None => Value::Literal(text.to_owned()),
         };
         Ok((key.to_owned(), value))

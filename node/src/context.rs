@@ -127,10 +127,7 @@ impl<L: Ledger> NodeContext<L> {
         command: &Command,
         request_id: Option<&RequestId>,
     ) -> Result<Option<Turn>, Status> {
-        if self.ledger.read(|state| lacks_package(state, command)) {
-            self.linearize(call.deadline).await?;
-        }
-        if !self.ledger.read(|state| state.is_costly(command)) {
+        if !self.ledger.read(|state| state.is_costly(command) || lacks_package(state, command)) {
             return Ok(None);
         }
         self.linearize(call.deadline).await?;

@@ -27,12 +27,14 @@ impl Decision<'_> {
             let (labels, annotations) = (row.meta.labels.clone(), row.meta.annotations.clone());
             let draft = Draft { name: deployment.clone(), labels, annotations, if_revision: None };
             let (state, events) = (self.state.clone(), self.events.len());
-            let unmatched = |decision: &Self| decision.with_work(tenant, |work| work.unmatched);
-            let (before, is_stricter) =
-                (unmatched(self), self.has_new_validators(tenant, &row.spec, &spec));
-            let rejection = match self.apply_deployment(tenant, &draft, &spec) {
+            let passed = self.passed_validators(tenant, &row.spec, &spec);
+            self.with_work(tenant, |work| (work.passed, work.unmatched) = (passed, 0));
+            let applied = self.apply_deployment(tenant, &draft, &spec);
+            self.with_work(tenant, |work| work.passed.clear());
+            // No trial precedes a change that the log makes itself.
+            let rejection = match applied {
                 Err(rejection) => rejection,
-                Ok(_) if is_stricter && unmatched(self) > before => Code::TooLarge.reject(
+                Ok(_) if self.with_work(tenant, |work| work.unmatched) > 0 => Code::TooLarge.reject(
                     "it has too many values for the new validators: deploy this version by hand",
                 ),
                 Ok(_) => return,
@@ -43,21 +45,28 @@ impl Decision<'_> {
         }
     }
 
-    /// Whether a version has validators that the values have not passed. No trial precedes a change that the log makes itself.
-    fn has_new_validators(
+    /// The validators of a new version that check only values which they have checked in the old one.
+    fn passed_validators(
         &self,
         tenant: &Name,
         old: &DeploymentSpec,
         new: &DeploymentSpec,
-    ) -> bool {
-        let [old, new]: [BTreeSet<_>; 2] = [old, new].map(|spec| {
-            let profiles =
-                self.state.package_of(tenant, spec).into_iter().flat_map(|it| spec.profiles(it));
-            let parameters =
-                profiles.flat_map(|it| &it.parameters).filter(|it| !it.validator.is_empty());
-            parameters.map(|it| (&it.name, &it.validator)).collect()
-        });
-        !new.is_subset(&old)
+    ) -> BTreeSet<String> {
+        let [Some(old), Some(new)] = [old, new].map(|spec| {
+            let package = self.state.package_of(tenant, spec)?;
+            let parameters = spec.profiles(package).into_iter().flat_map(|it| &it.parameters);
+            let uses = parameters.map(|it| (&it.validator, &it.name, &it.application));
+            let applications = package.applications.iter().map(|it| &it.name);
+            Some((uses.collect::<BTreeSet<_>>(), applications.collect::<BTreeSet<_>>()))
+        }) else {
+            return BTreeSet::new();
+        };
+        let changed: BTreeSet<_> =
+            new.0.difference(&old.0).map(|(validator, ..)| validator).collect();
+        let all = new.0.iter().map(|(validator, ..)| validator);
+        // A new application may get a value that all others have overridden.
+        let same = all.filter(|it| new.1.is_subset(&old.1) && !changed.contains(it));
+        same.map(|validator| (*validator).clone()).collect()
     }
 
     /// The certified versions that a deployment would take, the newest first. A revoked version is left for any of them.

@@ -73,8 +73,9 @@ pub(crate) struct Turn {
 }
 
 impl Turn {
-    /// Gives back all but `amount`.
+    /// Gives back all memory but `amount`, and a tiny amount too: a request that needs a whole share would wait for it.
     pub(crate) fn shrink(&mut self, amount: usize) {
+        let amount = if amount <= MEMORY_SHARE / 128 { 0 } else { amount };
         for permit in &mut self.permits {
             drop(permit.split(permit.num_permits().saturating_sub(amount)));
         }

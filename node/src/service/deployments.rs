@@ -137,8 +137,14 @@ impl<L: Ledger> Service for Deployments<L> {
         let v1::RollbackDeploymentRequest { validate_only, request_id, .. } = &call.request;
         let (before, _) = self.0.context.fork();
         let (command, mut after) = (earlier(&before, &call.request), before.clone());
-        if let Ok(command) = &command {
-            self.0.context.try_on(&mut after, call.caller.clone(), command, &Default::default());
+        if let Ok(command) = command.clone() {
+            let (context, caller) = (self.0.context.clone(), call.caller.clone());
+            let is_costly = before.is_costly(&command);
+            let trial = move || {
+                context.try_on(&mut after, caller, &command, &Default::default());
+                after
+            };
+            after = if is_costly { self.0.context.plan(&call, trial).await?.0 } else { trial() };
         }
         let named = deployment_named(&before, &call.request.resource);
         let warnings =

@@ -100,9 +100,12 @@ impl Decision<'_> {
             Some(row) if self.state.meets(tenant, &row.spec, requirement) => {
                 // It may now go to clusters that its values were not meant for.
                 let package = self.state.package_of(tenant, &row.spec);
+                let unmatched = self.with_work(tenant, |work| work.unmatched);
                 let checked = package
                     .map(|package| self.check_parameters(tenant, Some(&row), &row.spec, package))
                     .transpose();
+                // Its values have passed these validators.
+                self.with_work(tenant, |work| work.unmatched = unmatched);
                 return checked
                     .map(drop)
                     .map_err(|rejection| unmet(user, requirement, &draft.name, false, rejection));

@@ -28,7 +28,9 @@ pub(in crate::decide) struct Work<'a> {
     matcher: Option<Matcher<'a>>,
     /// Steps of the matches so far, at worst.
     match_steps: u64,
-    /// Number of values that were not matched.
+    /// The validators that the values at hand have passed before.
+    pub(in crate::decide) passed: BTreeSet<String>,
+    /// Number of other values that were not matched.
     pub(in crate::decide) unmatched: usize,
     /// The profiles that were checked with an application and no overrides of their own.
     pub(super) checked_profiles: BTreeSet<(Name, Name)>,
@@ -147,6 +149,9 @@ impl Work<'_> {
         text: &str,
         field: &str,
     ) -> Result<bool, Rejection> {
+        if self.passed.contains(&parameter.validator) {
+            return Ok(true);
+        }
         self.compile(parameter, field)?.ok();
         let Some(validator) = self.validators.get_mut(&parameter.validator) else {
             return Ok(true);
@@ -199,10 +204,14 @@ impl State {
                 has_validator(&catalog.profiles) || parts * applications.len() > PAIRS_MAX
             }
             Command::ApplyDeployment { tenant, spec, .. } => {
+                let validates = |package: &Package| has_validator(&package.catalog.profiles);
+                // Its providers may get other versions.
+                let may_validate = |package: &Package| {
+                    let has_providers = package.catalog.requirements().next().is_some();
+                    validates(package) || has_providers && self.packages_of(tenant).any(validates)
+                };
                 spec.on_clusters.len() > PAIRS_MAX / 10
-                    || self
-                        .package_of(tenant, spec)
-                        .is_some_and(|package: &Package| has_validator(&package.catalog.profiles))
+                    || self.package_of(tenant, spec).is_some_and(may_validate)
             }
             _ => false,
         }
