@@ -16,6 +16,11 @@ use croner::{
 use jiff::{ZonedDateTime, tz::TimeZone};
 use model::{Rejection, Schedule, Timestamp};
 
+/// The years in which times are searched. The library would look at each day up to the year 5000 for a time that never comes.
+const YEARS: &str = "0 0 0 * * * 1969-2120";
+/// A schedule needs a time after this one, 2026-01-01, when the zones had their present rules.
+const PRESENT: Timestamp = Timestamp(1_767_225_600_000);
+
 /// A parsed schedule.
 #[derive(Clone, Debug)]
 pub struct Times {
@@ -38,17 +43,20 @@ impl Times {
         let invalid = |message: String| bad_field("schedule", message, remedy);
         let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed);
         let parser = parser.sloppy_ranges(true).fixed_time_rule(FixedTimeRule::NoWildcard).build();
-        let cron = parser.parse(text).map_err(|error| {
+        let mut cron = parser.parse(text).map_err(|error| {
             invalid(format!(
                 "the schedule {:.80} is not valid: {error}",
                 text.escape_debug().to_string()
             ))
         })?;
+        if let Ok(bounded) = CronParser::new().parse(YEARS) {
+            cron.pattern.years = bounded.pattern.years;
+        }
         let times = Self { cron, zone };
         times
-            .after(Timestamp(0))
+            .after(PRESENT)
             .map(|_| times.clone())
-            .ok_or_else(|| invalid("the schedule names no day that exists".to_owned()))
+            .ok_or_else(|| invalid("the schedule names no time that exists".to_owned()))
     }
 
     /// The first time later than `time`.
@@ -110,6 +118,15 @@ mod tests {
             jiff::Timestamp::from_millisecond(next.0 as i64).unwrap().to_string()[5..16].to_owned()
         };
         (0..count).map(step).collect()
+    }
+
+    #[test]
+    fn search_for_a_time_that_never_comes_ends_early() {
+        let in_2120 = Timestamp(4_750_000_000_000);
+        assert_eq!(times("0 0 1 1 *", "UTC").unwrap().after(in_2120), None);
+        // The hour that the clocks skip.
+        assert!(times("* 2 * 3 0L", "Europe/Berlin").is_err());
+        assert!(times("0 0 29 2 +mon", "UTC").is_ok());
     }
 
     #[test]
