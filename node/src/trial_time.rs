@@ -3,7 +3,7 @@
 use std::{cell::Cell, time::Duration};
 use tokio::time::Instant;
 
-/// Real validators need a few milliseconds for the values of a thousand clusters.
+/// Enough for ordinary validators on the values of a thousand clusters.
 const MATCHES_MAX: Duration = Duration::from_secs(2);
 
 /// The time of all matches so far.
