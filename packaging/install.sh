@@ -10,18 +10,21 @@ fail() {
 
 [ "$#${MUSTER_TOKEN:+ token}" = '2 token' ] || fail 'use the line that "muster host add" prints'
 [ "$(id -u)" = 0 ] || fail 'run it as root'
-[ "$(uname -m)" = '@ARCH@' ] || fail 'the control node has the program for @ARCH@: install the package for this machine'
+# One word for each architecture, such as x86_64=SHA256.
+programs='@PROGRAMS@'
+sha256=$(echo "$programs" | tr ' ' '\n' | sed -n "s/^$(uname -m)=//p")
+[ -n "$sha256" ] || fail "the control plane has no program for $(uname -m): an admin adds it with \"muster control add-program\", and prints a new line"
 
 mkdir -p /usr/local/bin /etc/muster /etc/systemd/system/multi-user.target.wants
 new=$(mktemp /usr/local/bin/.muster.XXXXXX)
 trap 'rm -f "$new"' EXIT
 # The hash proves the program, so the node's certificate need not be known.
 if command -v curl >/dev/null; then
-    curl -fsSgk --retry 5 -o "$new" "$1/install/muster"
+    curl -fsSgk --retry 5 -o "$new" "$1/install/muster/$sha256"
 else
-    wget -q --no-check-certificate -O "$new" "$1/install/muster"
+    wget -q --no-check-certificate -O "$new" "$1/install/muster/$sha256"
 fi
-echo "@SHA256@  $new" | sha256sum -c --status || fail 'the download is not the program of the control node'
+echo "$sha256  $new" | sha256sum -c --status || fail 'the download is not the program of the control node'
 chmod 755 "$new"
 "$new" version >/dev/null || fail 'the program does not run on this machine'
 sync "$new"

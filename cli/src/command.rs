@@ -169,10 +169,6 @@ pub enum Verb {
     Role(role::Verb),
     /// Show the internal state of control nodes
     Inspect(inspect::Arguments),
-    /// Print the version of this program
-    #[command(after_help = "Examples:\n  \
-        muster version -o json")]
-    Version,
 }
 
 /// The client and the printer that most verbs need.
@@ -191,7 +187,6 @@ pub(crate) struct Session {
 pub(crate) async fn run(verb: Verb, global: &GlobalFlags) -> Result<ExitCode, Failure> {
     let printer = Printer::new(global);
     match verb {
-        Verb::Version => return version(printer),
         Verb::Explain(arguments) => {
             return explain::explain(&arguments, printer).map(|()| ExitCode::SUCCESS);
         }
@@ -283,7 +278,7 @@ fn can_be_tried(verb: &Verb) -> bool {
 
 async fn carry_out(session: &Session, verb: Verb) -> Result<ExitCode, Failure> {
     match verb {
-        Verb::Version | Verb::Explain(_) | Verb::Schema | Verb::Login(_) => {}
+        Verb::Explain(_) | Verb::Schema | Verb::Login(_) => {}
         Verb::Ui => caller::link(session).await?,
         Verb::Whoami => caller::whoami(session).await?,
         Verb::Find(arguments) => fleet::find(session, arguments).await?,
@@ -349,16 +344,6 @@ async fn print_outcome(
         Ok(outcome) => session.print_changed(&outcome, done),
         Err(failure) => Err(kind.with_suggestion(&session.client, name, failure).await),
     }
-}
-
-fn version(printer: Printer) -> Result<ExitCode, Failure> {
-    let version = env!("CARGO_PKG_VERSION");
-    if printer.is_structured() {
-        printer.document(&serde_json::json!({ "version": version }))?;
-    } else {
-        printer.text(&format!("muster {version}\n"))?;
-    }
-    Ok(ExitCode::SUCCESS)
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@ mod reference;
 mod released;
 mod serve_verb;
 mod storage_verb;
+mod version_verb;
 mod what_if_verb;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, error::ErrorKind};
@@ -19,7 +20,8 @@ use std::process::ExitCode;
 
 /// Deploy and run applications on fleets of edge machines
 #[derive(Debug, Parser)]
-#[command(name = "muster", version, about, propagate_version = true, infer_subcommands = false)]
+#[command(name = "muster", version = version_verb::TEXT, about)]
+#[command(propagate_version = true, infer_subcommands = false)]
 #[command(after_help = "Examples:\n  \
     muster dev                       start a cluster on this machine, to try muster\n  \
     muster get deployments           list deployments and their status\n  \
@@ -52,6 +54,10 @@ enum Verb {
     Manual(manual_verb::ManualArguments),
     #[command(flatten)]
     Cli(cli::Verb),
+    /// Print the version of this program, and the commit that it was built from
+    #[command(after_help = "Examples:\n  \
+        muster version -o json")]
+    Version,
 }
 
 fn main() -> ExitCode {
@@ -83,6 +89,7 @@ fn main() -> ExitCode {
         Verb::Agent(arguments) => agent_verb::run(arguments, &muster.global),
         Verb::Guard(arguments) => guard_verb::run(&arguments, &muster.global),
         Verb::Cli(verb) => cli::run(verb, muster.global),
+        Verb::Version => version_verb::run(&muster.global),
     }
 }
 
@@ -113,7 +120,7 @@ fn parsed() -> Result<Muster, clap::Error> {
         }
     });
     let muster = Muster::from_arg_matches(&matches?)?;
-    if muster.global.dry_run && !matches!(muster.verb, Verb::Cli(_)) {
+    if muster.global.dry_run && !matches!(muster.verb, Verb::Cli(_) | Verb::Version) {
         return Err(
             command.error(ErrorKind::ArgumentConflict, "this command does not support --dry-run")
         );

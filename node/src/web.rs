@@ -88,7 +88,7 @@ impl<L: Ledger, D: Disk> Web<L, D> {
             (&Method::GET, "/openapi.json") => self.rest.openapi(),
             (&Method::GET, "/schema.json") => self.rest.manifest_schema(),
             (&Method::GET, "/install.sh") => install::script().await.unwrap_or_else(rest::error),
-            (&Method::GET, "/install/muster") => {
+            (&Method::GET, _) if path.starts_with("/install/muster") => {
                 install::program().await.unwrap_or_else(rest::error)
             }
             (&Method::POST, "/auth/sign-in") => {

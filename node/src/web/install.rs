@@ -39,8 +39,10 @@ pub(super) async fn script() -> Result<Response<Body>, Status> {
         })
         .await?;
     let text = include_str!("../../../packaging/install.sh")
-        .replace("@SHA256@", digest.to_string().trim_start_matches("sha256:"))
-        .replace("@ARCH@", std::env::consts::ARCH)
+        .replace(
+            "@PROGRAMS@",
+            &digest.to_string().replace("sha256:", &format!("{}=", std::env::consts::ARCH)),
+        )
         .replace("@UNIT@\n", include_str!("../../../packaging/muster-agent.service"))
         .replace("@SETTINGS@\n", include_str!("../../../packaging/agent.toml"));
     Ok(Response::new(full(text)))
