@@ -24,6 +24,7 @@ mod members;
 mod patch;
 mod place;
 mod product;
+mod programs;
 mod release;
 mod retry;
 mod role;
@@ -271,6 +272,7 @@ fn can_be_tried(verb: &Verb) -> bool {
                 | Control::Remove { .. }
                 | Control::TransferLeader { .. }
                 | Control::Backup(_)
+                | Control::SetPrograms(_)
         ),
         _ => true,
     }

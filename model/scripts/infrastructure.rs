@@ -50,6 +50,15 @@ pub(crate) fn command(
         "retry-operation" => {
             (operator(), InfrastructureCommand::RetryOperation { tenant, operation: name })
         }
+        "programs" => {
+            let (image, architectures) =
+                (parse::digest(name.as_str()), ["aarch64".to_owned()].into());
+            let programs = model::HostPrograms { tenant, image, architectures };
+            (
+                operator(),
+                InfrastructureCommand::SetPrograms((!words.flag("none")).then_some(programs)),
+            )
+        }
         "update-now" => (operator(), InfrastructureCommand::UpdateNow { tenant, deployment: name }),
         "restart" => {
             let cluster = words.take("cluster").map(|text| parse::name(&text)).transpose()?;

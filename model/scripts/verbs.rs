@@ -28,7 +28,7 @@ pub(crate) fn run(world: &mut ScriptRunner, words: &mut ScriptWords) -> ParseRes
         }
         "task" | "database" | "tasks" | "task-report" => crate::task::command(world, words)?,
         "calendar" | "operate" | "retry-operation" | "update-now" | "host-report" | "restart"
-        | "confirm-routes" => crate::infrastructure::command(world, words)?,
+        | "confirm-routes" | "programs" => crate::infrastructure::command(world, words)?,
         "waited" => (control(), stop_wait(world, words)?),
         "restore" => {
             world.state.begin_history(Revision(words.next()?.parse()?));

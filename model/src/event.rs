@@ -290,4 +290,6 @@ pub enum Event {
     JobRestarted { key: JobKey },
     /// A host has written the routing table of this revision, and these of its ports may be given out again.
     RoutesConfirmed { tenant: Name, host: Name, revision: crate::Revision, released: Vec<u16> },
+    /// Hosts get other programs, or only that of the control node.
+    HostProgramsSet { programs: Option<crate::HostPrograms> },
 }

@@ -113,6 +113,9 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
         Event::DeploymentExplained { tenant, deployment, reason } => {
             write.change_deployment(tenant, deployment, |row| row.note.0.reason.clone_from(reason));
         }
+        Event::HostProgramsSet { programs } => {
+            write.state.globals.host_programs.0.clone_from(programs)
+        }
         Event::ExtensionSourceSet { tenant } => {
             write.state.globals.extension_source.0.clone_from(tenant)
         }

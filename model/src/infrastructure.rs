@@ -5,6 +5,7 @@ mod obstacle;
 mod onboarding;
 mod operation;
 mod place;
+mod programs;
 mod steps;
 mod watch;
 mod window;
@@ -13,6 +14,7 @@ pub use maintenance::{Maintenance, WindowWait};
 pub use onboarding::{APPROVAL, CLAIM, JoinDecision, JoinRules, MachineId, SERIAL, UUID};
 pub use operation::{HostAction, HostRun, HostRunState, Operation};
 pub use place::{InheritedLabel, InheritedLabels, Proxy, Region, Site};
+pub use programs::{HostPrograms, PROGRAMS_APPLICATION};
 pub(crate) use steps::DELETED_WHILE_RUNNING;
 pub use steps::OperationCounts;
 pub use watch::{RunCheck, USUAL_SOAK_MS};
@@ -47,13 +49,17 @@ pub enum InfrastructureCommand {
     Restart { tenant: Name, deployment: Name, scope: crate::RestartScope, now: bool },
     /// An agent has written the routing table of this revision.
     ConfirmRoutes { tenant: Name, host: Name, revision: Revision },
+    /// Name the programs that hosts get, or none.
+    SetPrograms(Option<HostPrograms>),
 }
 
 impl InfrastructureCommand {
     /// The feature level that brought it.
     pub(crate) fn level(&self) -> u32 {
         match self {
-            Self::Restart { .. } | Self::ConfirmRoutes { .. } => crate::LEVEL_ROLLOUTS,
+            Self::Restart { .. } | Self::ConfirmRoutes { .. } | Self::SetPrograms(_) => {
+                crate::LEVEL_ROLLOUTS
+            }
             _ => crate::LEVEL_INFRASTRUCTURE,
         }
     }

@@ -78,6 +78,8 @@ impl Violations {
         for ((of, digest), _) in state.images.iter() {
             self.expect(tenant(of), "orphan", format!("image {of}/{digest}"));
         }
+        let has_image = state.globals.host_programs.is_none() || state.host_programs().is_some();
+        self.expect(has_image, "orphan", "the programs for hosts".to_owned());
         for ((of, name, version), row) in state.packages.iter() {
             let image = |digest| state.images.contains(&(of.clone(), digest));
             let whole = row.digests().into_iter().all(image);

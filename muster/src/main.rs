@@ -99,7 +99,10 @@ fn command() -> clap::Command {
     let hidden = |cluster: clap::Command| {
         let moved = cluster.find_subcommand("status").is_some();
         let names = ["add", "promote", "remove", "transfer-leader", "members", "status", "info"];
-        let names = names.into_iter().chain(["backup", "raise-feature-level"]).filter(|_| moved);
+        let names = names
+            .into_iter()
+            .chain(["backup", "programs", "set-programs", "raise-feature-level"])
+            .filter(|_| moved);
         names.fold(cluster, |cluster, name| cluster.mut_subcommand(name, |verb| verb.hide(true)))
     };
     Muster::command().mut_subcommand("cluster", hidden)

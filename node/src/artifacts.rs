@@ -23,6 +23,7 @@ mod finish;
 mod local_store;
 pub(crate) mod npm;
 mod peers;
+pub(crate) mod programs;
 mod pull;
 mod repair;
 mod resolve;
@@ -98,6 +99,7 @@ struct Inner<L: Ledger, D: Disk> {
     collected: Mutex<Option<Instant>>,
     /// Images that are being copied from other registries, by tenant and name.
     pulls: Mutex<BTreeMap<String, pull::Pull>>,
+    programs: programs::Unpacked,
     tasks: TaskTracker,
 }
 
@@ -130,6 +132,7 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
             unused: Mutex::default(),
             collected: Mutex::default(),
             pulls: Mutex::default(),
+            programs: programs::Unpacked::default(),
             tasks: TaskTracker::new(),
             context,
             raft_group,

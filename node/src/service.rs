@@ -30,6 +30,7 @@ pub(crate) mod nodes;
 pub(crate) mod objects;
 pub(crate) mod packages;
 pub(crate) mod peer_artifacts;
+pub(crate) mod programs;
 pub(crate) mod raft;
 pub(crate) mod relay;
 pub(crate) mod releases;

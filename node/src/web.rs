@@ -41,6 +41,7 @@ pub(crate) type SessionCount = Arc<dyn Fn() -> u32 + Send + Sync>;
 /// Answers requests of the web port.
 pub(crate) struct Web<L: Ledger, D: Disk> {
     context: NodeContext<L>,
+    artifacts: Artifacts<L, D>,
     raft_group: Arc<dyn RaftGroup>,
     sessions: SessionCount,
     registry: RegistryService<L, D>,
@@ -58,7 +59,8 @@ impl<L: Ledger, D: Disk> Web<L, D> {
         let context = artifacts.context().clone();
         let rest = rest::RestGateway::new(context.clone(), routes);
         let npm = npm::Npm::new(artifacts.clone());
-        Self { context, npm, rest, raft_group, sessions, registry: RegistryService::new(artifacts) }
+        let registry = RegistryService::new(artifacts.clone());
+        Self { context, artifacts, npm, rest, raft_group, sessions, registry }
     }
 
     async fn respond(&self, request: Request<Body>) -> Response<Body> {
@@ -87,9 +89,14 @@ impl<L: Ledger, D: Disk> Web<L, D> {
             (&Method::GET, "/metrics") => self.metrics(&head.headers).await,
             (&Method::GET, "/openapi.json") => self.rest.openapi(),
             (&Method::GET, "/schema.json") => self.rest.manifest_schema(),
-            (&Method::GET, "/install.sh") => install::script().await.unwrap_or_else(rest::error),
-            (&Method::GET, _) if path.starts_with("/install/muster") => {
-                install::program().await.unwrap_or_else(rest::error)
+            (&Method::GET, "/install.sh") => {
+                install::script(&self.artifacts).await.unwrap_or_else(rest::error)
+            }
+            (&Method::GET, "/install/muster") => {
+                install::own_program().await.unwrap_or_else(rest::error)
+            }
+            (&Method::GET, _) if let Some(sha256) = path.strip_prefix("/install/muster/") => {
+                install::program(&self.artifacts, sha256).await.unwrap_or_else(rest::error)
             }
             (&Method::POST, "/auth/sign-in") => {
                 sign_in::begin(&self.context, Request::from_parts(head, body))

@@ -33,12 +33,25 @@ const MEMBERS = [
   ],
 ];
 
+/** @type {Column<v1.HostProgram>[]} */
+const PROGRAMS = [
+  ["Architecture", (row) => h("b", null, row.architecture)],
+  ["Version", (row) => row.version],
+  ["Source", (row) => (row.image ? h("code", null, row.image.slice(0, 19)) : "the control node's own program"), "roomy"],
+];
+
+/** @type {(text: string) => [string, string]} */
+const warning = (text) => ["Warning", text];
+
 export const controlPlane = () =>
   definePage({
     crumbs: [["Control plane"]],
     polls: true,
-    load: async () => ({ status: caller().methods.includes("ControlPlane/GetStatus") && (await call("ControlPlane/GetStatus")) }),
-    view({ status }) {
+    load: async () => ({
+      status: caller().methods.includes("ControlPlane/GetStatus") && (await call("ControlPlane/GetStatus")),
+      programs: await call("Programs/Get"),
+    }),
+    view({ status, programs }) {
       if (!status) return [head("Control plane"), h("section.card", null, empty("This page needs a role that applies to all tenants."))];
       const { up, voters, needed } = status.quorum;
       const backup = () => save(`muster-${new Date(now()).toISOString().slice(0, 10)}.backup`, "ControlPlane/Backup", {});
@@ -52,6 +65,13 @@ export const controlPlane = () =>
           null,
           table(MEMBERS, status.members, (row) => row.id),
         ),
+        programs &&
+          card(
+            "Programs for hosts",
+            null,
+            table(PROGRAMS, programs.programs, (row) => row.architecture),
+            facts([...programs.warnings.map(warning), ["Set them", command("muster control set-programs FILE")]]),
+          ),
         card(
           "Cluster",
           null,

@@ -88,11 +88,11 @@ pub enum Verb {
     },
     /// Upgrade agents while their jobs keep running
     #[command(after_help = "Examples:\n  \
-        muster host upgrade -l ring=early --to 0.2.0 --wait")]
+        muster host upgrade -l ring=early --to 0.15.0 --wait")]
     Upgrade {
         #[command(flatten)]
         arguments: operation::Arguments,
-        /// Version or digest of a pushed image with the name muster
+        /// Version or digest of the programs for hosts, or of a pushed image with the name muster
         #[arg(long, value_name = "VERSION")]
         to: String,
     },

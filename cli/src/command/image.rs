@@ -31,7 +31,7 @@ pub(super) use build::run as build;
 pub(super) use init::run as init;
 pub(super) use list::print_list;
 pub(crate) use resolve::{is_name, local, resolve, resolve_name};
-use upload::send;
+pub(super) use upload::send;
 
 /// Verbs of `muster image`.
 #[derive(Debug, clap::Subcommand)]
@@ -137,10 +137,10 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
 }
 
 /// An image on this machine as a zip.
-struct LocalImage {
+pub(super) struct LocalImage {
     file: File,
-    digest: Digest,
-    size_bytes: u64,
+    pub(super) digest: Digest,
+    pub(super) size_bytes: u64,
     /// The image's manifest, if it was validated.
     manifest: Option<Manifest>,
     warnings: Vec<String>,
@@ -172,6 +172,23 @@ pub(super) fn validate(source: &ImagePath, printer: Printer) -> Result<(), Failu
 /// with `validated` false.
 fn open(path: &Path, validated: bool, printer: Printer) -> Result<LocalImage, Failure> {
     open_with(path, validated.then_some(|file, limits| app_image::validate(file, limits)), printer)
+}
+
+/// Opens an image of muster's own programs.
+pub(super) fn open_programs(path: &Path, printer: Printer) -> Result<LocalImage, Failure> {
+    let remedy = "use muster_VERSION_programs.zip of a release, which packaging/build.sh makes";
+    let local = open(path, true, printer).map_err(|mut failure| {
+        (failure.remedy, failure.violations) = (remedy.to_owned(), Vec::new());
+        failure
+    })?;
+    match &local.manifest {
+        Some(manifest) if manifest.name != "muster" => {
+            let message =
+                format!("{} has the application {}, not muster", path.display(), manifest.name);
+            Err(Failure::usage(message, remedy).at("path"))
+        }
+        _ => Ok(local),
+    }
 }
 
 /// The rules that an image has to keep.

@@ -2,7 +2,7 @@
 
 use crate::{
     client::Client,
-    command::{Session, backup, feature_level, get},
+    command::{Session, backup, feature_level, get, programs},
     failure::{Failure, exit},
     global::{GlobalFlags, Output},
     parse,
@@ -99,6 +99,12 @@ pub enum Verb {
     },
     /// Back up the state of the control nodes into a file
     Backup(backup::Arguments),
+    /// List the programs that hosts get, by architecture
+    #[command(after_help = "Examples:\n  \
+        muster control programs")]
+    Programs,
+    /// Give the control plane the programs of a release, for hosts of every architecture
+    SetPrograms(programs::Arguments),
     /// Raise the feature level, if the leader does not raise it itself
     #[command(alias = "raise-rules")]
     RaiseFeatureLevel(feature_level::Arguments),
@@ -147,6 +153,8 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             print_change(session, &changed.await?, "leads")
         }
         Verb::Backup(arguments) => backup::run(session, &arguments).await,
+        Verb::Programs => programs::show(session).await,
+        Verb::SetPrograms(arguments) => programs::set(session, &arguments).await,
         Verb::Members => get::list(session, ResourceKind::Node, ListFilter::default()).await,
         Verb::Info { node } => info(session, node).await,
         Verb::RaiseFeatureLevel(arguments) => feature_level::run(session, &arguments).await,

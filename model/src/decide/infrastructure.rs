@@ -1,6 +1,7 @@
 //! Rules and effects of regions, sites and windows.
 
 mod operation;
+mod programs;
 
 use super::{Decided, Decision, check, check::CheckResult, done, package::in_use};
 use crate::{
@@ -61,6 +62,7 @@ impl Decision<'_> {
             InfrastructureCommand::ConfirmRoutes { tenant, host, revision } => {
                 self.confirm_routes(tenant, host, *revision)
             }
+            InfrastructureCommand::SetPrograms(programs) => self.set_programs(programs.as_ref()),
         }
     }
 

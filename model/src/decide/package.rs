@@ -57,6 +57,7 @@ impl Decision<'_> {
         if !self.state.images.contains(&(tenant.clone(), digest)) {
             return Err(check::unknown(Code::UnknownImage, "image", digest, "digest"));
         }
+        self.check_not_programs(tenant, Some(digest))?;
         let start = (tenant.clone(), Name::first(), Version::new());
         let packages =
             self.state.packages.range(start..).take_while(|((of, _, _), _)| of == tenant);

@@ -31,6 +31,7 @@ impl Decision<'_> {
     pub(super) fn delete_tenant(&mut self, tenant: &Name) -> Decided {
         self.need_tenant(tenant)?;
         self.check_not_source(tenant)?;
+        self.check_not_programs(tenant, None)?;
         let changed = self.request_deletion(Key::Tenant(tenant.clone()), false);
         self.delete_volumes_of(tenant, None);
         let state = &self.state;

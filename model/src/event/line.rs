@@ -215,6 +215,8 @@ impl fmt::Display for Event {
             Self::DeploymentRelabelled { tenant, deployment } => write!(f, "deployment {tenant}/{deployment} is updated for changed labels"),
             Self::RestartStepped { tenant, deployment, step } => write!(f, "restart of {tenant}/{deployment} {step}"),
             Self::JobRestarted { key } => write!(f, "job {key} restarted"),
+            Self::HostProgramsSet { programs: Some(programs) } => write!(f, "hosts get the programs of image {}", programs.image),
+            Self::HostProgramsSet { programs: None } => f.write_str("hosts get the program of the control node"),
             Self::RoutesConfirmed { tenant, host, released, .. } => write!(f, "host {tenant}/{host} has the present routes, and releases {} ports", released.len()),
             Self::JobRetried { key } => write!(f, "job {key} is to be tried again at once"),
             Self::JobStalled { key } => write!(f, "job {key} missed its progress deadline"),

@@ -98,12 +98,14 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         &self,
         item: &Item,
     ) -> Result<(Application, ImageParts), Status> {
-        match self.validate(item).await {
-            Ok(valid) => described(&valid, item),
-            Err(ValidationFailure::Invalid(status) | ValidationFailure::Inconclusive(status)) => {
-                Err(status)
-            }
-        }
+        described(&self.validated(item).await?, item)
+    }
+
+    /// Validates content that stays, whatever the result.
+    pub(super) async fn validated(&self, item: &Item) -> Result<ValidImage, Status> {
+        self.validate(item).await.map_err(
+            |(ValidationFailure::Invalid(status) | ValidationFailure::Inconclusive(status))| status,
+        )
     }
 
     pub(super) fn image(&self, item: &Item) -> Option<v1::Image> {

@@ -153,7 +153,10 @@ pub(crate) fn with_images<L: Ledger, D: Disk>(routes: Routes, images: &Images<L,
     );
     let catalog =
         service::catalog::Catalog(ResourceApi::new(images.context().clone()), images.clone());
+    let programs =
+        service::programs::Programs(ResourceApi::new(images.context().clone()), images.clone());
     routes
+        .add_service(v1::programs_server::ProgramsServer::new(programs))
         .add_service(
             v1::catalog_server::CatalogServer::new(catalog)
                 .max_encoding_message_size(RESPONSE_BYTES_MAX),

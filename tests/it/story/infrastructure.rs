@@ -1,6 +1,7 @@
 //! Twenty hosts of two regions: from a spreadsheet to new agents. Their reboots and updates only change files.
 
 mod packages;
+mod programs;
 
 use super::{
     Steps,

@@ -2,7 +2,7 @@
 
 use crate::{
     client::request_id,
-    command::{Session, apply, get, print_outcome, status::some_of},
+    command::{Session, apply, get, print_outcome, programs, status::some_of},
     failure::{Failure, exit},
     parse,
     render::{age, number, word},
@@ -47,6 +47,18 @@ pub struct Arguments {
 
 /// The digest of the image that `--to` names.
 pub(super) async fn program(session: &Session, to: &str) -> Result<String, Failure> {
+    // The programs that an admin has set win over an image that anybody has pushed. Earlier releases have none.
+    let set = match programs::get(session).await {
+        Err(failure) if failure.code == "UNIMPLEMENTED" => Vec::new(),
+        found => found?.programs,
+    };
+    let mut set = set.into_iter().filter(|program| !program.image.is_empty());
+    let is_named = |program: &v1::HostProgram| {
+        program.version == to || to.starts_with("sha256:") && program.image.starts_with(to)
+    };
+    if let Some(program) = set.find(is_named) {
+        return Ok(program.image);
+    }
     let images = get::rows(session, ResourceKind::Image, ListFilter::default()).await?;
     let own: Vec<_> =
         images.iter().filter(|image| image["application"]["name"] == "muster").collect();
@@ -59,7 +71,7 @@ pub(super) async fn program(session: &Session, to: &str) -> Result<String, Failu
         [image] => Ok(word(&image["digest"])),
         [] => failure(
             format!("no muster image has version {to}"),
-            "push it with `muster image push`; `muster image list` shows the versions",
+            "an admin sets it with `muster control set-programs`; `muster control programs` and `muster image list` show the versions",
         ),
         _ => failure(format!("several muster images match {to}"), "name one by its digest"),
     }

@@ -19,7 +19,7 @@ struct UploadProgress {
 }
 
 /// Pushes an image and returns it as JSON, with `resumed_from` and `sent_bytes`.
-pub(super) async fn send(
+pub(in crate::command) async fn send(
     session: &Session,
     tenant: &str,
     mut local: LocalImage,

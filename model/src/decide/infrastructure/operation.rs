@@ -54,17 +54,8 @@ impl Decision<'_> {
             }
         }
         if let HostAction::Upgrade(image) = operation.action {
-            let found = self.state.images.get(&(tenant.clone(), image));
-            let found = found
-                .ok_or_else(|| check::unknown(Code::UnknownImage, "image", image, "spec.image"))?;
-            if found.application.name.as_str() != "muster" {
-                return Err(Code::ObjectField
-                    .reject(format!(
-                        "the image has the application {}, not muster",
-                        found.application.name
-                    ))
-                    .at("spec.image"));
-            }
+            self.share_programs(tenant, image)?;
+            self.need_own_programs(tenant, image, "spec.image")?;
         }
         if operation.repeat {
             return Ok(());

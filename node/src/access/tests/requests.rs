@@ -35,6 +35,7 @@ pub(super) async fn call(
         "Releases" | "Validations" => releases(path, channel).await,
         "Volumes" => volumes(path, channel).await,
         "Tasks" | "Databases" => content::tasks(path, channel).await,
+        "Programs" => content::programs(path, channel).await,
         "Infrastructure" => content::infrastructure(path, channel).await,
         "Routes" => content::routes(channel).await,
         "Catalog" => catalog(path, channel).await,

@@ -245,6 +245,13 @@ pub(super) async fn tasks(path: &str, channel: Channel) -> Result<(), Status> {
     }
 }
 
+pub(super) async fn programs(path: &str, channel: Channel) -> Result<(), Status> {
+    if path.ends_with("Get") {
+        return ask!(channel, programs_client::ProgramsClient.get(v1::GetProgramsRequest {}));
+    }
+    ask!(channel, programs_client::ProgramsClient.set(v1::SetProgramsRequest::default()))
+}
+
 pub(super) async fn infrastructure(path: &str, channel: Channel) -> Result<(), Status> {
     if path.ends_with("GetTree") {
         let asked = v1::PlaceTreeRequest { tenant: "acme".to_owned() };

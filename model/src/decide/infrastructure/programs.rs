@@ -1,0 +1,68 @@
+//! Names the programs for hosts, and keeps their image.
+
+use crate::{
+    Digest, Event, HostPrograms, Name, PROGRAMS_APPLICATION, Rejection,
+    decide::{Decided, Decision, check, check::CheckResult, done},
+    rejection::Code,
+};
+
+impl Decision<'_> {
+    pub(super) fn set_programs(&mut self, programs: Option<&HostPrograms>) -> Decided {
+        let mut resource = String::new();
+        if let Some(HostPrograms { tenant, image, .. }) = programs {
+            self.need_live_tenant(tenant)?;
+            self.need_own_programs(tenant, *image, "image")?;
+            resource = format!("tenants/{tenant}/images/{image}");
+        }
+        let changed = self.state.globals.host_programs.as_ref() != programs;
+        if changed {
+            self.emit(Event::HostProgramsSet { programs: programs.cloned() });
+        }
+        done(resource, changed)
+    }
+
+    /// Rejects an image that the tenant lacks, or that has another application than muster.
+    pub(super) fn need_own_programs(
+        &self,
+        tenant: &Name,
+        image: Digest,
+        field: &str,
+    ) -> CheckResult {
+        let found = self.state.images.get(&(tenant.clone(), image));
+        let found =
+            found.ok_or_else(|| check::unknown(Code::UnknownImage, "image", image, field))?;
+        let name = &found.application.name;
+        if name.as_str() == PROGRAMS_APPLICATION {
+            return Ok(());
+        }
+        let message = format!("the image has the application {name}, not muster");
+        Err(Code::ObjectField.reject(message).at(field))
+    }
+
+    /// Gives a tenant this image if it is that of the programs, because agents download only images of their own tenant.
+    pub(super) fn share_programs(&mut self, tenant: &Name, digest: Digest) -> CheckResult {
+        let shared = self.state.host_programs().filter(|(programs, _)| programs.image == digest);
+        let Some(image) = shared.map(|(_, image)| image.clone()) else { return Ok(()) };
+        self.register_image(tenant, (digest, image.size_bytes), &image.application, &image.parts)
+            .map(drop)
+    }
+
+    /// Rejects the deletion of the image of the programs, or with `None` that of the tenant which keeps it.
+    pub(in crate::decide) fn check_not_programs(
+        &self,
+        tenant: &Name,
+        image: Option<Digest>,
+    ) -> CheckResult {
+        let programs = self.state.globals.host_programs.as_ref();
+        let kept = programs.filter(|programs| programs.tenant == *tenant);
+        if kept.is_none_or(|programs| image.is_some_and(|image| image != programs.image)) {
+            return Ok(());
+        }
+        let (message, field) = match image {
+            Some(_) => ("the image has the programs for hosts".to_owned(), "digest"),
+            None => (format!("tenant {tenant} keeps the programs for hosts"), "tenant"),
+        };
+        let remedy = "an admin replaces them, or moves them to another tenant, with `muster control set-programs`".to_owned();
+        Err(Rejection { remedy, ..Code::InUse.reject(message).at(field) })
+    }
+}

@@ -1,0 +1,101 @@
+//! Takes the programs for hosts out of their image, for the install script.
+
+use super::{Artifacts, aside, spool::of_io};
+use api::reason::bad_field;
+use artifact::{
+    Digest, InspectError,
+    app_image::{File, Manifest, Payload},
+};
+use consensus::Ledger;
+use model::Name;
+use std::{collections::BTreeMap, fs, io, path::PathBuf};
+use storage::Disk;
+use tokio::time::Instant;
+use tonic::Status;
+
+/// A program on this node's disk.
+#[derive(Clone, Debug)]
+pub(crate) struct Program {
+    pub(crate) digest: Digest,
+    pub(crate) path: PathBuf,
+}
+
+/// Programs by architecture, as `uname -m` prints it.
+pub(crate) type Programs = BTreeMap<&'static str, Program>;
+
+/// The image that was unpacked last.
+pub(super) type Unpacked = tokio::sync::Mutex<Option<(Digest, Programs)>>;
+
+fn executables(manifest: &Manifest) -> Result<BTreeMap<&'static str, &File>, Status> {
+    match manifest.modules.as_slice() {
+        [module] if let Payload::Exec(files) = &module.payload => {
+            Ok(files.iter().map(|(architecture, file)| (architecture.name(), file)).collect())
+        }
+        _ => Err(crate::service::rejected(bad_field(
+            "image",
+            "the image does not consist of one module of executables",
+            "use muster_VERSION_programs.zip of a release",
+        ))),
+    }
+}
+
+fn unreadable(error: &InspectError) -> Status {
+    tracing::error!(?error, "could not read the programs for hosts");
+    Status::internal(format!("could not read the programs for hosts: {error}"))
+}
+
+impl<L: Ledger, D: Disk> Artifacts<L, D> {
+    /// The architectures for which an image of a tenant has a program.
+    pub(crate) async fn architectures_of(
+        &self,
+        tenant: &Name,
+        image: Digest,
+        deadline: Instant,
+    ) -> Result<Vec<&'static str>, Status> {
+        let item = self.for_download(tenant, image, deadline).await?;
+        let valid = self.validated(&item).await?;
+        Ok(executables(&valid.manifest)?.into_keys().collect())
+    }
+
+    /// Whether a control node has the bytes of a registered image.
+    pub(crate) async fn has_image(&self, tenant: &Name, image: model::Digest) -> bool {
+        self.available_size(tenant, &Digest::from_bytes(image.0)).await.is_some()
+    }
+
+    /// The programs that an admin has set. Anybody may ask, so each image is unpacked once, also if the caller leaves.
+    pub(crate) async fn host_programs(&self) -> Result<Programs, Status> {
+        let all = self.clone();
+        let unpacking = self.spawn(async move { all.unpack_programs().await });
+        unpacking
+            .await
+            .ok()
+            .flatten()
+            .unwrap_or_else(|| Err(Status::unavailable("this node stops")))
+    }
+
+    async fn unpack_programs(&self) -> Result<Programs, Status> {
+        let (context, mut unpacked) = (self.context(), self.inner.programs.lock().await);
+        let set = context.ledger.read(|state| state.globals.host_programs.0.clone());
+        let Some(set) = set else { return Ok(Programs::new()) };
+        let image = Digest::from_bytes(set.image.0);
+        if let Some((_, programs)) = unpacked.as_ref().filter(|(known, _)| *known == image) {
+            return Ok(programs.clone());
+        }
+        self.for_download(&set.tenant, image, context.longest()).await?;
+        // Downloads that have begun keep their open files.
+        *unpacked = None;
+        let folder = context.folders.blobs().join("programs");
+        let old = folder.clone();
+        match aside(move || fs::remove_dir_all(old)).await? {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(of_io(error)),
+            _ => {}
+        }
+        let valid = self.inner.inspector.unpack(&self.inner.local.store, &image, folder.clone());
+        let valid = valid.await.map_err(|error| unreadable(&error))?;
+        let program = |file: &File| Program { digest: file.digest, path: folder.join(&file.path) };
+        let files = executables(&valid.manifest)?.into_iter();
+        let programs: Programs = files.map(|(name, file)| (name, program(file))).collect();
+        *unpacked = Some((image, programs.clone()));
+        Ok(programs)
+    }
+}
