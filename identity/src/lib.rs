@@ -28,6 +28,7 @@ mod served_certificate;
 mod testing;
 mod tls;
 mod token;
+mod unverified;
 mod verifier;
 mod web_certificate;
 mod x509;
@@ -49,6 +50,7 @@ pub use crate::tls::{
     client_config, client_port_config, connect, connect_pinned, connect_to_node, peer_port_config,
 };
 pub use crate::token::{JoinToken, TOKEN_BYTES, TokenError, TokenHash};
+pub use crate::unverified::{UnverifiedServer, connect_unverified};
 pub use crate::web_certificate::{WebCertificate, web_port_config};
 pub use crate::x509::key_sha256;
 pub use model::{BadName, Name};

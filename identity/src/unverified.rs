@@ -1,0 +1,101 @@
+//! TLS without a check of the server, for diagnosis: a machine that has not joined knows no authority, and an expired
+//! certificate must be readable to be reported. Send nothing secret over such a connection.
+
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::version::TLS13;
+use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio_rustls::TlsConnector;
+
+use crate::principal::Identity;
+use crate::tls::{ClientStream, TlsError, provider};
+
+/// The claims of a server's certificates. Nothing proves them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UnverifiedServer {
+    /// `None` if the certificate is not one of muster.
+    pub identity: Option<Identity>,
+    /// Begin and end of its validity, Unix milliseconds.
+    pub valid_ms: (u64, u64),
+    /// The end of the authority that the server presents, Unix milliseconds.
+    pub authority_ends_ms: Option<u64>,
+}
+
+/// Opens a connection to any server, as an anonymous caller that asks for this protocol. The caller sets the deadline.
+pub async fn connect_unverified<IO>(
+    io: IO,
+    protocol: &[u8],
+) -> Result<(ClientStream<IO>, UnverifiedServer), TlsError>
+where
+    IO: AsyncRead + AsyncWrite + Unpin,
+{
+    let verifier = AnyServer(provider().signature_verification_algorithms);
+    let mut config = ClientConfig::builder_with_provider(provider())
+        .with_protocol_versions(&[&TLS13])?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier))
+        .with_no_client_auth();
+    config.alpn_protocols = vec![protocol.to_vec()];
+    let name = ServerName::IpAddress(Ipv4Addr::UNSPECIFIED.into());
+    let stream = TlsConnector::from(Arc::new(config)).connect(name, io).await;
+    let stream = stream.map_err(TlsError::Handshake)?;
+    let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+    let own = chain.first().ok_or(TlsError::NoCertificate)?;
+    let server = UnverifiedServer {
+        identity: Identity::from_certificate(own).ok(),
+        valid_ms: validity(own).ok_or(TlsError::NoCertificate)?,
+        authority_ends_ms: chain.get(1).and_then(validity).map(|(_, end)| end),
+    };
+    Ok((stream, server))
+}
+
+/// Reads only the dates: the serials of other authorities are too long for `CertificateFields`.
+fn validity(certificate: &CertificateDer<'_>) -> Option<(u64, u64)> {
+    let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
+    let ms = |seconds: i64| u64::try_from(seconds).unwrap_or(0).saturating_mul(1_000);
+    let dates = parsed.validity();
+    Some((ms(dates.not_before.timestamp()), ms(dates.not_after.timestamp())))
+}
+
+#[derive(Debug)]
+struct AnyServer(WebPkiSupportedAlgorithms);
+
+impl ServerCertVerifier for AnyServer {
+    fn verify_server_cert(
+        &self,
+        _own: &CertificateDer<'_>,
+        _intermediates: &[CertificateDer<'_>],
+        _name: &ServerName<'_>,
+        _ocsp: &[u8],
+        _now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls12_signature(message, certificate, signature, &self.0)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature(message, certificate, signature, &self.0)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.supported_schemes()
+    }
+}
