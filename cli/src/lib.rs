@@ -17,6 +17,7 @@ mod command;
 mod digest;
 mod failure;
 mod global;
+mod link;
 mod manifest_files;
 mod oci;
 mod pages;
@@ -35,9 +36,14 @@ pub use client::{Client, request_id};
 pub use command::{BackupInfo, ControlNode, ControlNodes, Verb};
 pub use failure::{Failure, exit};
 pub use global::{GlobalFlags, Output};
+pub use link::{Link, LinkError};
 pub use manifest::suggest::nearest;
 pub use parse::{bytes, span};
-pub use profile::{ClientFile, announce_dev, config_folder, retire_dev, running_dev};
+pub use profile::{
+    ClientFile, announce_dev, config_folder, identity_folder, read_client_file, retire_dev,
+    running_dev,
+};
+pub use render::{bytes as bytes_text, duration as duration_text};
 
 use std::{path::Path, process::ExitCode};
 

@@ -97,6 +97,11 @@ impl ClientProfile {
     }
 }
 
+/// Returns the folder of the identity that commands use, if there is one.
+pub fn identity_folder(global: &GlobalFlags) -> Option<PathBuf> {
+    find(global).ok()
+}
+
 fn find(global: &GlobalFlags) -> Result<PathBuf, Failure> {
     if let Some(folder) = &global.identity {
         return Ok(folder.clone());
@@ -139,7 +144,10 @@ pub fn config_folder() -> Option<PathBuf> {
 }
 
 /// Reads `client.json`. Returns an empty value if the file does not exist.
-pub(crate) fn read_client_file(folder: &Path) -> Result<ClientFile, Failure> {
+///
+/// # Errors
+/// If the file cannot be read or parsed.
+pub fn read_client_file(folder: &Path) -> Result<ClientFile, Failure> {
     let path = folder.join(CLIENT_FILE);
     let failed = |error: String| {
         Failure::usage(

@@ -12,7 +12,8 @@ pub(crate) use columns::{
     placement, reason, short_digest,
 };
 pub(crate) use table::cells;
-pub(crate) use text::{age, arguments, bytes, duration, number, pairs, time_left, word, words};
+pub(crate) use text::{age, arguments, number, pairs, time_left, word, words};
+pub use text::{bytes, duration};
 
 use crate::{
     failure::{Failure, exit},

@@ -57,7 +57,7 @@ pub(super) fn compact(value: &Value) -> String {
 }
 
 /// Formats a size such as `1.5GiB`, in the largest unit with a value of at least 1.
-pub(crate) fn bytes(bytes: u64) -> String {
+pub fn bytes(bytes: u64) -> String {
     const UNITS: [(&str, u64); 3] = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
     for (unit, size) in UNITS {
         if bytes >= size {
@@ -87,7 +87,7 @@ pub(crate) fn time_left(moment: &Value) -> Option<String> {
 }
 
 /// Formats a duration in its largest unit, and in two units between 2 and 10 minutes.
-pub(crate) fn duration(ms: u64) -> String {
+pub fn duration(ms: u64) -> String {
     let seconds = ms / 1_000;
     match seconds {
         0..120 => format!("{seconds}s"),
