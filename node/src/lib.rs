@@ -42,7 +42,7 @@ pub use process::clock::SystemClock;
 pub use process::folders::Folders;
 pub use process::shutdown::asked_by_signal;
 pub use process::telemetry::{LOG_VARIABLE, LogFormat, TelemetryError, start_logs};
-pub use recovery::automatic::BackupStatus;
+pub use recovery::automatic::{BackupStatus, newest_backup};
 pub use recovery::backup::read_backup;
 pub use recovery::inspect::{FolderReport, InspectError, inspect};
 pub use recovery::recover::{RecoverError, recover, why_not_recovered};

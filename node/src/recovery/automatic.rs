@@ -2,7 +2,7 @@
 //!
 //! The names of the files are the only record. So a restart does not delay the next backup, and nodes can share a folder.
 
-use crate::{NodeContext, config::BackupsConfig};
+use crate::{Config, NodeContext, config::BackupsConfig};
 use bytes::Bytes;
 use consensus::{Ledger, backup};
 use futures::StreamExt;
@@ -111,6 +111,12 @@ impl Folder {
         }
         file.sync_all()
     }
+}
+
+/// The time of the newest automatic backup of a node with these settings. The node need not run.
+pub fn newest_backup(config: &Config, cluster_id: &str, now: Timestamp) -> Option<Timestamp> {
+    let path = config.node.data.join(&config.backups.folder);
+    Folder { path, cluster_id: cluster_id.to_owned(), config: config.backups.clone() }.newest(now)
 }
 
 #[expect(clippy::disallowed_methods, reason = "only a node on a real machine makes backups")]
