@@ -1,0 +1,264 @@
+//! Checks of a host: its agent, its certificate, and its way to the control nodes.
+
+use super::{
+    bundle, certificates, clock,
+    ports::{self, Dialer, PROXY_VARIABLES, Probe},
+    processes,
+    report::Section,
+    subjects::{AGENT_DATA, is_same_folder, unit_variables},
+};
+use crate::agent_verb::settings::AgentSettings;
+use agent::{
+    AgentConfig,
+    driver::JobState,
+    guard::files::{self, LeaseFile},
+};
+use api::{rpc, v1};
+use futures::future::select_ok;
+use identity::{CertificateBundle, CertificateRequest, Principal};
+use serde_json::{Value, json};
+use std::{
+    collections::BTreeMap,
+    env, fs, io,
+    os::unix::{fs::MetadataExt, process::CommandExt},
+    path::{Path, PathBuf},
+    process::Command,
+    time::Duration,
+};
+
+const SETTINGS_FILE: &str = "/etc/muster/agent.toml";
+const VARIABLES_FILE: &str = "/etc/muster/agent.env";
+const READ_LOG: &str = "read the agent's log with `journalctl -u muster-agent`";
+
+/// The content of an agent's folder.
+pub(super) struct HostFolder {
+    pub(super) data: PathBuf,
+    /// The user as whom the agent runs.
+    pub(super) owner: u32,
+    /// The variables of the agent's unit; `None` if the folder is not the unit's.
+    variables: Option<io::Result<BTreeMap<String, String>>>,
+    /// `None` if they are invalid.
+    settings: Option<AgentSettings>,
+    /// `None` before the machine has joined.
+    certificate: Option<Result<CertificateBundle, identity::Error>>,
+    servers: Vec<String>,
+    process: io::Result<Option<u32>>,
+    /// Time since the lease ended: 0 while it lasts, and `None` if there was none since the boot.
+    lease_over_ms: Option<u64>,
+    jobs: Vec<Value>,
+}
+
+impl HostFolder {
+    pub(super) fn read(data: &Path) -> Self {
+        let variables = is_same_folder(data, AGENT_DATA).then(|| unit_variables(VARIABLES_FILE));
+        let own = variables.iter().flatten().next().cloned().unwrap_or_default();
+        let file =
+            Some(Path::new(SETTINGS_FILE)).filter(|file| variables.is_some() && file.exists());
+        let paths = AgentConfig::new(data.to_owned());
+        let saved: Vec<String> = files::read_json(&paths.servers_path()).unwrap_or_default();
+        let named = own.get("MUSTER_SERVER").into_iter().flat_map(|list| list.split(','));
+        let lease_end = LeaseFile::deadline(&data.join("lease.json"), &files::boot_id());
+        Self {
+            data: data.to_owned(),
+            owner: fs::metadata(data).map_or(0, |folder| folder.uid()),
+            variables,
+            certificate: CertificateBundle::exists(&paths.identity())
+                .then(|| CertificateBundle::load(&paths.identity())),
+            servers: named.map(str::to_owned).chain(saved).collect(),
+            settings: AgentSettings::load(file, own, []).ok(),
+            process: processes::lock_holder(&data.join("lock")),
+            lease_over_ms: (lease_end > 0).then(|| files::boottime_ms().saturating_sub(lease_end)),
+            jobs: jobs(data),
+        }
+    }
+
+    fn unit_variables(&self) -> Option<&BTreeMap<String, String>> {
+        self.variables.as_ref()?.as_ref().ok()
+    }
+
+    fn unit_has_proxy(&self) -> bool {
+        self.unit_variables()
+            .is_some_and(|own| PROXY_VARIABLES.iter().any(|name| own.contains_key(*name)))
+    }
+
+    /// Runs this program again with the proxy of the agent's unit, which a shell does not have. A process with threads
+    /// cannot change its own variables.
+    pub(super) fn adopt_proxy(&self) {
+        let Some(own) = self.unit_variables().filter(|_| self.unit_has_proxy()) else { return };
+        let names = PROXY_VARIABLES.into_iter().chain(["NO_PROXY", "no_proxy"]);
+        if names.clone().all(|name| env::var(name).ok().as_ref() == own.get(name)) {
+            return;
+        }
+        let mut again = Command::new("/proc/self/exe");
+        again.args(env::args_os().skip(1));
+        for name in names {
+            match own.get(name) {
+                Some(value) => again.env(name, value),
+                None => again.env_remove(name),
+            };
+        }
+        // If it fails, the checks go on with the variables of the shell.
+        drop(again.exec());
+    }
+}
+
+/// The last state that each guard wrote. Specifications have the jobs' variables, and messages may quote their output.
+fn jobs(data: &Path) -> Vec<Value> {
+    let job = |entry: fs::DirEntry| {
+        let state: JobState = files::read_json(&entry.path().join(files::STATE)).ok()?;
+        Some(json!({
+            "name": entry.file_name().to_string_lossy(),
+            "phase": state.phase,
+            "restarts": state.restarts,
+            "exit_reason": state.exit.map(|exit| exit.reason),
+            "isolation": state.isolation,
+        }))
+    };
+    fs::read_dir(data.join("jobs")).into_iter().flatten().flatten().filter_map(job).collect()
+}
+
+pub(super) async fn check(host: &HostFolder, named: &[String], limit: Duration) -> Section {
+    let certificate = host.certificate.as_ref().and_then(|own| own.as_ref().ok());
+    let (tenant, name) = match certificate.map(|own| &own.identity().principal) {
+        Some(Principal::Agent { tenant, host }) => (tenant.as_str(), host.as_str()),
+        _ => ("TENANT", "NAME"),
+    };
+    let mut section = Section::new(certificate.map_or("host".into(), |_| format!("host {name}")));
+    let join = format!(
+        "start the agent with a new token from `muster token create --kind agent --tenant {tenant}`"
+    );
+    check_agent(&mut section, host);
+    check_settings(&mut section, host);
+    match &host.certificate {
+        Some(own) => {
+            let renew = "the agent renews it while it runs and is in contact";
+            certificates::of_own(&mut section, own, (renew, &join));
+        }
+        None => section.failed(
+            "certificate",
+            "this machine has not joined",
+            &format!("approve it if `muster get hosts` shows it waiting; otherwise {join}"),
+        ),
+    }
+    let dialer = Dialer::new(certificate, limit);
+    let mut probes = dialer.probe_all(&[named, &host.servers].concat()).await;
+
+    let members = check_admission(&mut section, (certificate, &probes), (name, &join)).await;
+    dialer.probe_more(&mut probes, members.iter().map(|(_, addr)| addr)).await;
+    let remedy = format!("the agent does not have this shell's proxy: set it in {VARIABLES_FILE}");
+    let lacks_proxy = host.unit_variables().is_some() && !host.unit_has_proxy();
+    ports::judge(&mut section, &probes, (named, &members), lacks_proxy.then_some(&remedy));
+    clock::judge(&mut section, &probes);
+    certificates::of_nodes(&mut section, &probes);
+    section.attach("jobs.json", json!(host.jobs));
+    section
+}
+
+fn check_agent(section: &mut Section, host: &HostFolder) {
+    match &host.process {
+        Ok(Some(pid)) => section.ok("agent", &format!("it runs as process {pid}")),
+        Ok(None) => {
+            let message = format!("no agent runs on {}", host.data.display());
+            let remedy =
+                format!("run `systemctl start muster-agent`; if it ends again, {READ_LOG}");
+            return section.failed("agent", &message, &remedy);
+        }
+        Err(error) => {
+            let message = format!("the list of locks cannot be read: {error}");
+            section.skipped("agent", &message, "run `systemctl status muster-agent`");
+        }
+    }
+    match host.lease_over_ms {
+        Some(0) => section.ok("contact", "the agent has a lease from the control plane"),
+        Some(ms) => section.warning(
+            "contact",
+            &format!("the agent's lease ended {} ago", cli::duration_text(ms)),
+            &format!("this is usual on a metered host; otherwise {READ_LOG}"),
+        ),
+        None => section.warning("contact", "the agent has had no lease since the boot", READ_LOG),
+    }
+}
+
+fn check_settings(section: &mut Section, host: &HostFolder) {
+    let settings = match (&host.variables, &host.settings) {
+        (Some(Err(error)), _) => {
+            let message = format!("{VARIABLES_FILE} cannot be read: {error}");
+            return section.all_skipped(&["settings", "ports"], &message, "run it with sudo");
+        }
+        (_, Some(settings)) => settings,
+        // The error would quote the file, which may have a secret by mistake.
+        (_, None) => {
+            let message = format!("{SETTINGS_FILE} or {VARIABLES_FILE} has an invalid setting");
+            return section.failed("settings", &message, READ_LOG);
+        }
+    };
+    if host.variables.is_some() {
+        section.ok("settings", "the agent's settings are valid");
+        section.attach("agent-settings.json", bundle::without_texts(json!(settings)));
+    }
+    let network = settings.clone().into_config(PathBuf::new(), Vec::new()).network;
+    let (kind, from, to) = match network.port_from {
+        0 => ("default ports", model::limits::PORT_FROM, model::limits::PORT_TO),
+        from => ("ports", from, network.port_to),
+    };
+    let range = fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").unwrap_or_default();
+    let range: Vec<u16> = range.split_whitespace().filter_map(|port| port.parse().ok()).collect();
+    let ports = format!("the {kind} for jobs, {from} to {to},");
+    match range[..] {
+        [low, high] if low <= to && from <= high => section.warning(
+            "ports",
+            &format!("{ports} overlap those of outgoing connections, {low} to {high}"),
+            "change the sysctl net.ipv4.ip_local_port_range, or network.port_from and port_to",
+        ),
+        [_, _] => section.ok("ports", &format!("{ports} are not used for outgoing connections")),
+        _ => section.skipped("ports", "the kernel's range of ports cannot be read", "mount /proc"),
+    }
+}
+
+/// Asks whether the control plane accepts this machine, and returns the control nodes.
+///
+/// A session would displace the agent's. A renewal of the certificate is judged by the same rule and stores nothing, so
+/// this asks for one and drops it.
+async fn check_admission(
+    section: &mut Section,
+    (certificate, probes): (Option<&CertificateBundle>, &[Probe]),
+    (name, join): (&str, &str),
+) -> Vec<(u64, String)> {
+    const CHECK: &str = "admission";
+    let links: Vec<_> = ports::reached(probes).into_iter().flat_map(|node| &node.link).collect();
+    let request = certificate.and_then(|own| CertificateRequest::renewing(own).ok());
+    let Some(request) = request.filter(|_| !links.is_empty()) else {
+        let message = "it takes a valid certificate, and a control node that answers";
+        section.skipped(CHECK, message, "resolve the other findings first");
+        return Vec::new();
+    };
+    let asked = links.into_iter().map(|link| {
+        let request = v1::RenewRequest { csr_pem: request.request_pem().to_owned() };
+        Box::pin(async move {
+            match link.call(rpc::enrol::Renew, request).await {
+                Err(error) if !error.is_rejection => Err(error),
+                decided => Ok(decided),
+            }
+        })
+    });
+    match select_ok(asked).await.map(|(decided, _others)| decided) {
+        Ok(Ok(answer)) => {
+            section.ok(CHECK, "the control plane accepts this machine");
+            return answer.peers.into_iter().map(|peer| (peer.id, peer.client_addr)).collect();
+        }
+        Ok(Err(error)) => {
+            let message = format!("this machine is rejected: {}: {}", error.reason, error.message);
+            let remedy = match error.reason.as_str() {
+                "UNTRUSTED_HOST" => format!("run `muster host delete {name}`, and {join}"),
+                _ => join.to_owned(),
+            };
+            section.failed(CHECK, &message, &remedy);
+        }
+        Err(error) => section.failed(
+            CHECK,
+            &format!("no control node can decide: {}", ports::without_logins(&error.message)),
+            "run `muster doctor` on a control node: they may have lost their majority",
+        ),
+    }
+    Vec::new()
+}
