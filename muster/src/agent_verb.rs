@@ -1,7 +1,7 @@
 //! `muster agent`: runs the agent of an edge host, and shows or stops jobs of this host without any
 //! connection.
 
-mod settings;
+pub(crate) mod settings;
 
 use crate::{environment::variables, errors::report};
 use agent::{JoinOptions, KubernetesConfig, host::local};

@@ -2,6 +2,7 @@
 
 mod agent_verb;
 mod dev;
+mod doctor;
 mod environment;
 mod errors;
 mod guard_verb;
@@ -46,6 +47,8 @@ enum Verb {
     WhatIf(what_if_verb::Arguments),
     /// Run the agent of an edge host, or manage its jobs offline
     Agent(agent_verb::Arguments),
+    /// Check this machine and the control plane, and print a remedy for each finding
+    Doctor(doctor::Arguments),
     /// Supervise one job; started by agents
     Guard(guard_verb::Arguments),
     /// Print the completion script of a shell
@@ -87,6 +90,7 @@ fn main() -> ExitCode {
         Verb::Storage(arguments) => storage_verb::run(&arguments, &muster.global),
         Verb::WhatIf(arguments) => what_if_verb::run(&arguments, &muster.global),
         Verb::Agent(arguments) => agent_verb::run(arguments, &muster.global),
+        Verb::Doctor(arguments) => doctor::run(&arguments, &muster.global),
         Verb::Guard(arguments) => guard_verb::run(&arguments, &muster.global),
         Verb::Cli(verb) => cli::run(verb, muster.global),
         Verb::Version => version_verb::run(&muster.global),
