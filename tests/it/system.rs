@@ -3,6 +3,7 @@
 mod certificates;
 pub(crate) mod chart_repositories;
 mod dev;
+mod doctor;
 mod failover;
 mod faults;
 mod isolation;
