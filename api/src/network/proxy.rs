@@ -41,9 +41,7 @@ impl ProxiedTcp {
         if uri.scheme_str() != Some("http") {
             return Err(io::Error::other("only proxies with http:// are supported"));
         }
-        let proxy_addr =
-            format!("{}:{}", uri.host().unwrap_or_default(), uri.port_u16().unwrap_or(80));
-        let mut stream = self.tcp.dial(proxy_addr).await?;
+        let mut stream = self.tcp.dial(address_of(proxy)).await?;
         let login = proxy.basic_auth().and_then(|value| value.to_str().ok());
         let login =
             login.map(|value| format!("Proxy-Authorization: {value}\r\n")).unwrap_or_default();
@@ -63,6 +61,11 @@ impl ProxiedTcp {
     }
 }
 
+/// Only host and port: after a password with an `@`, the rest of the URI still has a part of it.
+fn address_of(proxy: &Intercept) -> String {
+    format!("{}:{}", proxy.uri().host().unwrap_or_default(), proxy.uri().port_u16().unwrap_or(80))
+}
+
 impl Network for ProxiedTcp {
     type Io = TcpStream;
 
@@ -77,7 +80,7 @@ impl Network for ProxiedTcp {
             };
             // A host may have the variables for other programs, and its control nodes in the local network.
             network.tcp.dial(addr).await.map_err(|direct| {
-                let proxy = proxy.uri().authority().map(ToString::to_string).unwrap_or_default();
+                let proxy = address_of(&proxy);
                 io::Error::new(
                     direct.kind(),
                     format!("through the proxy {proxy}: {refused}; directly: {direct}"),
@@ -110,6 +113,12 @@ mod tests {
             assert!(network.proxy_for(direct).is_none(), "{direct}");
         }
         assert!(network.proxy_for("control.test:7400").is_some());
+    }
+
+    #[test]
+    fn address_of_a_proxy_has_no_part_of_its_password() {
+        let proxy = network("http://ann:p@ss@proxy.test:3128", "").proxy_for("control.test:7400");
+        assert_eq!(address_of(&proxy.unwrap()), "proxy.test:3128");
     }
 
     #[tokio::test]
