@@ -48,6 +48,7 @@ use clap::Subcommand;
 use std::{path::Path, process::ExitCode};
 
 pub use backup::BackupInfo;
+pub use change::require_consent;
 pub use members::{ControlNode, ControlNodes};
 
 /// The verbs of the CLI.

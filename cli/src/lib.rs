@@ -33,7 +33,7 @@ mod servers;
 mod simple_kind;
 
 pub use client::{Client, request_id};
-pub use command::{BackupInfo, ControlNode, ControlNodes, Verb};
+pub use command::{BackupInfo, ControlNode, ControlNodes, Verb, require_consent};
 pub use failure::{Failure, exit};
 pub use global::{GlobalFlags, Output};
 pub use link::{Link, LinkError};

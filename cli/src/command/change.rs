@@ -125,6 +125,18 @@ fn question(forecast: &v1::Forecast) -> Option<String> {
     }
 }
 
+/// Asks on the terminal before a step that otherwise needs `--yes`.
+///
+/// # Errors
+/// If there is no terminal, or the answer is not yes.
+pub fn require_consent(what: &str) -> Result<(), Failure> {
+    if io::stdin().is_terminal() && io::stderr().is_terminal() {
+        return confirm(what);
+    }
+    let message = format!("{what}, and there is no terminal to confirm it: nothing changed");
+    Err(Failure::of(exit::ERROR, "NOT_CONFIRMED", message, "add --yes"))
+}
+
 /// Asks on the terminal.
 pub(super) fn confirm(what: &str) -> Result<(), Failure> {
     let mut err = io::stderr().lock();

@@ -13,7 +13,6 @@ use crate::{
 };
 use api::{rpc, v1};
 use serde_json::{Value, json};
-use std::io::{IsTerminal, stderr, stdin};
 
 /// Volumes that a message lists.
 const SHOWN: usize = 20;
@@ -240,11 +239,7 @@ pub(super) fn need_consent(session: &Session, what: &str) -> Result<(), Failure>
     if session.yes || session.dry_run {
         return Ok(());
     }
-    if stdin().is_terminal() && stderr().is_terminal() {
-        return super::change::confirm(what);
-    }
-    let message = format!("{what}, and there is no terminal to confirm it: nothing changed");
-    Err(Failure::of(exit::ERROR, "NOT_CONFIRMED", message, "add --yes"))
+    super::require_consent(what)
 }
 
 /// `muster volume use`.
