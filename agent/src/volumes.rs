@@ -7,6 +7,7 @@ mod archive;
 mod inventory;
 pub(crate) mod layout;
 mod marks;
+pub mod offline;
 pub(crate) mod tasks;
 
 use std::collections::{BTreeMap, BTreeSet};
