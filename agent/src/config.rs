@@ -53,6 +53,8 @@ pub struct AgentConfig {
     pub guards: GuardsConfig,
     /// How long to keep the data of stateless jobs that are gone.
     pub data_gc: DataGcConfig,
+    /// Tells other processes of this machine whether the agent is in contact.
+    pub contact: crate::control::contact::ContactFile,
 }
 
 /// A Kubernetes cluster on which an agent installs charts.
@@ -292,6 +294,7 @@ impl AgentConfig {
             logs: LogSendConfig::default(),
             guards: GuardsConfig::default(),
             data_gc: DataGcConfig::default(),
+            contact: Default::default(),
         }
     }
 

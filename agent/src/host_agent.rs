@@ -18,6 +18,7 @@ use storage::disk::real::{RealDisk, RealDiskConfig};
 use tokio::task::JoinSet;
 
 use crate::config::{AgentConfig, Capacity};
+use crate::control::contact::Contact;
 use crate::control::nodes::ControlNodePool;
 use crate::credentials::enrol::{self, JoinOptions};
 use crate::credentials::rejoin::install_next_identity;
@@ -56,8 +57,13 @@ pub fn run_host_agent(
 ) -> LocalBoxFuture<'static, Result<(), RunError>> {
     Box::pin(async move {
         let mut until = until;
+        let note = |error: &RunError| {
+            config.contact.note(Contact::Failed { reason: storage::with_causes(error) });
+        };
         while let Some(handover) =
-            run(config.clone(), join.clone(), clock.clone(), entropy.clone(), &mut until).await?
+            run(config.clone(), join.clone(), clock.clone(), entropy.clone(), &mut until)
+                .await
+                .inspect_err(note)?
         {
             tokio::select! {
                 biased;
@@ -85,6 +91,7 @@ async fn run(
     keep_private(&config.data)?;
     config.data = std::fs::canonicalize(&config.data).unwrap_or(config.data);
     let _lock = disk.lock(&config.data.join("lock")).await?;
+    config.contact.open(&config.data);
     let tcp = ProxiedTcp::from_env();
     tokio::pin!(until);
     let kubernetes = match &config.kubernetes {

@@ -101,6 +101,7 @@ pub(crate) async fn run_with_notices<D: Disk>(
         notices,
         host: (deps.tenant.clone(), deps.host.clone()),
         data: config.data.clone(),
+        contact: config.contact.clone(),
         spread_seed: planner::retry::stable_hash([&*format!("{}/{}", deps.tenant, deps.host)]),
         incarnation: format!("{:x}-{:x}", deps.driver.boottime_ms(), deps.run_id),
         progress: crate::control::session::LeaseProgress::at_start().into(),

@@ -32,6 +32,7 @@ pub(crate) use self::progress::LeaseProgress;
 use self::search::{NodeSearch, SearchInput};
 use self::stream::AdmittedSession;
 use crate::config::SessionConfig;
+use crate::control::contact::{Contact, ContactFile};
 use crate::control::nodes::ControlNodePool;
 use crate::credentials::rejoin::AcceptanceNotice;
 use crate::driver::Driver;
@@ -87,6 +88,7 @@ pub(crate) struct SessionClient {
     pub(crate) host: (Name, Name),
     /// The agent's data folder, for remedies.
     pub(crate) data: PathBuf,
+    pub(crate) contact: ContactFile,
     /// A hash of tenant and host that spreads the pauses of different hosts.
     pub(crate) spread_seed: u64,
     pub(crate) incarnation: String,
@@ -110,6 +112,18 @@ enum SessionEnd {
     Rejected,
     /// The agent's main loop has ended.
     Stopped,
+}
+
+impl SessionEnd {
+    fn text(&self) -> &str {
+        match self {
+            Self::Broken(why) => why,
+            Self::Behind => "the node's state is older than this agent's orders",
+            Self::Silent => "the node did not grant a lease",
+            Self::Superseded => "another agent has the session of this host",
+            Self::SentAway | Self::Rejected | Self::Stopped => "the session was closed",
+        }
+    }
 }
 
 /// The address that was asked for a session, and its answer.
@@ -315,6 +329,9 @@ impl Connections<'_> {
         let is_patient = self.search.round(known.len()) > 0 || (has_time && self.crowd.is_large());
         client.control_nodes.set_patient(is_patient && self.session.is_none());
         self.search.is_rejected = matches!(end, SessionEnd::Rejected);
+        if self.session.is_none() {
+            client.contact.note(Contact::Unreachable { reason: format!("{addr}: {}", end.text()) });
+        }
         let pause = match end {
             SessionEnd::Stopped => return None,
             SessionEnd::Rejected | SessionEnd::Superseded => client.config.retry_max_ms,

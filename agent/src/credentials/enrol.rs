@@ -18,6 +18,7 @@ use tokio::time::sleep;
 use tonic::{Request, Status};
 
 use crate::config::AgentConfig;
+use crate::control::contact::Contact;
 use crate::control::nodes::spread;
 
 /// Options for joining a cluster.
@@ -211,6 +212,7 @@ pub async fn enrol<F: Network>(
                         return Err(identity::Error::ForeignAuthority.into());
                     }
                     tracing::info!(addr, identity = %bundle.identity(), "joined a cluster");
+                    config.contact.note(Contact::Connecting);
                     return Ok(bundle);
                 }
                 Err(status) => {
@@ -232,12 +234,22 @@ pub async fn enrol<F: Network>(
                     let remedy = (text.contains("expired") || text.contains("TLS handshake"))
                         .then(|| clock_remedy(&**clock));
                     tracing::info!(addr, %error, remedy, "could not join yet");
+                    config.contact.note(contact_after(addr, &error));
                 }
             }
         }
         let hash = planner::retry::stable_hash([join.host.as_str(), &asked.request_id]);
         sleep(Duration::from_millis(spread(pause_ms, hash))).await;
         pause_ms = (pause_ms * 2).min(config.session.retry_max_ms);
+    }
+}
+
+/// The state after an answer that is not final.
+fn contact_after(addr: &str, error: &api::status::ClientError) -> Contact {
+    if error.reason == api::reason::WAITING_FOR_APPROVAL {
+        Contact::WaitingForApproval { reason: format!("{}; {}", error.message, error.remedy) }
+    } else {
+        Contact::Unreachable { reason: format!("{addr}: {error}") }
     }
 }
 

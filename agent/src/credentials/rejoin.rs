@@ -24,6 +24,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::config::AgentConfig;
+use crate::control::contact::Contact;
 use crate::credentials::enrol::{EnrolError, enrol, load, tenant_and_host};
 use crate::credentials::renewal::CertificateRenewal;
 use crate::driver::{Driver, RecoveredJob};
@@ -177,7 +178,10 @@ impl<F: Network, D: Disk> CertificateRenewal<F, D> {
                     let _ = joined.send(());
                     return std::future::pending().await;
                 }
-                Err(why) => tracing::error!(why, tries, "could not rejoin with the join token"),
+                Err(why) => {
+                    tracing::error!(why, tries, "could not rejoin with the join token");
+                    self.config.contact.note(Contact::RejoinFailed { reason: why });
+                }
             }
             drop(notices.decided.take());
         }

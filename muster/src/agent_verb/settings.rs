@@ -73,6 +73,7 @@ impl AgentSettings {
             logs: self.logs,
             guards: self.guards,
             data_gc: self.data_gc,
+            contact: Default::default(),
         }
     }
 }

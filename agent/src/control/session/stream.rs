@@ -16,6 +16,7 @@ use tonic::{Status, Streaming};
 
 use super::{HelloInfo, OutboundQueues, SessionClient, SessionEnd, SessionEvent, message};
 use crate::control::commands::CommandRunner;
+use crate::control::contact::Contact;
 use crate::credentials::rejoin;
 
 /// Protocol version sent in Hello.
@@ -138,6 +139,7 @@ impl SessionClient {
                                 return SessionEnd::Behind;
                             }
                             if session.welcome.session != 0 {
+                                self.note_connected();
                                 rejoin::notify(self.notices.as_ref(), true, self.config.call_ms).await;
                             }
                         }
@@ -183,11 +185,17 @@ impl SessionClient {
         true
     }
 
+    fn note_connected(&self) {
+        let (tenant, host) = (self.host.0.to_string(), self.host.1.to_string());
+        self.contact.note(Contact::Connected { tenant, host });
+    }
+
     fn on_goodbye(&self, goodbye: &v1::Goodbye) -> SessionEnd {
         if goodbye.reason == "REFUSED" {
             // The rejection stands until an operator acts.
             let (why, remedy) = rejoin::advice(&goodbye.text, &self.host, &self.data);
             tracing::warn!(why, remedy, "the control plane rejected this agent");
+            self.contact.note(Contact::Rejected { reason: why.to_owned() });
         } else {
             tracing::info!(
                 reason = goodbye.reason,

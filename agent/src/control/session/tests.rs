@@ -72,6 +72,7 @@ async fn met(revision: u64) -> (usize, usize, usize) {
         notices: Some(notices),
         host: (Name::new("acme").unwrap(), Name::new("till-1").unwrap()),
         data: "/agent".into(),
+        contact: Default::default(),
         spread_seed: 0,
         incarnation: "1".to_owned(),
         progress: Mutex::new(LeaseProgress::at_start()),

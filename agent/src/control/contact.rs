@@ -1,0 +1,171 @@
+//! The agent's contact with the control plane, as a file for `muster agent wait`.
+//!
+//! The agent locks the file, so a reader can tell its present state from the last words of an agent that has ended.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use serde::{Deserialize, Serialize};
+
+const FILE: &str = "contact.json";
+
+/// The state of an agent's contact with the control plane.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "state", rename_all = "snake_case")]
+pub enum Contact {
+    /// No control node has answered yet.
+    Connecting,
+    /// The agent has a session.
+    Connected {
+        /// The tenant of its host.
+        tenant: String,
+        /// Its host.
+        host: String,
+    },
+    /// The control plane knows the machine, and waits for an operator.
+    WaitingForApproval {
+        /// The answer of the control plane.
+        reason: String,
+    },
+    /// The last attempt reached no control node, or one that could not serve it.
+    Unreachable {
+        /// The address and the error.
+        reason: String,
+    },
+    /// The control plane rejects the agent's identity.
+    Rejected {
+        /// Its answer.
+        reason: String,
+    },
+    /// The agent could not replace a rejected identity with its join token. It tries again.
+    RejoinFailed {
+        /// The error.
+        reason: String,
+    },
+    /// The agent has ended with an error.
+    Failed {
+        /// The error.
+        reason: String,
+    },
+}
+
+impl Contact {
+    /// The agent asks all control nodes in turn, so a silent one must not hide the answer of another.
+    fn replaces(&self, before: &Self) -> bool {
+        use Contact::{
+            Connected, Connecting, Rejected, RejoinFailed, Unreachable, WaitingForApproval,
+        };
+        match (self, before) {
+            (Connecting, Connected { .. })
+            | (Unreachable { .. }, Rejected { .. })
+            | (
+                Unreachable { .. } | Rejected { .. },
+                WaitingForApproval { .. } | RejoinFailed { .. },
+            ) => false,
+            _ => self != before,
+        }
+    }
+}
+
+/// The writer of the file. It writes nothing until it is opened, so simulated agents have no file.
+#[derive(Clone, Debug, Default)]
+pub struct ContactFile(Arc<Mutex<Option<Written>>>);
+
+#[derive(Debug)]
+struct Written {
+    path: PathBuf,
+    contact: Contact,
+    locked: Option<File>,
+}
+
+impl ContactFile {
+    /// Begins the file in the folder of an agent, which the caller has locked.
+    pub(crate) fn open(&self, data: &Path) {
+        let mut written =
+            Written { path: data.join(FILE), contact: Contact::Connecting, locked: None };
+        written.write();
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(written);
+    }
+
+    pub(crate) fn note(&self, contact: Contact) {
+        let mut written = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(written) = written.as_mut().filter(|last| contact.replaces(&last.contact)) {
+            written.contact = contact;
+            written.write();
+        }
+    }
+}
+
+impl Written {
+    /// Does not sync: the file means nothing after a reboot. After a failure it is unlocked, and so outdated.
+    fn write(&mut self) {
+        let replace = || -> io::Result<File> {
+            let new = self.path.with_extension("new");
+            let mut file = File::create(&new)?;
+            file.try_lock()?;
+            file.write_all(&serde_json::to_vec(&self.contact)?)?;
+            fs::rename(new, &self.path)?;
+            Ok(file)
+        };
+        self.locked =
+            replace().inspect_err(|error| tracing::debug!(%error, "could not write {FILE}")).ok();
+    }
+}
+
+/// The file as a reader finds it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ContactRecord {
+    /// The state.
+    pub contact: Contact,
+    /// Whether the agent that wrote it still runs.
+    pub is_current: bool,
+    /// Tells equal records of two agents apart.
+    written_at: (i64, i64),
+}
+
+/// Reads the file in an agent's folder. `None` if no agent has written one, or a power cut has emptied it.
+///
+/// # Errors
+/// When the file cannot be opened.
+pub fn read(data: &Path) -> io::Result<Option<ContactRecord>> {
+    let file = match File::open(data.join(FILE)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        opened => opened?,
+    };
+    let found = file.metadata()?;
+    let is_current = matches!(file.try_lock_shared(), Err(fs::TryLockError::WouldBlock));
+    let contact = serde_json::from_reader(io::BufReader::new(file)).ok();
+    let written_at = (found.mtime(), found.mtime_nsec());
+    Ok(contact.map(|contact| ContactRecord { contact, is_current, written_at }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn answer_outlasts_silent_nodes_and_record_outlasts_its_agent() {
+        let (data, file) = (tempfile::tempdir().unwrap(), ContactFile::default());
+        let found = || read(data.path()).unwrap().map(|found| (found.contact, found.is_current));
+        let silent = Contact::Unreachable { reason: "refused".into() };
+        let rejected = Contact::Rejected { reason: "HOST_DELETED".into() };
+        let connected = Contact::Connected { tenant: "acme".into(), host: "till".into() };
+        file.note(silent.clone());
+        assert_eq!(found(), None);
+        file.open(data.path());
+        for (noted, expected) in [
+            (&rejected, &rejected),
+            (&silent, &rejected),
+            (&connected, &connected),
+            (&silent, &silent),
+        ] {
+            file.note(noted.clone());
+            assert_eq!(found(), Some((expected.clone(), true)));
+        }
+        drop(file);
+        assert!(!found().unwrap().1);
+    }
+}
