@@ -7,12 +7,14 @@
 mod addresses;
 mod error;
 mod folder;
+mod join_only;
 mod open_files;
 mod parts;
 mod ports;
 mod raft_thread;
 
 pub use error::ServeError;
+pub use join_only::join_only;
 
 use crate::{
     Config, Folders, NodeContext, SystemClock,
