@@ -94,8 +94,8 @@ fn of_node_identity(error: &NodeIdentityError) -> Failure {
     let (exit, remedy) = match error {
         NodeIdentityError::Missing { .. } => (
             exit::USAGE,
-            "create a cluster with --bootstrap, join one with --join TOKEN, or correct --data; if \
-             this node's disk was lost, run `muster storage rejoin DIR --node ID --server OTHER \
+            "create a control plane with `muster init ADDRESS` or --bootstrap, join one with --join \
+             TOKEN, or correct --data; if this node's disk was lost, run `muster storage rejoin DIR --node ID --server OTHER \
              --identity ADMIN`",
         ),
         NodeIdentityError::Exists { .. } => (exit::USAGE, "omit --bootstrap and --join"),

@@ -7,6 +7,7 @@ mod environment;
 mod errors;
 mod guard_verb;
 mod manual_verb;
+mod packaged;
 #[cfg(test)]
 mod reference;
 #[cfg(test)]
@@ -38,6 +39,8 @@ struct Muster {
 enum Verb {
     /// Start three control nodes and three agents on this machine, with two examples and a small catalog
     Dev(dev::Arguments),
+    /// Create a control plane on this machine, or prepare a control node that joins one, and exit
+    Init(serve_verb::init::Arguments),
     /// Run a control node
     Serve(serve_verb::Arguments),
     /// Inspect and repair the data folder of a stopped control node
@@ -86,6 +89,7 @@ fn main() -> ExitCode {
         }
         Verb::Manual(arguments) => ended(manual_verb::manual(&arguments, Muster::command())),
         Verb::Dev(arguments) => dev::run(&arguments, &muster.global),
+        Verb::Init(arguments) => ended(serve_verb::init::run(&arguments, &muster.global)),
         Verb::Serve(arguments) => serve_verb::run(arguments, &muster.global),
         Verb::Storage(arguments) => storage_verb::run(&arguments, &muster.global),
         Verb::WhatIf(arguments) => what_if_verb::run(&arguments, &muster.global),

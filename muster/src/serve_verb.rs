@@ -1,5 +1,7 @@
 //! `muster serve`: runs a control node on this machine.
 
+pub(crate) mod init;
+
 use crate::{environment::variables, errors::report};
 use anyhow::Result;
 use cli::{Failure, exit};
@@ -105,20 +107,7 @@ fn serve(arguments: Arguments, global: &cli::GlobalFlags) -> Result<()> {
             StartMode::Restore(RestoreSource { backup, authority })
         }
         (_, None, true) => StartMode::Bootstrap,
-        (Some(token), None, _) => {
-            if global.server.is_empty() {
-                let message = "--join needs --server, the address of a control node";
-                let remedy = "name control nodes with --server HOST:PORT,...";
-                return Err(Failure::usage(message.into(), remedy).at("server").into());
-            }
-            let token = token.parse().map_err(|bad| {
-                let message = format!("the join token is invalid: {bad}");
-                let remedy = "copy the full token that `muster token create --kind node` printed";
-                Failure::usage(message, remedy).at("join")
-            })?;
-            let (servers, learner) = (global.server.clone(), arguments.learner);
-            StartMode::Join(NodeJoinOptions { token, servers, learner })
-        }
+        (Some(token), None, _) => StartMode::Join(join_options(token, arguments.learner, global)?),
         (None, None, false) => StartMode::Existing,
     };
     if !matches!(begin, StartMode::Existing) {
@@ -133,6 +122,20 @@ fn serve(arguments: Arguments, global: &cli::GlobalFlags) -> Result<()> {
     Ok(())
 }
 
+fn join_options(token: &str, learner: bool, global: &cli::GlobalFlags) -> Result<NodeJoinOptions> {
+    if global.server.is_empty() {
+        let message = "--join needs --server, the address of a control node";
+        let remedy = "name control nodes with --server HOST:PORT,...";
+        return Err(Failure::usage(message.into(), remedy).at("server").into());
+    }
+    let token = token.parse().map_err(|bad| {
+        let message = format!("the join token is invalid: {bad}");
+        let remedy = "copy the full token that `muster token create --kind node` printed";
+        Failure::usage(message, remedy).at("join")
+    })?;
+    Ok(NodeJoinOptions { token, servers: global.server.clone(), learner })
+}
+
 /// A node cannot return to a backup. Unlike `--bootstrap`, `--restore` must not stay in a unit
 /// file: with a new disk it would start a second cluster beside the restored one.
 fn not_twice(config: &Config) -> Failure {
@@ -143,12 +146,12 @@ fn not_twice(config: &Config) -> Failure {
 }
 
 /// Rejects addresses that a first start cannot use, before it writes into the folder.
-fn check_addresses(node: &NodeConfig) -> Result<()> {
+fn check_addresses(node: &NodeConfig) -> Result<(), Failure> {
     for (field, addr) in [("client_addr", &node.client_addr), ("peer_addr", &node.peer_addr)] {
         if let Err(error) = TcpListener::bind(addr.as_str()) {
             let message = format!("cannot listen on {addr}: {error}");
             let remedy = "name a host:port of this machine that no other process uses";
-            return Err(Failure::of(exit::USAGE, "LISTEN", message, remedy).at(field).into());
+            return Err(Failure::of(exit::USAGE, "LISTEN", message, remedy).at(field));
         }
     }
     let advertised =
@@ -159,7 +162,7 @@ fn check_addresses(node: &NodeConfig) -> Result<()> {
         if !addr.is_empty() && port(addr).is_none() {
             let message = format!("{addr} is not host:port, so the node could not be reached");
             let remedy = "write host:port, as other machines reach this one";
-            return Err(Failure::of(exit::USAGE, "LISTEN", message, remedy).at(field).into());
+            return Err(Failure::of(exit::USAGE, "LISTEN", message, remedy).at(field));
         }
     }
     Ok(())
