@@ -25,9 +25,9 @@ pub enum Verb {
         muster control add 10.0.0.4\n  \
         muster control add 10.0.0.4 --learner\n\
         \n\
-        Run the printed command on the new machine. The node copies the log, and votes\n\
-        as soon as it has caught up; with --learner it votes after `muster control\n\
-        promote`. The token works once.")]
+        Run the printed command on the new machine, and start the node as it says. The\n\
+        node copies the log, and votes as soon as it has caught up; with --learner it\n\
+        votes after `muster control promote`. The token works once.")]
     Add {
         /// Address of the new machine, as the other nodes reach it
         #[arg(default_value = "HOST", value_parser = bare_host)]
@@ -117,13 +117,11 @@ fn node_id(text: &str) -> Result<u64, String> {
     id.ok_or_else(|| "write an id such as 57; `muster control status` lists them".to_owned())
 }
 
-/// Parses an address without a port. The printed command has two ports: one for clients, one for
-/// control nodes.
+/// Parses an address without a port. A node has several.
 fn bare_host(text: &str) -> Result<String, String> {
     let host = text.trim_start_matches('[').trim_end_matches(']');
     if host.is_empty() || (host.contains(':') && host.parse::<Ipv6Addr>().is_err()) {
-        let remedy = "omit the port; the printed command has the ports of both addresses, which \
-                      you can change";
+        let remedy = "omit the port; you can add --port to the printed command";
         return Err(remedy.to_owned());
     }
     Ok(host.to_owned())
@@ -284,17 +282,24 @@ async fn add(session: &Session, host: &str, learner: bool, ttl: Duration) -> Res
     let members = status(&session.client).await?.members;
     let servers: Vec<_> = members.into_iter().map(|member| member.client_addr).collect();
     let made = token(&session.client, ttl).await?;
-    let command = join_command(host, &made.token, &servers, learner);
+    let init = init_command(host, &made.token, &servers, learner);
     if session.printer.is_structured() {
         let mut document = session.client.json(&made)?;
         document["servers"] = json!(servers);
-        document["command"] = json!(command);
+        document["command"] = json!(join_command(host, &made.token, &servers, learner));
+        document["init_command"] = json!(init);
         return session.printer.document(&document);
     }
-    say("run this command on the new machine; its token works once:");
-    session.printer.text(&format!("{command}\n"))
+    say("run this command as root on the new machine; its token works once:");
+    session.printer.text(&format!("{init}\n"))
 }
 
+fn init_command(host: &str, token: &str, servers: &[String], learner: bool) -> String {
+    let learner = if learner { " --learner" } else { "" };
+    format!("muster init {host} --join {token} --server {}{learner}", servers.join(","))
+}
+
+/// Joins and runs the node in one process, for scripts without a service manager.
 fn join_command(host: &str, token: &str, servers: &[String], learner: bool) -> String {
     let learner = if learner { " --learner" } else { "" };
     let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
@@ -387,6 +392,8 @@ mod tests {
         let expected = "muster serve --data /var/lib/muster --client-addr 10.0.0.4:7400 \
             --peer-addr 10.0.0.4:7401 --join MST10 --server a:1,b:2 --learner";
         assert_eq!(command, expected);
+        let init = init_command("10.0.0.4", "MST10", &servers, true);
+        assert_eq!(init, "muster init 10.0.0.4 --join MST10 --server a:1,b:2 --learner");
         assert!(join_command("fd00::4", "t", &servers, false).contains(" [fd00::4]:7401 "));
     }
 }
