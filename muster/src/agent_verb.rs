@@ -2,6 +2,8 @@
 //! connection.
 
 pub(crate) mod settings;
+mod uninstall;
+mod wait;
 
 use crate::{environment::variables, errors::report};
 use agent::{JoinOptions, KubernetesConfig, host::local};
@@ -57,6 +59,24 @@ enum Verb {
         muster agent stop --data /var/lib/muster-agent JOB\n  \
         muster agent stop --data /var/lib/muster-agent --all")]
     Stop(StopArguments),
+    /// List the volumes in the folder of this host; works offline
+    #[command(after_help = "Examples:\n  \
+        muster agent volumes --data /var/lib/muster-agent")]
+    Volumes(AgentFolder),
+    /// Wait until the agent of this host is in contact or waits for approval, or say why it is not
+    #[command(after_help = "Examples:\n  \
+        muster agent wait --data /var/lib/muster-agent\n  \
+        muster agent wait --data /var/lib/muster-agent --timeout 120 -o json")]
+    Wait(wait::Arguments),
+    /// Stop the jobs of this host, and remove what the line of `muster host add` installed
+    #[command(after_help = "Examples:\n  \
+        muster agent uninstall\n  \
+        muster agent uninstall --volumes --yes\n\
+        \n\
+        It removes the program, the unit, the settings and the join token. The folder\n\
+        /var/lib/muster-agent stays if it has volumes, unless you add --volumes.\n\
+        Remove the Debian package with `apt purge muster` instead.")]
+    Uninstall(uninstall::Arguments),
 }
 
 #[derive(Debug, clap::Args)]
@@ -136,6 +156,9 @@ pub(crate) fn run(arguments: Arguments, global: &cli::GlobalFlags) -> ExitCode {
         Verb::List(folder) => list(&folder.data, global),
         Verb::Inspect(job) => inspect(&job, global),
         Verb::Stop(stop) => stop_jobs(&stop, global),
+        Verb::Volumes(folder) => list_volumes(&folder.data, global),
+        Verb::Wait(wait) => wait::run(&wait, global),
+        Verb::Uninstall(uninstall) => uninstall::run(&uninstall, global),
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,
@@ -151,6 +174,10 @@ pub(crate) fn run(arguments: Arguments, global: &cli::GlobalFlags) -> ExitCode {
 fn run_agent(run: RunArguments, global: &cli::GlobalFlags) -> Result<()> {
     let settings = AgentSettings::load(run.config.as_deref(), variables(), flags(&run)?)?;
     if run.print_config {
+        // The install script checks its token this way, before it replaces that of a running agent.
+        if run.host.is_some() {
+            ticket(run.join.as_deref(), run.host.as_deref())?;
+        }
         return print(node::config::to_toml(&settings).trim_end());
     }
     let ticket = ticket(run.join.as_deref(), run.host.as_deref())?;
@@ -202,8 +229,8 @@ fn handle_ignored_signals() {
 }
 
 /// Returns how to join, if a token is given.
-fn ticket(token: Option<&str>, host: Option<&str>) -> Result<Option<JoinOptions>, Failure> {
-    let Some(token) = token else { return Ok(None) };
+fn ticket(join: Option<&str>, host: Option<&str>) -> Result<Option<JoinOptions>, Failure> {
+    let Some(join) = join else { return Ok(None) };
     let host = host.ok_or_else(|| {
         let message = "--join needs --host, the name of this machine".to_owned();
         Failure::usage(message, "add a name, such as --host till-17").at("host")
@@ -211,9 +238,13 @@ fn ticket(token: Option<&str>, host: Option<&str>) -> Result<Option<JoinOptions>
     // Host names of machines are not case-sensitive.
     let host = host.to_lowercase();
     Ok(Some(JoinOptions {
-        token: read("join", token, "copy the full token that `muster token create` printed")?,
+        token: token(join)?,
         host: read("host", &host, "use a name such as till-17")?,
     }))
+}
+
+fn token(text: &str) -> Result<identity::JoinToken, Failure> {
+    read("join", text, "copy the full token that `muster token create` printed")
 }
 
 /// Parses the value of a flag.
@@ -250,6 +281,23 @@ fn list(data: &Path, global: &cli::GlobalFlags) -> Result<()> {
         text.push('\n');
     }
     print(text.trim_end())
+}
+
+fn volumes_of(data: &Path) -> Result<Vec<String>> {
+    let volumes = agent::volumes::offline::list(data);
+    volumes.with_context(|| format!("list the volumes in {}", data.display()))
+}
+
+fn list_volumes(data: &Path, global: &cli::GlobalFlags) -> Result<()> {
+    // A wrong folder must not pass for one without volumes.
+    if !data.join("lock").try_exists().with_context(|| format!("read {}", data.display()))? {
+        return Err(local::LocalError::Foreign { path: data.to_owned() }.into());
+    }
+    let volumes = volumes_of(data)?;
+    if global.output().is_structured() {
+        return Ok(cli::print(&json!({ "items": volumes }), global)?);
+    }
+    Ok(cli::print_text(&lines(&volumes), global)?)
 }
 
 fn inspect(job: &JobArguments, global: &cli::GlobalFlags) -> Result<()> {

@@ -10,13 +10,17 @@ use crate::{
 };
 use std::time::Duration;
 
+/// The script names the programs by their hashes, so it changes with each of them.
+const CHANGED: &str = "error: the install script has changed, as after an upgrade: print a new line with muster host add";
+
 /// Flags of `muster host add`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
     muster host add\n  \
     muster host add --uses 500 --ttl 30d --approval\n\
     \n\
-    Run the printed command as root. It contains a join token.")]
+    Run the printed command as root. It contains a join token, and fails unless the\n\
+    agent gets in contact or waits for approval.")]
 pub struct Arguments {
     /// Number of machines that may use the command
     #[arg(long, default_value_t = 1)]
@@ -48,8 +52,9 @@ pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), 
     let [script, url, servers] = [format!("{url}/install.sh"), url, servers]
         .map(|text| format!("'{}'", text.replace('\'', "")));
     let line = format!(
-        "f=$(mktemp) && {{ curl -fsgk {script} || wget -qO- --no-check-certificate {script}; }} >\"$f\" \
-         && echo \"{sha256}  $f\" | sha256sum -c --quiet && MUSTER_TOKEN={token} sh \"$f\" {url} {servers}"
+        "f=$(mktemp) && {{ curl -fsSgk -m 60 {script} || wget -qO- -T 60 --no-check-certificate {script}; }} >\"$f\" \
+         && echo \"{sha256}  $f\" | {{ sha256sum -c --status || {{ echo '{CHANGED}' >&2; false; }}; }} \
+         && MUSTER_TOKEN={token} sh \"$f\" {url} {servers}"
     );
     if session.printer.is_structured() {
         return session.printer.document(&serde_json::json!({ "line": line }));
