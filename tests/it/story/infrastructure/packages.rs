@@ -1,45 +1,57 @@
-//! The Debian package and the install script, each in a bare Debian tree with mounts and processes of its own.
+//! The Debian package and the install line, on two bare Debian machines.
+
+mod machine;
 
 use super::{super::containers::output, Steps, run, tenant};
 use crate::BINARY;
+use machine::Machine;
+use serde_json::json;
 use std::{
-    env, fs,
+    env::{self, consts::ARCH},
+    fs,
     path::{Path, PathBuf},
     process::Command,
 };
-use tests::{CommandOutput, Process, until};
+use tests::{Cluster, until};
 
-fn unpacked(archive: &Path, tree: PathBuf) -> PathBuf {
-    fs::create_dir(&tree).unwrap();
-    output(
-        "tar",
-        &["-xf", archive.to_str().unwrap(), "-C", tree.to_str().unwrap(), "--exclude=./dev/*"],
-    );
-    tree
+const DATA: &str = "/var/lib/muster-agent";
+const LINK: &str = "/etc/systemd/system/multi-user.target.wants/muster-agent.service";
+const OF_THE_LINE: [&str; 2] =
+    ["/usr/local/bin/muster", "/etc/systemd/system/muster-agent.service"];
+const INSTALL: &str = "dpkg -i /tmp/muster_*.deb";
+const IN_CONTACT: &str = "muster agent wait --data /var/lib/muster-agent";
+
+/// Writes an image with one module, and returns its folder.
+fn image(cluster: &Cluster, name: &str, version: &str, program: &[u8], stateless: bool) -> String {
+    let folder = cluster.root().join(format!("image-{name}"));
+    fs::create_dir_all(folder.join(name)).unwrap();
+    let application = json!({ "schema_version": 1, "name": name, "version": version, "stateless": stateless, "stop_grace_ms": 100 });
+    fs::write(folder.join("application.json"), application.to_string()).unwrap();
+    let module = json!({ "name": name, "version": version });
+    fs::write(folder.join(name).join("package.json"), module.to_string()).unwrap();
+    fs::write(folder.join(name).join(format!("package.exe.{ARCH}")), program).unwrap();
+    folder.to_str().unwrap().to_owned()
 }
 
-/// A shell in a tree. All that it starts ends with it.
-fn inside(tree: &Path, script: &str) -> Command {
-    let enter = "mount --bind \"$0\" \"$0\" && cd \"$0\" && mount -t proc proc proc && mount --rbind /dev dev && hostname Kiosk-7 && exec chroot . sh -ec \"$1\"";
-    let mut command = Command::new("unshare");
-    command.env_clear().env("PATH", "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin");
-    command
-        .args(["--mount", "--uts", "--pid", "--fork", "--kill-child", "sh", "-c", enter])
-        .arg(tree)
-        .arg(script);
-    command
+/// Runs a job that writes a file on a host, and returns its process.
+fn deploy(cluster: &Cluster, machine: &Machine, host: &str, stateless: bool) -> String {
+    let program = b"#!/bin/sh\necho sold >\"$MUSTER_DATA_DIR/sales\"\nexec sleep 3600\n";
+    let image = image(cluster, host, "1.0.0", program, stateless);
+    run(cluster, &["deploy", &image, "--cluster", host]).ok();
+    running_job(machine)
 }
 
-fn shell(tree: &Path, script: &str) -> CommandOutput {
-    CommandOutput::of(&inside(tree, script).output().unwrap())
+fn running_job(machine: &Machine) -> String {
+    until("the job runs", 60, || !machine.job().is_empty());
+    machine.job()
 }
 
-/// Does what systemd would do with the unit.
-fn start_agent(tree: &Path, unit: &str) -> Process {
-    let script = format!(
-        "set -a; . /etc/muster/agent.env; $(sed -n 's/%l/'$(hostname)'/; s/^ExecStart=//p' {unit})"
-    );
-    Process::start("agent", &mut inside(tree, &script), &tree.with_extension("log"))
+fn has_sales(machine: &Machine) -> bool {
+    machine.sh(&format!("find {DATA}/data -name sales | grep -q .")).code == 0
+}
+
+fn new_line(cluster: &Cluster, flags: &[&str]) -> String {
+    run(cluster, &[&["host", "add", "--cluster-per-host"], flags].concat()).ok()
 }
 
 #[test]
@@ -57,35 +69,170 @@ fn bare_machine_becomes_a_host() {
     }
     let mut steps = Steps::begin("infrastructure");
     let cluster = tenant(1);
-    let tree = unpacked(&archive, cluster.root().join("deb"));
-    let build = Path::new(env!("CARGO_MANIFEST_DIR")).join("../packaging/build.sh");
-    output(build.to_str().unwrap(), &[tree.join("tmp").to_str().unwrap(), BINARY]);
-    let script = "dpkg -i /tmp/*.deb; muster version; id muster; systemd-analyze verify --man=no muster-agent.service muster-node.service 2>&1; \
-        zcat /usr/share/man/man1/muster-host-add.1.gz | grep -q approval; bash -c '. /usr/share/bash-completion/completions/muster; complete -p muster'; \
-        sed -i 's/^#\\([a-z]\\)/\\1/' /etc/muster/agent.toml; muster agent run --data . --config /etc/muster/agent.toml --print-config | grep -q apt-get; \
-        dpkg --purge muster; ! test -e /usr/bin/muster";
-    let installed = shell(&tree, script).ok();
-    assert!(!installed.contains(".service:"), "{installed}");
-    steps.done("the package is built, installed and purged");
+    let kiosk = Machine::boot(&archive, cluster.root().join("kiosk"), "Kiosk-7");
+    let till = Machine::boot(&archive, cluster.root().join("till"), "till");
+    let build = Path::new(env!("CARGO_MANIFEST_DIR")).join("../packaging/debian/build.sh");
+    let arch = kiosk.sh("dpkg --print-architecture").ok();
+    let (folder, arch) = (kiosk.tree.join("tmp"), arch.trim());
+    output(build.to_str().unwrap(), &[folder.to_str().unwrap(), BINARY, arch]);
+    let package = format!("tmp/muster_{}_{arch}.deb", env!("CARGO_PKG_VERSION"));
+    fs::hard_link(kiosk.tree.join(&package), till.tree.join(&package)).unwrap();
+    steps.done("the package is built");
 
-    let bare = unpacked(&archive, cluster.root().join("script"));
-    let line = run(&cluster, &["host", "add", "--cluster-per-host"]).ok();
-    let tampered = shell(&bare, &line.replace("&& echo \"", "&& echo >>\"$f\" && echo \""));
-    assert!(tampered.code != 0 && !bare.join("etc/muster").exists(), "{tampered:?}");
-    shell(&bare, &line).ok();
-    assert_eq!(shell(&bare, "systemd-analyze verify muster-agent.service 2>&1; stat -c %a /etc/muster/agent.env; echo 'allow_upgrade = true' >>/etc/muster/agent.toml").ok(), "600\n");
-    let _agent = start_agent(&bare, "/etc/systemd/system/muster-agent.service");
-    until("it is a host", 60, || {
-        run(&cluster, &["get", "host", "kiosk-7"]).stdout.contains("CONNECTED")
-    });
-    run(&cluster, &["get", "cluster", "kiosk-7"]).ok();
+    let line = line_makes_a_host(&cluster, &kiosk);
     steps.done("the line of `muster host add` makes a host");
+    host_takes_an_upgrade(&cluster);
+    steps.done("it takes the program of an image, and allows no reboot");
+    package_takes_over(&cluster, &kiosk);
+    steps.done("the package takes over, and its purge keeps the volume");
+    uninstall_keeps_volumes(&kiosk, &line);
+    steps.done("`muster agent uninstall` deletes volumes only when told to");
 
+    upgrade_keeps_settings(&till);
+    steps.done("an upgrade from the first package keeps edited settings");
+    line_tells_how_the_join_went(&cluster, &till, &line);
+    steps.done("the line fails unless its agent joins or waits for approval");
+    init_prepares_control_nodes(&till);
+    steps.done("`muster init` prepares control nodes for the user of their unit");
+    purge_spares_what_it_must(&cluster, &till);
+    steps.done("a purge spares mounts, running jobs and the control node");
+}
+
+fn line_makes_a_host(cluster: &Cluster, machine: &Machine) -> String {
+    let line = new_line(cluster, &[]);
+    let changed = line.replace("&& echo \"", "&& echo >>\"$f\" && echo \"");
+    machine.fails(&changed, "print a new line");
+    assert!(!machine.has("/etc/muster"));
+    machine.says(&line, "systemd does not run");
+    let script = "systemd-analyze verify muster-agent.service 2>&1; stat -c %a /etc/muster/agent.env; \
+        echo 'allow_upgrade = true' >>/etc/muster/agent.toml";
+    assert_eq!(machine.sh(script).ok(), "600\n");
+    machine.start_systemd();
+    machine.says(&format!("systemctl start muster-agent; {IN_CONTACT}"), "host kiosk-7");
+    run(cluster, &["get", "cluster", "kiosk-7"]).ok();
+    line
+}
+
+fn host_takes_an_upgrade(cluster: &Cluster) {
     let version = env!("CARGO_PKG_VERSION");
-    run(&cluster, &["image", "push", tree.join(format!("tmp/muster-{version}")).to_str().unwrap()])
-        .ok();
-    run(&cluster, &["host", "upgrade", "kiosk-7", "--to", version, "--wait=5m"]).ok();
-    let refused = run(&cluster, &["host", "reboot", "kiosk-7", "--wait=5m"]);
+    let image = image(cluster, "muster", version, &fs::read(BINARY).unwrap(), false);
+    run(cluster, &["image", "push", &image]).ok();
+    run(cluster, &["host", "upgrade", "kiosk-7", "--to", version, "--wait=5m"]).ok();
+    let refused = run(cluster, &["host", "reboot", "kiosk-7", "--wait=5m"]);
     assert!(refused.code == 4 && refused.stderr.contains("does not allow"), "{refused:?}");
-    steps.done("it takes the program of the package's image, and allows no reboot");
+}
+
+fn package_takes_over(cluster: &Cluster, machine: &Machine) {
+    let job = deploy(cluster, machine, "kiosk-7", false);
+    machine.says(INSTALL, "has taken over");
+    assert!(!OF_THE_LINE.iter().any(|path| machine.has(path)));
+    machine.says(&format!("test -e {LINK}; {IN_CONTACT}"), "host kiosk-7");
+    machine.sh("readlink /proc/[0-9]*/exe | grep -qx /usr/bin/muster").ok();
+    machine.sh("grep -qx 'allow_upgrade = true' /etc/muster/agent.toml").ok();
+    assert_eq!(machine.job(), job);
+    machine.fails("muster agent uninstall --yes", "apt purge muster");
+
+    machine.says("dpkg --purge muster", "because it has volumes in /var/lib/muster-agent/data");
+    assert!(has_sales(machine) && machine.job().is_empty());
+    assert!(!machine.has("/etc/muster") && !machine.has(LINK) && !machine.has("/usr/bin/muster"));
+}
+
+fn uninstall_keeps_volumes(machine: &Machine, line: &str) {
+    // The token is used up, but the folder still has the host's key.
+    machine.says(line, "host kiosk-7 of tenant acme, and in contact");
+    let job = running_job(machine);
+    machine.fails("muster agent uninstall --volumes", "deletes the volumes acme/kiosk-7/");
+    assert_eq!(machine.job(), job);
+    let save = format!("tar -cPf /tmp/line.tar {}", OF_THE_LINE.join(" "));
+    machine.says(&format!("{save}; muster agent uninstall --yes"), "because it has 1 volume");
+    assert!(has_sales(machine) && machine.job().is_empty());
+    assert!(!OF_THE_LINE.iter().chain(&[LINK, "/etc/muster"]).any(|path| machine.has(path)));
+
+    machine.sh(&format!("tar -xPf /tmp/line.tar; mount --bind /home {DATA}/jobs")).ok();
+    machine.fails("muster agent uninstall --volumes --yes", "is mounted at");
+    machine.sh(&format!("umount {DATA}/jobs; muster agent uninstall --volumes --yes")).ok();
+    assert!(!machine.has(DATA));
+}
+
+fn upgrade_keeps_settings(machine: &Machine) {
+    // That package had the settings as a conffile, and its units below /usr/lib.
+    let first = "mkdir -p /tmp/first; cd /tmp/first; mkdir -p DEBIAN etc/muster usr/lib/systemd/system; \
+        echo '[host]' >etc/muster/agent.toml; echo /etc/muster/agent.toml >DEBIAN/conffiles; touch usr/lib/systemd/system/muster-agent.service; \
+        printf 'Package: muster\\nVersion: 0.1.0\\nArchitecture: all\\nMaintainer: m\\nDescription: d\\n' >DEBIAN/control; \
+        dpkg-deb --build . ../first.deb; dpkg -i ../first.deb; echo 'handover_ms = 12345' >>/etc/muster/agent.toml";
+    machine.sh(first).ok();
+    let script = format!(
+        "{INSTALL}; systemd-analyze verify --man=no muster-agent.service muster-node.service 2>&1; \
+         zcat /usr/share/man/man1/muster-host-add.1.gz | grep -q approval; bash -c '. /usr/share/bash-completion/completions/muster; complete -p muster'; \
+         grep -q 12345 /etc/muster/agent.toml; sed 's/^#\\([a-z]\\)/\\1/' /usr/share/muster/agent.toml >/tmp/all.toml; \
+         muster agent run --data . --config /tmp/all.toml --print-config | grep -q apt-get"
+    );
+    let installed = machine.sh(&script).ok();
+    assert!(!installed.contains(".service:") && !machine.has(LINK), "{installed}");
+}
+
+fn line_tells_how_the_join_went(cluster: &Cluster, machine: &Machine, used_line: &str) {
+    machine.start_systemd();
+    machine.fails(used_line, "TOKEN_SPENT");
+    let line = new_line(cluster, &["--approval"]);
+    let astray = line.replace(&format!("'{}'", cluster.client_addr(0)), "127.0.0.1:1");
+    machine.fails(&format!("export MUSTER_WAIT=1; {astray}"), "stays installed");
+    until("the agent names the address", 60, || {
+        machine.sh(&format!("{IN_CONTACT} --timeout 1")).stderr.contains("127.0.0.1:1")
+    });
+    machine.says(&line, "muster host approve till");
+    run(cluster, &["host", "approve", "till"]).ok();
+    until("it is in contact", 60, || machine.sh(IN_CONTACT).stdout.contains("in contact"));
+    assert!(!OF_THE_LINE.iter().any(|path| machine.has(path)), "they would hide the package");
+
+    let before = machine.sh("cat /etc/muster/agent.env").ok();
+    machine.fails(&line.replace("MUSTER_TOKEN=MST", "MUSTER_TOKEN="), "--join is invalid");
+    assert_eq!(machine.sh("cat /etc/muster/agent.env").ok(), before);
+}
+
+fn init_prepares_control_nodes(machine: &Machine) {
+    // Other tests listen on 127.0.0.1.
+    let pid = std::process::id();
+    let [first, second] =
+        [1, 2].map(|node| format!("127.{node}.{}.{}", (pid >> 8) & 255, pid & 255));
+    machine.fails(&format!("muster init {first} --server {second}:7400"), "no token");
+    machine.says(&format!("muster init {first}"), "systemctl enable --now muster-node");
+    machine.fails(&format!("muster init {first}"), "already contains a control node");
+    let serve = |data: &str| {
+        let as_unit = "setpriv --reuid muster --regid muster --clear-groups";
+        let script =
+            format!("{as_unit} muster serve --data {data} >>/var/log/node.log 2>&1 & echo $!");
+        machine.sh(&script).ok().trim().to_owned()
+    };
+    let leader = serve("/var/lib/muster");
+    machine.sh(&format!("$(muster control add {second}) --data /srv/second")).ok();
+    // A node that has not started must not count for the majority.
+    machine.says("muster tenant create other; muster control status", "1 of 1 voters up");
+    let follower = serve("/srv/second");
+    until("it votes", 60, || machine.sh("muster control status").stdout.contains("2 of 2 voters"));
+
+    let token = machine.sh("muster token create --kind agent --tenant other").ok();
+    machine.fails(&format!("{IN_CONTACT} --join {token}"), "another control plane");
+    machine.sh(&format!("kill -9 {leader} {follower}")).ok();
+}
+
+fn purge_spares_what_it_must(cluster: &Cluster, machine: &Machine) {
+    let job = deploy(cluster, machine, "till", true);
+    let purge = "sh /tmp/postrm purge";
+    machine.sh("cp /var/lib/dpkg/info/muster.postrm /tmp/postrm; systemctl stop muster-agent").ok();
+    machine.says(purge, "a job still runs in it");
+    assert_eq!(machine.job(), job);
+
+    machine
+        .sh(&format!("touch /home/letter; mkdir {DATA}/home; mount --bind /home {DATA}/home"))
+        .ok();
+    let purged = machine.sh("dpkg --purge muster").ok();
+    assert!(purged.contains("mounted at /var/lib/muster-agent/home"), "{purged}");
+    assert!(purged.contains("kept the control node's folder /var/lib/muster,"), "{purged}");
+    assert!(machine.has("/home/letter") && machine.has("/var/lib/muster/identity/authority.key"));
+
+    // The file of a stateless job is no volume.
+    assert!(has_sales(machine));
+    machine.sh(&format!("umount {DATA}/home; {purge}")).ok();
+    assert!(!machine.has(DATA) && !machine.has("/etc/muster"));
 }
