@@ -9,8 +9,11 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
+use nix::errno::Errno;
 use nix::fcntl::{OFlag, OpenHow, ResolveFlag, open, openat2};
 use nix::sys::stat::Mode;
+
+mod stepwise;
 
 /// A folder that counts as `/`.
 pub struct ImageRoot(OwnedFd);
@@ -33,10 +36,27 @@ impl ImageRoot {
     }
 
     fn look(&self, path: &Path, flags: OFlag) -> nix::Result<OwnedFd> {
+        let path = path.strip_prefix("/").unwrap_or(path);
+        let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
+        match self.look_by_kernel(path, flags) {
+            // The kernel is older than 5.6, a filter around the agent denies the call, or anything on the host was renamed
+            // or mounted while the kernel followed a `..`.
+            Err(Errno::ENOSYS | Errno::EPERM | Errno::EAGAIN) => {
+                stepwise::open(&self.0, path, flags)
+            }
+            result => result,
+        }
+    }
+
+    fn look_by_kernel(&self, path: &Path, flags: OFlag) -> nix::Result<OwnedFd> {
         let resolve = ResolveFlag::RESOLVE_IN_ROOT | ResolveFlag::RESOLVE_NO_MAGICLINKS;
         let how = OpenHow::new().flags(flags | OFlag::O_CLOEXEC).resolve(resolve);
-        let path = path.strip_prefix("/").unwrap_or(path);
-        openat2(&self.0, if path.as_os_str().is_empty() { Path::new(".") } else { path }, how)
+        openat2(&self.0, path, how)
+    }
+
+    /// Whether this host has `openat2`.
+    pub(crate) fn is_resolved_by_kernel(&self) -> bool {
+        self.look_by_kernel(Path::new("."), OFlag::O_PATH).is_ok()
     }
 
     /// Finds a file or folder. Follows links.
@@ -49,7 +69,7 @@ impl ImageRoot {
         Ok(self.look(path, OFlag::O_RDONLY)?.into())
     }
 
-    /// Opens a file with other flags.
+    /// Opens an existing file with other flags. Follows links.
     pub fn open_with(&self, path: &Path, flags: OFlag) -> io::Result<File> {
         Ok(self.look(path, flags)?.into())
     }
