@@ -137,6 +137,7 @@ impl Cgroups {
                         Controller::Memory => {
                             group.memory = Some((version, dir.clone()));
                             isolation.memory_limited = true;
+                            isolation.shortfalls.extend(may_swap(version, &dir));
                         }
                         Controller::Cpu => isolation.cpu_limited = true,
                         Controller::Pids => isolation.pids_limited = true,
@@ -232,6 +233,13 @@ fn make_once(
     }
 }
 
+/// The shortfall of a group whose processes go on in the host's swap when they reach their limit.
+fn may_swap(version: CgroupVersion, dir: &Path) -> Option<String> {
+    let has_swap = || fs::read_to_string("/proc/swaps").is_ok_and(|all| all.lines().count() > 1);
+    (version == CgroupVersion::V2 && !dir.join("memory.swap.max").exists() && has_swap())
+        .then(|| "the memory limit does not cover swap: boot with swapaccount=1".to_owned())
+}
+
 const CPU_PERIOD_US: u64 = 100_000;
 
 fn limit(
@@ -246,13 +254,18 @@ fn limit(
     match (controller, version) {
         (Controller::Memory, CgroupVersion::V2) => {
             fs::write(dir.join("memory.max"), memory.to_string())?;
-            // Kernels without swap accounting lack this file. They need no swap limit.
+            // Kernels without swap accounting lack this file, which `may_swap` finds.
             drop(fs::write(dir.join("memory.swap.max"), "0"));
-            fs::write(dir.join("memory.oom.group"), "1")
+            // Before Linux 4.19 only the largest process is killed, as in version 1.
+            drop(fs::write(dir.join("memory.oom.group"), "1"));
+            Ok(())
         }
         (Controller::Memory, CgroupVersion::V1) => {
             fs::write(dir.join("memory.limit_in_bytes"), memory.to_string())?;
-            drop(fs::write(dir.join("memory.memsw.limit_in_bytes"), memory.to_string()));
+            if fs::write(dir.join("memory.memsw.limit_in_bytes"), memory.to_string()).is_err() {
+                // Ubuntu 20.04 boots without swap accounting. This keeps a job at its limit out of the swap.
+                drop(fs::write(dir.join("memory.swappiness"), "0"));
+            }
             Ok(())
         }
         (Controller::Cpu, CgroupVersion::V2) => {
@@ -425,6 +438,26 @@ cgroup2 /sys/fs/cgroup/unified cgroup2 rw,relatime 0 0
         assert_eq!(events("oom 4\noom_kill 0\n"), None);
         assert_eq!(events("oom 4\noom_kill 3\n"), Some("it was over its memory limit"));
         assert_eq!(events("oom 0\noom_kill 3\n"), Some("the host was out of memory"));
+    }
+
+    #[test]
+    fn memory_is_limited_without_the_optional_files() {
+        let limits = JobLimits { memory_bytes: Some(1 << 20), ..JobLimits::default() };
+        for (kind, missing, file, value) in [
+            ("cgroup", "memory.memsw.limit_in_bytes", "memory.swappiness", "0"),
+            ("cgroup2", "memory.oom.group", "memory.max", "1048576"),
+        ] {
+            let root = tempfile::tempdir().unwrap();
+            let mounts = format!("{kind} {} {kind} rw,memory 0 0\n", root.path().display());
+            let job = root.path().join("muster/job");
+            // A folder in its place cannot be written either.
+            fs::create_dir_all(job.join(missing)).unwrap();
+            let mut isolation = Isolation::default();
+            let cgroups = Cgroups::from_mounts(&mounts, |_| "memory".to_owned());
+            cgroups.create("muster", "job", &limits, &mut isolation);
+            assert!(isolation.memory_limited && isolation.shortfalls.is_empty(), "{isolation:?}");
+            assert_eq!(fs::read_to_string(job.join(file)).unwrap(), value);
+        }
     }
 
     #[test]
