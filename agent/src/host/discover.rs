@@ -157,11 +157,14 @@ impl fmt::Display for ComponentId {
 impl HostFacts {
     /// Every component by its identity, described in one line for people.
     pub fn components(&self) -> BTreeMap<ComponentId, String> {
-        let isolation = self.drivers.iter().map(|driver| {
-            (
-                ComponentId::Isolation(driver.kind.to_string()),
-                isolation::words(driver, &self.cgroups),
-            )
+        let isolation = self.drivers.iter().flat_map(|driver| {
+            let lines = isolation::lines(driver, &self.cgroups).into_iter().zip(1..);
+            lines.map(|(line, number): (String, u32)| {
+                let kind = driver.kind;
+                let name =
+                    if number == 1 { kind.to_string() } else { format!("{kind} ({number})") };
+                (ComponentId::Isolation(name), line)
+            })
         });
         let disks = self.disks.iter().map(|disk| {
             let text = format!("{} bytes {}", disk.size_bytes, disk.model);

@@ -1,6 +1,7 @@
 //! Describes the isolation of jobs on this host, for people and scripts.
 
 use guard::cgroup::{CgroupVersion, Cgroups, Controller};
+use model::limits::FACT_MAX_BYTES;
 use serde::{Deserialize, Serialize};
 
 use crate::driver::{Capability, Containment, DriverKind};
@@ -33,8 +34,8 @@ impl CgroupVersions {
 }
 
 /// Describes a driver's containment and who enforces each limit, then the reason for each
-/// shortfall.
-pub(super) fn words(driver: &Capability, cgroups: &CgroupVersions) -> String {
+/// shortfall. Control cuts a long fact, so the shortfalls that do not fit begin another line.
+pub(super) fn lines(driver: &Capability, cgroups: &CgroupVersions) -> Vec<String> {
     let (given, sandbox) = (&driver.isolation, driver.kind == DriverKind::Wasm);
     let limit = |limited: bool, sandboxed: bool, version: &str| match (limited, sandboxed) {
         (false, _) => "none".to_owned(),
@@ -52,11 +53,17 @@ pub(super) fn words(driver: &Capability, cgroups: &CgroupVersions) -> String {
         limit(given.cpu_limited, false, &cgroups.cpu),
         limit(given.pids_limited, sandbox, &cgroups.pids),
     );
+    let mut lines = Vec::new();
     for shortfall in &given.shortfalls {
-        text.push_str("; ");
-        text.push_str(shortfall);
+        let longer = format!("{text}; {shortfall}");
+        if longer.len() <= FACT_MAX_BYTES {
+            text = longer;
+        } else {
+            lines.push(std::mem::replace(&mut text, shortfall.clone()));
+        }
     }
-    text
+    lines.push(text);
+    lines
 }
 
 #[cfg(test)]
@@ -102,5 +109,17 @@ mod tests {
         let profile = crate::host_agent::profile_of(&facts, crate::Capacity::default());
         let kinds: Vec<_> = profile.facts.components.iter().map(|c| c.kind.as_str()).collect();
         assert_eq!(kinds, ["isolation", "isolation"]);
+    }
+
+    #[test]
+    fn no_shortfall_is_cut_off() {
+        let shortfalls: Vec<_> = ["a", "b", "c"].map(|letter| letter.repeat(120)).into();
+        let isolation = Isolation { shortfalls: shortfalls.clone(), ..Isolation::default() };
+        let drivers = vec![Capability { kind: DriverKind::Exec, isolation, stop_jobs: true }];
+        let facts = HostFacts { drivers, ..HostFacts::default() };
+        let parts =
+            crate::host_agent::profile_of(&facts, crate::Capacity::default()).facts.components;
+        assert!(parts[0].name == "exec" && parts[0].detail.ends_with(&shortfalls[0]), "{parts:?}");
+        assert_eq!((&*parts[1].name, &parts[1].detail), ("exec (2)", &shortfalls[1..].join("; ")));
     }
 }
