@@ -1,7 +1,7 @@
 //! Runs the program of a container image, without any other container software.
 //!
 //! The guard finds the program's user in the image and makes namespaces (`identity`). The job's init process makes the
-//! program's root folder of the image's layers (`rootfs`, `volumes`, `files`) and starts this program once more: `guard
+//! program's root folder of the image's layers (`rootfs`, `overlay`, `volumes`, `files`) and starts this program once more: `guard
 //! --enter` changes the root, gives up its rights (`restrict`) and becomes the program (`enter`). It is started before the
 //! root changes, because its libraries are missing afterwards.
 //!
@@ -32,18 +32,23 @@ mod files;
 mod folder;
 mod host_files;
 mod identity;
+mod limits;
 mod mounts;
+mod overlay;
 mod restrict;
 mod rootfs;
 mod self_executable;
+mod tree;
+mod trial;
 mod volumes;
 
 pub use folder::ContainerFolder;
 use folder::FOLDER;
 pub(crate) use host_files::HostFiles;
-pub(crate) use identity::{ImageUser, contain, keep_rights, obstacle};
+pub(crate) use identity::{ImageUser, contain, keep_rights};
 pub(crate) use restrict::restrict;
 pub(crate) use self_executable::SelfExecutable;
+pub(crate) use trial::try_host;
 
 /// The job's data, as the program sees it.
 const DATA: &str = "/muster";

@@ -222,15 +222,15 @@ pub fn is_up(dir: &Path) -> io::Result<bool> {
     Ok(is_guarded(dir)? || InitProcess::lives_in(dir)?)
 }
 
-/// Tries in an empty folder whether this host runs containers. Prints what keeps it from that.
+/// Tries in an empty folder whether this host runs containers. Prints what keeps it from that, or else a line for each
+/// thing that they do without.
 fn containers_main(folder: &Path) -> ExitCode {
-    match container::obstacle(folder) {
-        None => ExitCode::SUCCESS,
-        Some(obstacle) => {
-            drop(io::stdout().write_all(obstacle.as_bytes()));
-            ExitCode::FAILURE
-        }
-    }
+    let (text, code) = match container::try_host(folder) {
+        Ok(shortfalls) => (shortfalls.join("\n"), ExitCode::SUCCESS),
+        Err(obstacle) => (obstacle.to_string(), ExitCode::FAILURE),
+    };
+    drop(io::stdout().write_all(text.as_bytes()));
+    code
 }
 
 /// Sets up an exec job's isolation for itself and prints the result as JSON.

@@ -46,8 +46,8 @@ mod probe;
 pub struct GuardedDriver {
     config: GuardedConfig,
     exec_isolation: Isolation,
-    /// Whether this host runs container images.
-    containers: bool,
+    /// What containers lack on this host, beside limits; `None` if it runs none.
+    containers: Option<Vec<String>>,
     boot_id: String,
     /// Locked while the lease file is written.
     lease: Arc<tokio::sync::Mutex<()>>,
@@ -80,7 +80,7 @@ impl GuardedDriver {
         .await?;
         Ok(Self {
             exec_isolation,
-            containers: containers.is_ok(),
+            containers: containers.ok(),
             boot_id: files::boot_id(),
             lease: Arc::default(),
             reapers: Mutex::default(),
@@ -162,11 +162,12 @@ impl Driver for GuardedDriver {
             };
             all.push(Capability { kind: DriverKind::Wasm, isolation, stop_jobs: true });
         }
-        if self.containers {
+        if let Some(shortfalls) = &self.containers {
             let mut isolation = self.exec_isolation.clone();
             isolation.containment = Containment::PidNamespace;
             // The others are about jobs that see the host's files.
             isolation.shortfalls.retain(|shortfall| shortfall.contains("limit"));
+            isolation.shortfalls.extend_from_slice(shortfalls);
             if !nix::unistd::geteuid().is_root() {
                 let message = "a program in a container cannot change its user: the agent does not run as root";
                 isolation.shortfalls.push(message.to_owned());

@@ -12,7 +12,7 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 
-use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use nix::mount::{MntFlags, umount2};
 use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::prctl;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
@@ -20,7 +20,7 @@ use nix::sys::signal::SigSet;
 use nix::sys::stat::{Mode, umask};
 use nix::unistd::{Gid, Uid, pivot_root, setgid, setgroups, setsid, setuid};
 
-use super::{Container, SelfExecutable, restrict};
+use super::{Container, SelfExecutable, limits, restrict};
 use crate::GUARD;
 
 /// Argument of this process.
@@ -48,7 +48,7 @@ fn enter(socket: &UnixStream) -> io::Error {
         }
         let input = container.input.as_ref().map(File::open).transpose()?;
         container.mount_proc()?;
-        show_limits(&container.root());
+        limits::show(&container.root());
         change_root(&container.root())?;
         SigSet::all().thread_unblock()?;
         setsid()?;
@@ -68,16 +68,6 @@ pub(crate) fn run(container: &Container, stdin: Stdio) -> io::Result<io::Error> 
     restrict::filter_calls(&container.options)?;
     let error = command.exec();
     Ok(io::Error::new(error.kind(), format!("cannot run {name}: {error}")))
-}
-
-/// Shows the job's control group as the only one: runtimes look up their limits there. A host with groups of version 1
-/// has none to show.
-fn show_limits(root: &Path) {
-    let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC | MsFlags::MS_RDONLY;
-    let (kind, at) = (Some("cgroup2"), root.join("sys/fs/cgroup"));
-    if unshare(CloneFlags::CLONE_NEWCGROUP).is_ok() {
-        let _ = mount(kind, &at, kind, flags, None::<&str>);
-    }
 }
 
 /// Takes the place of the host's root, for the init process too.

@@ -5,7 +5,7 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use caps::{CapSet, Capability};
+use caps::CapSet;
 use nix::sched::{CloneFlags, unshare};
 use serde::{Deserialize, Serialize};
 
@@ -138,24 +138,6 @@ pub(crate) fn keep_rights() -> io::Result<()> {
         caps::set(None, set, &all).map_err(io::Error::other)?;
     }
     Ok(())
-}
-
-/// Why this host cannot run containers; `None` if it can. Has to be called in a process of its own.
-pub(crate) fn obstacle(folder: &Path) -> Option<String> {
-    let identity = ImageUser { uid: 0, gid: 0, groups: vec![0], home: "/".into() };
-    let trial = || -> io::Result<()> {
-        let rootless = contain(&identity, &mut Isolation::default())?;
-        super::rootfs::try_overlay(folder)?;
-        let mounts = caps::has_cap(None, CapSet::Effective, Capability::CAP_SYS_ADMIN);
-        if rootless || mounts.unwrap_or(false) {
-            Ok(())
-        } else {
-            Err(io::Error::other("the agent is not permitted to mount file systems"))
-        }
-    };
-    let tried = trial();
-    let _ = fs::remove_dir_all(folder);
-    tried.err().map(|error| error.to_string())
 }
 
 #[cfg(test)]

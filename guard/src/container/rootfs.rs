@@ -7,18 +7,16 @@ use std::io;
 use std::os::unix::fs::{FileTypeExt, PermissionsExt, chown, symlink};
 use std::path::{Path, PathBuf};
 
-use nix::mount::{MsFlags, mount};
+use nix::mount::MsFlags;
 
 use super::files::MountPoints;
-use super::folder::{ROOT, UPPER, WORK};
-use super::mounts::{Mounts, quiet, remount, separate_mounts, trying};
-use super::{Container, ROUTES};
+use super::folder::ROOT;
+use super::mounts::{Mounts, quiet, remount, separate_mounts};
+use super::{Container, ROUTES, overlay};
 use crate::files::ImageRoot;
 
 /// Size of `/dev/shm` unless the package gives one, as under Docker.
 const SHM_BYTES: u64 = 64 << 20;
-/// Longest options of a mount, in bytes.
-const OPTIONS_BYTES_MAX: usize = 4_095;
 
 /// Devices that every program may use.
 const DEVICES: [&str; 6] = ["null", "zero", "full", "random", "urandom", "tty"];
@@ -50,12 +48,7 @@ impl Container {
     pub(crate) fn prepare(&self) -> io::Result<MountPoints> {
         super::enter::set_limits();
         separate_mounts()?;
-        for folder in [ROOT, UPPER, WORK] {
-            fs::create_dir_all(self.folder.join(folder))?;
-        }
-        self.mount_layers()?;
-        // The present folder of this process would lead the container to the host.
-        std::env::set_current_dir("/")?;
+        overlay::mount_layers(&self.store, &self.image.layers, &self.folder, self.rootless)?;
         let root = Mounts(ImageRoot::open(&self.root())?);
         self.mount_dev(&root)?;
         self.mount_sys(&root)?;
@@ -75,13 +68,6 @@ impl Container {
         }
         self.give_logs()?;
         Ok(mount_points)
-    }
-
-    fn mount_layers(&self) -> io::Result<()> {
-        // Layers are named relative to their folder, because options are short.
-        std::env::set_current_dir(&self.store)?;
-        let layers: Vec<&str> = self.image.layers.iter().rev().map(String::as_str).collect();
-        overlay(&layers.join(":"), &self.folder)
     }
 
     /// Programs open `/dev/stdout` anew, as whichever user they have become. Only the job can reach these pipes.
@@ -125,6 +111,10 @@ impl Container {
             ("dev/shm", "tmpfs", quiet(), &shared),
             ("dev/mqueue", "mqueue", quiet(), ""),
         ] {
+            // Kernels of small boards may be built without message queues.
+            if kind == "mqueue" && !has_message_queues() {
+                continue;
+            }
             // No folder is created in the host's `/dev`.
             if !is_of_host || root.0.find(Path::new(path)).is_ok() {
                 root.add(path, kind, flags, options)?;
@@ -169,38 +159,6 @@ impl Container {
     }
 }
 
-/// Mounts layers, relative to the present folder, with the folders that a container's folder has.
-fn overlay(layers: &str, folder: &Path) -> io::Result<()> {
-    let (upper, work) = (folder.join(UPPER), folder.join(WORK));
-    fs::set_permissions(&upper, PermissionsExt::from_mode(0o755))?;
-    let options = format!(
-        "lowerdir={layers},upperdir={},workdir={},userxattr",
-        upper.display(),
-        work.display()
-    );
-    if options.len() > OPTIONS_BYTES_MAX {
-        return Err(io::Error::other("the image has too many layers"));
-    }
-    // Without `nodev`, root in the container could make a device of the host and open it.
-    let (kind, flags) = (Some("overlay"), MsFlags::MS_NODEV);
-    mount(kind, &folder.join(ROOT), kind, flags, Some(options.as_str()))
-        .map_err(io::Error::from)
-        .map_err(trying(
-            "mount the image's layers (Linux 5.11 and an ordinary file system are needed)",
-        ))
-}
-
-/// Tries what a container needs, in a child process of its own.
-pub(super) fn try_overlay(folder: &Path) -> io::Result<()> {
-    separate_mounts()?;
-    for part in [ROOT, UPPER, WORK, "layer"] {
-        fs::create_dir_all(folder.join(part))?;
-    }
-    std::env::set_current_dir(folder)?;
-    let tried = overlay("layer", folder);
-    std::env::set_current_dir("/")?;
-    if tried.is_ok() {
-        nix::mount::umount2(&folder.join(ROOT), nix::mount::MntFlags::MNT_DETACH)?;
-    }
-    tried
+pub(super) fn has_message_queues() -> bool {
+    fs::read_to_string("/proc/filesystems").map_or(true, |all| all.contains("\tmqueue\n"))
 }

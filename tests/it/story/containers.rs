@@ -1,6 +1,9 @@
 //! A web server in a container: pushed by a client that knows nothing of muster, deployed by name, updated, broken,
 //! and removed, while control nodes and agents die.
 
+mod busybox;
+mod kernels;
+
 use super::{
     Steps,
     web::{add_host, fetch, pids, run},

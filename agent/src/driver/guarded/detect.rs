@@ -46,8 +46,8 @@ pub(super) async fn detect_isolation(config: &GuardedConfig) -> Result<Isolation
     }
 }
 
-/// Tries in a child process whether this host runs containers. An error says why not.
-pub(super) async fn detect_containers(config: &GuardedConfig) -> Result<(), String> {
+/// Tries in a child process whether this host runs containers. Returns their shortfalls; an error says why not.
+pub(super) async fn detect_containers(config: &GuardedConfig) -> Result<Vec<String>, String> {
     let output = Command::new(&config.program)
         .args([GUARD, "--containers"])
         .arg(config.root.join("container-trial"))
@@ -56,7 +56,9 @@ pub(super) async fn detect_containers(config: &GuardedConfig) -> Result<(), Stri
         .output();
     let failed = |why: String| Err(format!("this host cannot run containers: {why}"));
     match patiently(config, output).await {
-        Ok(Ok(output)) if output.status.success() => Ok(()),
+        Ok(Ok(output)) if output.status.success() => {
+            Ok(String::from_utf8_lossy(&output.stdout).lines().map(str::to_owned).collect())
+        }
         Ok(Ok(output)) => failed(String::from_utf8_lossy(&output.stdout).into_owned()),
         Ok(Err(error)) => failed(error.to_string()),
         Err(_) => failed("the check timed out".to_owned()),
