@@ -30,6 +30,7 @@ use super::spec::{JobSpec, ModuleSpec};
 pub(crate) mod enter;
 mod files;
 mod folder;
+mod handover;
 mod host_files;
 mod identity;
 mod limits;
@@ -91,6 +92,9 @@ pub(crate) struct Container {
     /// The file of the host that is its program's standard input.
     #[serde(default)]
     pub(crate) input: Option<PathBuf>,
+    /// Whether it is an attempt of a task or migration.
+    #[serde(default)]
+    pub(crate) is_task: bool,
 }
 
 /// The image's process, with the job's changes. A command replaces the image's arguments too.
@@ -140,6 +144,7 @@ impl Container {
             options: spec.process.container.0.clone(),
             routes: spec.routes_dir(),
             input: spec.input.clone(),
+            is_task: spec.is_task(),
             image,
         })
     }

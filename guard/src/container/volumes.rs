@@ -73,22 +73,40 @@ impl Container {
             };
             if let Some(on_host) = &on_host {
                 root.bind_host(on_host, &path)?;
-                let read_only =
-                    self.volumes.iter().any(|volume| volume.path == path && volume.read_only);
                 let mut flags = if self.options.privileged { MsFlags::empty() } else { plain };
-                flags.set(MsFlags::MS_RDONLY, read_only);
+                flags.set(MsFlags::MS_RDONLY, self.is_read_only(&path));
                 root.restrict(Path::new(&path), flags)?;
             }
             points.add_volume(root.real_path(Path::new(&path))?, on_host);
         }
-        let own = fs::read_link(data.folder(Path::new(OWN_DATA))?.path())?;
-        if !self.rootless {
-            chown(&own, Some(self.identity.uid), Some(self.identity.gid))?;
-        }
+        let own = self.own_data(&data)?;
         root.bind_host(&own, DATA)?;
         root.restrict(Path::new(DATA), plain)?;
         points.add_volume(root.real_path(Path::new(DATA))?, Some(own));
         Ok(points)
+    }
+
+    fn is_read_only(&self, path: &str) -> bool {
+        self.volumes.iter().any(|volume| volume.path == path && volume.read_only)
+    }
+
+    /// The folder that the program sees at [`DATA`].
+    fn own_data(&self, data: &ImageRoot) -> io::Result<PathBuf> {
+        let is_new = data.find(Path::new(OWN_DATA)).is_err();
+        let own = fs::read_link(data.folder(Path::new(OWN_DATA))?.path())?;
+        if self.rootless {
+            return Ok(own);
+        }
+        // A migration that runs as root can write anyway, and must not lock out the version that runs beside it.
+        if !self.is_task || self.identity.uid != 0 {
+            chown(&own, Some(self.identity.uid), Some(self.identity.gid))?;
+        }
+        if is_new {
+            self.note_creator(&own)?;
+        } else {
+            self.take_over(&own, None).map_err(trying("take over the data folder"))?;
+        }
+        Ok(own)
     }
 
     /// The folder `name` among `all` volumes. The first time it gets what the image has at `path`.
@@ -104,7 +122,13 @@ impl Container {
         let lock = lock.map_err(|(_, error)| error)?;
         let volume = all.join(name);
         match fs::symlink_metadata(&volume) {
-            Ok(found) if found.is_dir() => return Ok(volume),
+            Ok(found) if found.is_dir() && self.is_read_only(path) => return Ok(volume),
+            Ok(found) if found.is_dir() => {
+                let taken = self.take_over(&volume, Some(&here.path()));
+                return taken
+                    .map(|()| volume)
+                    .map_err(trying(format_args!("take over the volume {path}")));
+            }
             Ok(_) => return Err(io::Error::other(format!("the volume {path} is not a folder"))),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(error),
@@ -115,6 +139,7 @@ impl Container {
         fs::create_dir(&part)?;
         copy_folder(&here.path(), &part, !self.rootless)
             .map_err(trying(format_args!("fill the volume {path}")))?;
+        self.note_creator(&part)?;
         if fs::read_dir(&part)?.next().is_some() {
             syncfs(&*lock)?;
         }
@@ -125,7 +150,7 @@ impl Container {
 }
 
 /// Copies the files of a folder, with their modes and, as root, their owners.
-fn copy_folder(from: &Path, to: &Path, owners: bool) -> io::Result<()> {
+pub(super) fn copy_folder(from: &Path, to: &Path, owners: bool) -> io::Result<()> {
     for entry in fs::read_dir(from)? {
         let entry = entry?;
         let (source, target) = (entry.path(), to.join(entry.file_name()));

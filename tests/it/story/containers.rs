@@ -2,6 +2,7 @@
 //! and removed, while control nodes and agents die.
 
 mod busybox;
+mod handover;
 mod kernels;
 
 use super::{
