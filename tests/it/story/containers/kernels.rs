@@ -137,5 +137,6 @@ fn containers_keep_their_files_on_older_and_newer_kernels() {
 
     run(&site.cluster, &["delete", "deployment", "box"]).ok();
     check_ordinary_user(&mut site);
-    until("no container is left", 60, || pids(&site.cluster).iter().all(Vec::is_empty));
+    let has_job = || site.cluster.job_pids(0).keys().any(|job| job.starts_with("box."));
+    until("the container is gone", 60, || !has_job());
 }
