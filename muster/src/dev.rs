@@ -1,10 +1,11 @@
-//! `muster dev`: starts a whole cluster on this machine, with two example applications.
+//! `muster dev`: starts a control plane and hosts on this machine, with two example applications or with the demo.
 //!
-//! Three control nodes and three agents run as processes on loopback, in a temporary or a given
+//! Three control nodes and the agents run as processes on loopback, in a temporary or a given
 //! folder. `muster dev` only starts processes; for all other steps it runs the CLI's verbs, as
 //! a user would.
 
 mod cluster;
+mod demo;
 mod examples;
 mod processes;
 mod report;
@@ -28,13 +29,17 @@ use tokio::time::{Instant, timeout};
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
     muster dev                     run until Ctrl-C, in a temporary folder\n  \
-    muster dev --data ./cluster    keep the cluster for the next start\n  \
+    muster dev --demo              twelve sites, a failed update and a host out of contact\n  \
+    muster dev --data ./dev        keep the data for the next start\n  \
     muster dev --check -o json     start, wait until all jobs run, measure, stop")]
 pub(crate) struct Arguments {
     /// Data folder of all processes [default: a temporary folder]
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
-    /// Stop when all jobs run, and print the measurements
+    /// Start a fleet of twelve sites with some problems, instead of three hosts with two examples
+    #[arg(long)]
+    demo: bool,
+    /// Stop when the start is complete, and print the measurements
     #[arg(long)]
     check: bool,
     /// Read the web console from this folder at each request
@@ -48,8 +53,8 @@ const RUNNING_TIMEOUT: Duration = Duration::from_secs(75);
 /// Timeout for finding out why some jobs do not run.
 const EXPLAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-// A check ends within two minutes, even if agents, jobs and nodes each need their whole timeout to
-// stop.
+// A check without the demo ends within two minutes, even if agents, jobs and nodes each need their whole
+// timeout to stop.
 const _: () = assert!(
     RUNNING_TIMEOUT.as_secs()
         + EXPLAIN_TIMEOUT.as_secs()
@@ -58,7 +63,7 @@ const _: () = assert!(
         < 120
 );
 
-/// Runs the cluster until Ctrl-C, or until the check is complete.
+/// Runs everything until Ctrl-C, or until the check is complete.
 pub(crate) fn run(arguments: &Arguments, global: &::cli::GlobalFlags) -> ExitCode {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
@@ -80,6 +85,7 @@ async fn dev(arguments: &Arguments, global: &::cli::GlobalFlags) -> Result<()> {
         }
     };
     let _lock = lock(&folder)?;
+    demo::claim_folder(&folder, arguments.demo)?;
     let began = Instant::now();
     let mut cluster = DevCluster::new(&folder);
     if let Some(ui) = &arguments.ui {
@@ -97,23 +103,31 @@ async fn dev(arguments: &Arguments, global: &::cli::GlobalFlags) -> Result<()> {
                 .ok_or_else(missing)?,
         );
     }
+    let limit = if arguments.demo { demo::TIMEOUT } else { RUNNING_TIMEOUT };
     let mut interrupt = std::pin::pin!(interrupted());
     let result = tokio::select! {
         biased;
         () = &mut interrupt => Ok(None),
-        result = timeout(RUNNING_TIMEOUT, bring_up(&mut cluster, began)) => match result {
+        result = timeout(limit, bring_up(&mut cluster, arguments.demo, began)) => match result {
             Ok(result) => result.map(Some),
             Err(_) => Err(cluster.why_not_running(EXPLAIN_TIMEOUT).await),
         },
     };
     let result = match result {
-        Ok(Some(times)) if arguments.check => {
-            let measured = report::measure(&cluster, &times);
+        Ok(Some(started)) if arguments.check => {
+            let measured = match started {
+                Started::Examples(times) => report::measure(&cluster, &times),
+                Started::Demo(fleet) => demo::measure(&cluster, &fleet, began.elapsed()),
+            };
             report::print_check(&measured, global)
         }
-        Ok(Some(_)) => {
+        Ok(Some(started)) => {
             let link = cluster.cli().json(&["ui"]).await.unwrap_or_default();
-            report::print_next_steps(&cluster, link["url"].as_str().unwrap_or("run `muster ui`"));
+            let link = link["url"].as_str().unwrap_or("run `muster ui`");
+            match started {
+                Started::Examples(_) => report::print_next_steps(&cluster, link),
+                Started::Demo(fleet) => demo::print_next_steps(&cluster, &fleet, link),
+            }
             tokio::select! {
                 biased;
                 () = &mut interrupt => Ok(()),
@@ -147,14 +161,30 @@ fn lock(folder: &Path) -> Result<File> {
 /// Times since the start.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct StartupTimes {
-    /// All partitions run.
+    /// All jobs run.
     pub(crate) running: Duration,
     /// The deployments' status is RUNNING.
     pub(crate) status_running: Duration,
 }
 
-async fn bring_up(cluster: &mut DevCluster, began: Instant) -> Result<StartupTimes> {
+/// The result of a start.
+enum Started {
+    Examples(StartupTimes),
+    /// With the summary of the fleet.
+    Demo(serde_json::Value),
+}
+
+async fn bring_up(cluster: &mut DevCluster, is_demo: bool, began: Instant) -> Result<Started> {
     cluster.start_nodes().await?;
+    cluster.create_tenant().await?;
+    if is_demo {
+        demo::start(cluster, began).await.map(Started::Demo)
+    } else {
+        start_examples(cluster, began).await.map(Started::Examples)
+    }
+}
+
+async fn start_examples(cluster: &mut DevCluster, began: Instant) -> Result<StartupTimes> {
     cluster.start_agents().await?;
     let cli = cluster.cli();
     deploy_examples(&cli, &cluster.folder).await?;

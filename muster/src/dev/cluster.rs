@@ -1,4 +1,4 @@
-//! The cluster of `muster dev`: three control nodes, three agents, one tenant, one cluster.
+//! The control nodes and agents of `muster dev`, in one tenant.
 
 use super::{
     processes::{DevProcess, RESTARTS_MAX, stop, stop_jobs},
@@ -17,7 +17,7 @@ use std::{
 };
 use tokio::time::timeout;
 
-/// Number of control nodes, and number of agents.
+/// Number of control nodes, and of the agents of the examples.
 const SIZE: usize = 3;
 
 /// The tenant of the examples.
@@ -35,7 +35,9 @@ pub(crate) struct DevCluster {
     pub(crate) nodes: Vec<DevProcess>,
     /// Agents.
     pub(crate) agents: Vec<DevProcess>,
-    /// The operator's folder of another development cluster, which the CLI used before this one started.
+    /// Folders of hosts whose agents were stopped.
+    unattended: Vec<PathBuf>,
+    /// The operator's folder of another `muster dev`, which the CLI used before this one started.
     pub(crate) other: Option<PathBuf>,
     /// Folder of the web console, instead of the embedded one.
     pub(crate) ui: Option<PathBuf>,
@@ -47,6 +49,7 @@ impl DevCluster {
             folder: folder.to_owned(),
             nodes: Vec::new(),
             agents: Vec::new(),
+            unattended: Vec::new(),
             other: None,
             ui: None,
         }
@@ -58,7 +61,7 @@ impl DevCluster {
         VerbRunner { identity: self.folder.join("node-1").join("admin"), servers }
     }
 
-    /// Starts the control nodes. The first one creates the cluster, the others join with tokens.
+    /// Starts the control nodes. The first one creates the control plane, the others join with tokens.
     pub(crate) async fn start_nodes(&mut self) -> Result<()> {
         for n in 1..=SIZE {
             let name = format!("node-{n}");
@@ -90,7 +93,7 @@ impl DevCluster {
             let _ = fs::remove_file(folder.join("addr.json"));
             say(&format!("starting {name}"));
             self.nodes.push(DevProcess::start(&name, &folder, &words)?);
-            // A restarted cluster needs a majority to serve, so all nodes are started before the
+            // A restarted control plane needs a majority to serve, so all nodes are started before the
             // first wait.
             if !known {
                 self.serving(n - 1).await?;
@@ -102,51 +105,61 @@ impl DevCluster {
         self.announce()
     }
 
-    /// Starts the agents and adds them to the cluster. Resources of an earlier start are not
-    /// changed.
-    pub(crate) async fn start_agents(&mut self) -> Result<()> {
+    /// Creates the tenant, unless an earlier start did.
+    pub(crate) async fn create_tenant(&self) -> Result<()> {
         let cli = self.cli();
         if !names(&cli, "tenants").await?.iter().any(|name| name == TENANT) {
             cli.run(&["tenant", "create", TENANT]).await?;
         }
+        Ok(())
+    }
+
+    /// Starts the agents of the examples and adds them to their cluster. Resources of an earlier start
+    /// are not changed.
+    pub(crate) async fn start_agents(&mut self) -> Result<()> {
+        let cli = self.cli();
         let registered = names(&cli, "hosts").await?;
-        let servers = cli.servers.join(",");
         let hosts: Vec<_> = (1..=SIZE).map(|n| format!("edge-{n}")).collect();
         for (index, host) in hosts.iter().enumerate() {
-            let folder = self.folder.join(host);
-            let known = has_joined(&folder);
-            let mut words = vec![
-                "agent".into(),
-                "run".into(),
-                "--data".into(),
-                text(&folder)?,
-                "--host".into(),
-            ];
-            words.extend([host.clone(), "--server".into(), servers.clone()]);
-            // The hosts share this machine's ports.
-            let from = 20_000 + 4_000 * index;
-            for (name, port) in [("port_from", from), ("port_to", from + 3_999)] {
-                words.extend(["--set".into(), format!("network.{name}={port}")]);
-            }
             let zone = format!("zone-{}", index + 1);
             if !registered.contains(host) {
                 cli.run(&["-t", TENANT, "host", "register", host, "--zone", &zone]).await?;
             }
-            if !known {
-                let token = self.token(&["--kind", "agent", "--tenant", TENANT]).await?;
-                words.extend(["--join".into(), token]);
-            }
             say(&format!("starting agent {host}"));
-            self.agents.push(DevProcess::start(host, &folder, &words)?);
+            self.start_agent(host, 4_000).await?;
         }
-        for host in &hosts {
-            self.connected(&cli, host).await?;
-        }
+        self.agents_connected().await?;
         if !names(&cli, "clusters").await?.iter().any(|name| name == NAME) {
             let processes = hosts.join(",");
             cli.run(&["-t", TENANT, "cluster", "create", NAME, "--members", &processes]).await?;
         }
         Ok(())
+    }
+
+    /// Starts the agent of a host. The hosts share this machine, so each gets `ports` ports of its own.
+    pub(crate) async fn start_agent(&mut self, host: &str, ports: usize) -> Result<()> {
+        let folder = self.folder.join(host);
+        let mut words = vec!["agent".into(), "run".into(), "--data".into(), text(&folder)?];
+        words.extend(["--host".into(), host.to_owned()]);
+        words.extend(["--server".into(), self.cli().servers.join(",")]);
+        let from = 20_000 + ports * self.agents.len();
+        for (name, port) in [("port_from", from), ("port_to", from + ports - 1)] {
+            words.extend(["--set".into(), format!("network.{name}={port}")]);
+        }
+        if !has_joined(&folder) {
+            let token = self.token(&["--kind", "agent", "--tenant", TENANT]).await?;
+            words.extend(["--join".into(), token]);
+        }
+        self.agents.push(DevProcess::start(host, &folder, &words)?);
+        Ok(())
+    }
+
+    /// Stops the agents of these hosts for good. Their jobs run until [`DevCluster::stop`].
+    pub(crate) async fn stop_agents(&mut self, hosts: &[String]) {
+        let leaving: Vec<_> =
+            self.agents.extract_if(.., |agent| hosts.contains(&agent.name)).collect();
+        self.unattended.extend(leaving.iter().map(|agent| agent.folder.clone()));
+        stop(leaving).await;
     }
 
     /// Restarts ended processes during startup. Fails if a process ends more than `RESTARTS_MAX`
@@ -166,7 +179,7 @@ impl DevCluster {
         loop {
             for index in (0..self.nodes.len()).rev() {
                 if self.nodes[index].was_removed()? {
-                    say(&format!("{} was removed from its cluster", self.nodes[index].name));
+                    say(&format!("{} was removed from the control plane", self.nodes[index].name));
                     self.nodes.remove(index);
                 }
             }
@@ -198,7 +211,8 @@ impl DevCluster {
 
     /// Stops the agents, then the jobs they leave running, then the control nodes.
     pub(crate) async fn stop(self) {
-        let folders: Vec<_> = self.agents.iter().map(|agent| agent.folder.clone()).collect();
+        let mut folders = self.unattended;
+        folders.extend(self.agents.iter().map(|agent| agent.folder.clone()));
         stop(self.agents).await;
         stop_jobs(&folders);
         stop(self.nodes).await;
@@ -223,14 +237,19 @@ impl DevCluster {
         Ok(())
     }
 
-    async fn connected(&mut self, cli: &VerbRunner, host: &str) -> Result<()> {
+    /// Waits until the hosts of all agents are in contact.
+    pub(crate) async fn agents_connected(&mut self) -> Result<()> {
+        let cli = self.cli();
         loop {
             self.check()?;
             let seen = cli.json(&["-t", TENANT, "get", "hosts"]).await?;
             let Some(hosts) = seen["items"].as_array() else { bail!("no list of hosts") };
-            let is_connected =
-                |row: &Value| row["meta"]["name"] == host && row["contact"]["state"] == "CONNECTED";
-            if hosts.iter().any(is_connected) {
+            let is_connected = |agent: &DevProcess| {
+                hosts.iter().any(|row| {
+                    row["meta"]["name"] == agent.name && row["contact"]["state"] == "CONNECTED"
+                })
+            };
+            if self.agents.iter().all(is_connected) {
                 return Ok(());
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
@@ -265,7 +284,7 @@ impl DevCluster {
         self.kept_addr(1, "web").unwrap_or_default()
     }
 
-    /// Stores where the CLI finds this cluster by default.
+    /// Stores where the CLI finds this control plane by default.
     fn announce(&mut self) -> Result<()> {
         let admin = self.folder.join("node-1").join("admin");
         self.other = ::cli::running_dev().filter(|other| *other != admin && is_running(other));
@@ -276,7 +295,7 @@ impl DevCluster {
         known["servers"] = cli.servers.into();
         known["tenant"] = TENANT.into();
         fs::write(&client, known.to_string()).context("write client.json")?;
-        ::cli::announce_dev(&admin).context("store the cluster's address for the CLI")
+        ::cli::announce_dev(&admin).context("store the control plane's address for the CLI")
     }
 }
 
@@ -293,13 +312,13 @@ fn has_joined(folder: &Path) -> bool {
     CertificateBundle::exists(&folder.join("identity"))
 }
 
-/// Lets the CLI use the other development cluster again, if it used this one and the other still runs.
+/// Lets the CLI use the other `muster dev` again, if it used this one and the other still runs.
 fn retire_announcement(folder: &Path, other: Option<&Path>) {
     ::cli::retire_dev(&folder.join("node-1").join("admin"));
     if let Some(other) = other.filter(|other| ::cli::running_dev().is_none() && is_running(other))
         && let Err(error) = ::cli::announce_dev(other)
     {
-        say(&format!("the CLI cannot find the other development cluster: {error}"));
+        say(&format!("the CLI cannot find the other `muster dev`: {error}"));
     }
 }
 
@@ -309,7 +328,7 @@ fn is_running(admin: &Path) -> bool {
     matches!(lock, Some(Ok(file)) if matches!(file.try_lock(), Err(fs::TryLockError::WouldBlock)))
 }
 
-fn text(path: &Path) -> Result<String> {
+pub(crate) fn text(path: &Path) -> Result<String> {
     path.to_str().map(str::to_owned).context("the data folder's path must be UTF-8")
 }
 

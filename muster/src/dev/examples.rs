@@ -13,7 +13,8 @@ pub(crate) struct Example {
     pub(crate) name: &'static str,
     /// Number of partitions.
     pub(crate) partitions: usize,
-    files: &'static [(&'static str, &'static [u8])],
+    /// Paths and contents of the image's files.
+    pub(crate) files: &'static [(&'static str, &'static [u8])],
 }
 
 /// Number of partitions of all examples.

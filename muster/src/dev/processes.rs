@@ -1,4 +1,4 @@
-//! The processes of a development cluster. They start in order and stop in reverse order.
+//! The processes of `muster dev`. They start in order and stop in reverse order.
 
 use super::report::say;
 use ::cli::{Failure, exit};
@@ -28,7 +28,7 @@ const STOP_JOB_LONGEST: Duration = Duration::from_secs(8);
 /// How often a process is restarted during startup.
 pub(crate) const RESTARTS_MAX: u32 = 3;
 
-/// A process of the cluster.
+/// A control node or an agent.
 #[derive(Debug)]
 pub(crate) struct DevProcess {
     /// The name, such as `node-1`.
@@ -58,7 +58,7 @@ impl DevProcess {
         })
     }
 
-    /// Whether a control node has exited because it was removed from its cluster. A restart would
+    /// Whether a control node has exited because it was removed from the control plane. A restart would
     /// end the same way.
     pub(crate) fn was_removed(&mut self) -> Result<bool> {
         let status = self.child.try_wait().context("check a child process")?;

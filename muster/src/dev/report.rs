@@ -19,7 +19,7 @@ use std::{
 
 /// Prints a message to standard error.
 pub(crate) fn say(line: &str) {
-    // The cluster keeps running if standard error is closed.
+    // Everything keeps running if standard error is closed.
     let _ = writeln!(std::io::stderr().lock(), "{line}");
 }
 
@@ -27,7 +27,7 @@ pub(crate) fn say(line: &str) {
 #[derive(Debug)]
 pub(crate) struct ExamplesStatus {
     rows: Vec<[String; 5]>,
-    /// Number of partitions whose last report is RUNNING.
+    /// Number of jobs whose last report is RUNNING.
     pub(crate) running: usize,
     /// Whether every example has the status RUNNING.
     pub(crate) status_running: bool,
@@ -37,7 +37,7 @@ impl ExamplesStatus {
     pub(crate) async fn read(cli: &VerbRunner) -> Result<Self> {
         let jobs = cli.json(&["-t", TENANT, "get", "jobs"]).await?;
         let deployments = cli.json(&["-t", TENANT, "get", "deployments"]).await?;
-        // A restarted cluster may have other deployments too.
+        // A restarted control plane may have other deployments too.
         let own = |name: &Value| examples::ALL.iter().any(|example| *name == example.name);
         let jobs = items(&jobs).iter().filter(|job| own(&job["key"]["deployment"]));
         let rows: Vec<_> = jobs.map(row).collect();
@@ -52,7 +52,7 @@ impl ExamplesStatus {
     }
 }
 
-fn items(list: &Value) -> &[Value] {
+pub(crate) fn items(list: &Value) -> &[Value] {
     list["items"].as_array().map_or(&[], Vec::as_slice)
 }
 
@@ -87,7 +87,7 @@ impl LiveTable {
     }
 
     pub(crate) fn draw(&mut self, view: &ExamplesStatus, elapsed: Duration) {
-        let head = format!("{}/{} partitions running", view.running, examples::PARTITIONS);
+        let head = format!("{}/{} jobs running", view.running, examples::PARTITIONS);
         let mut err = std::io::stderr().lock();
         if !err.is_terminal() {
             if head != self.last {
@@ -115,9 +115,9 @@ impl LiveTable {
     }
 }
 
-/// Prints what to try with the running cluster.
+/// Prints what to try with the examples.
 pub(crate) fn print_next_steps(cluster: &DevCluster, link: &str) {
-    say("\nPROCESS   PID       IN THE CLUSTER");
+    say("\nPROCESS   PID       ROLE");
     for process in cluster.nodes.iter().chain(&cluster.agents) {
         let known = match control_node(&process.folder) {
             Some(id) => format!("control node node-{id}"),
@@ -127,18 +127,18 @@ pub(crate) fn print_next_steps(cluster: &DevCluster, link: &str) {
     }
     say(&format!(
         "\n\
-         All {} partitions run on three hosts. Data and logs: {}\n\
+         All {} jobs run on three hosts. Data and logs: {}\n\
          Web console: {link}\n\
          In another terminal:\n  \
          muster ui                                         print a new link to the console\n  \
          muster get hosts                                  list the hosts\n  \
          muster status                                     show the status of the deployments\n  \
-         muster logs ticker-wasm/{NAME}/ticker-wasm/0 -f   follow the logs of a partition\n  \
+         muster logs ticker-wasm/{NAME}/ticker-wasm/0 -f   follow the logs of a job\n  \
          muster describe deployment ticker-wasm            show one deployment in detail\n  \
          muster catalog show ticker                        show a package and how to deploy it\n  \
          muster watch jobs                                 print changes of jobs\n  \
          muster inspect                                    show the state of a control node\n  \
-         docker push {}/{TENANT}/NAME         keep an image in the cluster's registry\n\
+         docker push {}/{TENANT}/NAME         keep an image in the registry\n\
          To test failures, kill any process by its pid, and follow `muster control status` and \
          `muster get jobs -w`.\n\
          Ctrl-C stops everything.",
@@ -146,9 +146,14 @@ pub(crate) fn print_next_steps(cluster: &DevCluster, link: &str) {
         cluster.folder.display(),
         cluster.registry(),
     ));
+    print_other_dev(cluster);
+}
+
+/// Says how to reach another `muster dev`, if one runs.
+pub(crate) fn print_other_dev(cluster: &DevCluster) {
     if let Some(other) = &cluster.other {
         say(&format!(
-            "Another `muster dev` is running. Commands use this cluster until it stops; for the other one add\n  \
+            "Another `muster dev` is running. Commands use this one until it stops; for the other add\n  \
              --identity {}",
             other.display()
         ));
@@ -163,6 +168,16 @@ fn control_node(folder: &Path) -> Option<u64> {
 
 /// Returns the measurements of a check.
 pub(crate) fn measure(cluster: &DevCluster, times: &StartupTimes) -> Value {
+    json!({
+        "running": format!("{}/{}", examples::PARTITIONS, examples::PARTITIONS),
+        "seconds_to_running": seconds(times.running),
+        "seconds_to_status_running": seconds(times.status_running),
+        "resident_bytes": memory(cluster),
+    })
+}
+
+/// Returns the resident memory of all processes.
+pub(crate) fn memory(cluster: &DevCluster) -> Value {
     let resident = |processes: &[super::processes::DevProcess]| -> Value {
         let rows = processes
             .iter()
@@ -175,19 +190,10 @@ pub(crate) fn measure(cluster: &DevCluster, times: &StartupTimes) -> Value {
             guards.insert(format!("{}/{job}", process.name), json!(resident_bytes(pid)));
         }
     }
-    json!({
-        "running": format!("{}/{}", examples::PARTITIONS, examples::PARTITIONS),
-        "seconds_to_running": seconds(times.running),
-        "seconds_to_status_running": seconds(times.status_running),
-        "resident_bytes": {
-            "nodes": resident(&cluster.nodes),
-            "agents": resident(&cluster.agents),
-            "guards": guards,
-        },
-    })
+    json!({ "nodes": resident(&cluster.nodes), "agents": resident(&cluster.agents), "guards": guards })
 }
 
-fn seconds(duration: Duration) -> f64 {
+pub(crate) fn seconds(duration: Duration) -> f64 {
     (duration.as_secs_f64() * 1_000.0).round() / 1_000.0
 }
 
@@ -197,13 +203,22 @@ pub(crate) fn print_check(measured: &Value, global: &::cli::GlobalFlags) -> Resu
         return Ok(::cli::print(measured, global)?);
     }
     let mut out = std::io::stdout().lock();
-    writeln!(
-        out,
-        "partitions running          {}",
-        measured["running"].as_str().unwrap_or_default()
-    )?;
-    writeln!(out, "time to all running         {} s", measured["seconds_to_running"])?;
-    writeln!(out, "time to status RUNNING      {} s", measured["seconds_to_status_running"])?;
+    for (name, field) in [
+        ("jobs running", "running"),
+        ("hosts in contact", "hosts_in_contact"),
+        ("time to all running", "seconds_to_running"),
+        ("time to status RUNNING", "seconds_to_status_running"),
+        ("time to ready", "seconds_to_ready"),
+    ] {
+        match &measured[field] {
+            Value::String(share) => writeln!(out, "{name:<28}{share}")?,
+            Value::Number(seconds) => writeln!(out, "{name:<28}{seconds} s")?,
+            _ => {}
+        }
+    }
+    for title in measured["problems"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+        writeln!(out, "{:<28}{title}", "problem")?;
+    }
     for kind in ["nodes", "agents", "guards"] {
         let rows = measured["resident_bytes"][kind].as_object().context("resident memory")?;
         for (name, bytes) in rows {

@@ -5,7 +5,7 @@ use serde_json::Value;
 use std::{path::PathBuf, process::Stdio, time::Duration};
 use tokio::{process::Command, time::timeout};
 
-/// Runs verbs of this program against one cluster.
+/// Runs verbs of this program against one control plane.
 #[derive(Clone, Debug)]
 pub(crate) struct VerbRunner {
     /// Folder with the operator's certificate.

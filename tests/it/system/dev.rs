@@ -24,6 +24,8 @@ fn a_development_cluster_runs_both_examples_and_leaves_nothing_behind() {
         assert_eq!(left, Vec::<String>::new(), "no process of the cluster is left");
         assert!(!folder.path().join("muster-dev").exists(), "nor the place of its announcement");
     }
+    let demo = CommandOutput::of(&check(folder.path()).arg("--demo").output().unwrap());
+    assert!(demo.code == 2 && demo.stderr.contains("omit --demo"), "{demo:?}");
     let lock = fs::File::open(folder.path().join("dev.lock")).unwrap();
     lock.try_lock().unwrap();
     let refused = CommandOutput::of(&check(folder.path()).output().unwrap());
@@ -73,6 +75,54 @@ fn a_development_cluster_outlives_kills_and_counts_its_own() {
     until("it has ended", 60, || !dev.is_running());
     let measured = CommandOutput::of(&check(folder.path()).output().unwrap()).json();
     assert_eq!(measured["running"], "8/8", "the user's own is left out");
+}
+
+#[test]
+fn demo_has_its_problems_and_keeps_changes_for_the_next_start() {
+    let folder = tempfile::tempdir().unwrap();
+    let (log, text) = (folder.path().join("said"), folder.path().to_str().unwrap());
+    let left = || processes().into_iter().filter(|command| command.contains(text)).count();
+    let mut dev = Command::new(BINARY);
+    dev.args(["dev", "--demo", "--data", text]).env("XDG_RUNTIME_DIR", text);
+    let mut dev = Process::start("dev", &mut dev, &log);
+    let said = || fs::read_to_string(&log).unwrap();
+    until("the demo runs", 200, || {
+        assert!(dev.is_running(), "{}", said());
+        said().contains("Ctrl-C stops everything")
+    });
+    let screen = said();
+    assert!(screen.contains("11 of 12 hosts") && screen.contains("/ui/#code="), "{screen}");
+
+    let suggested = screen.lines().filter_map(|line| line.strip_prefix("  muster "));
+    let outputs: Vec<_> = suggested
+        .map(|line| {
+            let mut command = Command::new(BINARY);
+            command.args(line.split("  ").next().unwrap().split(' '));
+            command.env("XDG_RUNTIME_DIR", text).env("XDG_CONFIG_HOME", folder.path().join("none"));
+            let output = CommandOutput::of(&command.output().unwrap());
+            assert_eq!(output.code, 0, "{line}: {output:?}");
+            output.stdout + &output.stderr
+        })
+        .collect();
+    let [status, tree, logs, rollback] = &outputs[..] else { panic!("{screen}") };
+    for problem in ["checkout 2.4 crashes on 3 clusters", "scanner=legacy", "palermo lost contact"]
+    {
+        assert!(status.contains(problem), "{problem}: {status}");
+    }
+    assert_eq!((tree.matches("region/").count(), tree.matches("site/").count()), (2, 12), "{tree}");
+    assert!(logs.contains("porto: cannot open the scanner"), "{logs}");
+    assert!(rollback.contains("(checkout@2.3) is on its way"), "{rollback}");
+    dev.signal(Signal::SIGINT);
+    until("it has ended", 60, || !dev.is_running());
+    assert_eq!(left(), 0, "the jobs of the host without an agent end too");
+
+    let refused = CommandOutput::of(&check(folder.path()).output().unwrap());
+    assert!(refused.code == 2 && refused.stderr.contains("add --demo"), "{refused:?}");
+    let measured = CommandOutput::of(&check(folder.path()).arg("--demo").output().unwrap()).json();
+    assert_eq!(measured["hosts_in_contact"], "11/12");
+    let problems = measured["problems"].to_string();
+    assert!(problems.contains("palermo") && !problems.contains("is paused"), "{problems}");
+    assert_eq!(left(), 0);
 }
 
 #[test]

@@ -1,0 +1,201 @@
+//! `muster dev --demo`: a chain of stores in which an update has failed, and one host is out of contact.
+//!
+//! Every status comes from real agents and jobs. The first start causes both problems. Later starts with the same
+//! folder only start the agents, so the user's changes stay.
+
+mod screen;
+
+pub(crate) use screen::{measure, print_next_steps};
+
+use super::{
+    cluster::{DevCluster, TENANT, text},
+    examples::{self, Example},
+    report::{items, say},
+    verbs::VerbRunner,
+};
+use ::cli::Failure;
+use anyhow::{Context, Result};
+use serde_json::Value;
+use std::{fs, path::Path, time::Duration};
+use tokio::time::Instant;
+
+/// Timeout until the fleet is complete. The loss of a host alone takes 25 s.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(180);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The file that marks a data folder as the demo's.
+const MARK: &str = "dev.demo";
+
+/// The content of [`MARK`] once the first start is complete.
+const COMPLETE: &str = "complete\n";
+
+/// The deployment that `update.yaml` changes.
+const UPDATED: &str = "checkout";
+
+/// Number of ports that each host gives to its jobs.
+const PORTS_PER_HOST: usize = 1_000;
+
+const PROGRAM: &[u8] = include_bytes!("demo/store.sh");
+
+const STORE: Example = Example {
+    name: "store",
+    partitions: 1,
+    files: &[
+        ("application.json", include_bytes!("demo/application.json")),
+        ("main/package.json", br#"{"name": "main", "version": "1.0.0"}"#),
+        ("main/package.exe.x86_64", PROGRAM),
+        ("main/package.exe.aarch64", PROGRAM),
+    ],
+};
+
+/// Marks a new folder as the demo's, or rejects one of the other kind: none of its agents would be started.
+pub(crate) fn claim_folder(folder: &Path, is_demo: bool) -> Result<()> {
+    let mark = folder.join(MARK);
+    let (content, remedy) = match (is_demo, mark.exists()) {
+        (false, true) => ("the demo", "add --demo, or name another folder with --data"),
+        (true, false) if folder.join("node-1").exists() => {
+            ("a `muster dev` without the demo", "omit --demo, or name another folder with --data")
+        }
+        (true, false) => return write(&mark, ""),
+        (true, true) | (false, false) => return Ok(()),
+    };
+    let message = format!("{} has the data of {content}", folder.display());
+    Err(Failure::usage(message, remedy).at("data").into())
+}
+
+/// Starts the fleet, and returns its summary.
+pub(crate) async fn start(cluster: &mut DevCluster, began: Instant) -> Result<Value> {
+    let step = |text: &str| say(&format!("{:>5.1} s  {text}", began.elapsed().as_secs_f64()));
+    let mark = cluster.folder.join(MARK);
+    let cli = cluster.cli();
+    if fs::read_to_string(&mark).is_ok_and(|text| text == COMPLETE) {
+        step("starting the agents of the stores");
+        let hosts = Hosts::read(&cli).await?;
+        start_agents(cluster, &hosts.staying).await?;
+        until_jobs_are_back(cluster).await?;
+        return summary(&cli).await;
+    }
+    // Each step can be repeated, because Ctrl-C may have ended an earlier start anywhere.
+    let folder = cluster.folder.join("examples");
+    for example in examples::ALL.iter().chain([&STORE]) {
+        example.unpack(&folder)?;
+    }
+    apply(&cli, &folder.join("demo/fleet.yaml"), include_str!("demo/fleet.yaml")).await?;
+    step("starting the agents of the stores; the demo is ready in about half a minute");
+    let Hosts { staying, leaving } = Hosts::read(&cli).await?;
+    start_agents(cluster, &[&staying[..], &leaving[..]].concat()).await?;
+    until(cluster, &["get", "jobs"], |jobs| {
+        let runs = |job: &Value| placement(job)["current"]["phase"] == "RUNNING";
+        let has_job = |host: &String| items(jobs).iter().any(|job| placement(job)["host"] == *host);
+        staying.iter().chain(&leaving).all(has_job) && items(jobs).iter().all(runs)
+    })
+    .await?;
+    step(&format!("all jobs run; stopping the agent of {}", leaving.join(", ")));
+    cluster.stop_agents(&leaving).await;
+    until(cluster, &["get", "deployment", UPDATED], |deployment| {
+        number(&deployment["counts"]["running"]) >= staying.len() as u64
+    })
+    .await?;
+    step(&format!("updating {UPDATED} to a version that crashes in some stores"));
+    apply(&cli, &folder.join("demo/update.yaml"), include_str!("demo/update.yaml")).await?;
+    let mut status = until(cluster, &["status"], |status| {
+        is_complete(&status["fleet"], staying.len() as u64, leaving.len() as u64)
+    })
+    .await?;
+    write(&mark, COMPLETE)?;
+    Ok(status["fleet"].take())
+}
+
+/// The hosts of the manifest that still exist.
+struct Hosts {
+    staying: Vec<String>,
+    /// Those that lose contact.
+    leaving: Vec<String>,
+}
+
+impl Hosts {
+    async fn read(cli: &VerbRunner) -> Result<Self> {
+        let hosts = cli.json(&["-t", TENANT, "get", "hosts"]).await?;
+        let with = |value: &str| {
+            let all = items(&hosts).iter().map(|host| &host["meta"]);
+            all.filter(|meta| meta["annotations"]["demo/agent"] == value)
+                .filter_map(|meta| meta["name"].as_str().map(str::to_owned))
+                .collect()
+        };
+        Ok(Self { staying: with("stays"), leaving: with("leaves") })
+    }
+}
+
+async fn start_agents(cluster: &mut DevCluster, hosts: &[String]) -> Result<()> {
+    for host in hosts {
+        cluster.start_agent(host, PORTS_PER_HOST).await?;
+    }
+    cluster.agents_connected().await
+}
+
+/// Waits until the jobs that count as running have guards. After a restart, the control plane has the reports of the
+/// run before.
+async fn until_jobs_are_back(cluster: &mut DevCluster) -> Result<()> {
+    let agents: Vec<_> =
+        cluster.agents.iter().map(|agent| (agent.name.clone(), agent.folder.clone())).collect();
+    let are_back = |jobs: &Value| {
+        agents.iter().all(|(host, folder)| {
+            let own = items(jobs).iter().map(placement).filter(|own| own["host"] == *host);
+            let running = own.filter(|own| own["current"]["phase"] == "RUNNING").count();
+            agent::host::local::guard_pids(folder).is_ok_and(|guards| guards.len() >= running)
+        })
+    };
+    until(cluster, &["get", "jobs"], are_back).await.map(drop)
+}
+
+/// Whether the update has come to rest, and the leaving hosts count as lost.
+fn is_complete(fleet: &Value, staying: u64, leaving: u64) -> bool {
+    let mut updates = fleet["updates"].as_array().into_iter().flatten();
+    updates.any(|update| update["phase"] == "PAUSED")
+        && number(&fleet["clusters"]["updating"]) == 0
+        && number(&fleet["clusters"]["lost"]) == leaving
+        && number(&fleet["hosts_connected"]) == staying
+}
+
+/// Repeats a verb until its output is as wanted, and returns that output.
+async fn until(
+    cluster: &mut DevCluster,
+    verb: &[&str],
+    is_wanted: impl Fn(&Value) -> bool,
+) -> Result<Value> {
+    let (cli, words) = (cluster.cli(), [&["-t", TENANT], verb].concat());
+    loop {
+        cluster.check()?;
+        let output = cli.json(&words).await?;
+        if is_wanted(&output) {
+            return Ok(output);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+async fn summary(cli: &VerbRunner) -> Result<Value> {
+    Ok(cli.json(&["-t", TENANT, "status"]).await?["fleet"].take())
+}
+
+/// Applies manifests from a file, because they name their images by relative paths.
+async fn apply(cli: &VerbRunner, file: &Path, manifests: &str) -> Result<()> {
+    let folder = file.parent().context("a file has a folder")?;
+    fs::create_dir_all(folder).with_context(|| format!("create {}", folder.display()))?;
+    write(file, manifests)?;
+    cli.run(&["-t", TENANT, "apply", "--yes", "-f", &text(file)?]).await.map(drop)
+}
+
+fn write(file: &Path, content: &str) -> Result<()> {
+    fs::write(file, content).with_context(|| format!("write {}", file.display()))
+}
+
+fn placement(job: &Value) -> &Value {
+    job["placements"].as_array().and_then(|all| all.last()).unwrap_or(&Value::Null)
+}
+
+/// Reads a number, which JSON has as a string if it has 64 bits.
+fn number(value: &Value) -> u64 {
+    value.as_u64().or_else(|| value.as_str()?.parse().ok()).unwrap_or(0)
+}
