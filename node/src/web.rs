@@ -64,7 +64,7 @@ impl<L: Ledger, D: Disk> Web<L, D> {
     }
 
     async fn respond(&self, request: Request<Body>) -> Response<Body> {
-        let path = request.uri().path().to_owned();
+        let (path, is_head) = (request.uri().path().to_owned(), request.method() == Method::HEAD);
         let mut response = if path == "/v2" || path.starts_with("/v2/") {
             self.registry.answer(request).await
         } else {
@@ -72,6 +72,9 @@ impl<L: Ledger, D: Disk> Web<L, D> {
             headers::finish(self.route(&path, request).await, gzip).await
         };
         headers::protect(response.headers_mut());
+        if is_head {
+            headers::omit_body(&mut response);
+        }
         response
     }
 
@@ -83,9 +86,10 @@ impl<L: Ledger, D: Disk> Web<L, D> {
             return self.npm.answer(request).await;
         }
         let (head, body) = request.into_parts();
-        match (&head.method, path) {
-            (&Method::GET | &Method::HEAD, "/healthz") => text(StatusCode::OK, "ok\n"),
-            (&Method::GET | &Method::HEAD, "/readyz") => self.ready(),
+        let method = if head.method == Method::HEAD { &Method::GET } else { &head.method };
+        match (method, path) {
+            (&Method::GET, "/healthz") => text(StatusCode::OK, "ok\n"),
+            (&Method::GET, "/readyz") => self.ready(),
             (&Method::GET, "/metrics") => self.metrics(&head.headers).await,
             (&Method::GET, "/openapi.json") => self.rest.openapi(),
             (&Method::GET, "/schema.json") => self.rest.manifest_schema(),
@@ -106,8 +110,8 @@ impl<L: Ledger, D: Disk> Web<L, D> {
             (&Method::POST, "/auth/sign-out") => {
                 sign_in::end(&self.context, &head.headers).await.unwrap_or_else(rest::error)
             }
-            (&Method::GET | &Method::HEAD, "/" | "/ui") => console::redirect(),
-            (&Method::GET | &Method::HEAD, _) if path.starts_with("/ui/") => {
+            (&Method::GET, "/" | "/ui") => console::redirect(),
+            (&Method::GET, _) if path.starts_with("/ui/") => {
                 console::file(&self.context.config.web, &path["/ui/".len()..], &head.headers).await
             }
             _ => {

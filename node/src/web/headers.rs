@@ -6,8 +6,8 @@ use hyper::{
     HeaderMap, Response,
     body::Body as _,
     header::{
-        ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_SECURITY_POLICY, HeaderValue,
-        REFERRER_POLICY, VARY, X_CONTENT_TYPE_OPTIONS,
+        ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_SECURITY_POLICY,
+        HeaderValue, REFERRER_POLICY, VARY, X_CONTENT_TYPE_OPTIONS,
     },
 };
 use std::{io::Write, ops::RangeInclusive};
@@ -23,6 +23,14 @@ pub(super) fn protect(headers: &mut HeaderMap) {
         .or_insert(HeaderValue::from_static("sandbox; default-src 'none'"));
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     headers.insert(REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
+}
+
+/// Makes the answer to GET one to HEAD. hyper does that only for HTTP/1, and a body is a protocol error in HTTP/2.
+pub(super) fn omit_body(response: &mut Response<Body>) {
+    let body = std::mem::replace(response.body_mut(), full(""));
+    if let Some(size) = body.size_hint().exact().filter(|size| *size > 0) {
+        response.headers_mut().entry(CONTENT_LENGTH).or_insert(size.into());
+    }
 }
 
 /// The id of a request in its answer and in the node's log: the caller's own if it is plain, otherwise a new one.

@@ -106,6 +106,17 @@ async fn schema_of_manifests_needs_no_token() {
 }
 
 #[tokio::test]
+async fn head_is_answered_like_get_without_the_body() {
+    let node = TestNode::start().await;
+    let client = Client { node: &node, password: None };
+    for path in ["/healthz", "/schema.json", "/openapi.json", "/ui/", "/metrics", "/unknown"] {
+        let (get, head) = (client.get(path).await, client.send(("HEAD", path), &[], "").await);
+        assert_eq!((head.status, head.body.len()), (get.status, 0), "{path}");
+        assert_eq!(head.header(CONTENT_LENGTH), get.body.len().to_string(), "{path}");
+    }
+}
+
+#[tokio::test]
 async fn tokens_have_the_rights_of_their_operator() {
     let node = start().await;
     let (writer, reader) =
