@@ -33,6 +33,10 @@ fn to_manifests(kind: ResourceKind, rows: &[Value]) -> Result<Vec<Value>, Failur
 /// Longest line of a table on a terminal. `-o wide` has no limit, and neither has output to programs.
 const LINE_MAX: usize = 120;
 
+/// The start of the comment that `-o yaml` prints for a list without manifests. It can be joined with other
+/// manifests, and `muster apply` can tell it from a file that was left empty by mistake.
+pub(crate) const EMPTY_LIST: &str = "# an empty list of ";
+
 /// Prints a message to standard error.
 pub(crate) fn say(line: &str) {
     // Standard error may be closed.
@@ -83,6 +87,9 @@ impl Printer {
         match self.output {
             Output::Json => self.document(&object!({ "items": rows })),
             Output::Yaml => match to_manifests(kind, rows)?.as_slice() {
+                [] if kind.manifest_kind().is_some() => {
+                    self.text(&format!("{EMPTY_LIST}{}\n", kind.plural()))
+                }
                 [] => self.document(&object!({ "items": rows })),
                 documents => documents.iter().try_for_each(|document| self.next(document)),
             },
@@ -118,6 +125,15 @@ impl Printer {
             Output::Yaml => self.document(to_manifests(kind, rows)?.first().unwrap_or(row)),
             Output::Name | Output::Table | Output::Wide => self.list(kind, rows),
         }
+    }
+
+    /// Prints one resource above an error that repeats its status, so a table is cut also for files and pipes.
+    pub(crate) fn one_in_short(self, kind: ResourceKind, row: &Value) -> Result<(), Failure> {
+        if self.output != Output::Table {
+            return self.one(kind, row);
+        }
+        let rows = std::slice::from_ref(row);
+        self.text(&table::table(&kind.columns(false), rows, self.headers, Some(LINE_MAX)))
     }
 
     /// Prints a JSON value; as YAML for tables.

@@ -6,6 +6,7 @@ mod dev;
 mod doctor;
 mod failover;
 mod faults;
+mod first_steps;
 mod isolation;
 mod jepsen;
 mod logs;

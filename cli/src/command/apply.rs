@@ -8,7 +8,7 @@ use crate::{
     command::{Session, image},
     failure::{Failure, exit},
     manifest_files::{ManifestFiles, read_bytes, read_files},
-    render::short,
+    render::{EMPTY_LIST, short},
     retry::CallKind,
 };
 use api::{
@@ -70,7 +70,13 @@ pub(super) async fn plan(session: &Session, arguments: PlanArguments) -> Result<
 }
 
 pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), Failure> {
-    let request = request_for(session, &arguments.file).await?;
+    let Some(request) = request_for(session, &arguments.file).await? else {
+        if session.printer.is_structured() {
+            return session.printer.document(&session.client.json(&v1::ApplyResponse::default())?);
+        }
+        session.printer.say("nothing to apply: the list is empty");
+        return Ok(());
+    };
     let response = send_manifests(
         session,
         v1::ApplyManifestsRequest {
@@ -101,20 +107,28 @@ pub(super) async fn texts(
     session.client.json(&response)
 }
 
-async fn request_for(session: &Session, path: &Path) -> Result<v1::ApplyManifestsRequest, Failure> {
+/// The request for a path; `None` if it has only empty lists of `muster get -o yaml`.
+async fn request_for(
+    session: &Session,
+    path: &Path,
+) -> Result<Option<v1::ApplyManifestsRequest>, Failure> {
     if let Some(request) = Box::pin(import::of_archive(session, path)).await? {
-        return Ok(request);
+        return Ok(Some(request));
     }
     let files = read_files(path)?;
+    if !files.is_empty() && files.iter().all(|file| has_only_empty_lists(&file.text)) {
+        return Ok(None);
+    }
     if let Some(files) = import::foreign_files(path, &files)? {
-        return Ok(v1::ApplyManifestsRequest {
-            tenant: session.client.tenant().await?,
-            files,
-            ..Default::default()
-        });
+        let tenant = session.client.tenant().await?;
+        return Ok(Some(v1::ApplyManifestsRequest { tenant, files, ..Default::default() }));
     }
     let files = ManifestFiles::new(path, files, async || session.client.tenant().await).await?;
-    request_of(session, files).await
+    request_of(session, files).await.map(Some)
+}
+
+fn has_only_empty_lists(text: &str) -> bool {
+    text.starts_with(EMPTY_LIST) && manifest::text::split(text).is_empty()
 }
 
 /// The request for manifests, after the upload of the files that they name.

@@ -132,12 +132,27 @@ async fn clusters(session: &Session, name: &str) -> Result<Vec<Value>, Failure> 
     .await
 }
 
+/// The newest generation of a deployment, as in `generation 3 (shop@1.2)`.
+fn newest(deployment: &Value) -> String {
+    let (spec, generation) = (&deployment["spec"], number(&deployment["meta"]["generation"]));
+    format!("generation {generation} ({}@{})", word(&spec["package"]), word(&spec["version"]))
+}
+
+/// [`summary`], right after a rollback. That its jobs do not run yet is no failure.
+fn after_rollback(name: &str, deployment: &Value) -> String {
+    let rollout = &deployment["rollout"];
+    let is_waiting = rollout["waiting"].as_str().is_some_and(|text| !text.is_empty());
+    let is_halted = rollout["phase"] == "PAUSED" || rollout["phase"] == "HELD";
+    let is_at_rest = deployment["progress"]["done"] == true || deployment["state"] == "STOPPED";
+    if is_waiting || is_halted || is_at_rest {
+        return summary(deployment);
+    }
+    format!("{} is on its way; `muster status {name} --wait` waits for it", newest(deployment))
+}
+
 /// Says in a sentence where the update of a deployment is.
 pub(super) fn summary(deployment: &Value) -> String {
-    let (spec, rollout) = (&deployment["spec"], &deployment["rollout"]);
-    let generation = number(&deployment["meta"]["generation"]);
-    let version = format!("{}@{}", word(&spec["package"]), word(&spec["version"]));
-    let update = format!("generation {generation} ({version})");
+    let (update, rollout) = (newest(deployment), &deployment["rollout"]);
     let reason = word(&rollout["reason"]);
     match rollout["phase"].as_str() {
         None if deployment["state"] == "STOPPED" => format!("{update} is stopped"),
@@ -241,7 +256,7 @@ pub(super) async fn rollback(
     print_outcome(session, ResourceKind::Deployment, &name, answer, "rolled back").await?;
     if is_done {
         let now = get::read(session, ResourceKind::Deployment, &name).await?;
-        session.printer.say(&summary(&now));
+        session.printer.say(&after_rollback(&name, &now));
     }
     Ok(())
 }

@@ -12,7 +12,7 @@ use api::{rpc, v1};
 use std::collections::BTreeMap;
 
 /// The kind of secrets.
-const SECRET: ResourceKind = ResourceKind::Simple("secret");
+pub(super) const SECRET: ResourceKind = ResourceKind::Simple("secret");
 
 /// Verbs of `muster secret`.
 #[derive(Debug, clap::Subcommand)]

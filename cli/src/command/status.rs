@@ -162,7 +162,8 @@ pub(crate) async fn wait(
         let failed = state == "ERROR" && !retryable;
         if failed || Instant::now() >= deadline {
             progress.end();
-            show(session, &found)?;
+            session.printer.one_in_short(ResourceKind::Deployment, &found)?;
+            absent(&found).inspect(|text| session.printer.say(text));
             let text = found["status"]["text"].as_str().unwrap_or_default();
             let mut failure = if failed {
                 let message = format!("deployment {name} failed: {text}");

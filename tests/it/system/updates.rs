@@ -93,6 +93,10 @@ fn failed_job_shows_next_retry_and_can_be_retried_now() {
         let status = status();
         status["attempt"].as_u64() >= Some(4) && status["next_retry_at"].is_string()
     });
+    let waited = cluster.cli(&[&deploy[..], &["--wait=1s"]].concat());
+    let widest = waited.stdout.lines().map(|line| line.chars().count()).max();
+    assert!(widest <= Some(120) && waited.stdout.contains('…'), "{waited:?}");
+    assert!(waited.stderr.contains("main ended with code 3"), "{waited:?}");
     let why = cluster.cli(&["-t", "acme", "describe", "job", "waits/north/waits/0"]).ok();
     assert!(
         why.contains("CRASHED: main ended with code 3")

@@ -2,10 +2,11 @@
 
 mod deployment;
 mod machine;
+mod secret;
 
 use super::{events, history, read_as};
 use crate::{
-    command::{Session, host::operation, rollout, task},
+    command::{Session, host::operation, rollout, secret::SECRET, task},
     failure::Failure,
     global::Output,
     render::{
@@ -67,6 +68,9 @@ pub(in crate::command) async fn run(
         ResourceKind::Job => return job(session, one).await,
         task::TASK | task::DATABASE => return task::describe(session, kind, one).await,
         operation::OPERATION => return operation::describe(session, &one),
+        SECRET if !session.printer.is_structured() => {
+            return session.printer.text(&facts(&secret::facts(&one)));
+        }
         _ => return session.printer.document(&one),
     }
     filter.tenant = session.client.tenant_as(consistency).await?;
