@@ -311,7 +311,7 @@ impl Client {
 
 pub(crate) fn broken(error: &SchemaError) -> Failure {
     let message = format!("the answer cannot be read: {error}");
-    Failure::of(exit::ERROR, "ANSWER", message, "use a CLI version that matches the cluster")
+    Failure::of(exit::ERROR, "ANSWER", message, "use a CLI version that matches the control plane")
 }
 
 /// The descriptors of the API, for a verb that has no client.

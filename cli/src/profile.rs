@@ -128,7 +128,7 @@ fn find(global: &GlobalFlags) -> Result<PathBuf, Failure> {
 /// Says which of two known clusters is used, and how to use the other.
 fn two_clusters_notice(login: &Path, dev: &Path) -> String {
     format!(
-        "using the cluster of the login in {}; for the development cluster, add --identity {}",
+        "using the control plane of the login in {}; for that of `muster dev`, add --identity {}",
         login.display(),
         dev.display()
     )

@@ -48,13 +48,13 @@ pub enum Error {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum MembershipError {
     /// The node is not a member.
-    #[error("node {node} is not a member of the cluster")]
+    #[error("node {node} is not a member of the control plane")]
     Unknown {
         /// The node.
         node: NodeId,
     },
     /// The node was a member once and can never be one again.
-    #[error("node {node} was removed from the cluster")]
+    #[error("node {node} was removed from the control plane")]
     Removed {
         /// The node.
         node: NodeId,
@@ -157,7 +157,7 @@ pub enum StopReason {
     /// This build does not know the feature level in force, so it could not decide as the others
     /// do.
     #[error(
-        "feature level {level} is in force in this cluster, and this release of muster knows levels up \
+        "feature level {level} is in force in this control plane, and this release of muster knows levels up \
          to {known} only; start the node with the release that the other control nodes run"
     )]
     FeatureLevelUnknown {
@@ -180,7 +180,7 @@ pub enum StopReason {
         rows: PathBuf,
     },
     /// This node was removed from its cluster and must not start again.
-    #[error("node {} was removed from its cluster", node.0)]
+    #[error("node {} was removed from its control plane", node.0)]
     Removed {
         /// Its id.
         node: NodeId,

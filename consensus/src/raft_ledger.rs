@@ -73,7 +73,7 @@ impl RaftLedger {
         match core.raft.initialize(members).await {
             Ok(()) => Ok(()),
             Err(RaftError::APIError(error)) => {
-                tracing::debug!(%error, "this node already belongs to a cluster");
+                tracing::debug!(%error, "this node already belongs to a control plane");
                 Ok(())
             }
             Err(RaftError::Fatal(_)) => Err(Error::Stopped),

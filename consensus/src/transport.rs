@@ -95,7 +95,7 @@ pub enum TransportError {
         reason: String,
     },
     /// No effect: the peer answered that the caller was removed from the cluster.
-    #[error("node {} says that this node was removed from the cluster", to.0)]
+    #[error("node {} says that this node was removed from the control plane", to.0)]
     Removed {
         /// The node.
         to: NodeId,

@@ -10,12 +10,12 @@ spec:
   - {name: ticker, version: "1.0", driver: exec, numPartitions: 1, stateless: true, image: ../ticker-exec/image}
   profiles:
   - name: quiet
-    description: One partition
+    description: One replica
     parameters:
     - &site {name: SITE, description: Begins each line, mandatory: true, suggestedValues: [Oslo, Lima]}
     - {name: INTERVAL, description: Seconds between two lines, type: number, default: 5, validator: "[1-9][0-9]*"}
   - name: busy
-    description: Three partitions, and a line each second
+    description: Three replicas, and a line each second
     overrides:
       ticker: {numPartitions: 3, env: {INTERVAL: 1}}
     parameters: [*site]

@@ -74,10 +74,10 @@ pub enum Error {
     #[error("certificate request has a key other than ECDSA P-256")]
     KeyKind,
     /// A certificate that should be an authority's is not, or the reverse.
-    #[error("certificate does not belong to a cluster authority")]
+    #[error("certificate does not belong to the authority of a control plane")]
     NotAuthority,
     /// A certificate and the authority beside it name different clusters.
-    #[error("certificate and its authority belong to different clusters")]
+    #[error("certificate and its authority belong to different control planes")]
     ForeignAuthority,
     /// A certificate was asked for with serial 0, or carries one of more than 16 bytes.
     #[error("certificate serial must be a number of 1 to 16 bytes, not 0")]
@@ -99,6 +99,6 @@ pub enum Error {
     #[error("certificate has no valid identity")]
     Principal(#[source] PrincipalError),
     /// An authority's certificate names no valid cluster.
-    #[error("authority certificate has no valid cluster id")]
+    #[error("authority certificate has no valid control plane id")]
     Cluster(#[source] BadName),
 }

@@ -31,7 +31,7 @@ use model::Name;
 pub(crate) enum VerifyError {
     #[error("certificate has no valid identity")]
     Identity(#[source] PrincipalError),
-    #[error("certificate belongs to another cluster")]
+    #[error("certificate belongs to another control plane")]
     ForeignCluster,
     #[error("certificate does not identify a control node")]
     NotNode,

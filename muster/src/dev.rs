@@ -219,9 +219,13 @@ async fn deploy_examples(cli: &VerbRunner, folder: &Path) -> Result<()> {
         words.extend(flags);
         cli.run(&words).await?;
     }
+    // A stored version never changes, and an earlier release may have stored it with other texts.
+    if cli.run(&["-t", cluster::TENANT, "get", "package", "ticker@1.0"]).await.is_ok() {
+        return Ok(());
+    }
     let catalog = examples::unpack_catalog(&folder.join("examples"))?;
     let catalog = catalog.to_str().context("the data folder's path must be UTF-8")?;
-    // The data folder may have another package of that name, which is no reason not to start.
+    // The examples run without the package, so a rejection is no reason not to start.
     if let Err(error) = cli.run(&["-t", cluster::TENANT, "apply", "-f", catalog]).await {
         report::say(&format!("the example package is not in the catalog: {error:#}"));
     }

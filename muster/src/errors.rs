@@ -182,11 +182,13 @@ fn of_restore(error: &RestoreError) -> Failure {
             "AUTHORITY",
             "authority",
             "copy both files from DIR/identity of any control node, as the user that it runs as; \
-             if none is left, create a new cluster with --bootstrap and apply your manifests",
+             if none is left, create a new control plane with --bootstrap and apply your manifests",
         ),
-        RestoreError::OtherCluster { .. } => {
-            of("OTHER_CLUSTER", "authority", "name a copy of the authority of the backup's cluster")
-        }
+        RestoreError::OtherCluster { .. } => of(
+            "OTHER_CLUSTER",
+            "authority",
+            "name a copy of the authority of the backup's control plane",
+        ),
         RestoreError::Leftovers { .. } => of(
             "DATA_FOLDER",
             "data",

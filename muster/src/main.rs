@@ -25,7 +25,7 @@ use std::process::ExitCode;
 #[command(name = "muster", version = version_verb::TEXT, about)]
 #[command(propagate_version = true, infer_subcommands = false)]
 #[command(after_help = "Examples:\n  \
-    muster dev                       start a cluster on this machine, to try muster\n  \
+    muster dev --demo                start a fleet on this machine, to try muster\n  \
     muster get deployments           list deployments and their status\n  \
     muster status shop --wait=60s    wait until a deployment runs")]
 struct Muster {
@@ -45,7 +45,7 @@ enum Verb {
     Serve(serve_verb::Arguments),
     /// Inspect and repair the data folder of a stopped control node
     Storage(storage_verb::Arguments),
-    /// Simulate outages and changes on a copy of a cluster's state
+    /// Simulate outages and changes on a copy of the control plane's state
     #[command(alias = "sim")]
     WhatIf(what_if_verb::Arguments),
     /// Run the agent of an edge host, or manage its jobs offline

@@ -67,7 +67,7 @@ enum Verb {
         \n\
         A majority of the control nodes must be left, and you need an admin's identity.\n\
         The machine gets a new node id and keeps its addresses and settings; the old id\n\
-        is removed from the cluster. The old data is kept in the folder as\n\
+        is removed from the control plane. The old data is kept in the folder as\n\
         was-node-<id>. Afterwards, start the node as usual.\n\
         \n\
         Stop the node first. If the command is interrupted, run it again.")]
@@ -80,7 +80,7 @@ enum Verb {
         \n\
         For admins who are locked out, because their certificates expired or are lost.\n\
         Run it as the user of any control node; the node may be running. The operator's\n\
-        roles in the cluster do not change.")]
+        roles in the control plane do not change.")]
     Admin(admin::Arguments),
 }
 
@@ -197,7 +197,7 @@ fn tables(document: &Value, deep: bool) -> String {
     if !deep {
         let facts = [
             ("node", "/node_id"),
-            ("cluster", "/cluster_id"),
+            ("control plane", "/cluster_id"),
             ("folder format", "/folder_format"),
             ("log format", "/log/format"),
             ("snapshot format", "/snapshots/0/format"),

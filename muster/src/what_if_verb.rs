@@ -26,7 +26,7 @@ use what_if::{Timings, WhatIf, WhatIfReport};
     FAULT   down 6h, reboot 90s, killed, cut 6h, cut from leader 6h, slow 300ms 1h,\n          \
     clock off 10s 1h, disk full 10m\n\
     \n\
-    --tenant limits a script to the hosts of one tenant. The cluster itself is not\n\
+    --tenant limits a script to the hosts of one tenant. The control plane itself is not\n\
     changed. docs/what-if.md explains faults and figures.\n\
     \n\
     Exit codes: 0 all jobs run at the end, 1 error, 2 usage, 3 some jobs do not run\n\
@@ -35,13 +35,13 @@ pub(crate) struct Arguments {
     /// State to start from: a file of `muster control backup`, or `live` for the current state
     #[arg(long, value_name = "FILE|live", group = "state")]
     from: Option<PathBuf>,
-    /// Start from a synthetic cluster with this many hosts and one deployment per disconnect policy
+    /// Start from a synthetic fleet with this many hosts and one deployment per disconnect policy
     #[arg(long, value_name = "N", group = "state", value_parser = clap::value_parser!(u32).range(1..=10_000))]
     hosts: Option<u32>,
-    /// Number of clusters (and sites) of the synthetic cluster
+    /// Number of clusters (and sites) of the synthetic fleet
     #[arg(long, value_name = "N", requires = "hosts", default_value_t = 2)]
     clusters: u32,
-    /// Number of control nodes of the synthetic cluster
+    /// Number of control nodes of the synthetic fleet
     #[arg(long, value_name = "N", requires = "hosts", default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=9))]
     nodes: u64,
     /// Faults to simulate: the script itself, or a .toml file

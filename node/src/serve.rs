@@ -220,7 +220,7 @@ impl Node {
                 // The file is optional: operators can also name a server.
                 tracing::warn!(
                     %fault,
-                    "could not write the cluster's address beside the first operator's identity"
+                    "could not write the control plane's address beside the first operator's identity"
                 );
             }
         }

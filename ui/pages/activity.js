@@ -38,7 +38,7 @@ export function logs() {
       const typed = (/** @type {string} */ key) => (asked(key) ? asked(key).replace(/-+$/, "") : undefined);
       log.show({ deployment: typed("deployment"), cluster: typed("cluster"), host: typed("host") });
       return [
-        head("Logs", { text: "The output of all copies, sorted by time." }),
+        head("Logs", { text: "The output of all replicas, sorted by time." }),
         h("div.filters", { role: "search" }, filterField("search", "Search these lines"), filterField("cluster", "Cluster"), filterField("host", "Host")),
         card(
           "Lines",

@@ -73,7 +73,7 @@ export const controlPlane = () =>
             facts([...programs.warnings.map(warning), ["Set them", command("muster control set-programs FILE")]]),
           ),
         card(
-          "Cluster",
+          "Details",
           null,
           facts([
             ["Id", h("code", null, status.cluster_id)],

@@ -67,7 +67,7 @@ export function routes() {
     load: () => listObjects("routes"),
     view: (rows) => [
       head("Routes", { text: "Host names and paths that map to applications, for Traefik or nginx on each cluster.", actions: button() }),
-      searchable(COLUMNS, rows, empty("No routes yet.", "A route sends requests to the ready copies of an application.", button())),
+      searchable(COLUMNS, rows, empty("No routes yet.", "A route sends requests to the ready replicas of an application.", button())),
     ],
   });
 }

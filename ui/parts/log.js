@@ -1,4 +1,4 @@
-// The merged log of several copies. It keeps a bounded number of lines, and follows while the tab is visible.
+// The merged log of several replicas. It keeps a bounded number of lines, and follows while the tab is visible.
 
 import { details, stream } from "../api.js";
 import { app } from "../app.js";
@@ -124,9 +124,9 @@ export class Log {
     const notes = [
       status &&
         status.copies < status.copies_total &&
-        `Showing ${status.copies} of ${status.copies_total} copies, failing ones first. Choose a cluster or host to see others.`,
+        `Showing ${status.copies} of ${status.copies_total} replicas, failing ones first. Choose a cluster or host to see others.`,
       ...unread.slice(0, 3).map(([copy, reason]) => `${copy}: ${reason}.`),
-      unread.length > 3 && `${unread.length - 3} more copies cannot be read.`,
+      unread.length > 3 && `${unread.length - 3} more replicas cannot be read.`,
     ].filter(Boolean);
     const none = status ? (status.copies_total ? "No lines." : "No job has a host yet.") : "Reading…";
     return [

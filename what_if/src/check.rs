@@ -41,7 +41,7 @@ impl WhatIf {
             let rule = format!(
                 "the feature level is {level}, but this build supports only {FEATURE_LEVEL_MAX}"
             );
-            return Err(error("from", rule, "use a muster version that matches the cluster"));
+            return Err(error("from", rule, "use a muster version that matches the control plane"));
         }
         for TimedFault { fault, .. } in &script.faults {
             if let Err((rule, remedy)) = possible(fault) {

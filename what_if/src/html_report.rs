@@ -101,9 +101,9 @@ fn write_page(out: &mut String, report: &WhatIfReport) -> fmt::Result {
         "<h2>Definitions</h2>\n<ul>\n\
          <li>Unavailable: the time in which a partition did not run after its first start, summed over partitions.</li>\n\
          <li>Longest outage: the longest time in which at least one such partition did not run.</li>\n\
-         <li>Duplicate: the time in which a partition had two copies, summed over partitions.</li>\n\
+         <li>Duplicate: the time in which a partition had two replicas, summed over partitions.</li>\n\
          <li>Moves, restarts: starts on another host than before, on the same host.</li>\n\
-         <li>Evicted: copies on lost hosts that were given up, so that their jobs could start elsewhere.</li>\n\
+         <li>Evicted: replicas on lost hosts that were given up, so that their jobs could start elsewhere.</li>\n\
          <li>Budget used: the unavailable time as a share of the {} % that the objective of {} % allows.</li>\n\
          </ul>\n</body>\n</html>\n",
         number(100.0 - report.slo_percent),
@@ -279,7 +279,7 @@ fn application(
 }
 
 /// Draws equal buckets in a row as one: running partitions at the bottom, then missing ones, then
-/// those not started yet. A bar below marks partitions with two copies. The tooltip has the exact
+/// those not started yet. A bar below marks partitions with two replicas. The tooltip has the exact
 /// times.
 fn draw_buckets(
     out: &mut String,
@@ -315,7 +315,7 @@ fn draw_buckets(
         writeln!(
             out,
             "<rect class=\"twice\" x=\"{x:.2}\" y=\"{:.2}\" width=\"{width:.2}\" height=\"4\">\
-             <title>between {} and {}: up to {doubled} with two copies</title></rect>",
+             <title>between {} and {}: up to {doubled} with two replicas</title></rect>",
             y + full + 2.0,
             time(from),
             time(to),
@@ -330,7 +330,7 @@ fn legend(out: &mut String, y: f64) -> fmt::Result {
         ("good", "runs", 70.0),
         ("bad", "does not run", 110.0),
         ("wait", "has not run yet", 125.0),
-        ("twice", "two copies", 100.0),
+        ("twice", "two replicas", 100.0),
         ("fault", "fault", 70.0),
     ];
     for (class, word, width) in words {

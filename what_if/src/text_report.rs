@@ -132,7 +132,7 @@ pub fn summary(report: &WhatIfReport) -> Vec<String> {
     lines.push(format!(
         "{} lost, {} evicted; {}, {} without a leader",
         counted(totals.hosts_lost, "host", "hosts"),
-        counted(totals.evictions, "copy", "copies"),
+        counted(totals.evictions, "replica", "replicas"),
         counted(report.elections, "election", "elections"),
         span(report.headless_ms),
     ));

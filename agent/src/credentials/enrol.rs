@@ -211,7 +211,7 @@ pub async fn enrol<F: Network>(
                     if bundle.trust().sha256() != sha256 {
                         return Err(identity::Error::ForeignAuthority.into());
                     }
-                    tracing::info!(addr, identity = %bundle.identity(), "joined a cluster");
+                    tracing::info!(addr, identity = %bundle.identity(), "joined a control plane");
                     config.contact.note(Contact::Connecting);
                     return Ok(bundle);
                 }

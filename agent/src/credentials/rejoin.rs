@@ -202,7 +202,7 @@ impl<F: Network, D: Disk> CertificateRenewal<F, D> {
     async fn keep_identity(&self) {
         if self.token_is_for_other_cluster() {
             tracing::warn!(
-                "the join token belongs to another cluster and was not used, because the current cluster \
+                "the join token belongs to another control plane and was not used, because the current control plane \
                  still accepts this machine: delete its host there, then start this agent with a new token"
             );
         }

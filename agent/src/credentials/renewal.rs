@@ -152,7 +152,7 @@ impl<F: Network, D: Disk> CertificateRenewal<F, D> {
         let own = tenant_and_host(&self.certificate.current(), &self.config);
         let join = &JoinOptions { token, host: own.map_err(|error| with_causes(&error))?.1 };
         if self.token_is_for_other_cluster() {
-            return Err("the join token belongs to another cluster".to_owned());
+            return Err("the join token belongs to another control plane".to_owned());
         }
         let config = AgentConfig { servers: self.control_nodes.known(), ..self.config.clone() };
         let sources = (&self.clock, &*self.entropy);

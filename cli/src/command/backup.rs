@@ -40,8 +40,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
     FILE is replaced when the backup is complete.\n\
     \n\
     To try changes and outages on it, run `muster what-if --from FILE`. To restore a\n\
-    cluster that lost all of its control nodes, run `muster serve --restore FILE`.\n\
-    That needs a copy of the cluster's authority too, which you make once: see\n\
+    control plane that lost all of its control nodes, run `muster serve --restore FILE`.\n\
+    That needs a copy of the control plane's authority too, which you make once: see\n\
     docs/recovery.md.")]
 pub struct Arguments {
     /// File to write

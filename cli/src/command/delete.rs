@@ -298,7 +298,7 @@ async fn ask(
             ResourceKind::Node => {
                 let id = resource.trim_start_matches("nodes/");
                 let remedy =
-                    format!("remove it from the cluster with `muster control remove {id}`");
+                    format!("remove it from the control plane with `muster control remove {id}`");
                 let message = "control nodes cannot be deleted like other resources";
                 Err(Failure::usage(message.into(), &remedy).at("kind"))
             }

@@ -63,7 +63,7 @@ pub struct Arguments {
     /// Deploy only to the clusters on which other deployments require it
     #[arg(long, conflicts_with_all = ["clusters", "selector"])]
     where_required: bool,
-    /// Number of partitions per cluster; only stateless applications can change it later
+    /// Number of replicas per cluster; only stateless applications can change it later
     #[arg(long, value_name = "NUMBER", value_parser = parse::whole)]
     partitions: Option<u32>,
     /// Environment variable of every partition; repeat for more
@@ -87,7 +87,7 @@ pub struct Arguments {
     /// CPU limit of each partition, such as 250m
     #[arg(long, value_parser = parse::cpu_millis)]
     cpu: Option<u64>,
-    /// Number of partitions that an update may stop at once [default: 1]
+    /// Number of replicas that an update may stop at once [default: 1]
     #[arg(long, value_name = "NUMBER", value_parser = parse::whole)]
     max_unavailable: Option<u32>,
     /// Deploy each newly certified version of the product: certified or none

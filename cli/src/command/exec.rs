@@ -40,7 +40,7 @@ pub struct Arguments {
     /// Job as `muster get jobs` shows it, DEPLOYMENT or DEPLOYMENT/CLUSTER
     #[arg(value_name = "JOB")]
     name: String,
-    /// Host of the copy
+    /// Host of the replica
     #[arg(long)]
     host: Option<String>,
     /// User in a container, as USER or USER:GROUP [default: the user of the job's program]

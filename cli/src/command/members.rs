@@ -310,11 +310,11 @@ fn join_command(host: &str, token: &str, servers: &[String], learner: bool) -> S
     )
 }
 
-/// The lines above the table: cluster, leader, and how many voters may fail.
+/// The lines above the table: control plane, leader, and how many voters may fail.
 fn summary(status: &Value) -> Vec<String> {
     let word = |name: &str| status[name].as_str().unwrap_or("-").to_owned();
     let first = format!(
-        "cluster {}, term {}, revision {}, feature level {}, as seen by node {}",
+        "control plane {}, term {}, revision {}, feature level {}, as seen by node {}",
         word("cluster_id"),
         number(&status["term"]),
         number(&status["revision"]),

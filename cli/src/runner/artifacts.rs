@@ -14,7 +14,7 @@ fn unreadable(error: impl ToString) -> Failure {
         exit::ERROR,
         "ANSWER",
         error.to_string(),
-        "use a muster version that matches the cluster",
+        "use a muster version that matches the control plane",
     )
 }
 

@@ -39,7 +39,7 @@ pub(crate) async fn run(core: Arc<LedgerCore>, reads: ReadIndex) {
         // A removed node keeps running while it is a voter: the others may need its vote to end its
         // membership.
         if told_by_peer || (noted && !core.voters().contains(&core.node_id)) {
-            tracing::error!(node = core.node_id.0, "this node was removed from its cluster");
+            tracing::error!(node = core.node_id.0, "this node was removed from its control plane");
             return core.stop(StopReason::Removed { node: core.node_id });
         }
         if noted && core.leadership.borrow().is_leader {

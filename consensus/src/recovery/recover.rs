@@ -105,7 +105,7 @@ pub enum RecoverError {
         known: u32,
     },
     /// The node is not a member of any cluster.
-    #[error("node {node} does not belong to a cluster yet, so there is nothing to recover")]
+    #[error("node {node} does not belong to a control plane yet, so there is nothing to recover")]
     Nothing {
         /// The node.
         node: NodeId,
@@ -141,7 +141,7 @@ pub async fn recover<D: Disk, K: Kv>(
         return Err(RecoverError::Nothing { node: node_id });
     };
     if state.was_removed(node_id) {
-        let why = "it was being removed from the cluster: recover another node";
+        let why = "it was being removed from the control plane: recover another node";
         return Err(RecoverError::Refused(why.to_owned()));
     }
     let removed = others(node_id, &position, &state);

@@ -103,7 +103,8 @@ pub async fn read<D: Disk>(disk: &D, path: &Path) -> Result<Backup, Fault> {
     let pieces = verify(&file).await?;
     let cluster_id = file.read_at(PREAMBLE as u64, pieces.start as usize - PREAMBLE).await?;
     let Ok(cluster_id) = std::str::from_utf8(&cluster_id) else {
-        let (path, detail) = (path.to_owned(), "its cluster id is not valid text".to_owned());
+        let (path, detail) =
+            (path.to_owned(), "the id of its control plane is not valid text".to_owned());
         return Err(Fault::Corrupt { what: WHAT, path, offset: PREAMBLE as u64, detail });
     };
     let cluster_id = cluster_id.trim_end_matches('\0').to_owned();

@@ -88,11 +88,11 @@ impl ClockLog {
             if self.ahead {
                 tracing::warn!(
                     ahead_s = ahead_ms / 1_000,
-                    "the cluster's time is ahead of the clocks, as a clock was wrong: it runs at half speed until \
+                    "the control plane's time is ahead of the clocks, as a clock was wrong: it runs at half speed until \
                      they have caught up, so deadlines are late"
                 )
             } else {
-                tracing::info!("the clocks have caught up with the cluster's time")
+                tracing::info!("the clocks have caught up with the control plane's time")
             }
         }
     }

@@ -57,7 +57,7 @@ fn make(arguments: &Arguments) -> Result<PathBuf> {
 /// A locked-out admin must not be told to create a second cluster.
 fn no_node(path: &Path) -> Failure {
     let message = format!(
-        "{} is not the data folder of a control node: it has no copy of the cluster's authority",
+        "{} is not the data folder of a control node: it has no copy of the control plane's authority",
         path.display()
     );
     let remedy = "name the folder of `muster serve --data`";

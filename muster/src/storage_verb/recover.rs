@@ -48,7 +48,7 @@ fn summary(document: &Value, data: &str) -> String {
         _ => "later writes that only the other nodes had are lost",
     };
     let mut text = format!(
-        "node {node} is now the only node of cluster {cluster}\n\
+        "node {node} is now the only node of control plane {cluster}\n\
          kept: all data of this node, up to revision {kept_revision}; {lost}\n\
          new revisions begin above {}, so that no revision is used twice\n",
         document["revision"]
@@ -59,7 +59,7 @@ fn summary(document: &Value, data: &str) -> String {
     }
     if !removed.is_empty() {
         text.push_str(
-            "never start these nodes again: together they would continue as the old cluster\n",
+            "never start these nodes again: together they would continue as the old control plane\n",
         );
     }
     text.push_str(&format!(

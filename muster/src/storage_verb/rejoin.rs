@@ -143,10 +143,10 @@ fn whole(data: &Path) -> Failure {
 
 fn foreign(data: &Path, own: &str, asked: &str) -> Failure {
     let message = format!(
-        "{} contains a node of cluster {own}, but --server is cluster {asked}",
+        "{} contains a node of control plane {own}, but --server is control plane {asked}",
         data.display()
     );
-    let remedy = "name the node's own cluster with --server, and its admin with --identity";
+    let remedy = "name the node's own control plane with --server, and its admin with --identity";
     Failure::of(exit::USAGE, "OTHER_CLUSTER", message, remedy).at("server")
 }
 
@@ -162,7 +162,7 @@ fn unknown(data: &Path, named: Option<u64>, members: &[ControlNode]) -> Failure 
     let all: Vec<_> =
         members.iter().map(|member| format!("{} at {}", member.id, member.client_addr)).collect();
     let why = match named {
-        Some(id) => format!("the cluster has no node {id}"),
+        Some(id) => format!("the control plane has no node {id}"),
         None => format!("{} does not contain the old id of the node", data.display()),
     };
     let message = format!("{why}; its nodes are {}", all.join(", "));

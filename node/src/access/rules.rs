@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum AccessError {
     /// UNAUTHENTICATED: a certificate is needed and none was shown.
-    #[error("caller must present a certificate of this cluster")]
+    #[error("caller must present a certificate of this control plane")]
     Unauthenticated,
     /// PERMISSION_DENIED: the method is not open to this kind of caller.
     #[error("caller of kind {kind} may not make this request")]
@@ -21,7 +21,7 @@ pub enum AccessError {
         kind: CallerKind,
     },
     /// PERMISSION_DENIED: a control node that was removed from the cluster.
-    #[error("control node {node} was removed from the cluster")]
+    #[error("control node {node} was removed from the control plane")]
     Removed {
         /// Its id.
         node: u64,

@@ -63,7 +63,7 @@ pub async fn bootstrap<D: Disk>(
     let (format, learner) = (FOLDER_FORMAT, false);
     let node = NodeFile { format, cluster_id, node_id, bootstrap: true, peers, learner, log };
     node.save(disk, &folders).await?;
-    tracing::info!(cluster_id = node.cluster_id, "created a new cluster");
+    tracing::info!(cluster_id = node.cluster_id, "created a new control plane");
     Ok(())
 }
 

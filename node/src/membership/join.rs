@@ -62,7 +62,7 @@ pub enum JoinError {
         status: Box<Status>,
     },
     /// The received certificate or authority cannot be used or stored.
-    #[error("could not store the certificate and authority of the cluster")]
+    #[error("could not store the certificate and authority of the control plane")]
     NodeIdentity(#[from] NodeIdentityError),
     /// TLS cannot be configured with the new certificate.
     #[error("could not use the new certificate")]
@@ -104,7 +104,7 @@ impl<F: Network, D: Disk> Joiner<'_, F, D> {
         let (format, bootstrap, learner) = (FOLDER_FORMAT, false, join_options.learner);
         let node = NodeFile { format, cluster_id, node_id, bootstrap, peers, learner, log };
         node.save(self.disk, &folders).await?;
-        tracing::info!(cluster_id = node.cluster_id, node = id, "joined a cluster");
+        tracing::info!(cluster_id = node.cluster_id, node = id, "joined a control plane");
         Ok(())
     }
 

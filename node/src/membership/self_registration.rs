@@ -24,7 +24,7 @@ const LOCAL_TRY: Duration = Duration::from_secs(3);
 /// Time between warnings of a member that takes no part.
 const WARN_EVERY: Duration = Duration::from_secs(15);
 
-const NO_LOG: &str = "the cluster has recorded the addresses, but the log has not arrived";
+const NO_LOG: &str = "the control plane has recorded the addresses, but the log has not arrived";
 const NO_LOG_REMEDY: &str = "check that the leader can reach this address; a leader of an earlier \
     release keeps calling the old one until you run `muster control transfer-leader`";
 const NO_MAJORITY_REMEDY: &str = "start a majority of the control nodes, and check that this node \
@@ -74,7 +74,7 @@ impl<L: Ledger> SelfRegistration<L> {
                 Err(status) if self.stops_for(&status) => return,
                 Err(status) => {
                     let error = ClientError::from(status);
-                    tracing::info!(%error, "this node is not registered in its cluster yet");
+                    tracing::info!(%error, "this node is not registered in its control plane yet");
                     Some(error)
                 }
             };
@@ -91,7 +91,10 @@ impl<L: Ledger> SelfRegistration<L> {
                 () = tokio::time::sleep(pause) => {}
             }
         }
-        tracing::info!(node = self.context.node_id.0, "this node is registered in its cluster");
+        tracing::info!(
+            node = self.context.node_id.0,
+            "this node is registered in its control plane"
+        );
     }
 
     /// Stops the ledger if `status` rejects this node for good, and returns whether it does.
@@ -123,7 +126,7 @@ impl<L: Ledger> SelfRegistration<L> {
         };
         let reason = failure.map_or_else(|| NO_LOG.to_owned(), ToString::to_string);
         let (addr, asked) = (self.own.peer.peer_addr.as_str(), self.peer_addrs().join(","));
-        tracing::warn!(addr, asked, reason, remedy, "this node has not rejoined its cluster");
+        tracing::warn!(addr, asked, reason, remedy, "this node has not rejoined its control plane");
     }
 
     /// The addresses of this node in the group, as far as it knows them.

@@ -41,7 +41,9 @@ pub enum RestoreError {
     },
     /// Backup and authority belong to different clusters, so agents and operators would not
     /// recognize the restored one.
-    #[error("the backup belongs to cluster {found}, but the authority to cluster {known}")]
+    #[error(
+        "the backup belongs to control plane {found}, but the authority to control plane {known}"
+    )]
     OtherCluster {
         /// The cluster id in the backup.
         found: String,
@@ -105,7 +107,7 @@ pub(crate) async fn restore<D: Disk>(
         node = node_id.0,
         kept_revision = restored.found.0,
         revision = restored.revision.0,
-        "restored the cluster from a backup: later writes are lost"
+        "restored the control plane from a backup: later writes are lost"
     );
     Ok(())
 }

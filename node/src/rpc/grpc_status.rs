@@ -107,21 +107,22 @@ pub fn of_denied(denied: AccessError) -> Status {
         AccessError::NotVisible => return of_rejection(&not_visible()),
         AccessError::Removed { node } => return of_rejection(&removed(NodeId(node))),
         AccessError::Role { .. } => {
-            (Class::PermissionDenied, ROLE, "ask an admin of the cluster to grant you a role")
+            (Class::PermissionDenied, ROLE, "ask an admin of the control plane to grant you a role")
         }
     };
     of_rejection(&rejection(class, code, &denied.to_string(), remedy))
 }
 
-/// The status for a caller denied in `tenant`, or in the whole cluster. It says where the role is
+/// The status for a caller denied in `tenant`, or in the whole control plane. It says where the role is
 /// missing.
 pub fn of_denied_in(denied: AccessError, tenant: Option<&Name>) -> Status {
     let AccessError::Role { needed } = denied else { return of_denied(denied) };
     let (place, flag) = match tenant {
         Some(tenant) => (format!("in tenant {tenant}"), format!("--tenant {tenant}")),
-        None => ("of the whole cluster".to_owned(), "--everywhere".to_owned()),
+        None => ("of the whole control plane".to_owned(), "--everywhere".to_owned()),
     };
-    let remedy = format!("ask an admin of the cluster for `muster role grant YOU {needed} {flag}`");
+    let remedy =
+        format!("ask an admin of the control plane for `muster role grant YOU {needed} {flag}`");
     let message = format!("{denied} {place}");
     let refused = rejection(Class::PermissionDenied, ROLE, &message, &remedy);
     of_rejection(&refused.with("needed", needed))
@@ -141,7 +142,7 @@ pub fn rejection(class: Class, code: &str, message: &str, remedy: &str) -> Rejec
 
 /// PERMISSION_DENIED `NODE_REMOVED`: the answer to a removed control node.
 pub fn removed(node: NodeId) -> Rejection {
-    let message = format!("node {node} was removed from the cluster");
+    let message = format!("node {node} was removed from the control plane");
     RejectionCode::NodeRemoved.reject(message).with("node", node)
 }
 
@@ -191,7 +192,9 @@ mod tests {
     #[test]
     fn missing_role_error_names_tenant_or_cluster() {
         let acme = Name::new("acme").unwrap();
-        for (tenant, place) in [(Some(&acme), "in tenant acme"), (None, "of the whole cluster")] {
+        for (tenant, place) in
+            [(Some(&acme), "in tenant acme"), (None, "of the whole control plane")]
+        {
             let denied = AccessError::Role { needed: model::Role::Viewer };
             let told = ClientError::from(of_denied_in(denied, tenant));
             assert_eq!(told.message, format!("caller needs role viewer {place}"));

@@ -56,7 +56,7 @@ pub enum ServeError {
         path: PathBuf,
     },
     /// The node was removed from its cluster.
-    #[error("node {node} was removed from its cluster and the other nodes reject it")]
+    #[error("node {node} was removed from its control plane and the other nodes reject it")]
     Removed {
         /// Its id.
         node: NodeId,

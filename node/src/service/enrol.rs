@@ -132,8 +132,12 @@ impl<L: Ledger> Enrol<L> {
             refused(bad_field("token", bad, "copy the full token as it was printed"))
         })?;
         if token.authority_sha256() != self.0.authority.sha256() {
-            let message = "the token belongs to another cluster";
-            return Err(refused(bad_field("token", message, "ask a node of the token's cluster")));
+            let message = "the token belongs to another control plane";
+            return Err(refused(bad_field(
+                "token",
+                message,
+                "ask a node of the token's control plane",
+            )));
         }
         let id = Name::new(token.id()).map_err(|_| unknown_token())?;
         let host = asked.host.as_deref().map(Name::new).transpose();
@@ -283,6 +287,6 @@ fn refused(rejection: Rejection) -> Status {
 
 fn unknown_token() -> Status {
     let message = "the token is unknown, used up or invalid";
-    let remedy = "ask an admin of the cluster for a new token";
+    let remedy = "ask an admin of the control plane for a new token";
     refused(grpc_status::rejection(Class::Unauthenticated, grpc_status::TOKEN, message, remedy))
 }

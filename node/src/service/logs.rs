@@ -167,8 +167,8 @@ fn placement_on<'a>(
     } else {
         Err(bad_field(
             "host",
-            format!("host {host} has no copy of {key}"),
-            format!("its copy is on {}", hosts.join(", ")),
+            format!("host {host} has no replica of {key}"),
+            format!("its replica is on {}", hosts.join(", ")),
         ))
     }
 }

@@ -83,7 +83,7 @@ fn resolve(
             state,
             tenant,
             (name, route),
-            &format!("{application}{slot} has no ready copy"),
+            &format!("{application}{slot} has no ready replica"),
         ));
     }
     let (route, cluster) = (name.to_string(), cluster.to_string());

@@ -236,7 +236,7 @@ impl<L: Ledger> Secrets<L> {
             let place = (tenant, name, key.as_str());
             let Some(plain) = context.open(place, &value) else {
                 return Err(Status::failed_precondition(format!(
-                    "this cluster's authority cannot decrypt secret {name}: set its values again"
+                    "this control plane's authority cannot decrypt secret {name}: set its values again"
                 )));
             };
             let sealed = context.seal(place, number, plain.expose());

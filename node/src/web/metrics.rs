@@ -27,7 +27,8 @@ impl<L: Ledger, D: Disk> Web<L, D> {
         let caller = match caller(context, headers, None, deadline).await {
             Ok(caller) => caller,
             Err(AuthError::Unauthenticated) => {
-                let message = "present an API token of an operator that may view the cluster\n";
+                let message =
+                    "present an API token of an operator that may view the control plane\n";
                 let mut response = text(StatusCode::UNAUTHORIZED, message);
                 let challenge = HeaderValue::from_static("Basic realm=\"muster\"");
                 response.headers_mut().insert(WWW_AUTHENTICATE, challenge);
@@ -38,7 +39,10 @@ impl<L: Ledger, D: Disk> Web<L, D> {
             }
         };
         if context.authorize_caller(&caller, (LIKE, None), deadline).await.is_err() {
-            return text(StatusCode::FORBIDDEN, "the operator has no role in the whole cluster\n");
+            return text(
+                StatusCode::FORBIDDEN,
+                "the operator has no role in the whole control plane\n",
+            );
         }
         let Ok(series) = self.series().await else {
             return text(StatusCode::INTERNAL_SERVER_ERROR, "the metrics could not be computed\n");
@@ -190,7 +194,7 @@ impl Series {
         let phases = placements.map(|placement| {
             placement.current.as_ref().map_or("SCHEDULED", |now| now.phase.as_str())
         });
-        self.of("muster_job_copies", "Copies of jobs by phase.", count("phase", phases));
+        self.of("muster_job_copies", "Replicas of jobs by phase.", count("phase", phases));
         let bytes: BTreeMap<_, u64> =
             state.blobs().map(|(digest, _, size)| (digest, size)).collect();
         self.of(

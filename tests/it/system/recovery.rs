@@ -210,7 +210,7 @@ fn rejoin_rejects_the_wrong_node_and_can_be_repeated_after_an_interruption() {
     let folder = cluster.nodes[LOST].folder.clone();
     fs::remove_dir_all(&folder).unwrap();
     refused(&cluster, LOST, live, (1, &format!("node {live} is running at ")));
-    refused(&cluster, LOST, 99_999, (2, "the cluster has no node 99999"));
+    refused(&cluster, LOST, 99_999, (2, "the control plane has no node 99999"));
     assert!(!folder.exists(), "a refusal changes nothing");
     assert_eq!(cluster.status()["members"].as_array().unwrap().len(), 3);
 

@@ -65,7 +65,7 @@ fn cluster_is_restored_from_a_backup_and_its_authority() {
     let another = identity::Name::new("another").unwrap();
     identity::Authority::generate(another, 1, &dice, life).unwrap().save(&foreign).unwrap();
     let other = refused(&mut cluster, &backup, &foreign);
-    assert!(other.contains("the authority to cluster another"), "{other}");
+    assert!(other.contains("the authority to control plane another"), "{other}");
     let none = refused(&mut cluster, &backup, &place);
     assert!(none.contains("authority.key"), "{none}");
     let damaged = refused(&mut cluster, &authority.join("authority.pem"), &authority);

@@ -44,13 +44,13 @@ pub struct Arguments {
     /// Write the image to this file
     #[arg(long, value_name = "FILE")]
     zip: Option<PathBuf>,
-    /// Push the image to the cluster, or with --tag to a registry
+    /// Push the image to the control plane, or with --tag to a registry
     #[arg(long)]
     push: bool,
     /// Name for --push, [REGISTRY/]REPOSITORY[:TAG]
     #[arg(long, value_name = "NAME", value_parser = tagged::parse, requires = "push")]
     tag: Option<Reference>,
-    /// Push the image to the cluster, and apply manifests that name its package by ${build.version}
+    /// Push the image to the control plane, and apply manifests that name its package by ${build.version}
     #[arg(long, value_name = "FILE")]
     deploy: Option<PathBuf>,
     #[command(flatten)]
@@ -191,7 +191,7 @@ async fn deploy(
 ) -> Result<Value, Failure> {
     let (tenant, digest) = (session.client.tenant().await?, local.digest);
     let image = send(session, &tenant, local).await?;
-    session.printer.say("pushed to the cluster");
+    session.printer.say("pushed to the control plane");
     let Some((path, mut files)) = files else { return Ok(Value::Null) };
     let application: v1::Application = session.client.read(&image["application"])?;
     // A package never changes, so its version follows from everything that it is made of.

@@ -57,7 +57,7 @@ impl RouteFacts {
                 ))
             })?;
             Some(format!(
-                "the copies on host {host} get no requests: its network.address must be an IP address or a name, without a port"
+                "the replicas on host {host} get no requests: its network.address must be an IP address or a name, without a port"
             ))
         };
         let broken = view.state.route_problem(view.tenant, route).or_else(address);
@@ -123,7 +123,7 @@ impl<'a> FleetView<'a> {
                 found.text = text;
             }
         }
-        let title = format!("Route {name} has no ready copy on {}", found.places());
+        let title = format!("Route {name} has no ready replica on {}", found.places());
         (!found.cases.is_empty()).then_some(ProblemGroup { title, ..found })
     }
 

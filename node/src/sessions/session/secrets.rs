@@ -127,7 +127,7 @@ impl<L: Ledger> Session<L> {
                         secret = %name,
                         key,
                         remedy = "set it again",
-                        "this cluster's authority cannot decrypt a secret"
+                        "this control plane's authority cannot decrypt a secret"
                     ),
                 }
             }

@@ -56,7 +56,7 @@ pub(super) fn deployment_spec(deployment: &Value) -> Vec<Fact> {
     }
     for (application, change) in spec["overrides"].as_object().into_iter().flatten() {
         let partitions =
-            change["num_partitions"].as_u64().map(|count| format!("{count} partitions"));
+            change["num_partitions"].as_u64().map(|count| crate::render::count(count, "replica"));
         let limits = change["limits"].is_object().then(|| resources(&change["limits"]));
         let env = Some(pairs(&change["env"])).filter(|env| env != "-");
         let targets = change["targets"]
