@@ -70,7 +70,7 @@ pub(crate) async fn start(cluster: &mut DevCluster, began: Instant) -> Result<Va
     let mark = cluster.folder.join(MARK);
     let cli = cluster.cli();
     if fs::read_to_string(&mark).is_ok_and(|text| text == COMPLETE) {
-        step("starting the agents of the stores");
+        step("starting the agents of the stores; their jobs count as running after 10 s");
         let hosts = Hosts::read(&cli).await?;
         start_agents(cluster, &hosts.staying).await?;
         until_jobs_are_back(cluster).await?;
@@ -84,14 +84,16 @@ pub(crate) async fn start(cluster: &mut DevCluster, began: Instant) -> Result<Va
     apply(&cli, &folder.join("demo/fleet.yaml"), include_str!("demo/fleet.yaml")).await?;
     step("starting the agents of the stores; the demo is ready in about half a minute");
     let Hosts { staying, leaving } = Hosts::read(&cli).await?;
-    start_agents(cluster, &[&staying[..], &leaving[..]].concat()).await?;
+    // The loss of a host takes longest, so these come first.
+    start_agents(cluster, &[&leaving[..], &staying[..]].concat()).await?;
     until(cluster, &["get", "jobs"], |jobs| {
-        let runs = |job: &Value| placement(job)["current"]["phase"] == "RUNNING";
-        let has_job = |host: &String| items(jobs).iter().any(|job| placement(job)["host"] == *host);
-        staying.iter().chain(&leaving).all(has_job) && items(jobs).iter().all(runs)
+        leaving.iter().all(|host| {
+            let reports = reports_of(host, jobs);
+            !reports.is_empty() && reports.iter().all(|report| report["phase"] == "RUNNING")
+        })
     })
     .await?;
-    step(&format!("all jobs run; stopping the agent of {}", leaving.join(", ")));
+    step(&format!("stopping the agent of {}, so that it loses contact", leaving.join(", ")));
     cluster.stop_agents(&leaving).await;
     until(cluster, &["get", "deployment", UPDATED], |deployment| {
         number(&deployment["counts"]["running"]) >= staying.len() as u64
@@ -134,16 +136,16 @@ async fn start_agents(cluster: &mut DevCluster, hosts: &[String]) -> Result<()> 
     cluster.agents_connected().await
 }
 
-/// Waits until the jobs that count as running have guards. After a restart, the control plane has the reports of the
-/// run before.
+/// Waits until the jobs count as running again. The reports of the run before say so too, but have no guards.
 async fn until_jobs_are_back(cluster: &mut DevCluster) -> Result<()> {
     let agents: Vec<_> =
         cluster.agents.iter().map(|agent| (agent.name.clone(), agent.folder.clone())).collect();
     let are_back = |jobs: &Value| {
         agents.iter().all(|(host, folder)| {
-            let own = items(jobs).iter().map(placement).filter(|own| own["host"] == *host);
-            let running = own.filter(|own| own["current"]["phase"] == "RUNNING").count();
-            agent::host::local::guard_pids(folder).is_ok_and(|guards| guards.len() >= running)
+            let mut running = reports_of(host, jobs);
+            running.retain(|report| report["phase"] == "RUNNING");
+            let guards = agent::host::local::guard_pids(folder).unwrap_or_default();
+            guards.len() >= running.len() && running.iter().all(|report| report["settled"] == true)
         })
     };
     until(cluster, &["get", "jobs"], are_back).await.map(drop)
@@ -167,8 +169,10 @@ async fn until(
     let (cli, words) = (cluster.cli(), [&["-t", TENANT], verb].concat());
     loop {
         cluster.check()?;
-        let output = cli.json(&words).await?;
-        if is_wanted(&output) {
+        // A busy machine may be without a leader for a while. The timeout of the start reports a lasting failure.
+        if let Ok(output) = cli.json(&words).await
+            && is_wanted(&output)
+        {
             return Ok(output);
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -191,8 +195,10 @@ fn write(file: &Path, content: &str) -> Result<()> {
     fs::write(file, content).with_context(|| format!("write {}", file.display()))
 }
 
-fn placement(job: &Value) -> &Value {
-    job["placements"].as_array().and_then(|all| all.last()).unwrap_or(&Value::Null)
+/// The last reports about the jobs of a host; null for a job without one.
+fn reports_of<'a>(host: &str, jobs: &'a Value) -> Vec<&'a Value> {
+    let placements = items(jobs).iter().filter_map(|job| job["placements"].as_array()?.last());
+    placements.filter(|own| own["host"] == host).map(|own| &own["current"]).collect()
 }
 
 /// Reads a number, which JSON has as a string if it has 64 bits.

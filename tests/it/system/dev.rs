@@ -105,7 +105,8 @@ fn demo_has_its_problems_and_keeps_changes_for_the_next_start() {
         })
         .collect();
     let [status, tree, logs, rollback] = &outputs[..] else { panic!("{screen}") };
-    for problem in ["checkout 2.4 crashes on 3 clusters", "scanner=legacy", "palermo lost contact"]
+    for problem in
+        ["checkout 2.4 crashes on 3 clusters", "scanner=legacy", "palermo is out of contact"]
     {
         assert!(status.contains(problem), "{problem}: {status}");
     }
@@ -120,6 +121,7 @@ fn demo_has_its_problems_and_keeps_changes_for_the_next_start() {
     assert!(refused.code == 2 && refused.stderr.contains("add --demo"), "{refused:?}");
     let measured = CommandOutput::of(&check(folder.path()).arg("--demo").output().unwrap()).json();
     assert_eq!(measured["hosts_in_contact"], "11/12");
+    assert_ne!(measured["running"], "0/27", "the check waits for the jobs");
     let problems = measured["problems"].to_string();
     assert!(problems.contains("palermo") && !problems.contains("is paused"), "{problems}");
     assert_eq!(left(), 0);
