@@ -12,7 +12,6 @@ import signal
 import subprocess
 import sys
 import tempfile
-import textwrap
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -21,7 +20,6 @@ from playwright.sync_api import expect, sync_playwright
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"
 COMMANDS = ["status", "logs checkout/porto --stderr --tail 1"]
-COLUMNS = 120
 # In pixels, for a font of 13.
 LETTER, LINE, MARGIN = 7.85, 19, 20
 
@@ -46,9 +44,9 @@ def demo(program: str) -> Iterator[str]:
 def save_console(link: str) -> None:
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=shutil.which("chromium"), args=["--no-sandbox"])
-        page = browser.new_page(viewport={"width": 1280, "height": 760}, color_scheme="light")
+        page = browser.new_page(viewport={"width": 1280, "height": 668}, color_scheme="light")
         page.goto(link)
-        for text in ["Live at revision", "All have", "lost contact"]:
+        for text in ["Live at revision", "All have", "is out of contact"]:
             expect(page.get_by_text(text).first).to_be_visible(timeout=60_000)
         page.screenshot(path=DOCS / "console.png", animations="disabled")
 
@@ -66,15 +64,18 @@ def on_terminal(words: list[str]) -> list[str]:
     os.close(reader)
     if command.returncode != 0:
         sys.exit(f"{words} failed:\n{output.decode()}")
-    return [row for line in output.decode().splitlines() for row in textwrap.wrap(line, COLUMNS, drop_whitespace=False) or [""]]
+    return output.decode().splitlines()
 
 
 def save_terminal(program: str) -> None:
     rows: list[str] = []
+    columns = 0
     for command in COMMANDS:
+        lines = on_terminal([program, *command.split()])
+        columns = max([columns, *map(len, lines)])
         rows.append(f'<tspan fill="#7d8590">$</tspan> <tspan fill="#fff" font-weight="bold">muster {html.escape(command)}</tspan>')
-        rows += [*map(html.escape, on_terminal([program, *command.split()])), ""]
-    width, height = round(COLUMNS * LETTER) + 2 * MARGIN, (len(rows) - 1) * LINE + 2 * MARGIN
+        rows += [*map(html.escape, lines), ""]
+    width, height = round(columns * LETTER) + 2 * MARGIN, (len(rows) - 1) * LINE + 2 * MARGIN
     texts = [f'<text x="{MARGIN}" y="{MARGIN + 14 + number * LINE}" xml:space="preserve">{row}</text>' for number, row in enumerate(rows) if row]
     parts = [
         f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{height}" viewBox="0 0 {width} {height}">',
