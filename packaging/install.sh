@@ -25,7 +25,7 @@ install_program() {
     # One word for each architecture, such as x86_64=SHA256.
     programs='@PROGRAMS@'
     sha256=$(echo "$programs" | tr ' ' '\n' | sed -n "s/^$(uname -m)=//p")
-    [ -n "$sha256" ] || fail "the control plane has no program for $(uname -m): an admin adds it with \"muster control add-program\", and prints a new line"
+    [ -n "$sha256" ] || fail "the control plane has no program for $(uname -m): an admin adds it with \"muster control set-programs\", and prints a new line"
 
     mkdir -p /usr/local/bin
     new=$(mktemp /usr/local/bin/.muster.XXXXXX)

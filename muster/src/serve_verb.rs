@@ -45,16 +45,16 @@ pub(crate) struct Arguments {
     /// [::]
     #[arg(long, value_name = "ADDR")]
     advertise_peer: Option<String>,
-    /// Create a new cluster, with this node and an admin identity in DIR/admin
+    /// Create a new control plane, with this node and an admin identity in DIR/admin
     #[arg(long, conflicts_with = "join")]
     bootstrap: bool,
-    /// Join a cluster with this token
+    /// Join a control plane with this token
     #[arg(long, value_name = "TOKEN", env = "MUSTER_TOKEN", hide_env_values = true)]
     join: Option<String>,
     /// Join without a vote, until `muster control promote`
     #[arg(long, requires = "join")]
     learner: bool,
-    /// Restore a cluster that lost all of its control nodes from this backup; see docs/recovery.md
+    /// Restore a control plane that lost all of its control nodes from this backup; see docs/recovery.md
     #[arg(long, value_name = "FILE", conflicts_with_all = ["bootstrap", "join"], requires = "authority")]
     restore: Option<PathBuf>,
     /// Folder with a copy of authority.pem and authority.key, which every control node has in
@@ -137,10 +137,10 @@ fn join_options(token: &str, learner: bool, global: &cli::GlobalFlags) -> Result
 }
 
 /// A node cannot return to a backup. Unlike `--bootstrap`, `--restore` must not stay in a unit
-/// file: with a new disk it would start a second cluster beside the restored one.
+/// file: with a new disk it would start a second control plane beside the restored one.
 fn not_twice(config: &Config) -> Failure {
     let message = format!("{} already contains a node", config.node.data.display());
-    let remedy = "start it without --restore and --authority; to restore the cluster again, name a \
+    let remedy = "start it without --restore and --authority; to restore the control plane again, name a \
                   new folder with --data";
     Failure::of(exit::USAGE, "DATA_FOLDER", message, remedy).at("restore")
 }
@@ -199,7 +199,7 @@ fn check_reachable(node: &NodeConfig) -> Result<()> {
     Ok(())
 }
 
-/// A node that has joined ignores its token. If the token is for another cluster, the folder is
+/// A node that has joined ignores its token. If the token is for another control plane, the folder is
 /// probably the wrong one.
 fn same_cluster(config: &Config, token: Option<&str>) -> Result<()> {
     let identity = config.node.data.join("identity");
@@ -214,11 +214,11 @@ fn same_cluster(config: &Config, token: Option<&str>) -> Result<()> {
         other => other.to_string(),
     };
     let message = format!(
-        "{} contains {holder} of cluster {}, but the token is for another cluster",
+        "{} contains {holder} of control plane {}, but the token is for another control plane",
         config.node.data.display(),
         own.cluster
     );
-    let remedy = "to start that node, omit --join and MUSTER_TOKEN; to join the other cluster, \
+    let remedy = "to start that node, omit --join and MUSTER_TOKEN; to join the other control plane, \
                   name an empty folder with --data";
     Err(Failure::of(exit::USAGE, "OTHER_CLUSTER", message, remedy).at("join").into())
 }

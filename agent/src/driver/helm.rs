@@ -225,7 +225,9 @@ impl HelmDriver {
         let named = format!("release {} in namespace {}", release.name, release.namespace);
         let refused = |why: String| Err(DriverError::transient(Cause::Spec, why));
         if spec.num_partitions > 1 {
-            return refused("a chart has one copy on each cluster, so use 1 partition".to_owned());
+            return refused(
+                "a chart has one replica on each cluster, so use 1 partition".to_owned(),
+            );
         }
         if let Some(other) = self.other_owner(job, &release)? {
             return refused(format!(

@@ -69,7 +69,7 @@ fn serve_rejects_the_folder_of_another_cluster_and_a_wildcard_address() {
     assert_eq!((&refused["reason"], &refused["field"]), (&"OTHER_CLUSTER".into(), &"join".into()));
     let message = refused["message"].as_str().unwrap();
     assert!(
-        message.contains(&data) && message.contains(&format!("node 1 of cluster {id}")),
+        message.contains(&data) && message.contains(&format!("node 1 of control plane {id}")),
         "{message}"
     );
     // The node's own join flags may stay in a unit file.
