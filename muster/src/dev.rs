@@ -232,15 +232,25 @@ async fn deploy_examples(cli: &VerbRunner, folder: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Ends at Ctrl-C or SIGTERM.
+/// Ends at Ctrl-C or SIGTERM, and when the terminal is closed.
 async fn interrupted() {
     use tokio::signal::unix::{SignalKind, signal};
     let Ok(mut terminate) = signal(SignalKind::terminate()) else {
         return std::future::pending().await;
     };
+    let closed = async {
+        // Under `nohup` the signal is ignored, and a handler would undo that.
+        match std::io::IsTerminal::is_terminal(&std::io::stderr())
+            .then(|| signal(SignalKind::hangup()))
+        {
+            Some(Ok(mut hangup)) => _ = hangup.recv().await,
+            _ => std::future::pending().await,
+        }
+    };
     tokio::select! {
         biased;
         _ = terminate.recv() => {}
+        () = closed => {}
         // If there is no handler, Ctrl-C ends the process by default.
         _ = tokio::signal::ctrl_c() => {}
     }
