@@ -1,6 +1,7 @@
 #!/bin/sh
 # Writes OUT_FOLDER/muster_VERSION_ARCH.deb. PROGRAM is never run, unless it is NATIVE_PROGRAM too, which gives the
 # version, the man pages and the completions. DEB_COMPRESSION=xz makes the package smaller, and the build slower.
+# NOTICES may name a file with the licences of the crates in the program.
 set -eu
 
 fail() {
@@ -49,6 +50,7 @@ for pair in bash:bash-completion/completions/muster zsh:zsh/vendor-completions/_
 done
 "$native" manual "$root/usr/share/man/man1"
 install -D -m 644 -t "$root/usr/share/doc/muster" "$here/copyright"
+[ -z "${NOTICES:-}" ] || gzip -9n <"$NOTICES" >"$root/usr/share/doc/muster/NOTICES.gz"
 cat >"$root/usr/share/doc/muster/changelog" <<END
 muster ($version) unstable; urgency=medium
 
