@@ -11,7 +11,7 @@ theme:
   highlightjs: false
 validation: {omitted_files: warn, absolute_links: warn, unrecognized_links: warn, anchors: warn}
 nav:
-  - Start: [index.md, concepts.md, cluster.md, onboarding.md, packaging.md, console.md]
+  - Start: [index.md, getting-started.md, concepts.md, cluster.md, onboarding.md, packaging.md, console.md]
   - Guides:
       [containers.md, rollouts.md, secrets.md, volumes.md, routes.md, tasks.md, databases.md, charts.md, catalog.md, releases.md, images.md,
        building.md, registry.md, npm.md]

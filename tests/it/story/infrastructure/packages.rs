@@ -1,5 +1,6 @@
 //! The Debian package and the install line, on two bare Debian machines.
 
+mod getting_started;
 mod machine;
 
 use super::{super::containers::output, Steps, run, tenant};
@@ -54,29 +55,33 @@ fn new_line(cluster: &Cluster, flags: &[&str]) -> String {
     run(cluster, &[&["host", "add", "--cluster-per-host"], flags].concat()).ok()
 }
 
-#[test]
-fn bare_machine_becomes_a_host() {
+/// The archive of a bare Debian, if this machine can run one.
+fn debian_tree() -> Option<PathBuf> {
     let archive = env::var_os("MUSTER_DEBIAN_TREE").map(PathBuf::from).unwrap_or_default();
     let may_mount = Command::new("unshare")
         .args(["--mount", "true"])
         .output()
         .is_ok_and(|done| done.status.success());
-    if !prerequisites::require(
-        archive.is_file() && may_mount,
-        "run as root, with MUSTER_DEBIAN_TREE as in .ci/run",
-    ) {
-        return;
-    }
+    let remedy = "run as root, with MUSTER_DEBIAN_TREE as in .ci/run";
+    prerequisites::require(archive.is_file() && may_mount, remedy).then_some(archive)
+}
+
+fn build_package(folder: &Path, arch: &str) -> PathBuf {
+    let build = Path::new(env!("CARGO_MANIFEST_DIR")).join("../packaging/debian/build.sh");
+    output(build.to_str().unwrap(), &[folder.to_str().unwrap(), BINARY, arch]);
+    folder.join(format!("muster_{}_{arch}.deb", env!("CARGO_PKG_VERSION")))
+}
+
+#[test]
+fn bare_machine_becomes_a_host() {
+    let Some(archive) = debian_tree() else { return };
     let mut steps = Steps::begin("infrastructure");
     let cluster = tenant(1);
     let kiosk = Machine::boot(&archive, cluster.root().join("kiosk"), "Kiosk-7");
     let till = Machine::boot(&archive, cluster.root().join("till"), "till");
-    let build = Path::new(env!("CARGO_MANIFEST_DIR")).join("../packaging/debian/build.sh");
     let arch = kiosk.sh("dpkg --print-architecture").ok();
-    let (folder, arch) = (kiosk.tree.join("tmp"), arch.trim());
-    output(build.to_str().unwrap(), &[folder.to_str().unwrap(), BINARY, arch]);
-    let package = format!("tmp/muster_{}_{arch}.deb", env!("CARGO_PKG_VERSION"));
-    fs::hard_link(kiosk.tree.join(&package), till.tree.join(&package)).unwrap();
+    let package = build_package(&kiosk.tree.join("tmp"), arch.trim());
+    fs::hard_link(&package, till.tree.join("tmp").join(package.file_name().unwrap())).unwrap();
     steps.done("the package is built");
 
     let line = line_makes_a_host(&cluster, &kiosk);

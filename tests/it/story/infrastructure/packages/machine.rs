@@ -17,15 +17,46 @@ pub(super) struct Machine {
 
 impl Machine {
     pub(super) fn boot(archive: &Path, tree: PathBuf, name: &str) -> Self {
+        Self::start(archive, tree, name, &mut Command::new("unshare"))
+    }
+
+    /// Boots a machine with an address, in the network of another one or in a new network.
+    pub(super) fn boot_apart(
+        archive: &Path,
+        tree: PathBuf,
+        (name, address): (&str, &str),
+        beside: Option<&Self>,
+    ) -> Self {
+        let mut command = Command::new(if beside.is_some() { "nsenter" } else { "unshare" });
+        match beside {
+            Some(other) => command.args([&other.network(), "unshare"]),
+            None => command.arg("--net"),
+        };
+        let machine = Self::start(archive, tree, name, &mut command);
+        machine.in_its_network(&["ip", "link", "set", "lo", "up"]);
+        machine.in_its_network(&["ip", "address", "add", address, "dev", "lo"]);
+        machine
+    }
+
+    /// The flag of `nsenter` for its network.
+    fn network(&self) -> String {
+        format!("--net=/proc/{}/ns/net", self.init.pid())
+    }
+
+    /// Runs a program of the test's machine.
+    pub(super) fn in_its_network(&self, words: &[&str]) {
+        output("nsenter", &[&[self.network().as_str()], words].concat());
+    }
+
+    fn start(archive: &Path, tree: PathBuf, name: &str, command: &mut Command) -> Self {
         fs::create_dir(&tree).unwrap();
         let (from, to) = (archive.to_str().unwrap(), tree.to_str().unwrap());
         output("tar", &["-xf", from, "-C", to, "--exclude=./dev/*"]);
         let enter = "mount --bind \"$0\" \"$0\" && cd \"$0\" && mount -t proc proc proc && mount --rbind /dev dev && hostname $1 \
             && exec chroot . sh -c 'touch /run/booted; sleep infinity & wait'";
-        let mut command = Command::new("unshare");
         command.args(["--mount", "--uts", "--pid", "--fork", "--kill-child"]);
         command.args(["sh", "-c", enter, to, name]);
-        let init = Process::start(name, &mut command, &tree.with_extension("log"));
+        let init = Process::start(name, command, &tree.with_extension("log"));
         until("the machine runs", 30, || tree.join("run/booted").exists());
         Self { tree, init }
     }
@@ -45,7 +76,16 @@ impl Machine {
         let mut command = Command::new("nsenter");
         command.env_clear().env("PATH", "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin");
         command.env("HOME", "/root").stdin(Stdio::null());
-        command.args(["--target", init.trim(), "--mount", "--uts", "--pid", "--root", "--wd"]);
+        command.args([
+            "--target",
+            init.trim(),
+            "--mount",
+            "--uts",
+            "--pid",
+            "--net",
+            "--root",
+            "--wd",
+        ]);
         CommandOutput::of(&command.args(["sh", "-ec", script]).output().unwrap())
     }
 
