@@ -114,7 +114,7 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
             write.change_deployment(tenant, deployment, |row| row.note.0.reason.clone_from(reason));
         }
         Event::HostProgramsSet { programs } => {
-            write.state.globals.host_programs.0.clone_from(programs)
+            write.state.globals.host_programs.0 = programs.clone().map(Box::new)
         }
         Event::ExtensionSourceSet { tenant } => {
             write.state.globals.extension_source.0.clone_from(tenant)

@@ -46,7 +46,7 @@ pub struct Globals {
     /// Revision at which the last restore or recovery began this history; 0 without one.
     pub restored_at: Added<1504, Revision>,
     /// The programs that hosts get from the install script and by upgrades.
-    pub host_programs: Added<1525, Option<crate::HostPrograms>>,
+    pub host_programs: Added<1525, Option<Box<crate::HostPrograms>>>,
 }
 
 impl Default for Globals {

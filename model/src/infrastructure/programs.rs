@@ -22,7 +22,7 @@ pub struct HostPrograms {
 impl State {
     /// The programs for hosts, with their image.
     pub fn host_programs(&self) -> Option<(&HostPrograms, &Image)> {
-        let programs = self.globals.host_programs.as_ref()?;
+        let programs = self.globals.host_programs.as_deref()?;
         Some((programs, self.images.get(&(programs.tenant.clone(), programs.image))?))
     }
 }

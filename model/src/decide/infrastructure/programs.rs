@@ -14,7 +14,7 @@ impl Decision<'_> {
             self.need_own_programs(tenant, *image, "image")?;
             resource = format!("tenants/{tenant}/images/{image}");
         }
-        let changed = self.state.globals.host_programs.as_ref() != programs;
+        let changed = self.state.globals.host_programs.as_deref() != programs;
         if changed {
             self.emit(Event::HostProgramsSet { programs: programs.cloned() });
         }
@@ -53,7 +53,7 @@ impl Decision<'_> {
         tenant: &Name,
         image: Option<Digest>,
     ) -> CheckResult {
-        let programs = self.state.globals.host_programs.as_ref();
+        let programs = self.state.globals.host_programs.as_deref();
         let kept = programs.filter(|programs| programs.tenant == *tenant);
         if kept.is_none_or(|programs| image.is_some_and(|image| image != programs.image)) {
             return Ok(());
