@@ -235,8 +235,8 @@ fn ticket(join: Option<&str>, host: Option<&str>) -> Result<Option<JoinOptions>,
         let message = "--join needs --host, the name of this machine".to_owned();
         Failure::usage(message, "add a name, such as --host till-17").at("host")
     })?;
-    // Host names of machines are not case-sensitive.
-    let host = host.to_lowercase();
+    // The names of machines are not case-sensitive, and may have a domain.
+    let host = host.split_once('.').map_or(host, |(short, _)| short).to_lowercase();
     Ok(Some(JoinOptions {
         token: token(join)?,
         host: read("host", &host, "use a name such as till-17")?,
