@@ -33,9 +33,8 @@ fn to_manifests(kind: ResourceKind, rows: &[Value]) -> Result<Vec<Value>, Failur
 /// Longest line of a table on a terminal. `-o wide` has no limit, and neither has output to programs.
 const LINE_MAX: usize = 120;
 
-/// The start of the comment that `-o yaml` prints for a list without manifests. It can be joined with other
-/// manifests, and `muster apply` can tell it from a file that was left empty by mistake.
-pub(crate) const EMPTY_LIST: &str = "# an empty list of ";
+/// The output of `-o yaml` for a list without manifests. `muster apply` skips it, also between other manifests.
+pub(crate) const EMPTY_LIST: &str = "items: []";
 
 /// Prints a message to standard error.
 pub(crate) fn say(line: &str) {
@@ -87,9 +86,6 @@ impl Printer {
         match self.output {
             Output::Json => self.document(&object!({ "items": rows })),
             Output::Yaml => match to_manifests(kind, rows)?.as_slice() {
-                [] if kind.manifest_kind().is_some() => {
-                    self.text(&format!("{EMPTY_LIST}{}\n", kind.plural()))
-                }
                 [] => self.document(&object!({ "items": rows })),
                 documents => documents.iter().try_for_each(|document| self.next(document)),
             },

@@ -80,7 +80,7 @@ export const controlPlane = () =>
             ["Revision", number(status.revision)],
             ["Term", number(status.term)],
             ["Feature level", String(status.rules)],
-            ["Add a node", command("muster control add HOST")],
+            ["Add a node", command("muster control add HOST --systemd")],
           ]),
         ),
       ];

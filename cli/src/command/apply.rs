@@ -115,8 +115,12 @@ async fn request_for(
     if let Some(request) = Box::pin(import::of_archive(session, path)).await? {
         return Ok(Some(request));
     }
-    let files = read_files(path)?;
-    if !files.is_empty() && files.iter().all(|file| has_only_empty_lists(&file.text)) {
+    let (mut files, mut has_only_lists) = (read_files(path)?, true);
+    for file in &mut files {
+        has_only_lists &=
+            remove_empty_lists(&mut file.text) && manifest::text::split(&file.text).is_empty();
+    }
+    if !files.is_empty() && has_only_lists {
         return Ok(None);
     }
     if let Some(files) = import::foreign_files(path, &files)? {
@@ -127,8 +131,17 @@ async fn request_for(
     request_of(session, files).await.map(Some)
 }
 
-fn has_only_empty_lists(text: &str) -> bool {
-    text.starts_with(EMPTY_LIST) && manifest::text::split(text).is_empty()
+/// Returns whether there were any. Their lines stay, so that errors name the right ones.
+fn remove_empty_lists(text: &mut String) -> bool {
+    let is_list = |line: &str| line.trim_end() == EMPTY_LIST;
+    let found = text.lines().any(is_list);
+    if found {
+        *text = text
+            .split_inclusive('\n')
+            .map(|line| if is_list(line) { "\n" } else { line })
+            .collect();
+    }
+    found
 }
 
 /// The request for manifests, after the upload of the files that they name.

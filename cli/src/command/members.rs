@@ -22,7 +22,7 @@ const TOKEN_TTL: Duration = Duration::from_secs(600);
 pub enum Verb {
     /// Create a join token for another control node and print the command that joins it
     #[command(after_help = "Examples:\n  \
-        muster control add 10.0.0.4\n  \
+        muster control add 10.0.0.4 --systemd\n  \
         muster control add 10.0.0.4 --learner\n\
         \n\
         Run the printed command on the new machine, and start the node as it says. The\n\
@@ -35,6 +35,9 @@ pub enum Verb {
         /// Join without a vote, until `muster control promote`
         #[arg(long)]
         learner: bool,
+        /// Print `muster init`, which prepares the node for the unit muster-node, instead of `muster serve`
+        #[arg(long)]
+        systemd: bool,
         /// Lifetime of the token
         #[arg(long, value_name = "DURATION", value_parser = parse::span, default_value = "24h")]
         ttl: Duration,
@@ -130,7 +133,9 @@ fn bare_host(text: &str) -> Result<String, String> {
 pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
     let client = &session.client;
     match verb {
-        Verb::Add { host, learner, ttl } => add(session, &host, learner, ttl).await,
+        Verb::Add { host, learner, systemd, ttl } => {
+            add(session, &host, (learner, systemd), ttl).await
+        }
         Verb::Promote { node } => {
             let request = v1::PromoteNodeRequest { node };
             let changed =
@@ -278,20 +283,28 @@ async fn token(client: &Client, ttl: Duration) -> Result<v1::CreateTokenResponse
     super::token::created(client, kind, (Some(ttl), 1)).await
 }
 
-async fn add(session: &Session, host: &str, learner: bool, ttl: Duration) -> Result<(), Failure> {
+async fn add(
+    session: &Session,
+    host: &str,
+    (learner, systemd): (bool, bool),
+    ttl: Duration,
+) -> Result<(), Failure> {
     let members = status(&session.client).await?.members;
     let servers: Vec<_> = members.into_iter().map(|member| member.client_addr).collect();
     let made = token(&session.client, ttl).await?;
-    let init = init_command(host, &made.token, &servers, learner);
+    let command_of = if systemd { init_command } else { join_command };
+    let command = command_of(host, &made.token, &servers, learner);
     if session.printer.is_structured() {
         let mut document = session.client.json(&made)?;
         document["servers"] = json!(servers);
-        document["command"] = json!(join_command(host, &made.token, &servers, learner));
-        document["init_command"] = json!(init);
+        document["command"] = json!(command);
         return session.printer.document(&document);
     }
-    say("run this command as root on the new machine; its token works once:");
-    session.printer.text(&format!("{init}\n"))
+    if !systemd {
+        say("for a machine with the Debian package, repeat this with --systemd");
+    }
+    say("run this command on the new machine; its token works once:");
+    session.printer.text(&format!("{command}\n"))
 }
 
 fn init_command(host: &str, token: &str, servers: &[String], learner: bool) -> String {
