@@ -1,6 +1,7 @@
 //! `muster serve`: runs a control node on this machine.
 
 pub(crate) mod init;
+mod owner;
 
 use crate::{environment::variables, errors::report};
 use anyhow::Result;
@@ -98,6 +99,7 @@ fn serve(arguments: Arguments, global: &cli::GlobalFlags) -> Result<()> {
         if arguments.restore.is_some() {
             return Err(not_twice(&config).into());
         }
+        owner::become_unit_user(&config.node.data)?;
     }
     check_reachable(&config.node)?;
     let remains = arguments.restore.zip(arguments.authority);

@@ -49,5 +49,5 @@ pub use recovery::recover::{RecoverError, recover, why_not_recovered};
 pub use recovery::restore::{RestoreError, RestoreSource};
 pub use rpc::local::LocalPort;
 pub use rpc::ports::Listener;
-pub use serve::{Environment, Node, ServeError, StartMode, join_only, serve};
+pub use serve::{Environment, Node, ServeError, StartMode, prepare, serve};
 pub use web::ConsoleFiles;

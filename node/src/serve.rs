@@ -7,14 +7,14 @@
 mod addresses;
 mod error;
 mod folder;
-mod join_only;
 mod open_files;
 mod parts;
 mod ports;
+mod prepare;
 mod raft_thread;
 
 pub use error::ServeError;
-pub use join_only::join_only;
+pub use prepare::prepare;
 
 use crate::{
     Config, Folders, NodeContext, SystemClock,

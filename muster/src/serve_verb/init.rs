@@ -1,29 +1,31 @@
 //! `muster init`: prepares the data folder of a control node, so that a service manager only has to start it.
 
-use super::{check_addresses, check_reachable, join_options};
+use super::{
+    check_addresses, check_reachable, join_options,
+    owner::{give, owner_of},
+};
 use crate::{environment::variables, packaged};
 use anyhow::{Context, Result};
 use cli::{Failure, GlobalFlags, exit};
 use identity::CertificateBundle;
-use nix::unistd::{User, geteuid};
-use node::{Config, Folders, LogFormat, NodeJoinOptions, StartMode};
+use nix::unistd::geteuid;
+use node::{Config, Folders, LogFormat};
 use serde_json::json;
 use std::{
-    env, fs, io,
-    net::{IpAddr, Ipv6Addr, ToSocketAddrs},
-    os::unix::fs::{MetadataExt, lchown},
+    env, fs,
+    net::{IpAddr, Ipv6Addr, TcpListener, ToSocketAddrs},
+    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
 };
 
-/// The data folder and the user of `muster-node.service`.
+/// The data folder of `muster-node.service`.
 const UNIT_DATA: &str = "/var/lib/muster";
-const UNIT_USER: &str = "muster";
 
 /// Flags of `muster init`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
     muster init 10.0.0.1                                            a new control plane\n  \
-    muster init 10.0.0.2 --join MST10... --server 10.0.0.1:7400     as `muster control add` prints it\n  \
+    muster init 10.0.0.2 --join MST10... --server 10.0.0.1:7400     from `muster control add --systemd`\n  \
     muster init control.example.com --listen 0.0.0.0\n\
     \n\
     Then start the node with `systemctl enable --now muster-node`, or with `muster\n\
@@ -70,7 +72,7 @@ pub(crate) fn run(arguments: &Arguments, global: &GlobalFlags) -> Result<()> {
         None if global.server.is_empty() => None,
         None => {
             let message = "--server names a control plane, but --join has no token for it";
-            let remedy = "run the command that `muster control add` prints; for a new control \
+            let remedy = "run the command that `muster control add --systemd` prints; for a new control \
                           plane, omit --server and MUSTER_SERVER";
             return Err(Failure::usage(message.into(), remedy).at("join").into());
         }
@@ -78,7 +80,7 @@ pub(crate) fn run(arguments: &Arguments, global: &GlobalFlags) -> Result<()> {
     check_folder(&folders)?;
     check_reachable(&config.node)?;
     check_name(arguments)?;
-    check_addresses(&config.node).map_err(|failure| {
+    check_addresses(&config.node).and_then(|()| check_web_port(&config)).map_err(|failure| {
         let remedy = "name an address of this machine, or add --listen 0.0.0.0; if another \
                       program has the port, choose one with --port";
         failure.with_remedy(remedy).at("address")
@@ -88,7 +90,7 @@ pub(crate) fn run(arguments: &Arguments, global: &GlobalFlags) -> Result<()> {
         node::start_logs(LogFormat::Text, Some(&filter))?;
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let created = runtime.block_on(create(config.clone(), join));
+    let created = runtime.block_on(node::prepare(config.clone(), join));
     // A folder without a node may belong to something else.
     if let Some(owner) = owner.filter(|_| folders.node_json().exists()) {
         give(folders.data(), owner)
@@ -97,14 +99,6 @@ pub(crate) fn run(arguments: &Arguments, global: &GlobalFlags) -> Result<()> {
     created?;
     let login = if is_first { runtime.block_on(log_in(&config)) } else { None };
     print(&config, is_first, login.as_deref(), global)
-}
-
-async fn create(config: Config, join: Option<NodeJoinOptions>) -> Result<(), node::ServeError> {
-    match join {
-        Some(options) => node::join_only(config, options).await,
-        // The node runs until the operator's role is in its log.
-        None => node::serve(config, StartMode::Bootstrap, Box::pin(async {})).await,
-    }
 }
 
 fn config_of(arguments: &Arguments) -> Result<Config> {
@@ -141,6 +135,16 @@ fn check_folder(folders: &Folders) -> Result<(), Failure> {
     Ok(())
 }
 
+/// A node runs without its web port, but no machine could then run the install line.
+fn check_web_port(config: &Config) -> Result<(), Failure> {
+    let client = config.node.client_addr.to_socket_addrs().ok().and_then(|mut all| all.next());
+    let Some(mut web) = client.filter(|_| config.web.addr.is_empty()) else { return Ok(()) };
+    web.set_port(web.port().saturating_add(2));
+    TcpListener::bind(web).map(drop).map_err(|error| {
+        Failure::of(exit::USAGE, "LISTEN", format!("cannot listen on {web}: {error}"), "")
+    })
+}
+
 /// Debian's `/etc/hosts` gives the machine's own name a loopback address, which no other machine reaches.
 fn check_name(Arguments { address, listen, .. }: &Arguments) -> Result<(), Failure> {
     if listen.is_some() || address == "localhost" || address.parse::<IpAddr>().is_ok() {
@@ -155,31 +159,6 @@ fn check_name(Arguments { address, listen, .. }: &Arguments) -> Result<(), Failu
         }
         None => Ok(()),
     }
-}
-
-/// The user and group that get the files which root creates: the folder's, or else the unit's.
-fn owner_of(data: &Path) -> Result<Option<(u32, u32)>> {
-    if !geteuid().is_root() {
-        return Ok(None);
-    }
-    if let Some(folder) = fs::metadata(data).ok().filter(|folder| folder.uid() != 0) {
-        return Ok(Some((folder.uid(), folder.gid())));
-    }
-    let user = User::from_name(UNIT_USER).context("look up the user muster")?;
-    Ok(user.map(|user| (user.uid.as_raw(), user.gid.as_raw())))
-}
-
-/// Follows no link below the folder. The folder comes last: systemd repairs all of it while that is root's.
-fn give(folder: &Path, (user, group): (u32, u32)) -> io::Result<()> {
-    for entry in fs::read_dir(folder)? {
-        let entry = entry?;
-        if entry.file_type()?.is_dir() {
-            give(&entry.path(), (user, group))?;
-        } else {
-            lchown(entry.path(), Some(user), Some(group))?;
-        }
-    }
-    lchown(folder.join("."), Some(user), Some(group))
 }
 
 /// Gives this user an identity of the first operator, and returns its folder. An existing login stays.

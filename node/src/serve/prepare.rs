@@ -1,8 +1,6 @@
-//! Prepares the folder of a node that joins, without starting the node.
-//!
-//! A running node soon becomes a voter. If it ended then, a control plane of two voters would have no majority.
+//! Prepares the folder of a new node for a service manager, which starts it later.
 
-use super::{ServeError, StartMode, addresses::write_addresses, folder::check_folder};
+use super::{ServeError, StartMode, addresses::write_addresses, folder::check_folder, serve};
 use crate::{
     Config, Folders, NodeJoinOptions, SystemClock, keys::node_identity::private_folder,
     membership::join::Joiner,
@@ -12,25 +10,34 @@ use identity::SystemEntropy;
 use std::sync::Arc;
 use storage::{Disk, disk::real::RealDisk};
 
-/// Gets the identity of a new node and stores its addresses. The node enters the Raft group at its first start.
+/// Creates a control plane, or gets the identity of a node that joins one, and stores the node's addresses.
+///
+/// A node that joins enters the Raft group at its first start. If it ran now and ended, a control plane of two voters
+/// would have no majority.
 ///
 /// # Errors
 /// See [`ServeError`].
-pub fn join_only(
+pub fn prepare(
     config: Config,
-    options: NodeJoinOptions,
+    join: Option<NodeJoinOptions>,
 ) -> BoxFuture<'static, Result<(), ServeError>> {
     Box::pin(async move {
         let (folders, disk) = (Folders::new(&config.node.data), RealDisk::start(&config.disk)?);
-        check_folder(&disk, &folders, &StartMode::Join(options.clone())).await?;
+        let mode = join.clone().map_or(StartMode::Bootstrap, StartMode::Join);
+        check_folder(&disk, &folders, &mode).await?;
         disk.create_dir(folders.data()).await?;
         private_folder(folders.data())?;
-        let _lock = disk.lock(&folders.lock()).await?;
+        let lock = disk.lock(&folders.lock()).await?;
         // First, so that no interruption leaves a node without them.
         if !disk.exists(&folders.node_json()).await? {
             let listening = (config.node.client_addr.clone(), config.node.peer_addr.clone());
             write_addresses(&disk, &folders, (&listening, None, &config.node)).await?;
         }
+        let Some(options) = join else {
+            drop(lock);
+            // The node runs until the operator's role is in its log.
+            return serve(config, mode, Box::pin(async {})).await;
+        };
         let network = api::Tcp::new(config.tcp);
         let (clock, entropy) = (Arc::new(SystemClock), &SystemEntropy::new());
         let joiner = Joiner { network: &network, disk: &disk, config: &config, clock, entropy };
