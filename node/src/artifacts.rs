@@ -99,7 +99,7 @@ struct Inner<L: Ledger, D: Disk> {
     collected: Mutex<Option<Instant>>,
     /// Images that are being copied from other registries, by tenant and name.
     pulls: Mutex<BTreeMap<String, pull::Pull>>,
-    programs: programs::Unpacked,
+    programs: tokio::sync::Mutex<Option<programs::Attempt>>,
     tasks: TaskTracker,
 }
 
@@ -132,7 +132,7 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
             unused: Mutex::default(),
             collected: Mutex::default(),
             pulls: Mutex::default(),
-            programs: programs::Unpacked::default(),
+            programs: tokio::sync::Mutex::default(),
             tasks: TaskTracker::new(),
             context,
             raft_group,

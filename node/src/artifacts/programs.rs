@@ -23,8 +23,12 @@ pub(crate) struct Program {
 /// Programs by architecture, as `uname -m` prints it.
 pub(crate) type Programs = BTreeMap<&'static str, Program>;
 
-/// The image that was unpacked last.
-pub(super) type Unpacked = tokio::sync::Mutex<Option<(Digest, Programs)>>;
+/// The last attempt to unpack an image.
+pub(super) struct Attempt {
+    image: Digest,
+    ended: Instant,
+    result: Result<Programs, Status>,
+}
 
 fn executables(manifest: &Manifest) -> Result<BTreeMap<&'static str, &File>, Status> {
     match manifest.modules.as_slice() {
@@ -65,7 +69,7 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
     /// The programs that an admin has set. Anybody may ask, so each image is unpacked once, also if the caller leaves.
     pub(crate) async fn host_programs(&self) -> Result<Programs, Status> {
         let all = self.clone();
-        let unpacking = self.spawn(async move { all.unpack_programs().await });
+        let unpacking = self.spawn(async move { all.unpack_once().await });
         unpacking
             .await
             .ok()
@@ -73,17 +77,26 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
             .unwrap_or_else(|| Err(Status::unavailable("this node stops")))
     }
 
-    async fn unpack_programs(&self) -> Result<Programs, Status> {
-        let (context, mut unpacked) = (self.context(), self.inner.programs.lock().await);
-        let set = context.ledger.read(|state| state.globals.host_programs.0.clone());
+    async fn unpack_once(&self) -> Result<Programs, Status> {
+        let (asked, mut last) = (Instant::now(), self.inner.programs.lock().await);
+        let set = self.context().ledger.read(|state| state.globals.host_programs.0.clone());
         let Some(set) = set else { return Ok(Programs::new()) };
         let image = Digest::from_bytes(set.image.0);
-        if let Some((_, programs)) = unpacked.as_ref().filter(|(known, _)| *known == image) {
-            return Ok(programs.clone());
+        // Callers that have waited for an attempt share its failure, so that they do not wait for one each.
+        let holds =
+            |last: &&Attempt| last.image == image && (last.result.is_ok() || last.ended >= asked);
+        if let Some(last) = last.as_ref().filter(holds) {
+            return last.result.clone();
         }
-        self.for_download(&set.tenant, image, context.longest()).await?;
+        let result = self.unpack_programs(&set.tenant, image).await;
+        *last = Some(Attempt { image, ended: Instant::now(), result: result.clone() });
+        result
+    }
+
+    async fn unpack_programs(&self, tenant: &Name, image: Digest) -> Result<Programs, Status> {
+        let context = self.context();
+        self.for_download(tenant, image, context.longest()).await?;
         // Downloads that have begun keep their open files.
-        *unpacked = None;
         let folder = context.folders.blobs().join("programs");
         let old = folder.clone();
         match aside(move || fs::remove_dir_all(old)).await? {
@@ -94,8 +107,6 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         let valid = valid.await.map_err(|error| unreadable(&error))?;
         let program = |file: &File| Program { digest: file.digest, path: folder.join(&file.path) };
         let files = executables(&valid.manifest)?.into_iter();
-        let programs: Programs = files.map(|(name, file)| (name, program(file))).collect();
-        *unpacked = Some((image, programs.clone()));
-        Ok(programs)
+        Ok(files.map(|(name, file)| (name, program(file))).collect())
     }
 }
