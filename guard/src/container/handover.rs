@@ -98,8 +98,8 @@ impl Container {
                 new = (like.uid(), like.gid());
             }
         }
-        // Root can write anyway, and the next migration could not.
-        if self.rootless || new.0 == 0 {
+        // Only root can write without being the owner, and the next migration has to write too.
+        if self.rootless || new.0 == 0 || creator.user != 0 {
             return Ok(());
         }
         let give = |path: &Path| {
