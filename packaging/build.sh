@@ -98,6 +98,7 @@ done
 [ -n "$native" ] || fail "none of the programs is for $(uname -m), and one has to write the man pages"
 built=$("$native" version) && built=${built#muster } && version=${built%% *}
 notices >"$work/NOTICES"
+[ -s "$work/NOTICES" ] || fail 'cargo could not list the crates of the program'
 
 for program; do
     grep -aqF "$built" "$program" || fail "$program is not muster $built"

@@ -13,6 +13,7 @@ use agent::{
     host::discover::{HostFacts, discover},
 };
 use cli::bytes_text;
+use nix::sys::statfs::{NFS_SUPER_MAGIC, OVERLAYFS_SUPER_MAGIC, statfs};
 use nix::{
     sys::statvfs::{FsFlags, statvfs},
     unistd::geteuid,
@@ -144,8 +145,11 @@ fn judge_isolation(section: &mut Section, facts: &HostFacts, (own, agent): (u32,
 
 async fn check_disk(section: &mut Section, data: &Path, runs_programs: bool, limit: Duration) {
     let (folder, name) = (data.to_owned(), data.display());
-    let read = move || statvfs(folder.ancestors().find(|above| above.exists()).unwrap_or(&folder));
-    let disk = match blocking(limit, read).await {
+    let read = move || {
+        let nearest = folder.ancestors().find(|above| above.exists()).unwrap_or(&folder);
+        statvfs(nearest).and_then(|disk| Ok((disk, statfs(nearest)?.filesystem_type())))
+    };
+    let (disk, kind) = match blocking(limit, read).await {
         Some(Ok(disk)) => disk,
         Some(Err(error)) => {
             return section.skipped("disk", &format!("{name} cannot be read: {error}"), AS_ROOT);
@@ -160,6 +164,12 @@ async fn check_disk(section: &mut Section, data: &Path, runs_programs: bool, lim
     let files = (disk.files() > 0).then(|| disk.files_available());
     let (status, text, remedy) = judge_disk((free, files), disk.flags(), runs_programs);
     section.add(status, "disk", &format!("{name} {text}"), remedy);
+    // The trial of the kernel ran in another folder.
+    if runs_programs && [OVERLAYFS_SUPER_MAGIC, NFS_SUPER_MAGIC].contains(&kind) {
+        let message =
+            format!("{name} is on overlayfs or NFS, where containers cannot keep their files");
+        section.warning("disk", &message, "mount a local file system such as ext4 or XFS there");
+    }
 }
 
 fn judge_disk(

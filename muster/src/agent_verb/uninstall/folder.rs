@@ -72,8 +72,9 @@ impl AgentFolder<'_> {
     /// Says why a deletion would reach another file system or folder, if it would.
     pub(super) fn mount(&self) -> Result<Option<String>> {
         let Ok(folder) = self.0.canonicalize() else { return Ok(None) };
-        if self.0.is_symlink() {
-            return Ok(Some(format!("{} is a link to {}", self.0.display(), folder.display())));
+        if let Some(link) = [self.0, &self.0.join("data")].iter().find(|path| path.is_symlink()) {
+            let target = fs::read_link(link)?;
+            return Ok(Some(format!("{} is a link to {}", link.display(), target.display())));
         }
         // Device numbers do not show a bind mount.
         let mounts = fs::read("/proc/self/mountinfo").context("read /proc/self/mountinfo")?;

@@ -77,7 +77,7 @@ fn bare_machine_becomes_a_host() {
     let Some(archive) = debian_tree() else { return };
     let mut steps = Steps::begin("infrastructure");
     let cluster = tenant(1);
-    let kiosk = Machine::boot(&archive, cluster.root().join("kiosk"), "Kiosk-7");
+    let kiosk = Machine::boot(&archive, cluster.root().join("kiosk"), "Kiosk-7.example.com");
     let till = Machine::boot(&archive, cluster.root().join("till"), "till");
     let arch = kiosk.sh("dpkg --print-architecture").ok();
     let package = build_package(&kiosk.tree.join("tmp"), arch.trim());
@@ -155,7 +155,11 @@ fn uninstall_keeps_volumes(machine: &Machine, line: &str) {
 
     machine.sh(&format!("tar -xPf /tmp/line.tar; mount --bind /home {DATA}/jobs")).ok();
     machine.fails("muster agent uninstall --volumes --yes", "is mounted at");
-    machine.sh(&format!("umount {DATA}/jobs; muster agent uninstall --volumes --yes")).ok();
+    machine.sh(&format!("umount {DATA}/jobs; mv {DATA}/data /srv; ln -s /srv/data {DATA}")).ok();
+    machine.fails("muster agent uninstall --volumes --yes", "is a link to /srv/data");
+    machine
+        .sh(&format!("rm {DATA}/data; mv /srv/data {DATA}; muster agent uninstall --volumes --yes"))
+        .ok();
     assert!(!machine.has(DATA));
 }
 
@@ -201,16 +205,17 @@ fn init_prepares_control_nodes(machine: &Machine) {
     let [first, second] =
         [1, 2].map(|node| format!("127.{node}.{}.{}", (pid >> 8) & 255, pid & 255));
     machine.fails(&format!("muster init {first} --server {second}:7400"), "no token");
+    let web = std::net::TcpListener::bind(format!("{first}:7402")).unwrap();
+    machine.fails(&format!("muster init {first}"), "--port");
+    drop(web);
     machine.says(&format!("muster init {first}"), "systemctl enable --now muster-node");
     machine.fails(&format!("muster init {first}"), "already contains a control node");
     let serve = |data: &str| {
-        let as_unit = "setpriv --reuid muster --regid muster --clear-groups";
-        let script =
-            format!("{as_unit} muster serve --data {data} >>/var/log/node.log 2>&1 & echo $!");
+        let script = format!("muster serve --data {data} >>/var/log/node.log 2>&1 & echo $!");
         machine.sh(&script).ok().trim().to_owned()
     };
     let leader = serve("/var/lib/muster");
-    machine.sh(&format!("$(muster control add {second}) --data /srv/second")).ok();
+    machine.sh(&format!("$(muster control add {second} --systemd) --data /srv/second")).ok();
     // A node that has not started must not count for the majority.
     machine.says("muster tenant create other; muster control status", "1 of 1 voters up");
     let follower = serve("/srv/second");
@@ -219,6 +224,8 @@ fn init_prepares_control_nodes(machine: &Machine) {
     let token = machine.sh("muster token create --kind agent --tenant other").ok();
     machine.fails(&format!("{IN_CONTACT} --join {token}"), "another control plane");
     machine.sh(&format!("kill -9 {leader} {follower}")).ok();
+    // Root has started them, and the unit still has to be able to.
+    assert_eq!(machine.sh("find /var/lib/muster /srv/second ! -user muster").ok(), "");
 }
 
 fn purge_spares_what_it_must(cluster: &Cluster, machine: &Machine) {
