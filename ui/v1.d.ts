@@ -83,6 +83,8 @@ export type Methods = {
   "Packages/Delete": { request: DeleteRequest; response: Outcome };
   "Packages/Get": { request: GetRequest; response: Package };
   "Packages/List": { request: ListRequest; response: ListPackagesResponse };
+  "Programs/Get": { request: GetProgramsRequest; response: HostPrograms };
+  "Programs/Set": { request: SetProgramsRequest; response: Outcome };
   "Releases/Certify": { request: DecideReleaseRequest; response: Outcome };
   "Releases/Get": { request: GetRequest; response: Release };
   "Releases/GetRun": { request: GetRunRequest; response: Run };
@@ -898,6 +900,9 @@ export type GetControlPlaneStatusRequest = {
 export type GetNodeStatusRequest = {
 };
 
+export type GetProgramsRequest = {
+};
+
 export type GetRequest = {
   resource: string;
   stale: boolean;
@@ -964,6 +969,17 @@ export type HostDraft = {
   if_revision?: number;
   site?: string;
   zone?: string;
+};
+
+export type HostProgram = {
+  architecture: string;
+  version: string;
+  image: string;
+};
+
+export type HostPrograms = {
+  programs: HostProgram[];
+  warnings: string[];
 };
 
 export type HostRun = {
@@ -2093,6 +2109,13 @@ export type SecretSpec = {
   keys: string[];
   memory_only: boolean;
   used_by: string[];
+};
+
+export type SetProgramsRequest = {
+  tenant: string;
+  image: string;
+  validate_only: boolean;
+  request_id: string;
 };
 
 export type SetSecretRequest = {

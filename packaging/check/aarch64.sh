@@ -56,13 +56,16 @@ cat >root/etc/systemd/system/check.service <<'END'
 Type=oneshot
 RemainAfterExit=yes
 StandardOutput=journal+console
-ExecStart=/bin/busybox sh -c 'ip link set lo up; ip link set eth0 up; ip address add 10.0.2.15/24 dev eth0; ip route add default via 10.0.2.2'
+ExecStart=/bin/busybox ip link set eth0 up
+ExecStart=/bin/busybox ip address add 10.0.2.15/24 dev eth0
+ExecStart=/bin/busybox ip route add default via 10.0.2.2
 ExecStart=/bin/sh -c 'sh /line; echo "the line ended with $$?"'
 END
-mke2fs -q -t ext4 -d root disk 3G
+mke2fs -q -t ext4 -d root disk 3G >/dev/null
 
 install -D root/bin/busybox initrd/bin/busybox
 mkdir initrd/dev initrd/root
+for applet in insmod mount switch_root; do ln -s busybox initrd/bin/$applet; done
 modules=$(modprobe -d root -S "$kernel" --show-depends -a virtio_pci virtio_blk virtio_net crc32c ext4 overlay | awk '$1 == "insmod" && !seen[$2]++ { print $2 }')
 {
     echo '#!/bin/busybox sh'
@@ -76,7 +79,7 @@ qemu-system-aarch64 -M virt -cpu cortex-a72 -m 1024 -display none -serial file:c
     -netdev user,id=net -device virtio-net-pci,netdev=net,romfile= -device virtio-rng-pci \
     -append 'console=ttyAMA0 quiet panic=-1 systemd.unit=check.service systemd.journald.forward_to_console=1' &
 
-wait_for 900 'grep -qs "the line ended with" console.log'
+wait_for 900 'grep -Eqs "the line ended with|Kernel panic|check.service: Failed" console.log'
 grep -a 'the line ended with 0' console.log
 muster deploy hello:1 --cluster pi --wait=10m
 wait_for 60 'muster logs hello | grep "aarch64 has"'

@@ -46,7 +46,7 @@ mod probe;
 pub struct GuardedDriver {
     config: GuardedConfig,
     exec_isolation: Isolation,
-    /// What containers lack on this host, beside limits; `None` if it runs none.
+    /// The isolation that containers lack on this host, beside limits; `None` if it runs none.
     containers: Option<Vec<String>>,
     boot_id: String,
     /// Locked while the lease file is written.

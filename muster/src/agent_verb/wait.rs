@@ -69,6 +69,8 @@ fn is_elsewhere(data: &Path, token: &JoinToken) -> bool {
 
 fn outcome(last: Option<&Contact>, is_elsewhere: bool, seconds: u64) -> Result<String, Failure> {
     let fail = |reason, message, remedy| Err(Failure::of(exit::ERROR, reason, message, remedy));
+    let agent_failed =
+        |message, remedy| Err(Failure::of(exit::ERROR, "AGENT_FAILED", message, remedy));
     match last {
         Some(Contact::WaitingForApproval { reason }) => {
             Ok(format!("The agent runs, but {reason}."))
@@ -76,9 +78,9 @@ fn outcome(last: Option<&Contact>, is_elsewhere: bool, seconds: u64) -> Result<S
         Some(Contact::Failed { reason }) => {
             let remedy =
                 "if its token is the cause, `muster host add` prints a line with a new one";
-            fail("AGENT_FAILED", format!("the agent has ended: {reason}"), remedy)
+            agent_failed(format!("the agent has ended: {reason}"), remedy)
         }
-        None => fail("AGENT_FAILED", format!("no agent has started within {seconds} s"), READ_LOG),
+        None => agent_failed(format!("no agent has started within {seconds} s"), READ_LOG),
         Some(_) if is_elsewhere => fail(
             "OTHER_CLUSTER",
             "this machine is a host of another control plane than that of the token".to_owned(),
@@ -88,8 +90,7 @@ fn outcome(last: Option<&Contact>, is_elsewhere: bool, seconds: u64) -> Result<S
         Some(Contact::Connected { tenant, host }) => {
             Ok(format!("This machine is host {host} of tenant {tenant}, and in contact."))
         }
-        Some(Contact::Rejected { reason } | Contact::RejoinFailed { reason }) => fail(
-            "AGENT_FAILED",
+        Some(Contact::Rejected { reason } | Contact::RejoinFailed { reason }) => agent_failed(
             format!("the control plane rejects the agent: {reason}"),
             "see docs/recovery.md; `muster host add` prints a line with a new token",
         ),
