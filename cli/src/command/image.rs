@@ -176,10 +176,12 @@ fn open(path: &Path, validated: bool, printer: Printer) -> Result<LocalImage, Fa
 
 /// Opens an image of muster's own programs.
 pub(super) fn open_programs(path: &Path, printer: Printer) -> Result<LocalImage, Failure> {
-    let remedy = "use muster_VERSION_programs.zip of a release, which packaging/build.sh makes";
-    let local = open(path, true, printer).map_err(|mut failure| {
-        (failure.remedy, failure.violations) = (remedy.to_owned(), Vec::new());
-        failure
+    let remedy = "name the complete file muster_VERSION_programs.zip of a release";
+    let local = open(path, true, printer).map_err(|failure| {
+        if failure.violations.is_empty() {
+            return failure.with_remedy(remedy);
+        }
+        Failure::usage(format!("{} is not a file of programs", path.display()), remedy).at("path")
     })?;
     match &local.manifest {
         Some(manifest) if manifest.name != "muster" => {

@@ -171,7 +171,9 @@ pub(crate) async fn wait(
                     exit::FAILED,
                     "FAILED",
                     message,
-                    "see the reason with `muster describe deployment`, then change the manifest",
+                    &format!(
+                        "see the reason with `muster logs {name}` or `muster describe deployment {name}`, then deploy a correction"
+                    ),
                 )
             } else {
                 let message =

@@ -93,10 +93,14 @@ fn every_command_works_as_written() {
     let (steps, mut printed) = (steps(), String::new());
     assert!(steps.len() > 20, "the guide has {} commands", steps.len());
     for step in steps {
-        // The reader copies such a command from an earlier output.
+        // The reader copies such a token or command from an earlier output.
+        let copied = |start: &str| printed.lines().rfind(|line| line.starts_with(start)).unwrap();
         let command = match step.command.strip_suffix("...") {
-            Some(start) => printed.lines().rfind(|line| line.starts_with(start)).unwrap(),
-            None => step.command,
+            Some(start) if start.ends_with(" MST10") => {
+                step.command.replace("MST10...", copied("MST10"))
+            }
+            Some(start) => copied(start).to_owned(),
+            None => step.command.to_owned(),
         };
         let (machine, script) = (&machines[step.machine], format!("cd; {command}"));
         if command == "muster control status" {
