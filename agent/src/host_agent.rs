@@ -58,7 +58,11 @@ pub fn run_host_agent(
     Box::pin(async move {
         let mut until = until;
         let note = |error: &RunError| {
-            config.contact.note(Contact::Failed { reason: storage::with_causes(error) });
+            let reason = match error {
+                RunError::Enrol(error) => error.with_remedy(),
+                error => storage::with_causes(error),
+            };
+            config.contact.note(Contact::Failed { reason });
         };
         while let Some(handover) =
             run(config.clone(), join.clone(), clock.clone(), entropy.clone(), &mut until)

@@ -82,6 +82,20 @@ pub enum EnrolError {
     },
 }
 
+impl EnrolError {
+    /// The error with its causes, and with the remedy that the control plane has named.
+    pub(crate) fn with_remedy(&self) -> String {
+        let remedy = match self {
+            Self::Rejected { status, .. } => {
+                api::status::ClientError::from((**status).clone()).remedy
+            }
+            _ => String::new(),
+        };
+        let text = storage::with_causes(self);
+        if remedy.is_empty() { text } else { format!("{text}; {remedy}") }
+    }
+}
+
 /// The identity stored in a folder; `None` if it is missing or damaged.
 ///
 /// # Errors

@@ -219,7 +219,7 @@ impl<F: Network, D: Disk> CertificateRenewal<F, D> {
         let config = AgentConfig { servers: self.control_nodes.known(), ..self.config.clone() };
         let sources = (&self.clock, &*self.entropy);
         let joined = enrol(&self.network, &config, (join, request), sources).await;
-        let bundle = joined.map_err(|error| with_causes(&error))?;
+        let bundle = joined.map_err(|error| error.with_remedy())?;
         let (_tenant, host) =
             tenant_and_host(&bundle, &config).map_err(|error| with_causes(&error))?;
         if host != join.host {

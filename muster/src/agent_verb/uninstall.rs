@@ -77,7 +77,10 @@ pub(super) fn run(arguments: &Arguments, global: &GlobalFlags) -> Result<()> {
 fn check_installation() -> Result<()> {
     if packaged::has_unit(SERVICE) {
         let message = "the Debian package has installed this agent".to_owned();
-        return Err(refusal("USAGE", message, "run `apt purge muster`, which keeps volumes"));
+        let remedy = "run `apt purge muster`, which keeps volumes, but also stops a control node of this \
+                      machine. To end only the agent, run `systemctl disable --now muster-agent` and \
+                      `muster agent stop --all --data /var/lib/muster-agent`";
+        return Err(refusal("USAGE", message, remedy));
     }
     if !Path::new(UNIT).exists() {
         let message = format!("the install line has installed no agent here: {UNIT} is missing");

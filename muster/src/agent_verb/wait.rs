@@ -12,6 +12,8 @@ use tokio::time::{Instant, sleep};
 
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 const READ_LOG: &str = "read its log, as with `journalctl -u muster-agent`";
+const AFTER_REJECTION: &str = "follow the message, and run the line again. `muster host add` prints one with a new token; \
+    before a machine replaces a host, run `muster host declare-lost NAME`";
 
 /// Flags of `muster agent wait`.
 #[derive(Debug, clap::Args)]
@@ -31,6 +33,7 @@ pub(super) fn run(Arguments { data, join }: &Arguments, global: &GlobalFlags) ->
         .block_on(watch(data, Duration::from_secs(global.timeout)))
         .with_context(|| format!("read the state of the agent in {}", data.display()))?;
     let is_elsewhere = token.is_some_and(|token| is_elsewhere(data, &token));
+    check_tenant(last.as_ref().filter(|_| !is_elsewhere), global.tenant.as_deref())?;
     let text = outcome(last.as_ref(), is_elsewhere, global.timeout)?;
     if global.output().is_structured() {
         return Ok(cli::print(&serde_json::to_value(last)?, global)?);
@@ -67,6 +70,21 @@ fn is_elsewhere(data: &Path, token: &JoinToken) -> bool {
     bundle.is_ok_and(|bundle| bundle.trust().sha256() != token.authority_sha256())
 }
 
+/// An agent that is accepted does not use its new token, so the line of another tenant has not moved the host.
+fn check_tenant(last: Option<&Contact>, wanted: Option<&str>) -> Result<(), Failure> {
+    match (last, wanted) {
+        (Some(Contact::Connected { tenant, host }), Some(wanted)) if tenant != wanted => {
+            let message =
+                format!("this machine is host {host} of tenant {tenant}, not of {wanted}");
+            let remedy = format!(
+                "to move it, run `muster host delete {host} --tenant {tenant}`, and then the line again"
+            );
+            Err(Failure::of(exit::ERROR, "AGENT_FAILED", message, &remedy))
+        }
+        _ => Ok(()),
+    }
+}
+
 fn outcome(last: Option<&Contact>, is_elsewhere: bool, seconds: u64) -> Result<String, Failure> {
     let fail = |reason, message, remedy| Err(Failure::of(exit::ERROR, reason, message, remedy));
     let agent_failed =
@@ -76,9 +94,7 @@ fn outcome(last: Option<&Contact>, is_elsewhere: bool, seconds: u64) -> Result<S
             Ok(format!("The agent runs, but {reason}."))
         }
         Some(Contact::Failed { reason }) => {
-            let remedy =
-                "if its token is the cause, `muster host add` prints a line with a new one";
-            agent_failed(format!("the agent has ended: {reason}"), remedy)
+            agent_failed(format!("the agent has ended: {reason}"), AFTER_REJECTION)
         }
         None => agent_failed(format!("no agent has started within {seconds} s"), READ_LOG),
         Some(_) if is_elsewhere => fail(
@@ -90,10 +106,9 @@ fn outcome(last: Option<&Contact>, is_elsewhere: bool, seconds: u64) -> Result<S
         Some(Contact::Connected { tenant, host }) => {
             Ok(format!("This machine is host {host} of tenant {tenant}, and in contact."))
         }
-        Some(Contact::Rejected { reason } | Contact::RejoinFailed { reason }) => agent_failed(
-            format!("the control plane rejects the agent: {reason}"),
-            "see docs/recovery.md; `muster host add` prints a line with a new token",
-        ),
+        Some(Contact::Rejected { reason } | Contact::RejoinFailed { reason }) => {
+            agent_failed(format!("the control plane rejects the agent: {reason}"), AFTER_REJECTION)
+        }
         Some(Contact::Unreachable { reason }) => fail(
             "UNREACHABLE",
             format!("the agent has not connected within {seconds} s: {reason}"),

@@ -8,6 +8,7 @@ use super::{
     subjects::{AGENT_DATA, is_same_folder, unit_variables},
 };
 use crate::agent_verb::settings::AgentSettings;
+use agent::control::contact::{self, Contact};
 use agent::{
     AgentConfig,
     driver::JobState,
@@ -158,7 +159,12 @@ fn check_agent(section: &mut Section, host: &HostFolder) {
     match &host.process {
         Ok(Some(pid)) => section.ok("agent", &format!("it runs as process {pid}")),
         Ok(None) => {
-            let message = format!("no agent runs on {}", host.data.display());
+            let mut message = format!("no agent runs on {}", host.data.display());
+            if let Ok(Some(last)) = contact::read(&host.data)
+                && let Contact::Failed { reason } = last.contact
+            {
+                message = format!("{message}; the last one ended: {reason}");
+            }
             let remedy =
                 format!("run `systemctl start muster-agent`; if it ends again, {READ_LOG}");
             return section.failed("agent", &message, &remedy);

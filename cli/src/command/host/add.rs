@@ -44,7 +44,7 @@ pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), 
     let servers = nodes.iter().map(|node| word(&node["client_addr"])).collect::<Vec<_>>().join(",");
     let token = token::created(
         &session.client,
-        arguments.rules.kind(tenant),
+        arguments.rules.kind(tenant.clone()),
         (arguments.ttl, arguments.uses),
     )
     .await?
@@ -54,7 +54,7 @@ pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), 
     let line = format!(
         "f=$(mktemp) && {{ curl -fsSgk -m 60 {script} || wget -qO- -T 60 --no-check-certificate {script}; }} >\"$f\" \
          && echo \"{sha256}  $f\" | {{ sha256sum -c --status || {{ echo '{CHANGED}' >&2; false; }}; }} \
-         && MUSTER_TOKEN={token} sh \"$f\" {url} {servers}"
+         && MUSTER_TENANT={tenant} MUSTER_TOKEN={token} sh \"$f\" {url} {servers}"
     );
     if session.printer.is_structured() {
         return session.printer.document(&serde_json::json!({ "line": line }));

@@ -183,6 +183,11 @@ fn upgrade_keeps_settings(machine: &Machine) {
 fn line_tells_how_the_join_went(cluster: &Cluster, machine: &Machine, used_line: &str) {
     machine.start_systemd();
     machine.fails(used_line, "TOKEN_SPENT");
+    run(cluster, &["cluster", "create", "till"]).ok();
+    machine.fails(&new_line(cluster, &[]), "muster cluster add-host till till");
+    machine.sh("systemctl stop muster-agent").ok();
+    assert!(machine.sh("muster doctor").stdout.contains("cluster till exists without this host"));
+    run(cluster, &["delete", "cluster", "till"]).ok();
     let line = new_line(cluster, &["--approval"]);
     let astray = line.replace(&format!("'{}'", cluster.client_addr(0)), "127.0.0.1:1");
     machine.fails(&format!("export MUSTER_WAIT=1; {astray}"), "stays installed");
@@ -193,6 +198,12 @@ fn line_tells_how_the_join_went(cluster: &Cluster, machine: &Machine, used_line:
     run(cluster, &["host", "approve", "till"]).ok();
     until("it is in contact", 60, || machine.sh(IN_CONTACT).stdout.contains("in contact"));
     assert!(!OF_THE_LINE.iter().any(|path| machine.has(path)), "they would hide the package");
+
+    cluster.cli(&["tenant", "create", "beta"]).ok();
+    machine.fails(
+        &cluster.cli(&["host", "add", "--tenant", "beta"]).ok(),
+        "of tenant acme, not of beta",
+    );
 
     let before = machine.sh("cat /etc/muster/agent.env").ok();
     machine.fails(&line.replace("MUSTER_TOKEN=MST", "MUSTER_TOKEN="), "--join is invalid");

@@ -29,7 +29,7 @@ fn download(cluster: &Cluster, node: usize, path: &str) -> CommandOutput {
 /// The hash of each architecture's program in a node's install script.
 fn offered(cluster: &Cluster, node: usize) -> BTreeMap<String, String> {
     let script = download(cluster, node, "/install.sh").ok();
-    let words = script.lines().find_map(|line| line.strip_prefix("programs=")).unwrap();
+    let words = script.lines().find_map(|line| line.trim().strip_prefix("programs=")).unwrap();
     let pairs = words.trim_matches('\'').split(' ').map(|word| word.split_once('=').unwrap());
     pairs.map(|(name, sha256)| (name.to_owned(), sha256.to_owned())).collect()
 }
