@@ -1,4 +1,4 @@
-//! The programs for hosts: an admin sets and removes them, while their image is pushed and deleted.
+//! The programs for hosts: an admin sets and removes them, while somebody tries to delete their image.
 
 use super::{
     features::{Feature, TENANT},
@@ -9,7 +9,8 @@ use model::{
     Command, Digest, HostPrograms, InfrastructureCommand, PROGRAMS_APPLICATION, State, Timestamp,
 };
 
-pub(super) const FEATURE: Feature = Feature { name: "programs", request, ..Feature::EMPTY };
+pub(super) const FEATURE: Feature =
+    Feature { name: "programs", found: || vec![push()], request, ..Feature::EMPTY };
 
 pub(super) const IMAGE: Digest = Digest([0x70; 32]);
 
@@ -25,10 +26,7 @@ pub(super) fn push() -> Command {
 
 fn request(rng: &mut Rng, state: &State, _: Timestamp) -> Option<Command> {
     let tenant = name(TENANT);
-    if !state.images.contains(&(tenant.clone(), IMAGE)) {
-        return Some(push());
-    }
-    if rng.permille(400) {
+    if state.host_programs().is_some() && rng.permille(400) {
         return Some(Command::DeleteImage { tenant, digest: IMAGE });
     }
     let architectures = ["aarch64".to_owned()].into();
