@@ -84,13 +84,12 @@ fn certificates_are_renewed_before_they_expire() {
         certificate_contains(&node, "localhost"),
         "other programs still know the node by its names"
     );
-    // The deploy takes more than a third of a certificate's life, and only a request renews that of an operator.
-    std::thread::scope(|scope| {
-        let deploy = scope.spawn(|| loss::deploy(&cluster, "more", "keep_running"));
-        until("another deployment runs", 120, || {
-            cluster.run(&ann, &servers(&cluster), &["-t", "acme", "get", "hosts"]).ok();
-            deploy.is_finished()
-        });
+    // One command with `--wait` could outlast its certificate, and only a new command renews that of an operator.
+    loss::deploy_with(&cluster, "more", &["--on-disconnect", "keep_running"]);
+    until("another deployment runs", 120, || {
+        cluster.run(&ann, &servers(&cluster), &["-t", "acme", "get", "hosts"]).ok();
+        let found = cluster.cli(&["-t", "acme", "get", "deployment", "more", "-o", "json"]).json();
+        found["state"] == "RUNNING"
     });
     an_agent_and_an_operator_come_back(&mut cluster, &ann);
     a_new_administrator_gets_in(&cluster);

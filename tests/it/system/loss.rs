@@ -14,12 +14,16 @@ fn ticks(cluster: &Cluster) -> PathBuf {
 }
 
 pub(crate) fn deploy(cluster: &Cluster, name: &str, policy: &str) -> PathBuf {
+    deploy_with(cluster, name, &["--on-disconnect", policy, "--wait=5m"])
+}
+
+pub(crate) fn deploy_with(cluster: &Cluster, name: &str, flags: &[&str]) -> PathBuf {
     let image = images::ticker(cluster.root(), "1.0.0");
     let folder = ticks(cluster);
     let env = format!("TICKS={}", folder.display());
     let image = image.to_str().unwrap();
-    let flags = ["--cluster", "north", "--env", &env, "--on-disconnect", policy, "--wait=5m"];
     let mut words = vec!["-t", "acme", "deploy", image, "--name", name];
+    words.extend(["--cluster", "north", "--env", &env]);
     words.extend(flags);
     cluster.cli(&words).ok();
     folder
