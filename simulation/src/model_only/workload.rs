@@ -10,7 +10,6 @@ mod metered_hosts;
 mod migrations;
 mod named_volumes;
 mod operations;
-mod programs;
 mod providers;
 mod regions;
 mod releases;

@@ -58,6 +58,7 @@ const STORES: usize = 4;
 /// Time for the stores to run their jobs, and for the change to do its harm, in steps.
 const SETTLE_STEPS: u64 = 400;
 const HARM_STEPS: u64 = 1_200;
+const AGENT_IMAGE: Digest = Digest([0x70; 32]);
 
 fn early() -> Labels {
     [("ring".to_owned(), "early".to_owned())].into()
@@ -105,7 +106,12 @@ fn packages() -> Vec<Command> {
         }
         all.extend([image, stored]);
     }
-    all.into_iter().chain([super::programs::push()]).collect()
+    let [mut agent, _] = package_of(TENANT, 6, 1);
+    if let Command::RegisterImage { digest, application, .. } = &mut agent {
+        (*digest, application.name) = (AGENT_IMAGE, name("muster"));
+        application.artifacts.insert(name("main"), AGENT_IMAGE);
+    }
+    all.into_iter().chain([agent]).collect()
 }
 
 fn deployment(version: &str, strategy: &Strategy, restarts: u32) -> Command {
@@ -166,7 +172,7 @@ fn change(kind: ChangeKind, strategy: &Strategy) -> Command {
         }
         ChangeKind::Reboot => operation(HostAction::Reboot),
         ChangeKind::Update => operation(HostAction::Update),
-        ChangeKind::Upgrade => operation(HostAction::Upgrade(super::programs::IMAGE)),
+        ChangeKind::Upgrade => operation(HostAction::Upgrade(AGENT_IMAGE)),
     }
 }
 

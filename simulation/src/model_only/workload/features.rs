@@ -29,7 +29,6 @@ const FEATURES: &[(Feature, u64)] = &[
     (super::stop_after::FEATURE, 1),
     (super::restores::FEATURE, 1),
     (super::restarts::FEATURE, 1),
-    (super::programs::FEATURE, 1),
 ];
 
 /// The random stream that chooses the seeds. It chooses none that `bugs.json` has for this simulation.
