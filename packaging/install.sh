@@ -21,6 +21,18 @@ check() {
     "$@" >/dev/null
 }
 
+# An earlier agent may not be able to read the folder. The program of `muster host upgrade` counts too.
+check_version() {
+    offered=$("$1" version | cut -d ' ' -f 2)
+    image=$(sed -n 's/^{"image":"sha256:\([0-9a-f]*\)".*/\1/p' "$data/programs/current.json" 2>/dev/null || true)
+    for present in "$program" "$data/programs/$image/muster"; do
+        [ -O "$present" ] || continue
+        version=$("$present" version 2>/dev/null | cut -d ' ' -f 2)
+        [ "$(printf '%s\n' "$version" "$offered" | sort -V | tail -n 1)" = "$offered" ] ||
+            fail "this machine has muster $version, and the line has only $offered: an admin sets that version with \"muster control set-programs\", and prints a new line"
+    done
+}
+
 install_program() {
     # One word for each architecture, such as x86_64=SHA256.
     programs='@PROGRAMS@'
@@ -40,6 +52,7 @@ install_program() {
     echo "$sha256  $new" | sha256sum -c --status || fail 'the download is not the program of the control node: print a new line with "muster host add"'
     chmod 755 "$new"
     "$new" version >/dev/null || fail 'the program does not run on this machine'
+    check_version "$new"
     check "$new"
     sync "$new"
     mv "$new" "$program"

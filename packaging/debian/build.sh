@@ -63,6 +63,7 @@ gzip -9n "$root"/usr/share/man/man1/* "$root/usr/share/doc/muster/changelog"
 # `du` would depend on the file system of the build.
 size=$(find "$root" -type f -printf '%s\n' | awk '{ sum += int(($1 + 1023) / 1024) } END { print sum }')
 install -D -t "$root/DEBIAN" "$here/preinst" "$here/postinst" "$here/prerm" "$here/postrm"
+sed -i "s/@VERSION@/$version/" "$root/DEBIAN/preinst"
 (cd "$root" && find lib usr -type f | sort | xargs md5sum >DEBIAN/md5sums)
 cat >"$root/DEBIAN/control" <<END
 Package: muster

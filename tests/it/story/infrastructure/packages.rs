@@ -88,6 +88,8 @@ fn bare_machine_becomes_a_host() {
     steps.done("the line of `muster host add` makes a host");
     host_takes_an_upgrade(&cluster);
     steps.done("it takes the program of an image, and allows no reboot");
+    later_program_is_not_replaced(&kiosk, &line);
+    steps.done("neither the line nor the package replaces a later program");
     package_takes_over(&cluster, &kiosk);
     steps.done("the package takes over, and its purge keeps the volume");
     uninstall_keeps_volumes(&kiosk, &line);
@@ -125,6 +127,17 @@ fn host_takes_an_upgrade(cluster: &Cluster) {
     run(cluster, &["host", "upgrade", "kiosk-7", "--to", version, "--wait=5m"]).ok();
     let refused = run(cluster, &["host", "reboot", "kiosk-7", "--wait=5m"]);
     assert!(refused.code == 4 && refused.stderr.contains("does not allow"), "{refused:?}");
+}
+
+fn later_program_is_not_replaced(machine: &Machine, line: &str) {
+    let at = format!("cd {DATA}/programs/*/");
+    let later =
+        "mv muster real; printf '#!/bin/sh\\necho muster 0.100.0\\n' >muster; chmod +x muster";
+    machine.sh(&format!("{at}; {later}")).ok();
+    machine.fails(line, "this machine has muster 0.100.0");
+    machine.fails(INSTALL, "was upgraded to 0.100.0");
+    assert!(!machine.has("/usr/bin/muster"));
+    machine.says(&format!("{at}; mv real muster; {IN_CONTACT}"), "in contact");
 }
 
 fn package_takes_over(cluster: &Cluster, machine: &Machine) {
