@@ -162,7 +162,7 @@ fn print(
     }
     if let Some((host, tenant)) = host {
         text += &format!(
-            "If the host is gone for good, tell the control plane: muster host delete {host} --tenant {tenant}\n"
+            "If the host will not return, tell the control plane: muster host delete {host} --tenant {tenant}\n"
         );
     }
     Ok(cli::print_text(&text, global)?)

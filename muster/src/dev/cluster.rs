@@ -154,7 +154,7 @@ impl DevCluster {
         Ok(())
     }
 
-    /// Stops the agents of these hosts for good. Their jobs run until [`DevCluster::stop`].
+    /// Permanently stops the agents of these hosts. Their jobs run until [`DevCluster::stop`].
     pub(crate) async fn stop_agents(&mut self, hosts: &[String]) {
         let leaving: Vec<_> =
             self.agents.extract_if(.., |agent| hosts.contains(&agent.name)).collect();

@@ -168,7 +168,7 @@ fn check_addresses(section: &mut Section, config: &Config) {
         };
         if TcpListener::bind((addr.ip(), 0)).is_err() {
             let remedy = "give the address back to this machine, or move the node: docs/cluster.md";
-            section.failed("ports", &format!("{addr} is no address of this machine"), remedy);
+            section.failed("ports", &format!("{addr} is not an address of this machine"), remedy);
         } else if used.iter().any(is_in_the_way) {
             let message = format!("another program listens at {addr}");
             section.failed("ports", &message, "find it with `ss -ltnp`, and stop it");
@@ -213,7 +213,9 @@ async fn ask_members(
     members.sort_by_key(|member| member.id);
     let ask = async |member: &v1::Member| match dialer.direct_link(&member.peer_addr) {
         Some(link) => link.call(rpc::inspect::GetStatus, v1::GetNodeStatusRequest {}).await,
-        None => Err(LinkError { message: "it is no address".into(), ..LinkError::default() }),
+        None => {
+            Err(LinkError { message: "it is not a valid address".into(), ..LinkError::default() })
+        }
     };
     let answers = join_all(members.iter().map(ask)).await;
     let mut status = v1::ControlPlaneStatus::default();

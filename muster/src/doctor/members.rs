@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 const BACKUP_OLD_MS: u64 = 2 * 86_400_000;
 
 pub(super) const NO_MAJORITY: &str = "start the control nodes that are down, and check their peer \
-    ports; if they are lost for good, see docs/recovery.md";
+    ports; if they are permanently lost, see docs/recovery.md";
 
 pub(super) fn judge(section: &mut Section, status: &v1::ControlPlaneStatus) {
     judge_majority(section, status);
