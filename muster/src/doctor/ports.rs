@@ -108,11 +108,8 @@ impl Dialer {
             return Err((format!("belongs to another control plane, {cluster}"), remedy));
         }
         let no_port = |error: LinkError| {
-            let why = match error.message.as_str() {
-                text if text.contains("CertificateRequired") => "is a peer port".to_owned(),
-                text if text.contains("404 Not Found") => "is a web port".to_owned(),
-                text => format!("does not answer as a client port: {}", without_logins(text)),
-            };
+            let why =
+                format!("does not answer as a client port: {}", without_logins(&error.message));
             (why, NOT_A_NODE)
         };
         let open = |tls| Link::open(&self.network, addr, tls, self.limit).map_err(no_port);

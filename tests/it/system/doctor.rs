@@ -121,7 +121,7 @@ fn check_bare_machine(cluster: &Cluster, empty: &Path) {
         1,
         "failed",
         "client port",
-        "a peer port",
+        "does not answer as a client port",
     );
     let (_held, closed) = closed_port();
     let proxy = format!("http://{}", proxy_to(server.clone()));
