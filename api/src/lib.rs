@@ -29,6 +29,7 @@ pub mod schedule;
 mod secret;
 pub mod selector;
 pub mod status;
+pub mod usage;
 
 pub use network::{
     AcceptConfig, BoxFuture, BoxStream, CallerConnection, GrpcConfig, Incoming, Network, Tcp,
