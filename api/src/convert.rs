@@ -21,6 +21,7 @@ pub mod host;
 mod infrastructure;
 pub mod job;
 mod meta;
+pub mod notifier;
 pub mod object;
 pub mod operation;
 pub mod outcome;

@@ -123,6 +123,24 @@ pub(crate) const SIMPLE_KINDS: &[SimpleKind] = &[
         ],
     },
     SimpleKind {
+        words: &["notifier", "notifiers"],
+        columns: &[
+            NAME,
+            column("TYPE", |notifier| word(&notifier["spec"]["type"])),
+            column("RECEIVER", |notifier| match notifier["spec"]["secret"].as_str() {
+                Some(secret) => format!("secret/{secret}"),
+                None => words(&notifier["spec"]["to"]),
+            }),
+            column("SELECTOR", |notifier| pairs(&notifier["spec"]["selector"])),
+            column("HEALTH", |notifier| words(&notifier["spec"]["health"])),
+            column("FOR", |notifier| {
+                crate::render::duration(crate::render::number(&notifier["spec"]["for_ms"]))
+            }),
+            AGE,
+            column("PROBLEM", |notifier| word(&notifier["problem"])),
+        ],
+    },
+    SimpleKind {
         words: &["region", "regions"],
         columns: &[NAME, column("PARENT", |region| word(&region["spec"]["parent"])), LABELS, AGE],
     },

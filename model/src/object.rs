@@ -3,11 +3,13 @@
 //! All simple kinds share one table, two commands and two events. ARCHITECTURE.md lists the files that a new
 //! kind needs.
 
+mod notifier;
 mod policy;
 mod product;
 mod registry;
 mod secret;
 
+pub use notifier::{AlertHealth, Notifier, NotifierType};
 pub use policy::{Certifiers, PRODUCTION, Policy, PolicyMode};
 pub use product::{Gate, Product, Stage, Subscription, Validator, ValidatorState};
 pub use registry::{Registry, RegistryType};
@@ -102,6 +104,8 @@ kinds! {
     Window = 13: "window", "windows";
     /// Work on the machines of hosts, such as a reboot.
     Operation = 13: "operation", "operations";
+    /// A receiver of alerts.
+    Notifier = 15: "notifier", "notifiers";
 }
 
 impl ObjectKind {

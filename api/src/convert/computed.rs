@@ -30,12 +30,17 @@ pub fn read(state: &State, key: &Key) -> Option<Resource> {
     Some(found)
 }
 
-/// Adds the resources that use a secret, or the problem of a route.
+/// Adds the resources that use a secret, or the problem of a route or notifier.
 pub fn add_to_object(state: &State, users: &SecretUsers, key: &Key, object: &mut v1::Object) {
     if let Key::Object(tenant, kind, name) = key
         && let Some(ObjectSpec::Route(route)) = state.object(tenant, *kind, name)
     {
         object.problem = state.route_problem(tenant, route).unwrap_or_default();
+    }
+    if let Key::Object(tenant, kind, name) = key
+        && let Some(ObjectSpec::Notifier(notifier)) = state.object(tenant, *kind, name)
+    {
+        object.problem = state.notifier_problem(tenant, notifier).unwrap_or_default();
     }
     let spec = object.spec.as_mut().and_then(|spec| spec.spec.as_mut());
     if let (Key::Object(_, _, name), Some(v1::object_spec::Spec::Secret(secret))) = (key, spec) {

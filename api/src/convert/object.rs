@@ -28,6 +28,7 @@ fn spec_to_proto(spec: &ObjectSpec) -> v1::ObjectSpec {
         ObjectSpec::Task(task) => Spec::Task(super::task::to_proto(task)),
         ObjectSpec::Database(database) => Spec::Database(super::database::to_proto(database)),
         ObjectSpec::Route(route) => Spec::Route(super::route::to_proto(route)),
+        ObjectSpec::Notifier(notifier) => Spec::Notifier(super::notifier::to_proto(notifier)),
         ObjectSpec::Region(region) => {
             Spec::Region(v1::RegionSpec { parent: region.parent.as_ref().map(Name::to_string) })
         }
@@ -58,6 +59,7 @@ fn spec_from_proto(spec: Option<v1::ObjectSpec>) -> FieldResult<ObjectSpec> {
         Spec::Task(task) => super::task::from_proto(task).map(ObjectSpec::Task),
         Spec::Database(database) => super::database::from_proto(database).map(ObjectSpec::Database),
         Spec::Route(route) => super::route::from_proto(route).map(ObjectSpec::Route),
+        Spec::Notifier(notifier) => super::notifier::from_proto(notifier).map(ObjectSpec::Notifier),
         Spec::Region(region) => Ok(ObjectSpec::Region(model::Region {
             parent: field::optional_name("parent", region.parent.as_deref())?,
         })),
@@ -77,6 +79,7 @@ pub fn with_defaults(spec: Option<v1::ObjectSpec>) -> Option<v1::ObjectSpec> {
         Ok(
             read @ (ObjectSpec::Task(_)
             | ObjectSpec::Database(_)
+            | ObjectSpec::Notifier(_)
             | ObjectSpec::Route(_)
             | ObjectSpec::Site(_)
             | ObjectSpec::Window(_)

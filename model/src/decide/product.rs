@@ -60,6 +60,7 @@ impl Decision<'_> {
                 }
             }
             ObjectSpec::Route(route) => self.state.check_route(tenant, name, route),
+            ObjectSpec::Notifier(_) => self.state.check_notifiers(tenant, name),
             ObjectSpec::Policy(_) if name.as_str() != PRODUCTION => Err(Code::ObjectField
                 .reject(format!("a tenant has one policy, named {PRODUCTION}"))
                 .at("name")),
@@ -112,6 +113,7 @@ impl Decision<'_> {
             | ObjectSpec::Window(_)
             | ObjectSpec::Operation(_) => self.infrastructure_changed(tenant, row)?,
             ObjectSpec::Registry(_)
+            | ObjectSpec::Notifier(_)
             | ObjectSpec::Secret(_)
             | ObjectSpec::Task(_)
             | ObjectSpec::Database(_)

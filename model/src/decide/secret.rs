@@ -118,7 +118,13 @@ impl Decision<'_> {
                 .find(|(_, name, key)| values.contains(&(name.clone(), key.clone())))
                 .map(|(user, _, key)| (key, user.to_string()))
         };
-        in_deployment.or_else(in_task).or_else(|| {
+        let in_notifier = || {
+            let (_, key) = values.iter().find(|(_, key)| key == crate::Notifier::URL_KEY)?;
+            let mut notifiers = self.state.notifiers(tenant);
+            let (name, _) = notifiers.find(|(_, own)| own.secret.as_ref() == Some(secret))?;
+            Some((key.clone(), format!("notifiers/{name}")))
+        };
+        in_deployment.or_else(in_task).or_else(in_notifier).or_else(|| {
             let logs_in = |key: &&String| matches!(key.as_str(), "username" | "password");
             let key = values.iter().map(|(_, key)| key).find(logs_in)?;
             let users = self.state.users_of_secrets(tenant).remove(secret)?;

@@ -215,6 +215,11 @@ impl State {
         for (user, secret, _) in self.secrets_of_tasks(tenant) {
             users.entry(secret).or_default().insert(user.to_string());
         }
+        for (name, notifier) in self.notifiers(tenant) {
+            if let Some(secret) = &notifier.secret {
+                users.entry(secret.clone()).or_default().insert(format!("notifiers/{name}"));
+            }
+        }
         for (name, route) in self.routes(tenant) {
             if let Some(secret) = &route.tls_secret {
                 users.entry(secret.clone()).or_default().insert(format!("routes/{name}"));

@@ -31,6 +31,7 @@ const MANIFESTS: &str = r#"
 --- {apiVersion: muster/v1, kind: Site, metadata: {name: store}, spec: {region: north}}
 --- {apiVersion: muster/v1, kind: Window, metadata: {name: night}, spec: {region: north, schedule: "0 2 * * *", duration: 2h}}
 --- {apiVersion: muster/v1, kind: Registry, metadata: {name: main}, spec: {address: "localhost:1", credentials: login}}
+--- {apiVersion: muster/v1, kind: Notifier, metadata: {name: chat}, spec: {type: webhook, secret: api, for: 1d}}
 --- {apiVersion: muster/v1, kind: Route, metadata: {name: cart}, spec: {host: shop.example.com, deployment: shop, application: ticker}}
 --- {apiVersion: muster/v1, kind: Policy, metadata: {name: production}}
 --- {apiVersion: muster/v1, kind: Database, metadata: {name: shop}, spec: {targets: {clusters: [edge]}, server: {address: "localhost:1"},

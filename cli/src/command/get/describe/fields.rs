@@ -70,7 +70,10 @@ pub(super) fn simple(resource: &Value) -> String {
         line("Problem", word(&resource["problem"])),
     ];
     let fields = resource["spec"].as_object().into_iter().flatten();
-    lines.extend(fields.map(|(field, value)| (title(field), text(value))));
+    lines.extend(fields.map(|(field, value)| match field.strip_suffix("_ms") {
+        Some(name) => (title(name), crate::render::duration(number(value))),
+        None => (title(field), text(value)),
+    }));
     lines.push(line("Next", text(&resource["upcoming"])));
     lines.extend(envelope(resource));
     aligned(lines)
