@@ -6,13 +6,21 @@
 
 mod ages;
 mod backups;
+mod egress;
 pub mod foreign;
+mod kv;
+mod mail;
+mod pages;
 mod sessions;
 mod source;
 mod watch;
 mod web;
 
 pub use backups::BackupsConfig;
+pub use egress::EgressConfig;
+pub use kv::KvConfig;
+pub use mail::{MailConfig, MailTls};
+pub use pages::PagesConfig;
 pub use sessions::SessionsConfig;
 pub use source::{load, to_toml};
 pub use watch::WatchConfig;
@@ -49,6 +57,10 @@ pub struct Config {
     pub watch: WatchConfig,
     /// The web port.
     pub web: WebConfig,
+    /// The addresses that notifiers and registries may have.
+    pub egress: EgressConfig,
+    /// The relay for alerts by mail.
+    pub mail: MailConfig,
     /// Connections of clients and agents.
     #[serde(with = "foreign::Wire")]
     pub client_wire: api::network::GrpcConfig,
@@ -225,42 +237,6 @@ impl LeaseConfig {
     }
 }
 
-/// Pages of lists. Their default and maximum size are part of the API: 50 and 500 rows.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct PagesConfig {
-    /// Revisions whose state is kept for the next pages of lists.
-    pub forks_max: usize,
-    /// The state of a revision is kept this long after its last page, in ms.
-    pub fork_ms: u64,
-}
-
-impl Default for PagesConfig {
-    fn default() -> Self {
-        Self { forks_max: 64, fork_ms: 60_000 }
-    }
-}
-
-/// The store with the materialised state.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct KvConfig {
-    /// Memory for cached pages, in bytes.
-    pub cache_bytes: u64,
-    /// Most callers that wait for a sync.
-    pub sync_waiters_max: usize,
-    /// Number of damaged stores kept for inspection.
-    pub aside_max: usize,
-    /// Timeout for the lock of the directory, in ms.
-    pub lock_wait_ms: u64,
-}
-
-impl Default for KvConfig {
-    fn default() -> Self {
-        Self { cache_bytes: 16 << 20, sync_waiters_max: 4_096, aside_max: 1, lock_wait_ms: 2_000 }
-    }
-}
-
 /// An error in the configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
@@ -382,6 +358,8 @@ impl Config {
         if self.server.token_ttl_ms > self.server.token_ttl_max_ms {
             return Err(refused("server.token_ttl_ms", "it must not exceed token_ttl_max_ms"));
         }
+        self.egress.check()?;
+        self.mail.check()?;
         self.web.check(&self.node)?;
         self.check_ages()
     }

@@ -10,6 +10,7 @@ mod artifacts;
 mod changes;
 pub mod config;
 mod context;
+mod egress;
 mod fleet;
 mod journal;
 mod keys;

@@ -79,9 +79,10 @@ impl DevCluster {
                 format!("web.anonymous={}", node::FIRST_OPERATOR),
             ];
             let ui = self.ui.as_ref().map(|folder| format!("web.ui={}", folder.display()));
-            words.extend(
-                web.into_iter().chain(ui).flat_map(|setting| ["--set".to_owned(), setting]),
-            );
+            // People try alerts with a receiver on their own machine.
+            let egress = r#"egress.allow.*=["127.0.0.0/8", "::1"]"#.to_owned();
+            let settings = web.into_iter().chain(ui).chain([egress]);
+            words.extend(settings.flat_map(|setting| ["--set".to_owned(), setting]));
             if !known && n == 1 {
                 words.push("--bootstrap".into());
             } else if !known {

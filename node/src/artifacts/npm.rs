@@ -46,7 +46,7 @@ pub(crate) struct NpmStore<L: Ledger, D: Disk> {
     /// Memory for audits that wait for other registries.
     audits: Arc<FairPool>,
     recall: recall::Recall,
-    client: Mutex<Option<(String, reqwest::Client)>>,
+    client: Mutex<Option<(String, Arc<super::upstream::UpstreamClient>)>>,
 }
 
 /// A package, and a caller that may use it.

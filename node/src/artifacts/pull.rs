@@ -151,7 +151,8 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         let login = place.credentials.as_ref().map(|secret| self.login(tenant, secret));
         let login = login.transpose()?;
         let http = &self.inner.config.http_registries;
-        let upstream = Upstream::new(place.clone(), login, http).map_err(of_upstream)?;
+        let filter = crate::egress::EgressFilter::for_registries(&self.inner.context, tenant);
+        let upstream = Upstream::new(place.clone(), login, http, filter).map_err(of_upstream)?;
         let repository = copied_to(&place).ok_or_else(|| {
             errors::field("reference", "the image's name is too long", "use a shorter one")
         })?;

@@ -1,11 +1,14 @@
 //! A client of other registries, such as Docker Hub.
 
+mod client;
 mod http;
 pub(super) mod location;
 
-pub(super) use http::{ATTEMPTS, check_scheme, client, failed, follow, host_of, pause_after, send};
+pub(super) use client::UpstreamClient;
+pub(super) use http::{ATTEMPTS, check_scheme, failed, follow, host_of, pause_after, send};
 pub(super) use location::UpstreamLocation;
 
+use crate::egress::EgressFilter;
 use artifact::{
     Digest,
     container::DOCUMENT_BYTES_MAX,
@@ -13,7 +16,7 @@ use artifact::{
 };
 use location::{host, repository, root, url};
 use reqwest::{
-    Client, Response, StatusCode, Url,
+    Method, Response, StatusCode, Url,
     header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderName, LINK, RANGE, WWW_AUTHENTICATE},
 };
 use std::{collections::BTreeMap, sync::Mutex};
@@ -66,7 +69,7 @@ pub(super) type Login = (String, String);
 
 /// One repository of another registry.
 pub(super) struct Upstream {
-    client: Client,
+    client: UpstreamClient,
     place: UpstreamLocation,
     login: Option<Login>,
     /// The hosts that may be asked without HTTPS.
@@ -81,6 +84,7 @@ impl Upstream {
         mut place: UpstreamLocation,
         login: Option<Login>,
         http: &[String],
+        filter: EgressFilter,
     ) -> Result<Self, UpstreamError> {
         // A password is sent without HTTPS only to an address that says so.
         if login.is_none()
@@ -99,7 +103,7 @@ impl Upstream {
             );
             return Err(UpstreamError::Failed { registry: place.registry, problem });
         }
-        let client = client(&place.registry, &place.ca)?;
+        let client = UpstreamClient::new(&place.registry, &place.ca, filter)?;
         Ok(Self { client, place, login, http: http.to_vec(), proof: Mutex::default() })
     }
 
@@ -237,11 +241,13 @@ impl Upstream {
             let allowed = if is_secure { check_scheme(&url, &self.http) } else { Ok(()) };
             let proof =
                 proof.clone().filter(|_| url.origin() == own).map(|proof| (AUTHORIZATION, proof));
-            let headers = headers.iter().cloned().chain(proof);
-            let request = headers
-                .fold(self.client.get(url), |request, (name, value)| request.header(name, value));
+            let headers: Vec<_> = headers.iter().cloned().chain(proof).collect();
             async move {
                 allowed?;
+                let mut request = Box::pin(self.client.request(Method::GET, url)).await?;
+                for (name, value) in headers {
+                    request = request.header(name, value);
+                }
                 send(registry, request).await
             }
         };
@@ -315,7 +321,7 @@ mod tests {
         let http = ["reg.local:5000".to_owned()];
         let address = |login| {
             let place = place("reg.local:5000/charts/web");
-            Upstream::new(place, login, &http).unwrap().place.address
+            Upstream::new(place, login, &http, EgressFilter::default()).unwrap().place.address
         };
         assert_eq!(address(None), "http://reg.local:5000");
         assert_eq!(address(Some(("ann".into(), "hush".into()))), "https://reg.local:5000");
@@ -363,9 +369,36 @@ mod tests {
             address: format!("http://{registry}"),
             ..place(&format!("{registry}/web"))
         };
-        let upstream =
-            Upstream::new(place, Some(("ann".into(), "hush".into())), &[registry]).unwrap();
+        let upstream = Upstream::new(
+            place,
+            Some(("ann".into(), "hush".into())),
+            &[registry],
+            EgressFilter::default(),
+        )
+        .unwrap();
         assert_eq!(upstream.blob(&Digest::of(b""), 0).await.unwrap().url().path(), "/second");
+    }
+
+    #[tokio::test]
+    async fn redirect_of_a_confined_tenant_needs_an_exception_too() {
+        let storage = serve(|_| "200 OK".to_owned()).await;
+        let by_name = storage.replace("127.0.0.1", "localhost");
+        for target in [storage.clone(), by_name] {
+            let registry =
+                serve(move |_| format!("307 Moved\r\nLocation: http://{target}/blob")).await;
+            let get = async |allowed: &[&String]| {
+                let exceptions =
+                    allowed.iter().filter_map(|text| crate::egress::Exception::parse(text));
+                let filter = EgressFilter::strict(exceptions.collect(), Vec::new());
+                let (place, http) = (place(&format!("{registry}/web")), [registry.clone()]);
+                let upstream = Upstream::new(place, None, &http, filter).unwrap();
+                upstream.blob(&Digest::of(b""), 0).await
+            };
+            get(&[&registry, &storage]).await.unwrap();
+            let error = get(&[&registry]).await.unwrap_err();
+            assert!(matches!(error, UpstreamError::Failed { .. }), "{error}");
+            assert!(error.to_string().contains("[egress.allow]"), "{error}");
+        }
     }
 
     #[test]
@@ -392,7 +425,13 @@ mod tests {
     #[tokio::test]
     async fn unreadable_page_of_tags_is_an_error() {
         let registry = serve(|_| "200 OK".to_owned()).await;
-        let upstream = Upstream::new(place(&format!("{registry}/web")), None, &[registry]).unwrap();
+        let upstream = Upstream::new(
+            place(&format!("{registry}/web")),
+            None,
+            &[registry],
+            EgressFilter::default(),
+        )
+        .unwrap();
         let error = upstream.tags().await.unwrap_err();
         assert!(matches!(error, UpstreamError::Failed { .. }), "{error}");
         assert!(error.to_string().contains("its list of tags cannot be read: "), "{error}");

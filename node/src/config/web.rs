@@ -11,6 +11,8 @@ pub struct WebConfig {
     /// `host:port` to listen on; empty means the host of `node.client_addr` and its port plus 2, `none` closes the
     /// port.
     pub addr: String,
+    /// The address at which people reach the web port, such as that of a proxy; empty means the port's own.
+    pub public_url: String,
     /// File with a certificate chain (PEM), instead of the node's certificate.
     pub certificate: PathBuf,
     /// File with its key (PEM).
@@ -38,6 +40,7 @@ impl Default for WebConfig {
     fn default() -> Self {
         Self {
             addr: String::new(),
+            public_url: String::new(),
             certificate: PathBuf::new(),
             key: PathBuf::new(),
             tls: true,
@@ -86,6 +89,9 @@ impl WebConfig {
         if let Some((setting, _)) = positive.iter().find(|(_, value)| *value == 0) {
             return Err(refused(setting, "it must be above 0"));
         }
+        if !self.public_url.is_empty() && !is_plain_url(&self.public_url) {
+            return Err(refused("web.public_url", "it must look like https://muster.example.com"));
+        }
         if self.certificate.as_os_str().is_empty() != self.key.as_os_str().is_empty() {
             return Err(refused("web.key", "certificate and key must be set together"));
         }
@@ -100,6 +106,14 @@ impl WebConfig {
         }
         Ok(())
     }
+}
+
+/// Whether a text is the address of a web server, to which a path can be added.
+fn is_plain_url(text: &str) -> bool {
+    let is_plain = |letter: char| letter.is_ascii_graphic() && !"?#@<>|\"".contains(letter);
+    (text.starts_with("https://") || text.starts_with("http://"))
+        && text.chars().all(is_plain)
+        && reqwest::Url::parse(text).is_ok()
 }
 
 /// Whether only this machine reaches an address `host:port`.

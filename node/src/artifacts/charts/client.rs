@@ -7,12 +7,13 @@ use crate::artifacts::{
     Artifacts, aside,
     pull::{PullProgress, of_upstream},
     spool::of_io,
-    upstream::{self, UpstreamError, host_of, location},
+    upstream::{self, UpstreamClient, UpstreamError, host_of, location},
 };
+use crate::egress::EgressFilter;
 use consensus::Ledger;
 use futures::TryStreamExt;
 use model::{Name, RegistryType, Rejection, rejection::Code};
-use reqwest::{Response, StatusCode, Url};
+use reqwest::{Method, Response, StatusCode, Url};
 use std::{io::Read, sync::atomic::Ordering};
 use storage::Disk;
 use tonic::Status;
@@ -90,7 +91,10 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         let registry = registry
             .filter(|registry| url.scheme() == "https" || registry.address.starts_with("http://"));
         let ca = registry.as_ref().map_or("", |registry| registry.ca.as_str());
-        let mut request = upstream::client(&host, ca).map_err(of_upstream)?.get(url.clone());
+        let filter = EgressFilter::for_registries(&self.inner.context, tenant);
+        let client = UpstreamClient::new(&host, ca, filter).map_err(of_upstream)?;
+        let mut request =
+            Box::pin(client.request(Method::GET, url.clone())).await.map_err(of_upstream)?;
         if let Some(secret) = registry.and_then(|registry| registry.credentials) {
             let (user, password) = self.login(tenant, &secret)?;
             request = request.basic_auth(user, Some(password));

@@ -119,8 +119,9 @@ impl<L: Ledger, D: Disk> NpmStore<L, D> {
         kind: AuditKind,
         request: Bytes,
     ) -> Result<Option<TempFile>, Status> {
-        let post =
-            self.upstream_request(tenant, registry, Method::POST, url_in(registry, kind.path())?)?;
+        let post = self
+            .upstream_request(tenant, registry, Method::POST, url_in(registry, kind.path())?)
+            .await?;
         let response = post.header(CONTENT_TYPE, "application/json").body(request).send().await;
         let response =
             response.map_err(|error| failed(registry, upstream::failed("its audit", &error)))?;

@@ -5,13 +5,15 @@ use super::NpmStore;
 use crate::artifacts::{
     lock,
     spool::TempFile,
-    upstream::{self, UpstreamError, host_of, location},
+    upstream::{self, UpstreamClient, UpstreamError, host_of, location},
 };
+use crate::egress::EgressFilter;
 use artifact::npm::TARBALL_BYTES_MAX;
 use consensus::Ledger;
 use futures::TryStreamExt;
 use model::{Name, Registry};
 use reqwest::{Method, RequestBuilder, Response, StatusCode, Url, header::ACCEPT};
+use std::sync::Arc;
 use storage::Disk;
 use tonic::Status;
 
@@ -35,7 +37,7 @@ impl<L: Ledger, D: Disk> NpmStore<L, D> {
     ) -> Result<Option<(TempFile, u64)>, Status> {
         let get = |url: Url| async move {
             let host = host_of(&url);
-            let request = self.upstream_request(tenant, registry, Method::GET, url)?;
+            let request = self.upstream_request(tenant, registry, Method::GET, url).await?;
             upstream::send(&host, request).await.map_err(|error| failed(registry, error))
         };
         let response = upstream::follow(url, get).await?;
@@ -68,7 +70,7 @@ impl<L: Ledger, D: Disk> NpmStore<L, D> {
     }
 
     /// A request that follows no redirect.
-    pub(super) fn upstream_request(
+    pub(super) async fn upstream_request(
         &self,
         tenant: &Name,
         registry: &Registry,
@@ -81,9 +83,13 @@ impl<L: Ledger, D: Disk> NpmStore<L, D> {
         _ = url.set_username("");
         _ = url.set_password(None);
         let is_own = url.origin() == url_in(registry, "")?.origin();
-        let client =
-            self.client(&host_of(&url), &registry.ca).map_err(|error| failed(registry, error))?;
-        let request = client.request(method, url).header(ACCEPT, "application/json, */*");
+        let client = self
+            .client(tenant, &host_of(&url), &registry.ca)
+            .map_err(|error| failed(registry, error))?;
+        let request = Box::pin(client.request(method, url)).await;
+        let request = request
+            .map_err(|error| failed(registry, error))?
+            .header(ACCEPT, "application/json, */*");
         let Some(secret) = registry.credentials.as_ref().filter(|_| is_own) else {
             return Ok(request);
         };
@@ -101,12 +107,23 @@ impl<L: Ledger, D: Disk> NpmStore<L, D> {
         Ok(request.bearer_auth(token))
     }
 
-    /// An install asks for hundreds of files, so the client of the last certificates keeps its connections.
-    fn client(&self, host: &str, ca: &str) -> Result<reqwest::Client, UpstreamError> {
+    /// An install asks for hundreds of files, so the client of the last certificates and filter keeps its connections.
+    fn client(
+        &self,
+        tenant: &Name,
+        host: &str,
+        ca: &str,
+    ) -> Result<Arc<UpstreamClient>, UpstreamError> {
+        let filter = EgressFilter::for_registries(&self.artifacts.inner.context, tenant);
         let mut last = lock(&self.client);
         match &*last {
-            Some((trusted, client)) if trusted == ca => Ok(client.clone()),
-            _ => Ok(last.insert((ca.to_owned(), upstream::client(host, ca)?)).1.clone()),
+            Some((trusted, client)) if trusted == ca && client.has_filter(&filter) => {
+                Ok(client.clone())
+            }
+            _ => {
+                let client = Arc::new(UpstreamClient::new(host, ca, filter)?);
+                Ok(last.insert((ca.to_owned(), client)).1.clone())
+            }
         }
     }
 }

@@ -1,14 +1,13 @@
-//! Requests to other registries and repositories: trust, retries and redirects.
+//! Requests to other registries and repositories: retries and redirects.
 
-use super::{UpstreamError, location};
+use super::{UpstreamError, client::refused, location};
+use crate::egress::Refusal;
 use reqwest::{
-    Client, RequestBuilder, Response, StatusCode, Url,
+    RequestBuilder, Response, StatusCode, Url,
     header::{LOCATION, RETRY_AFTER},
-    redirect::Policy,
 };
 use std::{error::Error, time::Duration};
 
-const CONNECT: Duration = Duration::from_secs(10);
 const REDIRECTS_MAX: usize = 10;
 /// Attempts of a request that gets 429 or 5xx.
 pub(in crate::artifacts) const ATTEMPTS: u32 = 5;
@@ -16,20 +15,6 @@ pub(in crate::artifacts) const ATTEMPTS: u32 = 5;
 const FIRST_PAUSE: Duration = Duration::from_millis(500);
 /// A registry that asks for a longer wait is not tried again.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
-
-/// A client that trusts the certificates `ca` too.
-pub(in crate::artifacts) fn client(registry: &str, ca: &str) -> Result<Client, UpstreamError> {
-    let tls = identity::registry_config(ca)
-        .map_err(|problem| UpstreamError::Failed { registry: registry.to_owned(), problem })?;
-    Client::builder()
-        .use_preconfigured_tls(tls)
-        .redirect(Policy::none())
-        .connect_timeout(CONNECT)
-        .read_timeout(CONNECT * 6)
-        .user_agent(concat!("muster/", env!("CARGO_PKG_VERSION")))
-        .build()
-        .map_err(|error| failed(registry, &error))
-}
 
 /// `host[:port]`, without the login that a URL may have.
 pub(in crate::artifacts) fn host_of(url: &Url) -> String {
@@ -84,9 +69,12 @@ pub(in crate::artifacts) async fn send(
 
 /// The innermost cause: the outer ones name the URL, which may have a token.
 pub(in crate::artifacts) fn failed(registry: &str, error: &reqwest::Error) -> UpstreamError {
-    let mut cause: &dyn Error = error;
+    let mut cause: &(dyn Error + 'static) = error;
     while let Some(next) = cause.source() {
         cause = next;
+    }
+    if let Some(refusal) = cause.downcast_ref::<Refusal>() {
+        return refused(registry, *refusal);
     }
     let problem = match error.source() {
         Some(_) => cause.to_string(),
