@@ -61,10 +61,16 @@ pub const INVALID_OPTION: &str = "INVALID_OPTION";
 pub const IMAGE_FETCHING: &str = "IMAGE_FETCHING";
 /// FAILED_PRECONDITION: an agent could not export or import a volume.
 pub const VOLUME_FAILED: &str = "VOLUME_FAILED";
+/// FAILED_PRECONDITION: the receiver of a notifier did not accept a test.
+pub const NOTIFIER_FAILED: &str = "NOTIFIER_FAILED";
+/// RESOURCE_EXHAUSTED: a tenant has tested its notifiers too often.
+pub const TOO_MANY_TESTS: &str = "TOO_MANY_TESTS";
 
 /// All of the above.
 pub const REASONS: &[&str] = &[
     VOLUME_FAILED,
+    NOTIFIER_FAILED,
+    TOO_MANY_TESTS,
     INVALID_MANIFEST,
     INVALID_OPTION,
     IMAGE_FETCHING,

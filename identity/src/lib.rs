@@ -42,7 +42,7 @@ pub use crate::error::{Error, PEM_BYTES_MAX};
 pub use crate::principal::{IDENTITY_BYTES_MAX, Identity, Principal, PrincipalError};
 pub use crate::registry_trust::registry_config;
 pub use crate::rotating_certificate::RotatingCertificate;
-pub use crate::sealing::{SealingKey, SealingKeys};
+pub use crate::sealing::{SealingKey, SealingKeys, hmac_sha256};
 pub use crate::secret::Secret;
 pub use crate::served_certificate::ServedCertificate;
 pub use crate::tls::{

@@ -41,6 +41,11 @@ impl SealingKeys {
     }
 }
 
+/// The HMAC-SHA256 of a message.
+pub fn hmac_sha256(key: &[u8], message: &[u8]) -> Vec<u8> {
+    hmac::sign(&hmac::Key::new(HMAC_SHA256, key), message).as_ref().to_vec()
+}
+
 fn info<'a>(purpose: &'a str, name: &[&'a str]) -> Vec<&'a [u8]> {
     let parts = name.iter().flat_map(|part| [SEPARATOR, part.as_bytes()]);
     std::iter::once(purpose.as_bytes()).chain(parts).collect()

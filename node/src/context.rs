@@ -73,6 +73,17 @@ impl<L: Ledger> NodeContext<L> {
         self.web.get().cloned().unwrap_or_default()
     }
 
+    /// The address of the console for people, which ends with `/ui/`; `None` if none is known.
+    pub(crate) fn console_url(&self) -> Option<String> {
+        let web = &self.config.web;
+        if !web.public_url.is_empty() {
+            let root = web.public_url.trim_end_matches('/').trim_end_matches("/ui");
+            return Some(format!("{root}/ui/"));
+        }
+        let scheme = if web.tls { "https" } else { "http" };
+        self.web.get().map(|address| format!("{scheme}://{address}/ui/"))
+    }
+
     /// A fork of the local state, and the time that a command would have now.
     pub(crate) fn fork(&self) -> (State, Timestamp) {
         self.ledger.read(|state| (state.clone(), state.time_at(self.clock.now())))

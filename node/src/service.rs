@@ -27,6 +27,7 @@ pub(crate) mod jobs;
 pub(crate) mod join;
 pub(crate) mod logs;
 pub(crate) mod nodes;
+pub(crate) mod notifiers;
 pub(crate) mod objects;
 pub(crate) mod packages;
 pub(crate) mod peer_artifacts;

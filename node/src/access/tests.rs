@@ -155,6 +155,7 @@ fn has_no_other_end(path: &str) -> bool {
         "Tasks/",
         "Databases/",
         "Routes/",
+        "Notifiers/",
         "Infrastructure/Retry",
         "Volumes/D",
         "Volumes/U",

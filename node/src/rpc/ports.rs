@@ -93,6 +93,7 @@ pub(crate) fn client_routes<L: Ledger>(
         role_bindings_server::RoleBindingsServer(RoleBindings(resources.clone())),
         tokens_server::TokensServer(Tokens(resources.clone())),
         nodes_server::NodesServer(Nodes(resources.clone())),
+        notifiers_server::NotifiersServer(service::notifiers::Notifiers::new(context.clone())),
         apply_server::ApplyServer(Apply(resources.clone(), changes)),
         logs_server::LogsServer(Logs(sessions.clone(), fleet.clone())),
         events_server::EventsServer(service::events::Events(fleet.clone())),

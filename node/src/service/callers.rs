@@ -75,7 +75,7 @@ impl<L: Ledger> Service for Callers<L> {
                 "run `muster ui`, or paste the API token into the console",
             )));
         }
-        let Some(address) = context.web.get() else {
+        let Some(console) = context.console_url() else {
             return Err(rejected(bad_field(
                 "",
                 "this control node has no open web port",
@@ -84,9 +84,8 @@ impl<L: Ledger> Service for Callers<L> {
         };
         let link = SignIn { name: operator(&call.caller)?.clone(), link: true, parent: None };
         let (token, expires_at) = sign_in::create(context, link, None, call.deadline).await?;
-        let scheme = if context.config.web.tls { "https" } else { "http" };
         Ok(Response::new(v1::SignInLink {
-            url: format!("{scheme}://{address}/ui/#code={token}"),
+            url: format!("{console}#code={token}"),
             expires_at: convert::time_to_proto(expires_at),
         }))
     }

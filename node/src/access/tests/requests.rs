@@ -38,6 +38,7 @@ pub(super) async fn call(
         "Volumes" => volumes(path, channel).await,
         "Tasks" | "Databases" => content::tasks(path, channel).await,
         "Programs" => content::programs(path, channel).await,
+        "Notifiers" => content::notifiers(channel).await,
         "Infrastructure" => content::infrastructure(path, channel).await,
         "Routes" => content::routes(channel).await,
         "Catalog" => catalog(path, channel).await,

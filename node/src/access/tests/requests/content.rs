@@ -271,6 +271,11 @@ pub(super) async fn infrastructure(path: &str, channel: Channel) -> Result<(), S
     ask!(channel, infrastructure_client::InfrastructureClient.retry_operation(asked))
 }
 
+pub(super) async fn notifiers(channel: Channel) -> Result<(), Status> {
+    let asked = v1::TestNotifierRequest { resource: "tenants/acme/notifiers/missing".to_owned() };
+    ask!(channel, notifiers_client::NotifiersClient.test(asked))
+}
+
 pub(super) async fn routes(channel: Channel) -> Result<(), Status> {
     let asked = v1::ResolveRouteRequest {
         tenant: "acme".to_owned(),

@@ -1,0 +1,134 @@
+//! Sends test alerts.
+
+use super::{rejected, unknown};
+use crate::{
+    NodeContext,
+    alerts::{
+        message::{Alert, Message, TEST_KEY},
+        send::{SendError, network_sender},
+    },
+    rpc::grpc_status::rejection,
+};
+use api::{
+    reason::{NOTIFIER_FAILED, TOO_MANY_TESTS, bad_field},
+    v1::{self, notifiers_server::Notifiers as Service},
+};
+use consensus::Ledger;
+use model::{AlertHealth, Class, Key, Name, ObjectKind};
+use std::{
+    sync::{Mutex, PoisonError},
+    time::Duration,
+};
+use tokio::time::{Instant, timeout_at};
+use tonic::{Request, Response, Status};
+
+/// Tests of one tenant within [`TESTS_PERIOD`]. More would flood a mailbox, or scan a network.
+const TESTS_MAX: usize = 10;
+const TESTS_PERIOD: Duration = Duration::from_secs(60);
+
+pub(crate) struct Notifiers<L: Ledger> {
+    context: NodeContext<L>,
+    recent: RecentTests,
+}
+
+/// The tenant and the time of each test of the last period.
+#[derive(Default)]
+struct RecentTests(Mutex<Vec<(Name, Instant)>>);
+
+impl RecentTests {
+    fn admits(&self, tenant: &Name) -> bool {
+        let mut tests = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        tests.retain(|(_, at)| at.elapsed() < TESTS_PERIOD);
+        let has_room = tests.iter().filter(|(of, _)| of == tenant).count() < TESTS_MAX;
+        if has_room {
+            tests.push((tenant.clone(), Instant::now()));
+        }
+        has_room
+    }
+}
+
+impl<L: Ledger> Notifiers<L> {
+    pub(crate) fn new(context: NodeContext<L>) -> Self {
+        Self { context, recent: RecentTests::default() }
+    }
+
+    fn message(&self, tenant: &Name, notifier: &Name) -> Message {
+        let (now, node) = (self.context.clock.now(), self.context.node_id.0);
+        let alert = Alert {
+            key: TEST_KEY.to_owned(),
+            health: AlertHealth::Degraded,
+            title: format!("Test of the notifier {notifier}"),
+            text: "An operator asked for this message. Nothing is wrong.".to_owned(),
+            cases: 0,
+            clusters: 0,
+            shared_labels: Vec::new(),
+            examples: Vec::new(),
+            began_at: now,
+            ended_at: None,
+            link: String::new(),
+        };
+        Message {
+            id: Message::id_of([format!("{TEST_KEY}/{tenant}/{notifier}/{node}/{}", now.0)]),
+            tenant: tenant.clone(),
+            notifier: notifier.clone(),
+            alerts: vec![alert],
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl<L: Ledger> Service for Notifiers<L> {
+    async fn test(
+        &self,
+        request: Request<v1::TestNotifierRequest>,
+    ) -> Result<Response<v1::TestNotifierResponse>, Status> {
+        let context = &self.context;
+        let call = context.granted_in_tenant(request).await?;
+        let key = api::resource::parse("resource", &call.request.resource).map_err(rejected)?;
+        let Key::Object(tenant, ObjectKind::Notifier, name) = &key else {
+            let remedy = "write tenants/TENANT/notifiers/NAME";
+            return Err(rejected(bad_field("resource", "the resource is not a notifier", remedy)));
+        };
+        // The secret may have been set a moment ago, at another node.
+        context.linearize(call.deadline).await?;
+        let notifier = context.ledger.read(|state| state.notifier(tenant, name).cloned());
+        let notifier = notifier.ok_or_else(|| rejected(unknown(&key)))?;
+        if !self.recent.admits(tenant) {
+            let text = format!("the tenant has had {TESTS_MAX} tests within a minute");
+            let remedy = "wait a minute";
+            return Err(rejected(rejection(
+                Class::ResourceExhausted,
+                TOO_MANY_TESTS,
+                &text,
+                remedy,
+            )));
+        }
+        let (sender, message) = (network_sender(context), self.message(tenant, name));
+        let sent = timeout_at(call.deadline, sender.send(&notifier, &message)).await;
+        let sent = sent.unwrap_or_else(|_| {
+            let remedy = "check that the control nodes reach it";
+            Err(SendError::new("the receiver did not answer in time", remedy))
+        });
+        sent.map_err(|error| {
+            let text = format!("notifier {name} failed: {}", error.text);
+            rejected(rejection(Class::FailedPrecondition, NOTIFIER_FAILED, &text, &error.remedy))
+        })?;
+        let node_id = context.node_id.0;
+        Ok(Response::new(v1::TestNotifierResponse { message_id: message.id, node_id }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::name;
+
+    #[tokio::test(start_paused = true)]
+    async fn each_tenant_has_ten_tests_a_minute() {
+        let (recent, acme) = (RecentTests::default(), name("acme"));
+        assert_eq!((0..20).filter(|_| recent.admits(&acme)).count(), TESTS_MAX);
+        assert!(recent.admits(&name("east")));
+        tokio::time::advance(TESTS_PERIOD).await;
+        assert!(recent.admits(&acme));
+    }
+}
