@@ -1,6 +1,7 @@
 //! The verbs of the CLI, one module per group. A verb reads its arguments, calls the API and
 //! prints the result. `failure` formats every error.
 
+mod alert;
 mod apply;
 mod backup;
 mod caller;
@@ -136,6 +137,11 @@ pub enum Verb {
     /// Find the replicas that serve a request
     #[command(subcommand)]
     Route(route::Verb),
+    /// Test notifiers, which send alerts
+    #[command(subcommand)]
+    Notifier(alert::NotifierVerb),
+    /// Keep notifiers from announcing some problems for a time
+    Silence(Box<alert::SilenceArguments>),
     /// Stop placing new jobs on a host
     Cordon(host::CordonArguments),
     /// Allow new jobs on a host again
@@ -275,6 +281,7 @@ fn can_be_tried(verb: &Verb) -> bool {
         )
         | Verb::Secret(secret::Verb::RotateKeys)
         | Verb::Exec(_)
+        | Verb::Notifier(_)
         | Verb::Catalog(catalog::Verb::Export(_))
         | Verb::Volume(volume::Verb::Export(_) | volume::Verb::Import(_))
         | Verb::Validator(validator::Verb::Run(_) | validator::Verb::Token { .. })
@@ -322,6 +329,8 @@ async fn carry_out(session: &Session, verb: Verb) -> Result<ExitCode, Failure> {
         Verb::Cancel(arguments) => task::cancel(session, &arguments).await?,
         Verb::Database(verb) => task::database(session, verb).await?,
         Verb::Route(verb) => route::run(session, verb).await?,
+        Verb::Notifier(verb) => alert::notifier(session, verb).await?,
+        Verb::Silence(arguments) => alert::silence(session, *arguments).await?,
         Verb::Cordon(host) => host::cordon(session, &host.name, host::Cordon::Closed).await?,
         Verb::Uncordon(host) => host::cordon(session, &host.name, host::Cordon::Open).await?,
         Verb::Drain(arguments) => drain::run(session, &arguments).await?,

@@ -25,6 +25,7 @@ use std::{str::FromStr, time::Duration};
     muster get hosts --cluster north\n  \
     muster get deployment shop -o yaml\n  \
     muster get volumes\n  \
+    muster get alerts\n  \
     muster get jobs -w\n  \
     muster get events --since 1h\n  \
     muster get endpoints --deployment shop\n  \
@@ -32,7 +33,7 @@ use std::{str::FromStr, time::Duration};
     muster get migrations shop --cluster north\n  \
     muster get hosts --stale")]
 pub struct Arguments {
-    /// Kind, such as host, deployment, job or volume, or event or endpoint; an unknown one lists all
+    /// Kind, such as host, deployment, job or volume, or alert, event or endpoint; an unknown one lists all
     kind: Subject,
     /// Name of one resource [default: list all]
     name: Option<String>,
@@ -64,6 +65,7 @@ pub struct Arguments {
 /// Things that can be listed.
 #[derive(Clone, Copy, Debug)]
 enum Subject {
+    Alerts,
     Events,
     Migrations,
     /// Ports of jobs.
@@ -77,27 +79,43 @@ impl FromStr for Subject {
 
     fn from_str(word: &str) -> Result<Self, String> {
         match word {
+            "alert" | "alerts" => Ok(Self::Alerts),
             "event" | "events" | "ev" => Ok(Self::Events),
             "endpoint" | "endpoints" | "ep" => Ok(Self::Endpoints),
             "migration" | "migrations" => Ok(Self::Migrations),
             "volume" | "volumes" | "vol" => Ok(Self::Volumes),
             word => {
                 let kind = word.parse().map(Self::Resources);
-                kind.map_err(|error: String| format!("{error}, volume, migration, event, endpoint"))
+                let others = "volume, migration, event, endpoint, alert";
+                kind.map_err(|error: String| format!("{error}, {others}"))
             }
         }
     }
 }
 
-pub(super) async fn run(session: &Session, arguments: Arguments) -> Result<(), Failure> {
-    let Arguments { kind, name, selector, deployment, cluster, host, .. } = arguments;
-    if arguments.by.is_some() && !matches!(kind, Subject::Events) {
-        return Err(Failure::usage(
-            "--by applies to events".into(),
-            "use it with `muster get events`",
-        )
-        .at("by"));
+/// Rejects flags that would have no effect on the subject.
+fn check_flags(arguments: &Arguments) -> Result<(), Failure> {
+    if arguments.by.is_some() && !matches!(arguments.kind, Subject::Events) {
+        let remedy = "use it with `muster get events`";
+        return Err(Failure::usage("--by applies to events".into(), remedy).at("by"));
     }
+    let Arguments { selector, deployment, cluster, host, watch, since, consistency, .. } =
+        arguments;
+    let has_flag = !selector.is_empty()
+        || [deployment, cluster, host].iter().any(|name| name.is_some())
+        || *watch
+        || since.is_some()
+        || *consistency != ReadConsistency::default();
+    if has_flag && matches!(arguments.kind, Subject::Alerts) {
+        let remedy = "omit the flag; `muster get alerts jobs/shop` lists the alerts below a key";
+        return Err(Failure::usage("alerts are filtered only by their key".into(), remedy));
+    }
+    Ok(())
+}
+
+pub(super) async fn run(session: &Session, arguments: Arguments) -> Result<(), Failure> {
+    check_flags(&arguments)?;
+    let Arguments { kind, name, selector, deployment, cluster, host, .. } = arguments;
     let request = v1::WatchRequest {
         selector: selector.clone(),
         deployment: deployment.clone(),
@@ -142,6 +160,7 @@ pub(super) async fn run(session: &Session, arguments: Arguments) -> Result<(), F
                 ListFilter { consistency, deployment, cluster, host, ..ListFilter::default() };
             return volume::print(session, filter, name.as_deref()).await;
         }
+        (Subject::Alerts, key) => return super::alert::list(session, key.as_deref()).await,
         (Subject::Migrations, name) => {
             return super::task::migrations(session, name.clone().or(deployment), cluster).await;
         }
