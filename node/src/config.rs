@@ -5,6 +5,7 @@
 //! [`Config::to_toml`] prints the result as a valid file.
 
 mod ages;
+mod alerts;
 mod backups;
 mod egress;
 pub mod foreign;
@@ -16,6 +17,7 @@ mod source;
 mod watch;
 mod web;
 
+pub use alerts::AlertsConfig;
 pub use backups::BackupsConfig;
 pub use egress::EgressConfig;
 pub use kv::KvConfig;
@@ -51,6 +53,8 @@ pub struct Config {
     pub artifacts: crate::ArtifactsConfig,
     /// Automatic backups.
     pub backups: BackupsConfig,
+    /// The pace of alerts.
+    pub alerts: AlertsConfig,
     /// Pages of lists.
     pub pages: PagesConfig,
     /// Watches.

@@ -1,0 +1,34 @@
+//! Settings of alerts.
+
+use serde::{Deserialize, Serialize};
+
+/// The pace of alerts. All control nodes should have the same values.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct AlertsConfig {
+    /// Time between two evaluations of a tenant's problems, in ms.
+    pub evaluate_every_ms: u64,
+    /// A case ends after it has been clear for this time, in ms.
+    pub resolve_after_ms: u64,
+    /// Pause before the first update of an alert, in ms. It doubles with each update.
+    pub update_every_ms: u64,
+    /// Longest pause between two updates of an alert, in ms.
+    pub update_every_max_ms: u64,
+    /// Shortest time between two messages of a notifier, in ms.
+    pub send_every_ms: u64,
+    /// Longest pause between two attempts to send a message, in ms, unless the receiver asks for more.
+    pub retry_max_ms: u64,
+}
+
+impl Default for AlertsConfig {
+    fn default() -> Self {
+        Self {
+            evaluate_every_ms: 30_000,
+            resolve_after_ms: 10 * 60_000,
+            update_every_ms: 15 * 60_000,
+            update_every_max_ms: 4 * 3_600_000,
+            send_every_ms: 60_000,
+            retry_max_ms: 5 * 60_000,
+        }
+    }
+}
