@@ -74,6 +74,8 @@ pub(crate) fn route(state: &State, changes: &[RowChange], route: &mut WakeTarget
             | Key::Request(_)
             | Key::RemovedNode(_)
             | Key::Frozen(..)
+            | Key::Alert(_)
+            | Key::Delivery(..)
             | Key::Object(..)
             | Key::Content(..)
             | Key::Release(_)

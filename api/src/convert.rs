@@ -8,6 +8,7 @@
 //! [`watch`] converts changes, and [`session`] the messages of agents.
 
 pub mod access;
+pub mod alert;
 pub mod catalog;
 mod chart;
 pub mod cluster;

@@ -155,6 +155,29 @@ pub(crate) const SIMPLE_KINDS: &[SimpleKind] = &[
         ],
     },
     SimpleKind {
+        words: &["silence", "silences"],
+        columns: &[
+            NAME,
+            column("STATE", |silence| word(&silence["silence_state"])),
+            column("MATCHES", |silence| {
+                let spec = &silence["spec"];
+                let named = |field: &str| {
+                    let name = spec[field].as_str().filter(|name| !name.is_empty())?;
+                    Some(format!("{field}/{name}"))
+                };
+                let fields = ["region", "site", "cluster", "host", "deployment", "alert"];
+                let has_labels = spec["selector"].as_object().is_some_and(|own| !own.is_empty());
+                let labels = has_labels.then(|| pairs(&spec["selector"]));
+                let all: Vec<_> = fields.into_iter().filter_map(named).chain(labels).collect();
+                if all.is_empty() { "all".to_owned() } else { all.join(",") }
+            }),
+            column("UNTIL", |silence| word(&silence["spec"]["until"])),
+            column("WINDOW", |silence| word(&silence["spec"]["window"])),
+            AGE,
+            column("REASON", |silence| word(&silence["spec"]["reason"])),
+        ],
+    },
+    SimpleKind {
         words: &["window", "windows"],
         columns: &[
             NAME,

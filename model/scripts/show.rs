@@ -186,6 +186,8 @@ fn line(key: &Key, row: &Row) -> String {
         }
         Row::Task(row) => crate::task::line(key, row),
         Row::TaskRun(row) => format!("{key}: {} by {}", row.progress.state.as_str(), row.by),
+        Row::Alert(row) => format!("{key}: {}, delivered {}", row.last.sequence, row.delivered),
+        Row::Delivery(row) => format!("{key}: recorded at {}", row.recorded),
         Row::Tombstone(row) => format!("{key}: up to {}", row.assignment),
         Row::Image(row) => format!("{key}: {} bytes", row.size_bytes),
         Row::Package(row) => format!("{key}: {} applications", row.applications.len()),

@@ -263,6 +263,8 @@ impl State {
         take(&mut self.volumes, &mut changes, Key::Volume, Row::Volume);
         take(&mut self.tasks, &mut changes, Key::Task, Row::Task);
         take(&mut self.task_runs, &mut changes, |(key, n)| Key::TaskRun(key, n), Row::TaskRun);
+        take(&mut self.alerts, &mut changes, Key::Alert, Row::Alert);
+        take(&mut self.deliveries, &mut changes, |(a, b)| Key::Delivery(a, b), Row::Delivery);
         changes
     }
 }

@@ -2,11 +2,7 @@
 pub(crate) mod batch_depth;
 mod parts;
 pub use self::parts::{Context, Draft, HostProfile, JobAssignment, Report, RequestId};
-use crate::{
-    Added, Application, Assignment, ClusterSpec, ContentName, ContentValue, DeploymentSpec, Digest,
-    ExtraRoles, ImageParts, JobKey, Name, NodeId, ObjectKind, ObjectSpec, ReportNumber, Repository,
-    Revision, Role, Scope, Timestamp, TokenKind, Version,
-};
+use crate::*;
 /// A command.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 pub enum Command {
@@ -397,4 +393,6 @@ pub enum Command {
     Infrastructure(Box<crate::InfrastructureCommand>),
     /// The leader has waited for the `stop` jobs of a lost host.
     EndStopWait(Box<crate::StopWait>),
+    /// A step of a notifier, or the cleanup of silences.
+    Alert(Box<AlertCommand>),
 }

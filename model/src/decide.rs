@@ -7,6 +7,7 @@
 
 mod access;
 mod advance_time;
+mod alert;
 mod catalog;
 mod chart;
 pub(crate) mod check;
@@ -210,6 +211,7 @@ impl<'a> Decision<'a> {
             Command::Release(command) => self.release_command(command),
             Command::Volume(command) => self.volume_command(command),
             Command::Catalog(command) => self.catalog_command(command),
+            Command::Alert(command) => self.alert_command(command),
             Command::Task(command) => self.task_command(command),
             Command::Infrastructure(command) => self.infrastructure_command(command),
             Command::ExecJob { key, host, command } => self.exec_job(key, host, command),
@@ -283,6 +285,7 @@ impl Command {
             Self::Task(command) => command.level(),
             Self::Infrastructure(command) => command.level(),
             Self::EndStopWait(_) => crate::LEVEL_STOP_AFTER,
+            Self::Alert(_) => crate::ObjectKind::Notifier.level(),
             Self::ExecJob { .. } => LEVEL_EXEC,
             Self::BatchSince { .. } => LEVEL_USER_REVISION,
             Self::AdvanceRollout { .. } | Self::PauseRollout { .. } | Self::MoveJobs { .. } => {

@@ -294,4 +294,8 @@ pub enum Event {
     HostProgramsSet { programs: Option<crate::HostPrograms> },
     /// A deployment misses other labels on a cluster, or none.
     LabelsNoted { tenant: Name, deployment: Name, cluster: Name, note: Option<Box<LabelNote>> },
+    /// An alert changed, or is gone.
+    AlertStored { key: crate::AlertKey, alert: Option<Box<crate::Alert>> },
+    /// A notifier has recorded alerts, begun a message, or learnt its result.
+    DeliveryStored { tenant: Name, notifier: Name, delivery: Box<crate::Delivery> },
 }

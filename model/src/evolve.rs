@@ -253,13 +253,17 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
             row.meta.touch(write.context);
             write.state.objects.put((tenant.clone(), row.spec.kind(), owner.name().clone()), row);
         }
+        Event::AlertStored { key, alert } => write.state.put_alert(key, alert.as_deref()),
+        Event::DeliveryStored { tenant, notifier, delivery } => {
+            write.state.deliveries.put((tenant.clone(), notifier.clone()), *delivery.clone());
+        }
         Event::VolumeRemoved { key } => write.state.put_volume(key.clone(), None),
         Event::DeploymentDeletesVolumes { tenant, deployment } => {
             write.deployment_deletes_volumes(tenant, deployment);
         }
         Event::JobHeld { key, held } => write.change_job(key, |job| job.held.0.clone_from(held)),
         Event::ObjectRemoved { tenant, kind, name } => {
-            write.state.objects.remove(&(tenant.clone(), *kind, name.clone()));
+            write.state.remove_object(&(tenant.clone(), *kind, name.clone()));
         }
         Event::ReleaseStored { key, release } => {
             write.state.releases.put(key.clone(), release.as_ref().clone())

@@ -10,6 +10,7 @@
 //! `invariants`.
 
 mod access;
+mod alert;
 mod apply;
 mod catalog;
 mod command;
@@ -37,6 +38,7 @@ pub use access::{
     Caller, ControlNode, ExtraRoles, RemovedNode, Role, RoleBinding, Scope, SignIn, Token,
     TokenKind,
 };
+pub use alert::*;
 pub use apply::{ApplyResult, Stamp};
 pub use catalog::chart::{
     CHART_PLACEHOLDER, CHART_SECRET, CHART_SECRET_TYPE, ChartCleanup, ChartSpec, IgnoredResource,

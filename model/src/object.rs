@@ -16,8 +16,8 @@ pub use registry::{Registry, RegistryType};
 pub use secret::{PreviousValue, SealedValue, Secret, SecretUsers, named_secrets};
 
 use crate::{
-    Added, Calendars, Database, Meta, Operation, Region, Rejection, Route, Site, Task, TaskControl,
-    Window,
+    Added, Calendars, Database, Meta, Operation, Region, Rejection, Route, Silence, Site, Task,
+    TaskControl, Window,
 };
 use serde::{Deserialize, Serialize};
 
@@ -106,6 +106,8 @@ kinds! {
     Operation = 13: "operation", "operations";
     /// A receiver of alerts.
     Notifier = 15: "notifier", "notifiers";
+    /// Cases that notifiers do not announce for a time.
+    Silence = 15: "silence", "silences";
 }
 
 impl ObjectKind {

@@ -13,11 +13,11 @@ pub(crate) mod rows;
 pub(crate) mod table;
 
 use crate::{
-    Added, Assignment, Cluster, Content, ContentKey, ContentName, ControlNode, Deployment,
-    DeploymentCluster, Digest, FrozenPartitions, Host, Image, Job, JobKey, Name, NodeId, Object,
-    ObjectKind, Outcome, Package, Release, ReleaseKey, RemovedNode, Repository, RequestId,
-    Revision, RoleBinding, Run, RunKey, Scope, StoredVolume, Table, TaskKey, TaskRun, TaskTarget,
-    Tenant, Timestamp, Token, Version, VolumeKey,
+    Added, Alert, AlertKey, Assignment, Cluster, Content, ContentKey, ContentName, ControlNode,
+    Delivery, Deployment, DeploymentCluster, Digest, FrozenPartitions, Host, Image, Job, JobKey,
+    Name, NodeId, Object, ObjectKind, Outcome, Package, Release, ReleaseKey, RemovedNode,
+    Repository, RequestId, Revision, RoleBinding, Run, RunKey, Scope, StoredVolume, Table, TaskKey,
+    TaskRun, TaskTarget, Tenant, Timestamp, Token, Version, VolumeKey,
     state::index::{DirtyRows, Index},
 };
 use serde::{Deserialize, Serialize};
@@ -128,6 +128,10 @@ pub struct State {
     pub tasks: Table<TaskKey, TaskTarget>,
     /// Their runs, by number.
     pub task_runs: Table<(TaskKey, u64), TaskRun>,
+    /// The alerts that notifiers have announced.
+    pub alerts: Table<AlertKey, Alert>,
+    /// The progress of notifiers, by (tenant, notifier).
+    pub deliveries: Table<(Name, Name), Delivery>,
     /// Indexes derived from the rows.
     pub(crate) index: Index,
     /// Written rows that the current command must still check; empty between commands.
@@ -194,6 +198,10 @@ pub enum Key {
     Task(TaskKey),
     /// One of its runs.
     TaskRun(TaskKey, u64),
+    /// An alert of a notifier.
+    Alert(AlertKey),
+    /// The progress of a notifier.
+    Delivery(Name, Name),
 }
 
 /// Any row. Variants are appended only.
@@ -243,6 +251,10 @@ pub enum Row {
     Task(Arc<TaskTarget>),
     /// One of its runs.
     TaskRun(Arc<TaskRun>),
+    /// An alert of a notifier.
+    Alert(Arc<Alert>),
+    /// The progress of a notifier.
+    Delivery(Arc<Delivery>),
 }
 
 /// The change of one row by a command.

@@ -124,10 +124,12 @@ pub(crate) fn tenant_of(key: &Key) -> Option<&Name> {
         | Key::Deployment(tenant, _)
         | Key::DeploymentCluster(tenant, ..)
         | Key::Object(tenant, ..)
+        | Key::Delivery(tenant, _)
         | Key::Content(tenant, ..) => Some(tenant),
         Key::Job(key) => Some(&key.tenant),
         Key::Task(key) | Key::TaskRun(key, _) => Some(&key.tenant),
         Key::Volume(key) => Some(&key.tenant),
+        Key::Alert(key) => Some(&key.tenant),
         Key::Release(key) => Some(&key.tenant),
         Key::Run(key) => Some(&key.release.tenant),
         Key::Binding(..)

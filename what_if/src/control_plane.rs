@@ -316,6 +316,8 @@ impl Engine {
                 | Key::Request(_)
                 | Key::RemovedNode(_)
                 | Key::Frozen(..)
+                | Key::Alert(_)
+                | Key::Delivery(..)
                 | Key::Volume(_)
                 | Key::Task(_)
                 | Key::TaskRun(..)

@@ -53,6 +53,8 @@ pub fn delete(kind: v1::Kind, request: &v1::DeleteRequest) -> FieldResult<Comman
         | Key::Request(_)
         | Key::RemovedNode(_)
         | Key::Frozen(..)
+        | Key::Alert(_)
+        | Key::Delivery(..)
         | Key::Volume(_)
         | Key::Task(_)
         | Key::TaskRun(..)

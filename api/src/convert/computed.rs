@@ -89,6 +89,9 @@ pub fn add_status(
         object.operation =
             Some(super::operation::status(state, tenant, (row, operation), now, runs_max));
     }
+    if let ObjectSpec::Silence(silence) = &row.spec {
+        object.set_silence_state(super::alert::silence_state(state, tenant, silence, now));
+    }
     object.upcoming = super::infrastructure::upcoming(state, tenant, row, now);
     if let Some(region) = row.region() {
         object.inherited = super::infrastructure::labels_to_proto(&state.labels_below(

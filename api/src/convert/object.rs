@@ -32,6 +32,7 @@ fn spec_to_proto(spec: &ObjectSpec) -> v1::ObjectSpec {
         ObjectSpec::Region(region) => {
             Spec::Region(v1::RegionSpec { parent: region.parent.as_ref().map(Name::to_string) })
         }
+        ObjectSpec::Silence(silence) => Spec::Silence(super::alert::silence_to_proto(silence)),
         ObjectSpec::Site(site) => Spec::Site(infrastructure::site_to_proto(site)),
         ObjectSpec::Window(window) => Spec::Window(infrastructure::window_to_proto(window)),
         ObjectSpec::Operation(operation) => Spec::Operation(operation::to_proto(operation)),
@@ -63,6 +64,7 @@ fn spec_from_proto(spec: Option<v1::ObjectSpec>) -> FieldResult<ObjectSpec> {
         Spec::Region(region) => Ok(ObjectSpec::Region(model::Region {
             parent: field::optional_name("parent", region.parent.as_deref())?,
         })),
+        Spec::Silence(spec) => super::alert::silence_from_proto(spec).map(ObjectSpec::Silence),
         Spec::Site(site) => infrastructure::site_from_proto(site).map(ObjectSpec::Site),
         Spec::Window(window) => infrastructure::window_from_proto(window).map(ObjectSpec::Window),
         Spec::Operation(operation) => operation::from_proto(operation).map(ObjectSpec::Operation),
@@ -81,6 +83,7 @@ pub fn with_defaults(spec: Option<v1::ObjectSpec>) -> Option<v1::ObjectSpec> {
             | ObjectSpec::Database(_)
             | ObjectSpec::Notifier(_)
             | ObjectSpec::Route(_)
+            | ObjectSpec::Silence(_)
             | ObjectSpec::Site(_)
             | ObjectSpec::Window(_)
             | ObjectSpec::Operation(_)),

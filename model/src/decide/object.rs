@@ -68,6 +68,9 @@ impl Decision<'_> {
         if kind == ObjectKind::Database {
             self.check_database_unused(tenant, name)?;
         }
+        if kind == ObjectKind::Window {
+            self.check_window_unused(tenant, name)?;
+        }
         if let ObjectSpec::Registry(registry) = &row.spec {
             self.check_scopes_stay_reserved(tenant, name, registry)?;
         }

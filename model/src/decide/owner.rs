@@ -49,6 +49,7 @@ fn owner(command: &Command) -> (Owner<'_>, &'static str) {
         Command::AdvanceTime { .. } => (Owner::Control, "status"),
         Command::ConnectHost { .. } | Command::LoseHost { .. } => (Owner::Control, "host.contact"),
         Command::EndStopWait(_) => (Owner::Control, "host.contact"),
+        Command::Alert(_) => (Owner::Control, "alerts"),
         Command::RegisterImage { .. } => (Owner::Control, "image"),
         Command::UseToken { .. } => (Owner::Control, "token.uses_left"),
         Command::ApplyNode { .. } | Command::MarkNode { .. } => (Owner::Control, "node"),

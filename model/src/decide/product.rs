@@ -61,6 +61,7 @@ impl Decision<'_> {
             }
             ObjectSpec::Route(route) => self.state.check_route(tenant, name, route),
             ObjectSpec::Notifier(_) => self.state.check_notifiers(tenant, name),
+            ObjectSpec::Silence(silence) => self.check_window_of(tenant, silence),
             ObjectSpec::Policy(_) if name.as_str() != PRODUCTION => Err(Code::ObjectField
                 .reject(format!("a tenant has one policy, named {PRODUCTION}"))
                 .at("name")),
@@ -115,6 +116,7 @@ impl Decision<'_> {
             ObjectSpec::Registry(_)
             | ObjectSpec::Notifier(_)
             | ObjectSpec::Secret(_)
+            | ObjectSpec::Silence(_)
             | ObjectSpec::Task(_)
             | ObjectSpec::Database(_)
             | ObjectSpec::Route(_) => {}

@@ -26,6 +26,8 @@ impl fmt::Display for Key {
         match self {
             Self::Task(key) => write!(f, "{key} of {}", key.tenant),
             Self::TaskRun(key, number) => write!(f, "run {number} of {key} of {}", key.tenant),
+            Self::Alert(key) => write!(f, "alert {} of {}/{}", key.cause, key.tenant, key.notifier),
+            Self::Delivery(tenant, notifier) => write!(f, "delivery of {tenant}/{notifier}"),
             Self::Tenant(tenant) => write!(f, "tenant {tenant}"),
             Self::Host(tenant, host) => write!(f, "host {tenant}/{host}"),
             Self::Cluster(tenant, cluster) => write!(f, "cluster {tenant}/{cluster}"),
@@ -60,6 +62,8 @@ impl fmt::Display for Scope {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Cluster => f.write_str("everywhere"),
+            Self::Alert(key) => write!(f, "alert {} of {}/{}", key.cause, key.tenant, key.notifier),
+            Self::Delivery(tenant, notifier) => write!(f, "delivery of {tenant}/{notifier}"),
             Self::Tenant(tenant) => write!(f, "in tenant {tenant}"),
         }
     }
@@ -216,6 +220,13 @@ impl fmt::Display for Event {
             Self::LabelsNoted { tenant, deployment, cluster, note: None } => write!(f, "deployment {tenant}/{deployment} on {cluster} misses no label"),
             Self::DeploymentRelabelled { tenant, deployment } => write!(f, "deployment {tenant}/{deployment} is updated for changed labels"),
             Self::RestartStepped { tenant, deployment, step } => write!(f, "restart of {tenant}/{deployment} {step}"),
+            Self::AlertStored { key, alert: None } => write!(f, "alert {} of {}/{} removed", key.cause, key.tenant, key.notifier),
+            Self::AlertStored { key, alert: Some(alert) } => write!(f, "alert {} of {}/{} {}", key.cause, key.tenant, key.notifier, if alert.is_firing() { "fires" } else { "is resolved" }),
+            Self::DeliveryStored { tenant, notifier, delivery } => match (&delivery.failure, &delivery.batch) {
+                (Some(failure), _) => write!(f, "notifier {tenant}/{notifier} fails: {}", failure.text),
+                (None, Some(batch)) => write!(f, "notifier {tenant}/{notifier} sends message {}", batch.sequence),
+                (None, None) => write!(f, "notifier {tenant}/{notifier} has no message under way"),
+            },
             Self::JobRestarted { key } => write!(f, "job {key} restarted"),
             Self::HostProgramsSet { programs: Some(programs) } => write!(f, "hosts get the programs of image {}", programs.image),
             Self::HostProgramsSet { programs: None } => f.write_str("hosts get the program of the control node"),

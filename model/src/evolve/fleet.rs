@@ -95,7 +95,7 @@ impl StateWriter<'_> {
         let objects = self.state.objects.iter().map(|(at, _)| at);
         let owned: Vec<_> = objects.filter(|(of, ..)| of == tenant).cloned().collect();
         for at in owned {
-            self.state.objects.remove(&at);
+            self.state.remove_object(&at);
         }
         let releases: Vec<_> =
             self.state.releases_of(tenant, None).map(|(at, _)| at.clone()).collect();

@@ -259,6 +259,8 @@ impl State {
         self.volumes.forget_touched();
         self.tasks.forget_touched();
         self.task_runs.forget_touched();
+        self.alerts.forget_touched();
+        self.deliveries.forget_touched();
     }
 
     fn put_row(&mut self, key: Key, row: Row) {
@@ -292,6 +294,8 @@ impl State {
             (Key::Volume(at), Row::Volume(row)) => self.put_volume(at, Some(row)),
             (Key::Task(at), Row::Task(row)) => self.put_task(&at, Some(row)),
             (Key::TaskRun(at, n), Row::TaskRun(row)) => self.put_task_run(&at, n, Some(row)),
+            (Key::Alert(at), Row::Alert(row)) => self.alerts.put_arc(at, row),
+            (Key::Delivery(a, b), Row::Delivery(row)) => self.deliveries.put_arc((a, b), row),
             // Key and row are of different kinds. This is never written; if it was read, the row is
             // missing from the state and the state hash differs.
             (_key, _row) => {}

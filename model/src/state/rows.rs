@@ -57,6 +57,8 @@ impl State {
             (self.volumes.is_empty(), self.volumes.hash()),
             (self.tasks.is_empty(), self.tasks.hash()),
             (self.task_runs.is_empty(), self.task_runs.hash()),
+            (self.alerts.is_empty(), self.alerts.hash()),
+            (self.deliveries.is_empty(), self.deliveries.hash()),
         ];
         later
             .into_iter()
@@ -89,6 +91,8 @@ impl State {
             self.volumes.len(),
             self.tasks.len(),
             self.task_runs.len(),
+            self.alerts.len(),
+            self.deliveries.len(),
         ];
         counts.iter().sum()
     }
@@ -142,6 +146,8 @@ impl State {
             .chain(each(&self.volumes, |key| Key::Volume(key.clone()), Row::Volume))
             .chain(each(&self.tasks, |key| Key::Task(key.clone()), Row::Task))
             .chain(each(&self.task_runs, |(key, n)| Key::TaskRun(key.clone(), *n), Row::TaskRun))
+            .chain(each(&self.alerts, |key| Key::Alert(key.clone()), Row::Alert))
+            .chain(each(&self.deliveries, pair(Key::Delivery), Row::Delivery))
     }
 
     /// One row.
@@ -185,6 +191,8 @@ impl State {
             Key::TaskRun(key, n) => {
                 self.task_runs.get_arc(&(key.clone(), *n)).cloned().map(Row::TaskRun)
             }
+            Key::Alert(key) => self.alerts.get_arc(key).cloned().map(Row::Alert),
+            Key::Delivery(a, b) => self.deliveries.get_arc(&pair(a, b)).cloned().map(Row::Delivery),
             Key::Content(a, b, c) => {
                 let at = (a.clone(), b.clone(), c.clone());
                 self.contents.get_arc(&at).cloned().map(Row::Content)
