@@ -364,6 +364,7 @@ impl Config {
         }
         self.egress.check()?;
         self.mail.check()?;
+        self.alerts.check()?;
         self.web.check(&self.node)?;
         self.check_ages()
     }

@@ -13,7 +13,7 @@ mod rows;
 mod summary;
 
 pub(crate) use health::word;
-pub(crate) use problems::RouteFacts;
+pub(crate) use problems::{Case, Causes, HiddenCase, Place, RouteFacts, notifier_key};
 
 use crate::service::of_tenant;
 use model::{Cluster, Host, Name, State, Timestamp};
@@ -26,11 +26,13 @@ pub(crate) struct FleetView<'a> {
     pub(crate) now: Timestamp,
     /// Needed only for the problems of routes.
     pub(crate) routes: Option<&'a RouteFacts>,
+    /// Limits problems to these cases, so that the title and the numbers of an alert fit its notifier.
+    pub(crate) only: Option<&'a problems::CaseNames>,
 }
 
 impl<'a> FleetView<'a> {
     pub(crate) fn new(state: &'a State, tenant: &'a Name, now: Timestamp) -> Self {
-        Self { state, tenant, now, routes: None }
+        Self { state, tenant, now, routes: None, only: None }
     }
 
     pub(crate) fn clusters(self) -> impl Iterator<Item = &'a Cluster> {
@@ -65,4 +67,4 @@ fn cut(text: &str, most: usize) -> String {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -6,6 +6,7 @@
 //! (its certificate), `recovery` (backups and repairs).
 
 mod access;
+mod alerts;
 mod artifacts;
 mod changes;
 pub mod config;
@@ -27,6 +28,8 @@ mod validation_time;
 mod web;
 
 pub use access::{AccessError, AuthorizedCall, WorkLimits};
+pub use alerts::message::{Alert, Message};
+pub use alerts::send::{SendError, Sender};
 pub use artifacts::ArtifactsConfig;
 pub use config::{
     Config, ConfigError, KvConfig, LeaseConfig, NodeConfig, PagesConfig, ServerConfig,

@@ -126,6 +126,8 @@ async fn run(
     write_addresses(&disk, &folders, (&addresses, web_addr.as_deref(), &named)).await?;
     tokio::spawn(crate::service::releases::automatic::certify_when_due(node.context.clone()));
     tokio::spawn(crate::recovery::automatic::run(node.context.clone()));
+    let sender = crate::alerts::send::network_sender(&node.context);
+    tokio::spawn(crate::alerts::run(node.context.clone(), sender));
     tracing::info!(client = addresses.0, peer = addresses.1, web = web_addr, "serving");
     let ended = tokio::select! {
         biased;

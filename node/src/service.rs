@@ -4,6 +4,7 @@
 //! reads, and converts the result back. It makes no decisions.
 
 pub(crate) mod agents;
+pub(crate) mod alerts;
 pub(crate) mod apply;
 pub(crate) mod artifacts;
 pub(crate) mod bindings;

@@ -1,5 +1,6 @@
 //! Settings of alerts.
 
+use super::{ConfigError, refused};
 use serde::{Deserialize, Serialize};
 
 /// The pace of alerts. All control nodes should have the same values.
@@ -30,5 +31,20 @@ impl Default for AlertsConfig {
             send_every_ms: 60_000,
             retry_max_ms: 5 * 60_000,
         }
+    }
+}
+
+impl AlertsConfig {
+    pub(super) fn check(&self) -> Result<(), ConfigError> {
+        let all = [
+            ("alerts.evaluate_every_ms", self.evaluate_every_ms),
+            ("alerts.resolve_after_ms", self.resolve_after_ms),
+            ("alerts.update_every_ms", self.update_every_ms),
+            ("alerts.update_every_max_ms", self.update_every_max_ms),
+            ("alerts.send_every_ms", self.send_every_ms),
+            ("alerts.retry_max_ms", self.retry_max_ms),
+        ];
+        let zero = all.into_iter().find(|(_, value)| *value == 0);
+        zero.map_or(Ok(()), |(setting, _)| Err(refused(setting, "it must be above 0")))
     }
 }

@@ -79,6 +79,12 @@ impl<'a> FleetView<'a> {
         if copy.is_some_and(|copy| self.is_lost(&copy.host)) {
             return None;
         }
+        self.last_cause(key, job)
+    }
+
+    /// The failure of a job by its last report, even if its host is lost.
+    pub(super) fn last_cause(self, key: &JobKey, job: &'a Job) -> Option<ProblemCause<'a>> {
+        let copy = job.placements.last();
         if let Some(held) = job.held.as_deref() {
             return Some(ProblemCause { reason: HeldUpdate::REASON, text: &held.text });
         }

@@ -1,10 +1,15 @@
 //! Groups all that is wrong by its cause, and finds the labels that set the affected clusters apart.
 
+mod causes;
 mod hosts;
 mod labels;
+mod last_reports;
+mod notifiers;
 mod routes;
 mod work;
 
+pub(crate) use causes::{Case, CaseNames, Causes, HiddenCase, Place};
+pub(crate) use notifiers::notifier_key;
 pub(crate) use routes::RouteFacts;
 
 use super::{FleetView, counted, cut, rows::ListItem, small};
@@ -23,6 +28,7 @@ const SHARED_MAX: usize = 3;
 const TEXT_MAX: usize = 500;
 
 /// One cause, before it becomes a message.
+#[derive(Clone)]
 pub(super) struct ProblemGroup<'a> {
     id: String,
     health: Health,
@@ -43,6 +49,12 @@ impl<'a> ProblemGroup<'a> {
     }
 
     fn add(&mut self, view: FleetView<'a>, item: ListItem<'a>, since: Timestamp) {
+        let is_named = |only: &CaseNames| {
+            only.get(&self.id).is_some_and(|names| names.contains(&*item.name()))
+        };
+        if !view.only.is_none_or(is_named) {
+            return;
+        }
         self.clusters.extend(item.cluster(view));
         self.cases.push(item);
         self.since = self.since.min(since);
@@ -103,6 +115,7 @@ impl<'a> FleetView<'a> {
             all.extend(self.of_lost_clusters());
             all.extend(self.of_hosts());
             all.extend(self.of_unapproved_hosts());
+            all.extend(self.of_notifiers());
             all.extend(self.of_tasks());
             all.extend(self.of_labels_of_tasks());
             all.extend(self.of_operations());

@@ -11,16 +11,22 @@ use model::{
 use serde_json::json;
 
 /// Twelve clusters `c01` and so on, of one host each. Every fourth has an old scanner, and the first six are in the north.
-struct Fleet {
-    state: State,
+pub(crate) struct Fleet {
+    pub(crate) state: State,
     tenant: Name,
-    now: Timestamp,
+    pub(crate) now: Timestamp,
+    /// The phase that a job reports when it crashes.
+    pub(crate) crashed: Phase,
 }
 
 impl Fleet {
     fn new() -> Self {
-        let mut fleet =
-            Self { state: State::default(), tenant: name("acme"), now: Timestamp(1_000_000) };
+        let mut fleet = Self {
+            state: State::default(),
+            tenant: name("acme"),
+            now: Timestamp(1_000_000),
+            crashed: Phase::Failing,
+        };
         fleet.state.globals.feature_level = LEVEL_CONSOLE;
         fleet.user(tenant("acme"));
         fleet.must(Caller::Node(NodeId(1)), image("acme", digest(1)));
@@ -43,7 +49,7 @@ impl Fleet {
         fleet
     }
 
-    fn running() -> Self {
+    pub(crate) fn running() -> Self {
         let mut fleet = Self::new();
         for number in 1..=12 {
             let (capacity, drivers) =
@@ -87,18 +93,18 @@ impl Fleet {
             .outcome
     }
 
-    fn must(&mut self, caller: Caller, command: Command) {
+    pub(crate) fn must(&mut self, caller: Caller, command: Command) {
         self.apply(caller, &command)
             .result
             .unwrap_or_else(|rejection| panic!("{command:?}: {rejection:?}"));
     }
 
-    fn user(&mut self, command: Command) {
+    pub(crate) fn user(&mut self, command: Command) {
         self.must(Caller::Operator(name("ann")), command);
     }
 
     /// Plans, lets every agent report, and waits for the anti-flap time. The newest spec fails on clusters that `crash`.
-    fn settle(&mut self, crash: impl Fn(&model::Cluster) -> bool) {
+    pub(crate) fn settle(&mut self, crash: impl Fn(&model::Cluster) -> bool) {
         let (tenant, deployment) = (self.tenant.clone(), name("shop"));
         let keys = model::expected_jobs(&self.state, &tenant, &deployment).into_iter().collect();
         self.must(Caller::System, Command::SyncJobs { keys });
@@ -113,7 +119,7 @@ impl Fleet {
                 JobError {
                     reason: "CRASHED".into(),
                     text: "exit code 1".into(),
-                    retryable: true,
+                    retryable: self.crashed == Phase::Failing,
                     attempt: 1,
                 },
             );
@@ -123,7 +129,7 @@ impl Fleet {
                 key: key.clone(),
                 assignment: copy.assignment,
                 order: copy.scheduled.revision,
-                phase: if fails { Phase::Failing } else { Phase::Running },
+                phase: if fails { self.crashed } else { Phase::Running },
                 spec_revision: copy.scheduled.workload.spec_revision,
                 image: copy.scheduled.workload.image,
                 restarts: 0,
@@ -143,7 +149,7 @@ impl Fleet {
         self.must(Caller::System, Command::AdvanceRollout { tenant, deployment });
     }
 
-    fn lose(&mut self, host: &str, after_ms: u64) {
+    pub(crate) fn lose(&mut self, host: &str, after_ms: u64) {
         self.now = self.now.plus_ms(after_ms);
         let session = self.state.host(&self.tenant, &name(host)).unwrap().contact.session();
         self.must(
@@ -152,7 +158,7 @@ impl Fleet {
         );
     }
 
-    fn view(&self) -> FleetView<'_> {
+    pub(crate) fn view(&self) -> FleetView<'_> {
         FleetView::new(&self.state, &self.tenant, self.now)
     }
 
@@ -174,7 +180,7 @@ impl Fleet {
 }
 
 /// The deployment with a mode, which is its reason too.
-fn shop(mode: &str) -> Command {
+pub(crate) fn shop(mode: &str) -> Command {
     let changes = Override {
         env: [("MODE".to_owned(), Value::Literal(mode.to_owned()))].into(),
         ..Default::default()

@@ -96,6 +96,7 @@ pub(crate) fn client_routes<L: Ledger>(
         notifiers_server::NotifiersServer(service::notifiers::Notifiers::new(context.clone())),
         apply_server::ApplyServer(Apply(resources.clone(), changes)),
         logs_server::LogsServer(Logs(sessions.clone(), fleet.clone())),
+        alerts_server::AlertsServer(service::alerts::Alerts(resources.clone(), fleet.clone())),
         events_server::EventsServer(service::events::Events(fleet.clone())),
         fleet_server::FleetServer(fleet),
         callers_server::CallersServer(service::callers::Callers(context.clone())),

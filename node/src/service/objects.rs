@@ -14,7 +14,7 @@ use api::{
     v1::{self, objects_server::Objects as Service, resource::Resource},
 };
 use consensus::Ledger;
-use model::{Key, Name, ObjectKind, ObjectSpec};
+use model::{Key, Name, ObjectKind, ObjectSpec, State, Timestamp};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use tonic::{Request, Response, Status};
 
@@ -38,6 +38,15 @@ fn route_problem(view: FleetView<'_>, facts: &RouteFacts, name: &Name) -> String
     facts.problem(view, route).map(|(_, text)| text).unwrap_or_default()
 }
 
+/// Adds the reason why a notifier cannot send.
+fn add_notifier_problem(state: &State, key: &Key, now: Timestamp, object: &mut v1::Object) {
+    if let Key::Object(tenant, ObjectKind::Notifier, name) = key
+        && let Some((text, _)) = FleetView::new(state, tenant, now).failure_of_notifier(name)
+    {
+        object.problem = text;
+    }
+}
+
 #[tonic::async_trait]
 impl<L: Ledger> Service for Objects<L> {
     async fn get(&self, request: Request<v1::GetRequest>) -> Result<Response<v1::Object>, Status> {
@@ -48,6 +57,7 @@ impl<L: Ledger> Service for Objects<L> {
                     .map_err(super::rejected)?;
                 let (state, now) = self.0.context.fork();
                 computed::add_status(&state, &key, now, RUNS_MAX, &mut found);
+                add_notifier_problem(&state, &key, now, &mut found);
                 if let Key::Object(tenant, ObjectKind::Route, name) = &key {
                     let facts = RouteFacts::of(&self.0.context, &state, tenant);
                     found.problem =
@@ -89,6 +99,7 @@ impl<L: Ledger> Service for Objects<L> {
                 let mut object = object::to_proto(tenant, row);
                 computed::add_status(state, &key, now, 0, &mut object);
                 computed::add_to_object(state, &users, &key, &mut object);
+                add_notifier_problem(state, &key, now, &mut object);
                 if let Some(facts) = &facts {
                     object.problem = route_problem(FleetView::new(state, tenant, now), facts, name);
                 }

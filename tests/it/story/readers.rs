@@ -30,6 +30,7 @@ const MANIFESTS: &str = r#"
 --- {apiVersion: muster/v1, kind: Region, metadata: {name: north}}
 --- {apiVersion: muster/v1, kind: Site, metadata: {name: store}, spec: {region: north}}
 --- {apiVersion: muster/v1, kind: Window, metadata: {name: night}, spec: {region: north, schedule: "0 2 * * *", duration: 2h}}
+--- {apiVersion: muster/v1, kind: Silence, metadata: {name: nightly}, spec: {site: store, window: night, reason: updates}}
 --- {apiVersion: muster/v1, kind: Registry, metadata: {name: main}, spec: {address: "localhost:1", credentials: login}}
 --- {apiVersion: muster/v1, kind: Notifier, metadata: {name: chat}, spec: {type: webhook, secret: api, for: 1d}}
 --- {apiVersion: muster/v1, kind: Route, metadata: {name: cart}, spec: {host: shop.example.com, deployment: shop, application: ticker}}

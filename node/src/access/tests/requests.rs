@@ -40,6 +40,7 @@ pub(super) async fn call(
         "Programs" => content::programs(path, channel).await,
         "Notifiers" => content::notifiers(channel).await,
         "Infrastructure" => content::infrastructure(path, channel).await,
+        "Alerts" => content::alerts(path, channel).await,
         "Routes" => content::routes(channel).await,
         "Catalog" => catalog(path, channel).await,
         "ControlPlane" => control_plane(node, path, channel).await,

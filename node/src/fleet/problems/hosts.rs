@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 /// Clusters that lose contact this soon after each other probably have one cause, in ms.
 const BURST_MS: u64 = 60_000;
 
-const STOP_JOBS_WAIT: &str = "These jobs move after their stopAfter, or after 24 hours if the host \
+pub(super) const STOP_JOBS_WAIT: &str = "These jobs move after their stopAfter, or after 24 hours if the host \
     has not reported since a restore. Declare a host lost only if its machine is off.";
 
 impl<'a> FleetView<'a> {

@@ -274,6 +274,16 @@ pub(super) async fn infrastructure(path: &str, channel: Channel) -> Result<(), S
 pub(super) async fn notifiers(channel: Channel) -> Result<(), Status> {
     let asked = v1::TestNotifierRequest { resource: "tenants/acme/notifiers/missing".to_owned() };
     ask!(channel, notifiers_client::NotifiersClient.test(asked))
+pub(super) async fn alerts(path: &str, channel: Channel) -> Result<(), Status> {
+    let tenant = "acme".to_owned();
+    if path.ends_with("/List") {
+        let asked = v1::ListAlertsRequest { tenant, ..Default::default() };
+        return ask!(channel, alerts_client::AlertsClient.list(asked));
+    }
+    let spec = v1::SilenceSpec { all: true, reason: "a move".to_owned(), ..Default::default() };
+    let (spec, duration) = (Some(spec), "1h".to_owned());
+    let asked = v1::SilenceRequest { tenant, spec, duration, ..Default::default() };
+    ask!(channel, alerts_client::AlertsClient.silence(asked))
 }
 
 pub(super) async fn routes(channel: Channel) -> Result<(), Status> {

@@ -1,0 +1,222 @@
+//! Takes the notices of one notifier from the log to its receiver, at least once.
+//!
+//! A message is committed, sent, and then marked as accepted. An owner that dies in between leaves it in the log, and
+//! the next one sends it again with the same id and content.
+
+use super::{
+    is_owner,
+    message::{self, Message},
+    propose,
+    send::{SendError, Sender},
+};
+use crate::NodeContext;
+use consensus::Ledger;
+use model::{
+    AlertCommand, AlertNotice, Delivery, DeliveryStep, Name, Notifier, NotifierType, ObjectKind,
+    ObjectSpec, Revision, State, Timestamp, Uid,
+};
+use std::{sync::Arc, time::Duration};
+use tokio::time::{Instant, sleep};
+use tonic::Status;
+
+/// Longest time between two looks at the node's own state, in ms.
+const LOOK_MS: u64 = 1_000;
+/// Pause after the first failed attempt, in ms. It doubles with each further one.
+const RETRY_MS: u64 = 5_000;
+/// Alertmanager gets the firing alerts at least this often, in ms.
+const REPEAT_MS: u64 = 60_000;
+
+/// The task of one notifier.
+pub(super) struct Courier<L: Ledger> {
+    pub(super) context: NodeContext<L>,
+    pub(super) sender: Arc<dyn Sender>,
+    pub(super) tenant: Name,
+    pub(super) notifier: Name,
+    pub(super) uid: Uid,
+}
+
+/// What a courier remembers. A new owner begins without it, and so tries at once.
+#[derive(Default)]
+pub(super) struct Attempts {
+    /// Failed ones since the last success.
+    failures: u32,
+    /// No attempt is made before this time, unless notifier or secret get other revisions than these.
+    retry: Option<(Instant, Setup)>,
+    /// The message that the receiver has accepted. Only its commit is repeated.
+    accepted: Option<Revision>,
+    repeated_at: Option<Instant>,
+}
+
+/// The revisions of a notifier and of its secret.
+type Setup = (Revision, Option<Revision>);
+
+enum Next {
+    Commit(DeliveryStep),
+    Send(Box<Attempt>),
+}
+
+struct Attempt {
+    notifier: Notifier,
+    setup: Setup,
+    message: Message,
+    /// `None` for a repetition of the firing alerts.
+    batch: Option<Revision>,
+}
+
+impl<L: Ledger> Courier<L> {
+    /// Runs until it is aborted.
+    pub(super) async fn run(self) {
+        let config = self.context.config.alerts;
+        let pause_ms = config.evaluate_every_ms.min(config.send_every_ms).min(LOOK_MS);
+        let mut attempts = Attempts::default();
+        loop {
+            match Box::pin(self.step(&mut attempts)).await {
+                Ok(true) => continue,
+                Ok(false) => {}
+                Err(error) => {
+                    let (tenant, notifier) = (&self.tenant, &self.notifier);
+                    tracing::debug!(%tenant, %notifier, error = error.message(), "could not deliver alerts");
+                }
+            }
+            sleep(Duration::from_millis(pause_ms)).await;
+        }
+    }
+
+    /// Commits or sends once, if that is due. Returns whether it did.
+    pub(super) async fn step(&self, attempts: &mut Attempts) -> Result<bool, Status> {
+        if self.next(attempts).is_none() {
+            return Ok(false);
+        }
+        // A node that is cut off must not repeat what the next owner has resolved since.
+        self.context.linearize(self.context.longest()).await?;
+        match self.next(attempts) {
+            Some(Next::Commit(step)) => self.commit(step).await?,
+            Some(Next::Send(attempt)) => self.send(&attempt, attempts).await?,
+            None => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    fn next(&self, attempts: &Attempts) -> Option<Next> {
+        let ((state, now), config) = (self.context.fork(), &self.context.config.alerts);
+        let object =
+            |kind, name: &Name| state.objects.get(&(self.tenant.clone(), kind, name.clone()));
+        let row = object(ObjectKind::Notifier, &self.notifier)?;
+        let ObjectSpec::Notifier(notifier) = &row.spec else { return None };
+        let delivery = state.delivery(&self.tenant, &self.notifier)?;
+        if row.meta.uid != self.uid || !is_owner(&state, self.context.node_id, &self.tenant) {
+            return None;
+        }
+        let batch = delivery.batch.as_ref().map(|batch| batch.sequence);
+        if batch.is_some() && batch == attempts.accepted {
+            return Some(Next::Commit(DeliveryStep::Succeed { batch }));
+        }
+        let may_begin =
+            delivery.succeeded_at.is_none_or(|at| now.since_ms(at) >= config.send_every_ms);
+        let mut alerts = state.alerts_of(&self.tenant, &self.notifier);
+        if batch.is_none() && may_begin && alerts.any(|row| !row.waiting.is_empty()) {
+            return Some(Next::Commit(DeliveryStep::Batch { seen: delivery.succeeded_at }));
+        }
+        let secret = notifier.secret.as_ref().and_then(|name| object(ObjectKind::Secret, name));
+        let setup = (row.meta.revision, secret.map(|secret| secret.meta.revision));
+        if attempts.retry.is_some_and(|(at, before)| Instant::now() < at && before == setup) {
+            return None;
+        }
+        let repeat = Duration::from_millis(config.send_every_ms.min(REPEAT_MS));
+        let message = match &delivery.batch {
+            Some(batch) => self.message((batch.sequence, batch.at), batch.notices.iter())?,
+            None if notifier.kind != NotifierType::Alertmanager => return None,
+            None if attempts.repeated_at.is_some_and(|at| at.elapsed() < repeat) => return None,
+            None => self.repetition(&state, now)?,
+        };
+        Some(Next::Send(Box::new(Attempt { notifier: notifier.clone(), setup, message, batch })))
+    }
+
+    /// The firing alerts that the receiver knows, silenced ones included: Alertmanager would resolve the others.
+    fn repetition(&self, state: &State, now: Timestamp) -> Option<Message> {
+        let alerts = state.alerts_of(&self.tenant, &self.notifier);
+        let firing = alerts.filter(|row| row.is_firing() && row.is_delivered());
+        self.message((Revision(0), now), firing.map(|row| &row.last))
+    }
+
+    /// `None` without notices.
+    fn message<'a>(
+        &self,
+        (sequence, at): (Revision, Timestamp),
+        notices: impl Iterator<Item = &'a AlertNotice>,
+    ) -> Option<Message> {
+        let mut alerts: Vec<_> = notices.map(alert_of).collect();
+        alerts.sort_by_key(|alert| (!alert.is_firing(), alert.health));
+        // The time tells two restores of one backup apart.
+        let id = Message::id_of([format!(
+            "{}/{}/{sequence}/{}",
+            self.context.cluster_id, self.uid, at.0
+        )]);
+        let (tenant, notifier) = (self.tenant.clone(), self.notifier.clone());
+        (!alerts.is_empty()).then_some(Message { id, tenant, notifier, alerts })
+    }
+
+    async fn send(&self, attempt: &Attempt, attempts: &mut Attempts) -> Result<(), Status> {
+        let (config, batch) = (&self.context.config.alerts, attempt.batch);
+        let result = self.sender.send(&attempt.notifier, &attempt.message).await;
+        let (state, now) = self.context.fork();
+        let failure = state.delivery(&self.tenant, &self.notifier).and_then(failure_of);
+        drop(state);
+        if let Err(error) = result {
+            let text = error.to_string();
+            let pause = retry_pause(attempts.failures, config.retry_max_ms, &error);
+            attempts.failures = attempts.failures.saturating_add(1);
+            attempts.retry = Some((Instant::now() + pause, attempt.setup));
+            // A receiver that alternates between two errors must not fill the log.
+            let is_news = failure.is_none_or(|(known, noted_at)| {
+                known != text && now.since_ms(noted_at) >= config.retry_max_ms
+            });
+            if is_news {
+                let (tenant, notifier) = (&self.tenant, &self.notifier);
+                tracing::warn!(%tenant, %notifier, %error, "could not send alerts");
+                self.commit(DeliveryStep::Fail { batch, text }).await?;
+            }
+            return Ok(());
+        }
+        (attempts.failures, attempts.retry, attempts.accepted) = (0, None, batch);
+        if batch.is_none() || attempts.repeated_at.is_none() {
+            attempts.repeated_at = Some(Instant::now());
+        }
+        if batch.is_none() && failure.is_some() {
+            self.commit(DeliveryStep::Succeed { batch }).await?;
+        }
+        Ok(())
+    }
+
+    async fn commit(&self, step: DeliveryStep) -> Result<(), Status> {
+        let (tenant, notifier) = (self.tenant.clone(), self.notifier.clone());
+        propose(&self.context, AlertCommand::Step { tenant, notifier, uid: self.uid, step }).await
+    }
+}
+
+fn failure_of(delivery: &Delivery) -> Option<(String, Timestamp)> {
+    delivery.failure.as_ref().map(|failure| (failure.text.clone(), failure.noted_at))
+}
+
+fn retry_pause(failures: u32, longest_ms: u64, error: &SendError) -> Duration {
+    let backoff = Duration::from_millis((RETRY_MS << failures.min(16)).min(longest_ms));
+    backoff.max(error.retry_after.unwrap_or_default())
+}
+
+fn alert_of(notice: &AlertNotice) -> message::Alert {
+    let content = &notice.content;
+    message::Alert {
+        key: notice.cause.clone(),
+        health: content.health,
+        title: content.title.clone(),
+        text: content.text.clone(),
+        cases: content.cases,
+        clusters: content.clusters,
+        shared_labels: content.shared.iter().map(|(label, _)| label.clone()).collect(),
+        examples: content.examples.iter().map(|example| example.name.clone()).collect(),
+        // It stays the same for all notices of an alert, by which receivers match them.
+        began_at: notice.fired_at,
+        ended_at: notice.resolved_at,
+        link: String::new(),
+    }
+}

@@ -1,0 +1,157 @@
+//! The alerts of a tenant for people. They follow from the state alone, so every node gives the same answer.
+
+use super::{
+    evaluate::Survey,
+    pace::{Sighting, may_be_hidden_in},
+};
+use crate::{fleet::FleetView, service::unknown};
+use api::{
+    convert::{alert::problem_of, time_to_proto},
+    reason::bad_field,
+    v1::{self, AlertState},
+};
+use model::{Alert, AlertHealth, AlertKey, Key, Name, Notifier, ObjectKind, Rejection};
+use std::{cmp::Reverse, collections::BTreeSet};
+
+const LISTED_MAX: usize = 500;
+const SILENCERS_MAX: usize = 10;
+const HIDDEN: &str = "its cases are out of contact, or part of another alert";
+const CLEARING: &str = "it is resolved when it has stayed clear";
+
+fn small(number: usize) -> u32 {
+    u32::try_from(number).unwrap_or(u32::MAX)
+}
+
+pub(crate) fn list(
+    view: FleetView<'_>,
+    asked: &v1::ListAlertsRequest,
+) -> Result<v1::ListAlertsResponse, Rejection> {
+    let FleetView { state, tenant, .. } = view;
+    let is_asked = |name: &Name| asked.notifier.is_empty() || name.as_str() == asked.notifier;
+    let notifiers: Vec<_> = state.notifiers(tenant).filter(|(name, _)| is_asked(name)).collect();
+    if notifiers.is_empty() && !asked.notifier.is_empty() {
+        let name = Name::new(&asked.notifier)
+            .map_err(|bad| bad_field("notifier", bad, "give the name of a notifier"))?;
+        return Err(unknown(&Key::Object(tenant.clone(), ObjectKind::Notifier, name)));
+    }
+    let causes = view.causes();
+    let survey = Survey::new(view, &causes);
+    let rows = notifiers.iter().flat_map(|&(name, _)| state.alerts_of(tenant, name));
+    let keys: BTreeSet<&str> =
+        rows.map(|row| row.last.cause.as_str()).chain(survey.cases.keys().copied()).collect();
+    let mut all: Vec<_> = keys
+        .into_iter()
+        .filter_map(|key| alert(view, &survey, key, &notifiers))
+        .filter(|(_, alert)| asked.notifier.is_empty() || !alert.deliveries.is_empty())
+        .filter(|(_, alert)| asked.states.is_empty() || asked.states.contains(&alert.state))
+        .collect();
+    let total = small(all.len());
+    all.sort_by_key(|(health, alert)| {
+        (alert.state, Reverse(alert.resolved_at.as_ref().map(|time| time.seconds)), *health)
+    });
+    let mut alerts: Vec<_> = all.into_iter().take(LISTED_MAX).map(|(_, alert)| alert).collect();
+    let present: Vec<(&str, Vec<_>)> = alerts
+        .iter()
+        .filter_map(|alert| causes.present.get_key_value(&alert.key))
+        .map(|(key, cases)| (key.as_str(), cases.iter().collect()))
+        .collect();
+    let wanted: Vec<_> = present.iter().map(|(key, cases)| (*key, &cases[..])).collect();
+    let mut problems = view.describe(&wanted);
+    for alert in &mut alerts {
+        alert.problem = problems.remove(&alert.key).or(alert.problem.take());
+    }
+    Ok(v1::ListAlertsResponse {
+        alerts,
+        total,
+        notifiers: notifiers.iter().map(|(name, _)| health_of(view, name)).collect(),
+        revision: state.globals.revision.0,
+    })
+}
+
+/// An alert with its health. Its problem is the one that was announced last.
+fn alert(
+    view: FleetView<'_>,
+    survey: &Survey<'_>,
+    key: &str,
+    notifiers: &[(&Name, &Notifier)],
+) -> Option<(AlertHealth, v1::Alert)> {
+    let cases = survey.cases.get(key).map(Vec::as_slice).unwrap_or_default();
+    let (mut deliveries, mut rows) = (Vec::<v1::AlertDelivery>::new(), Vec::<&Alert>::new());
+    let mut is_hidden = false;
+    for &(name, notifier) in notifiers {
+        let (tenant, cause) = (view.tenant.clone(), key.to_owned());
+        let row = view.state.alerts.get(&AlertKey { tenant, notifier: name.clone(), cause });
+        let seen = survey.sighting(key, (name, notifier));
+        is_hidden |= row.is_some_and(|row| {
+            row.is_firing() && seen.hidden.iter().any(|case| may_be_hidden_in(row, case))
+        });
+        deliveries.extend(delivery(name, row, &seen));
+        rows.extend(row);
+    }
+    let newest = rows.into_iter().max_by_key(|row| (row.is_firing(), row.last.sequence));
+    let silenced: Vec<_> = cases.iter().filter_map(|(_, silenced)| *silenced).collect();
+    let state = match deliveries.iter().map(v1::AlertDelivery::state).min() {
+        Some(AlertState::Resolved) | None if cases.is_empty() => AlertState::Resolved,
+        Some(AlertState::Resolved) | None if silenced.len() == cases.len() => AlertState::Silenced,
+        Some(AlertState::Resolved) | None => AlertState::Firing,
+        Some(state) => state,
+    };
+    let note = match state {
+        AlertState::Firing if cases.is_empty() && is_hidden => HIDDEN,
+        AlertState::Firing if cases.is_empty() => CLEARING,
+        _ => "",
+    };
+    let silencers: BTreeSet<_> = silenced.iter().map(|silenced| silenced.by).collect();
+    let silencers = silencers.into_iter().take(SILENCERS_MAX);
+    let resolved_at = newest.filter(|_| cases.is_empty()).and_then(|row| row.last.resolved_at);
+    let alert = v1::Alert {
+        key: key.to_owned(),
+        state: state.into(),
+        problem: newest.map(|row| problem_of(&row.last.content)),
+        resolved_at: resolved_at.and_then(time_to_proto),
+        silenced_cases: small(silenced.len()),
+        silenced_by: silencers.map(|(kind, name)| format!("{}/{name}", kind.plural())).collect(),
+        deliveries,
+        note: note.to_owned(),
+    };
+    let worst = cases.iter().map(|(case, _)| case.health).min();
+    Some((worst.or(newest.map(|row| row.last.content.health))?, alert))
+}
+
+fn delivery(
+    notifier: &Name,
+    row: Option<&Alert>,
+    seen: &Sighting<'_>,
+) -> Option<v1::AlertDelivery> {
+    let state = match row {
+        _ if seen.visible.is_empty() && !seen.silenced.is_empty() => AlertState::Silenced,
+        Some(row) if row.is_firing() => AlertState::Firing,
+        _ if !seen.visible.is_empty() => AlertState::Pending,
+        Some(_) => AlertState::Resolved,
+        None => return None,
+    };
+    // A case that has returned does not show the delivery of its earlier alert.
+    let row = row.filter(|row| row.is_firing() || state == AlertState::Resolved);
+    Some(v1::AlertDelivery {
+        notifier: notifier.to_string(),
+        state: state.into(),
+        delivered: row.is_some_and(Alert::is_delivered),
+        announced_at: row
+            .and_then(|row| time_to_proto(row.last.resolved_at.unwrap_or(row.announced_at))),
+        cases: row.map_or(0, |row| row.count),
+    })
+}
+
+fn health_of(view: FleetView<'_>, name: &Name) -> v1::NotifierHealth {
+    let alerts = || view.state.alerts_of(view.tenant, name);
+    let (error, since) = view.failure_of_notifier(name).unzip();
+    let succeeded_at = view.state.delivery(view.tenant, name).and_then(|row| row.succeeded_at);
+    v1::NotifierHealth {
+        name: name.to_string(),
+        last_success_at: succeeded_at.and_then(time_to_proto),
+        error: error.unwrap_or_default(),
+        failing_since: since.and_then(time_to_proto),
+        undelivered: small(alerts().filter(|row| !row.is_delivered()).count()),
+        firing: small(alerts().filter(|row| row.is_firing()).count()),
+    }
+}
