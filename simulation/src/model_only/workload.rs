@@ -2,6 +2,7 @@
 //! without an answer is repeated with the same request id through another node.
 
 mod acts;
+mod alerts;
 mod breaking_change;
 mod catalog;
 mod databases;

@@ -34,7 +34,8 @@ const FEATURES: &[(Feature, u64)] = &[
 ];
 
 /// The features that half of those seeds add to the others.
-const LATER_FEATURES: &[(Feature, u64)] = &[(super::kubernetes::FEATURE, 4)];
+const LATER_FEATURES: &[(Feature, u64)] =
+    &[(super::kubernetes::FEATURE, 4), (super::alerts::FEATURE, 2)];
 
 /// The random stream that chooses the seeds.
 const SEED_STREAM: u64 = 24;

@@ -79,6 +79,12 @@ const SIGNS: &[Sign] = &[
         has_succeeded(state, HostAction::UpgradeKubernetes)
     }),
     ("Kubernetes", "it is removed", |_, state| has_succeeded(state, HostAction::RemoveKubernetes)),
+    ("alerts", "a resolution is delivered", |_, state| {
+        state.alerts.iter().any(|(_, row)| !row.is_firing() && row.is_delivered())
+    }),
+    ("alerts", "a host is silenced", |_, state| {
+        state.objects.iter().any(|(at, _)| at.1 == model::ObjectKind::Silence)
+    }),
     ("migrations", "a job gets a host after its migration", |_, state| {
         let mut placed = state.jobs.iter().filter(|(_, job)| !job.placements.is_empty());
         placed.any(|(_, job)| !job.workload.process.migrations.is_empty())
