@@ -49,6 +49,8 @@ pub struct Config {
     pub lease: LeaseConfig,
     /// Sessions of agents.
     pub sessions: SessionsConfig,
+    /// The last lines of failed jobs, and the last usage of lost hosts.
+    pub last_seen: crate::LastSeenConfig,
     /// Images.
     pub artifacts: crate::ArtifactsConfig,
     /// Automatic backups.

@@ -15,6 +15,7 @@ mod egress;
 mod fleet;
 mod journal;
 mod keys;
+mod last_seen;
 mod membership;
 mod process;
 mod recovery;
@@ -37,6 +38,7 @@ pub use config::{
 };
 pub use context::NodeContext;
 pub use keys::node_identity::{NodeFile, NodeIdentity, NodeIdentityError};
+pub use last_seen::{LastSeen, LastSeenConfig};
 pub use membership::bootstrap::{FIRST_OPERATOR, bootstrap, make_operator};
 pub use membership::join::{JoinError, NodeJoinOptions};
 pub use membership::peers::Peers;

@@ -126,6 +126,7 @@ impl<L: Ledger> Sessions<L> {
             context,
         };
         let sessions = Self { inner: Arc::new(inner) };
+        tokio::spawn(crate::LastSeen::run(sessions.context().clone()));
         tokio::spawn(notifier::run(sessions.clone()));
         tokio::spawn(quorum::run(sessions.clone()));
         tokio::spawn(reaper::run(sessions.clone()));

@@ -105,6 +105,7 @@ impl TestNode {
             node_id: NodeId(1),
             cluster_id: cluster,
             folders: Arc::new(Folders::new(folder.path())),
+            last_seen: crate::LastSeen::simulated(config.last_seen, clock.clone()),
             config: Arc::new(config),
             peers: Peers::none(),
             authority,

@@ -5,7 +5,7 @@ use storage::{Disk, Fault};
 
 /// Names allowed in a data folder without `node.json`: remains of an interrupted first start, files
 /// that an operator puts there before, and `lost+found`.
-const OWN: [&str; 11] = [
+const OWN: [&str; 12] = [
     "lock",
     "identity",
     "admin",
@@ -14,6 +14,7 @@ const OWN: [&str; 11] = [
     "kv",
     "blobs",
     "backups",
+    "last-seen",
     "newcomer",
     "muster.toml",
     "lost+found",
@@ -74,6 +75,11 @@ impl Folders {
     /// Images by digest.
     pub fn blobs(&self) -> PathBuf {
         self.data.join("blobs")
+    }
+
+    /// The last lines of failed jobs, and the last usage of lost hosts.
+    pub fn last_seen(&self) -> PathBuf {
+        self.data.join("last-seen")
     }
 
     /// The first operator's certificate and `client.json`, created by a bootstrap.

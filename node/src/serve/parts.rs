@@ -72,6 +72,13 @@ pub(super) fn node_context<F: Network, D: Disk, H: KvFactory>(
     let tls = client_tls(node_identity, &env.clock)?;
     let peers = Peers::new(env.network.clone(), tls, config.peer_wire, resolve);
     let peers = peers.replaced_after(config.channel_age());
+    let last_seen = crate::LastSeen::new(
+        env.bulk_disk.clone(),
+        Folders::new(&config.node.data).last_seen(),
+        node_identity.authority.cluster().clone(),
+        config.last_seen,
+        env.clock.clone(),
+    );
     Ok(NodeContext {
         ledger,
         clock: env.clock.clone(),
@@ -79,6 +86,7 @@ pub(super) fn node_context<F: Network, D: Disk, H: KvFactory>(
         node_id: node_identity.node.node_id,
         cluster_id: node_identity.authority.cluster().clone(),
         folders: Arc::new(Folders::new(&config.node.data)),
+        last_seen,
         peers,
         authority: node_identity.authority.clone(),
         actor_statuses,

@@ -260,6 +260,13 @@ impl ControlMachine {
             node_id: self.id,
             cluster_id: common.authority.cluster().clone(),
             folders: Arc::new(Folders::new(FOLDER)),
+            last_seen: node::LastSeen::new(
+                self.disk.clone(),
+                Folders::new(FOLDER).last_seen(),
+                common.authority.cluster().clone(),
+                common.config.last_seen,
+                self.clock.clone(),
+            ),
             config: common.config.clone(),
             peers: Peers::none(),
             authority: common.authority.clone(),

@@ -160,6 +160,7 @@ impl ThreeNodeCluster {
                 node_id: NodeId(id),
                 cluster_id: cluster.clone(),
                 folders: Arc::new(Folders::new(folder.path())),
+                last_seen: crate::LastSeen::simulated(config.last_seen, clock.clone()),
                 config: config.clone(),
                 peers: Peers::new(Tcp::default(), tls.unwrap(), wire, resolve),
                 authority: authority.clone(),

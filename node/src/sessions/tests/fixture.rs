@@ -143,6 +143,7 @@ impl SessionFixture {
             node_id: NodeId(1),
             cluster_id: cluster,
             folders: Arc::new(Folders::new(PathBuf::from("/node"))),
+            last_seen: crate::LastSeen::simulated(config.last_seen, clock.clone()),
             config: Arc::new(config),
             peers: Peers::none(),
             authority: Arc::new(authority.unwrap()),

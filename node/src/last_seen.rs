@@ -1,0 +1,268 @@
+//! The folder `last-seen/`: what hosts told this node, for the time when they cannot be asked.
+//!
+//! An entry is a message of the API under a tenant's uid, a [`Kind`] and a key. Entries are not replicated, and any of
+//! them may be lost, so no decision may depend on one. Changes take effect in memory at once (`index`), and one task
+//! writes them to disk (`files`). A fault of the disk costs the entry, and nothing else.
+
+mod files;
+mod index;
+#[cfg(test)]
+mod tests;
+
+use crate::NodeContext;
+use api::json::Message;
+use bytes::Bytes;
+use consensus::Ledger;
+use files::{EntryFiles, Folder, Record};
+use index::{Address, Change, Index};
+use model::{Clock, Name, State, Timestamp, Uid};
+use serde::{Deserialize, Serialize};
+use std::{
+    collections::BTreeSet,
+    path::PathBuf,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+use storage::Disk;
+use tokio::{
+    sync::{Notify, oneshot, watch},
+    time::{Instant, sleep_until},
+};
+
+/// Largest key and value of an entry, together.
+const ENTRY_BYTES_MAX: usize = 64 << 10;
+
+/// The folder `last-seen/`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct LastSeenConfig {
+    /// An entry is kept for this time, in ms.
+    pub keep_ms: u64,
+    /// Size of all entries, in bytes. Above it, the tenant that has the most loses its oldest.
+    pub bytes_max: u64,
+    /// Most failures of one host whose last lines are kept. Above it, the host loses its oldest.
+    pub failures_per_host_max: usize,
+    /// Time between two searches for expired entries and those of deleted tenants, in ms.
+    pub sweep_ms: u64,
+}
+
+impl Default for LastSeenConfig {
+    fn default() -> Self {
+        Self {
+            keep_ms: 14 * 24 * 60 * 60 * 1_000,
+            bytes_max: 256 << 20,
+            failures_per_host_max: 128,
+            sweep_ms: 60_000,
+        }
+    }
+}
+
+/// The content of an entry. It is stored: only append variants.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Kind {
+    /// The last lines of a failed job.
+    Logs,
+    /// The last usage figures of a host.
+    Usage,
+}
+
+/// The entries of this node. Clones share them.
+#[derive(Clone)]
+pub struct LastSeen(Arc<Inner>);
+
+struct Inner {
+    config: LastSeenConfig,
+    clock: Arc<dyn Clock>,
+    files: Box<dyn EntryFiles>,
+    index: Mutex<Index>,
+    /// Notified when the index has changes to write.
+    changed: Notify,
+    /// Whether the index has the entries of earlier runs.
+    loaded: watch::Sender<bool>,
+}
+
+impl LastSeen {
+    /// The entries that a node of `cluster` has in `folder`. They are read and written once the node serves sessions.
+    pub fn new<D: Disk>(
+        disk: D,
+        folder: PathBuf,
+        cluster: Name,
+        config: LastSeenConfig,
+        clock: Arc<dyn Clock>,
+    ) -> Self {
+        Self(Arc::new(Inner {
+            config,
+            clock,
+            files: Box::new(Folder { disk, path: folder, cluster }),
+            index: Mutex::new(Index::new(config.bytes_max)),
+            changed: Notify::new(),
+            loaded: watch::channel(false).0,
+        }))
+    }
+
+    /// An empty folder on a simulated disk.
+    #[cfg(test)]
+    pub(crate) fn simulated(config: LastSeenConfig, clock: Arc<dyn Clock>) -> Self {
+        let disk = storage::disk::simulated::SimulatedDisk::new(Default::default());
+        Self::new(disk, "/last-seen".into(), crate::testing::name("c1"), config, clock)
+    }
+
+    /// Sets an entry without waiting for the disk. It is dropped if it has more than 64 KiB, or the disk is far behind.
+    pub(crate) fn put<M: Message>(&self, tenant: Uid, kind: Kind, key: &str, value: &M) {
+        self.set(Address::new(tenant, kind, key), value, None);
+    }
+
+    /// Like [`LastSeen::put`]. The receiver gets a value once the entry is durable, and an error if it could not be written.
+    pub(crate) fn put_durably<M: Message>(
+        &self,
+        tenant: Uid,
+        kind: Kind,
+        key: &str,
+        value: &M,
+    ) -> oneshot::Receiver<()> {
+        let (waiter, durable) = oneshot::channel();
+        self.set(Address::new(tenant, kind, key), value, Some(waiter));
+        durable
+    }
+
+    fn set<M: Message>(&self, address: Address, value: &M, waiter: Option<oneshot::Sender<()>>) {
+        let (value, stored_at) = (Bytes::from(value.encode_to_vec()), self.0.clock.now());
+        if address.key.len() + value.len() <= ENTRY_BYTES_MAX {
+            self.index().put(address, stored_at, value, waiter);
+            self.0.changed.notify_one();
+        }
+    }
+
+    /// Removes an entry, if there is one, without waiting for the disk.
+    pub(crate) fn remove(&self, tenant: Uid, kind: Kind, key: &str) {
+        let address = Address::new(tenant, kind, key);
+        let may_exist = !*self.0.loaded.borrow();
+        let mut index = self.index();
+        if may_exist || index.get(&address).is_some() {
+            index.remove(&address);
+            self.0.changed.notify_one();
+        }
+    }
+
+    /// Reads an entry; `None` if it is missing, expired or damaged. It waits for the disk, so callers set a deadline.
+    pub(crate) async fn get<M: Message>(&self, tenant: Uid, kind: Kind, key: &str) -> Option<M> {
+        self.loaded().await;
+        let address = Address::new(tenant, kind, key);
+        let slot = self.index().get(&address).cloned();
+        let slot = slot.filter(|slot| slot.stored_at >= self.kept_since())?;
+        let value = match slot.unwritten {
+            Some(value) => value,
+            None => self.0.files.read(&address).await?,
+        };
+        M::decode(value).ok()
+    }
+
+    /// The keys that begin with `prefix`, in order, each with the time of its last `put`. It reads no file, but waits
+    /// until the node has read the folder after its start.
+    pub(crate) async fn list(
+        &self,
+        tenant: Uid,
+        kind: Kind,
+        prefix: &str,
+    ) -> Vec<(String, Timestamp)> {
+        self.loaded().await;
+        let (first, since) = (Address::new(tenant, kind, prefix), self.kept_since());
+        self.index().list(&first, since)
+    }
+
+    /// Reads the folder, then writes changes and removes what is due, until the node stops.
+    pub(crate) async fn run<L: Ledger>(context: NodeContext<L>) {
+        let store = &context.last_seen;
+        let sweep = || context.ledger.read(|state| store.sweep(state));
+        tokio::select! {
+            biased;
+            () = context.stop.cancelled() => {}
+            () = Box::pin(store.maintain(sweep)) => {}
+        }
+    }
+
+    async fn maintain(&self, sweep: impl Fn()) {
+        self.load().await;
+        let every = Duration::from_millis(self.0.config.sweep_ms.max(1));
+        let (mut sweep_at, mut is_failing) = (Instant::now(), false);
+        loop {
+            if Instant::now() >= sweep_at {
+                sweep();
+                sweep_at = Instant::now() + every;
+            }
+            let change = self.index().next_change();
+            let Some(change) = change else {
+                tokio::select! {
+                    biased;
+                    () = self.0.changed.notified() => {}
+                    () = sleep_until(sweep_at) => {}
+                }
+                continue;
+            };
+            let written = self.write(change).await;
+            if let Err(fault) = &written
+                && !is_failing
+            {
+                tracing::warn!(%fault, "could not write to the folder last-seen");
+            }
+            is_failing = written.is_err();
+        }
+    }
+
+    async fn load(&self) {
+        for name in self.0.files.names().await {
+            if let Some(record) = self.0.files.load(&name).await {
+                self.index().add_found(record.address, record.stored_at, record.value.len());
+            }
+        }
+        self.0.loaded.send_replace(true);
+    }
+
+    async fn write(&self, change: Change) -> Result<(), storage::Fault> {
+        let Change { address, slot, waiters } = change;
+        match slot {
+            None => self.0.files.remove(&address).await?,
+            Some(slot) => {
+                let value = slot.unwritten.unwrap_or_default().to_vec();
+                let record = Record { address, stored_at: slot.stored_at, value };
+                let written = self.0.files.write(&record, !waiters.is_empty()).await;
+                self.index().finish(&record.address, slot.number, written.is_ok());
+                written?;
+            }
+        }
+        for waiter in waiters {
+            // An error means that nobody waits any longer.
+            let _ = waiter.send(());
+        }
+        Ok(())
+    }
+
+    /// Removes expired entries, and those of deleted tenants.
+    fn sweep(&self, state: &State) {
+        let (mut index, since) = (self.index(), self.kept_since());
+        let tenants = index.tenants();
+        if tenants.is_empty() {
+            return;
+        }
+        let existing: BTreeSet<Uid> = state.tenants.iter().map(|(_, row)| row.meta.uid).collect();
+        for tenant in tenants {
+            // A node that is behind does not know the newest tenants.
+            let is_deleted =
+                !existing.contains(&tenant) && tenant.revision <= state.globals.revision;
+            index.remove_before(tenant, if is_deleted { Timestamp(u64::MAX) } else { since });
+        }
+    }
+
+    async fn loaded(&self) {
+        // It cannot fail, because `self` has the sender.
+        drop(self.0.loaded.subscribe().wait_for(|loaded| *loaded).await);
+    }
+
+    fn kept_since(&self) -> Timestamp {
+        Timestamp(self.0.clock.now().0.saturating_sub(self.0.config.keep_ms))
+    }
+
+    fn index(&self) -> MutexGuard<'_, Index> {
+        self.0.index.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
