@@ -22,6 +22,7 @@ use crate::driver::{Cause, Driver, DriverError, JobId, JobState};
 use crate::executor::start_validity::{StaleStart, StartValidity};
 use crate::host::naming::{self, DataFolder};
 use crate::images::{HostImages, ImageError};
+use crate::last_lines::attempt::JobLog;
 use crate::reconcile::{ActiveStep, Failure, FailureStage, ObservedJob, Step};
 
 mod job_spec;
@@ -261,6 +262,7 @@ impl<D: Disk> Executor<D> {
             self.point(Failpoint::DriverBeforePrepare).await?;
             self.driver.prepare(&id, spec).await?;
             *placed = Some((assignment, workload.spec_revision));
+            Box::pin(self.log_of(&id).note_start((assignment, workload.spec_revision))).await;
             self.point(Failpoint::DriverBeforeStart).await?;
             // Preparing may have compiled a module, which takes long.
             self.check_start(key, workload)?;
@@ -268,6 +270,10 @@ impl<D: Disk> Executor<D> {
             Ok::<_, StartError>(self.point(Failpoint::DriverAfterStart).await?)
         };
         started.await.map_err(|error| error.failure(key))
+    }
+
+    fn log_of<'a>(&'a self, job: &'a JobId) -> JobLog<'a, D> {
+        JobLog { driver: &*self.driver, disk: &self.disk, data: &self.data, job }
     }
 
     /// A failpoint: simulation can fail or delay the driver here.
@@ -300,7 +306,9 @@ impl<D: Disk> Executor<D> {
 
     async fn forget(&self, key: &JobKey) -> Result<(), Failure> {
         let _turn = self.kills.acquire().await;
-        let removed = self.driver.remove(&id_of(key)?).await;
+        let id = id_of(key)?;
+        self.log_of(&id).forget().await;
+        let removed = self.driver.remove(&id).await;
         removed.map_err(|error| failure_of_driver(FailureStage::Start, &error))
     }
 

@@ -16,6 +16,7 @@ mod executor;
 pub mod host;
 pub mod host_agent;
 pub mod images;
+mod last_lines;
 pub mod machine;
 pub mod reconcile;
 mod routes;

@@ -34,8 +34,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::agent_state::{AgentState, StateRecord};
 
-pub(crate) use failure::reason;
 pub use failure::{Failure, FailureStage, failed};
+pub(crate) use failure::{failure_of_program, reason};
 
 /// Everything that a plan depends on.
 #[derive(Clone, Copy, Debug)]

@@ -15,6 +15,7 @@
 mod certificates;
 mod dependencies;
 mod host;
+mod last_lines;
 mod machine;
 mod networks;
 mod routes;
@@ -142,6 +143,7 @@ struct AgentLoop<D: Disk> {
     saved_addresses: Vec<String>,
     orders_received: bool,
     lease: LeaseTracker,
+    last_lines: crate::last_lines::LastLinesOutbox<D>,
     reporter: Reporter,
     logs: LogSenders,
     found: BTreeMap<JobKey, ObservedJob>,
@@ -195,6 +197,7 @@ impl<D: Disk> AgentLoop<D> {
             saved_addresses: Vec::new(),
             orders_received: false,
             lease: LeaseTracker::new(),
+            last_lines: crate::last_lines::LastLinesOutbox::open(&deps.disk, &config.data).await,
             reporter: Reporter::new(config.session),
             logs,
             found: BTreeMap::new(),
@@ -287,6 +290,7 @@ impl<D: Disk> AgentLoop<D> {
             if plan.is_empty() {
                 break;
             }
+            self.keep_last_lines(&plan.steps).await;
             let early = PlantedBug::ActBeforeSync.is_planted();
             if !early {
                 self.log.remember(&plan.records).await?;
@@ -362,6 +366,7 @@ impl<D: Disk> AgentLoop<D> {
             // The image may be damaged. Then it is unpacked or fetched again.
             self.images = self.deps.images.present().await?;
         }
+        self.keep_last_lines_of_start(placed).await;
         let now = self.deps.driver.boottime_ms();
         let records = failed(self.log.state(), &key, &failure, now, &self.config.tuning);
         Ok(self.log.remember(&records).await?)

@@ -14,6 +14,7 @@ pub mod codec;
 pub mod convert;
 pub mod job_reason;
 pub mod json;
+pub mod last_lines;
 pub mod latin;
 pub mod limits;
 pub mod network;

@@ -326,6 +326,8 @@ impl Config {
             ("artifacts.finish_ms", self.artifacts.finish_ms),
             ("artifacts.uploads_max", self.artifacts.uploads_max as u64),
             ("artifacts.downloads_max", self.artifacts.downloads_max as u64),
+            ("last_seen.retry_ms", self.last_seen.retry_ms),
+            ("last_seen.sweep_ms", self.last_seen.sweep_ms),
             ("pages.forks_max", self.pages.forks_max as u64),
             ("watch.watches_max", self.watch.watches_max as u64),
             ("watch.queue_events_max", self.watch.queue_events_max as u64),

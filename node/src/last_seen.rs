@@ -42,6 +42,8 @@ pub struct LastSeenConfig {
     pub bytes_max: u64,
     /// Most failures of one host whose last lines are kept. Above it, the host loses its oldest.
     pub failures_per_host_max: usize,
+    /// Timeout for storing the last lines of a failure, and the pause before the agent is asked for them again, in ms.
+    pub retry_ms: u64,
     /// Time between two searches for expired entries and those of deleted tenants, in ms.
     pub sweep_ms: u64,
 }
@@ -52,6 +54,7 @@ impl Default for LastSeenConfig {
             keep_ms: 14 * 24 * 60 * 60 * 1_000,
             bytes_max: 256 << 20,
             failures_per_host_max: 128,
+            retry_ms: 30_000,
             sweep_ms: 60_000,
         }
     }
@@ -173,7 +176,7 @@ impl LastSeen {
     /// Reads the folder, then writes changes and removes what is due, until the node stops.
     pub(crate) async fn run<L: Ledger>(context: NodeContext<L>) {
         let store = &context.last_seen;
-        let sweep = || context.ledger.read(|state| store.sweep(state));
+        let sweep = || store.sweep(&context.ledger.read(State::clone));
         tokio::select! {
             biased;
             () = context.stop.cancelled() => {}

@@ -15,6 +15,7 @@ mod egress;
 mod fleet;
 mod journal;
 mod keys;
+mod last_lines;
 mod last_seen;
 mod membership;
 mod process;

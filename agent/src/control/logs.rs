@@ -30,7 +30,7 @@ pub(crate) use tail::last_output;
 type AgentMessages = mpsc::Sender<v1::AgentMessage>;
 
 /// Replaces an unknown time.
-const NO_TIME: &str = "-";
+pub(crate) const NO_TIME: &str = "-";
 
 /// All logs that are being sent.
 pub(crate) struct LogSenders {
@@ -224,7 +224,7 @@ impl Part {
     }
 }
 
-fn stream_of(stream: LogStream) -> v1::LogStream {
+pub(crate) fn stream_of(stream: LogStream) -> v1::LogStream {
     match stream {
         LogStream::Stdout => v1::LogStream::Stdout,
         LogStream::Stderr => v1::LogStream::Stderr,
@@ -354,7 +354,7 @@ pub(crate) fn rejection_of(error: &DriverError) -> Rejection {
 }
 
 /// Formats a time as RFC 3339 in UTC.
-fn time_text(now: Timestamp) -> String {
+pub(crate) fn time_text(now: Timestamp) -> String {
     let time = jiff::Timestamp::from_millisecond(i64::try_from(now.0).unwrap_or_default());
     format!("{:.3}", time.unwrap_or_default())
 }

@@ -279,7 +279,7 @@ pub(crate) async fn install_next_identity<D: Disk>(
         outdated.push(config.servers_path());
     }
     if before.is_none_or(|saved| saved.identity() != bundle.identity()) {
-        outdated.push(config.tasks_path());
+        outdated.extend([config.tasks_path(), crate::last_lines::failures_path(&config.data)]);
         end_jobs(driver).await?;
         detach_all(&config.data).map_err(|source| storage::Fault::Io {
             attempted: "detach the data of earlier jobs in",

@@ -162,6 +162,19 @@ pub(super) fn failure_of_exit(found: &ObservedJob, policy: RestartPolicy) -> Opt
     }
 }
 
+/// The failure behind an exit, if the output of the program may explain it. A lost guard, a shutdown and an expected
+/// completion say nothing about the program.
+pub(crate) fn failure_of_program(found: &ObservedJob, policy: RestartPolicy) -> Option<Failure> {
+    let exit = found.exit.as_ref()?;
+    let was_shut_down = found.rebooted_at_boot_ms.is_some()
+        && (was_terminated(exit) || exit.reason == ExitReason::Completed);
+    failure_of_exit(found, policy).filter(|failure| {
+        let has_completed =
+            failure.reason == reason(ExitReason::Completed) && policy != RestartPolicy::Always;
+        !was_shut_down && !has_completed && failure.reason != reason(ExitReason::GuardLost)
+    })
+}
+
 /// The end of a job by a reboot.
 pub(super) fn reboot() -> Failure {
     Failure {

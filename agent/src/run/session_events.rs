@@ -27,6 +27,7 @@ impl<D: Disk> AgentLoop<D> {
                 self.data_gc.pause();
                 self.volumes.reset();
                 self.tasks.reset();
+                self.last_lines.reset();
                 self.lease.begin_session();
                 self.reporter.reset();
                 self.learn(peers).await;
@@ -74,6 +75,9 @@ impl<D: Disk> AgentLoop<D> {
                     });
                 }
             }
+            SessionEvent::Received(Message::LastLinesRequest(asked)) => {
+                self.last_lines.on_request(asked).await
+            }
             SessionEvent::Received(Message::DataRequest(_)) => self.report_data().await,
             SessionEvent::Received(Message::TaskReportTaken(_)) => self.tasks.taken(),
             SessionEvent::Received(Message::LogMore(more)) => self.logs.more(&more),
@@ -120,6 +124,7 @@ impl<D: Disk> AgentLoop<D> {
     pub(super) fn send_reports(&mut self) -> Instant {
         let far = Instant::now() + Duration::from_millis(SLEEP_MS_MAX);
         let Some(out) = &self.out else { return far };
+        self.last_lines.send(out, &*self.deps.driver, &*self.deps.clock);
         let has_volumes = self.orders_received && self.control_level >= model::LEVEL_VOLUMES;
         let is_behind = has_volumes && !self.volumes.advance(self.log.state(), out);
         if is_behind || self.log.state().is_disk_full() {

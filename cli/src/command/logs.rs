@@ -1,10 +1,12 @@
 //! `muster logs`: prints the logs of jobs. Any control node can be asked.
 //!
 //! A deployment, cluster or application stands for all of its jobs, and a job for all of its
-//! copies. `merge` reads the copies at once and orders their lines by time.
+//! copies. `merge` reads the copies at once and orders their lines by time. `previous` shows the
+//! last lines of failures, which control nodes keep.
 
 mod merge;
 mod output;
+mod previous;
 mod selection;
 mod source;
 
@@ -25,6 +27,7 @@ use std::time::Duration;
     muster logs shop -f --tail 10            updates of the deployment included\n  \
     muster logs shop/north --since 10m       its jobs in one cluster\n  \
     muster logs shop/north/web/3 --stderr    one job\n  \
+    muster logs shop --previous              why its jobs failed, also after a rollback\n  \
     muster logs task/nightly-dump            the last result of each target\n  \
     muster logs shop --migrations")]
 pub struct Arguments {
@@ -34,6 +37,9 @@ pub struct Arguments {
     /// Keep printing new lines, including those of jobs that start later
     #[arg(short, long)]
     follow: bool,
+    /// Show the last lines of each replica's last failure, also after a rollback or while its host is away
+    #[arg(short, long, conflicts_with_all = ["follow", "migrations"])]
+    previous: bool,
     /// Show only this many of the newest lines
     #[arg(long, value_name = "LINES")]
     tail: Option<u32>,
@@ -66,6 +72,10 @@ pub struct Arguments {
 pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), Failure> {
     let tenant = session.client.tenant().await?;
     if let Some(resource) = task_owner(session, arguments, &tenant).await? {
+        if arguments.previous {
+            let message = "--previous applies to the jobs of deployments".into();
+            return Err(Failure::usage(message, "choose an earlier run of a task with --run"));
+        }
         let Arguments {
             tail, since, stderr, stdout, timestamps, host, follow, run, target, ..
         } = arguments;
@@ -91,6 +101,9 @@ pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), 
         .at("target"));
     }
     let selection = JobSelection::parse(tenant, &arguments.name, arguments.host.clone())?;
+    if arguments.previous {
+        return Box::pin(previous::run(session, arguments, &selection)).await;
+    }
     Box::pin(LogMerger::new(session, arguments, selection).run()).await
 }
 

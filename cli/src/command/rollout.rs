@@ -206,7 +206,14 @@ fn details(deployment: &Value) -> Vec<String> {
     };
     let restart = (progress["restarting"] == true)
         .then(|| "the running versions are being restarted".to_owned());
+    let phase = &deployment["rollout"]["phase"];
+    let has_failed = deployment["note"]["failure"].as_str().is_some_and(|text| !text.is_empty());
+    let last_lines = (phase == "HELD" || phase == "PAUSED" && has_failed).then(|| {
+        let name = word(&deployment["meta"]["name"]);
+        format!("`muster logs {name} --previous` shows the last lines of the jobs that failed")
+    });
     let lines = [
+        last_lines,
         behind,
         status::absent(deployment),
         said("waiting", "waiting: "),
@@ -394,6 +401,8 @@ mod tests {
         let held =
             "generation 3 (shop@1.2) is held, and generation 2 runs: cluster north: UNHEALTHY";
         assert_eq!(summary(&deployment), held);
+        deployment["meta"]["name"] = json!("shop");
+        assert!(details(&deployment)[0].starts_with("`muster logs shop --previous` shows"));
         deployment["rollout"] = json!({ "phase": "UPDATING", "wave": 2 });
         assert_eq!(summary(&deployment), "generation 3 (shop@1.2) is in progress, in wave 2");
     }

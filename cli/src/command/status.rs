@@ -172,7 +172,7 @@ pub(crate) async fn wait(
                     "FAILED",
                     message,
                     &format!(
-                        "see the reason with `muster logs {name}` or `muster describe deployment {name}`, then deploy a correction"
+                        "see the reason with `muster logs {name} --previous` or `muster describe deployment {name}`, then deploy a correction"
                     ),
                 )
             } else {

@@ -106,7 +106,7 @@ impl Index {
             return;
         }
         self.take(&address);
-        // Room is made first, so that the disk gets the removals before the new file.
+        // Evictions are queued first, so that the disk has room for the new file.
         self.insert(address.clone(), stored_at, value.len(), Some(value));
         let waiters = self.enqueue(address);
         waiters.retain(|waiter| !waiter.is_closed());

@@ -1,6 +1,7 @@
 //! Streams job output from the node that has the host's session, while the reader is authorized.
 
 mod failures;
+mod last_lines;
 mod lines;
 
 use super::unknown;
@@ -49,6 +50,14 @@ impl<L: Ledger> Service for Logs<L> {
         let lines = lines::LogMerge::start(self.clone(), call.request.clone()).await?;
         let lines = self.1.counted(&call, &call.request.tenant, lines)?;
         Ok(Response::new(self.0.context().while_granted(&call, lines)))
+    }
+
+    async fn list_last_lines(
+        &self,
+        request: Request<v1::ListLastLinesRequest>,
+    ) -> Result<Response<v1::LastLinesList>, Status> {
+        let call = self.0.context().granted_in_tenant(request).await?;
+        self.last_lines(call.request.clone(), call.deadline).await.map(Response::new)
     }
 
     async fn read_failures(

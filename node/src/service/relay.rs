@@ -1,4 +1,4 @@
-//! Requests of other nodes for a host whose session is on this node.
+//! Requests of other nodes for a host whose session is, or was, on this node.
 
 use crate::{rpc::grpc_status, sessions::Sessions};
 use api::{
@@ -30,6 +30,15 @@ impl<L: Ledger> Service for PeerRelay<L> {
         let host = host.ok_or_else(api::status::host_not_connected)?;
         let host = (key.tenant, host);
         Ok(Response::new(Box::pin(self.0.read_logs(&host, &asked).await?)))
+    }
+
+    async fn list_last_lines(
+        &self,
+        request: Request<v1::ListLastLinesRequest>,
+    ) -> Result<Response<v1::LastLinesList>, Status> {
+        let context = self.0.context();
+        let asked = context.granted(request)?.request;
+        Ok(Response::new(crate::last_lines::list(context, &asked).await))
     }
 
     async fn exec(

@@ -1,6 +1,7 @@
 //! Tests of the services over real TLS: enrolment, watches, pages, dry runs and rollback.
 
 mod catalog;
+mod failures;
 mod guarantees;
 mod limits;
 mod renewal;

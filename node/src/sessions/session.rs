@@ -6,6 +6,7 @@
 
 mod begin;
 mod confirm;
+mod last_lines;
 mod lease;
 mod orders;
 mod propose;
@@ -93,6 +94,8 @@ pub(super) struct Session<L: Ledger> {
     machine_sent: v1::MachineOrders,
     /// The report on an operation that is not proposed yet.
     run_report: Option<v1::HostRunReport>,
+    /// Held while the last lines of a failure are stored; `None` if the agent sends none.
+    last_lines_turn: Option<Arc<tokio::sync::Semaphore>>,
     readers: LogReaders,
     /// Reports not proposed yet, by message.
     waiting: VecDeque<(u64, Vec<Report>)>,
@@ -142,6 +145,7 @@ impl<L: Ledger> Session<L> {
             task_report: None,
             machine_sent: v1::MachineOrders::default(),
             run_report: None,
+            last_lines_turn: None,
             readers: LogReaders::default(),
             waiting: VecDeque::new(),
             next: ReportNumber::default(),
@@ -280,6 +284,10 @@ impl<L: Ledger> Session<L> {
             }
             agent_message::Message::LogEnd(end) => {
                 self.readers.end(end);
+                Ok(())
+            }
+            agent_message::Message::LastLines(report) => {
+                self.accept_last_lines(report);
                 Ok(())
             }
             agent_message::Message::VolumeReport(report) => {

@@ -4,6 +4,7 @@ mod clock;
 mod copies;
 mod fixture;
 mod full_disk;
+mod last_lines;
 mod logs;
 mod metered;
 mod overload;

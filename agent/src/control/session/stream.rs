@@ -74,6 +74,7 @@ impl SessionClient {
             newest_revision: hello_info.newest.0,
             boottime_ms: self.driver.boottime_ms(),
             incarnation: self.incarnation.clone(),
+            sends_last_lines: true,
             protocol: PROTOCOL,
             watches_lease: !PlantedBug::StayWithFailedNode.is_planted(),
         };

@@ -133,8 +133,9 @@ impl FakeMachine {
             Some(job) if job.is_up() => Err(running(name)),
             Some(_) | None => {
                 let (spec, state) = (Arc::new(spec), JobState::prepared());
-                self.jobs
-                    .insert(name.clone(), FakeJob { spec, state, output: Vec::new(), ends: None });
+                // Another specification appends to the same log.
+                let output = self.jobs.remove(name).map(|job| job.output).unwrap_or_default();
+                self.jobs.insert(name.clone(), FakeJob { spec, state, output, ends: None });
                 Ok(())
             }
         }

@@ -8,6 +8,7 @@
 use super::{
     Arguments,
     output::LogOutput,
+    previous,
     selection::{JobCopy, JobSelection},
     source::{LastLine, LogSource},
 };
@@ -94,6 +95,7 @@ impl<'a> LogMerger<'a> {
         self.has_begun = true;
         self.print_stored().await?;
         self.remove_ended();
+        self.print_last_lines().await?;
         if self.sources.is_empty() && self.complete == 0 {
             // A followed job may start later.
             let ends = |failure: &&Failure| !follow || failure.reason != "UNKNOWN_JOB";
@@ -175,6 +177,36 @@ impl<'a> LogMerger<'a> {
                 return self.output.release();
             }
         }
+    }
+
+    /// Prints the last failure of each copy whose host is away. The copy still counts as unread, because these lines
+    /// may be days old. Programs that ask for JSON get no lines that only a note tells from the log.
+    async fn print_last_lines(&mut self) -> Result<(), Failure> {
+        if self.session.printer.is_structured() {
+            return Ok(());
+        }
+        let mut asked: Vec<BoxFuture<'_, Option<v1::LastLines>>> = Vec::new();
+        for (copy, failure) in &self.failures {
+            if failure.reason == api::reason::HOST_NOT_CONNECTED {
+                asked.push(Box::pin(previous::of_copy(
+                    self.session,
+                    self.arguments,
+                    &self.selection,
+                    copy,
+                )));
+            }
+        }
+        let mut found: Vec<_> = all(asked).await.into_iter().flatten().collect();
+        found.sort_by(|one, other| (&one.job, &one.host).cmp(&(&other.job, &other.host)));
+        for failure in &found {
+            let heading = previous::heading(failure, crate::client::now_ms());
+            self.note(&format!(
+                "{} is out of contact, so only its last failure is shown: {heading}",
+                failure.host
+            ));
+            previous::print(&mut self.output, failure)?;
+        }
+        Ok(())
     }
 
     /// Prints the oldest received line. An unfinished line comes first. False if there is none.

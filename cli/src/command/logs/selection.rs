@@ -82,6 +82,16 @@ impl JobSelection {
         Ok(jobs)
     }
 
+    /// The request for the last lines of these jobs.
+    pub(super) fn last_lines(&self) -> v1::ListLastLinesRequest {
+        v1::ListLastLinesRequest {
+            tenant: self.tenant.clone(),
+            jobs: self.name(),
+            host: self.host.clone().unwrap_or_default(),
+            ..Default::default()
+        }
+    }
+
     /// The error for a name without jobs.
     pub(in crate::command) fn no_jobs(&self) -> Failure {
         let deployment = self.parts.first().map_or("", String::as_str);

@@ -22,7 +22,9 @@ pub(super) async fn call(
     let service = path.strip_prefix("/muster.v1.").unwrap();
     let (service, _) = service.split_once('/').unwrap();
     match service {
-        _ if matches!(service, "Fleet" | "Events" | "Callers") || path.ends_with("/ReadLines") => {
+        _ if matches!(service, "Fleet" | "Events" | "Callers")
+            || path.contains(".Logs/") && path.ends_with("Lines") =>
+        {
             views(path, channel).await
         }
         "Tenants" | "Hosts" | "Clusters" | "Objects" | "Secrets" => {
@@ -72,6 +74,11 @@ async fn views(path: &str, channel: Channel) -> Result<(), Status> {
             channel,
             logs_client::LogsClient
                 .read_lines(v1::ReadLinesRequest { tenant, ..Default::default() })
+        ),
+        "Logs/ListLastLines" => ask!(
+            channel,
+            logs_client::LogsClient
+                .list_last_lines(v1::ListLastLinesRequest { tenant, ..Default::default() })
         ),
         "Callers/Get" => {
             ask!(channel, callers_client::CallersClient.get(v1::GetCallerRequest { tenant }))
@@ -405,6 +412,10 @@ async fn peers(path: &str, channel: Channel) -> Result<(), Status> {
         "/muster.v1.PeerRelay/ReadLogs" => {
             let asked = v1::ReadLogsRequest::default();
             ask!(channel, peer_relay_client::PeerRelayClient.read_logs(asked))
+        }
+        "/muster.v1.PeerRelay/ListLastLines" => {
+            let asked = v1::ListLastLinesRequest::default();
+            ask!(channel, peer_relay_client::PeerRelayClient.list_last_lines(asked))
         }
         "/muster.v1.PeerRelay/Exec" => {
             let asked = tokio_stream::once(v1::ExecInput::default());

@@ -98,7 +98,8 @@ impl<L: Ledger> Session<L> {
             v1::Peers { peers: welcome.peers.clone(), feature_level: welcome.feature_level };
         let gone = || Status::cancelled("the agent disconnected");
         self.send(control_message::Message::Welcome(welcome)).await.map_err(|_| gone())?;
-        self.send_orders(true).await.map_err(|_| gone())
+        self.send_orders(true).await.map_err(|_| gone())?;
+        self.request_last_lines().await.map_err(|_| gone())
     }
 
     /// Reads Hello: the host's profile, the newest revision of the agent's orders, and its incarnation.
@@ -122,6 +123,8 @@ impl<L: Ledger> Session<L> {
             let text = format!("incarnation: at most {INCARNATION_BYTES_MAX} bytes are allowed");
             return Err(Status::invalid_argument(text));
         }
+        self.last_lines_turn =
+            hello.sends_last_lines.then(|| Arc::new(tokio::sync::Semaphore::new(1)));
         self.watches_lease = hello.watches_lease;
         Ok((profile, Revision(hello.newest_revision), hello.incarnation))
     }
