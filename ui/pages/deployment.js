@@ -5,6 +5,7 @@ import { app, asked, definePage, link, resource } from "../app.js";
 import { h } from "../dom.js";
 import { action, card, cells, diff, empty, facts, HEALTH, head, icon, legend, mark, pill, table, tabs } from "../parts/basics.js";
 import { sections } from "../parts/events.js";
+import { LastLines } from "../parts/last-lines.js";
 import { listView, loadList, loadRow, openCluster } from "../parts/list.js";
 import { hasFailed, resultsView, targetParts, targetsText, targetsView } from "../parts/targets.js";
 import { author, clock, count, duration, number, sum } from "../text.js";
@@ -19,6 +20,12 @@ import { CELLS_MAX, sharedLabels } from "./overview.js";
 
 const TABS = ["rollout", "clusters", "jobs", "logs", "manifest", "activity"];
 
+/**
+ * Whether a problem is an update that has halted. The live log is then that of the version before.
+ * @param {v1.Problem} problem
+ */
+const isHalt = (problem) => /^(held|paused)\//.test(problem.id);
+
 export function deployments() {
   const deploy = () => action([icon("plus"), "Deploy"], "Deployments/Deploy", link("catalog"), { class: "primary" });
   const none = () => empty("Nothing is deployed yet.", "Choose a package from the catalog, or deploy an image.", deploy());
@@ -32,6 +39,7 @@ export function deployments() {
 /** @param {string} name */
 export function deployment(name) {
   const parts = sections("deployment", name);
+  const lastLines = new LastLines();
   const migrations = targetParts(resource(`deployments/${name}`));
   return definePage({
     crumbs: [["Deployments", "deployments"], [name]],
@@ -49,7 +57,8 @@ export function deployment(name) {
     view({ found, report, row, tab, part, targets }) {
       const runs = migrations.runs(targets);
       if (runs) parts.log.show(null);
-      return [header(found, report, row), tabs(TABS), tab ? parts.view(tab, part) : runs || rollout(found, report, parts.log, targets?.list)];
+      lastLines.show(!tab && !runs && report.problems.some(isHalt) && { jobs: name, newest_spec: true });
+      return [header(found, report, row), tabs(TABS), tab ? parts.view(tab, part) : runs || rollout(found, report, parts.log, lastLines, targets?.list)];
     },
   });
 }
@@ -87,15 +96,16 @@ function header(found, { progress, generations }, row) {
  * @param {v1.Deployment} found
  * @param {v1.RolloutReport} report
  * @param {import("../parts/log.js").Log} log
+ * @param {LastLines} lastLines
  * @param {TargetList | undefined} targets Those of its migrations.
  */
-function rollout(found, { progress, waves, problems, generations }, log, targets) {
+function rollout(found, { progress, waves, problems, generations }, log, lastLines, targets) {
   const [name, total] = [found.meta.name, sum(progress.clusters)];
   const title = `${number(progress.clusters.healthy)} of ${count(total, "cluster")} ${found.rollout ? "updated" : "running"}`;
   const words = found.rollout ? { healthy: `on generation ${found.meta.generation}`, idle: "waiting" } : undefined;
   const failed = /^cluster ([a-z0-9-]+):/.exec(found.rollout?.reason ?? "")?.[1];
   const job = problems.flatMap((problem) => problem.examples)[0]?.name;
-  const logged = problems.find((problem) => (job ? problem.examples.length : failed));
+  const logged = problems.find((problem) => (job ? problem.examples.length : failed && !(isHalt(problem) && lastLines.hasFailures())));
   log.show(logged && { deployment: name, job, cluster: failed, copies: 3, tail_lines: 40 });
   /** @param {string[]} names */
   const links = (names) =>
@@ -128,7 +138,7 @@ function rollout(found, { progress, waves, problems, generations }, log, targets
       h(
         "div.stack",
         null,
-        problems.map((problem) => failure(found, problem, problem === logged && log.view({ isShort: true }))),
+        problems.map((problem) => failure(found, problem, [isHalt(problem) && lastLines.view(), problem === logged && log.view({ isShort: true })])),
         card(
           "Status",
           null,

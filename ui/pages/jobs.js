@@ -5,6 +5,7 @@ import { app, definePage, link, resource } from "../app.js";
 import { h } from "../dom.js";
 import { action, card, empty, facts, head, pill } from "../parts/basics.js";
 import { eventsView, loadEvents } from "../parts/events.js";
+import { LastLines } from "../parts/last-lines.js";
 import { listView, loadList } from "../parts/list.js";
 import { Log } from "../parts/log.js";
 import { propose, step } from "../parts/plan.js";
@@ -29,6 +30,7 @@ export const jobs = () =>
 export function job(name) {
   const [log, own] = [new Log(), resource(`jobs/${name}`)];
   const [deployment, cluster] = name.split("/");
+  const lastLines = new LastLines();
   log.show({ job: name });
   const retry = () =>
     propose({
@@ -50,6 +52,7 @@ export function job(name) {
     },
     view({ found, row, events }) {
       const [copy, { version, driver, image, limits }] = [found.placements.at(-1), found.workload];
+      lastLines.show((copy?.host_lost || Object.keys(log.status?.unread ?? {}).length > 0) && { jobs: name });
       /** @type {(kind: string, own?: string) => import("../dom.js").Child} */
       const reference = (kind, target) => target && h("a", { href: link(`${kind}/${target}`) }, target);
       return [
@@ -72,6 +75,7 @@ export function job(name) {
             ["Restarts", String(copy?.current?.restarts ?? 0)],
           ]),
         ),
+        lastLines.hasFailures() && card("Last failure", null, lastLines.view()),
         card("Log", null, log.view()),
         eventsView(events),
       ];
