@@ -38,6 +38,7 @@ mod serving;
 pub mod session;
 pub mod task;
 pub mod tenant;
+pub mod usage;
 pub mod volume;
 pub mod watch;
 

@@ -54,6 +54,8 @@ pub struct NodeContext<L: Ledger> {
     pub authority: Arc<Authority>,
     /// Status of every actor.
     pub actor_statuses: actors::ActorStatuses,
+    /// The newest usage of the hosts that this node has heard from.
+    pub usage: crate::UsageStore,
     /// Cancelled when the node stops. Long-running tasks and streams then end.
     pub stop: CancellationToken,
     /// When the node started.

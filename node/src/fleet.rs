@@ -11,6 +11,7 @@ mod problems;
 mod rollout;
 mod rows;
 mod summary;
+mod usage;
 
 pub(crate) use health::word;
 pub(crate) use problems::{Case, Causes, HiddenCase, Place, RouteFacts, notifier_key};

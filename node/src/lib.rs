@@ -26,6 +26,7 @@ mod service;
 mod sessions;
 #[cfg(test)]
 mod testing;
+mod usage;
 mod validation_time;
 mod web;
 
@@ -57,4 +58,5 @@ pub use recovery::restore::{RestoreError, RestoreSource};
 pub use rpc::local::LocalPort;
 pub use rpc::ports::Listener;
 pub use serve::{Environment, Node, ServeError, StartMode, prepare, serve};
+pub use usage::UsageStore;
 pub use web::ConsoleFiles;

@@ -42,6 +42,7 @@ pub(crate) mod standard;
 pub(crate) mod tasks;
 pub(crate) mod tenants;
 pub(crate) mod tokens;
+pub(crate) mod usage;
 pub(crate) mod validations;
 pub(crate) mod volumes;
 pub(crate) mod watch;

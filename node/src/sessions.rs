@@ -19,6 +19,7 @@ mod session;
 mod stop_waits;
 #[cfg(test)]
 mod tests;
+mod usage;
 
 use crate::{
     NodeContext,
@@ -87,6 +88,8 @@ struct SessionEntry {
     end: watch::Sender<Option<EndReason>>,
     /// Requests for job logs and commands; `None` after the agent disconnected.
     commands: Option<mpsc::Sender<SessionCommand>>,
+    /// Whether the agent answers requests for its usage.
+    keeps_usage: bool,
     renewals: renewal::OutsideRenewals,
     /// Whether the agent leaves a node without a majority by itself.
     watches_lease: bool,
@@ -99,6 +102,7 @@ struct Inner<L: Ledger> {
     log_slots: Arc<crate::access::FairPool>,
     admission: admission::SessionLimiter,
     log_ids: AtomicU64,
+    usage_calls: usage::UsageCalls,
     copies: duplicate_agents::DuplicateAgents,
     execs: exec::ExecCalls,
 }
@@ -121,6 +125,7 @@ impl<L: Ledger> Sessions<L> {
             log_slots: crate::access::FairPool::new(config.logs_max),
             admission: admission::SessionLimiter::new(),
             log_ids: AtomicU64::new(1),
+            usage_calls: usage::UsageCalls::new(),
             copies: duplicate_agents::DuplicateAgents::default(),
             execs: exec::ExecCalls::default(),
             context,
@@ -129,6 +134,7 @@ impl<L: Ledger> Sessions<L> {
         tokio::spawn(crate::LastSeen::run(sessions.context().clone()));
         tokio::spawn(notifier::run(sessions.clone()));
         tokio::spawn(quorum::run(sessions.clone()));
+        tokio::spawn(crate::usage::keeper::run(sessions.context().clone()));
         tokio::spawn(reaper::run(sessions.clone()));
         tokio::spawn(stop_waits::run(sessions.clone()));
         sessions

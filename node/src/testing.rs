@@ -110,6 +110,7 @@ impl TestNode {
             peers: Peers::none(),
             authority,
             actor_statuses: actors::ActorStatuses::default(),
+            usage: Default::default(),
             stop: CancellationToken::new(),
             started_at: clock.now(),
             web: Default::default(),

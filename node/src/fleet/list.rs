@@ -1,7 +1,10 @@
 //! Filters, sorts and counts the items of one kind.
 
 use super::{FleetView, health::tally, rows::ListItem, small};
-use api::{page::ParsedPage, reason::bad_field, selector::Selector, v1};
+use crate::usage::TenantUsage;
+use api::{
+    convert::usage::UsageOrder, page::ParsedPage, reason::bad_field, selector::Selector, v1,
+};
 use model::{Name, Rejection};
 use std::{
     cmp::Reverse,
@@ -19,12 +22,63 @@ struct Scope {
     host: Option<Name>,
 }
 
+/// The items of all pages.
+struct SortedItems<'a> {
+    items: Vec<ListItem<'a>>,
+    /// By health, before the filter of health.
+    counts: BTreeMap<String, u32>,
+}
+
+fn page_of<'a, T>(items: &'a [T], asked: &v1::ListFleetRequest) -> Result<&'a [T], Rejection> {
+    let size = ParsedPage::read(asked.page_size, "", "")?.size;
+    let rest = items.get(asked.offset as usize..).unwrap_or_default();
+    Ok(&rest[..size.min(rest.len())])
+}
+
 impl<'a> FleetView<'a> {
     pub(crate) fn list(
         self,
         asked: &v1::ListFleetRequest,
     ) -> Result<v1::ListFleetResponse, Rejection> {
-        let size = ParsedPage::read(asked.page_size, "", "")?.size;
+        self.list_with(asked, None)
+    }
+
+    /// A list whose rows have their usage, if that is given.
+    pub(crate) fn list_with(
+        self,
+        asked: &v1::ListFleetRequest,
+        usage: Option<&TenantUsage>,
+    ) -> Result<v1::ListFleetResponse, Rejection> {
+        let SortedItems { items, counts } = self.sorted(asked, usage)?;
+        let row = |item: &ListItem<'a>| v1::FleetRow {
+            usage: usage.and_then(|usage| item.usage(self, usage)),
+            ..item.row(self)
+        };
+        Ok(v1::ListFleetResponse {
+            rows: page_of(&items, asked)?.iter().map(row).collect(),
+            total: small(items.len()),
+            counts,
+            revision: self.state.globals.revision.0,
+            silent_nodes: Vec::new(),
+            with_usage: usage.is_some(),
+        })
+    }
+
+    /// The items whose usage a list needs: those of its page, or all of them if usage decides their order.
+    pub(super) fn measured_items(
+        self,
+        asked: &v1::ListFleetRequest,
+    ) -> Result<Vec<ListItem<'a>>, Rejection> {
+        let items = self.sorted(asked, None)?.items;
+        let page = page_of(&items, asked)?.to_vec();
+        Ok(if UsageOrder::parse(&asked.order_by).is_some() { items } else { page })
+    }
+
+    fn sorted(
+        self,
+        asked: &v1::ListFleetRequest,
+        usage: Option<&TenantUsage>,
+    ) -> Result<SortedItems<'a>, Rejection> {
         let mut items: Vec<_> =
             self.matching(asked)?.into_iter().map(|item| (item.health(self), item)).collect();
         let counts = tally(items.iter().map(|(health, _)| *health));
@@ -32,33 +86,26 @@ impl<'a> FleetView<'a> {
             asked.health.is_empty() || asked.health.contains(&(*health).into())
         });
         let order = asked.order_by.trim();
-        match order.strip_prefix('-').unwrap_or(order) {
-            "" | "name" => {}
-            "health" => items.sort_by_key(|(health, _)| *health),
-            "since" => items.sort_by_cached_key(|(_, item)| Reverse(item.since(self))),
-            _ => {
+        let by_usage = UsageOrder::parse(order);
+        match (order.strip_prefix('-').unwrap_or(order), by_usage) {
+            ("" | "name", _) => {}
+            ("health", _) => items.sort_by_key(|(health, _)| *health),
+            ("since", _) => items.sort_by_cached_key(|(_, item)| Reverse(item.since(self))),
+            (_, Some(by_usage)) => items.sort_by_cached_key(|(_, item)| {
+                by_usage.key(usage.and_then(|usage| item.usage(self, usage)).as_ref())
+            }),
+            (_, None) => {
                 return Err(bad_field(
                     "order_by",
                     "unknown sort order",
-                    "write name, health or since, with - before it to reverse it",
+                    "write name, health, since, cpu, memory or disk, with - before it to reverse it",
                 ));
             }
         }
-        if order.starts_with('-') {
+        if order.starts_with('-') && by_usage.is_none() {
             items.reverse();
         }
-        let rows = items
-            .iter()
-            .skip(asked.offset as usize)
-            .take(size)
-            .map(|(_, item)| item.row(self))
-            .collect();
-        Ok(v1::ListFleetResponse {
-            rows,
-            total: small(items.len()),
-            counts,
-            revision: self.state.globals.revision.0,
-        })
+        Ok(SortedItems { items: items.into_iter().map(|(_, item)| item).collect(), counts })
     }
 
     pub(crate) fn label_counts(

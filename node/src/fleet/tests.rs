@@ -1,5 +1,7 @@
 //! The views of a small fleet whose agents the test plays.
 
+mod usage;
+
 use super::FleetView;
 use crate::testing::{deployment, digest, draft, host, image, name, package, spec, tenant};
 use api::{json::Schema, v1};

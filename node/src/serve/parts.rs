@@ -90,6 +90,7 @@ pub(super) fn node_context<F: Network, D: Disk, H: KvFactory>(
         peers,
         authority: node_identity.authority.clone(),
         actor_statuses,
+        usage: Default::default(),
         stop: CancellationToken::new(),
         started_at: env.clock.now(),
         web: Default::default(),

@@ -1,5 +1,7 @@
 //! Summaries, short lists and rollouts. They read whole tenants, so they are computed beside the runtime.
 
+mod usage;
+
 use crate::{
     NodeContext,
     access::{AuthorizedCall, QuotaOwner, WatchQuota},
@@ -8,6 +10,7 @@ use crate::{
 };
 use api::{
     BoxStream,
+    convert::usage::UsageOrder,
     json::Schema,
     reason::bad_field,
     v1::{self, fleet_server::Fleet as Service},
@@ -177,6 +180,9 @@ impl<L: Ledger> Service for Fleet<L> {
     ) -> Result<Response<v1::ListFleetResponse>, Status> {
         let call = self.context.granted_in_tenant(request).await?;
         let asked = call.request.clone();
+        if asked.with_usage || UsageOrder::parse(&asked.order_by).is_some() {
+            return Box::pin(self.list_with_usage(asked, call.deadline)).await.map(Response::new);
+        }
         self.look(&call.request.tenant, call.deadline, move |view, _| view.list(&asked))
             .await
             .map(Response::new)

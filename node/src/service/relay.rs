@@ -1,5 +1,6 @@
 //! Requests of other nodes for a host whose session is, or was, on this node.
 
+use super::name_in;
 use crate::{rpc::grpc_status, sessions::Sessions};
 use api::{
     BoxStream,
@@ -17,6 +18,25 @@ pub(crate) struct PeerRelay<L: Ledger>(pub(crate) Sessions<L>);
 impl<L: Ledger> Service for PeerRelay<L> {
     type ReadLogsStream = BoxStream<'static, Result<v1::LogsChunk, Status>>;
     type ExecStream = BoxStream<'static, Result<v1::ExecOutput, Status>>;
+
+    async fn list_usage(
+        &self,
+        request: Request<v1::PeerUsageRequest>,
+    ) -> Result<Response<v1::PeerUsage>, Status> {
+        let context = self.0.context();
+        let asked = context.granted(request)?.request;
+        let tenant = name_in("tenant", &asked.tenant)?;
+        Ok(Response::new(crate::usage::peers::answer(&context.usage, &tenant, &asked)))
+    }
+
+    async fn read_usage(
+        &self,
+        request: Request<v1::PeerHistoryRequest>,
+    ) -> Result<Response<v1::UsageHistory>, Status> {
+        let asked = self.0.context().granted(request)?.request;
+        let host = (name_in("tenant", &asked.tenant)?, name_in("host", &asked.host)?);
+        self.0.read_usage(&host, asked.request.unwrap_or_default()).await.map(Response::new)
+    }
 
     async fn read_logs(
         &self,

@@ -30,6 +30,8 @@ pub(super) enum SessionCommand {
     Exec(u64),
     /// End this command.
     EndExec(u64),
+    /// Send the history of usage.
+    Usage(Box<v1::UsageRequest>),
 }
 
 /// The session's end of the queue.

@@ -5,6 +5,7 @@
 //! the agent does not accept a message in time, the session ends.
 
 mod begin;
+mod commands;
 mod confirm;
 mod last_lines;
 mod lease;
@@ -67,6 +68,8 @@ pub(super) struct Session<L: Ledger> {
     inbound: Streaming<v1::AgentMessage>,
     out: AgentSender,
     renewed_at: Instant,
+    /// Whether the agent answers requests for its usage.
+    keeps_usage: bool,
     began_at: Instant,
     /// Whether the agent leaves a node without a majority by itself.
     watches_lease: bool,
@@ -130,6 +133,7 @@ impl<L: Ledger> Session<L> {
             inbound,
             out,
             renewed_at: Instant::now(),
+            keeps_usage: false,
             began_at: Instant::now(),
             watches_lease: false,
             metered: false,
@@ -268,6 +272,7 @@ impl<L: Ledger> Session<L> {
         match heard {
             agent_message::Message::Renew(renew) => {
                 self.renew(&renew, session).await?;
+                self.keep_usage(&renew, session);
                 self.confirm();
                 self.send_peers().await
             }
@@ -288,6 +293,8 @@ impl<L: Ledger> Session<L> {
             }
             agent_message::Message::LastLines(report) => {
                 self.accept_last_lines(report);
+            agent_message::Message::UsageReply(reply) => {
+                self.sessions.pass_usage(&self.host, reply);
                 Ok(())
             }
             agent_message::Message::VolumeReport(report) => {
@@ -329,24 +336,6 @@ impl<L: Ledger> Session<L> {
         self.told.clone_from(&now);
         self.routing.mark_outdated();
         self.send(control_message::Message::Peers(now)).await
-    }
-
-    async fn handle_command(&mut self, ask: SessionCommand) -> Result<(), AgentGone> {
-        match ask {
-            SessionCommand::Start(request, reader) => {
-                self.readers.add(request.id, reader);
-                self.send(control_message::Message::LogRequest(*request)).await
-            }
-            SessionCommand::More(more) if self.readers.holds(more.id) => {
-                self.send(control_message::Message::LogMore(more)).await
-            }
-            SessionCommand::Exec(id) => {
-                self.send(control_message::Message::ExecRequest(v1::ExecRequest { id })).await
-            }
-            SessionCommand::EndExec(id) => self.send(cancel(id)).await,
-            SessionCommand::Cancel(id) if self.readers.remove(id) => self.send(cancel(id)).await,
-            SessionCommand::More(_) | SessionCommand::Cancel(_) => Ok(()),
-        }
     }
 
     async fn send(&self, message: control_message::Message) -> Result<(), AgentGone> {

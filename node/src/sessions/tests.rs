@@ -10,6 +10,7 @@ mod metered;
 mod overload;
 mod raw_session;
 mod renewal;
+mod usage;
 
 use crate::testing::{digest, name, operator};
 use agent::driver::Driver;

@@ -271,6 +271,7 @@ impl ControlMachine {
             peers: Peers::none(),
             authority: common.authority.clone(),
             actor_statuses: actors.statuses().clone(),
+            usage: Default::default(),
             stop: stop.clone(),
             started_at: self.clock.now(),
             web: Default::default(),

@@ -24,6 +24,8 @@ pub(super) async fn call(
     match service {
         _ if matches!(service, "Fleet" | "Events" | "Callers")
             || path.contains(".Logs/") && path.ends_with("Lines") =>
+        _ if matches!(service, "Fleet" | "Usage" | "Events" | "Callers")
+            || path.ends_with("/ReadLines") =>
         {
             views(path, channel).await
         }
@@ -65,6 +67,10 @@ async fn views(path: &str, channel: Channel) -> Result<(), Status> {
         "Fleet/ListLabels" => ask!(channel, fleet_client::FleetClient.list_labels(rows)),
         "Fleet/GetRollout" => ask!(channel, fleet_client::FleetClient.get_rollout(host)),
         "Fleet/GetManifest" => ask!(channel, fleet_client::FleetClient.get_manifest(host)),
+        "Usage/GetHistory" => {
+            let asked = v1::UsageHistoryRequest { resource: host.resource, ..Default::default() };
+            ask!(channel, usage_client::UsageClient.get_history(asked))
+        }
         "Events/List" => ask!(
             channel,
             events_client::EventsClient
@@ -408,6 +414,14 @@ async fn peers(path: &str, channel: Channel) -> Result<(), Status> {
         "/muster.v1.PeerArtifacts/Fetch" => {
             let asked = v1::PeerFetchRequest::default();
             ask!(channel, peer_artifacts_client::PeerArtifactsClient.fetch(asked))
+        }
+        "/muster.v1.PeerRelay/ListUsage" => {
+            let asked = v1::PeerUsageRequest::default();
+            ask!(channel, peer_relay_client::PeerRelayClient.list_usage(asked))
+        }
+        "/muster.v1.PeerRelay/ReadUsage" => {
+            let asked = v1::PeerHistoryRequest::default();
+            ask!(channel, peer_relay_client::PeerRelayClient.read_usage(asked))
         }
         "/muster.v1.PeerRelay/ReadLogs" => {
             let asked = v1::ReadLogsRequest::default();

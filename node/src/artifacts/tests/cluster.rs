@@ -165,6 +165,7 @@ impl ThreeNodeCluster {
                 peers: Peers::new(Tcp::default(), tls.unwrap(), wire, resolve),
                 authority: authority.clone(),
                 actor_statuses: actors::ActorStatuses::default(),
+                usage: Default::default(),
                 stop: CancellationToken::new(),
                 started_at: clock.now(),
                 web: Default::default(),

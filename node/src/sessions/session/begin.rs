@@ -63,6 +63,7 @@ impl<L: Ledger> Session<L> {
             reroute: reroute.clone(),
             end,
             commands: Some(commands),
+            keeps_usage: self.keeps_usage,
             renewals: OutsideRenewals::new(self.agent_key, incarnation),
             watches_lease: self.watches_lease,
         };
@@ -116,6 +117,7 @@ impl<L: Ledger> Session<L> {
             let text = format!("this node speaks protocol {PROTOCOL}, not {}", hello.protocol);
             return Err(Status::failed_precondition(text));
         }
+        self.keeps_usage = hello.keeps_usage;
         let profile = hello.profile.unwrap_or_default();
         let profile = api::convert::host::profile_from_proto(profile);
         let profile = profile.map_err(|rejection| grpc_status::of_rejection(&rejection))?;

@@ -21,8 +21,17 @@ impl<L: Ledger> Session<L> {
             return Ok(());
         };
         points.pass(Failpoint::LeaseBeforeGrant).await;
-        let grant = v1::LeaseGranted { sequence: renew.sequence, ttl_ms };
+        let time_ms = if renew.usage.is_some() { self.sessions.context().clock.now().0 } else { 0 };
+        let grant = v1::LeaseGranted { sequence: renew.sequence, ttl_ms, time_ms };
         self.send(control_message::Message::LeaseGranted(grant)).await
+    }
+
+    /// Keeps the summary of a renewal. It follows the grant, and only writes to memory.
+    pub(super) fn keep_usage(&self, renew: &v1::Renew, session: u64) {
+        let Some(summary) = &renew.usage else { return };
+        let context = self.sessions.context();
+        let now = context.clock.now();
+        context.ledger.read(|state| context.usage.add(state, (&self.host, session), summary, now));
     }
 
     /// Whether the agent has to be sent away, because this node has lost its majority and the agent would stay.

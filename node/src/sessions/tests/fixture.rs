@@ -148,6 +148,7 @@ impl SessionFixture {
             peers: Peers::none(),
             authority: Arc::new(authority.unwrap()),
             actor_statuses: actors::ActorStatuses::default(),
+            usage: Default::default(),
             stop: CancellationToken::new(),
             started_at: clock.now(),
             web: Default::default(),

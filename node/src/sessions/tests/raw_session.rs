@@ -27,13 +27,18 @@ impl RawSession {
         newest_revision: u64,
         profile: &model::HostProfile,
     ) -> Self {
-        let (out, messages) = mpsc::channel(8);
         let hello = v1::Hello {
             profile: Some(api::convert::host::profile_to_proto(profile)),
             protocol: 1,
             newest_revision,
             ..v1::Hello::default()
         };
+        Self::begin(fixture, hello).await
+    }
+
+    /// Opens a session with this first message.
+    pub(super) async fn begin(fixture: &SessionFixture, hello: v1::Hello) -> Self {
+        let (out, messages) = mpsc::channel(8);
         let mut session = Self {
             out,
             inbound: {
