@@ -39,6 +39,7 @@ mod status;
 mod task;
 mod tenant;
 mod token;
+mod top;
 mod validator;
 mod volume;
 mod watch;
@@ -117,6 +118,9 @@ pub enum Verb {
     Get(get::Arguments),
     /// Search a large fleet by health, labels and keywords
     Find(fleet::Arguments),
+    /// Show how much CPU, memory and disk hosts and jobs use, now or over time
+    #[command(subcommand)]
+    Top(top::Verb),
     /// Show the details of one resource, with its state, jobs and recent events
     Describe(get::DescribeArguments),
     /// Print changes of resources as they happen
@@ -305,6 +309,7 @@ async fn carry_out(session: &Session, verb: Verb) -> Result<ExitCode, Failure> {
         Verb::Ui => caller::link(session).await?,
         Verb::Whoami => caller::whoami(session).await?,
         Verb::Find(arguments) => fleet::find(session, arguments).await?,
+        Verb::Top(verb) => Box::pin(top::run(session, verb)).await?,
         Verb::Token(verb) => token::run(session, verb).await?,
         Verb::Tenant(verb) => tenant::run(session, verb).await?,
         Verb::Host(verb) => Box::pin(host::run(session, verb)).await?,

@@ -41,7 +41,7 @@ pub struct Arguments {
     /// Only the clusters of a problem that `muster status` names
     #[arg(long, value_name = "ID")]
     problem: Option<String>,
-    /// name, health (the worst first) or since (the newest first); a leading - reverses the order
+    /// name, health (the worst first), since (the newest first), or cpu, memory or disk (the highest first); a leading - reverses the order
     #[arg(long, value_name = "ORDER", default_value = "health", allow_hyphen_values = true)]
     sort_by: String,
     /// Number of rows to skip

@@ -57,11 +57,11 @@ const HOST: &[Column] = &[
 ];
 const HOST_WIDE: &[Column] = &[
     column("JOBS", |host| word(&host["jobs"])),
-    column("CPU USED", |host| match &host["used"] {
+    column("CPU RESERVED", |host| match &host["used"] {
         Value::Null => "-".to_owned(),
         used => format!("{}m", number(&used["cpu_millis"])),
     }),
-    column("MEMORY USED", |host| match &host["used"] {
+    column("MEMORY RESERVED", |host| match &host["used"] {
         Value::Null => "-".to_owned(),
         used => bytes(number(&used["memory_bytes"])),
     }),

@@ -316,7 +316,7 @@ fn host_state(host: &Value) -> Vec<Fact> {
         ("Contact", since_text(&word(&host["contact"]["state"]), &host["contact"]["since"])),
         ("Status", word(&status["text"])),
         ("Next", next),
-        ("Used", used),
+        ("Reserved", used),
     ]
 }
 
