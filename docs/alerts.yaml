@@ -1,5 +1,6 @@
-# Alert rules for Prometheus. Every control node exports the whole state, so the rules take the maximum over them.
+# Alert rules for Prometheus. Several control nodes export the same figure, so the rules take the maximum over them.
 groups:
+# Delete this group if Prometheus scrapes only a tenant: such a scrape has no figures of the control nodes.
 - name: muster
   rules:
   - alert: MusterHasNoLeader
@@ -12,6 +13,8 @@ groups:
     for: 5m
     labels: {severity: warning}
     annotations: {summary: A control node is down or cut off.}
+- name: muster-tenants
+  rules:
   - alert: MusterDeploymentFailing
     expr: max by (tenant, deployment) (muster_deployment_status{status=~"ERROR|INTERNAL_ERROR|DOWN"})
     for: 5m
@@ -27,3 +30,21 @@ groups:
     for: 10m
     labels: {severity: warning}
     annotations: {summary: "{{ $value }} clusters of {{ $labels.tenant }} are {{ $labels.health }}."}
+  # The two rules for hosts look back, because a host's series pause when it turns to another control node.
+  - alert: MusterDisksNearlyFull
+    expr: >-
+      count by (tenant) (max by (tenant, host) (
+        last_over_time(muster_host_disk_used_bytes[15m])
+        / (last_over_time(muster_host_disk_used_bytes[15m]) + last_over_time(muster_host_disk_available_bytes[15m]))
+      ) >= 0.9)
+    for: 20m
+    labels: {severity: warning}
+    annotations: {summary: "A disk is at least 90 % full on {{ $value }} hosts of {{ $labels.tenant }}."}
+  - alert: MusterMemoryShort
+    expr: >-
+      count by (tenant) (max by (tenant, host) (
+        last_over_time(muster_host_memory_bytes[15m]) / last_over_time(muster_host_memory_capacity_bytes[15m])
+      ) > 0.95)
+    for: 20m
+    labels: {severity: warning}
+    annotations: {summary: "Less than 5 % of the memory is available on {{ $value }} hosts of {{ $labels.tenant }}."}

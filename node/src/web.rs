@@ -90,7 +90,7 @@ impl<L: Ledger, D: Disk> Web<L, D> {
         match (method, path) {
             (&Method::GET, "/healthz") => text(StatusCode::OK, "ok\n"),
             (&Method::GET, "/readyz") => self.ready(),
-            (&Method::GET, "/metrics") => self.metrics(&head.headers).await,
+            (&Method::GET, "/metrics") => self.metrics(&head).await,
             (&Method::GET, "/openapi.json") => self.rest.openapi(),
             (&Method::GET, "/schema.json") => self.rest.manifest_schema(),
             (&Method::GET, "/install.sh") => {

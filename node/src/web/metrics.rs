@@ -1,69 +1,126 @@
-//! Metrics of the cluster and of this node, in the text format of Prometheus.
+//! Metrics in the text format of Prometheus: those of the whole control plane, or with `?tenant=` those of one tenant.
+
+mod state;
+mod usage;
 
 use super::{
     Body, Web,
     credentials::{AuthError, caller},
     full, text,
 };
-use crate::fleet;
+use crate::{access::QuotaOwner, artifacts::aside};
 use consensus::Ledger;
 use hyper::{
-    HeaderMap, Response, StatusCode,
+    Response, StatusCode,
     header::{CONTENT_TYPE, HeaderValue, WWW_AUTHENTICATE},
+    http::request::Parts,
 };
-use model::{Contact, Deployment, RolloutPhase, State, Timestamp};
-use std::{collections::BTreeMap, fmt::Write, time::Duration};
+use model::{Name, State, Timestamp};
+use std::{
+    fmt::{Display, Write},
+    time::Duration,
+};
 use storage::Disk;
 use tokio::time::Instant;
+use tonic::Code;
 
-/// The call that needs the same right.
+/// The call that needs the same right as the metrics of the control plane.
 const LIKE: &str = "/muster.v1.ControlPlane/GetStatus";
+/// The call that needs the same right as those of a tenant.
+const LIKE_FOR_TENANT: &str = "/muster.v1.Fleet/GetSummary";
+
+/// The status and the text of an answer without metrics.
+type Failure = (StatusCode, &'static str);
+
+const NO_LEADER: Failure = (StatusCode::SERVICE_UNAVAILABLE, "no leader confirmed the token\n");
 
 impl<L: Ledger, D: Disk> Web<L, D> {
-    pub(super) async fn metrics(&self, headers: &HeaderMap) -> Response<Body> {
+    pub(super) async fn metrics(&self, request: &Parts) -> Response<Body> {
+        match self.scrape(request).await {
+            Ok(series) => {
+                let mut response = Response::new(full(series));
+                let kind = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
+                response.headers_mut().insert(CONTENT_TYPE, kind);
+                response
+            }
+            Err((status, message)) => {
+                let mut response = text(status, message);
+                if status == StatusCode::UNAUTHORIZED {
+                    let challenge = HeaderValue::from_static("Basic realm=\"muster\"");
+                    response.headers_mut().insert(WWW_AUTHENTICATE, challenge);
+                }
+                response
+            }
+        }
+    }
+
+    async fn scrape(&self, request: &Parts) -> Result<String, Failure> {
         let context = &self.context;
         let limit = Duration::from_millis(context.config.server.call_timeout_ms);
         let deadline = Instant::now() + limit;
-        let caller = match caller(context, headers, None, deadline).await {
-            Ok(caller) => caller,
-            Err(AuthError::Unauthenticated) => {
-                let message =
-                    "present an API token of an operator that may view the control plane\n";
-                let mut response = text(StatusCode::UNAUTHORIZED, message);
-                let challenge = HeaderValue::from_static("Basic realm=\"muster\"");
-                response.headers_mut().insert(WWW_AUTHENTICATE, challenge);
-                return response;
+        let caller = caller(context, &request.headers, None, deadline).await;
+        let caller = caller.map_err(|error| match error {
+            AuthError::Unauthenticated => {
+                (StatusCode::UNAUTHORIZED, "present the API token of an operator\n")
             }
-            Err(AuthError::Failed(_)) => {
-                return text(StatusCode::SERVICE_UNAVAILABLE, "no leader confirmed the token\n");
-            }
+            AuthError::Failed(_) => NO_LEADER,
+        })?;
+        let tenant = named_tenant(request.uri.query().unwrap_or_default())?;
+        let (like, denied) = if tenant.is_some() {
+            (LIKE_FOR_TENANT, "the operator may not view this tenant\n")
+        } else {
+            (
+                LIKE,
+                "the operator has no role in the whole control plane; for one tenant use /metrics?tenant=NAME\n",
+            )
         };
-        if context.authorize_caller(&caller, (LIKE, None), deadline).await.is_err() {
-            return text(
-                StatusCode::FORBIDDEN,
-                "the operator has no role in the whole control plane\n",
-            );
-        }
-        let Ok(series) = self.series().await else {
-            return text(StatusCode::INTERNAL_SERVER_ERROR, "the metrics could not be computed\n");
-        };
-        let mut response = Response::new(full(series));
-        let kind = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
-        response.headers_mut().insert(CONTENT_TYPE, kind);
-        response
+        let allowed = context.authorize_caller(&caller, (like, tenant.as_ref()), deadline).await;
+        allowed.map_err(|status| match status.code() {
+            Code::Unavailable | Code::DeadlineExceeded => NO_LEADER,
+            _ => (StatusCode::FORBIDDEN, denied),
+        })?;
+        self.series(tenant, deadline).await
     }
 
-    /// The state's series are computed on a fork and on another thread, so that no write waits for them.
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "the work only reads, and no simulation has a web port"
-    )]
-    async fn series(&self) -> Result<String, tokio::task::JoinError> {
+    /// The series are computed on a fork and on another thread, so that no write waits for them.
+    async fn series(&self, only: Option<Name>, deadline: Instant) -> Result<String, Failure> {
+        let context = &self.context;
+        let mut out = Series::default();
+        // The scrapes of a tenant share its turns with its other views.
+        let turn = if let Some(tenant) = &only {
+            let party = QuotaOwner::Tenant(tenant.clone());
+            let busy = (StatusCode::SERVICE_UNAVAILABLE, "the node is busy; scrape less often\n");
+            Some(context.turns.views.wait(&party, 1, deadline).await.map_err(|_| busy)?)
+        } else {
+            self.write_node(&mut out);
+            None
+        };
+        let ((state, now), usage, node) = (context.fork(), context.usage.clone(), context.node_id);
+        if only.as_ref().is_some_and(|tenant| !state.tenants.contains(tenant)) {
+            return Err((StatusCode::NOT_FOUND, "the tenant does not exist\n"));
+        }
+        let written = aside(move || {
+            let _turn = turn;
+            let scrape = Scrape { state: &state, only: only.as_ref(), now };
+            if only.is_none() {
+                let revision = [(String::new(), state.globals.revision.0)];
+                out.of("muster_revision", "Revision of the state on this control node.", revision);
+            }
+            scrape.write_totals(&mut out);
+            scrape.write_deployments(&mut out);
+            scrape.write_clusters(&mut out);
+            scrape.write_usage(&mut out, &usage, node);
+            out.0
+        });
+        let failed = (StatusCode::INTERNAL_SERVER_ERROR, "the metrics could not be computed\n");
+        written.await.map_err(|_| failed)
+    }
+
+    fn write_node(&self, out: &mut Series) {
         let context = &self.context;
         let leadership = *context.ledger.leadership().borrow();
         let uptime_ms = context.clock.now().0.saturating_sub(context.started_at.0);
         let (sessions, members) = (self.sessions.as_ref()(), self.raft_group.members());
-        let mut out = Series::default();
         let version = format!("version=\"{}\"", env!("CARGO_PKG_VERSION"));
         out.of("muster_build_info", "Version of this control node.", [(version, 1)]);
         let one = |value: u64| [(String::new(), value)];
@@ -89,14 +146,31 @@ impl<L: Ledger, D: Disk> Web<L, D> {
             "Whether this control node knows a leader.",
             one(u64::from(leadership.leader.is_some())),
         );
-        let (state, now) = context.fork();
-        tokio::task::spawn_blocking(move || {
-            out.of_state(&state);
-            out.of_deployments(&state);
-            out.of_clusters(&state, now);
-            out.0
-        })
-        .await
+    }
+}
+
+/// The tenant that a query names. A mistake in it must not give the caller the metrics of all tenants.
+fn named_tenant(query: &str) -> Result<Option<Name>, Failure> {
+    let mut values = form_urlencoded::parse(query.as_bytes()).filter(|(key, _)| key == "tenant");
+    let Some((_, value)) = values.next() else { return Ok(None) };
+    let tenant = Name::new(&value).ok().filter(|_| values.next().is_none());
+    let message = "tenant must be the name of one tenant, as in /metrics?tenant=acme\n";
+    tenant.map(Some).ok_or((StatusCode::BAD_REQUEST, message))
+}
+
+/// The part of the state that one answer covers.
+#[derive(Clone, Copy)]
+struct Scrape<'a> {
+    state: &'a State,
+    /// `None` for all tenants.
+    only: Option<&'a Name>,
+    now: Timestamp,
+}
+
+impl<'a> Scrape<'a> {
+    fn tenants(self) -> impl Iterator<Item = &'a Name> {
+        let all = self.state.tenants.iter().map(|(name, _)| name);
+        all.filter(move |name| self.only.is_none_or(|only| only == *name))
     }
 }
 
@@ -105,7 +179,13 @@ impl<L: Ledger, D: Disk> Web<L, D> {
 struct Series(String);
 
 impl Series {
-    fn of(&mut self, name: &str, help: &str, values: impl IntoIterator<Item = (String, u64)>) {
+    /// Adds a gauge. The values of labels are names and fixed words, which need no escaping.
+    fn of<V: Display>(
+        &mut self,
+        name: &str,
+        help: &str,
+        values: impl IntoIterator<Item = (String, V)>,
+    ) {
         // Writing to a String cannot fail.
         let _ = writeln!(self.0, "# HELP {name} {help}\n# TYPE {name} gauge");
         for (labels, value) in values {
@@ -113,102 +193,4 @@ impl Series {
             let _ = writeln!(self.0, "{name}{labels} {value}");
         }
     }
-
-    /// Names have no character that a label has to escape.
-    fn of_deployments(&mut self, state: &State) {
-        let all = || {
-            state.deployments.iter().map(|((tenant, name), row)| {
-                (format!("tenant=\"{tenant}\",deployment=\"{name}\""), row)
-            })
-        };
-        let states =
-            all().map(|(labels, row)| (format!("{labels},status=\"{}\"", row.state.as_str()), 1));
-        self.of(
-            "muster_deployment_status",
-            "The state of each deployment, in the label status.",
-            states,
-        );
-        self.of(
-            "muster_deployment_jobs",
-            "Jobs that a deployment asks for.",
-            all().map(|(labels, row)| (labels, row.counts.total)),
-        );
-        self.of(
-            "muster_deployment_jobs_running",
-            "Jobs of a deployment that run.",
-            all().map(|(labels, row)| (labels, row.counts.running)),
-        );
-        let is_halted = |row: &Deployment| {
-            row.rollout.as_ref().is_some_and(|rollout| {
-                matches!(rollout.phase, RolloutPhase::Paused | RolloutPhase::Held)
-            })
-        };
-        self.of(
-            "muster_deployment_update_halted",
-            "Whether its update is paused, or has failed.",
-            all().map(|(labels, row)| (labels, is_halted(row).into())),
-        );
-        let parts = state.deployment_clusters.iter().map(|((tenant, name, cluster), part)| {
-            (
-                format!(
-                    "tenant=\"{tenant}\",deployment=\"{name}\",cluster=\"{cluster}\",status=\"{}\"",
-                    part.state.as_str()
-                ),
-                1,
-            )
-        });
-        self.of(
-            "muster_deployment_cluster_status",
-            "The state of each deployment on each of its clusters, in the label status.",
-            parts,
-        );
-    }
-
-    fn of_clusters(&mut self, state: &State, now: Timestamp) {
-        let all = state.clusters.iter().map(|((tenant, name), row)| {
-            let health = fleet::word(fleet::FleetView::new(state, tenant, now).of_cluster(row));
-            (format!("tenant=\"{tenant}\",cluster=\"{name}\",health=\"{health}\""), 1)
-        });
-        self.of("muster_cluster_health", "The health of each cluster, in the label health.", all);
-    }
-
-    fn of_state(&mut self, state: &State) {
-        let globals = &state.globals;
-        self.of(
-            "muster_revision",
-            "Revision of the state on this control node.",
-            [(String::new(), globals.revision.0)],
-        );
-        let contacts = state.hosts.iter().map(|(_, host)| match host.contact {
-            Contact::Never => "new",
-            Contact::Connected { .. } => "connected",
-            Contact::Lost { .. } => "lost",
-        });
-        self.of("muster_hosts", "Hosts by contact with their agent.", count("contact", contacts));
-        self.of(
-            "muster_deployments",
-            "Deployments by state.",
-            count("state", state.deployments.iter().map(|(_, row)| row.state.as_str())),
-        );
-        let placements = state.jobs.iter().flat_map(|(_, job)| &job.placements);
-        let phases = placements.map(|placement| {
-            placement.current.as_ref().map_or("SCHEDULED", |now| now.phase.as_str())
-        });
-        self.of("muster_job_copies", "Replicas of jobs by phase.", count("phase", phases));
-        let bytes: BTreeMap<_, u64> =
-            state.blobs().map(|(digest, _, size)| (digest, size)).collect();
-        self.of(
-            "muster_content_bytes",
-            "Bytes of all images and repositories.",
-            [(String::new(), bytes.values().sum())],
-        );
-    }
-}
-
-fn count<'a>(label: &str, values: impl Iterator<Item = &'a str>) -> Vec<(String, u64)> {
-    let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
-    for value in values {
-        *counts.entry(value).or_default() += 1;
-    }
-    counts.into_iter().map(|(value, number)| (format!("{label}=\"{value}\""), number)).collect()
 }

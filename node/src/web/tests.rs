@@ -2,6 +2,7 @@
 
 mod console;
 mod limits;
+mod metrics;
 mod npm;
 mod rest;
 
