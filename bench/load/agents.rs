@@ -40,6 +40,8 @@ const PROBE_EVERY_MS: u64 = 30_000;
 pub(crate) struct AgentOptions {
     first: u32,
     end: u32,
+    /// 0: the agents measure no usage.
+    summary_every_s: u64,
     token: String,
     servers: Vec<String>,
 }
@@ -103,7 +105,7 @@ pub(crate) async fn run(options: AgentOptions) -> Result<()> {
 /// Joins as a host, and runs its agent.
 async fn machine(
     number: u32,
-    AgentOptions { token, mut servers, .. }: AgentOptions,
+    AgentOptions { token, mut servers, summary_every_s, .. }: AgentOptions,
     host: FakeHost,
     joining: Arc<Semaphore>,
 ) -> Result<()> {
@@ -147,7 +149,12 @@ async fn machine(
         secrets,
         run_id: 0,
     };
-    Ok(Box::pin(agent::run(config, dependencies, std::future::pending())).await?)
+    let never = std::future::pending();
+    if summary_every_s == 0 {
+        return Ok(Box::pin(agent::run(config, dependencies, never)).await?);
+    }
+    config.usage.summary_every_ms = summary_every_s * 1_000;
+    Ok(Box::pin(agent::usage::fake::run(config, dependencies, never)).await?)
 }
 
 /// Shuts down all TCP connections of this process. They stay open as files, and nothing else runs meanwhile.
@@ -169,6 +176,7 @@ fn profile() -> HostProfile {
         fenced: true,
         ..HostProfile::default()
     };
+    (profile.facts.cpu_count, profile.facts.memory_bytes) = (4, 64 << 30);
     profile.facts.arch = std::env::consts::ARCH.to_owned();
     let component = |(kind, name): (&str, &str)| model::Component {
         kind: kind.to_owned(),

@@ -226,8 +226,13 @@ impl ControlCluster {
         Ok(kib.unwrap_or_default() as f64 / 1_024.0)
     }
 
-    /// Bytes on the open connections of the client ports so far, in both directions and with headers.
-    pub(crate) async fn link_bytes(&self, connections: u32) -> Result<u64> {
+    /// The resident memory of all nodes together, now.
+    pub(crate) fn resident_mib(&self) -> Result<f64> {
+        Ok(sum_after(&self.proc_files("status")?.concat(), "VmRSS:") as f64 / 1_024.0)
+    }
+
+    /// Bytes that the open connections of the client ports have received and sent so far, with headers.
+    pub(crate) async fn link_bytes(&self, connections: u32) -> Result<[u64; 2]> {
         let ports: Vec<_> = self.addresses.iter().map(|addr| format!("src {addr}")).collect();
         let mut ss = command("ss", None);
         let listed = ss.args(["-tinH", "state", "established", &ports.join(" or ")]).output().await;
@@ -237,8 +242,10 @@ impl ControlCluster {
         let open = table.matches(" segs_out:").count();
         ensure!(open >= connections as usize, "only {open} connections are open");
         let sum = |field| sum_after(&table, field);
-        let segments = sum(" segs_in:") + sum(" segs_out:");
-        Ok(sum(" bytes_sent:") + sum(" bytes_received:") + SEGMENT_BYTES * segments)
+        Ok([
+            sum(" bytes_received:") + SEGMENT_BYTES * sum(" segs_in:"),
+            sum(" bytes_sent:") + SEGMENT_BYTES * sum(" segs_out:"),
+        ])
     }
 
     /// Number of times that `text` is in the logs of the nodes.

@@ -1,5 +1,7 @@
 //! Leads one fleet through its steps. Each site is a cluster of one host, with one job of each deployment.
 
+mod rest;
+
 use super::{
     agents::DISCONNECT,
     control::{ControlCluster, Cores, TENANT},
@@ -14,9 +16,6 @@ use identity::Entropy as _;
 use std::{os::unix::fs::PermissionsExt as _, path::Path, time::Duration};
 use tokio::time::{Instant, sleep};
 
-const SECONDS_PER_MONTH: f64 = 30.0 * 86_400.0;
-/// Two renewals of a metered host.
-const METERED_REST_S: u64 = 60;
 /// Pause between two reads of an operator during a rollout.
 const READ_PAUSE: Duration = Duration::from_millis(500);
 
@@ -29,11 +28,20 @@ pub(crate) struct TrialOptions {
     /// Size of their image, in MB
     #[arg(long, default_value_t = 0)]
     image_mb: usize,
-    /// Seconds for which the fleet rests; a multiple of the 5 s between renewals.
-    /// Changing that interval with `--set` makes the traffic figure wrong
-    #[arg(long, default_value_t = 30, value_parser = whole_renewals)]
+    /// Seconds for which the fleet rests; a multiple of the 5 s between renewals. The traffic figure is right only if
+    /// it is a multiple of the time between summaries too, and if `--set` does not change the renewals
+    #[arg(long, default_value_t = 60, value_parser = whole_renewals)]
     rest_s: u64,
-    /// In the end make all hosts metered, and rest for a minute
+    /// Only join, deploy and rest
+    #[arg(long)]
+    idle: bool,
+    /// Let the agents measure no usage, and send no summaries of it
+    #[arg(long)]
+    no_summaries: bool,
+    /// Seconds between two summaries of a host that is not metered
+    #[arg(long, default_value_t = 60, value_parser = whole_renewals, conflicts_with = "no_summaries")]
+    summary_every_s: u64,
+    /// In the end make all hosts metered, and rest for ten minutes; without summaries for one
     #[arg(long)]
     metered: bool,
     /// A setting of the control nodes, as for `muster serve`; repeatable
@@ -81,7 +89,8 @@ pub(crate) async fn run(
     let token =
         control.cli(&["token", "create", "--kind", "agent", "--uses", &sites.to_string()]).await?;
     let first_term = control.term_and_sessions().await?.0;
-    let workers = Workers::start(&control, sites, token.trim())?;
+    let summary_every_s = if options.no_summaries { 0 } else { options.summary_every_s };
+    let workers = Workers::start(&control, sites, token.trim(), summary_every_s)?;
     let figures = FleetResults::new(sites);
     let mut trial = Trial { options, sites, workers, control, figures, reads: Default::default() };
     let result = Box::pin(trial.steps(first_term)).await;
@@ -120,22 +129,35 @@ impl Trial<'_> {
         let began = Instant::now();
         self.until_steady(0).await?;
         self.figures.note(Measurement::Join, began.elapsed().as_secs_f64());
-        for (version, time, cost) in [
+        let rollouts = [
             (1, Measurement::Deploy, Measurement::DeployCpu),
             (2, Measurement::Update, Measurement::UpdateCpu),
-        ] {
+        ];
+        let versions = if self.options.idle { 1 } else { rollouts.len() };
+        for (version, time, cost) in rollouts.into_iter().take(versions) {
             let (began, cpu_s) = (Instant::now(), self.control.cpu_s()?);
             self.roll_out(version).await?;
             self.figures.note(time, began.elapsed().as_secs_f64());
             self.figures.note(cost, (self.control.cpu_s()? - cpu_s) * 1e3 / jobs as f64);
         }
         self.note_reads();
-        let (cpu_percent, traffic_mb) = self.rest(self.options.rest_s).await?;
-        self.figures.note(Measurement::RestCpu, cpu_percent);
-        self.figures.note(Measurement::Traffic, traffic_mb);
+        self.note_rest().await?;
         self.figures.note(Measurement::Broken, self.control.logged("session ended")? as f64);
         let lapses = self.note_lapses(Measurement::Lapses, 0).await?;
+        if !self.options.idle {
+            Box::pin(self.disrupt(jobs, first_term, lapses)).await?;
+        }
+        if self.options.metered {
+            self.rest_metered().await?;
+        }
+        let restarted = self.workers.count().await?.starts - versions as u64 * jobs;
+        self.figures.note(Measurement::Restarted, restarted as f64);
+        ensure!(restarted == 0, "{restarted} jobs were started again");
+        Ok(())
+    }
 
+    /// Breaks all connections, and then restarts all nodes. `lapses` leases have run out before.
+    async fn disrupt(&mut self, jobs: u64, first_term: u64, lapses: u64) -> Result<()> {
         self.reconnect(jobs).await?;
         self.note_stability(first_term).await?;
         self.figures.note(Measurement::Memory, self.control.memory_mib()?);
@@ -147,12 +169,6 @@ impl Trial<'_> {
         self.figures.note(Measurement::Restart, began.elapsed().as_secs_f64());
         self.figures.note(Measurement::RestartLosses, (self.control.losses()? - losses) as f64);
         self.note_lapses(Measurement::RestartLapses, lapses).await?;
-        if self.options.metered {
-            self.rest_metered().await?;
-        }
-        let restarted = self.workers.count().await?.starts - 2 * jobs;
-        self.figures.note(Measurement::Restarted, restarted as f64);
-        ensure!(restarted == 0, "{restarted} jobs were started again");
         Ok(())
     }
 
@@ -280,34 +296,6 @@ impl Trial<'_> {
             done = work => done,
             failed = read_on(control, reads) => failed,
         }
-    }
-
-    /// Percent of a core for all nodes, and MB per host and month.
-    async fn rest(&self, seconds: u64) -> Result<(f64, f64)> {
-        let sessions = self.control.logged("session open")?;
-        // `ss` reads the connections at the same pace both times, so it counts from its start.
-        let began = Instant::now();
-        let (bytes, cpu_s) = (self.control.link_bytes(self.sites).await?, self.control.cpu_s()?);
-        tokio::time::sleep_until(began + Duration::from_secs(seconds)).await;
-        let cpu_percent = (self.control.cpu_s()? - cpu_s) / seconds as f64 * 100.0;
-        let per_host = self.control.link_bytes(self.sites).await?.saturating_sub(bytes) as f64
-            / f64::from(self.sites);
-        // A closed connection would take its bytes with it.
-        ensure!(self.control.logged("session open")? == sessions, "hosts connected again at rest");
-        Ok((cpu_percent, per_host / seconds as f64 * SECONDS_PER_MONTH / 1e6))
-    }
-
-    async fn rest_metered(&mut self) -> Result<()> {
-        let sessions = self.control.logged("session open")?;
-        self.control.cli(&["site", "label", "shops", "muster/metered=true"]).await?;
-        self.until_sessions(sessions).await?;
-        // The first orders of the new sessions are no traffic at rest.
-        sleep(Duration::from_secs(5)).await;
-        let losses = self.control.losses()?;
-        let (_, traffic_mb) = self.rest(METERED_REST_S).await?;
-        self.figures.note(Measurement::MeteredTraffic, traffic_mb);
-        ensure!(self.control.losses()? == losses, "metered hosts were declared lost");
-        Ok(())
     }
 }
 

@@ -22,12 +22,18 @@ pub(crate) fn tills(sites: u32) -> u32 {
 pub(crate) struct Workers(Vec<(Child, Lines<BufReader<ChildStdout>>)>);
 
 impl Workers {
-    /// Starts the agents of the hosts `h0` and following.
-    pub(crate) fn start(control: &ControlCluster, sites: u32, token: &str) -> Result<Self> {
+    /// Starts the agents of the hosts `h0` and following. With 0 for `summary_every_s` they measure no usage.
+    pub(crate) fn start(
+        control: &ControlCluster,
+        sites: u32,
+        token: &str,
+        summary_every_s: u64,
+    ) -> Result<Self> {
         let start = |(first, end): (u32, u32)| {
             let mut agents = command(std::env::current_exe()?, control.cores.others.as_ref());
             agents
-                .args(["agents", &first.to_string(), &end.to_string(), token])
+                .args(["agents", &first.to_string(), &end.to_string()])
+                .args([summary_every_s.to_string().as_str(), token])
                 .args(&control.addresses);
             let mut child = agents.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
             let answers = BufReader::new(child.stdout.take().context("no output")?).lines();

@@ -29,11 +29,13 @@ fn figure(table: &str, title: &str) -> f64 {
 #[test]
 fn fleet_is_deployed_and_updated_and_survives_restarts() {
     // The state is large enough for the thread that applies entries, and the image for connections of its own.
-    let arguments =
-        "sites 220 --deployments 3 --image-mb 1 --rest-s 5 --shared-cores --limit-s 300";
+    let arguments = "sites 220 --deployments 3 --image-mb 1 --rest-s 5 --summary-every-s 5 --shared-cores --limit-s 300";
     let Some(table) = table(&["ss"], arguments) else { return };
     assert_eq!(figure(&table, "jobs started again"), 0.0, "{table}");
     assert!(figure(&table, "control CPU per job for the update") > 0.0, "{table}");
+    assert_eq!(figure(&table, "hosts whose usage the nodes know"), 220.0, "{table}");
+    let directions = figure(&table, "from the host") + figure(&table, "to the host");
+    assert!((directions - figure(&table, "traffic per host")).abs() < 0.2, "{table}");
 }
 
 #[test]
