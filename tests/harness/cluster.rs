@@ -335,6 +335,11 @@ impl Cluster {
         self.port(index, "peer")
     }
 
+    /// Address of a node's web port.
+    pub fn web_addr(&self, index: usize) -> String {
+        self.port(index, "web")
+    }
+
     /// The output of `inspect` for one node and path, as JSON.
     pub fn inspect(&self, index: usize, path: &str) -> Option<serde_json::Value> {
         self.ask(&[index], &["inspect", path])

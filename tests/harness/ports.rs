@@ -11,7 +11,7 @@ const JOB_PORTS: Range<u32> = 16_000..20_000;
 const HOST_PORTS: u32 = 20;
 
 /// An unused address. The next calls get others.
-pub(crate) fn free_addr() -> String {
+pub fn free_addr() -> String {
     format!("127.0.0.1:{}", take(&NODE_PORTS, 1))
 }
 

@@ -15,6 +15,7 @@ mod infrastructure;
 mod kubernetes;
 mod migrations;
 mod npm;
+mod observe;
 mod readers;
 mod release;
 mod restore;
