@@ -1,10 +1,14 @@
 //! All settings of an agent. The defaults suit a small edge machine.
 
 mod containers;
+mod guards;
 mod machine;
+mod usage;
 
 pub use containers::ContainersConfig;
+pub use guards::GuardsConfig;
 pub use machine::{HostKubernetesConfig, MachineConfig};
+pub use usage::{ProblemsConfig, UsageConfig};
 
 use std::path::PathBuf;
 
@@ -31,6 +35,10 @@ pub struct AgentConfig {
     pub containers: ContainersConfig,
     /// The operations that this machine allows.
     pub machine: MachineConfig,
+    /// Measurements of CPU, memory and disk.
+    pub usage: UsageConfig,
+    /// Thresholds of the problems that this host reports.
+    pub problems: ProblemsConfig,
     /// The Kubernetes cluster on which this agent installs charts, in place of running jobs on this machine.
     pub kubernetes: Option<KubernetesConfig>,
     /// Times and limits of reconciling.
@@ -216,34 +224,6 @@ impl Default for LogSendConfig {
     }
 }
 
-/// Timeouts of guards.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct GuardsConfig {
-    /// A guard must have started all modules within this time, in ms.
-    pub start_ms_max: u64,
-    /// A guard must answer a query within this time, in ms.
-    pub answer_ms_max: u64,
-    /// A guard is killed if a stop takes this much longer than the grace period, in ms.
-    pub stop_extra_ms_max: u64,
-    /// Timeout for compiling one module, in ms.
-    pub compile_ms_max: u64,
-    /// Maximum size of one read from a log, in bytes.
-    pub log_bytes_max: usize,
-}
-
-impl Default for GuardsConfig {
-    fn default() -> Self {
-        Self {
-            start_ms_max: 20_000,
-            answer_ms_max: 3_000,
-            stop_extra_ms_max: 5_000,
-            compile_ms_max: 120_000,
-            log_bytes_max: 1 << 20,
-        }
-    }
-}
-
 /// How long to keep the data of stateless jobs that are gone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -273,6 +253,8 @@ impl AgentConfig {
             network: NetworkConfig::default(),
             containers: ContainersConfig::default(),
             machine: MachineConfig::default(),
+            usage: UsageConfig::default(),
+            problems: ProblemsConfig::default(),
             kubernetes: None,
             tuning: Tuning::default(),
             agent_state: AgentStateConfig::default(),
@@ -353,6 +335,8 @@ impl AgentConfig {
         if self.session.retry_first_ms > self.session.retry_max_ms {
             return Err(("session.retry_first_ms", "it must not exceed retry_max_ms"));
         }
+        self.usage.validate()?;
+        self.problems.validate()?;
         self.machine.kubernetes.validate().and_then(|()| self.containers.validate())
     }
 
@@ -379,6 +363,11 @@ impl AgentConfig {
     /// The journal of tasks.
     pub fn tasks_path(&self) -> PathBuf {
         self.data.join("tasks")
+    }
+
+    /// The history of usage.
+    pub fn usage_path(&self) -> PathBuf {
+        self.data.join("usage")
     }
 
     /// File that tracks unused data.

@@ -1,0 +1,114 @@
+//! How a host measures its usage, and when it reports a problem.
+
+use serde::{Deserialize, Serialize};
+
+/// The smallest and the largest history.
+const HISTORY_BYTES: std::ops::RangeInclusive<u64> = (128 << 10)..=(256 << 20);
+/// The shortest and the longest interval, in ms.
+const INTERVAL_MS: std::ops::RangeInclusive<u64> = 50..=86_400_000;
+
+/// Measurements of CPU, memory and disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct UsageConfig {
+    /// Interval between two measurements, in ms.
+    pub sample_every_ms: u64,
+    /// Time that one record of the history covers, in ms.
+    pub record_every_ms: u64,
+    /// Interval between two summaries for the control plane, in ms.
+    pub summary_every_ms: u64,
+    /// The same for a metered host.
+    pub metered_summary_every_ms: u64,
+    /// Size of the file with the history.
+    pub history_bytes: u64,
+}
+
+impl Default for UsageConfig {
+    fn default() -> Self {
+        Self {
+            sample_every_ms: 10_000,
+            record_every_ms: 60_000,
+            summary_every_ms: 60_000,
+            metered_summary_every_ms: 600_000,
+            history_bytes: 16 << 20,
+        }
+    }
+}
+
+impl UsageConfig {
+    /// Returns the first invalid setting and the reason.
+    pub(super) fn validate(&self) -> Result<(), (&'static str, &'static str)> {
+        let intervals = [
+            ("usage.sample_every_ms", self.sample_every_ms),
+            ("usage.record_every_ms", self.record_every_ms),
+            ("usage.summary_every_ms", self.summary_every_ms),
+            ("usage.metered_summary_every_ms", self.metered_summary_every_ms),
+        ];
+        if let Some((setting, _)) = intervals.iter().find(|(_, ms)| !INTERVAL_MS.contains(ms)) {
+            return Err((*setting, "it must be between 50 and 86400000 (one day)"));
+        }
+        if !HISTORY_BYTES.contains(&self.history_bytes) {
+            let rule = "it must be between 131072 (128 KiB) and 268435456 (256 MiB)";
+            return Err(("usage.history_bytes", rule));
+        }
+        Ok(())
+    }
+}
+
+/// Thresholds of the problems that a host reports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct ProblemsConfig {
+    /// A disk is nearly full when this share of its space or inodes is in use. 0: never.
+    pub disk_full_percent: u32,
+    /// Time for which that has to last, in ms.
+    pub disk_full_for_ms: u64,
+    /// The problem ends this many percentage points lower.
+    pub disk_full_margin_percent: u32,
+    /// Memory is short when less than this share is available. 0: never.
+    pub memory_short_percent: u32,
+    /// Time for which that has to last, and for which memory has to suffice again, in ms.
+    pub memory_short_for_ms: u64,
+    /// The problem ends this many percentage points higher.
+    pub memory_short_margin_percent: u32,
+    /// The clock is wrong when it differs more from that of the control nodes, in ms. 0: never.
+    pub clock_wrong_ms: u64,
+    /// The problem ends at this difference, in ms.
+    pub clock_right_ms: u64,
+}
+
+impl Default for ProblemsConfig {
+    fn default() -> Self {
+        Self {
+            disk_full_percent: 90,
+            disk_full_for_ms: 300_000,
+            disk_full_margin_percent: 5,
+            memory_short_percent: 5,
+            memory_short_for_ms: 600_000,
+            memory_short_margin_percent: 5,
+            clock_wrong_ms: 60_000,
+            clock_right_ms: 10_000,
+        }
+    }
+}
+
+impl ProblemsConfig {
+    /// Returns the first invalid setting and the reason.
+    pub(super) fn validate(&self) -> Result<(), (&'static str, &'static str)> {
+        if self.disk_full_percent > 100 {
+            return Err(("problems.disk_full_percent", "it must not exceed 100"));
+        }
+        if (1..=self.disk_full_margin_percent).contains(&self.disk_full_percent) {
+            let rule = "it must be below problems.disk_full_percent";
+            return Err(("problems.disk_full_margin_percent", rule));
+        }
+        if self.memory_short_percent.saturating_add(self.memory_short_margin_percent) > 100 {
+            let rule = "its sum with problems.memory_short_margin_percent must not exceed 100";
+            return Err(("problems.memory_short_percent", rule));
+        }
+        if (1..self.clock_right_ms).contains(&self.clock_wrong_ms) {
+            return Err(("problems.clock_right_ms", "it must not exceed problems.clock_wrong_ms"));
+        }
+        Ok(())
+    }
+}
