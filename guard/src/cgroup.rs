@@ -1,8 +1,11 @@
-//! Control groups, version 1 or 2: limits a job's processes and counts kills for lack of memory.
+//! Control groups, version 1 or 2: limits a job's processes, and counts what they use and kills for lack of memory.
 //!
 //! Each controller comes from the unified hierarchy if that offers it, otherwise from its own
 //! version 1 hierarchy. Hybrid machines work too. If the kernel or missing rights prevent a limit,
 //! a shortfall reports it.
+
+mod counters;
+mod measured;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -12,10 +15,12 @@ use std::path::{Path, PathBuf};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
+pub use self::counters::JobCounters;
+pub(crate) use self::measured::join_measured;
 use crate::spec::JobLimits;
 use crate::state::Isolation;
 
-/// A resource that a control group can limit.
+/// A resource that a control group can limit or count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Controller {
     /// Memory. Also counts processes that were killed for lack of it.
@@ -24,16 +29,19 @@ pub enum Controller {
     Cpu,
     /// Number of processes and threads.
     Pids,
+    /// Counts processor time. In version 2 every group does that without a controller.
+    CpuAccounting,
 }
 
 impl Controller {
-    const ALL: [Self; 3] = [Self::Memory, Self::Cpu, Self::Pids];
+    const ALL: [Self; 4] = [Self::Memory, Self::Cpu, Self::Pids, Self::CpuAccounting];
 
     fn name(self) -> &'static str {
         match self {
             Self::Memory => "memory",
             Self::Cpu => "cpu",
             Self::Pids => "pids",
+            Self::CpuAccounting => "cpuacct",
         }
     }
 }
@@ -75,13 +83,17 @@ impl Cgroups {
             };
             let path = PathBuf::from(path);
             for controller in Controller::ALL {
+                let is_accounting = controller == Controller::CpuAccounting;
                 let here = match kind {
+                    "cgroup2" if is_accounting => true,
                     "cgroup2" => offered(&path).split_whitespace().any(|c| c == controller.name()),
                     "cgroup" => options.split(',').any(|option| option == controller.name()),
                     _ => false,
                 };
                 let version = if kind == "cgroup2" { CgroupVersion::V2 } else { CgroupVersion::V1 };
-                if here && (version == CgroupVersion::V2 || !roots.contains_key(&controller)) {
+                // A hybrid host counts in version 1, so that jobs stay in their unit's unified group.
+                let preferred = if is_accounting { CgroupVersion::V1 } else { CgroupVersion::V2 };
+                if here && (version == preferred || !roots.contains_key(&controller)) {
                     roots.insert(controller, (version, path.clone()));
                 }
             }
@@ -111,6 +123,7 @@ impl Cgroups {
                 Controller::Memory => limits.memory_bytes.is_some(),
                 Controller::Cpu => limits.cpu_millis.is_some(),
                 Controller::Pids => limits.pids_max.is_some(),
+                Controller::CpuAccounting => false,
             };
             if !wanted {
                 continue;
@@ -141,6 +154,7 @@ impl Cgroups {
                         }
                         Controller::Cpu => isolation.cpu_limited = true,
                         Controller::Pids => isolation.pids_limited = true,
+                        Controller::CpuAccounting => {}
                     }
                     if !group.dirs.contains(&dir) {
                         group.home.extend(self.home(controller));
@@ -221,7 +235,7 @@ fn make_once(
     name: &str,
 ) -> io::Result<PathBuf> {
     fs::create_dir_all(above)?;
-    if version == CgroupVersion::V2 {
+    if version == CgroupVersion::V2 && controller != Controller::CpuAccounting {
         for dir in above.parent().into_iter().chain([above]) {
             fs::write(dir.join("cgroup.subtree_control"), format!("+{}", controller.name()))?;
         }
@@ -278,6 +292,7 @@ fn limit(
         (Controller::Pids, CgroupVersion::V1 | CgroupVersion::V2) => {
             fs::write(dir.join("pids.max"), limits.pids_max.unwrap_or(u32::MAX).to_string())
         }
+        (Controller::CpuAccounting, _) => Ok(()),
     }
 }
 
@@ -285,43 +300,23 @@ fn limit(
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct JobCgroup {
     dirs: Vec<PathBuf>,
+    /// Those among them that only count.
+    measured: Vec<PathBuf>,
     /// Paths of `cgroup.procs` of this process's own group, in the same hierarchies.
     home: Vec<PathBuf>,
     memory: Option<(CgroupVersion, PathBuf)>,
 }
 
 impl JobCgroup {
-    /// A process joins the group by writing its id to these files.
+    /// A process gets the limits by writing its id to these files.
     pub(crate) fn procs_files(&self) -> Vec<PathBuf> {
-        self.dirs.iter().map(|dir| dir.join("cgroup.procs")).collect()
+        let limiting = self.dirs.iter().filter(|dir| !self.measured.contains(dir));
+        limiting.map(|dir| dir.join("cgroup.procs")).collect()
     }
 
     /// A process returns to its original group by writing its id to these files.
     pub(crate) fn home_files(&self) -> Vec<PathBuf> {
         self.home.clone()
-    }
-
-    /// Why processes of the job were killed for lack of memory, if any were.
-    pub(crate) fn oom_cause(&self) -> Option<&'static str> {
-        let (version, dir) = self.memory.as_ref()?;
-        let (kills, limit_hits) = match version {
-            CgroupVersion::V1 => ("memory.oom_control", "memory.failcnt"),
-            CgroupVersion::V2 => ("memory.events", "memory.events"),
-        };
-        let read = |file: &str| fs::read_to_string(dir.join(file)).unwrap_or_default();
-        if count(&read(kills), "oom_kill ") == 0 {
-            return None;
-        }
-        let prefix = if *version == CgroupVersion::V1 { "" } else { "oom " };
-        // Version 1 counts no failure when the limit for memory and swap together is the one that was reached.
-        let bytes = |file: &str| read(file).trim().parse::<u64>().ok();
-        let peak = bytes("memory.max_usage_in_bytes").zip(bytes("memory.limit_in_bytes"));
-        let was_full = peak.is_some_and(|(used, limit)| used >= limit - limit / 20);
-        Some(if was_full || count(&read(limit_hits), prefix) > 0 {
-            "it was over its memory limit"
-        } else {
-            "the host was out of memory"
-        })
     }
 
     /// Kills all processes in the group. Repeats this for processes that appear meanwhile, at most

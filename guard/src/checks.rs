@@ -29,7 +29,7 @@ impl ExecProbes {
         let container = plan.container.as_ref().map(Container::like);
         let like = container.or_else(|| plan.programs.first().cloned());
         let open = |path: &PathBuf| File::options().write(true).open(path).ok();
-        let join = Arc::new(plan.join.iter().filter_map(open).collect());
+        let join = Arc::new(plan.join.iter().chain(&plan.measured).filter_map(open).collect());
         Self { like, join, running: Arc::default() }
     }
 

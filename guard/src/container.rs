@@ -80,6 +80,9 @@ pub(crate) struct Container {
     pub(crate) rootless: bool,
     /// Files of the control group.
     pub(crate) join: Vec<PathBuf>,
+    /// Files of groups that only count.
+    #[serde(default)]
+    pub(crate) measured: Vec<PathBuf>,
     /// The program with its arguments.
     pub(crate) command: Vec<String>,
     pub(crate) env: Vec<(String, String)>,
@@ -149,6 +152,7 @@ impl Container {
             identity,
             rootless: false,
             join: Vec::new(),
+            measured: Vec::new(),
             command,
             env,
             files: spec.process.files.clone(),

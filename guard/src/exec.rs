@@ -171,7 +171,7 @@ impl ExecJob {
         isolation: &mut Isolation,
     ) -> io::Result<LaunchedJob> {
         let name = dir.file_name().unwrap_or_default().to_string_lossy();
-        let cgroup = Cgroups::detect().create(&spec.cgroup, &name, &spec.limits, isolation);
+        let cgroup = Cgroups::detect().for_job(spec, &name, &spec.limits, isolation);
         let (orders, theirs) = UnixStream::pair()?;
         let (stdout, stdout_end) = io::pipe()?;
         let (stderr, stderr_end) = io::pipe()?;
@@ -188,13 +188,15 @@ impl ExecJob {
             InitTarget::Modules(own_ids) => (own_ids, None, None),
             InitTarget::Container(target) => {
                 let ((container, network), join) = (*target, cgroup.procs_files());
-                (None, Some(Container { join, ..container }), network)
+                let measured = cgroup.measured_files();
+                (None, Some(Container { join, measured, ..container }), network)
             }
         };
         let mut plan = InitPlan {
             fs_access: FsAccess::of(spec),
             own_ids,
             join: cgroup.procs_files(),
+            measured: cgroup.measured_files(),
             leave: cgroup.home_files(),
             programs: match container {
                 Some(_) => Vec::new(),

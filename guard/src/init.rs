@@ -44,6 +44,9 @@ pub(crate) struct InitPlan {
     /// Write own process id to these files before starting the modules, so that the limits apply to
     /// them.
     pub(crate) join: Vec<PathBuf>,
+    /// The same for groups that only count. The job also runs outside them.
+    #[serde(default)]
+    pub(crate) measured: Vec<PathBuf>,
     /// Write own process id to these files afterwards, so that the limits do not apply to this
     /// process.
     pub(crate) leave: Vec<PathBuf>,
@@ -166,6 +169,7 @@ fn run() -> io::Result<()> {
     for shortfall in plan.fs_access.enforce(contained, plan.own_ids) {
         tell(&mut events, &InitEvent::Shortfall(shortfall))?;
     }
+    super::cgroup::join_measured(&plan.measured);
     for file in &plan.join {
         if let Err(error) = fs::write(file, "0") {
             let message = format!("cannot join the control group {}: {error}", file.display());

@@ -111,6 +111,7 @@ fn become_command(dir: &Path, command: &str) -> io::Result<io::Error> {
             return Err(io::Error::other("only containers can run a command as a different user"));
         }
     }
+    super::cgroup::join_measured(&plan.measured);
     for file in &plan.join {
         fs::write(file, "0")?;
     }

@@ -26,7 +26,7 @@ use wasmtime_wasi::p1::{self, WasiP1Ctx};
 use wasmtime_wasi::p2::{InputStream, Pollable, StreamError, StreamResult};
 use wasmtime_wasi::{FsPerms, I32Exit, WasiCtxBuilder, async_trait};
 
-use crate::cgroup::{Cgroups, JobCgroup};
+use crate::cgroup::{Cgroups, JobCgroup, join_measured};
 use crate::init::InitEvent;
 use crate::running_job::{LaunchedJob, RunningJob};
 use crate::spec::{JobLimits, JobSpec, ModuleSpec};
@@ -120,11 +120,12 @@ fn other(error: wasmtime::Error) -> io::Error {
     io::Error::other(one_line(&error))
 }
 
-/// The store limits memory. The kernel limits the processor time of this whole process.
+/// The store limits memory. The kernel limits the processor time of this whole process, and counts what it uses.
 fn limit_processor(dir: &Path, spec: &JobSpec, isolation: &mut Isolation) -> JobCgroup {
     let limits = JobLimits { cpu_millis: spec.limits.cpu_millis, ..JobLimits::default() };
     let name = dir.file_name().unwrap_or_default().to_string_lossy();
-    let cgroup = Cgroups::detect().create(&spec.cgroup, &name, &limits, isolation);
+    let cgroup = Cgroups::detect().for_job(spec, &name, &limits, isolation);
+    join_measured(&cgroup.measured_files());
     for file in cgroup.procs_files() {
         if let Err(error) = std::fs::write(file, "0") {
             isolation.cpu_limited = false;

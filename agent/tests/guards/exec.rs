@@ -9,7 +9,8 @@ use agent::driver::{
     Cause, Driver, DriverError, DriverKind, ExitReason, GuardPhase, JobState, SecretVariable,
 };
 use guard::cgroup::{Cgroups, Controller};
-use guard::spec::{LogLimits, OnDisconnect};
+use guard::files::{SPEC, read_json};
+use guard::spec::{JobSpec, LogLimits, OnDisconnect};
 use model::{Probe, ProbeCheck};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -248,6 +249,24 @@ pub(crate) async fn job_over_its_memory_limit_reports_oom() {
     let state = until(&*fixture.driver, &job, "be killed for memory", exited).await;
     assert_eq!(reason(&state), Some(ExitReason::Oom), "{state:?}");
     must(fixture.driver.remove(&job).await, "remove");
+}
+
+pub(crate) async fn job_without_limits_is_counted() {
+    let can_count = Cgroups::detect().version(Controller::Memory).is_some() && is_root();
+    if !prerequisites::require(can_count, "run as root, with the memory controller of cgroups") {
+        return;
+    }
+    let (fixture, job) = (GuardedFixture::open(DriverKind::Exec).await, name("counted"));
+    let mut spec = fixture.plain(DriverKind::Exec, "/bin/sleep".into());
+    (spec.modules[0].args, spec.limits) = (vec!["1000".to_owned()], Default::default());
+    fixture.up(&job, spec).await;
+    let spec: JobSpec = read_json(&fixture.job_dir(&job).join(SPEC)).unwrap();
+    let counters = Cgroups::detect().counters(&spec.cgroup, job.as_str());
+    let has_figures = || counters.cpu_us().is_some() && counters.memory_bytes().is_some();
+    wait("its figures", has_figures).await;
+    must(fixture.driver.stop(&job, 0).await, "stop");
+    must(fixture.driver.remove(&job).await, "remove");
+    assert_eq!((counters.cpu_us(), counters.memory_bytes()), (None, None));
 }
 
 pub(crate) async fn exit_shows_that_the_job_was_never_ready() {

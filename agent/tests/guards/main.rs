@@ -53,6 +53,7 @@ const TESTS: &[Test] = &tests![
     exec::lease_reaches_guards_without_the_file,
     exec::job_with_a_damaged_specification_is_prepared_again,
     exec::job_over_its_memory_limit_reports_oom,
+    exec::job_without_limits_is_counted,
     exec::exit_shows_that_the_job_was_never_ready,
     exec::logs_are_bounded,
     exec::second_guard_exits_with_an_error,

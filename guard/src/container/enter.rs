@@ -44,6 +44,7 @@ fn enter(socket: &UnixStream) -> io::Error {
         let mut line = String::new();
         BufReader::new(socket.try_clone()?).read_line(&mut line)?;
         let container: Container = serde_json::from_str(&line)?;
+        crate::cgroup::join_measured(&container.measured);
         for file in &container.join {
             fs::write(file, "0")?;
         }

@@ -1,0 +1,104 @@
+//! Gives a job groups that only count. They limit nothing, so a job also runs without them.
+
+use std::fs;
+use std::path::PathBuf;
+
+use super::{Cgroups, Controller, JobCgroup, make, remove_dirs};
+use crate::spec::{JobLimits, JobSpec};
+use crate::state::Isolation;
+
+impl Cgroups {
+    /// Creates all groups of a job: those for `limits`, and those that count.
+    pub(crate) fn for_job(
+        &self,
+        spec: &JobSpec,
+        name: &str,
+        limits: &JobLimits,
+        isolation: &mut Isolation,
+    ) -> JobCgroup {
+        let mut group = self.create(&spec.cgroup, name, limits, isolation);
+        // Tasks are not measured. They may run every minute, and the kernel frees a group of memory only slowly.
+        if !spec.is_task() && !spec.cgroup.is_empty() {
+            self.measure(&spec.cgroup, name, &mut group);
+        }
+        group
+    }
+
+    /// Adds the groups that count a job's memory and processor time, where this host allows them.
+    fn measure(&self, parent: &str, name: &str, group: &mut JobCgroup) {
+        for controller in [Controller::Memory, Controller::CpuAccounting] {
+            let Some((version, root)) = self.roots.get(&controller) else { continue };
+            let above = root.join(parent);
+            let Ok(dir) = make(controller, *version, &above, name) else {
+                if !group.dirs.contains(&above.join(name)) {
+                    remove_dirs(&above.join(name));
+                }
+                continue;
+            };
+            if controller == Controller::Memory {
+                group.memory = Some((*version, dir.clone()));
+            }
+            if !group.dirs.contains(&dir) {
+                group.home.extend(self.home(controller));
+                group.measured.push(dir.clone());
+                group.dirs.push(dir);
+            }
+        }
+    }
+}
+
+impl JobCgroup {
+    /// Paths of `cgroup.procs` of the groups that only count.
+    pub(crate) fn measured_files(&self) -> Vec<PathBuf> {
+        self.measured.iter().map(|dir| dir.join("cgroup.procs")).collect()
+    }
+}
+
+/// Moves this process into groups that only count. If the kernel refuses, the agent sums up the job's processes.
+pub(crate) fn join_measured(files: &[PathBuf]) {
+    for file in files {
+        drop(fs::write(file, "0"));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn group_of(mounts: &str, limits: &JobLimits) -> (JobCgroup, Isolation) {
+        let cgroups = Cgroups::from_mounts(mounts, |_| "memory".to_owned());
+        let mut isolation = Isolation::default();
+        let mut group = cgroups.create("muster", "job", limits, &mut isolation);
+        cgroups.measure("muster", "job", &mut group);
+        (group, isolation)
+    }
+
+    #[test]
+    fn only_groups_with_a_limit_have_to_be_joined() {
+        let root = tempfile::tempdir().unwrap();
+        let procs = |name: &str| root.path().join(name).join("muster/job/cgroup.procs");
+        let mount =
+            |name: &str| format!("cgroup {}/{name} cgroup rw,{name} 0 0\n", root.path().display());
+        let mounts = ["cpu", "cpuacct", "memory"].map(mount).concat();
+        let (group, isolation) = group_of(&mounts, &JobLimits::default());
+        assert_eq!(group.measured_files(), [procs("memory"), procs("cpuacct")]);
+        assert!(group.procs_files().is_empty() && isolation == Isolation::default());
+        let limits = JobLimits { memory_bytes: Some(1 << 20), ..JobLimits::default() };
+        let (group, _) = group_of(&mounts, &limits);
+        assert_eq!(group.procs_files(), [procs("memory")]);
+        assert_eq!(group.measured_files(), [procs("cpuacct")]);
+    }
+
+    #[test]
+    fn refused_controller_is_not_a_shortfall_and_leaves_the_processor_time() {
+        let root = tempfile::tempdir().unwrap();
+        // The file cannot be written, as in a container whose root group has processes.
+        fs::create_dir(root.path().join("cgroup.subtree_control")).unwrap();
+        let mounts = format!("cgroup2 {} cgroup2 rw 0 0\n", root.path().display());
+        let (group, isolation) = group_of(&mounts, &JobLimits::default());
+        assert_eq!((&group.memory, isolation), (&None, Isolation::default()));
+        assert_eq!(group.measured_files(), [root.path().join("muster/job/cgroup.procs")]);
+        group.remove();
+        assert!(!root.path().join("muster").exists());
+    }
+}
