@@ -106,7 +106,10 @@ impl<'a> FleetView<'a> {
                     ..found
                 },
                 _ => ProblemGroup {
-                    title: format!("{hosts} {reports} a problem"),
+                    title: match text.strip_prefix("its ").filter(|_| found.cases.len() > 1) {
+                        Some(rest) => format!("{hosts} {reports} that their {rest}"),
+                        None => format!("{hosts} {reports} that {text}"),
+                    },
                     text: text.to_owned(),
                     ..found
                 },
