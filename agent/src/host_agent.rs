@@ -35,6 +35,7 @@ use crate::images::distribution::DistributionSource;
 use crate::images::{HostImages, StoredImages};
 use crate::machine::{AgentUpgrade, HostKubernetes, OperationRunner};
 use crate::run::{AgentDependencies, RunError, run_with_notices};
+use crate::usage::UsageHandle;
 
 /// Maximum size of the saved list of control nodes, in bytes.
 const SERVERS_BYTES_MAX: u64 = 1 << 20;
@@ -207,6 +208,8 @@ async fn run_identities(
             secrets: (Arc::new(secrets_key), renewal.entropy.clone()),
             run_id: u64::from(std::process::id()),
         };
+        let owner = renewal.certificate.current().identity().to_string();
+        let usage = UsageHandle::start(&renewal.config, &owner, renewal.clock.clone()).await;
         // Dropping the set aborts the tasks.
         let mut tasks = JoinSet::new();
         tasks.spawn(renewal.clone().run());
@@ -220,8 +223,11 @@ async fn run_identities(
             next = operator.run() => handover = Some(next),
                         }
         };
-        Box::pin(run_with_notices(renewal.config.clone(), (deps, notices, Some(link)), ends))
-            .await?;
+        let (config, parts) = (renewal.config.clone(), (deps, notices, Some(link)));
+        Box::pin(run_with_notices(config, parts, usage.clone(), ends)).await?;
+        if let Some(usage) = usage {
+            usage.stop().await;
+        }
         tasks.shutdown().await;
         if !rejoined {
             return Ok(handover);

@@ -6,6 +6,7 @@
 //!
 //! `control` talks to control nodes. `executor`, `images`, `volumes` and `host` do the work on the machine. `host_agent`
 //! assembles an agent on a real machine, and `credentials` manages its certificate and secrets.
+//! `usage` measures the host and its jobs.
 
 pub mod agent_state;
 pub mod config;
@@ -22,6 +23,7 @@ pub mod reconcile;
 mod routes;
 mod run;
 mod tasks;
+pub mod usage;
 pub mod volumes;
 
 pub use config::{

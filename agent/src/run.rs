@@ -22,13 +22,14 @@ mod routes;
 mod session_events;
 #[cfg(test)]
 mod tests;
+mod usage;
 mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{Digest, JobKey, PlantedBug, Revision};
+use model::{Digest, JobKey, PlantedBug};
 use storage::{Disk, Failpoint};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -43,7 +44,7 @@ use crate::control::report::Reporter;
 use crate::control::session::{HelloInfo, OutboundQueues, SessionClient, SessionEvent};
 use crate::credentials::host_secrets::HostSecrets;
 use crate::credentials::rejoin::AcceptanceNotice;
-use crate::executor::{Executor, FinishedStep, IMAGE, ProbeResult, observed_job};
+use crate::executor::{Executor, FinishedStep, IMAGE};
 use crate::host::data_gc::DataGc;
 use crate::host::naming::DataFolder;
 use crate::reconcile::{
@@ -70,7 +71,7 @@ pub fn run<D: Disk>(
     deps: AgentDependencies<D>,
     until: impl Future<Output = ()>,
 ) -> impl Future<Output = Result<(), RunError>> {
-    run_with_notices(config, (deps, None, None), until)
+    run_with_notices(config, (deps, None, None), None, until)
 }
 
 /// Like [`run`], and sends `notices` whether control accepts this machine as its host.
@@ -81,6 +82,7 @@ pub(crate) async fn run_with_notices<D: Disk>(
         Option<mpsc::Sender<AcceptanceNotice>>,
         Option<crate::machine::OperationHandle>,
     ),
+    usage: Option<crate::usage::UsageHandle>,
     until: impl Future<Output = ()>,
 ) -> Result<(), RunError> {
     let log = AgentStateLog::open_or_replace(
@@ -103,6 +105,7 @@ pub(crate) async fn run_with_notices<D: Disk>(
         hello_info,
         events,
         notices,
+        usage: usage.clone(),
         host: (deps.tenant.clone(), deps.host.clone()),
         data: config.data.clone(),
         contact: config.contact.clone(),
@@ -115,13 +118,15 @@ pub(crate) async fn run_with_notices<D: Disk>(
     let secrets = HostSecrets::open(disk, data, deps.secrets.clone()).await;
     let mut agent =
         AgentLoop::new(config, deps, (log, data_gc, secrets), (hello, control_level)).await?;
-    agent.machine.link = link;
+    (agent.machine.link, agent.usage.handle) = (link, usage);
     tokio::pin!(until);
     tokio::select! {
         biased;
         () = &mut until => return Ok(()),
         recovered = agent.recover() => recovered?,
     }
+    // Hello has to carry the problems that the last run reported.
+    agent.follow_usage();
     // The set aborts the task when this function returns.
     let mut session_task = JoinSet::new();
     session_task.spawn(session.run());
@@ -165,6 +170,7 @@ struct AgentLoop<D: Disk> {
     network_members: Option<guard::network::OrderedMembers>,
     certificates: certificates::Certificates,
     machine: machine::MachineWork,
+    usage: usage::UsageWork,
 }
 
 impl<D: Disk> AgentLoop<D> {
@@ -209,6 +215,7 @@ impl<D: Disk> AgentLoop<D> {
             probes: Default::default(),
             folder_scans: JoinSet::new(),
             machine: Default::default(),
+            usage: Default::default(),
             routes_untold: None,
             network_members: None,
             certificates: Default::default(),
@@ -241,6 +248,7 @@ impl<D: Disk> AgentLoop<D> {
                 .map_or(wake_at, |at| at.min(wake_at));
             self.report_full_disk();
             self.follow_machine();
+            self.follow_usage();
             let report_at = self.send_reports();
             let next = wake_at.min(probe_at).min(discover_at).min(report_at);
             tokio::select! {
@@ -370,28 +378,6 @@ impl<D: Disk> AgentLoop<D> {
         let now = self.deps.driver.boottime_ms();
         let records = failed(self.log.state(), &key, &failure, now, &self.config.tuning);
         Ok(self.log.remember(&records).await?)
-    }
-
-    /// Stores a driver's probe result for a job.
-    fn note_probe(
-        &mut self,
-        key: &JobKey,
-        placed: Option<(model::Assignment, Revision)>,
-        probe: ProbeResult,
-    ) {
-        let known = self.found.get(key).map(|found| (found.assignment, found.spec_revision));
-        match (probe, placed.or(known)) {
-            (ProbeResult::Known(state), Some(placed)) => {
-                self.found.insert(key.clone(), observed_job(placed, &state));
-            }
-            (ProbeResult::Gone, _) => {
-                self.found.remove(key);
-                if self.log.state().job(key).is_none() {
-                    self.versions.remove(key);
-                }
-            }
-            (ProbeResult::Unclear, _) | (ProbeResult::Known(_), None) => {}
-        }
     }
 
     fn bump_version(&mut self, key: &JobKey) {

@@ -46,6 +46,7 @@ pub const DECODERS: &[(&str, Decoder)] = &[
     ("segments", disks::segments),
     ("snapshots", disks::snapshots),
     ("memory", disks::memory),
+    ("usage", agent::usage::accepts_record),
     ("uploads", disks::uploads),
     ("values", values::values),
     ("scripts", scripts::scripts),

@@ -84,6 +84,8 @@ pub(crate) struct SessionClient {
     /// Receives whether control accepts this machine, if the agent has a join token to use
     /// otherwise.
     pub(crate) notices: Option<mpsc::Sender<AcceptanceNotice>>,
+    /// The source of summaries; `None` in a simulation.
+    pub(crate) usage: Option<crate::usage::UsageHandle>,
     /// Tenant and host.
     pub(crate) host: (Name, Name),
     /// The agent's data folder, for remedies.
@@ -268,6 +270,9 @@ impl Connections<'_> {
         tracing::info!(addr = dialled, session = number, node = welcome.node_id, "session open");
         client.lease().begin_session(welcome);
         client.control_nodes.note_time(welcome.time_ms);
+        if let Some(usage) = &client.usage {
+            usage.begin_session(welcome, client.driver.boottime_ms());
+        }
         self.crowd = ReconnectPacing::of(welcome);
         let (peers, feature_level) = (welcome.peers.clone(), welcome.feature_level);
         let opened = SessionEvent::Opened(admitted.out.clone(), v1::Peers { peers, feature_level });

@@ -20,8 +20,6 @@ use crate::reconcile::{ActiveStep, ObservedJob, Step};
 
 /// Shown in the status of the host.
 const DISK_FULL: &str = "the disk is full";
-/// A clock that differs more from that of the control nodes is a problem, in ms.
-const CLOCK_ERROR_MS: u64 = 10 * 60_000;
 
 /// The answers of one round of probes, each with the version of its job when it was asked.
 type Probes = Vec<(JobKey, u64, ProbeResult)>;
@@ -193,6 +191,28 @@ impl<D: Disk> AgentLoop<D> {
         self.find_hidden_ports();
     }
 
+    /// Stores a driver's probe result for a job.
+    pub(super) fn note_probe(
+        &mut self,
+        key: &JobKey,
+        placed: Option<(Assignment, Revision)>,
+        probe: ProbeResult,
+    ) {
+        let known = self.found.get(key).map(|found| (found.assignment, found.spec_revision));
+        match (probe, placed.or(known)) {
+            (ProbeResult::Known(state), Some(placed)) => {
+                self.found.insert(key.clone(), observed_job(placed, &state));
+            }
+            (ProbeResult::Gone, _) => {
+                self.found.remove(key);
+                if self.log.state().job(key).is_none() {
+                    self.versions.remove(key);
+                }
+            }
+            (ProbeResult::Unclear, _) | (ProbeResult::Known(_), None) => {}
+        }
+    }
+
     /// Leaves out starts and downloads if the disk had no room for the records of this plan.
     pub(super) async fn without_unsaved_starts(
         &mut self,
@@ -230,15 +250,8 @@ impl<D: Disk> AgentLoop<D> {
             );
             add_component(&mut profile.facts, Component::PROBLEM, DISK_FULL, &detail);
         }
-        let now = self.deps.clock.now().0;
-        if let Some(time) =
-            self.deps.control_nodes.time_ms().filter(|time| time.abs_diff(now) > CLOCK_ERROR_MS)
-        {
-            let side = if now < time { "behind" } else { "ahead of" };
-            let detail = format!(
-                "it is more than 10 minutes {side} the control nodes, which shifts schedules; set the clock, or enable NTP"
-            );
-            add_component(&mut profile.facts, Component::PROBLEM, "its clock is wrong", &detail);
+        for (name, detail) in self.usage.problems.texts(&self.config.data) {
+            add_component(&mut profile.facts, Component::PROBLEM, name, &detail);
         }
         if let Some(deployment) = &self.certificates.fixed {
             let name = "a proxy needs a restart to load renewed certificates";

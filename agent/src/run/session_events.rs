@@ -78,6 +78,7 @@ impl<D: Disk> AgentLoop<D> {
             SessionEvent::Received(Message::LastLinesRequest(asked)) => {
                 self.last_lines.on_request(asked).await
             }
+            SessionEvent::Received(Message::UsageRequest(asked)) => self.send_usage(asked),
             SessionEvent::Received(Message::DataRequest(_)) => self.report_data().await,
             SessionEvent::Received(Message::TaskReportTaken(_)) => self.tasks.taken(),
             SessionEvent::Received(Message::LogMore(more)) => self.logs.more(&more),

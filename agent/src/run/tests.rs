@@ -6,7 +6,7 @@ use identity::{
     Authority, CertificateRequest, CertificateSpec, Principal, SealingKeys, SystemEntropy,
 };
 use model::{
-    Assignment, Clock, DriverKind, HostProfile, Name, OnDisconnect, Order, Resources,
+    Assignment, Clock, DriverKind, HostProfile, Name, OnDisconnect, Order, Resources, Revision,
     ScheduledState, Slot, Timestamp, Uid, Workload,
 };
 use storage::disk::real::{RealDisk, RealDiskConfig};
@@ -88,7 +88,7 @@ impl Bench {
         let sequence = self.renewals;
         let at_boot_ms = self.core.deps.driver.boottime_ms();
         self.core.on_session_event(SessionEvent::Renewing { sequence, at_boot_ms }).await.unwrap();
-        let granted = v1::LeaseGranted { sequence, ttl_ms };
+        let granted = v1::LeaseGranted { sequence, ttl_ms, time_ms: 0 };
         self.core
             .on_session_event(SessionEvent::Received(Message::LeaseGranted(granted)))
             .await

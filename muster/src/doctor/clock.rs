@@ -8,7 +8,7 @@ use cli::duration_text;
 
 /// The default of `raft.clock_skew_ms`.
 const WARNING_MS: u64 = 5_000;
-/// Beyond this an agent reports a problem, and changes are rejected for the time in their request ids.
+/// Beyond this, changes are rejected for the time in their request ids.
 const FAILURE_MS: u64 = 600_000;
 
 pub(super) fn judge(section: &mut Section, probes: &[Probe]) {

@@ -23,6 +23,8 @@ use crate::credentials::rejoin;
 const PROTOCOL: u32 = 1;
 /// Unanswered renewals whose times are kept.
 const RENEWALS_MAX: usize = 32;
+/// The time in a grant that took longer than this is too old to judge the clock by.
+const TIME_TRIP_MAX: Duration = Duration::from_secs(5);
 
 /// A session that a node has admitted.
 pub(super) struct AdmittedSession {
@@ -77,6 +79,7 @@ impl SessionClient {
             sends_last_lines: true,
             protocol: PROTOCOL,
             watches_lease: !PlantedBug::StayWithFailedNode.is_planted(),
+            keeps_usage: self.usage.is_some(),
         };
         // Cannot fail: the queue is new and holds at least 2 messages.
         drop(urgent.try_send(message(agent_message::Message::Hello(hello))));
@@ -121,7 +124,7 @@ impl SessionClient {
                         control_message::Message::Goodbye(goodbye) => return self.on_goodbye(goodbye),
                         control_message::Message::LeaseGranted(grant) => {
                             if let Some((_, at)) = sent.iter().find(|(sequence, _)| *sequence == grant.sequence) {
-                                self.lease().note_grant(*at, grant.ttl_ms);
+                                self.note_grant(*at, grant);
                             }
                         }
                         control_message::Message::ExecRequest(asked) => {
@@ -173,6 +176,16 @@ impl SessionClient {
         }
     }
 
+    /// Notes the grant for a renewal that was sent at `sent_at`.
+    fn note_grant(&self, sent_at: Instant, grant: &v1::LeaseGranted) {
+        self.lease().note_grant(sent_at, grant.ttl_ms);
+        if let Some(usage) = &self.usage
+            && sent_at.elapsed() < TIME_TRIP_MAX
+        {
+            usage.note_time(grant.time_ms, self.driver.boottime_ms());
+        }
+    }
+
     /// Sends a renewal. `false` if the agent's main loop has ended.
     async fn renew(&self, out: &OutboundQueues, sequence: u64) -> bool {
         // Read before sending, so that the agent's lease never ends later than control's.
@@ -180,7 +193,8 @@ impl SessionClient {
         if self.events.send(SessionEvent::Renewing { sequence, at_boot_ms }).await.is_err() {
             return false;
         }
-        let renew = v1::Renew { sequence, sent_at_boottime_ms: at_boot_ms };
+        let usage = self.usage.as_ref().and_then(|usage| usage.summary(at_boot_ms));
+        let renew = v1::Renew { sequence, sent_at_boottime_ms: at_boot_ms, usage };
         // A full queue means a stalled connection. The next renewal counts instead.
         drop(out.urgent.try_send(message(agent_message::Message::Renew(renew))));
         true

@@ -70,6 +70,7 @@ async fn met(revision: u64) -> (usize, usize, usize) {
         hello_info,
         events,
         notices: Some(notices),
+        usage: None,
         host: (Name::new("acme").unwrap(), Name::new("till-1").unwrap()),
         data: "/agent".into(),
         contact: Default::default(),

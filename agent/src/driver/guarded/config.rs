@@ -65,7 +65,7 @@ impl GuardedConfig {
         }
     }
 
-    pub(super) fn jobs(&self) -> PathBuf {
+    pub(crate) fn jobs(&self) -> PathBuf {
         self.root.join("jobs")
     }
 

@@ -300,6 +300,7 @@ impl<L: Ledger> Session<L> {
             peers: peers_of(context),
             node_id: context.node_id.0,
             feature_level: level_of(context),
+            metered: self.metered,
             crowd_ms: context.ledger.read(|state| state.hosts.len() as u64) * CROWD_MS_PER_HOST,
             time_ms: context.clock.now().0,
         }

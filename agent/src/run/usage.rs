@@ -1,0 +1,79 @@
+//! Tells the sampler about jobs and sessions, and passes its answers and problems on to control.
+
+use std::mem::replace;
+use std::time::Duration;
+
+use api::v1::{self, agent_message::Message};
+use storage::Disk;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::AgentLoop;
+use crate::control::session::message;
+use crate::usage::{JobStarts, Problems, UsageHandle};
+
+/// Requests for a history that are answered at a time.
+const REQUESTS_MAX: usize = 16;
+/// Time for the sampler to answer one.
+const ANSWER: Duration = Duration::from_secs(20);
+
+const BUSY: &str = "The host is too busy to read its history. Try again later.";
+
+/// The main loop's part of measuring.
+#[derive(Default)]
+pub(super) struct UsageWork {
+    /// `None` in a simulation.
+    pub(super) handle: Option<UsageHandle>,
+    /// The problems in the host's facts.
+    pub(super) problems: Problems,
+    starts: JobStarts,
+    is_connected: bool,
+    replies: JoinSet<()>,
+}
+
+impl<D: Disk> AgentLoop<D> {
+    /// Runs after each event, and so at least with each round of probes.
+    pub(super) fn follow_usage(&mut self) {
+        let UsageWork { handle: Some(handle), problems, starts, is_connected, replies } =
+            &mut self.usage
+        else {
+            return;
+        };
+        let now_ms = self.deps.driver.boottime_ms();
+        if replace(is_connected, self.out.is_some()) != self.out.is_some() {
+            handle.note_contact(*is_connected, now_ms);
+            *replies = JoinSet::new();
+        }
+        if starts.follow(&self.found, self.log.state(), now_ms) {
+            handle.note_jobs(starts);
+        }
+        let present = handle.problems();
+        if replace(problems, present) != present {
+            self.refresh_profile();
+        }
+    }
+
+    /// Answers a request for a history, without waiting for it.
+    pub(super) fn send_usage(&mut self, request: v1::UsageRequest) {
+        let (Some(handle), Some(out)) = (&self.usage.handle, &self.out) else { return };
+        let (id, bulk) = (request.id, out.bulk.clone());
+        let reply = move |history: Option<v1::UsageHistory>| {
+            let busy = || v1::UsageHistory { notes: vec![BUSY.to_owned()], ..Default::default() };
+            message(Message::UsageReply(v1::UsageReply {
+                id,
+                history: Some(history.unwrap_or_else(busy)),
+            }))
+        };
+        while self.usage.replies.try_join_next().is_some() {}
+        if self.usage.replies.len() >= REQUESTS_MAX {
+            drop(bulk.try_send(reply(None)));
+            return;
+        }
+        let history = handle.history(request, self.deps.driver.boottime_ms());
+        self.usage.replies.spawn(async move {
+            let history = timeout(ANSWER, history).await.ok().and_then(Result::ok);
+            // It fails with the session.
+            drop(bulk.send(reply(history)).await);
+        });
+    }
+}
