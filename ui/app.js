@@ -33,6 +33,8 @@ export const app = {
   /** @type {{title: string, view: () => Child} | null} */
   dialog: null,
   toast: "",
+  /** When the page has to load again although the state is the same. Its `load` may set this. */
+  reloadAt: Infinity,
   /** Aborted when the page is left. */
   leaving: new AbortController(),
   draw: () => {},

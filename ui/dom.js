@@ -6,7 +6,7 @@
 /** @typedef {Description | string | number | false | null | undefined | Children | (() => Child)} Child */
 /** @typedef {Child[]} Children */
 
-const SVG = new Set(["svg", "use", "rect"]);
+const SVG = new Set(["svg", "use", "rect", "g", "path", "line", "circle", "text"]);
 const PROPERTIES = new Set(["value", "checked"]);
 
 /** @type {WeakMap<Node, Description>} */

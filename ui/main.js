@@ -37,7 +37,7 @@ app.reload = async () => {
   if (own.isLoading) return;
   own.isLoading = true;
   while (own.isOutdated && own === shown) {
-    own.isOutdated = false;
+    [own.isOutdated, app.reloadAt] = [false, Infinity];
     try {
       [own.data, own.error] = [(await own.page.load?.()) ?? {}, null];
     } catch (error) {
@@ -129,7 +129,7 @@ let callerReadAt = 0;
 
 addEventListener("summary", (event) => {
   const hasChanged = /** @type {CustomEvent} */ (event).detail;
-  if (hasChanged || shown?.page.polls || shown?.error) app.reload();
+  if (hasChanged || shown?.page.polls || shown?.error || Date.now() >= app.reloadAt) app.reload();
   if (hasChanged && Date.now() - callerReadAt > 10_000) {
     const tenant = app.tenant;
     callerReadAt = Date.now();

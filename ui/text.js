@@ -52,6 +52,9 @@ export function bytes(size) {
   return `${Number((size / 1_024 ** power).toFixed(1))} ${["B", "KiB", "MiB", "GiB", "TiB"][power]}`;
 }
 
+/** @param {number} value */
+export const millicores = (value) => `${number(value)}m`;
+
 /** @param {string} caller */
 export const author = (caller) => caller.replace(/^operator:/, "");
 

@@ -8,6 +8,7 @@ import { sections } from "../parts/events.js";
 import { LastLines } from "../parts/last-lines.js";
 import { listView, loadList, loadRow, openCluster } from "../parts/list.js";
 import { hasFailed, resultsView, targetParts, targetsText, targetsView } from "../parts/targets.js";
+import { UsageHistory } from "../parts/usage/history.js";
 import { author, clock, count, duration, number, sum } from "../text.js";
 import { more, pause, retry, rollBack } from "./deployment-actions.js";
 import { CELLS_MAX, sharedLabels } from "./overview.js";
@@ -41,6 +42,7 @@ export function deployment(name) {
   const parts = sections("deployment", name);
   const lastLines = new LastLines();
   const migrations = targetParts(resource(`deployments/${name}`));
+  const usage = new UsageHistory(resource(`deployments/${name}`), "limit");
   return definePage({
     crumbs: [["Deployments", "deployments"], [name]],
     async load() {
@@ -59,6 +61,8 @@ export function deployment(name) {
       if (runs) parts.log.show(null);
       lastLines.show(!tab && !runs && report.problems.some(isHalt) && { jobs: name, newest_spec: true });
       return [header(found, report, row), tabs(TABS), tab ? parts.view(tab, part) : runs || rollout(found, report, parts.log, lastLines, targets?.list)];
+      const content = tab ? parts.view(tab, part) : runs || [rollout(found, report, parts.log, targets?.list), usage.view()];
+      return [header(found, report, row), tabs(TABS), content];
     },
   });
 }

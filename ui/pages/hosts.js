@@ -8,6 +8,7 @@ import { sections } from "../parts/events.js";
 import { field } from "../parts/fields.js";
 import { listView, loadList, loadRow } from "../parts/list.js";
 import { offer, patch, perform, propose, step } from "../parts/plan.js";
+import { UsageHistory } from "../parts/usage/history.js";
 import { bytes, clock, count, labelsOf, list, muster } from "../text.js";
 import { operate, removeKubernetes } from "./infrastructure.js";
 
@@ -176,6 +177,7 @@ function more({ meta: { name, resource: own }, cordoned, contact, declared_lost,
 /** @param {string} name */
 export function host(name) {
   const parts = sections("host", name);
+  const usage = new UsageHistory(resource(`hosts/${name}`), "capacity");
   return definePage({
     crumbs: [["Hosts", "hosts"], [name]],
     async load() {
@@ -220,6 +222,7 @@ export function host(name) {
             ["Agent", known.agent_version && `${known.agent_version}, with the drivers ${found.drivers.join(", ")}`],
           ]),
         ),
+        usage.view(),
         tabs(["jobs", "volumes", "logs", "manifest", "activity"]),
         parts.view(tab, part),
       ];

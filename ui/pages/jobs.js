@@ -9,6 +9,7 @@ import { LastLines } from "../parts/last-lines.js";
 import { listView, loadList } from "../parts/list.js";
 import { Log } from "../parts/log.js";
 import { propose, step } from "../parts/plan.js";
+import { UsageHistory } from "../parts/usage/history.js";
 import { bytes, muster, pairs } from "../text.js";
 
 /** @import * as v1 from "../v1.js" */
@@ -31,6 +32,7 @@ export function job(name) {
   const [log, own] = [new Log(), resource(`jobs/${name}`)];
   const [deployment, cluster] = name.split("/");
   const lastLines = new LastLines();
+  const usage = new UsageHistory(own, "limit");
   log.show({ job: name });
   const retry = () =>
     propose({
@@ -77,6 +79,7 @@ export function job(name) {
         ),
         lastLines.hasFailures() && card("Last failure", null, lastLines.view()),
         card("Log", null, log.view()),
+        usage.view(),
         eventsView(events),
       ];
     },

@@ -253,9 +253,9 @@ export function legend(counts, address, words = {}) {
 }
 
 /**
- * A heading, a cell and a class. The first column names the row.
+ * A heading, a cell, a class, and how the heading sorts the list. The first column names the row.
  * @template Row
- * @typedef {[string, (row: Row) => Child, string?]} Column
+ * @typedef {[string, (row: Row) => Child, string?, {direction?: "ascending" | "descending", sort: () => void}?]} Column
  */
 
 /**
@@ -274,8 +274,11 @@ export function table(columns, rows, key) {
       columns.map(([name, cell, style], at) => h(at === first ? "th" : "td", { key: name, class: style, scope: at === first && "row" }, cell(row))),
     );
   /** @param {Column<Row>} column */
-  const heading = ([name, , style]) =>
-    h("th", { key: name, class: style, scope: "col" }, ["Select", "Actions"].includes(name) ? h("span.unseen", null, name) : name);
+  const heading = ([name, , style, order]) => {
+    const label = ["Select", "Actions"].includes(name) ? h("span.unseen", null, name) : name;
+    const button = order && h("button.sort", { type: "button", title: "Sort by this usage", onclick: order.sort }, icon("down"), label);
+    return h("th", { key: name, class: style, scope: "col", "aria-sort": order?.direction }, button ?? label);
+  };
   return h(
     "div.scroll",
     { tabindex: 0 },

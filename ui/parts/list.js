@@ -6,6 +6,7 @@ import { h } from "../dom.js";
 import { age, number } from "../text.js";
 import { empty, HEALTH, icon, labels, legend, problem, state, table } from "./basics.js";
 import { chooser } from "./fields.js";
+import { hasUsage, usageColumns, usageNotes, usageOrders } from "./usage/columns.js";
 
 /** @import * as v1 from "../v1.js" */
 /** @import {Failure, RequestOf} from "../api.js" */
@@ -16,6 +17,8 @@ import { chooser } from "./fields.js";
 /** @typedef {Omit<v1.ListFleetResponse, "revision"> & {kind: string, error?: Failure}} List */
 
 const PAGE = 50;
+/** Usage changes without a new revision. */
+const USAGE_MS = 30_000;
 /** @type {(keyof Filter)[]} */
 const FILTERS = ["search", "selector", "health", "problem", "wave", "deployment", "cluster", "host"];
 const ORDERS = { health: "Worst first", name: "By name", "-name": "By name, reversed", since: "Newest first", "-since": "Oldest first" };
@@ -67,11 +70,12 @@ export async function loadList(kind, scope = {}) {
   const filter = Object.fromEntries(FILTERS.filter(asked).map((name) => [name, name === "health" ? asked(name).split(",") : asked(name)]));
   /** @type {Filter} */
   const request = { tenant: app.tenant, kind, order_by: asked("order") || "health", offset: asked("offset") || 0, page_size: PAGE, ...filter, ...scope };
+  if (hasUsage(kind)) app.reloadAt = Date.now() + USAGE_MS;
   try {
-    return { kind, ...(await call("Fleet/List", request)) };
+    return { kind, ...(await call("Fleet/List", { ...request, with_usage: hasUsage(kind) })) };
   } catch (error) {
     if (!(error instanceof ApiError) || error.details.code !== "INVALID_ARGUMENT") throw error;
-    return { kind, rows: [], total: 0, counts: {}, error: error.details };
+    return { kind, rows: [], total: 0, counts: {}, silent_nodes: [], error: error.details };
   }
 }
 
@@ -124,7 +128,7 @@ export function filterField(name, label, attributes) {
  * @param {Child} [options.actions] For the chosen rows.
  * @param {Column<v1.FleetRow>[]} [options.more]
  */
-export function listView({ kind, rows, total, counts, error }, { none, selected, actions, more = [] }) {
+export function listView({ kind, rows, total, counts, silent_nodes, error }, { none, selected, actions, more = [] }) {
   const [offset, isFiltered] = [Number(asked("offset")) || 0, FILTERS.some(asked)];
   if (!total && !isFiltered && !error) return h("section.card", null, none);
   /** @param {v1.FleetRow} row */
@@ -174,12 +178,13 @@ export function listView({ kind, rows, total, counts, error }, { none, selected,
         ),
         selected?.size
           ? [h("span.dim", null, `${selected.size} selected`), actions]
-          : chooser("Order", ORDERS, asked("order") || "health", (order) => narrow({ order })),
+          : chooser("Order", { ...ORDERS, ...usageOrders(kind) }, asked("order") || "health", (order) => narrow({ order })),
         legend(counts, (health) => here({ health: asked("health") === health ? null : health })),
       ),
       rows.length
-        ? table([...pick, ...COLUMNS[kind], ...more], rows, (row) => `${row.resource} ${kind === "volumes" && row.host}`)
+        ? table([...pick, ...COLUMNS[kind].toSpliced(2, 0, ...usageColumns(kind)), ...more], rows, (row) => `${row.resource} ${kind === "volumes" && row.host}`)
         : empty("Nothing matches.", clear),
+      usageNotes(rows, silent_nodes),
       total > PAGE &&
         h(
           "footer",
