@@ -33,13 +33,18 @@ export const app = {
   /** @type {{title: string, view: () => Child} | null} */
   dialog: null,
   toast: "",
-  /** When the page has to load again although the state is the same. Its `load` may set this. */
+  /** When the page has to load again although the state is the same. */
   reloadAt: Infinity,
   /** Aborted when the page is left. */
   leaving: new AbortController(),
   draw: () => {},
   reload: () => {},
 };
+
+/** For a `load` whose data also changes slowly without a new revision, such as usage. */
+export function reloadSoon() {
+  app.reloadAt = Date.now() + 30_000;
+}
 
 /** The operator who is signed in. No page is loaded or drawn before that is known. */
 export const caller = () => /** @type {v1.CallerInfo} */ (app.caller);

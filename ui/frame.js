@@ -51,6 +51,7 @@ function menu() {
     ),
     app.tenant && h("button.search", { type: "button", onclick: openSearch }, icon("search"), "Find", h("kbd.end", null, "/")),
     entries.map(([path, title, , symbol]) => [
+      path === "alerts" && h("p.group", { key: path }, "Monitoring"),
       path === "catalog" && h("p.group", { key: path }, "Software"),
       path === "secrets" && h("p.group", { key: path }, "Administration"),
       h("a", { href: link(path), "aria-current": current === path && "page", onclick: closeDialog }, icon(symbol), title, badge(path)),

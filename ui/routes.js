@@ -4,6 +4,9 @@ import { app } from "./app.js";
 import { h } from "./dom.js";
 import { access } from "./pages/access.js";
 import { activity, logs } from "./pages/activity.js";
+import { alerts } from "./pages/alerting/alerts.js";
+import { notifiers } from "./pages/alerting/notifiers.js";
+import { silences } from "./pages/alerting/silences.js";
 import { catalog, catalogEntry } from "./pages/catalog.js";
 import { cluster, clusters } from "./pages/clusters.js";
 import { compose } from "./pages/compose.js";
@@ -14,6 +17,7 @@ import { deployment, deployments } from "./pages/deployment.js";
 import { host, hosts } from "./pages/hosts.js";
 import { operation, operations, sites, windows } from "./pages/infrastructure.js";
 import { job, jobs, volumes } from "./pages/jobs.js";
+import { logSinks } from "./pages/log-sinks.js";
 import { newPackage } from "./pages/new-package.js";
 import { overview } from "./pages/overview.js";
 import { registry } from "./pages/registry.js";
@@ -41,6 +45,10 @@ const PAGES = new Map([
   ["volumes", [volumes]],
   ["logs", [logs]],
   ["activity", [activity]],
+  ["alerts", [alerts]],
+  ["silences", [silences]],
+  ["notifiers", [notifiers]],
+  ["logsinks", [logSinks]],
   ["catalog", [catalog, catalogEntry]],
   ["new-package", [newPackage]],
   ["deploy", [() => deploy({}), (name) => deploy({ package: name })]],

@@ -24,6 +24,9 @@ export const capital = (text) => text.charAt(0).toUpperCase() + text.slice(1);
  */
 export const sentence = (text) => (text ? (/^[a-z]+([ ,]|$)/.test(text) ? capital(text) : text) + (/[.!?]$/.test(text) ? "" : ".") : "");
 
+/** @type {Record<string, number>} The units of durations in ms, the largest first. */
+export const UNITS = { d: 86_400_000, h: 3_600_000, m: 60_000, s: 1_000 };
+
 /** @param {number} ms */
 export function duration(ms) {
   const seconds = Math.max(0, Math.floor(ms / 1_000));
@@ -31,6 +34,15 @@ export function duration(ms) {
   if (hours >= 48) return `${Math.floor(hours / 24)} days`;
   if (hours) return minutes % 60 ? `${hours} h ${minutes % 60} min` : `${hours} h`;
   return minutes ? `${minutes} min` : `${seconds} s`;
+}
+
+/**
+ * An exact duration as manifests write it, such as `90s`.
+ * @param {number} ms
+ */
+export function span(ms) {
+  const [unit, size] = Object.entries(UNITS).find(([, own]) => ms >= own && ms % own === 0) ?? ["ms", 1];
+  return `${ms / size}${unit}`;
 }
 
 /** @param {string} time */

@@ -2,6 +2,7 @@
 
 import os
 import re
+import socket
 import time
 
 from compose import upload_project
@@ -254,6 +255,76 @@ def maintain(tab):
     done("a site and a window are created, and a reboot waits for the window")
 
 
+def silence_alert(tab):
+    tab.open("acme/alerts")
+    tab.sees("Nobody is told about alerts")
+    tab.page.locator(".alerts li", has_text="there is no deployment till").get_by_role("button", name="Silence").click()
+    expect(tab.scope().get_by_label("Alert", exact=True)).not_to_have_value("")
+    tab.fill("Reason", HOSTILE)
+    tab.confirm("Silence")
+    tab.sees("silenced by")
+    tab.check("alerts")
+    tab.open("acme/silences")
+    tab.sees(HOSTILE)
+    tab.press("End silence")
+    tab.confirm("End")
+    tab.sees("No silences")
+
+
+def add_receivers(tab):
+    # Their selectors match nothing, so nothing is sent to this port.
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        address = f"127.0.0.1:{listener.getsockname()[1]}"
+        tab.open("acme/notifiers")
+        tab.press("Create a notifier")
+        for label, text in [("Name", "on-call"), ("Address", f"https://{address}/hunter4"), ("With all these labels", "ring=none, tier=none")]:
+            tab.fill(label, text)
+        tab.sees("secret set on-call url")
+        tab.check("new-notifier")
+        tab.confirm("Create")
+        tab.sees("secret on-call")
+        assert "hunter4" not in tab.page.content() and "url" in acme("secret", "describe", "on-call")
+        tab.press("Edit notifier on-call")
+        tab.scope().get_by_label("Type", exact=True).select_option("mail")
+        tab.fill("Recipients", "ops@example.com")
+        tab.fill("With all these labels", "ring=none")
+        tab.confirm("Save")
+        expect(tab.page.locator("tbody .label")).to_have_text(["ring=none"])
+        tab.press("Send a test")
+        tab.press("Send a test")
+        expect(tab.page.locator("dialog [role=alert]")).to_contain_text("relay")
+        tab.press("Close")
+        tab.press("Delete notifier on-call")
+        tab.confirm("Delete")
+
+        tab.open("acme/logsinks")
+        tab.press("Create a log sink")
+        for label, text in [("Name", "central"), ("Address", f"https://{address}/v1/logs"), ("Hosts with all these labels", "ring=none")]:
+            tab.fill(label, text)
+        tab.confirm("Create")
+        tab.press("Delete log sink central")
+        tab.confirm("Delete")
+        tab.sees("No log sinks yet")
+    done("a notifier is created with its secret, edited and tested; a log sink is created and deleted")
+
+
+def read_usage(tab):
+    tab.open("acme/hosts")
+    tab.press("Memory", exact=True)
+    expect(tab.page.locator("th[aria-sort=descending]")).to_have_text("Memory")
+    with tab.page.expect_response("**/Usage/GetHistory") as first:
+        tab.open("acme/hosts/till-2")
+    assert first.value.ok
+    asked = []
+    tab.page.on("request", lambda request: request.url.endswith("Usage/GetHistory") and asked.append(request.post_data_json["since_ms"]))
+    acme("host", "label", "till-2", "rack=2")
+    tab.sees("rack=2")
+    with tab.page.expect_response("**/Usage/GetHistory"):
+        tab.press("3 d")
+    assert asked == [3 * 86_400_000], asked
+    done("hosts are sorted by usage; a history is read for each range, and not for a change of the state")
+
+
 def add_route(tab):
     tab.open("acme/routes")
     tab.press("Create a route")
@@ -265,10 +336,12 @@ def add_route(tab):
     tab.sees("till.example.com/api")
     tab.sees("there is no deployment till")
     tab.check("route")
+    silence_alert(tab)
+    tab.open("acme/routes")
     tab.press("Delete route till")
     tab.confirm("Delete")
     tab.sees("No routes yet")
-    done("a route is created, shows what it lacks, and is deleted")
+    done("a route is created and shows what it lacks; its alert is silenced, and it is deleted")
 
 
 def look_around(tab):
@@ -333,7 +406,10 @@ def visit_as_viewer(browser, base):
     tab.sees("No clusters yet")
     expect(tab.page.get_by_role("button", name="Deploy")).to_be_disabled()
     tab.check("empty")
-    for path in ["activity", "access", "jobs", "logs", "tasks", "databases"]:
+    for path, button in [("silences", "Create a silence"), ("notifiers", "Create a notifier"), ("logsinks", "Create a log sink")]:
+        tab.open(f"other/{path}")
+        expect(tab.page.get_by_role("button", name=button).first).to_be_disabled()
+    for path in ["alerts", "activity", "access", "jobs", "logs", "tasks", "databases"]:
         tab.open(f"other/{path}")
         assert not re.search("acme|shop|till", tab.page.locator("body").inner_text()), path
     muster("token", "revoke", token["resource"].split("/")[1])
@@ -357,6 +433,8 @@ with chromium() as browser:
             upload_project,
             keep_database,
             add_route,
+            add_receivers,
+            read_usage,
             maintain,
             lose_the_node,
         ]:

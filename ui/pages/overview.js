@@ -68,12 +68,13 @@ function view(summary, events) {
 export const sharedLabels = (problem) => problem.shared.map(({ label }) => [h("code.label", null, label), " "]);
 
 /** The label and address of the page that helps with a problem. @param {v1.Problem} problem @returns {[string, string]} */
-function pageOf(problem) {
+export function pageOf(problem) {
   const [kind, name] = problem.id.split("/");
   if (problem.deployment) return ["Rollout", link(`deployments/${problem.deployment}`)];
   if (kind === "hosts") return ["Hosts", link("hosts", { health: "lost,degraded" })];
   if (kind === "approval") return ["Hosts", link("hosts", { health: "idle" })];
   if (kind === "routes") return ["Routes", link("routes")];
+  if (kind === "notifiers") return ["Notifiers", link("notifiers")];
   if (kind === "tasks") return ["Task", link(`tasks/${name}`)];
   if (kind === "databases") return ["Database", link(`databases/${name}`)];
   if (kind === "operations") return ["Operation", link(`operations/${name}`)];

@@ -11,6 +11,7 @@ import { create, propose, step } from "../parts/plan.js";
 import { age, applying, bytes, muster, number } from "../text.js";
 
 /** @import * as v1 from "../v1.js" */
+/** @import {Method} from "../api.js" */
 /** @import {Column} from "../parts/basics.js" */
 /** @import {Objects} from "../parts/objects.js" */
 /** @import {ResourceMethod} from "../parts/plan.js" */
@@ -22,13 +23,13 @@ const ROWS_MAX = 100;
  * @param {string} noun
  * @param {ResourceMethod} method
  * @param {{name: string, resource: string}} meta
- * @param {{words?: string[], destroys?: boolean}} [options] `words` is its command.
+ * @param {{words?: string[], destroys?: boolean, needs?: Method}} [options] `words` is its command, and `needs` a method of the role that may delete it.
  */
-export function deleteButton(noun, method, { name, resource }, { words = ["delete", noun, name], destroys = false } = {}) {
+export function deleteButton(noun, method, { name, resource }, { words = ["delete", noun, name], destroys = false, needs = method } = {}) {
   const change = () => ({ calls: [step(method, { resource })], command: muster(...words) });
   const verb = method.endsWith("Revoke") ? "Revoke" : "Delete";
-  const open = () => propose({ title: `${verb} ${noun} ${name}`, label: verb, method, name, destroys: () => destroys, change });
-  return action(`${verb}…`, method, open, { class: "small", "aria-label": `${verb} ${noun} ${name}` });
+  const open = () => propose({ title: `${verb} ${noun} ${name}`, label: verb, method: needs, name, destroys: () => destroys, change });
+  return action(`${verb}…`, needs, open, { class: "small", "aria-label": `${verb} ${noun} ${name}` });
 }
 
 function addRegistry() {

@@ -24,6 +24,9 @@ const PAGES = {
   packages: ([name, , version]) => `catalog/${name}@${version}`,
   products: ([name]) => `releases/${name}`,
   secrets: () => "secrets",
+  notifiers: () => "notifiers",
+  silences: () => "silences",
+  logsinks: () => "logsinks",
   images: () => "registry",
   registries: () => "registry",
 };

@@ -1,7 +1,7 @@
 // A list that the node filters, sorts and counts. Its filter, order and offset are in the address.
 
 import { ApiError, call } from "../api.js";
-import { app, asked, here, link, narrow } from "../app.js";
+import { app, asked, here, link, narrow, reloadSoon } from "../app.js";
 import { h } from "../dom.js";
 import { age, number } from "../text.js";
 import { empty, HEALTH, icon, labels, legend, problem, state, table } from "./basics.js";
@@ -14,11 +14,9 @@ import { hasUsage, usageColumns, usageNotes, usageOrders } from "./usage/columns
 /** @import {Column} from "./basics.js" */
 
 /** @typedef {RequestOf<"Fleet/List">} Filter */
-/** @typedef {Omit<v1.ListFleetResponse, "revision"> & {kind: string, error?: Failure}} List */
+/** @typedef {Omit<v1.ListFleetResponse, "revision" | "with_usage"> & {kind: string, error?: Failure}} List */
 
 const PAGE = 50;
-/** Usage changes without a new revision. */
-const USAGE_MS = 30_000;
 /** @type {(keyof Filter)[]} */
 const FILTERS = ["search", "selector", "health", "problem", "wave", "deployment", "cluster", "host"];
 const ORDERS = { health: "Worst first", name: "By name", "-name": "By name, reversed", since: "Newest first", "-since": "Oldest first" };
@@ -70,7 +68,7 @@ export async function loadList(kind, scope = {}) {
   const filter = Object.fromEntries(FILTERS.filter(asked).map((name) => [name, name === "health" ? asked(name).split(",") : asked(name)]));
   /** @type {Filter} */
   const request = { tenant: app.tenant, kind, order_by: asked("order") || "health", offset: asked("offset") || 0, page_size: PAGE, ...filter, ...scope };
-  if (hasUsage(kind)) app.reloadAt = Date.now() + USAGE_MS;
+  if (hasUsage(kind)) reloadSoon();
   try {
     return { kind, ...(await call("Fleet/List", { ...request, with_usage: hasUsage(kind) })) };
   } catch (error) {

@@ -14,11 +14,14 @@ import { app, resource } from "../app.js";
 /**
  * @typedef {object} Objects The objects of each collection.
  * @property {ObjectWith<"database", "status">} databases
+ * @property {ObjectWith<"log_sink">} logsinks
+ * @property {ObjectWith<"notifier">} notifiers
  * @property {ObjectWith<"operation", "operation">} operations
  * @property {ObjectWith<"product">} products
  * @property {ObjectWith<"registry">} registries
  * @property {ObjectWith<"route">} routes
  * @property {ObjectWith<"secret">} secrets
+ * @property {ObjectWith<"silence">} silences
  * @property {ObjectWith<"subscription">} subscriptions
  * @property {ObjectWith<"task", "status">} tasks
  * @property {ObjectWith<"window">} windows

@@ -60,6 +60,7 @@ function cell(usage, order) {
   return h(
     "span",
     { title, class: usage.is_stale && "stale" },
+    usage.unknown_parts > 0 && order !== "disk" && "≥ ",
     own.text,
     usage.is_stale && "*",
     own.percent !== undefined && [" ", h("span.share", null, `${own.percent}%`)],
@@ -90,7 +91,8 @@ export function usageNotes(rows, silent) {
       : `Control nodes ${silent.join(", ")} did not answer, so the usage of their`;
   const notes = [
     silent.length > 0 && h("p.note.warn", null, `${nodes} hosts is missing.`),
-    rows.some((row) => row.usage?.is_stale) && h("p.note", null, "* The last known usage: a host is out of contact."),
+    rows.some((row) => row.usage?.is_stale) && h("p.note", null, "* The last known usage: a host is out of contact, or its figures are overdue."),
+    rows.some((row) => row.usage?.unknown_parts) && h("p.note", null, "≥ At least: the usage of some parts is not known."),
   ];
   return notes.some(Boolean) && h("footer", { key: "usage" }, notes);
 }

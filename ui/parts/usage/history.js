@@ -3,7 +3,7 @@
 import { call, details } from "../../api.js";
 import { app, asked, narrow } from "../../app.js";
 import { h } from "../../dom.js";
-import { count, duration, number, sentence } from "../../text.js";
+import { count, duration, number, sentence, UNITS } from "../../text.js";
 import { card, empty, mark, segments } from "../basics.js";
 import { METRICS, Plot, shape } from "./plot.js";
 import { MARKS, Timeline } from "./timeline.js";
@@ -13,9 +13,6 @@ import { MARKS, Timeline } from "./timeline.js";
 /** @import {Child} from "../../dom.js" */
 
 const RANGES = { "1h": "1 h", "6h": "6 h", "24h": "24 h", "3d": "3 d", "7d": "7 d", "30d": "30 d" };
-
-/** @type {Record<string, number>} */
-const UNITS = { s: 1_000, m: 60_000, h: 3_600_000, d: 86_400_000 };
 
 /** A history comes from the host, perhaps over a metered link. */
 const REFRESH_MS = 60_000;

@@ -1,0 +1,155 @@
+// The form that creates or edits a notifier, with the values of its secret. No page gets those back.
+
+import { hex } from "../../api.js";
+import { resource } from "../../app.js";
+import { h } from "../../dom.js";
+import { mark } from "../../parts/basics.js";
+import { field, tick } from "../../parts/fields.js";
+import { patch, propose, step } from "../../parts/plan.js";
+import { applying, list, muster, pairs, selectorOf, span, yaml } from "../../text.js";
+import { creating } from "../tasks.js";
+
+/** @import * as v1 from "../../v1.js" */
+/** @import {Objects} from "../../parts/objects.js" */
+/** @import {Change} from "../../parts/plan.js" */
+
+/** A change of a notifier needs the role of this method. */
+export const METHOD = "Notifiers/Test";
+
+/** @type {Record<v1.NotifierType, string>} */
+export const TYPES = { slack: "Slack", teams: "Microsoft Teams", webhook: "Webhook", alertmanager: "Alertmanager", mail: "Mail" };
+
+const HEALTHS = /** @type {const} */ (["failing", "lost", "degraded"]);
+const LABELS = { url: "Address", token: "Token", signingKey: "Signing key" };
+
+/** @type {Record<string, (keyof typeof LABELS)[]>} The keys of the secret that each type reads. */
+const KEYS = { slack: ["url"], teams: ["url"], webhook: ["url", "token", "signingKey"], alertmanager: ["url", "token"], mail: [] };
+
+/** @param {Objects["notifiers"]} [found] */
+function valuesOf(found) {
+  const own = found?.spec.notifier;
+  return {
+    name: found?.meta.name ?? "",
+    type: own?.type ?? "slack",
+    secret: own?.secret ?? "",
+    to: own?.to.join(", ") ?? "",
+    selector: pairs(own?.selector ?? {}).join(", "),
+    health: Object.fromEntries(HEALTHS.map((health) => [health, own?.health.includes(health) ?? true])),
+    for: own?.for_ms === undefined ? "" : span(own.for_ms),
+  };
+}
+
+/**
+ * The fields of the manifest. Null stands for the default.
+ * @param {ReturnType<typeof valuesOf>} values
+ */
+const specOf = (values) => ({
+  type: values.type,
+  secret: values.type === "mail" ? null : values.secret.trim() || values.name,
+  to: values.type === "mail" ? list(values.to) : null,
+  selector: selectorOf(values.selector),
+  health: HEALTHS.filter((health) => values.health[health]),
+  for: values.for.trim() || null,
+});
+
+/**
+ * Sends only the changed fields, so that it keeps what somebody else has changed meanwhile.
+ * @param {string} name
+ * @param {ReturnType<typeof specOf>} before
+ * @param {ReturnType<typeof specOf>} after
+ * @returns {Change}
+ */
+function editing(name, before, after) {
+  /** @type {(old: object, own: object) => Record<string, unknown>} */
+  const changed = (old, own) =>
+    Object.fromEntries(Object.entries(own).filter(([key, value]) => JSON.stringify(value) !== JSON.stringify(Reflect.get(old, key))));
+  const spec = changed(before, after);
+  const removed = Object.fromEntries(Object.keys(before.selector).map((key) => [key, null]));
+  if (spec.selector) spec.selector = changed(before.selector, { ...removed, ...after.selector });
+  const command = applying(yaml({ apiVersion: "muster/v1", kind: "Notifier", metadata: { name }, spec: after }));
+  return Object.keys(spec).length ? { calls: [patch("Notifier", [name], { spec })], command } : { calls: [], command: "" };
+}
+
+/**
+ * @param {Objects["secrets"][]} secrets
+ * @param {Objects["notifiers"]} [found] The notifier to edit.
+ */
+export function notifierForm(secrets, found) {
+  const values = valuesOf(found);
+  const typed = { url: "", token: "", signingKey: "" };
+  const dropped = { url: false, token: false, signingKey: false };
+  const stored = () => secrets.find(({ meta }) => meta.name === specOf(values).secret)?.spec.secret;
+  const has = (/** @type {string} */ key) => stored()?.keys.includes(key) ?? false;
+  const toRemove = () => KEYS[values.type].filter((key) => dropped[key] && has(key));
+  const toSet = () => KEYS[values.type].filter((key) => typed[key].trim() && !toRemove().includes(key));
+  /** Whether it replaces values that are not only this notifier's own. */
+  const destroys = () =>
+    [...toSet(), ...toRemove()].some(has) && (specOf(values).secret !== found?.spec.notifier.secret || (stored()?.used_by.length ?? 0) > 1);
+
+  /** @param {keyof typeof LABELS} key */
+  const secretField = (key) => [
+    field(LABELS[key], typed, key, {
+      wide: true,
+      type: "password",
+      autocomplete: "new-password",
+      required: key === "url" && !has(key),
+      disabled: toRemove().includes(key),
+      placeholder: has(key) ? "stored; leave empty to keep it" : key === "url" && "https://",
+    }),
+    key !== "url" && has(key) && h("div.wide", { key }, tick(`Remove the stored ${LABELS[key].toLowerCase()}`, dropped, key)),
+  ];
+  const warning = () =>
+    `This replaces values of the existing secret ${specOf(values).secret}, which is used by ${stored()?.used_by.slice(0, 5).join(", ") || "nothing"}.`;
+  const fields = () =>
+    h(
+      "div.fields",
+      null,
+      !found && field("Name", values, "name", { required: true }),
+      field("Type", values, "type", { choices: TYPES }),
+      KEYS[values.type].map(secretField),
+      values.type === "mail"
+        ? field("Recipients", values, "to", {
+            wide: true,
+            required: true,
+            placeholder: "ops@example.com",
+            note: "The mail relay is a setting of the control nodes.",
+          })
+        : field("Secret", values, "secret", {
+            wide: true,
+            placeholder: values.name,
+            note: "The name of the secret that stores these values. They cannot be read back.",
+          }),
+      destroys() && h("p.alert.wide", null, mark("warn"), warning()),
+      field("With all these labels", values, "selector", { placeholder: "environment=production" }),
+      field("After a problem has lasted", values, "for", { placeholder: "5m" }),
+      h(
+        "div.row.wrap.wide.ticks",
+        { role: "group", "aria-label": "Problems to send" },
+        h("b", null, "Send"),
+        HEALTHS.map((health) => tick(health === "lost" ? "out of contact" : health, values.health, health)),
+        !specOf(values).health.length && h("span.note.fail", null, "Choose at least one."),
+      ),
+    );
+
+  function change() {
+    const spec = specOf(values);
+    const hasReceiver = spec.to ? spec.to.length > 0 : has("url") || toSet().includes("url");
+    if (!values.name || !hasReceiver || !spec.health.length) return null;
+    const filled = Object.fromEntries(Object.entries(spec).filter(([, value]) => value !== null));
+    const { calls, command } = found ? editing(values.name, specOf(valuesOf(found)), spec) : creating("Notifier", values.name, filled);
+    const encoded = Object.fromEntries(toSet().map((key) => [key, hex(new TextEncoder().encode(typed[key].trim()))]));
+    // The secret comes last: it must stay as it is if the notifier is rejected.
+    const secret =
+      toSet().length + toRemove().length > 0
+        ? [step("Secrets/Set", { resource: resource(`secrets/${spec.secret}`), values: encoded, remove: toRemove() })]
+        : [];
+    const commands = [
+      command,
+      ...toSet().map((key) => `${muster("secret", "set", spec.secret, key)} < FILE`),
+      ...toRemove().map((key) => muster("secret", "set", spec.secret, `--remove=${key}`)),
+    ];
+    return calls.length + secret.length > 0 ? { calls: [...calls, ...secret], command: commands.filter(Boolean).join("\n") } : null;
+  }
+
+  propose({ title: found ? `Edit notifier ${values.name}` : "Create a notifier", label: found ? "Save" : "Create", method: METHOD, fields, change, destroys });
+}

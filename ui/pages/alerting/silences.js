@@ -1,0 +1,105 @@
+// The silences, and the form that creates one.
+
+import { app, definePage, link, reloadSoon } from "../../app.js";
+import { h } from "../../dom.js";
+import { action, empty, head, icon, labels, state } from "../../parts/basics.js";
+import { field, tick } from "../../parts/fields.js";
+import { listObjects } from "../../parts/objects.js";
+import { propose, step } from "../../parts/plan.js";
+import { clock, muster, pairs, selectorOf } from "../../text.js";
+import { searchable } from "../tasks.js";
+
+/** @import {Column} from "../../parts/basics.js" */
+/** @import {Objects} from "../../parts/objects.js" */
+
+/** Ending a silence needs the role of this method too. */
+const METHOD = "Alerts/Silence";
+const SCOPES = /** @type {const} */ (["region", "site", "cluster", "host", "deployment"]);
+
+/** @param {string} [alert] The key of the alert to silence. */
+export function silence(alert = "") {
+  const values = { alert, by: "", target: "", selector: "", all: false, duration: "2h", window: "", reason: "" };
+  const isNarrowed = () => Boolean(values.alert.trim() || values.by || pairs(selectorOf(values.selector)).length);
+  const choices = { "": "Everything", ...Object.fromEntries(SCOPES.map((kind) => [kind, `A ${kind}`])) };
+  propose({
+    title: alert ? "Silence an alert" : "Create a silence",
+    label: "Silence",
+    method: METHOD,
+    text: "Notifiers do not announce what matches all these fields, including failures that begin later.",
+    fields: () =>
+      h(
+        "div.fields",
+        null,
+        field("Alert", values, "alert", { wide: true, placeholder: "any alert", note: "Its key, such as lost, or the first parts, such as jobs/shop." }),
+        field("Of", values, "by", { choices }),
+        values.by && field(`Name of the ${values.by}`, values, "target", { required: true }),
+        field("With all these labels", values, "selector", { wide: true, placeholder: "ring=pilot" }),
+        !isNarrowed() && h("div.wide", null, tick("Silence all alerts of this tenant", values, "all")),
+        field("Duration", values, "duration", { required: !values.window, note: "Such as 90m or 3d. With a window it may be empty." }),
+        field("Only during the window", values, "window", { placeholder: "at any time" }),
+        field("Reason", values, "reason", { required: true, wide: true }),
+      ),
+    change() {
+      const [key, target, duration, window, reason] = [values.alert, values.target, values.duration, values.window, values.reason].map((text) => text.trim());
+      const [selector, all] = [selectorOf(values.selector), !isNarrowed()];
+      if (!reason || (values.by && !target) || (all && !values.all) || !(duration || window)) return null;
+      const spec = { alert: key, selector, all, window: window || undefined, reason, ...(values.by ? { [values.by]: target } : {}) };
+      const flags = { alert: key, [values.by]: values.by && target, selector: pairs(selector).join(","), for: duration, window, reason };
+      const words = Object.entries(flags).map(([flag, value]) => value && `--${flag}=${value}`);
+      return { calls: [step(METHOD, { tenant: app.tenant, spec, duration })], command: muster("silence", all && "--all", ...words) };
+    },
+  });
+}
+
+/** @param {Objects["silences"]} row */
+function endButton({ meta: { name, resource }, silence_state }) {
+  const isOver = silence_state === "expired";
+  const label = isOver ? "Delete" : "End";
+  const open = () =>
+    propose({
+      title: `${label} silence ${name}`,
+      label,
+      method: METHOD,
+      text: isOver ? undefined : "The silence is deleted, and notifiers announce the problems that it has hidden.",
+      change: () => ({ calls: [step("Objects/Delete", { resource })], command: muster("delete", "silence", name) }),
+    });
+  return action(`${label}…`, METHOD, open, { class: "small", "aria-label": `${label} silence ${name}` });
+}
+
+/** @param {Objects["silences"]} row */
+function matches({ spec: { silence: own } }) {
+  const parts = [own.all && "all alerts", own.alert && `alert ${own.alert}`, ...SCOPES.map((kind) => own[kind] && `${kind} ${own[kind]}`)];
+  return [parts.filter(Boolean).join(", "), " ", labels(own.selector)];
+}
+
+/** @param {Objects["silences"]} row */
+const times = ({ spec: { silence: own } }) => [
+  own.window && ["during ", h("a.link", { href: link("windows", { search: own.window }) }, own.window), " "],
+  own.until && h("time", { title: new Date(own.until).toLocaleString("en-GB") }, `until ${clock(own.until)}`),
+];
+
+/** @type {Column<Objects["silences"]>[]} */
+const COLUMNS = [
+  ["Silence", ({ meta }) => h("b", null, meta.name)],
+  ["State", ({ silence_state: own = "active" }) => state({ active: "busy", waiting: "wait", expired: "skip" }[own], own)],
+  ["Matches", matches, "text roomy"],
+  ["Time", times, "text roomy"],
+  ["Reason", ({ spec, problem }) => [spec.silence.reason, problem && h("p.warn", null, problem)], "text roomy"],
+  ["Actions", endButton, "right"],
+];
+
+export function silences() {
+  const button = () => action([icon("plus"), "Create a silence"], METHOD, () => silence(), { class: "primary" });
+  return definePage({
+    crumbs: [["Silences"]],
+    async load() {
+      reloadSoon();
+      const rows = await listObjects("silences");
+      return rows.toSorted((one, other) => Number(one.silence_state === "expired") - Number(other.silence_state === "expired"));
+    },
+    view: (rows) => [
+      head("Silences", { text: "A silence hides problems from notifiers for a time. An announced alert still gets its resolution.", actions: button() }),
+      searchable(COLUMNS, rows, empty("No silences.", "Create one before planned work at a site, or from an alert that you already know about.", button())),
+    ],
+  });
+}
