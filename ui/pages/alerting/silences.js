@@ -80,9 +80,8 @@ const times = ({ spec: { silence: own } }) => [
 
 /** @type {Column<Objects["silences"]>[]} */
 const COLUMNS = [
-  ["Silence", ({ meta }) => h("b", null, meta.name)],
+  ["Silence", (row) => [h("b", null, row.meta.name), h("p.note", null, matches(row))], "text"],
   ["State", ({ silence_state: own = "active" }) => state({ active: "busy", waiting: "wait", expired: "skip" }[own], own)],
-  ["Matches", matches, "text roomy"],
   ["Time", times, "text roomy"],
   ["Reason", ({ spec, problem }) => [spec.silence.reason, problem && h("p.warn", null, problem)], "text roomy"],
   ["Actions", endButton, "right"],
