@@ -60,8 +60,7 @@ export function deployment(name) {
       const runs = migrations.runs(targets);
       if (runs) parts.log.show(null);
       lastLines.show(!tab && !runs && report.problems.some(isHalt) && { jobs: name, newest_spec: true });
-      return [header(found, report, row), tabs(TABS), tab ? parts.view(tab, part) : runs || rollout(found, report, parts.log, lastLines, targets?.list)];
-      const content = tab ? parts.view(tab, part) : runs || [rollout(found, report, parts.log, targets?.list), usage.view()];
+      const content = tab ? parts.view(tab, part) : runs || [rollout(found, report, parts.log, lastLines, targets?.list), usage.view()];
       return [header(found, report, row), tabs(TABS), content];
     },
   });

@@ -293,6 +293,8 @@ impl<L: Ledger> Session<L> {
             }
             agent_message::Message::LastLines(report) => {
                 self.accept_last_lines(report);
+                Ok(())
+            }
             agent_message::Message::UsageReply(reply) => {
                 self.sessions.pass_usage(&self.host, reply);
                 Ok(())

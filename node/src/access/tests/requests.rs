@@ -22,10 +22,8 @@ pub(super) async fn call(
     let service = path.strip_prefix("/muster.v1.").unwrap();
     let (service, _) = service.split_once('/').unwrap();
     match service {
-        _ if matches!(service, "Fleet" | "Events" | "Callers")
-            || path.contains(".Logs/") && path.ends_with("Lines") =>
         _ if matches!(service, "Fleet" | "Usage" | "Events" | "Callers")
-            || path.ends_with("/ReadLines") =>
+            || path.contains(".Logs/") && path.ends_with("Lines") =>
         {
             views(path, channel).await
         }

@@ -274,6 +274,8 @@ pub(super) async fn infrastructure(path: &str, channel: Channel) -> Result<(), S
 pub(super) async fn notifiers(channel: Channel) -> Result<(), Status> {
     let asked = v1::TestNotifierRequest { resource: "tenants/acme/notifiers/missing".to_owned() };
     ask!(channel, notifiers_client::NotifiersClient.test(asked))
+}
+
 pub(super) async fn alerts(path: &str, channel: Channel) -> Result<(), Status> {
     let tenant = "acme".to_owned();
     if path.ends_with("/List") {
