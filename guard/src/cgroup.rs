@@ -4,6 +4,7 @@
 //! version 1 hierarchy. Hybrid machines work too. If the kernel or missing rights prevent a limit,
 //! a shortfall reports it.
 
+mod abandoned;
 mod counters;
 mod measured;
 

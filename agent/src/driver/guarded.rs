@@ -64,6 +64,9 @@ pub(crate) const CACHE: &str = "cache";
 const POLL_MS: u64 = 10;
 const POLLS_MAX: u32 = 200;
 
+/// No job is going to join an empty control group of this age.
+const ABANDONED_AFTER: Duration = Duration::from_secs(600);
+
 impl GuardedDriver {
     /// Opens the driver and tests which isolation this host supports.
     pub async fn open(config: GuardedConfig) -> Result<Self, DriverError> {
@@ -75,7 +78,9 @@ impl GuardedDriver {
         exec_isolation.shortfalls.extend(containers.as_ref().err().cloned());
         let (jobs, parent) = (config.jobs(), config.cgroup_parent.clone());
         blocking("remove unused control groups", move || {
-            Cgroups::detect().remove_unused(&parent, |name| jobs.join(name).exists());
+            let cgroups = Cgroups::detect();
+            cgroups.remove_unused(&parent, |name| jobs.join(name).exists());
+            cgroups.remove_abandoned(GuardedConfig::is_cgroup_parent, ABANDONED_AFTER);
             Ok(())
         })
         .await?;

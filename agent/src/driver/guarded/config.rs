@@ -52,6 +52,12 @@ impl GuardedConfig {
         }
     }
 
+    /// Whether `name` is the default `cgroup_parent` of some agent.
+    pub(super) fn is_cgroup_parent(name: &str) -> bool {
+        let digest = name.strip_prefix("muster-").and_then(|digest| hex::decode(digest).ok());
+        digest.is_some_and(|digest| digest.len() == 4)
+    }
+
     /// Replaces the timeouts.
     #[must_use]
     pub fn bounded_by(self, bounds: &GuardsConfig) -> Self {
