@@ -147,6 +147,8 @@ impl DevCluster {
         for (name, port) in [("port_from", from), ("port_to", from + ports - 1)] {
             words.extend(["--set".into(), format!("network.{name}={port}")]);
         }
+        // All hosts share one disk. This is about four days with 20 jobs.
+        words.extend(["--set".into(), "usage.history_bytes=2097152".into()]);
         if !has_joined(&folder) {
             let token = self.token(&["--kind", "agent", "--tenant", TENANT]).await?;
             words.extend(["--join".into(), token]);
