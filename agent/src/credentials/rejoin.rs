@@ -275,7 +275,7 @@ pub(crate) async fn install_next_identity<D: Disk>(
     // Control has dropped this host's reports and needs them again. Another control plane also
     // counts revisions from 0 and has other nodes.
     let mut outdated = vec![config.agent_state_path()];
-    // Equal names may belong to a tenant that was created again.
+    // Equal names may belong to a tenant that was created again, and the history names jobs.
     outdated.push(config.usage_path());
     if before.is_none() {
         outdated.push(config.servers_path());

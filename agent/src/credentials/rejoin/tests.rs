@@ -128,6 +128,7 @@ async fn left(before: &CertificateBundle, after: &CertificateBundle, torn: bool)
     std::fs::create_dir_all(&next).unwrap();
     std::fs::write(config.agent_state_path(), "what was ordered").unwrap();
     std::fs::write(config.servers_path(), "[]").unwrap();
+    std::fs::write(config.usage_path(), "what has run").unwrap();
     let disk = RealDisk::start(&RealDiskConfig::new()).unwrap();
     let host = FakeHost::new();
     let (driver, job) = (host.driver(), JobId::new("shop.web.0").unwrap());
@@ -144,7 +145,7 @@ async fn left(before: &CertificateBundle, after: &CertificateBundle, torn: bool)
     }
     assert!(install_next_identity(&disk, &driver, &config).await.unwrap().is_some());
     assert_eq!(CertificateBundle::load(&folder).unwrap().serial(), after.serial());
-    assert!(!config.agent_state_path().exists());
+    assert!(!config.agent_state_path().exists() && !config.usage_path().exists());
     assert!(install_next_identity(&disk, &driver, &config).await.unwrap().is_none(), "it is done");
     assert!(data.exists() || data.with_file_name("0@0-0").exists(), "it is kept for its time");
     [!host.running().is_empty(), data.exists(), config.servers_path().exists()]
