@@ -105,6 +105,13 @@ fn is_mail_address(text: &str) -> bool {
 impl Notifier {
     /// The key of the receiver's address in the secret.
     pub const URL_KEY: &'static str = "url";
+    /// The key of the bearer token in the secret.
+    pub const TOKEN_KEY: &'static str = "token";
+
+    /// Whether its receiver gets the token of its secret.
+    pub fn sends_token(&self) -> bool {
+        matches!(self.kind, NotifierType::Webhook | NotifierType::Alertmanager)
+    }
 
     pub(super) fn check(&self) -> Result<(), Rejection> {
         self.check_receiver()?;

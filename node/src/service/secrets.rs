@@ -16,8 +16,8 @@ use api::{
 use consensus::Ledger;
 use identity::ServedCertificate;
 use model::{
-    Command, Draft, Key, Name, Object, ObjectKind, ObjectSpec, Outcome, Rejection, Revision,
-    SealedValue, Secret, State,
+    Command, Draft, Key, Name, Notifier, Object, ObjectKind, ObjectSpec, Outcome, Rejection,
+    Revision, SealedValue, Secret, State,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use tonic::{Request, Response, Status};
@@ -177,6 +177,7 @@ impl<L: Ledger> Secrets<L> {
             let remedy = "change the variable in the project, and deploy it again";
             return Err(refused(&bad_field("resource", message, remedy)));
         }
+        let url = secret.values.get(Notifier::URL_KEY).cloned();
         for key in &request.remove {
             if secret.values.remove(key).is_none() {
                 let message = format!("secret {name} has no value {key}");
@@ -186,8 +187,28 @@ impl<L: Ledger> Secrets<L> {
         for (key, value) in &request.values {
             set_value(&self.0.context, &mut secret, (tenant, name, key), newest, value)?;
         }
+        if secret.values.get(Notifier::URL_KEY).is_some_and(|new| Some(new) != url.as_ref())
+            && secret.values.contains_key(Notifier::TOKEN_KEY)
+            && !request.values.contains_key(Notifier::TOKEN_KEY)
+        {
+            self.check_token_unsent(tenant, name)?;
+        }
         secret.memory_only = request.memory_only.unwrap_or(secret.memory_only);
         Ok(secret)
+    }
+
+    /// Rejects a new address for a token that a notifier sends: whoever may set secrets could then read it.
+    fn check_token_unsent(&self, tenant: &Name, name: &Name) -> Result<(), Status> {
+        let sender = self.0.context.ledger.read(|state| {
+            state
+                .notifiers(tenant)
+                .find(|(_, own)| own.secret.as_ref() == Some(name) && own.sends_token())
+                .map(|(sender, _)| sender.clone())
+        });
+        let Some(sender) = sender else { return Ok(()) };
+        let message = format!("notifier {sender} would send the stored token to the new url");
+        let remedy = "set url and token in one command, or remove the token";
+        Err(refused(&bad_field("values", message, remedy)))
     }
 
     /// Rejects a key that is not that of the certificate: a proxy would start with it, and fail every handshake.

@@ -86,15 +86,18 @@ export function notifierForm(secrets, found) {
   const destroys = () =>
     [...toSet(), ...toRemove()].some(has) && (specOf(values).secret !== found?.spec.notifier.secret || (stored()?.used_by.length ?? 0) > 1);
 
+  /** @param {keyof typeof LABELS} key The stored token is not sent to a new address. */
+  const isRequired = (key) => (key === "url" ? !has(key) : key === "token" && has(key) && toSet().includes("url"));
+
   /** @param {keyof typeof LABELS} key */
   const secretField = (key) => [
     field(LABELS[key], typed, key, {
       wide: true,
       type: "password",
       autocomplete: "new-password",
-      required: key === "url" && !has(key),
+      required: isRequired(key),
       disabled: toRemove().includes(key),
-      placeholder: has(key) ? "stored; leave empty to keep it" : key === "url" && "https://",
+      placeholder: has(key) && !isRequired(key) ? "stored; leave empty to keep it" : key === "url" && "https://",
     }),
     key !== "url" && has(key) && h("div.wide", { key }, tick(`Remove the stored ${LABELS[key].toLowerCase()}`, dropped, key)),
   ];

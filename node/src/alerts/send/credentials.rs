@@ -8,7 +8,7 @@ use identity::Secret;
 use model::{Name, Notifier, NotifierType};
 use reqwest::Url;
 
-const TOKEN: &str = "token";
+const TOKEN: &str = Notifier::TOKEN_KEY;
 const SIGNING_KEY: &str = "signingKey";
 const CA: &str = "ca";
 /// Marks a key of Standard Webhooks, which is in base64.
@@ -54,9 +54,7 @@ impl Credentials {
             text(Notifier::URL_KEY)?.ok_or_else(|| invalid(Notifier::URL_KEY, "is missing"))?;
         let url = parse_url(&url, notifier.kind)
             .ok_or_else(|| invalid(Notifier::URL_KEY, "is not one URL with https:// or http://"))?;
-        let takes_token =
-            matches!(notifier.kind, NotifierType::Webhook | NotifierType::Alertmanager);
-        let token = if takes_token { text(TOKEN)? } else { None };
+        let token = if notifier.sends_token() { text(TOKEN)? } else { None };
         if token.as_ref().is_some_and(|token| !is_word(token)) {
             return Err(invalid(TOKEN, "is not one word, without Bearer"));
         }

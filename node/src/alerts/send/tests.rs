@@ -275,3 +275,32 @@ async fn test_alert_has_the_public_address_of_the_console() {
     assert_eq!(header(&request, "webhook-id"), sent.message_id);
     assert!(request.contains("https://muster.example.com/ui/#/acme/alerts"), "{request}");
 }
+
+#[tokio::test]
+async fn stored_token_does_not_follow_a_new_url() {
+    let node = start(Config::default(), &[]).await;
+    node.bind("ann", Scope::Tenant(name("acme")), Role::Secrets).await;
+    let client = v1::secrets_client::SecretsClient::new(node.client(Some(operator("ann"))));
+    let change = async |values: &[(&'static str, &'static str)], remove: &[&str]| {
+        let values = values.iter().map(|&(key, value)| (key.to_owned(), value.as_bytes().into()));
+        let request = v1::SetSecretRequest {
+            resource: "tenants/acme/secrets/hook".to_owned(),
+            values: values.collect(),
+            remove: remove.iter().map(|key| (*key).to_owned()).collect(),
+            ..Default::default()
+        };
+        client.clone().set(request).await.map(drop)
+    };
+    let (first, second) = (("url", "https://a.example.com"), ("url", "https://b.example.com"));
+    change(&[("token", HIDDEN)], &[]).await.unwrap();
+    change(&[first], &[]).await.unwrap();
+    let spec = Box::new(ObjectSpec::Notifier(notifier(NotifierType::Webhook)));
+    node.decide(Command::ApplyObject { tenant: name("acme"), draft: draft("on-call"), spec }).await;
+    for remove in [&[][..], &["url"][..]] {
+        let status = change(&[second], remove).await.unwrap_err();
+        assert!(status.message().contains("the stored token"), "{status}");
+    }
+    change(&[first], &[]).await.unwrap();
+    change(&[second, ("token", "new")], &[]).await.unwrap();
+    change(&[first], &["token"]).await.unwrap();
+}
