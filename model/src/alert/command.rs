@@ -57,6 +57,13 @@ pub enum DeliveryStep {
         /// The reason.
         text: String,
     },
+    /// Only some recipients got a message. It is not sent again, but the notifier counts as failing.
+    SucceedInPart {
+        /// Its sequence.
+        batch: Revision,
+        /// The reason.
+        text: String,
+    },
 }
 
 /// A change of one alert. Variants are appended only.

@@ -64,11 +64,11 @@ impl Decision<'_> {
                 self.note_success(owner, &mut delivery);
             }
             DeliveryStep::Fail { batch, text } if *batch == sending => {
-                let text = check::cut(text, FAILURE_MAX_BYTES).to_owned();
-                let since = before.failure.as_ref().map_or(now, |failure| failure.since);
-                if before.failure.as_ref().is_none_or(|failure| failure.text != text) {
-                    delivery.failure = Some(DeliveryFailure { text, since, noted_at: now });
-                }
+                delivery.failure = Some(failed(before.failure.as_ref(), text, now));
+            }
+            DeliveryStep::SucceedInPart { batch, text } if Some(*batch) == sending => {
+                self.note_success(owner, &mut delivery);
+                delivery.failure = Some(failed(before.failure.as_ref(), text, now));
             }
             // Another step came first.
             _ => {}
@@ -164,6 +164,14 @@ impl Decision<'_> {
         let user = format!("silence {}", row.meta.name);
         Err(in_use(&format!("the window {window}"), &user).at("resource"))
     }
+}
+
+/// The failure of a notifier after one more. Its begin stays, and the same reason changes nothing.
+fn failed(before: Option<&DeliveryFailure>, text: &str, now: Timestamp) -> DeliveryFailure {
+    let text = check::cut(text, FAILURE_MAX_BYTES).to_owned();
+    let since = before.map_or(now, |failure| failure.since);
+    let noted_at = before.filter(|known| known.text == text).map_or(now, |known| known.noted_at);
+    DeliveryFailure { text, since, noted_at }
 }
 
 fn announced(

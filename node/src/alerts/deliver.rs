@@ -44,6 +44,8 @@ pub(super) struct Attempts {
     retry: Option<(Instant, Setup)>,
     /// The message that the receiver has accepted. Only its commit is repeated.
     accepted: Option<Revision>,
+    /// Why that message did not reach all recipients.
+    shortfall: Option<String>,
     repeated_at: Option<Instant>,
 }
 
@@ -109,7 +111,10 @@ impl<L: Ledger> Courier<L> {
         }
         let batch = delivery.batch.as_ref().map(|batch| batch.sequence);
         if batch.is_some() && batch == attempts.accepted {
-            return Some(Next::Commit(DeliveryStep::Succeed { batch }));
+            return Some(Next::Commit(match batch.zip(attempts.shortfall.clone()) {
+                Some((batch, text)) => DeliveryStep::SucceedInPart { batch, text },
+                None => DeliveryStep::Succeed { batch },
+            }));
         }
         let may_begin =
             delivery.succeeded_at.is_none_or(|at| now.since_ms(at) >= config.send_every_ms);
@@ -162,7 +167,11 @@ impl<L: Ledger> Courier<L> {
         let (state, now) = self.context.fork();
         let failure = state.delivery(&self.tenant, &self.notifier).and_then(failure_of);
         drop(state);
-        if let Err(error) = result {
+        attempts.shortfall =
+            result.as_ref().err().filter(|error| error.is_partial).map(ToString::to_string);
+        if let Err(error) = result
+            && !error.is_partial
+        {
             let text = error.to_string();
             let pause = retry_pause(attempts.failures, config.retry_max_ms, &error);
             attempts.failures = attempts.failures.saturating_add(1);

@@ -38,12 +38,14 @@ pub struct SendError {
     pub remedy: String,
     /// The pause that the receiver asked for, at most an hour.
     pub retry_after: Option<Duration>,
+    /// Whether some recipients got the message. Another attempt would only repeat it to them.
+    pub is_partial: bool,
 }
 
 impl SendError {
     /// An error without a pause.
     pub fn new(text: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self { text: text.into(), remedy: remedy.into(), retry_after: None }
+        Self { text: text.into(), remedy: remedy.into(), retry_after: None, is_partial: false }
     }
 }
 

@@ -14,7 +14,7 @@ use api::{
     v1::{self, notifiers_server::Notifiers as Service},
 };
 use consensus::Ledger;
-use model::{AlertHealth, Class, Key, Name, ObjectKind};
+use model::{AlertCommand, AlertHealth, Caller, Class, DeliveryStep, Key, Name, ObjectKind};
 use std::{
     sync::{Mutex, PoisonError},
     time::Duration,
@@ -50,6 +50,26 @@ impl RecentTests {
 impl<L: Ledger> Notifiers<L> {
     pub(crate) fn new(context: NodeContext<L>) -> Self {
         Self { context, recent: RecentTests::default() }
+    }
+
+    /// Ends a failure that no retry would end, such as that of a mail which reached only some recipients.
+    async fn end_failure(
+        &self,
+        tenant: &Name,
+        notifier: &Name,
+        deadline: Instant,
+    ) -> Result<(), Status> {
+        let uid = self.context.ledger.read(|state| {
+            let delivery = state.delivery(tenant, notifier)?;
+            let at = (tenant.clone(), ObjectKind::Notifier, notifier.clone());
+            let uid = state.objects.get(&at)?.meta.uid;
+            (delivery.failure.is_some() && delivery.batch.is_none()).then_some(uid)
+        });
+        let Some(uid) = uid else { return Ok(()) };
+        let (tenant, notifier) = (tenant.clone(), notifier.clone());
+        let step = DeliveryStep::Succeed { batch: None };
+        let command = AlertCommand::Step { tenant, notifier, uid, step };
+        self.context.decided(Caller::System, None, command.into(), deadline).await.map(drop)
     }
 
     fn message(&self, tenant: &Name, notifier: &Name) -> Message {
@@ -113,6 +133,7 @@ impl<L: Ledger> Service for Notifiers<L> {
             let text = format!("notifier {name} failed: {}", error.text);
             rejected(rejection(Class::FailedPrecondition, NOTIFIER_FAILED, &text, &error.remedy))
         })?;
+        Box::pin(self.end_failure(tenant, name, call.deadline)).await?;
         let node_id = context.node_id.0;
         Ok(Response::new(v1::TestNotifierResponse { message_id: message.id, node_id }))
     }

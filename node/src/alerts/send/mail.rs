@@ -5,7 +5,7 @@ use super::{
     format::{self, Origin},
 };
 use crate::{
-    alerts::message::{Message, TEST_KEY},
+    alerts::message::Message,
     artifacts::aside,
     config::{MailConfig, MailTls},
 };
@@ -47,14 +47,11 @@ pub(super) async fn send(
         let (transport, mail) = (relay.build::<Tokio1Executor>(), mail.clone());
         Box::pin(async move { transport.send(mail).await.map(drop) })
     };
-    let is_test = message.alerts.iter().any(|alert| alert.key == TEST_KEY);
     match attempt(false).await {
-        // One closed mailbox must not keep alerts from the others. A test shows it.
-        Err(error) if is_of_mailbox(&error) && to.len() > 1 && !is_test => {
+        // One closed mailbox must not keep alerts from the others.
+        Err(error) if is_of_mailbox(&error) && to.len() > 1 => {
             attempt(true).await.map_err(|error| of_relay(&error))?;
-            let (tenant, notifier) = (&message.tenant, &message.notifier);
-            tracing::warn!(%tenant, %notifier, "the mail relay rejected some recipients");
-            Ok(())
+            Err(of_recipients(&error, to, message))
         }
         sent => sent.map_err(|error| of_relay(&error)),
     }
@@ -133,6 +130,18 @@ fn bad_setting(setting: &str) -> SendError {
 
 fn is_of_mailbox(error: &smtp::Error) -> bool {
     error.status().is_some_and(|code| code.to_string().starts_with("55"))
+}
+
+/// The client does not say whom the relay has rejected, but many relays name the recipient in their answer.
+fn of_recipients(error: &smtp::Error, to: &[String], message: &Message) -> SendError {
+    let (tenant, notifier) = (&message.tenant, &message.notifier);
+    tracing::warn!(%tenant, %notifier, %error, "the mail relay rejected some recipients");
+    let answer = error.to_string();
+    let named = to.iter().find(|address| answer.contains(&format!("<{address}>")));
+    let example = named.map(|address| format!(", such as {address}")).unwrap_or_default();
+    let text = format!("the mail relay rejected some recipients{example}, and accepted the others");
+    let remedy = format!("correct the recipients, then run `muster notifier test {notifier}`");
+    SendError { is_partial: true, ..SendError::new(text, remedy) }
 }
 
 /// The relay belongs to the operator of the nodes, so only their log gets its name and its words.

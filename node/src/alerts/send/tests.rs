@@ -94,7 +94,11 @@ impl Listener {
                     if stream.read_line(&mut line).await.unwrap_or(0) == 0 {
                         break;
                     }
-                    answer = if line.contains("<gone@") { "550 hush\r\n" } else { "250 ok\r\n" };
+                    answer = if line.contains("<gone@") {
+                        "550 <gone@example.com>: hush\r\n"
+                    } else {
+                        "250 ok\r\n"
+                    };
                     if line.starts_with("DATA") {
                         stream.write_all(b"354 go on\r\n").await.unwrap();
                         let mut mail = String::new();
@@ -249,7 +253,8 @@ async fn mail_needs_tls_by_default_and_passes_a_closed_mailbox() {
     let error = send(&node, &to(&["ops@example.org"])).await.unwrap_err();
     assert!(error.remedy.contains("mail.domains"), "{error}");
     assert!(relay.take().is_empty());
-    send(&node, &to(&["gone@example.com", "ops@example.com"])).await.unwrap();
+    let error = send(&node, &to(&["ops@example.com", "gone@example.com"])).await.unwrap_err();
+    assert!(error.is_partial && error.text.contains("such as gone@example.com"), "{error}");
     let mail = relay.take().remove(0);
     assert_eq!(header(&mail, "Message-ID"), "<id@example.com>");
     assert_eq!(header(&mail, "Subject"), "[acme] FAILING: shop 2.1 crashes on 300 clusters");

@@ -191,6 +191,22 @@ async fn an_alert_within_an_outage_of_the_receiver_is_told_and_retries_write_not
 }
 
 #[tokio::test]
+async fn mail_for_only_some_recipients_is_a_problem_and_is_not_repeated() {
+    let plane = Plane::new(&[("ops", mail())]).await;
+    let error = SendError { is_partial: true, ..SendError::new("one was rejected", "correct it") };
+    *plane.receiver.error.lock().unwrap() = Some(error);
+    plane.start();
+    minutes(5).await;
+    assert_eq!(firing(&plane.receiver.take().1), [true]);
+    assert!(plane.has_problem("notifiers/ops"));
+    *plane.receiver.error.lock().unwrap() = None;
+    plane.must(connect(1, None)).await;
+    minutes(12).await;
+    assert_eq!(firing(&plane.receiver.take().1), [false]);
+    assert!(!plane.has_problem("notifiers/ops"));
+}
+
+#[tokio::test]
 async fn retry_after_is_kept_until_the_notifier_changes() {
     let plane = Plane::new(&[("ops", mail())]).await;
     let retry_after = Some(Duration::from_millis(30 * MINUTE));
