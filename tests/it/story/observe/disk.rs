@@ -167,8 +167,7 @@ fn full_disk_is_named_in_one_mail() {
     assert_eq!(mails(&cluster), [mail]);
     fs::remove_file(filler).unwrap();
     until("a mail says that it is resolved", 30, || {
-        let says_so = |mail: &Value| mail.to_string().to_lowercase().contains("resolved");
-        received(&cluster, "mails.jsonl").iter().any(says_so)
+        mails(&cluster).iter().any(|mail| mail["text"].as_str().unwrap().contains("RESOLVED: "))
     });
     steps.done("no other mail named it until the disk had room again");
 }
