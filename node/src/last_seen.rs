@@ -2,7 +2,8 @@
 //!
 //! An entry is a message of the API under a tenant's uid, a [`Kind`] and a key. Entries are not replicated, and any of
 //! them may be lost, so no decision may depend on one. Changes take effect in memory at once (`index`), and one task
-//! writes them to disk (`files`). A fault of the disk costs the entry, and nothing else.
+//! writes them to disk (`files`). A fault of the disk costs the entry, and nothing else. The folder shares
+//! its disk with the Raft log, so it takes no entries and shrinks when that disk is nearly full.
 
 mod files;
 mod index;
@@ -25,9 +26,10 @@ use std::{
 };
 use storage::Disk;
 use tokio::{
-    sync::{Notify, oneshot, watch},
+    sync::{Notify, oneshot},
     time::{Instant, sleep_until},
 };
+use tokio_util::sync::CancellationToken;
 
 /// Largest key and value of an entry, together.
 const ENTRY_BYTES_MAX: usize = 64 << 10;
@@ -40,9 +42,11 @@ pub struct LastSeenConfig {
     pub keep_ms: u64,
     /// Size of all entries, in bytes. Above it, the tenant that has the most loses its oldest.
     pub bytes_max: u64,
+    /// Space that has to stay free on the disk, in bytes. Below it, no entry is written and old ones are removed.
+    pub free_bytes_min: u64,
     /// Most failures of one host whose last lines are kept. Above it, the host loses its oldest.
     pub failures_per_host_max: usize,
-    /// Timeout for storing the last lines of a failure, and the pause before the agent is asked for them again, in ms.
+    /// Timeout for storing the last lines of a failure, and the first pause before the agent is asked again, in ms.
     pub retry_ms: u64,
     /// Time between two searches for expired entries and those of deleted tenants, in ms.
     pub sweep_ms: u64,
@@ -53,6 +57,7 @@ impl Default for LastSeenConfig {
         Self {
             keep_ms: 14 * 24 * 60 * 60 * 1_000,
             bytes_max: 256 << 20,
+            free_bytes_min: 512 << 20,
             failures_per_host_max: 128,
             retry_ms: 30_000,
             sweep_ms: 60_000,
@@ -80,8 +85,8 @@ struct Inner {
     index: Mutex<Index>,
     /// Notified when the index has changes to write.
     changed: Notify,
-    /// Whether the index has the entries of earlier runs.
-    loaded: watch::Sender<bool>,
+    /// Cancelled once the index has the entries of earlier runs. A watch would wake its waiters in random order.
+    loaded: CancellationToken,
 }
 
 impl LastSeen {
@@ -99,8 +104,13 @@ impl LastSeen {
             files: Box::new(Folder { disk, path: folder, cluster }),
             index: Mutex::new(Index::new(config.bytes_max)),
             changed: Notify::new(),
-            loaded: watch::channel(false).0,
+            loaded: CancellationToken::new(),
         }))
+    }
+
+    /// Whether these bytes are the file of an entry. For the tests of decoders.
+    pub fn accepts_file(bytes: &[u8]) -> bool {
+        Record::decode(bytes).is_ok()
     }
 
     /// An empty folder on a simulated disk.
@@ -139,7 +149,7 @@ impl LastSeen {
     /// Removes an entry, if there is one, without waiting for the disk.
     pub(crate) fn remove(&self, tenant: Uid, kind: Kind, key: &str) {
         let address = Address::new(tenant, kind, key);
-        let may_exist = !*self.0.loaded.borrow();
+        let may_exist = !self.0.loaded.is_cancelled();
         let mut index = self.index();
         if may_exist || index.get(&address).is_some() {
             index.remove(&address);
@@ -188,13 +198,20 @@ impl LastSeen {
         self.load().await;
         let every = Duration::from_millis(self.0.config.sweep_ms.max(1));
         let (mut sweep_at, mut is_failing) = (Instant::now(), false);
+        let mut checks_space = false;
         loop {
             if Instant::now() >= sweep_at {
                 sweep();
                 sweep_at = Instant::now() + every;
+                checks_space = true;
             }
             let change = self.index().next_change();
             let Some(change) = change else {
+                // Only with an empty queue has the disk got back the space of all removed entries.
+                if std::mem::take(&mut checks_space) {
+                    self.make_room().await;
+                    continue;
+                }
                 tokio::select! {
                     biased;
                     () = self.0.changed.notified() => {}
@@ -202,13 +219,30 @@ impl LastSeen {
                 }
                 continue;
             };
+            let is_removal = change.slot.is_none();
             let written = self.write(change).await;
             if let Err(fault) = &written
                 && !is_failing
             {
                 tracing::warn!(%fault, "could not write to the folder last-seen");
             }
-            is_failing = written.is_err();
+            checks_space |= written.is_err();
+            // A removal follows each failed write, and also succeeds on a full disk.
+            is_failing = written.is_err() || (is_failing && is_removal);
+        }
+    }
+
+    /// Removes entries if the disk has less than `free_bytes_min`.
+    async fn make_room(&self) {
+        if self.index().tenants().is_empty() {
+            return;
+        }
+        let LastSeenConfig { free_bytes_min, bytes_max, .. } = self.0.config;
+        let missing_bytes = free_bytes_min.saturating_sub(self.0.files.free_bytes().await);
+        if missing_bytes > 0 {
+            tracing::warn!(missing_bytes, "the disk is nearly full: the folder last-seen shrinks");
+            // Somewhat more, so that the next entries fit.
+            self.index().shrink_by(missing_bytes.saturating_add(bytes_max / 16));
         }
     }
 
@@ -218,7 +252,7 @@ impl LastSeen {
                 self.index().add_found(record.address, record.stored_at, record.value.len());
             }
         }
-        self.0.loaded.send_replace(true);
+        self.0.loaded.cancel();
     }
 
     async fn write(&self, change: Change) -> Result<(), storage::Fault> {
@@ -228,7 +262,8 @@ impl LastSeen {
             Some(slot) => {
                 let value = slot.unwritten.unwrap_or_default().to_vec();
                 let record = Record { address, stored_at: slot.stored_at, value };
-                let written = self.0.files.write(&record, !waiters.is_empty()).await;
+                let (files, sync) = (&self.0.files, !waiters.is_empty());
+                let written = files.write(&record, sync, self.0.config.free_bytes_min).await;
                 self.index().finish(&record.address, slot.number, written.is_ok());
                 written?;
             }
@@ -257,8 +292,7 @@ impl LastSeen {
     }
 
     async fn loaded(&self) {
-        // It cannot fail, because `self` has the sender.
-        drop(self.0.loaded.subscribe().wait_for(|loaded| *loaded).await);
+        self.0.loaded.cancelled().await;
     }
 
     fn kept_since(&self) -> Timestamp {

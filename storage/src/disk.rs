@@ -60,6 +60,9 @@ pub trait Disk: Clone + Send + Sync + 'static {
     /// Makes the names in `dir` durable.
     fn sync_dir(&self, dir: &Path) -> impl Future<Output = Result<(), Fault>> + Send;
 
+    /// The bytes that may still be written to the file system of `dir`, as in `df`.
+    fn free_bytes(&self, dir: &Path) -> impl Future<Output = Result<u64, Fault>> + Send;
+
     /// The failpoints of this disk's machine, for tests.
     fn failpoints(&self) -> Failpoints {
         Failpoints::default()

@@ -59,6 +59,7 @@ pub const DECODERS: &[(&str, Decoder)] = &[
     ("oci", files::oci),
     ("rest", files::rest),
     ("dns", names::dns),
+    ("last-seen", disks::last_seen),
 ];
 
 /// Feeds the decoder of this name.

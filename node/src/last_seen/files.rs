@@ -71,8 +71,11 @@ pub(super) trait EntryFiles: Send + Sync {
     /// The value of an entry.
     async fn read(&self, address: &Address) -> Option<Bytes>;
 
-    /// Replaces a file. Without `sync`, a loss of power may leave it damaged.
-    async fn write(&self, record: &Record, sync: bool) -> Result<(), Fault>;
+    /// The free space of the disk; `u64::MAX` if it is unknown.
+    async fn free_bytes(&self) -> u64;
+
+    /// Replaces a file, unless the disk is short of space. Without `sync`, a loss of power may leave it damaged.
+    async fn write(&self, record: &Record, sync: bool, free_bytes_min: u64) -> Result<(), Fault>;
 
     /// Deletes a file, if it exists.
     async fn remove(&self, address: &Address) -> Result<(), Fault>;
@@ -134,7 +137,21 @@ impl<D: Disk> EntryFiles for Folder<D> {
         self.record_at(&self.path_of(address)).await.ok().map(|record| record.value.into())
     }
 
-    async fn write(&self, record: &Record, sync: bool) -> Result<(), Fault> {
+    async fn free_bytes(&self) -> u64 {
+        // The folder is created with its first entry.
+        for dir in [self.path.as_path(), self.path.parent().unwrap_or(&self.path)] {
+            if let Ok(bytes) = self.disk.free_bytes(dir).await {
+                return bytes;
+            }
+        }
+        u64::MAX
+    }
+
+    async fn write(&self, record: &Record, sync: bool, free_bytes_min: u64) -> Result<(), Fault> {
+        if self.free_bytes().await < free_bytes_min {
+            let attempted = "keep last_seen.free_bytes_min free in";
+            return Err(Fault::Full { attempted, path: self.path.clone() });
+        }
         let unfinished = self.path.join(UNFINISHED);
         let file = match self.disk.create(&unfinished).await {
             Ok(file) => file,

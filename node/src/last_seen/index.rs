@@ -135,6 +135,11 @@ impl Index {
         }
     }
 
+    /// Removes entries that have `bytes` together, or all.
+    pub(super) fn shrink_by(&mut self, bytes: u64) {
+        self.evict_to(self.disk_bytes.saturating_sub(bytes));
+    }
+
     /// Takes the oldest change from the queue.
     pub(super) fn next_change(&mut self) -> Option<Change> {
         let address = self.queue.pop_front()?;
@@ -180,7 +185,12 @@ impl Index {
         share.disk_bytes += disk_bytes;
         share.by_age.insert((stored_at, number), address.clone());
         self.slots.insert(address, Slot { stored_at, number, unwritten, disk_bytes });
-        while self.disk_bytes > self.disk_bytes_max {
+        self.evict_to(self.disk_bytes_max);
+    }
+
+    /// Removes the oldest entries of the largest tenants until the rest has at most `bytes`.
+    fn evict_to(&mut self, bytes: u64) {
+        while self.disk_bytes > bytes {
             let largest = self.shares.values().max_by_key(|share| share.disk_bytes);
             let oldest = largest.and_then(|share| share.by_age.values().next().cloned());
             let Some(oldest) = oldest else { break };

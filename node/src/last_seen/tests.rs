@@ -129,14 +129,39 @@ async fn entries_end_with_their_time_or_their_tenant() {
 
 #[tokio::test(start_paused = true)]
 async fn full_disk_costs_only_the_entry() {
-    let disk = disk();
-    let node = Running::start(&disk, "c1", LastSeenConfig::default());
+    let (disk, config) = (disk(), LastSeenConfig { free_bytes_min: 0, ..Default::default() });
+    let node = Running::start(&disk, "c1", config);
     assert!(node.put(ACME, "before").await);
     disk.configure(SimulatedDiskConfig { capacity_bytes: Some(0), ..Default::default() });
     assert!(!node.put(ACME, "during").await);
     disk.configure(SimulatedDiskConfig::default());
     assert!(node.put(ACME, "after").await);
     assert_eq!(node.keys(ACME, "").await, ["after", "before"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn nearly_full_disk_gets_no_entries_and_its_space_back() {
+    let config = LastSeenConfig { bytes_max: 16 * 4_096, ..Default::default() };
+    let disk = disk();
+    let resize = |bytes: u64| {
+        disk.configure(SimulatedDiskConfig { capacity_bytes: Some(bytes), ..Default::default() });
+    };
+    let node = Running::start(&disk, "c1", config);
+    for (tenant, key) in [(OTHER, "oldest"), (ACME, "a"), (ACME, "b"), (ACME, "c"), (ACME, "d")] {
+        assert!(node.put(tenant, key).await);
+    }
+    // The files have less than a block together: that one is missing, and one is the margin.
+    resize(config.free_bytes_min);
+    assert!(!node.put(ACME, "e").await);
+    assert_eq!(files(&disk).await, 3);
+    assert_eq!(node.keys(ACME, "").await, ["c", "d"]);
+
+    // Other files fill the disk, and nobody writes an entry.
+    resize(config.free_bytes_min / 2);
+    sleep(Duration::from_millis(config.sweep_ms)).await;
+    assert_eq!(files(&disk).await, 0);
+    resize(2 * config.free_bytes_min);
+    assert!(node.put(ACME, "f").await);
 }
 
 #[test]

@@ -97,8 +97,8 @@ pub(super) struct Session<L: Ledger> {
     machine_sent: v1::MachineOrders,
     /// The report on an operation that is not proposed yet.
     run_report: Option<v1::HostRunReport>,
-    /// Held while the last lines of a failure are stored; `None` if the agent sends none.
-    last_lines_turn: Option<Arc<tokio::sync::Semaphore>>,
+    /// Held while the last lines of a failure are stored, with the failed attempts; `None` if the agent sends none.
+    last_lines_turn: Option<Arc<tokio::sync::Mutex<u32>>>,
     readers: LogReaders,
     /// Reports not proposed yet, by message.
     waiting: VecDeque<(u64, Vec<Report>)>,

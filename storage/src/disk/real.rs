@@ -254,6 +254,17 @@ impl Disk for RealDisk {
         self.run("sync directory", dir, |dir| File::open(dir)?.sync_all()).await
     }
 
+    async fn free_bytes(&self, dir: &Path) -> Result<u64, Fault> {
+        let measure = |dir: &Path| rustix::fs::statvfs(dir).map_err(io::Error::from);
+        let space = self.run("measure", dir, measure).await?;
+        // Some network file systems state no size.
+        Ok(if space.f_blocks == 0 {
+            u64::MAX
+        } else {
+            space.f_bavail.saturating_mul(space.f_frsize)
+        })
+    }
+
     fn drop_in_background(&self, what: Box<dyn Send>) {
         let mut queue = lock(&self.pool.shared.queue);
         // If the disk hangs, do not collect values to drop.

@@ -254,6 +254,14 @@ impl Disk for SimulatedDisk {
         })
     }
 
+    async fn free_bytes(&self, dir: &Path) -> Result<u64, Fault> {
+        self.with("measure", dir, |machine| {
+            machine.require_dir(Some(dir))?;
+            let left = |capacity: u64| capacity.saturating_sub(machine.images.live_bytes());
+            Ok(machine.config.capacity_bytes.map_or(u64::MAX, left))
+        })
+    }
+
     async fn sync_dir(&self, dir: &Path) -> Result<(), Fault> {
         self.with("sync directory", dir, |machine| machine.require_dir(Some(dir)))?;
         let begin = |machine: &mut SimulatedMachine| machine.images.last_change();

@@ -127,6 +127,11 @@ async fn backed_up(bytes: &[u8]) -> Result<Backup, Fault> {
     consensus::backup::read(&disk, Path::new(PATH)).await
 }
 
+/// A file of a node's folder `last-seen/`. It ends with a digest, like a backup.
+pub(super) fn last_seen(bytes: &[u8]) -> bool {
+    twice(bytes, &digested(bytes), node::LastSeen::accepts_file)
+}
+
 /// An agent's memory.
 pub(super) fn memory(bytes: &[u8]) -> bool {
     twice(bytes, &sealed(bytes, SEGMENT), |bytes| block_on(remembered(bytes)).is_ok())

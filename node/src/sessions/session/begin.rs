@@ -125,8 +125,7 @@ impl<L: Ledger> Session<L> {
             let text = format!("incarnation: at most {INCARNATION_BYTES_MAX} bytes are allowed");
             return Err(Status::invalid_argument(text));
         }
-        self.last_lines_turn =
-            hello.sends_last_lines.then(|| Arc::new(tokio::sync::Semaphore::new(1)));
+        self.last_lines_turn = hello.sends_last_lines.then(Arc::default);
         self.watches_lease = hello.watches_lease;
         Ok((profile, Revision(hello.newest_revision), hello.incarnation))
     }

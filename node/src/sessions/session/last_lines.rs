@@ -17,8 +17,8 @@ impl<L: Ledger> Session<L> {
 
     /// Stores a failure, and then asks for the next one. Failures that were not asked for are dropped.
     pub(super) fn accept_last_lines(&self, report: v1::LastLinesReport) {
-        let turn = self.last_lines_turn.clone().and_then(|turn| turn.try_acquire_owned().ok());
-        let Some(turn) = turn else { return };
+        let turn = self.last_lines_turn.clone().and_then(|turn| turn.try_lock_owned().ok());
+        let Some(mut turn) = turn else { return };
         let (context, host) = (self.sessions.context().clone(), self.host.clone());
         // A strong sender would keep the stream of an ended session open.
         let out = self.out.downgrade();
@@ -26,8 +26,10 @@ impl<L: Ledger> Session<L> {
             let limit = Duration::from_millis(context.config.last_seen.retry_ms);
             let keep = Box::pin(crate::last_lines::keep(&context, &host, report));
             let taken = timeout(limit, keep).await.unwrap_or(false);
+            let failed = if taken { 0 } else { turn.saturating_add(1) };
+            *turn = failed;
             if !taken {
-                sleep(limit).await;
+                sleep(pause_after(failed, limit)).await;
             }
             drop(turn);
             if let Some(out) = out.upgrade() {
@@ -39,6 +41,22 @@ impl<L: Ledger> Session<L> {
     }
 }
 
+/// The pause after this many failed attempts. It grows, because each attempt costs a metered host 4 KiB.
+fn pause_after(failed: u32, first: Duration) -> Duration {
+    first.saturating_mul(1 << failed.saturating_sub(1).min(7))
+}
+
 fn request(taken: bool) -> control_message::Message {
     control_message::Message::LastLinesRequest(v1::LastLinesRequest { taken })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pause_doubles_up_to_about_an_hour() {
+        let pause = |failed| pause_after(failed, Duration::from_secs(30)).as_secs();
+        assert_eq!([1, 2, 3, 8, u32::MAX].map(pause), [30, 60, 120, 3_840, 3_840]);
+    }
 }
