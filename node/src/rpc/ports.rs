@@ -69,7 +69,7 @@ pub(crate) fn client_routes<L: Ledger>(
 ) -> Routes {
     let resources = ResourceApi::new(context.clone());
     let changes = ChangeApplier::new(context.clone(), images);
-    let fleet = service::fleet::Fleet::new(context.clone());
+    let fleet = service::fleet::Fleet::new(sessions.clone());
     macro_rules! mount {
         ($routes:expr, $($server:ident :: $kind:ident ( $service:expr )),+ $(,)?) => {
             $routes$(.add_service(

@@ -1,5 +1,6 @@
 //! Summaries, short lists and rollouts. They read whole tenants, so they are computed beside the runtime.
 
+mod further_jobs;
 mod usage;
 
 use crate::{
@@ -7,6 +8,7 @@ use crate::{
     access::{AuthorizedCall, QuotaOwner, WatchQuota},
     fleet::{FleetView, RouteFacts},
     service::{rejected, tenant_of, unknown},
+    sessions::Sessions,
 };
 use api::{
     BoxStream,
@@ -34,14 +36,16 @@ const HEARTBEAT: Duration = Duration::from_secs(4);
 #[derive(Clone)]
 pub(crate) struct Fleet<L: Ledger> {
     pub(crate) context: NodeContext<L>,
+    sessions: Sessions<L>,
     schema: Arc<OnceLock<Option<Schema>>>,
     streams: Arc<WatchQuota>,
 }
 
 impl<L: Ledger> Fleet<L> {
-    pub(crate) fn new(context: NodeContext<L>) -> Self {
+    pub(crate) fn new(sessions: Sessions<L>) -> Self {
+        let context = sessions.context().clone();
         let streams = Arc::new(WatchQuota::new(&context.config.watch));
-        Self { context, schema: Arc::default(), streams }
+        Self { context, sessions, schema: Arc::default(), streams }
     }
 
     /// Counts a stream for its caller and its tenant, for as long as it lasts.

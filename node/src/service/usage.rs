@@ -15,7 +15,7 @@ use crate::{
 };
 use api::{
     convert::job::key_to_proto,
-    v1::{self, peer_relay_client::PeerRelayClient, usage_server::Usage as Service},
+    v1::{self, usage_server::Usage as Service},
 };
 use consensus::Ledger;
 use futures::future::join_all;
@@ -220,14 +220,7 @@ impl<L: Ledger> Usage<L> {
     ) -> Result<v1::UsageHistory, Status> {
         let jobs = source.jobs.iter().map(key_to_proto).collect();
         let request = v1::UsageRequest { jobs, ..query.request.clone() };
-        let context = self.sessions.context();
-        if node == context.node_id {
-            let host = (query.tenant.clone(), source.host.clone());
-            return self.sessions.read_usage(&host, request).await;
-        }
-        let (tenant, host) = (query.tenant.to_string(), source.host.to_string());
-        let relayed = v1::PeerHistoryRequest { tenant, host, request: Some(request) };
-        let mut relay = PeerRelayClient::new(context.peers.channel(node)?);
-        Ok(relay.read_usage(relayed).await?.into_inner())
+        let host = (query.tenant.clone(), source.host.clone());
+        self.sessions.read_usage_at(node, &host, request).await
     }
 }

@@ -2,8 +2,9 @@
 
 use super::{HostKey, Sessions, logs::SessionCommand};
 use crate::{access::FairPool, usage::history};
-use api::v1;
+use api::v1::{self, peer_relay_client::PeerRelayClient};
 use consensus::Ledger;
+use model::NodeId;
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::Ordering},
@@ -95,6 +96,23 @@ impl<L: Ledger> Sessions<L> {
         let answer = timeout(ANSWER_TIMEOUT, exchange).await;
         let answer = answer.map_err(|_| Status::deadline_exceeded("the agent did not answer"))?;
         Ok(history::checked(&request, answer.ok_or_else(api::status::host_not_connected)?))
+    }
+
+    /// Like [`Sessions::read_usage`], for a host whose session is on `node`, which may be another one.
+    pub(crate) async fn read_usage_at(
+        &self,
+        node: NodeId,
+        host: &HostKey,
+        request: v1::UsageRequest,
+    ) -> Result<v1::UsageHistory, Status> {
+        let context = self.context();
+        if node == context.node_id {
+            return self.read_usage(host, request).await;
+        }
+        let (tenant, host) = (host.0.to_string(), host.1.to_string());
+        let relayed = v1::PeerHistoryRequest { tenant, host, request: Some(request) };
+        let mut relay = PeerRelayClient::new(context.peers.channel(node)?);
+        Ok(relay.read_usage(relayed).await?.into_inner())
     }
 
     /// Passes an agent's answer to the request that waits for it, if there is one.

@@ -11,6 +11,7 @@ use crate::{
     failure::Failure,
     global::Output,
     render::{bytes, duration},
+    retry::CallKind,
 };
 use api::{
     convert::usage::{UsageOrder, unix_ms},
@@ -41,6 +42,7 @@ pub(super) async fn run(
         selector,
         order_by: if order.is_some() { String::new() } else { sort },
         page_size: PAGE_SIZE.into(),
+        ask_host: kind == "jobs" && host.is_some(),
         deployment,
         cluster,
         host,
@@ -109,7 +111,12 @@ async fn page(
     request: &v1::ListFleetRequest,
 ) -> Result<v1::ListFleetResponse, Failure> {
     for _ in 0..client.servers_count() {
-        let page = client.call(rpc::fleet::List, request.clone()).await?;
+        let page = if request.ask_host {
+            // A host on a slow link needs longer than one ordinary try.
+            client.call_as(CallKind::Read, rpc::fleet::List, request.clone()).await?
+        } else {
+            client.call(rpc::fleet::List, request.clone()).await?
+        };
         if page.with_usage {
             return Ok(page);
         }

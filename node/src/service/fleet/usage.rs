@@ -34,6 +34,9 @@ impl<L: Ledger> Fleet<L> {
         };
         let has_recent = needed.is_some_and(|needed| needed.with_recent);
         let lacks_recent = asked.kind == "hosts" && !has_recent;
+        let asks_host = asked.ask_host && asked.kind == "jobs";
+        let host = asked.host.as_deref().filter(|_| asks_host);
+        let host = host.and_then(|host| model::Name::new(host).ok());
         let party = QuotaOwner::Tenant(tenant.clone());
         let turn = context.turns.views.wait(&party, 1, deadline).await?;
         let (own, name, fork) = (context.clone(), tenant.clone(), state.clone());
@@ -50,6 +53,10 @@ impl<L: Ledger> Fleet<L> {
             Ok::<_, Status>(list)
         });
         let mut list = listed.await??;
+        if let Some(host) = host {
+            let key = (tenant.clone(), host);
+            Box::pin(self.add_further_jobs(&state, &key, &mut list.rows, deadline)).await;
+        }
         // The order needed many hosts, but only the page needs their last hour.
         if lacks_recent && !list.rows.is_empty() {
             let of_page = v1::PeerUsageRequest {

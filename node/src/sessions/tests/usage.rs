@@ -42,6 +42,29 @@ async fn history(fixture: &SessionFixture, resource: &str) -> v1::UsageHistory {
     client.get_history(asked).await.unwrap().into_inner()
 }
 
+/// Answers the next request with 40 millicores for `job`, and with a job that was not asked for.
+async fn answer(session: &mut RawSession, job: &str) -> v1::UsageRequest {
+    let request = loop {
+        if let control_message::Message::UsageRequest(request) =
+            session.next_message().await.unwrap()
+        {
+            break request;
+        }
+    };
+    let time = api::convert::time_to_proto(model::Timestamp(request.now_ms - 1));
+    let series = |job: &str, mean| v1::UsageSeries {
+        job: job.to_owned(),
+        metric: v1::UsageMetric::Cpu.into(),
+        points: vec![v1::UsagePoint { time, mean, peak: mean }],
+        capacity: None,
+    };
+    let series = vec![series(job, 40), series("other/north/web/0", 900)];
+    let history = Some(v1::UsageHistory { series, ..Default::default() });
+    let reply = v1::UsageReply { id: request.id, history };
+    session.say(agent_message::Message::UsageReply(reply)).await;
+    request
+}
+
 #[tokio::test(start_paused = true)]
 async fn last_figures_outlast_the_session_and_the_memory_of_the_node() {
     let (fixture, mut session) = connected(true).await;
@@ -91,31 +114,11 @@ async fn node_that_cannot_be_reached_is_named_and_fails_no_list() {
 async fn history_of_a_deployment_comes_from_its_agents() {
     let (fixture, mut session) = connected(true).await;
     let job = fixture.deploy().await.to_string();
-    let agent = async {
-        let request = loop {
-            if let Some(control_message::Message::UsageRequest(request)) =
-                session.next_message().await
-            {
-                break request;
-            }
-        };
-        assert!(!request.host && request.jobs.len() == 1 && !request.deployment_uid.is_empty());
-        let time = api::convert::time_to_proto(model::Timestamp(request.now_ms - 1));
-        let series = |job: &str, mean| v1::UsageSeries {
-            job: job.to_owned(),
-            metric: v1::UsageMetric::Cpu.into(),
-            points: vec![v1::UsagePoint { time, mean, peak: mean }],
-            capacity: None,
-        };
-        let series = vec![series(&job, 40), series("other/north/web/0", 900)];
-        let history = Some(v1::UsageHistory { series, ..Default::default() });
-        session
-            .say(agent_message::Message::UsageReply(v1::UsageReply { id: request.id, history }))
-            .await;
-    };
+    let agent = answer(&mut session, &job);
     // The point has to be later than the creation of the deployment.
     sleep(Duration::from_millis(10)).await;
-    let (read, ()) = tokio::join!(history(&fixture, "tenants/acme/deployments/shop"), agent);
+    let (read, request) = tokio::join!(history(&fixture, "tenants/acme/deployments/shop"), agent);
+    assert!(!request.host && request.jobs.len() == 1 && !request.deployment_uid.is_empty());
     assert_eq!((read.copies, read.copies_total, read.series[0].points[0].mean), (1, 1, 40));
     let unanswered = history(&fixture, HOST).await;
     assert!(unanswered.series.is_empty() && unanswered.notes[0].contains("did not answer"));
@@ -126,4 +129,46 @@ async fn agent_of_an_earlier_release_gets_no_request() {
     let (fixture, mut session) = connected(false).await;
     assert!(history(&fixture, HOST).await.notes[0].contains("earlier release"));
     assert_eq!(renew(&mut session, None).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn job_that_is_not_in_the_summary_is_read_from_its_host_on_request() {
+    let (fixture, mut session) = connected(true).await;
+    let key = fixture.deploy().await;
+    let copy = fixture.job(&key).unwrap().placements.remove(0);
+    let items = vec![Report {
+        key: key.clone(),
+        assignment: copy.assignment,
+        order: copy.scheduled.revision,
+        phase: Phase::Running,
+        spec_revision: copy.scheduled.workload.spec_revision,
+        image: copy.scheduled.workload.image,
+        restarts: 0,
+        data_left_behind: false,
+        still_ready: false.into(),
+        completed: false.into(),
+        error: None,
+    }];
+    let (tenant, host) = (name("acme"), name("edge"));
+    let first = fixture.context.ledger.read(|state| state.next_report(&tenant, &host));
+    let caller = model::Caller::Agent { tenant: tenant.clone(), host: host.clone() };
+    fixture.decide(caller, Command::ReportJobs { tenant, host, first, items }).await;
+    let usage = async |ask_host: bool| {
+        let asked = v1::ListFleetRequest {
+            tenant: "acme".to_owned(),
+            kind: "jobs".to_owned(),
+            host: Some("edge".to_owned()),
+            with_usage: true,
+            ask_host,
+            ..Default::default()
+        };
+        let mut client = FleetClient::new(fixture.channel(operator("ann")));
+        client.list(asked).await.unwrap().into_inner().rows.remove(0).usage
+    };
+    assert_eq!(usage(false).await, None);
+    renew(&mut session, None).await;
+    let job = key.to_string();
+    let figures = tokio::join!(usage(true), answer(&mut session, &job)).0.unwrap();
+    assert_eq!((figures.cpu_millicores, figures.memory_bytes), (Some(40), None));
+    assert_eq!(usage(true).await, None, "an agent that does not answer fails no list");
 }
