@@ -19,7 +19,7 @@ use api::{
 };
 use consensus::Ledger;
 use futures::future::join_all;
-use model::{Contact, Key, Name, NodeId};
+use model::{Contact, Key, Name, NodeId, Timestamp};
 use sources::{Source, Sources};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -90,9 +90,12 @@ impl<L: Ledger> Usage<L> {
         let named = named.unwrap_or_default();
         let tenant = name_in("tenant", &named)?;
         let _slot = self.slots.one_for(&tenant)?;
-        let wanted = key.clone();
-        let sources =
-            self.fleet.look(&named, deadline, move |view, _| sources::of(view, &wanted)).await?;
+        let first = Window::of(asked, self.sessions.context().clock.now()).map_err(rejected)?;
+        let (wanted, start) = (key.clone(), Timestamp(first.start));
+        let sources = self
+            .fleet
+            .look(&named, deadline, move |view, _| sources::of(view, &wanted, start))
+            .await?;
         // The agents compare their clocks with this time, so it is read last.
         let window = Window::of(asked, self.sessions.context().clock.now()).map_err(rejected)?;
         let is_host = matches!(key, Key::Host(..));
@@ -109,10 +112,13 @@ impl<L: Ledger> Usage<L> {
         let left = deadline.saturating_duration_since(Instant::now());
         let until = deadline - (2 * PEER_TIMEOUT).min(left / 3);
         let query = Query { tenant, window, request, until };
-        match sources.hosts.first().filter(|_| is_host) {
-            Some(host) => self.of_host(&query, host).await,
-            None => self.of_copies(&query, &key, &sources).await,
-        }
+        let mut history = match sources.hosts.first().filter(|_| is_host) {
+            Some(host) => self.of_host(&query, host).await?,
+            None => self.of_copies(&query, &key, &sources).await?,
+        };
+        history.is_metered = sources.hosts.iter().any(|host| host.is_metered);
+        history.notes.extend(sources.notes);
+        Ok(history)
     }
 
     async fn of_host(&self, query: &Query, source: &Source) -> Result<v1::UsageHistory, Status> {

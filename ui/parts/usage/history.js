@@ -14,8 +14,9 @@ import { MARKS, Timeline } from "./timeline.js";
 
 const RANGES = { "1h": "1 h", "6h": "6 h", "24h": "24 h", "3d": "3 d", "7d": "7 d", "30d": "30 d" };
 
-/** A history comes from the host, perhaps over a metered link. */
+/** That of a metered host is not refreshed: in a few days, an open tab would use as much traffic as the host does in a month. */
 const REFRESH_MS = 60_000;
+const METERED = "To spare a metered link, this history is read again only when you reload the page or change the range.";
 const EVENTS_MAX = 3;
 
 /** @typedef {{history: v1.UsageHistory, timeline: Timeline, plots: Plot[]}} Drawn */
@@ -45,7 +46,8 @@ export class UsageHistory {
   /** A visible page is drawn with each summary, and so every few seconds. That spares a timer, and a card that is not shown asks for nothing. */
   #follow() {
     const range = /^[1-9]\d{0,3}[smhd]$/.test(asked("range")) ? asked("range") : this.#range || "1h";
-    if (!document.hidden && (range !== this.#range || Date.now() - this.#askedAt >= REFRESH_MS)) this.#load(range);
+    const isDue = Date.now() - this.#askedAt >= REFRESH_MS && !this.#drawn?.history.is_metered;
+    if (!document.hidden && (range !== this.#range || isDue)) this.#load(range);
   }
 
   /** @param {string} range */
@@ -76,7 +78,7 @@ export class UsageHistory {
     const [drawn, error] = [this.#drawn, this.#error];
     const ranges = segments(RANGES, this.#range, (range) => narrow({ range, offset: asked("offset") }));
     const failure = error && `The history ${drawn ? "is not up to date" : "cannot be read"}: ${error.message}. ${sentence(error.remedy ?? "")}`;
-    const notes = [...(failure ? [failure] : []), ...(drawn?.history.notes ?? [])];
+    const notes = [...(failure ? [failure] : []), ...(drawn?.history.notes ?? []), ...(drawn?.history.is_metered ? [METERED] : [])];
     const none = drawn && empty("No measurements in this time.", "Hosts record their usage every minute.");
     return card(
       "Usage",
