@@ -56,14 +56,16 @@ export const usageOrders = (kind) =>
 function cell(usage, order) {
   const own = usage && FIGURES[order].read(usage);
   if (!own) return h("span.dim", { title: "Not known" }, "-");
-  const title = [own.text, own.of && ` of ${own.of}`, usage.time && `, measured ${age(usage.time)} ago`].filter(Boolean).join("");
+  // The capacity of such a sum is that of its known parts, so a share of it would mislead.
+  const isPartial = usage.unknown_parts > 0 && order !== "disk";
+  const title = [own.text, !isPartial && own.of && ` of ${own.of}`, usage.time && `, measured ${age(usage.time)} ago`].filter(Boolean).join("");
   return h(
     "span",
     { title, class: usage.is_stale && "stale" },
-    usage.unknown_parts > 0 && order !== "disk" && "≥ ",
+    isPartial && "≥ ",
     own.text,
     usage.is_stale && "*",
-    own.percent !== undefined && [" ", h("span.share", null, `${own.percent}%`)],
+    !isPartial && own.percent !== undefined && [" ", h("span.share", null, `${own.percent}%`)],
   );
 }
 
