@@ -13,7 +13,7 @@ use crate::{
 use model::{Name, NodeId};
 use serde_json::Value;
 use std::collections::BTreeSet;
-use tests::{Cluster, free_addr, until, until_some};
+use tests::{Cluster, free_addr, number, until, until_some};
 
 const SITES: u32 = 20;
 const BROKEN: &str = "#!/bin/sh\necho 'the database is missing' >&2\nexit 1\n";
@@ -79,6 +79,25 @@ fn assert_one_alert(cluster: &Cluster) {
     assert_eq!(all.last(), resolved.last(), "nothing follows the resolution");
 }
 
+/// Every node has the figures and the histories of all sites, although each site has its session at only one.
+fn check_relay(cluster: &Cluster, token: &str) {
+    let authority = cluster.nodes[0].folder.join("admin/ca.pem");
+    let flags = ["--cacert", authority.to_str().unwrap(), "--oauth2-bearer", token];
+    for node in 0..cluster.nodes.len() {
+        let get = |call: &str| {
+            get_json(&format!("https://{}/v1/{call}", cluster.web_addr(node)), &flags)
+                .unwrap_or_default()
+        };
+        until("each node shows the usage of all sites", 30, || {
+            let list = get("Fleet/List?tenant=acme&kind=jobs&with_usage=true");
+            let rows = list["rows"].as_array().into_iter().flatten();
+            let history = get("Usage/GetHistory?resource=tenants/acme/deployments/shop");
+            rows.filter(|row| row["usage"].is_object()).count() == SITES as usize
+                && number(&history["copies"]) == Some(SITES.into())
+        });
+    }
+}
+
 #[test]
 fn twenty_crashing_sites_are_one_alert_although_the_leader_dies() {
     if !prerequisites::require_programs(&["prometheus", "prometheus-alertmanager", "curl"])
@@ -130,6 +149,7 @@ fn twenty_crashing_sites_are_one_alert_although_the_leader_dies() {
     steps.done("a repaired version resolves the alert at both receivers");
 
     prometheus.check_dashboard(SITES);
+    check_relay(&cluster, &prometheus.token);
     assert_one_alert(&cluster);
     steps.done("every query of the dashboard has data, and the webhook got one alert under one id");
 }

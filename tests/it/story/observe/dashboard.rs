@@ -12,6 +12,8 @@ const DASHBOARD: &str = include_str!("../../../../docs/grafana-dashboard.json");
 
 pub(super) struct Prometheus {
     addr: String,
+    /// The API token of the viewer.
+    pub(super) token: String,
     _process: Process,
 }
 
@@ -40,7 +42,7 @@ impl Prometheus {
         let mut command = Command::new("prometheus");
         command.current_dir(cluster.root()).arg(format!("--web.listen-address={addr}"));
         command.args(["--config.file=prometheus.yaml", "--storage.tsdb.path=prometheus"]);
-        Self { _process: serve(cluster, "prometheus", &addr, &mut command), addr }
+        Self { _process: serve(cluster, "prometheus", &addr, &mut command), addr, token }
     }
 
     /// The present values of a query; none while Prometheus does not answer.
