@@ -21,6 +21,7 @@ mod field;
 pub mod host;
 mod infrastructure;
 pub mod job;
+pub mod log_sink;
 mod meta;
 pub mod notifier;
 pub mod object;

@@ -129,7 +129,11 @@ impl ResourceKind {
 
     /// The kind of its manifests, if it has any.
     pub(crate) fn manifest_kind(self) -> Option<manifest::Kind> {
-        let word = if self == Self::RoleBinding { "roleBinding" } else { self.word() };
+        let word = match self {
+            Self::RoleBinding => "roleBinding",
+            Self::Simple("logsink") => "logSink",
+            _ => self.word(),
+        };
         manifest::Kind::named(&(word[..1].to_ascii_uppercase() + &word[1..]))
     }
 

@@ -221,6 +221,17 @@ pub(crate) const SIMPLE_KINDS: &[SimpleKind] = &[
             column("STATUS", |operation| word(&operation["operation"]["text"])),
         ],
     },
+    SimpleKind {
+        words: &["logsink", "logsinks", "log-sink", "log-sinks"],
+        columns: &[
+            NAME,
+            column("TYPE", |sink| word(&sink["spec"]["type"])),
+            column("ADDRESS", |sink| word(&sink["spec"]["address"])),
+            column("SELECTOR", |sink| pairs(&sink["spec"]["selector"])),
+            AGE,
+            column("PROBLEM", |sink| word(&sink["problem"])),
+        ],
+    },
 ];
 
 const LABELS: Column = column("LABELS", |resource| pairs(&resource["meta"]["labels"]));

@@ -85,7 +85,7 @@ fn from_the_root(kind: Option<Kind>, field: &str) -> String {
     let mut field =
         field.replace(".artifacts[main]", ".image").replace(".artifacts.main", ".image");
     if let Some(Kind::Simple(kind)) = kind {
-        field = field.replacen(&format!("spec.{}.", kind.word()), "spec.", 1);
+        field = field.replacen(&format!("spec.{}.", kind.field()), "spec.", 1);
     }
     match field.split(['.', '[']).next().unwrap_or_default() {
         "" | "metadata" | "spec" => field,

@@ -100,7 +100,7 @@ pub(crate) fn draft(root: &Field<'_>, schema: &Schema, tenant: &str) -> v1::Docu
         return v1::Document::default();
     }
     let mut draft = match kind {
-        Kind::Simple(kind) => json!({ "spec": { kind.word(): spec } }),
+        Kind::Simple(kind) => json!({ "spec": { kind.field(): spec } }),
         _ if kind.has_spec() => json!({ "spec": spec }),
         _ => spec,
     };

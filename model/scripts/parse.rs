@@ -221,6 +221,11 @@ pub(crate) fn profile(words: &mut ScriptWords) -> ParseResult<HostProfile> {
     };
     let mut components: Vec<_> = words.take("interpreter").map(interpreter).into_iter().collect();
     components.extend(kubernetes(words));
+    components.extend(words.flag("forwards").then(|| model::Component {
+        kind: model::Component::LOG_FORWARDER.into(),
+        name: String::new(),
+        detail: String::new(),
+    }));
     let facts = model::Facts { os, components, ..model::Facts::default() };
     Ok(HostProfile {
         facts,

@@ -22,6 +22,7 @@ pub(crate) fn show(world: &ScriptRunner, words: &mut ScriptWords) -> ParseResult
         "variables" => out = crate::catalog::variables(state, words)?,
         "summary" => out = crate::catalog::summary(state, words)?,
         "routing" => out = routing(state, words)?,
+        "sinks" => out = log_sinks(state, words)?,
         "secret-values" => out = secret_values(state, words)?,
         "upcoming" => {
             let (tenant, deployment) = words.pair()?;
@@ -110,6 +111,17 @@ fn orders(state: &model::State, words: &mut ScriptWords) -> ParseResult<String> 
         }
     }
     Ok(out)
+}
+
+/// The log sinks of a host, each with its problem.
+fn log_sinks(state: &model::State, words: &mut ScriptWords) -> ParseResult<String> {
+    let mut out = String::new();
+    let (tenant, host) = words.pair()?;
+    for (meta, sink) in state.log_sinks_of_host(&tenant, &host) {
+        let problem = state.log_sink_problem(&tenant, &meta.name, sink);
+        writeln!(out, "{}: {}", meta.name, problem.as_deref().unwrap_or("works"))?;
+    }
+    Ok(if out.is_empty() { "no sinks\n".to_owned() } else { out })
 }
 
 /// The values that the jobs of a host get.

@@ -184,7 +184,8 @@ fn jobs(words: &mut ScriptWords) -> ParseResult<Command> {
 
 /// A resource of a simple kind: `registry acme/main {"address":"registry.example.com"}`.
 fn object(words: &mut ScriptWords) -> ParseResult<Command> {
-    let kind = words.verb().to_owned();
+    let kind = ObjectKind::ALL.iter().find(|kind| kind.word() == words.verb());
+    let kind = kind.ok_or("unknown kind")?.field();
     let (tenant, name) = words.pair()?;
     let fields: serde_json::Value = serde_json::from_str(&words.next()?)?;
     let spec = serde_json::from_value(serde_json::json!({ kind: fields }))?;

@@ -134,6 +134,12 @@ pub const HOST_VOLUMES_MAX: usize = 65_536;
 pub const PATH_MAX_BYTES: usize = 1_024;
 /// Most bytes of certificates of a registry.
 pub const REGISTRY_CA_MAX_BYTES: usize = 256 << 10;
+/// Most log sinks of a tenant. A host sends each line to all that select it.
+pub const LOG_SINKS_MAX: usize = 8;
+/// Most bytes of certificates of a log sink. They travel to its hosts in each session.
+pub const LOG_SINK_CA_MAX_BYTES: usize = 32 << 10;
+/// Most deployments that a log sink names.
+pub const LOG_SINK_DEPLOYMENTS_MAX: usize = 100;
 /// Most scopes of npm that one registry reserves.
 pub const RESERVED_SCOPES_MAX: usize = 100;
 /// Longest scope of npm without its `@`, in bytes.

@@ -4,12 +4,14 @@
 //! kind needs.
 
 mod notifier;
+mod log_sink;
 mod policy;
 mod product;
 mod registry;
 mod secret;
 
 pub use notifier::{AlertHealth, Notifier, NotifierType};
+pub use log_sink::{LogSink, LogSinkServer, LogSinkType};
 pub use policy::{Certifiers, PRODUCTION, Policy, PolicyMode};
 pub use product::{Gate, Product, Stage, Subscription, Validator, ValidatorState};
 pub use registry::{Registry, RegistryType};
@@ -108,9 +110,16 @@ kinds! {
     Notifier = 15: "notifier", "notifiers";
     /// Cases that notifiers do not announce for a time.
     Silence = 15: "silence", "silences";
+    /// A server to which agents send the output of their jobs.
+    LogSink = 15: "logsink", "logsinks";
 }
 
 impl ObjectKind {
+    /// The name of its field in a spec, in the API and in JSON.
+    pub fn field(self) -> &'static str {
+        if self == Self::LogSink { "log_sink" } else { self.word() }
+    }
+
     /// Whether resources of this kind decide which versions reach production.
     pub fn is_of_releases(self) -> bool {
         matches!(self, Self::Product | Self::Subscription | Self::Validator | Self::Policy)

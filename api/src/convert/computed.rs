@@ -41,6 +41,9 @@ pub fn add_to_object(state: &State, users: &SecretUsers, key: &Key, object: &mut
         && let Some(ObjectSpec::Notifier(notifier)) = state.object(tenant, *kind, name)
     {
         object.problem = state.notifier_problem(tenant, notifier).unwrap_or_default();
+        && let Some(ObjectSpec::LogSink(sink)) = state.object(tenant, *kind, name)
+    {
+        object.problem = state.log_sink_problem(tenant, name, sink).unwrap_or_default();
     }
     let spec = object.spec.as_mut().and_then(|spec| spec.spec.as_mut());
     if let (Key::Object(_, _, name), Some(v1::object_spec::Spec::Secret(secret))) = (key, spec) {

@@ -29,6 +29,7 @@ fn spec_to_proto(spec: &ObjectSpec) -> v1::ObjectSpec {
         ObjectSpec::Database(database) => Spec::Database(super::database::to_proto(database)),
         ObjectSpec::Route(route) => Spec::Route(super::route::to_proto(route)),
         ObjectSpec::Notifier(notifier) => Spec::Notifier(super::notifier::to_proto(notifier)),
+        ObjectSpec::LogSink(sink) => Spec::LogSink(super::log_sink::to_proto(sink)),
         ObjectSpec::Region(region) => {
             Spec::Region(v1::RegionSpec { parent: region.parent.as_ref().map(Name::to_string) })
         }
@@ -61,6 +62,7 @@ fn spec_from_proto(spec: Option<v1::ObjectSpec>) -> FieldResult<ObjectSpec> {
         Spec::Database(database) => super::database::from_proto(database).map(ObjectSpec::Database),
         Spec::Route(route) => super::route::from_proto(route).map(ObjectSpec::Route),
         Spec::Notifier(notifier) => super::notifier::from_proto(notifier).map(ObjectSpec::Notifier),
+        Spec::LogSink(sink) => super::log_sink::from_proto(sink).map(ObjectSpec::LogSink),
         Spec::Region(region) => Ok(ObjectSpec::Region(model::Region {
             parent: field::optional_name("parent", region.parent.as_deref())?,
         })),
@@ -82,6 +84,7 @@ pub fn with_defaults(spec: Option<v1::ObjectSpec>) -> Option<v1::ObjectSpec> {
             read @ (ObjectSpec::Task(_)
             | ObjectSpec::Database(_)
             | ObjectSpec::Notifier(_)
+            | ObjectSpec::LogSink(_)
             | ObjectSpec::Route(_)
             | ObjectSpec::Silence(_)
             | ObjectSpec::Site(_)

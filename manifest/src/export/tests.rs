@@ -136,7 +136,7 @@ fn drafts(kind: Kind) -> BoxedStrategy<v1::Document> {
     let of = |name: String| message(&SCHEMA.descriptor(&format!("muster.v1.{name}")).unwrap());
     let (drafts, resource) = match kind {
         Kind::Simple(simple) => {
-            let draft = move |spec| json!({ "spec": { simple.word(): spec } });
+            let draft = move |spec| json!({ "spec": { simple.field(): spec } });
             let resource = format!("tenants/acme/{}/007", simple.plural());
             (of(kind.name() + "Spec").prop_map(draft).boxed(), resource)
         }

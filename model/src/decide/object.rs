@@ -2,7 +2,8 @@
 
 use super::{Decided, Decision, check, done, package::in_use};
 use crate::{
-    Draft, Event, Name, ObjectKind, ObjectSpec, Registry, Rejection, Secret, rejection::Code,
+    Draft, Event, Name, ObjectKind, ObjectSpec, Registry, Rejection, Secret, limits::LOG_SINKS_MAX,
+    rejection::Code,
 };
 
 impl Decision<'_> {
@@ -25,6 +26,14 @@ impl Decision<'_> {
         };
         self.check_references(tenant, &draft.name, spec)?;
         self.check_task_owner(tenant, &draft.name, spec)?;
+        if kind == ObjectKind::LogSink
+            && before.is_none()
+            && self.state.log_sinks(tenant).count() >= LOG_SINKS_MAX
+        {
+            let message = format!("a tenant has at most {LOG_SINKS_MAX} log sinks");
+            let rejection = Code::TooMany.reject(message).at("name");
+            return Err(Rejection { remedy: "delete another one first".to_owned(), ..rejection });
+        }
         written.respecified = before.as_ref().is_some_and(|row| !row.spec.is_like(spec));
         let nothing = Secret::default();
         let new_values = match spec {

@@ -115,6 +115,7 @@ impl Decision<'_> {
             | ObjectSpec::Operation(_) => self.infrastructure_changed(tenant, row)?,
             ObjectSpec::Registry(_)
             | ObjectSpec::Notifier(_)
+            | ObjectSpec::LogSink(_)
             | ObjectSpec::Secret(_)
             | ObjectSpec::Silence(_)
             | ObjectSpec::Task(_)

@@ -2,8 +2,8 @@
 
 use super::{Decision, package::in_use};
 use crate::{
-    Deployment, DeploymentSpec, Event, Meta, Name, ObjectKind, PreviousValue, Rejection, Revision,
-    RolloutPhase, RolloutStep, Secret, WrittenMeta, common::feature_level::LEVEL_VOLUMES,
+    Deployment, DeploymentSpec, Event, LogSink, Meta, Name, ObjectKind, PreviousValue, Rejection,
+    Revision, RolloutPhase, RolloutStep, Secret, WrittenMeta, common::feature_level::LEVEL_VOLUMES,
 };
 use std::collections::BTreeSet;
 
@@ -32,6 +32,18 @@ impl Decision<'_> {
         let removed = was.values.keys().filter(|key| !now.values.contains_key(*key));
         let removed: Values = removed.map(at).collect();
         if let Some((key, user)) = self.user_of_values(tenant, &removed) {
+            return Err(in_use(&format!("the value {key}"), &user).at("spec.values"));
+        }
+        // A sink may change from a password to a token, but it must not lose its login.
+        if let Some(key) =
+            LogSink::login_keys(was).iter().find(|key| !now.values.contains_key(**key))
+            && LogSink::login_keys(now).is_empty()
+            && let Some((sink, _)) = self
+                .state
+                .log_sinks(tenant)
+                .find(|(_, sink)| sink.credentials.as_ref() == Some(name))
+        {
+            let user = format!("logsinks/{}", sink.name);
             return Err(in_use(&format!("the value {key}"), &user).at("spec.values"));
         }
         let mut new = NewValues::default();

@@ -5,6 +5,7 @@ mod hosts;
 mod labels;
 mod last_reports;
 mod notifiers;
+mod log_sinks;
 mod routes;
 mod work;
 
@@ -120,6 +121,7 @@ impl<'a> FleetView<'a> {
             all.extend(self.of_labels_of_tasks());
             all.extend(self.of_operations());
             all.extend(self.of_routes());
+            all.extend(self.of_log_sinks());
         }
         all.sort_by_key(|found| {
             (found.health, Reverse(found.clusters.len()), Reverse(found.since))

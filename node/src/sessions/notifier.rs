@@ -90,9 +90,30 @@ impl<L: Ledger> Sessions<L> {
                         self.wake(&(key.tenant.clone(), host));
                     }
                 }
-                Key::Object(tenant, ObjectKind::Secret, _) => self.wake_tenant(tenant),
+                Key::Object(tenant, ObjectKind::Secret | ObjectKind::LogSink, _) => {
+                    self.wake_tenant(tenant)
+                }
+                Key::Cluster(tenant, _) => self.wake_for_log_sinks(tenant, change),
                 _ => {}
             }
+        }
+    }
+
+    /// Wakes the hosts that get or lose the labels of a cluster, because those select log sinks.
+    fn wake_for_log_sinks(&self, tenant: &Name, change: &RowChange) {
+        let has_selector = |state: &model::State| {
+            state.log_sinks(tenant).any(|(_, sink)| !sink.selector.is_empty())
+        };
+        if !self.context().ledger.read(has_selector) {
+            return;
+        }
+        let has_same_labels = matches!(
+            (&change.before, &change.after),
+            (Some(Row::Cluster(was)), Some(Row::Cluster(is))) if was.labels().eq(is.labels())
+        );
+        let (was, is) = (members_of(&change.before), members_of(&change.after));
+        for host in if has_same_labels { &was ^ &is } else { &was | &is } {
+            self.wake(&(tenant.clone(), host.clone()));
         }
     }
 

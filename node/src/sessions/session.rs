@@ -9,6 +9,7 @@ mod commands;
 mod confirm;
 mod last_lines;
 mod lease;
+mod log_sinks;
 mod orders;
 mod propose;
 mod routing;
@@ -95,6 +96,8 @@ pub(super) struct Session<L: Ledger> {
     task_report: Option<TaskReport>,
     /// The work on the machine last sent to the agent.
     machine_sent: v1::MachineOrders,
+    /// The log sinks last sent to the agent.
+    sinks_sent: Vec<log_sinks::SinkMark>,
     /// The report on an operation that is not proposed yet.
     run_report: Option<v1::HostRunReport>,
     /// Held while the last lines of a failure are stored, with the failed attempts; `None` if the agent sends none.
@@ -148,6 +151,7 @@ impl<L: Ledger> Session<L> {
             tasks_sent: Vec::new(),
             task_report: None,
             machine_sent: v1::MachineOrders::default(),
+            sinks_sent: Vec::new(),
             run_report: None,
             last_lines_turn: None,
             readers: LogReaders::default(),

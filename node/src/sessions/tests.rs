@@ -5,6 +5,7 @@ mod copies;
 mod fixture;
 mod full_disk;
 mod last_lines;
+mod log_sinks;
 mod logs;
 mod metered;
 mod overload;

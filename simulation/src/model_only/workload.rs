@@ -8,6 +8,7 @@ mod catalog;
 mod databases;
 mod features;
 mod kubernetes;
+mod log_sinks;
 mod metered_hosts;
 mod migrations;
 mod named_volumes;

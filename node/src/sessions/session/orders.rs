@@ -1,6 +1,6 @@
 //! Sends orders to the agent.
 
-use super::{AgentGone, Session, secrets, volumes};
+use super::{AgentGone, Session, log_sinks, secrets, volumes};
 use api::v1::{self, control_message};
 use consensus::Ledger;
 use model::{
@@ -32,20 +32,22 @@ impl<L: Ledger> Session<L> {
         let (tenant, host) = &self.host;
         let ledger = &self.sessions.context().ledger;
         let now = self.sessions.context().clock.now();
-        let (revision, orders, tasks, secrets, (delete_volumes, superseded_volumes), machine) =
-            ledger.read(|state| {
-                let orders = state.orders(tenant, host);
-                let tasks = state.task_orders(tenant, host);
-                let secrets = secrets::named_by(state, &self.host, &orders, &tasks);
-                (
-                    state.globals.revision,
-                    orders,
-                    tasks,
-                    secrets,
-                    (volumes::deletions(state, &self.host), volumes::superseded(state, &self.host)),
-                    machine_orders(state, (tenant, host), state.time_at(now)),
-                )
-            });
+        let (revision, orders, tasks, secrets, volumes, machine, sinks) = ledger.read(|state| {
+            let orders = state.orders(tenant, host);
+            let tasks = state.task_orders(tenant, host);
+            let secrets = secrets::named_by(state, &self.host, &orders, &tasks);
+            (
+                state.globals.revision,
+                orders,
+                tasks,
+                secrets,
+                (volumes::deletions(state, &self.host), volumes::superseded(state, &self.host)),
+                machine_orders(state, (tenant, host), state.time_at(now)),
+                log_sinks::since(state, &self.host, (self.sinks_sent.as_slice(), full), now),
+            )
+        });
+        let ((delete_volumes, superseded_volumes), (marks, log_sinks)) = (volumes, sinks);
+        self.sinks_sent = marks;
         let fork = (full || self.routing.is_due()).then(|| ledger.read(State::clone));
         let table = fork.map(|state| (state.routing_table(tenant, host), state.globals.revision));
         let routing = table.and_then(|table| self.routing.replace(table, full));
@@ -66,6 +68,7 @@ impl<L: Ledger> Session<L> {
             && !has_news
             && machine.is_none()
             && routing.is_none()
+            && log_sinks.is_none()
             && changed.is_empty()
             && removed.is_empty()
             && (&delete_volumes, &superseded_volumes)
@@ -87,6 +90,7 @@ impl<L: Ledger> Session<L> {
             superseded_volumes,
             tasks,
             routing,
+            log_sinks,
         };
         self.send(control_message::Message::Orders(orders)).await
     }

@@ -1,12 +1,12 @@
-//! Sends the agent the secrets that its host's jobs name.
+//! Sends the agent the secrets that its host's jobs and log sinks name.
 
 use super::{AgentGone, Session};
 use crate::sessions::HostKey;
 use api::v1::{self, control_message};
 use consensus::Ledger;
 use model::{
-    DatabaseConnection, DatabaseField, Digest, LEVEL_VOLUMES, Name, Order, Revision, SealedValue,
-    State, TaskOrder, named_secrets,
+    DatabaseConnection, DatabaseField, Digest, LEVEL_VOLUMES, LogSink, Name, Order, Revision,
+    SealedValue, State, TaskOrder, named_secrets,
 };
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -81,6 +81,16 @@ pub(super) fn named_by(
                 )
             }));
         }
+    }
+    for (_, sink) in state.log_sinks_of_host(tenant, host) {
+        let Some(name) = &sink.credentials else { continue };
+        let Some(secret) = state.secret(tenant, name) else { continue };
+        let (values, memory_only) = found.entry(name.clone()).or_default();
+        *memory_only = secret.memory_only;
+        values.extend(LogSink::login_keys(secret).iter().filter_map(|key| {
+            let value = SecretSource::Stored(secret.values.get(*key)?.clone());
+            Some((((*key).to_owned(), None), value))
+        }));
     }
     found.retain(|_, (values, _)| !values.is_empty());
     found

@@ -40,6 +40,13 @@ const SIGNS: &[Sign] = &[
             labels.contains_key("tier")
         })
     }),
+    ("log sinks", "a log sink with a login selects a host", |_, state| {
+        let tenant = crate::names::name(super::TENANT);
+        state.log_sinks(&tenant).any(|(_, sink)| {
+            !state.login_keys_of(&tenant, sink).is_empty()
+                && state.hosts_of_log_sink(&tenant, sink).next().is_some()
+        })
+    }),
     ("metered hosts", "a metered host has a job", |_, state| {
         let mut metered = state.hosts.iter().filter(|(_, row)| *row.metered);
         metered.any(|((tenant, host), _)| state.number_of_jobs_on(tenant, host) > 0)

@@ -1,0 +1,232 @@
+//! Log sinks: servers to which agents send the output of their jobs.
+
+use crate::{
+    Component, Contact, DriverKind, Facts, Host, HostState, Labels, Meta, Name, ObjectKind,
+    ObjectSpec, Rejection, Secret, State,
+    decide::check,
+    limits::{ADDRESS_MAX_BYTES, LOG_SINK_CA_MAX_BYTES, LOG_SINK_DEPLOYMENTS_MAX, SELECTOR_MAX},
+    rejection::Code,
+};
+use serde::{Deserialize, Serialize};
+use std::{collections::BTreeSet, net::Ipv6Addr};
+
+/// The protocol of a log sink.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum LogSinkType {
+    /// OTLP over HTTP, with JSON.
+    Otlp,
+    /// RFC 5424 over TCP or TLS.
+    Syslog,
+}
+
+/// A log sink.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct LogSink {
+    /// Its protocol.
+    pub kind: LogSinkType,
+    /// `http[s]://HOST[:PORT]/PATH`, or for syslog `tcp://HOST[:PORT]` or `tls://HOST[:PORT]`.
+    pub address: String,
+    /// The secret with its token, or its user name and password.
+    pub credentials: Option<Name>,
+    /// Certificates in PEM that are trusted for it, beside those of the system.
+    #[serde(default)]
+    pub ca: String,
+    /// Labels that a host or its cluster must have.
+    #[serde(default)]
+    pub selector: Labels,
+    /// Whether metered hosts send their logs too.
+    #[serde(default)]
+    pub metered: bool,
+    /// The deployments whose logs are sent; empty for all.
+    #[serde(default)]
+    pub deployments: BTreeSet<Name>,
+}
+
+/// The server in the address of a log sink.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LogSinkServer<'a> {
+    /// Whether the connection has TLS.
+    pub has_tls: bool,
+    /// A name or an IP address. An IPv6 address is in brackets.
+    pub host: &'a str,
+    /// The port, or the default of the scheme.
+    pub port: u16,
+}
+
+impl LogSink {
+    /// The server in its address; `None` if the address breaks the rules of its type.
+    pub fn server(&self) -> Option<LogSinkServer<'_>> {
+        let (scheme, rest) = self.address.split_once("://")?;
+        let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+        let (has_tls, default_port) = match (self.kind, scheme) {
+            (LogSinkType::Otlp, "https") if path.len() > 1 => (true, 443),
+            (LogSinkType::Otlp, "http") if path.len() > 1 => (false, 80),
+            (LogSinkType::Syslog, "tls") if path.is_empty() => (true, 6514),
+            (LogSinkType::Syslog, "tcp") if path.is_empty() => (false, 514),
+            _ => return None,
+        };
+        let (host, port) = match authority.rsplit_once(':').filter(|_| !authority.ends_with(']')) {
+            Some((host, port)) if !port.starts_with('+') => (host, port.parse::<u16>().ok()?),
+            Some(_) => return None,
+            None => (authority, default_port),
+        };
+        let is_host = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
+            Some(address) => address.parse::<Ipv6Addr>().is_ok(),
+            None => {
+                host.starts_with(|c: char| c.is_ascii_alphanumeric())
+                    && host.bytes().all(|c| c.is_ascii_alphanumeric() || b".-_".contains(&c))
+            }
+        };
+        // Viewers read the address, so it has no place for a token.
+        let is_path = path.bytes().all(|c| c.is_ascii_graphic() && !b"?#@\\".contains(&c));
+        (is_host && is_path && port > 0).then_some(LogSinkServer { has_tls, host, port })
+    }
+
+    /// The keys of a secret with which a sink logs in; none if the secret lacks them.
+    pub fn login_keys(secret: &Secret) -> &'static [&'static str] {
+        let logins: [&'static [&'static str]; 2] = [&["token"], &["username", "password"]];
+        let found =
+            logins.into_iter().find(|keys| keys.iter().all(|key| secret.values.contains_key(*key)));
+        found.unwrap_or(&[])
+    }
+
+    /// The beginning of each problem that an agent reports about the sink of this name.
+    pub fn problem_prefix(name: &Name) -> String {
+        format!("log sink {name}: ")
+    }
+
+    pub(super) fn check(&self) -> Result<(), Rejection> {
+        let invalid = |field: &str, rule: &str| {
+            Err(Code::ObjectField.reject(rule).at(format!("spec.{field}")))
+        };
+        let Some(server) = self.server().filter(|_| self.address.len() <= ADDRESS_MAX_BYTES) else {
+            let rule = match self.kind {
+                LogSinkType::Otlp => {
+                    "address is not http[s]://HOST[:PORT]/PATH of up to 255 bytes, such as \
+                     https://logs.example.com/v1/logs, without a login or a query"
+                }
+                LogSinkType::Syslog => "address is not tls://HOST[:PORT] or tcp://HOST[:PORT]",
+            };
+            return invalid("address", rule);
+        };
+        if self.kind == LogSinkType::Syslog && self.credentials.is_some() {
+            return invalid("credentials", "syslog has no login");
+        }
+        let is_pem =
+            self.ca.contains("-----BEGIN CERTIFICATE-----") && !self.ca.contains("PRIVATE KEY");
+        if !self.ca.is_empty() && (!is_pem || self.ca.len() > LOG_SINK_CA_MAX_BYTES) {
+            let rule = "ca is not up to 32 KiB of certificates in PEM, without a private key";
+            return invalid("ca", rule);
+        }
+        if !self.ca.is_empty() && !server.has_tls {
+            return invalid("ca", "ca needs an address with https:// or tls://");
+        }
+        if self.deployments.len() > LOG_SINK_DEPLOYMENTS_MAX {
+            let number = self.deployments.len();
+            return Err(check::too_many("spec.deployments", number, LOG_SINK_DEPLOYMENTS_MAX));
+        }
+        check::labels(&self.selector, "spec.selector", SELECTOR_MAX)
+    }
+}
+
+impl Component {
+    /// The kind of the component by which an agent says that it forwards logs.
+    pub const LOG_FORWARDER: &str = "log-forwarder";
+}
+
+impl Facts {
+    /// Whether the agent forwards logs to sinks.
+    pub fn forwards_logs(&self) -> bool {
+        self.components.iter().any(|component| component.kind == Component::LOG_FORWARDER)
+    }
+}
+
+impl State {
+    /// The log sinks of a tenant.
+    pub fn log_sinks<'a>(
+        &'a self,
+        tenant: &'a Name,
+    ) -> impl Iterator<Item = (&'a Meta, &'a LogSink)> {
+        self.objects_of(tenant, ObjectKind::LogSink).filter_map(|row| match &row.spec {
+            ObjectSpec::LogSink(sink) => Some((&row.meta, sink)),
+            _ => None,
+        })
+    }
+
+    /// The sinks to which a host has to send its logs.
+    pub fn log_sinks_of_host<'a>(
+        &'a self,
+        tenant: &'a Name,
+        host: &Name,
+    ) -> Vec<(&'a Meta, &'a LogSink)> {
+        let applies = |sink: &LogSink| {
+            self.host(tenant, host)
+                .is_some_and(|row| row.facts.forwards_logs() && self.selects(tenant, sink, row))
+        };
+        self.log_sinks(tenant).filter(|(_, sink)| applies(sink)).collect()
+    }
+
+    /// The hosts that a sink selects, whether their agents can forward logs or not.
+    pub fn hosts_of_log_sink<'a>(
+        &'a self,
+        tenant: &'a Name,
+        sink: &'a LogSink,
+    ) -> impl Iterator<Item = &'a Host> {
+        let rows = self.hosts.range((tenant.clone(), Name::first())..);
+        let own = rows.take_while(move |((of, _), _)| of == tenant).map(|(_, row)| row);
+        own.filter(move |row| self.selects(tenant, sink, row))
+    }
+
+    fn selects(&self, tenant: &Name, sink: &LogSink, host: &Host) -> bool {
+        let cluster =
+            self.cluster_of(tenant, &host.meta.name).and_then(|name| self.cluster(tenant, name));
+        let has = |(key, value): (&String, &String)| {
+            host.label(key) == Some(value.as_str())
+                || cluster.is_some_and(|cluster| cluster.label(key) == Some(value.as_str()))
+        };
+        // Kubernetes keeps the logs of pods, so an agent that only installs charts needs no sink and no secret.
+        let has_only_charts = host.drivers.len() == 1 && host.drivers.contains(&DriverKind::Helm);
+        host.state == HostState::Onboarded
+            && !has_only_charts
+            && (sink.metered || !host.has_metered_label())
+            && sink.selector.iter().all(has)
+    }
+
+    /// The keys of its secret that the hosts of a sink get.
+    pub fn login_keys_of(&self, tenant: &Name, sink: &LogSink) -> &'static [&'static str] {
+        match sink.credentials.as_ref().and_then(|name| self.secret(tenant, name)) {
+            Some(secret) => LogSink::login_keys(secret),
+            None => &[],
+        }
+    }
+
+    /// The reason why a sink does not get all logs, if one is known.
+    pub fn log_sink_problem(&self, tenant: &Name, name: &Name, sink: &LogSink) -> Option<String> {
+        if let Some(secret) = &sink.credentials
+            && self.login_keys_of(tenant, sink).is_empty()
+        {
+            return Some(format!("the secret {secret} needs token, or username and password"));
+        }
+        let hosts: Vec<&Host> = self.hosts_of_log_sink(tenant, sink).collect();
+        if hosts.is_empty() {
+            return Some("no host matches".to_owned());
+        }
+        let prefix = LogSink::problem_prefix(name);
+        let connected =
+            hosts.iter().filter(|host| matches!(host.contact, Contact::Connected { .. }));
+        let causes: Vec<&str> = connected
+            .filter_map(|host| {
+                if !host.facts.forwards_logs() {
+                    return Some("the agent is too old");
+                }
+                let problems =
+                    host.facts.components.iter().filter(|part| part.kind == Component::PROBLEM);
+                problems.map(|part| &part.name).find_map(|text| text.strip_prefix(prefix.as_str()))
+            })
+            .collect();
+        let first = causes.first()?;
+        let number = causes.iter().filter(|cause| *cause == first).count();
+        Some(format!("{first} ({number} of {} hosts)", hosts.len()))
+    }
+}
