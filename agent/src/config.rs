@@ -2,11 +2,13 @@
 
 mod containers;
 mod guards;
+mod log_forwarding;
 mod machine;
 mod usage;
 
 pub use containers::ContainersConfig;
 pub use guards::GuardsConfig;
+pub use log_forwarding::LogForwardingConfig;
 pub use machine::{HostKubernetesConfig, MachineConfig};
 pub use usage::{ProblemsConfig, UsageConfig};
 
@@ -57,6 +59,8 @@ pub struct AgentConfig {
     pub work: WorkConfig,
     /// Logs sent to control nodes.
     pub logs: LogSendConfig,
+    /// Logs sent to log sinks.
+    pub log_forwarding: LogForwardingConfig,
     /// Timeouts of guards.
     pub guards: GuardsConfig,
     /// How long to keep the data of stateless jobs that are gone.
@@ -274,6 +278,7 @@ impl AgentConfig {
             image_limits: ImageLimits::default(),
             work: WorkConfig::default(),
             logs: LogSendConfig::default(),
+            log_forwarding: LogForwardingConfig::default(),
             guards: GuardsConfig::default(),
             data_gc: DataGcConfig::default(),
             contact: Default::default(),
@@ -325,6 +330,7 @@ impl AgentConfig {
         if self.session.reports_max > api::convert::session::REPORTS_MAX {
             return Err(("session.reports_max", "a message holds at most 4096 reports"));
         }
+        self.log_forwarding.validate()?;
         let NetworkConfig { port_from, port_to, .. } = self.network;
         if port_from > port_to || (port_from == 0) != (port_to == 0) {
             return Err((

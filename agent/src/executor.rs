@@ -26,6 +26,7 @@ use crate::last_lines::attempt::JobLog;
 use crate::reconcile::{ActiveStep, Failure, FailureStage, ObservedJob, Step};
 
 mod job_spec;
+mod log_label;
 #[cfg(test)]
 mod tests;
 
@@ -67,6 +68,8 @@ pub(crate) struct Executor<D: Disk> {
     pub(crate) secrets: HostSecrets<D>,
     /// Validity of planned starts.
     pub(crate) start_validity: StartValidity,
+    /// Whether this host has log sinks.
+    pub(crate) labels_logs: std::sync::atomic::AtomicBool,
     starts: Semaphore,
     stops: Semaphore,
     kills: Semaphore,
@@ -131,6 +134,7 @@ impl<D: Disk> Executor<D> {
             tenant,
             secrets,
             start_validity: StartValidity::default(),
+            labels_logs: false.into(),
             starts: permits(config.steps_max),
             stops: permits(config.stops_max),
             kills: permits(config.kills_max),
@@ -264,6 +268,7 @@ impl<D: Disk> Executor<D> {
             *placed = Some((assignment, workload.spec_revision));
             Box::pin(self.log_of(&id).note_start((assignment, workload.spec_revision))).await;
             self.point(Failpoint::DriverBeforeStart).await?;
+            Box::pin(self.label_log(key, workload)).await;
             // Preparing may have compiled a module, which takes long.
             self.check_start(key, workload)?;
             self.driver.start(&id, &secrets).await?;

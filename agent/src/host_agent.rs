@@ -270,6 +270,7 @@ fn profile_reader(
                 &path.to_string_lossy(),
             );
         }
+        add_component(&mut profile.facts, Component::LOG_FORWARDER, "otlp, syslog", "");
         add_component(&mut profile.facts, Component::FOLDER, Component::FOLDER, &folder);
         profile
     }

@@ -14,6 +14,7 @@ pub mod control;
 pub mod credentials;
 pub mod driver;
 mod executor;
+mod forward;
 pub mod host;
 pub mod host_agent;
 pub mod images;

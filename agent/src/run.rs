@@ -14,6 +14,7 @@
 
 mod certificates;
 mod dependencies;
+mod forwarding;
 mod host;
 mod last_lines;
 mod machine;
@@ -151,6 +152,7 @@ struct AgentLoop<D: Disk> {
     last_lines: crate::last_lines::LastLinesOutbox<D>,
     reporter: Reporter,
     logs: LogSenders,
+    forwarding: crate::forward::LogForwarding,
     found: BTreeMap<JobKey, ObservedJob>,
     /// Incremented when a job's known state changes, to drop the results of older probes.
     versions: BTreeMap<JobKey, u64>,
@@ -206,6 +208,7 @@ impl<D: Disk> AgentLoop<D> {
             last_lines: crate::last_lines::LastLinesOutbox::open(&deps.disk, &config.data).await,
             reporter: Reporter::new(config.session),
             logs,
+            forwarding: Default::default(),
             found: BTreeMap::new(),
             versions: BTreeMap::new(),
             busy: BTreeMap::new(),
@@ -249,6 +252,7 @@ impl<D: Disk> AgentLoop<D> {
             self.report_full_disk();
             self.follow_machine();
             self.follow_usage();
+            self.report_log_sinks();
             let report_at = self.send_reports();
             let next = wake_at.min(probe_at).min(discover_at).min(report_at);
             tokio::select! {

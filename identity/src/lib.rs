@@ -40,7 +40,7 @@ pub use crate::database_trust::database_config;
 pub use crate::entropy::{Entropy, EntropyError, SystemEntropy, random_serial};
 pub use crate::error::{Error, PEM_BYTES_MAX};
 pub use crate::principal::{IDENTITY_BYTES_MAX, Identity, Principal, PrincipalError};
-pub use crate::registry_trust::registry_config;
+pub use crate::registry_trust::{connect_by_name, registry_config};
 pub use crate::rotating_certificate::RotatingCertificate;
 pub use crate::sealing::{SealingKey, SealingKeys, hmac_sha256};
 pub use crate::secret::Secret;

@@ -1,5 +1,6 @@
 //! TLS to a registry that has its own certificate authority, or a self-signed certificate.
 
+use std::io;
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -9,8 +10,10 @@ use rustls::server::ParsedCertificate;
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
 };
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio_rustls::TlsConnector;
 
-use crate::tls::provider;
+use crate::tls::{ClientStream, provider};
 
 /// A configuration that trusts the certificates of the system and those in `pem`.
 ///
@@ -18,6 +21,22 @@ use crate::tls::provider;
 /// A text for people, if `pem` cannot be read or no certificate is trusted.
 pub fn registry_config(pem: &str) -> Result<ClientConfig, String> {
     trusting(pem, true)
+}
+
+/// Opens a connection to the server with this name or IP address in its certificate. The caller sets the deadline.
+///
+/// # Errors
+/// The name is invalid, or the handshake fails.
+pub async fn connect_by_name<IO>(
+    stream: IO,
+    config: Arc<ClientConfig>,
+    host: &str,
+) -> io::Result<ClientStream<IO>>
+where
+    IO: AsyncRead + AsyncWrite + Unpin,
+{
+    let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+    TlsConnector::from(config).connect(name, stream).await
 }
 
 pub(crate) fn trusting(pem: &str, system_too: bool) -> Result<ClientConfig, String> {

@@ -283,7 +283,8 @@ pub(crate) async fn install_next_identity<D: Disk>(
     if before.is_none_or(|saved| saved.identity() != bundle.identity()) {
         outdated.extend([config.tasks_path(), crate::last_lines::failures_path(&config.data)]);
         end_jobs(driver).await?;
-        detach_all(&config.data).map_err(|source| storage::Fault::Io {
+        let detached = detach_all(&config.data).and_then(|_| crate::forward::forget(&config.data));
+        detached.map_err(|source| storage::Fault::Io {
             attempted: "detach the data of earlier jobs in",
             path: config.data.clone(),
             source: std::sync::Arc::new(source),

@@ -21,6 +21,12 @@ pub(crate) const SLOT: &str = "MUSTER_SLOT";
 pub(crate) const SPEC_REVISION: &str = "MUSTER_SPEC_REVISION";
 /// The end of the name of a removed job's logs.
 pub(crate) const FORMER: &str = "@former";
+/// The folder with the guards' folders, in the agent's folder.
+pub(crate) const JOBS: &str = "jobs";
+/// The folder with the logs of removed jobs, in the agent's folder.
+pub(crate) const FORMER_LOGS: &str = "former-logs";
+/// The file beside a job's logs that names them for the log sinks.
+pub(crate) const LOG_LABEL: &str = "log-label.json";
 
 /// Maximum length of the readable part of a job's name, in bytes.
 const READABLE_BYTES_MAX: usize = 100;

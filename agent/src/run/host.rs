@@ -88,6 +88,7 @@ impl<D: Disk> AgentLoop<D> {
         for key in remembered {
             self.check_for_data(&key).await;
         }
+        Box::pin(self.resume_forwarding()).await;
         Ok(())
     }
 
@@ -259,6 +260,7 @@ impl<D: Disk> AgentLoop<D> {
             add_component(&mut profile.facts, Component::PROBLEM, name, &detail);
         }
         self.machine.add_facts(&mut profile.facts);
+        self.add_sink_problems(&mut profile.facts);
         self.hello.send_if_modified(|hello_info| {
             let changed = hello_info.profile != profile;
             hello_info.profile = profile;
@@ -273,6 +275,7 @@ impl<D: Disk> AgentLoop<D> {
             let (disk, data) = (self.deps.disk.clone(), self.config.data.clone());
             self.folder_scans.spawn(data_gc::stateless_folders(disk, data));
         }
+        Box::pin(self.repair_forwarding()).await;
         // The images of a running job without a record are unknown, so no image may be removed.
         let strange = self.found.keys().any(|key| self.log.state().job(key).is_none());
         if strange

@@ -8,6 +8,7 @@ use model::{OnDisconnect, PlantedBug, Revision, RunningCopy, named_secrets};
 use storage::{Disk, Failpoint};
 use tokio::time::Instant;
 
+use super::forwarding::NEWEST;
 use super::{AgentLoop, RunError, SLEEP_MS_MAX};
 use crate::agent_state::{OrderSet, SavedJob, StaleOrders, StateRecord};
 use crate::config::AgentConfig;
@@ -144,6 +145,7 @@ impl<D: Disk> AgentLoop<D> {
         let tasks = orders.tasks.take().or(orders.full.then(Default::default));
         let machine = orders.machine.take().or(orders.full.then(Default::default));
         let routing = orders.routing.take().or(orders.full.then(Default::default));
+        let log_sinks = orders.log_sinks.take().or(orders.full.then(Default::default));
         let orders = match order_set_of(orders) {
             Ok(orders) => orders,
             Err(rejection) => {
@@ -171,6 +173,9 @@ impl<D: Disk> AgentLoop<D> {
         }
         if let Some(routing) = routing.filter(|_| !set_refused) {
             self.accept_routing(routing);
+        }
+        if let Some(log_sinks) = log_sinks.filter(|_| !set_refused) {
+            Box::pin(self.accept_log_sinks(log_sinks)).await;
         }
         if let Some(tasks) = tasks.filter(|_| !set_refused) {
             match tasks
@@ -214,7 +219,7 @@ impl<D: Disk> AgentLoop<D> {
         Ok(self.log.remember(&again).await?)
     }
 
-    /// Forgets the secrets that no job of this host names any more.
+    /// Forgets the secrets that no job or log sink of this host names any more.
     async fn forget_secrets(&self) {
         let state = self.log.state();
         let ordered = state.jobs().filter_map(|(_, job)| Some((job.order.as_ref()?, job)));
@@ -225,7 +230,10 @@ impl<D: Disk> AgentLoop<D> {
             let named = named_secrets(workload.env.values());
             named.map(|(name, key)| (name.as_str(), key, workload.spec_revision))
         });
-        self.executor.secrets.retain(&named.collect::<BTreeSet<_>>()).await;
+        let logins = self.forwarding.logins();
+        let mut named: BTreeSet<_> = named.collect();
+        named.extend(logins.iter().map(|(name, key)| (name.as_str(), key.as_str(), NEWEST)));
+        self.executor.secrets.retain(&named).await;
     }
 
     /// Learns what a control node says about the control plane.

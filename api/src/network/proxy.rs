@@ -28,8 +28,17 @@ impl ProxiedTcp {
         Self { tcp: Tcp::default(), proxies: Arc::new(Matcher::from_env()) }
     }
 
+    /// Whether an HTTP client has to use a proxy for this URL. `HTTP_PROXY` applies to those with `http://`.
+    pub fn has_proxy_for(&self, url: &str) -> bool {
+        self.proxy_for_url(url).is_some()
+    }
+
     fn proxy_for(&self, addr: &str) -> Option<Intercept> {
-        let uri: Uri = format!("https://{addr}").parse().ok()?;
+        self.proxy_for_url(&format!("https://{addr}"))
+    }
+
+    fn proxy_for_url(&self, url: &str) -> Option<Intercept> {
+        let uri: Uri = url.parse().ok()?;
         let host = uri.host()?.trim_matches(['[', ']']);
         let is_local =
             host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());

@@ -24,6 +24,7 @@ pub(crate) struct AgentSettings {
     session: SessionConfig,
     work: WorkConfig,
     logs: LogSendConfig,
+    log_forwarding: agent::config::LogForwardingConfig,
     guards: GuardsConfig,
     #[serde(rename = "leftovers")]
     data_gc: DataGcConfig,
@@ -75,6 +76,7 @@ impl AgentSettings {
             image_limits: self.image_limits,
             work: self.work,
             logs: self.logs,
+            log_forwarding: self.log_forwarding,
             guards: self.guards,
             data_gc: self.data_gc,
             contact: Default::default(),

@@ -73,6 +73,8 @@ impl GuardedConfig {
 
     pub(crate) fn jobs(&self) -> PathBuf {
         self.root.join("jobs")
+    pub(super) fn jobs(&self) -> PathBuf {
+        self.root.join(crate::host::naming::JOBS)
     }
 
     pub(super) fn cache(&self) -> PathBuf {

@@ -9,10 +9,8 @@ use guard::logs::stem;
 
 use super::{GuardedDriver, private_dir, unknown};
 use crate::driver::{DriverError, JobId, LogStream};
-use crate::host::naming::FORMER;
+use crate::host::naming::{FORMER, FORMER_LOGS, LOG_LABEL};
 
-/// The folder with these logs, in the agent's folder.
-const FOLDER: &str = "former-logs";
 /// The oldest logs are deleted when all have more bytes than this, or are of more jobs.
 const BYTES_MAX: u64 = 64 << 20;
 const JOBS_MAX: usize = 256;
@@ -23,7 +21,7 @@ impl GuardedDriver {
         let Some(name) = job.as_str().strip_suffix(FORMER) else {
             return self.spec(job).await.map(|_| self.dir(job));
         };
-        let kept = self.config.root.join(FOLDER).join(name);
+        let kept = self.config.root.join(FORMER_LOGS).join(name);
         // The job may not have been removed yet.
         let present = self.config.jobs().join(name);
         [present, kept].into_iter().find(|dir| dir.is_dir()).ok_or_else(|| unknown(job))
@@ -36,7 +34,7 @@ pub(super) fn keep_logs(root: &Path, job: &JobId, dir: &Path) {
     if crate::host::naming::is_task(job) {
         return;
     }
-    let all = root.join(FOLDER);
+    let all = root.join(FORMER_LOGS);
     if let Err(error) = move_logs(dir, &all.join(job.as_str())).and_then(|()| prune(&all)) {
         tracing::debug!(%job, %error, "could not keep the logs of a removed job");
     }
@@ -46,6 +44,8 @@ fn move_logs(from: &Path, to: &Path) -> io::Result<()> {
     let entries = fs::read_dir(from)?;
     removed(fs::remove_dir_all(to))?;
     private_dir(to)?;
+    // First, so that a log sink notices the move.
+    removed(fs::rename(from.join(LOG_LABEL), to.join(LOG_LABEL)))?;
     for entry in entries {
         let name = entry?.file_name();
         let is_log = |stream| name.to_string_lossy().starts_with(stem(stream));

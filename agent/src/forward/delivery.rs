@@ -1,0 +1,91 @@
+//! The results of an attempt to send a batch.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+/// The answer of a sink.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Delivery {
+    /// It has the batch, except for this many records.
+    Accepted { rejected: u64 },
+    /// It will never take the batch.
+    Rejected,
+    /// It takes only smaller batches.
+    TooLarge,
+}
+
+/// The reason why a sink gets no lines.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum SinkFailure {
+    Unreachable,
+    NoAnswer,
+    Certificate,
+    NoSecret,
+    Login,
+    Overloaded,
+    WrongAddress,
+    Rejected,
+    Unreadable,
+}
+
+impl SinkFailure {
+    /// The cause and its remedy. They are fixed texts: each change enters the log of the control nodes.
+    pub(super) fn explained(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Unreachable => (
+                "the server cannot be reached",
+                "check its address, the firewall, and HTTPS_PROXY of the agent",
+            ),
+            Self::NoAnswer => (
+                "the server does not confirm the lines",
+                "check the server, or raise log_forwarding.timeout_ms for a slow link",
+            ),
+            Self::Certificate => (
+                "its certificate is not trusted",
+                "set ca of the sink, and check the name in its address and the host's clock",
+            ),
+            Self::NoSecret => (
+                "its secret is missing or invalid",
+                "set the key token, or the keys username and password",
+            ),
+            Self::Login => ("the server refuses the login", "check the credentials of the sink"),
+            Self::Overloaded => {
+                ("the server is overloaded or broken", "check the server and its rate limits")
+            }
+            Self::WrongAddress => (
+                "its address leads to another service",
+                "check the type, the port and the path; redirects are not followed",
+            ),
+            Self::Rejected => (
+                "lines are rejected and dropped",
+                "check that the server accepts OTLP in JSON, and the host's clock",
+            ),
+            Self::Unreadable => ("the host cannot read its logs", "check the disk of the host"),
+        }
+    }
+
+    /// An error of this kind.
+    pub(super) fn because(self, detail: impl Display) -> SendError {
+        SendError { cause: self, detail: detail.to_string(), retry_after: Duration::ZERO }
+    }
+}
+
+/// A failure after which the same lines are sent again.
+#[derive(Debug)]
+pub(super) struct SendError {
+    pub(super) cause: SinkFailure,
+    /// For the agent's own log. It has no text from the server.
+    pub(super) detail: String,
+    /// The pause that the server asks for.
+    pub(super) retry_after: Duration,
+}
+
+impl SendError {
+    /// The error of an attempt to connect.
+    pub(super) fn of_connection(detail: String) -> Self {
+        // The type of the TLS error is hidden behind `io::Error` and the HTTP client.
+        let is_untrusted = detail.contains("invalid peer certificate");
+        let cause = if is_untrusted { SinkFailure::Certificate } else { SinkFailure::Unreachable };
+        cause.because(detail)
+    }
+}

@@ -1,0 +1,107 @@
+//! How far a sink has confirmed each log.
+//!
+//! After each batch the positions overwrite a file in the page cache, which outlives the agent and is valid only in this
+//! boot. From time to time they go to a second file that outlives a power cut. That spares flash memory, and the worst
+//! case is that lines are sent twice.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+use guard::files::{read_json, write_json};
+use guard::logs::stem;
+use model::{JobKey, Name};
+use serde::{Deserialize, Serialize};
+
+use super::FOLDER;
+use super::label::{Offset, STREAMS};
+use crate::host::naming::{self, FORMER_LOGS, JOBS, LOG_LABEL};
+
+/// The state of a log for one sink.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum LogState {
+    /// It may have unsent lines.
+    Open,
+    /// Its job is gone, and all lines are sent.
+    Sent,
+    /// It was deleted while it was open, and the sink has not been told.
+    Lost,
+}
+
+/// The progress in one log.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Cursor {
+    pub(super) key: JobKey,
+    /// The first unsent byte of each stream.
+    pub(super) at: [Offset; 2],
+    pub(super) state: LogState,
+}
+
+/// The progress of one sink.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Positions {
+    /// The deployments of the sink for which `logs` was filled; `None` for a new sink.
+    pub(super) deployments: Option<BTreeSet<Name>>,
+    /// By the id in their labels.
+    pub(super) logs: BTreeMap<String, Cursor>,
+    /// Lines that the sink has rejected, and not been told about.
+    pub(super) rejected: u64,
+}
+
+/// The two files of one sink.
+pub(super) struct PositionFiles {
+    data: PathBuf,
+    sink_id: String,
+    boot_id: String,
+}
+
+impl PositionFiles {
+    pub(super) fn new(data: &Path, sink_id: &str, boot_id: &str) -> Self {
+        Self { data: data.to_owned(), sink_id: sink_id.to_owned(), boot_id: boot_id.to_owned() }
+    }
+
+    fn path(&self, ending: &str) -> PathBuf {
+        self.data.join(FOLDER).join(format!("{}.{ending}", self.sink_id))
+    }
+
+    /// The newest valid positions. Without any, the sink begins anew.
+    pub(super) fn load(&self) -> Positions {
+        let recent = read_json::<(String, Positions)>(&self.path("recent")).ok();
+        match recent {
+            Some((boot_id, positions)) if boot_id == self.boot_id => positions,
+            _ => read_json(&self.path("json")).unwrap_or_default(),
+        }
+    }
+
+    /// Keeps the positions for this boot. It writes in place, which usually works on a full disk.
+    pub(super) fn note(&self, positions: &Positions) -> io::Result<()> {
+        fs::create_dir_all(self.data.join(FOLDER))?;
+        let text = serde_json::to_vec(&(&self.boot_id, positions))?;
+        let path = self.path("recent");
+        let mut file = OpenOptions::new().create(true).write(true).truncate(false).open(path)?;
+        file.write_all(&text)?;
+        file.set_len(text.len() as u64)
+    }
+
+    /// Keeps the positions beyond a power cut.
+    pub(super) fn sync(&self, positions: &Positions) -> io::Result<()> {
+        // Guards do not sync. A power cut could shorten a log, and its next lines would lie before the position.
+        for cursor in positions.logs.values().filter(|cursor| cursor.state == LogState::Open) {
+            let Some(job) = naming::job_id(&cursor.key) else { continue };
+            let names =
+                [0, 1].map(|at: usize| format!("{}.{}", stem(STREAMS[at]), cursor.at[at].0));
+            for folder in [JOBS, FORMER_LOGS] {
+                let dir = self.data.join(folder).join(job.as_str());
+                for name in names.iter().map(String::as_str).chain([LOG_LABEL]) {
+                    if let Ok(file) = File::open(dir.join(name)) {
+                        file.sync_data()?;
+                    }
+                }
+            }
+        }
+        write_json(&self.path("json"), positions)
+    }
+}

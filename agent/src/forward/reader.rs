@@ -1,0 +1,232 @@
+//! Finds the logs of this host, and collects the oldest lines that a sink does not have.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::{fs, io};
+
+use model::{JobKey, Name};
+
+use super::SinkOrder;
+use super::batch::{Batch, Record, Source};
+use super::label::{LogLabel, end_of};
+use super::lines::{LineRules, StoredLog, StreamLines, seek};
+use super::positions::{Cursor, LogState, PositionFiles, Positions};
+use crate::host::naming::{FORMER_LOGS, JOBS};
+
+/// The many logs of removed jobs are listed in one of this many rounds, unless one of them is known to have lines.
+const FORMER_EVERY: u64 = 12;
+/// Most deleted logs that wait to be reported.
+const LOST_MAX: usize = 1_024;
+
+const LOST: &str =
+    "the last lines of this job may be missing: its log was deleted before it was sent";
+
+/// The logs of this host, as one sink reads them.
+pub(super) struct LogReader {
+    data: PathBuf,
+    tenant: Name,
+    files: PositionFiles,
+    positions: Positions,
+    rounds: u64,
+    is_unsynced: bool,
+}
+
+impl LogReader {
+    pub(super) fn open(data: &Path, tenant: &Name, files: PositionFiles) -> Self {
+        let (data, tenant, positions) = (data.to_owned(), tenant.clone(), files.load());
+        Self { data, tenant, files, positions, rounds: 0, is_unsynced: true }
+    }
+
+    /// The oldest unsent lines. They come again until [`confirm`](Self::confirm) gets them.
+    pub(super) fn next_batch(
+        &mut self,
+        order: &SinkOrder,
+        rules: LineRules,
+        bytes_max: usize,
+    ) -> io::Result<Batch> {
+        let logs = self.discover(order)?;
+        let mut batch = self.notices(rules.now_ms, bytes_max);
+        let mut streams: Vec<StreamLines<'_>> = Vec::new();
+        for log in &logs {
+            let cursor = self.positions.logs.get(&log.label.id);
+            if let Some(cursor) = cursor.filter(|cursor| cursor.state == LogState::Open) {
+                streams.extend([0, 1].map(|at| StreamLines::new(log, at, cursor.at[at])));
+            }
+        }
+        let (mut waiting, mut unfinished, mut failure) = (BTreeSet::new(), BTreeSet::new(), None);
+        let mut due: Vec<usize> = (0..streams.len()).collect();
+        loop {
+            for index in due.drain(..) {
+                let log = streams[index].log;
+                match streams[index].next_time(rules) {
+                    Ok(None) => continue,
+                    Ok(Some(time_ms)) => _ = waiting.insert((time_ms, index)),
+                    // The job is being removed. The next round finds its log in the new place.
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                    Err(error) => failure = Some(error),
+                }
+                unfinished.insert(log.label.id.as_str());
+            }
+            let Some((_, index)) = waiting.pop_first() else { break };
+            let lines = &mut streams[index];
+            let Some((record, end)) = lines.take() else { break };
+            if !batch.push(record, bytes_max) {
+                break;
+            }
+            batch.ends.insert((lines.log.label.id.clone(), lines.stream), end);
+            due.push(index);
+        }
+        self.mark_sent(logs.iter().filter(|log| !unfinished.contains(log.label.id.as_str())));
+        match failure {
+            Some(error) if batch.records.is_empty() => Err(error),
+            _ => Ok(batch),
+        }
+    }
+
+    /// Moves the positions behind a batch, of which the sink has rejected this many lines.
+    pub(super) fn confirm(&mut self, batch: &Batch, rejected: u64) {
+        for ((id, stream), end) in &batch.ends {
+            if let Some(cursor) = self.positions.logs.get_mut(id) {
+                cursor.at[*stream] = *end;
+            }
+        }
+        self.positions.logs.retain(|id, _| !batch.lost.contains(id));
+        // The notice of earlier rejections was in the batch. It is given up if it fails without any line beside it.
+        let is_all = rejected > 0 && rejected == batch.lines();
+        self.positions.rejected = rejected + if is_all { self.positions.rejected } else { 0 };
+        self.note();
+    }
+
+    /// Makes the positions durable, if they have changed.
+    pub(super) fn sync(&mut self) -> io::Result<()> {
+        if self.is_unsynced {
+            self.files.sync(&self.positions)?;
+            self.is_unsynced = false;
+        }
+        Ok(())
+    }
+
+    /// A full disk must not stop the forwarding, so the positions in memory count.
+    fn note(&mut self) {
+        self.is_unsynced = true;
+        if let Err(error) = self.files.note(&self.positions) {
+            tracing::debug!(%error, "could not write the positions of a log sink");
+        }
+    }
+
+    /// Closes those of these fully sent logs that cannot grow.
+    fn mark_sent<'a>(&mut self, logs: impl Iterator<Item = &'a StoredLog>) {
+        let mut has_changed = false;
+        for log in logs.filter(|log| log.is_former) {
+            if let Some(cursor) = self.positions.logs.get_mut(&log.label.id)
+                && cursor.state == LogState::Open
+                && log.check_in_place().is_ok()
+            {
+                (cursor.state, has_changed) = (LogState::Sent, true);
+            }
+        }
+        if has_changed {
+            self.note();
+        }
+    }
+
+    /// A batch that begins with the reports of rejected lines and deleted logs.
+    fn notices(&self, now_ms: u64, bytes_max: usize) -> Batch {
+        let mut batch = Batch::default();
+        if self.positions.rejected > 0 {
+            let text = format!("the sink rejected up to {} lines", self.positions.rejected);
+            batch.push(Record::notice(None, now_ms, &text), bytes_max);
+        }
+        let lost = self.positions.logs.iter().filter(|(_, log)| log.state == LogState::Lost);
+        for (id, cursor) in lost {
+            let source =
+                Source { key: cursor.key.clone(), version: String::new(), stream: "stderr" };
+            if batch.push(Record::notice(Some(Arc::new(source)), now_ms, LOST), bytes_max) {
+                batch.lost.push(id.clone());
+            }
+        }
+        batch
+    }
+
+    /// Lists the logs that can be read now. New ones get a cursor, and those that are gone lose it.
+    fn discover(&mut self, order: &SinkOrder) -> io::Result<Vec<StoredLog>> {
+        let (wanted, tenant) = (&order.sink.deployments, self.tenant.clone());
+        let is_wanted = |key: &JobKey| {
+            key.tenant == tenant && (wanted.is_empty() || wanted.contains(&key.deployment))
+        };
+        let is_new = self.positions.deployments.as_ref() != Some(wanted);
+        // In this order, so that a log that moves meanwhile is in at least one list.
+        let mut logs = list(&self.data.join(JOBS), false)?;
+        let is_missing = |(id, cursor): (&String, &Cursor)| {
+            cursor.state == LogState::Open && !logs.iter().any(|log| log.label.id == *id)
+        };
+        let lists_former = is_new
+            || self.rounds.is_multiple_of(FORMER_EVERY)
+            || self.positions.logs.iter().any(is_missing);
+        self.rounds += 1;
+        if lists_former {
+            logs.extend(list(&self.data.join(FORMER_LOGS), true)?);
+        }
+        logs.retain(|log| is_wanted(&log.label.key));
+        let present: BTreeSet<String> = logs.iter().map(|log| log.label.id.clone()).collect();
+        let mut has_changed = is_new;
+        for log in &logs {
+            if !self.positions.logs.contains_key(&log.label.id) {
+                // Later logs are newer than the sink, whatever the host's clock says.
+                let begin = |stream: usize| {
+                    if is_new { seek(&log.dir, stream, order.created_at.0) } else { Ok((0, 0)) }
+                };
+                let (key, at) = (log.label.key.clone(), [begin(0)?, begin(1)?]);
+                let cursor = Cursor { key, at, state: LogState::Open };
+                self.positions.logs.insert(log.label.id.clone(), cursor);
+                has_changed = true;
+            }
+        }
+        let mut lost = 0;
+        self.positions.logs.retain(|id, cursor| {
+            let is_gone = lists_former && !present.contains(id);
+            if is_gone && cursor.state == LogState::Open {
+                (cursor.state, has_changed) = (LogState::Lost, true);
+            }
+            let stays = match cursor.state {
+                LogState::Open => true,
+                LogState::Sent => !is_gone,
+                LogState::Lost => {
+                    lost += 1;
+                    lost <= LOST_MAX
+                }
+            };
+            stays && is_wanted(&cursor.key)
+        });
+        if has_changed {
+            self.positions.deployments = Some(wanted.clone());
+            self.note();
+        }
+        logs.retain(|log| !log.is_former || !self.is_moving(log));
+        Ok(logs)
+    }
+
+    /// Whether files of a removed job still follow their label.
+    fn is_moving(&self, log: &StoredLog) -> bool {
+        let from = self.data.join(JOBS).join(log.dir.file_name().unwrap_or_default());
+        let has_files = |stream: usize| matches!(end_of(&from, stream), Ok(Some(_)));
+        (has_files(0) || has_files(1)) && !matches!(LogLabel::read(&from), Ok(Some(_)))
+    }
+}
+
+/// The logs with a label in a folder. Tasks have none: their output would have to be masked.
+fn list(folder: &Path, is_former: bool) -> io::Result<Vec<StoredLog>> {
+    let entries = match fs::read_dir(folder) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries?,
+    };
+    let mut logs = Vec::new();
+    for entry in entries {
+        let dir = entry?.path();
+        if let Some(label) = LogLabel::read(&dir)? {
+            logs.push(StoredLog { dir, label, is_former });
+        }
+    }
+    Ok(logs)
+}

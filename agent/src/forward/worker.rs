@@ -1,0 +1,269 @@
+//! The task of one sink: it reads a batch, sends it, notes the progress, and pauses.
+
+use std::io;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use identity::Secret;
+use model::{LogSink, LogSinkType, Name};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use super::batch::{Batch, Origin};
+use super::delivery::{Delivery, SendError, SinkFailure};
+use super::lines::LineRules;
+use super::otlp::{self, OtlpSender};
+use super::positions::PositionFiles;
+use super::reader::LogReader;
+use super::syslog::{self, SyslogSender};
+use super::{ForwardingHost, SinkOrder};
+use crate::images::stored::blocking;
+
+/// Size of a batch, unless the server or the link takes less.
+const BATCH_BYTES_MAX: usize = 256 << 10;
+/// Timeouts make a batch no smaller than this.
+const SLOW_BATCH_BYTES: usize = 8 << 10;
+/// Longest pause that a server can ask for.
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(600);
+
+enum Sender {
+    Otlp(OtlpSender),
+    Syslog(SyslogSender),
+}
+
+/// Failures in a row.
+struct Outage {
+    cause: SinkFailure,
+    /// When it began, or was last reported.
+    since: Instant,
+    pause: Duration,
+}
+
+/// Sends the logs of this host to one sink.
+pub(super) struct SinkWorker {
+    host: Arc<ForwardingHost>,
+    orders: watch::Receiver<SinkOrder>,
+    order: SinkOrder,
+    problem: watch::Sender<Option<SinkFailure>>,
+    /// Opened and used on another thread.
+    reader: Arc<Mutex<Option<LogReader>>>,
+    sender: Option<Sender>,
+    batch_bytes: usize,
+    outage: Option<Outage>,
+    sync_at: Instant,
+}
+
+impl SinkWorker {
+    pub(super) fn new(
+        host: Arc<ForwardingHost>,
+        orders: watch::Receiver<SinkOrder>,
+        problem: watch::Sender<Option<SinkFailure>>,
+    ) -> Self {
+        let order = orders.borrow().clone();
+        Self {
+            host,
+            orders,
+            order,
+            problem,
+            reader: Arc::default(),
+            sender: None,
+            batch_bytes: BATCH_BYTES_MAX,
+            outage: None,
+            sync_at: Instant::now(),
+        }
+    }
+
+    /// Runs until the sink is gone.
+    pub(super) async fn run(mut self) {
+        loop {
+            let pause = self.round().await;
+            tokio::select! {
+                biased;
+                changed = self.orders.changed() => {
+                    if changed.is_err() {
+                        return;
+                    }
+                }
+                () = sleep(pause) => {}
+            }
+            let order = self.orders.borrow_and_update().clone();
+            if order.sink != self.order.sink {
+                (self.sender, self.batch_bytes) = (None, BATCH_BYTES_MAX);
+                self.recover();
+            }
+            self.order = order;
+        }
+    }
+
+    /// Sends one batch, if there are lines. Returns the pause before the next round.
+    pub(super) async fn round(&mut self) -> Duration {
+        let pause = match Box::pin(self.forward()).await {
+            Ok(pause) => pause,
+            Err(error) => {
+                if error.cause == SinkFailure::NoAnswer && self.batch_bytes > SLOW_BATCH_BYTES {
+                    self.batch_bytes /= 2;
+                }
+                self.fail(&error).max(error.retry_after.min(RETRY_AFTER_MAX))
+            }
+        };
+        self.report_outage();
+        if Instant::now() >= self.sync_at {
+            self.sync_at = Instant::now() + Duration::from_millis(self.host.config.sync_every_ms);
+            if let Err(error) = self.with_reader(LogReader::sync).await {
+                tracing::debug!(sink = %self.order.name, %error, "could not save the positions");
+            }
+        }
+        pause
+    }
+
+    async fn forward(&mut self) -> Result<Duration, SendError> {
+        let unreadable = |error: io::Error| SinkFailure::Unreadable.because(error);
+        let every = Duration::from_millis(self.host.config.every_ms);
+        let batch = self.next_batch().await.map_err(unreadable)?;
+        if batch.records.is_empty() {
+            // Rejected lines do not wait, so only an accepted batch ends that outage.
+            if self.outage.as_ref().is_some_and(|outage| outage.cause != SinkFailure::Rejected) {
+                self.recover();
+            }
+            return Ok(every);
+        }
+        let rate = self.host.config.bytes_per_second.max(1);
+        let pace = Duration::from_millis(batch.bytes as u64 * 1_000 / rate);
+        let rejected = match self.send(&batch).await? {
+            Delivery::TooLarge if batch.records.len() > 1 => {
+                self.batch_bytes = batch.bytes / 2;
+                return Ok(pace);
+            }
+            Delivery::Accepted { rejected } if rejected < batch.records.len() as u64 => {
+                let grown = self.batch_bytes + self.batch_bytes / 16 + 1;
+                self.batch_bytes = grown.min(BATCH_BYTES_MAX);
+                self.recover();
+                rejected.min(batch.lines())
+            }
+            answer => {
+                if answer == Delivery::TooLarge {
+                    // The line was to blame, not the size of the batches.
+                    self.batch_bytes = BATCH_BYTES_MAX;
+                }
+                self.fail(&SinkFailure::Rejected.because(format!("{} lines", batch.lines())));
+                batch.lines()
+            }
+        };
+        let pause = if batch.is_full { pace } else { pace.max(every) };
+        let confirmed = self.with_reader(move |reader| {
+            reader.confirm(&batch, rejected);
+            Ok(())
+        });
+        confirmed.await.map_err(unreadable)?;
+        Ok(pause)
+    }
+
+    async fn next_batch(&self) -> io::Result<Batch> {
+        let bytes_max = match self.order.sink.kind {
+            LogSinkType::Otlp => otlp::LINE_BYTES_MAX,
+            LogSinkType::Syslog => syslog::LINE_BYTES_MAX,
+        };
+        let rules = LineRules { bytes_max, now_ms: self.host.clock.now().0 };
+        let (order, batch_bytes) = (self.order.clone(), self.batch_bytes);
+        self.with_reader(move |reader| reader.next_batch(&order, rules, batch_bytes)).await
+    }
+
+    async fn with_reader<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut LogReader) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let (reader, host, id) = (self.reader.clone(), self.host.clone(), self.order.id.clone());
+        blocking(move || {
+            let mut reader = reader.lock().unwrap_or_else(PoisonError::into_inner);
+            work(reader.get_or_insert_with(|| {
+                let files = PositionFiles::new(&host.data, &id, &host.boot_id);
+                LogReader::open(&host.data, &host.tenant, files)
+            }))
+        })
+        .await
+    }
+
+    async fn send(&mut self, batch: &Batch) -> Result<Delivery, SendError> {
+        let login = match &self.order.sink.credentials {
+            Some(secret) => Some(login(&self.host, secret).await?),
+            None => None,
+        };
+        let sender = match self.sender.take() {
+            Some(sender) => sender,
+            None => {
+                let timeout = Duration::from_millis(self.host.config.timeout_ms);
+                sender_for(&self.order.sink, timeout).await?
+            }
+        };
+        let lines = (batch, Origin { tenant: &self.host.tenant, host: &self.host.name });
+        match self.sender.insert(sender) {
+            Sender::Otlp(sender) => Box::pin(sender.send(lines, login.as_ref())).await,
+            Sender::Syslog(sender) => Box::pin(sender.send(lines)).await,
+        }
+    }
+
+    /// Notes a failure, and returns the pause after it.
+    fn fail(&mut self, error: &SendError) -> Duration {
+        let (config, before) = (self.host.config, self.outage.take());
+        let SendError { cause, detail, .. } = error;
+        if before.as_ref().is_none_or(|outage| outage.cause != *cause) {
+            let (sink, cause) = (&self.order.name, cause.explained().0);
+            tracing::warn!(%sink, cause, %detail, "could not send logs");
+        }
+        let (since, pause) = match before {
+            Some(outage) => (outage.since, outage.pause * 2),
+            None => (Instant::now(), Duration::from_millis(config.every_ms)),
+        };
+        let pause = pause.min(Duration::from_millis(config.retry_max_ms));
+        self.outage = Some(Outage { cause: *cause, since, pause });
+        pause
+    }
+
+    /// Makes a long outage a problem of the host. Its cause changes as rarely, because each change costs control a write.
+    fn report_outage(&mut self) {
+        let patience = Duration::from_millis(self.host.config.problem_after_ms);
+        if let Some(outage) =
+            self.outage.as_mut().filter(|outage| outage.since.elapsed() >= patience)
+        {
+            outage.since = Instant::now();
+            self.problem.send_replace(Some(outage.cause));
+        }
+    }
+
+    fn recover(&mut self) {
+        if self.outage.take().is_some() {
+            self.problem.send_replace(None);
+        }
+    }
+}
+
+async fn sender_for(sink: &LogSink, timeout: Duration) -> Result<Sender, SendError> {
+    let ca = sink.ca.clone();
+    // Reads the certificates of the system.
+    let tls = blocking(move || identity::registry_config(&ca).map_err(io::Error::other)).await;
+    let tls = tls.map_err(|error| SinkFailure::Certificate.because(error))?;
+    let server = sink.server().ok_or_else(|| SinkFailure::WrongAddress.because("it is invalid"))?;
+    Ok(match sink.kind {
+        LogSinkType::Otlp => Sender::Otlp(OtlpSender::new(&sink.address, &tls, timeout)?),
+        LogSinkType::Syslog => Sender::Syslog(SyslogSender::new(server, tls, timeout)),
+    })
+}
+
+/// The header `Authorization`. It is read for each batch, so that a rotated secret applies at once.
+async fn login(host: &ForwardingHost, secret: &Name) -> Result<Secret<String>, SendError> {
+    if let Some(token) = text(host, secret, "token").await {
+        return Ok(Secret::new(format!("Bearer {}", token.expose())));
+    }
+    let user = text(host, secret, "username").await;
+    let password = text(host, secret, "password").await;
+    let (user, password) =
+        user.zip(password).ok_or_else(|| SinkFailure::NoSecret.because(secret))?;
+    Ok(Secret::new(identity::basic_authorization(user.expose(), password.expose())))
+}
+
+/// A value without the line break that it has if it came from a file.
+async fn text(host: &ForwardingHost, secret: &Name, key: &'static str) -> Option<Secret<String>> {
+    let value = (host.secrets)(secret.clone(), key).await?;
+    let text = std::str::from_utf8(value.expose()).ok()?;
+    Some(Secret::new(text.trim_end_matches(['\r', '\n']).to_owned()))
+}
