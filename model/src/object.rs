@@ -3,15 +3,15 @@
 //! All simple kinds share one table, two commands and two events. ARCHITECTURE.md lists the files that a new
 //! kind needs.
 
-mod notifier;
 mod log_sink;
+mod notifier;
 mod policy;
 mod product;
 mod registry;
 mod secret;
 
-pub use notifier::{AlertHealth, Notifier, NotifierType};
 pub use log_sink::{LogSink, LogSinkServer, LogSinkType};
+pub use notifier::{AlertHealth, Notifier, NotifierType};
 pub use policy::{Certifiers, PRODUCTION, Policy, PolicyMode};
 pub use product::{Gate, Product, Stage, Subscription, Validator, ValidatorState};
 pub use registry::{Registry, RegistryType};

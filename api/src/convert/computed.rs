@@ -41,6 +41,8 @@ pub fn add_to_object(state: &State, users: &SecretUsers, key: &Key, object: &mut
         && let Some(ObjectSpec::Notifier(notifier)) = state.object(tenant, *kind, name)
     {
         object.problem = state.notifier_problem(tenant, notifier).unwrap_or_default();
+    }
+    if let Key::Object(tenant, kind, name) = key
         && let Some(ObjectSpec::LogSink(sink)) = state.object(tenant, *kind, name)
     {
         object.problem = state.log_sink_problem(tenant, name, sink).unwrap_or_default();

@@ -218,6 +218,8 @@ impl State {
         for (name, notifier) in self.notifiers(tenant) {
             if let Some(secret) = &notifier.secret {
                 users.entry(secret.clone()).or_default().insert(format!("notifiers/{name}"));
+            }
+        }
         for (meta, sink) in self.log_sinks(tenant) {
             if let Some(secret) = &sink.credentials {
                 users.entry(secret.clone()).or_default().insert(format!("logsinks/{}", meta.name));

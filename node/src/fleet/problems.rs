@@ -4,8 +4,8 @@ mod causes;
 mod hosts;
 mod labels;
 mod last_reports;
-mod notifiers;
 mod log_sinks;
+mod notifiers;
 mod routes;
 mod work;
 

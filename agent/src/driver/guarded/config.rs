@@ -72,8 +72,6 @@ impl GuardedConfig {
     }
 
     pub(crate) fn jobs(&self) -> PathBuf {
-        self.root.join("jobs")
-    pub(super) fn jobs(&self) -> PathBuf {
         self.root.join(crate::host::naming::JOBS)
     }
 

@@ -35,8 +35,7 @@ const FEATURES: &[(Feature, u64)] = &[
 
 /// The features that half of those seeds add to the others.
 const LATER_FEATURES: &[(Feature, u64)] =
-    &[(super::kubernetes::FEATURE, 4), (super::alerts::FEATURE, 2)];
-    &[(super::kubernetes::FEATURE, 4), (super::log_sinks::FEATURE, 1)];
+    &[(super::kubernetes::FEATURE, 4), (super::alerts::FEATURE, 2), (super::log_sinks::FEATURE, 1)];
 
 /// The random stream that chooses the seeds.
 const SEED_STREAM: u64 = 24;
