@@ -62,8 +62,6 @@ impl fmt::Display for Scope {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Cluster => f.write_str("everywhere"),
-            Self::Alert(key) => write!(f, "alert {} of {}/{}", key.cause, key.tenant, key.notifier),
-            Self::Delivery(tenant, notifier) => write!(f, "delivery of {tenant}/{notifier}"),
             Self::Tenant(tenant) => write!(f, "in tenant {tenant}"),
         }
     }
