@@ -1,10 +1,18 @@
 //! Commands: every change that callers can request. Variants are appended only: the log stores their position.
+
 pub(crate) mod batch_depth;
 mod parts;
+
 pub use self::parts::{Context, Draft, HostProfile, JobAssignment, Report, RequestId};
-use crate::*;
+use crate::{
+    Added, AlertCommand, Application, Assignment, ClusterSpec, ContentName, ContentValue,
+    DeploymentSpec, Digest, ExtraRoles, ImageParts, JobKey, Name, NodeId, ObjectKind, ObjectSpec,
+    ReportNumber, Repository, Revision, Role, Scope, Timestamp, TokenKind, Version,
+};
+
 /// A command.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
+#[expect(missing_docs, reason = "the field `tenant` means the same in all commands")]
 pub enum Command {
     /// Applies all commands or none, in order, at one revision. Answers have the same order.
     Batch(#[serde(deserialize_with = "crate::command::batch_depth::items")] Vec<Command>),
@@ -22,7 +30,6 @@ pub enum Command {
     },
     /// Register a host, or change its labels, annotations, site or zone.
     ApplyHost {
-        /// Tenant.
         tenant: Name,
         /// Envelope.
         draft: Draft,
@@ -33,7 +40,6 @@ pub enum Command {
     },
     /// Stop new placements on a host, or allow them again.
     CordonHost {
-        /// Tenant.
         tenant: Name,
         /// Host.
         host: Name,
@@ -44,7 +50,6 @@ pub enum Command {
     },
     /// Declare that the host will not return, or revoke that.
     DeclareHostLost {
-        /// Tenant.
         tenant: Name,
         /// Host.
         host: Name,
@@ -53,7 +58,6 @@ pub enum Command {
     },
     /// Request a host's deletion.
     DeleteHost {
-        /// Tenant.
         tenant: Name,
         /// Host.
         host: Name,
@@ -62,7 +66,6 @@ pub enum Command {
     },
     /// An agent opened a session with a control node. That node proposes this.
     ConnectHost {
-        /// Tenant.
         tenant: Name,
         /// Host.
         host: Name,
@@ -75,7 +78,6 @@ pub enum Command {
     },
     /// The lease of a session expired. Proposed by the node that held it, or by the leader when that node is lost.
     LoseHost {
-        /// Tenant.
         tenant: Name,
         /// Host.
         host: Name,
@@ -84,7 +86,6 @@ pub enum Command {
     },
     /// Facts of a connected host changed.
     ReportHost {
-        /// Tenant.
         tenant: Name,
         /// Host.
         host: Name,
@@ -93,7 +94,6 @@ pub enum Command {
     },
     /// Create or update a cluster.
     ApplyCluster {
-        /// Tenant.
         tenant: Name,
         /// Envelope.
         draft: Draft,
@@ -102,7 +102,6 @@ pub enum Command {
     },
     /// Request a cluster's deletion. Its hosts stay.
     DeleteCluster {
-        /// Tenant.
         tenant: Name,
         /// Cluster.
         cluster: Name,
@@ -113,7 +112,6 @@ pub enum Command {
     },
     /// A majority of control nodes has stored an image.
     RegisterImage {
-        /// Tenant.
         tenant: Name,
         /// Identity of the bytes.
         digest: Digest,
@@ -126,14 +124,12 @@ pub enum Command {
     },
     /// Delete an unused image.
     DeleteImage {
-        /// Tenant.
         tenant: Name,
         /// The image.
         digest: Digest,
     },
     /// Store a package version. The same content again is `unchanged`; other content is rejected.
     ApplyPackage {
-        /// Tenant.
         tenant: Name,
         /// Envelope.
         draft: Draft,
@@ -146,7 +142,6 @@ pub enum Command {
     },
     /// Delete an unused package version.
     DeletePackage {
-        /// Tenant.
         tenant: Name,
         /// Package.
         package: Name,
@@ -155,7 +150,6 @@ pub enum Command {
     },
     /// Create or update a deployment.
     ApplyDeployment {
-        /// Tenant.
         tenant: Name,
         /// Envelope.
         draft: Draft,
@@ -164,7 +158,6 @@ pub enum Command {
     },
     /// Request a deployment's deletion. Its row is removed when every host has confirmed.
     DeleteDeployment {
-        /// Tenant.
         tenant: Name,
         /// Deployment.
         deployment: Name,
@@ -193,7 +186,6 @@ pub enum Command {
     },
     /// An agent's reports on its placements. Answered per item. At most 4,096.
     ReportJobs {
-        /// Tenant.
         tenant: Name,
         /// Reporting host.
         host: Name,
@@ -203,10 +195,7 @@ pub enum Command {
         items: Vec<Report>,
     },
     /// Apply the changes that are due by now, such as the end of an anti-flap time. At most 4,096 resources a time.
-    AdvanceTime {
-        /// Tenant.
-        tenant: Name,
-    },
+    AdvanceTime { tenant: Name },
     /// Give an operator roles, in place of those that it has in the scope.
     BindRole {
         /// The operator.
@@ -284,7 +273,6 @@ pub enum Command {
     },
     /// Distrust a host permanently. It leaves its cluster, its agent is rejected, and it can only be deleted.
     DistrustHost {
-        /// Tenant.
         tenant: Name,
         /// Host.
         host: Name,
@@ -293,7 +281,6 @@ pub enum Command {
     },
     /// Retry failed or waiting jobs now and reset their attempt counts. At most 4,096 jobs a time.
     RetryDeployment {
-        /// Tenant.
         tenant: Name,
         /// Deployment.
         deployment: Name,
@@ -307,7 +294,6 @@ pub enum Command {
     },
     /// Create or update a resource of a simple kind.
     ApplyObject {
-        /// Tenant.
         tenant: Name,
         /// Envelope.
         draft: Draft,
@@ -316,7 +302,6 @@ pub enum Command {
     },
     /// Delete a resource of a simple kind.
     DeleteObject {
-        /// Tenant.
         tenant: Name,
         /// Kind.
         kind: ObjectKind,
@@ -333,14 +318,12 @@ pub enum Command {
     },
     /// Carry out the next step of a deployment's rollout, if there is one: see `rollout_step`.
     AdvanceRollout {
-        /// Tenant.
         tenant: Name,
         /// Deployment.
         deployment: Name,
     },
     /// Pause a deployment's rollout, or let it go on.
     PauseRollout {
-        /// Tenant.
         tenant: Name,
         /// Deployment.
         deployment: Name,
@@ -354,7 +337,6 @@ pub enum Command {
     },
     /// Name content in a repository. A majority of control nodes has stored its bytes.
     PutContent {
-        /// Tenant.
         tenant: Name,
         /// Repository; it exists as long as it has content.
         repository: Repository,
@@ -363,7 +345,6 @@ pub enum Command {
     },
     /// Remove content from a repository. A manifest goes with its tags.
     RemoveContent {
-        /// Tenant.
         tenant: Name,
         /// Repository.
         repository: Repository,

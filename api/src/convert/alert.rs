@@ -2,7 +2,9 @@
 
 use super::{
     field::{self, FieldContext, FieldResult},
-    infrastructure, time_to_proto,
+    infrastructure,
+    notifier::health_to_proto,
+    time_to_proto,
 };
 use crate::{reason::bad_field, v1};
 use model::{AlertContent, AlertExample, AlertHealth, Name, Silence, State, Timestamp};
@@ -111,16 +113,6 @@ pub(super) fn silence_state(
     }
 }
 
-/// The health of a problem's alert; `None` for a problem that is only a hint.
-pub fn alert_health(health: v1::Health) -> Option<AlertHealth> {
-    match health {
-        v1::Health::Failing => Some(AlertHealth::Failing),
-        v1::Health::Lost => Some(AlertHealth::Lost),
-        v1::Health::Degraded => Some(AlertHealth::Degraded),
-        _ => None,
-    }
-}
-
 /// The parts of a problem that an alert keeps.
 pub fn content_of(problem: v1::Problem, health: AlertHealth) -> AlertContent {
     let since =
@@ -151,11 +143,7 @@ pub fn content_of(problem: v1::Problem, health: AlertHealth) -> AlertContent {
 /// A problem as it was announced. It has no id, because ids name present problems.
 pub fn problem_of(content: &AlertContent) -> v1::Problem {
     let content = content.clone();
-    let health = i32::from(match content.health {
-        AlertHealth::Failing => v1::Health::Failing,
-        AlertHealth::Lost => v1::Health::Lost,
-        AlertHealth::Degraded => v1::Health::Degraded,
-    });
+    let health = i32::from(health_to_proto(content.health));
     let example = |example: AlertExample| v1::FleetRow {
         resource: example.resource,
         name: example.name,
