@@ -287,7 +287,9 @@ impl Command {
             Self::EndStopWait(_) => crate::LEVEL_STOP_AFTER,
             Self::Alert(_) => crate::ObjectKind::Notifier.level(),
             Self::ExecJob { .. } => LEVEL_EXEC,
-            Self::BatchSince { .. } => LEVEL_USER_REVISION,
+            Self::BatchSince { commands, .. } => {
+                commands.iter().map(Self::feature_level_min).fold(LEVEL_USER_REVISION, u32::max)
+            }
             Self::AdvanceRollout { .. } | Self::PauseRollout { .. } | Self::MoveJobs { .. } => {
                 LEVEL_WAVES
             }
