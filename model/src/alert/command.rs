@@ -75,6 +75,8 @@ pub enum AlertChange {
     Resolve,
     /// Remove it, if its resolution is delivered.
     Forget,
+    /// It has ended, and its resolution has this text.
+    ResolveWith(String),
 }
 
 /// The fields of an [`Alert`](super::Alert) that an announcement sets.

@@ -97,7 +97,12 @@ impl Decision<'_> {
                 (AlertChange::Announce(news), before) if before.is_some() || rows < ALERTS_MAX => {
                     Some(announced(before, cause, news, (sequence, at)))
                 }
-                (AlertChange::Resolve, Some(mut row)) if row.is_firing() => {
+                (AlertChange::Resolve | AlertChange::ResolveWith(_), Some(mut row))
+                    if row.is_firing() =>
+                {
+                    if let AlertChange::ResolveWith(text) = change {
+                        row.last.content.text.clone_from(text);
+                    }
                     row.last = AlertNotice { sequence, resolved_at: Some(at), ..row.last };
                     Some(with_last_queued(row))
                 }

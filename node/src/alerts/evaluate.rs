@@ -10,8 +10,8 @@ use crate::{
 };
 use api::{convert::alert::content_of, v1};
 use model::{
-    ALERT_CHANGES_MAX, ALERTS_MAX, Alert, AlertChange, AlertCommand, Announcement, DeliveryStep,
-    Name, Notifier, ObjectKind, ObjectSpec, Timestamp, Uid,
+    ALERT_CHANGES_MAX, ALERTS_MAX, Alert, AlertChange, AlertCommand, AlertHealth, Announcement,
+    DeliveryStep, Name, Notifier, ObjectKind, ObjectSpec, Timestamp, Uid,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,10 +42,12 @@ impl<'a> Survey<'a> {
             return seen;
         }
         for &(case, silenced) in self.cases.get(key).into_iter().flatten() {
-            if notifier.health.contains(&case.health)
+            let is_taken = notifier.health.contains(&case.health);
+            if (is_taken || case.health == AlertHealth::Failing)
                 && self.view.is_selected(&case.place, &notifier.selector)
             {
                 match silenced {
+                    _ if !is_taken => seen.worse.push(case),
                     Some(silenced) => seen.silenced.push((case, silenced.since)),
                     None => seen.visible.push(case),
                 }
@@ -121,13 +123,18 @@ fn changes(
         let (row, seen) = (rows.get(key.as_str()).copied(), survey.sighting(&key, notifier));
         let is_spare = rows.len() >= ALERTS_MAX
             && row.is_some_and(|row| !row.is_firing() && row.is_delivered());
-        match watches.entry(key.clone()).or_default().observe(row, &seen, moment) {
+        let watch = watches.entry(key.clone()).or_default();
+        match watch.observe(row, &seen, moment) {
             Some(Step::Announce { .. }) if row.is_none() && room == 0 => {}
             Some(Step::Announce { pause_ms }) => {
                 room -= usize::from(row.is_none());
                 news.push((key, seen.visible, pause_ms));
             }
-            Some(Step::Resolve) => changes.push((key, AlertChange::Resolve)),
+            Some(Step::Resolve) => {
+                let change =
+                    watch.missed_text().map_or(AlertChange::Resolve, AlertChange::ResolveWith);
+                changes.push((key, change));
+            }
             Some(Step::Forget) => changes.push((key, AlertChange::Forget)),
             None if is_spare => changes.push((key, AlertChange::Forget)),
             None => {}
@@ -140,8 +147,12 @@ fn changes(
     let wanted: Vec<_> = news.iter().map(|(key, cases, _)| (key.as_str(), &cases[..])).collect();
     let mut problems = view.describe(&wanted);
     for (key, cases, pause_ms) in news {
-        let change = problems.remove(&key).and_then(|found| announce(found, &cases, pause_ms));
-        changes.extend(change.map(|change| (key, change)));
+        let Some(mut found) = problems.remove(&key) else { continue };
+        // It comes first, because the formats cut off the end of a long text.
+        if let Some(missed) = watches.get(&key).and_then(Watch::missed_text) {
+            found.text = format!("{missed} {}", found.text);
+        }
+        changes.extend(announce(found, &cases, pause_ms).map(|change| (key, change)));
     }
     changes
 }

@@ -12,6 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A resolved alert is listed for this time, in ms.
 const RESOLVED_KEPT_MS: u64 = 24 * 3_600_000;
+/// Most names in the sentence about missed cases.
+const MISSED_NAMES_MAX: usize = 3;
 
 /// One evaluation of one notifier.
 #[derive(Clone, Copy)]
@@ -32,6 +34,8 @@ pub(super) struct Sighting<'a> {
     /// Each with the begin of its silence.
     pub(super) silenced: Vec<(&'a Case, Timestamp)>,
     pub(super) hidden: Vec<&'a HiddenCase>,
+    /// Those that are failing, if the notifier does not take that health. They have got worse instead of ending.
+    pub(super) worse: Vec<&'a Case>,
 }
 
 /// What to record about an alert.
@@ -66,6 +70,8 @@ struct Track {
     clear_ms: u64,
     /// How often it has ended since it was last quiet for long.
     endings: u32,
+    /// Whether it was silenced when it was last seen.
+    is_silenced: bool,
 }
 
 impl Track {
@@ -86,12 +92,25 @@ pub(super) struct Watch {
     proposed: Option<(Timestamp, Vec<String>)>,
     /// For this time the alert may have cases that are not in the tracks, in ms.
     doubt_ms: u64,
+    /// The cases that lasted for `for`, and ended while their update had to wait. The next message names them.
+    missed: BTreeSet<String>,
 }
 
 impl Watch {
     /// Whether it remembers nothing that matters.
     pub(super) fn is_empty(&self) -> bool {
         self.tracks.is_empty() && self.announced_at.is_none()
+    }
+
+    /// A sentence about the cases that no message has counted; `None` if there are none.
+    pub(super) fn missed_text(&self) -> Option<String> {
+        let names: Vec<_> = self.missed.iter().take(MISSED_NAMES_MAX).map(String::as_str).collect();
+        let more = match self.missed.len() - names.len() {
+            0 => String::new(),
+            number => format!(" and {number} more"),
+        };
+        (!names.is_empty())
+            .then(|| format!("Also affected between two messages: {}{more}.", names.join(", ")))
     }
 
     /// Takes in one evaluation. `row` is the alert in the log.
@@ -109,6 +128,7 @@ impl Watch {
             .iter()
             .filter(|case| firing.is_some_and(|row| may_be_hidden_in(row, case)))
             .map(|case| case.name.as_str())
+            .chain(seen.worse.iter().filter(|_| firing.is_some()).map(|case| case.name.as_str()))
             .collect();
         if !hidden.is_empty() {
             self.doubt_ms = moment.config.resolve_after_ms;
@@ -135,6 +155,7 @@ impl Watch {
         if std::mem::replace(&mut self.announced_at, announced_at) == announced_at {
             return;
         }
+        self.missed.clear();
         let told = match (firing, proposed) {
             (None, _) => {
                 self.doubt_ms = 0;
@@ -171,7 +192,7 @@ impl Watch {
         for case in &seen.visible {
             let is_known = self.tracks.contains_key(&case.name);
             let track = self.tracks.entry(case.name.clone()).or_default();
-            track.clear_ms = 0;
+            (track.clear_ms, track.is_silenced) = (0, false);
             track.present_ms += if is_known { moment.elapsed_ms } else { 0 };
             if is_in_doubt || track.present_ms >= moment.for_ms {
                 track.standing = track.standing.max(Standing::Holding);
@@ -184,11 +205,16 @@ impl Watch {
                 track.standing = track.standing.max(Standing::Holding);
             }
             if let Some(track) = self.tracks.get_mut(&case.name) {
-                track.clear_ms = 0;
+                (track.clear_ms, track.is_silenced) = (0, true);
             }
         }
-        self.tracks.retain(|_, track| {
+        self.tracks.retain(|name, track| {
             if track.clear_ms >= track.end_ms(moment.config) {
+                let was_news =
+                    track.standing == Standing::Holding && track.present_ms >= moment.for_ms;
+                if was_news && !track.is_silenced && firing.is_some() {
+                    self.missed.insert(name.clone());
+                }
                 track.endings += u32::from(track.standing > Standing::New);
                 (track.standing, track.present_ms) = (Standing::New, 0);
             }
@@ -211,6 +237,7 @@ impl Watch {
                 Standing::New | Standing::Holding => track.present_ms >= moment.for_ms,
             })
         });
+        let has_news = has_news || !(self.missed.is_empty() || visible.is_empty());
         let longest = moment.config.update_every_max_ms;
         let first = moment.config.update_every_ms.min(longest);
         let Some(row) = firing else { return has_news.then_some(first) };

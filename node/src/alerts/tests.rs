@@ -2,6 +2,7 @@
 
 mod delivery;
 mod pacing;
+mod silences;
 
 use super::{evaluate::Evaluator, list::list};
 use crate::{
@@ -95,6 +96,7 @@ impl Owner {
                     lines.extend(changes.iter().map(|(key, change)| match change {
                         AlertChange::Announce(news) => format!("{key}: {}", news.content.title),
                         AlertChange::Resolve => format!("{key} resolved"),
+                        AlertChange::ResolveWith(text) => format!("{key} resolved. {text}"),
                         AlertChange::Forget => format!("{key} forgotten"),
                     }));
                 }
@@ -102,6 +104,28 @@ impl Owner {
             }
         }
         lines
+    }
+
+    /// The text of the last message about the first alert.
+    fn text(&self) -> String {
+        self.fleet.state.alerts.iter().next().unwrap().1.last.content.text.clone()
+    }
+
+    /// Gives `h01` a run of the operation `reboot`.
+    fn add_run(&mut self, state: model::HostRunState) {
+        let at = (name("acme"), name("h01"));
+        let mut host = self.fleet.state.hosts.get(&at).unwrap().clone();
+        host.runs.0.push(model::HostRun {
+            operation: name("reboot"),
+            uid: Default::default(),
+            action: model::HostAction::Reboot,
+            state,
+            since: self.fleet.now,
+            id: Default::default(),
+            text: String::new(),
+            check: Default::default(),
+        });
+        self.fleet.state.hosts.put(at, host);
     }
 
     fn listed(&self) -> Vec<(String, AlertState)> {
@@ -175,7 +199,7 @@ fn a_site_that_was_lost_before_an_alert_does_not_keep_it_firing() {
     owner.connect(1, Some(DISK));
     owner.fleet.lose("h01", 0);
     owner.connect(2, Some(DISK));
-    assert_eq!(owner.run(6), [format!("hosts/{DISK}: Host h02 reports a problem")]);
+    assert_eq!(owner.run(6), [format!("hosts/{DISK}: Host h02 reports that {DISK}")]);
     owner.connect(2, None);
     assert_eq!(owner.run(11), [format!("hosts/{DISK} resolved")]);
 }
@@ -233,19 +257,7 @@ fn a_silence_sends_no_resolution_and_hides_none() {
 fn an_operation_silences_its_host_for_an_hour() {
     let mut owner = Owner::new(mail());
     owner.fleet.lose("h01", 0);
-    let (state, at) = (&mut owner.fleet.state, (name("acme"), name("h01")));
-    let mut host = state.hosts.get(&at).unwrap().clone();
-    host.runs.0.push(model::HostRun {
-        operation: name("reboot"),
-        uid: Default::default(),
-        action: model::HostAction::Reboot,
-        state: model::HostRunState::Running,
-        since: owner.fleet.now,
-        id: Default::default(),
-        text: String::new(),
-        check: Default::default(),
-    });
-    state.hosts.put(at, host);
+    owner.add_run(model::HostRunState::Running);
     assert_eq!(owner.run(59), NOTHING);
     let alerts = list(owner.fleet.view(), &Default::default()).unwrap().alerts;
     assert_eq!(alerts[0].silenced_by, ["operations/reboot"]);
@@ -282,4 +294,117 @@ fn rows_end_with_their_notifier_and_alerts_are_listed_without_one() {
     owner.fleet.user(apply("ops", ObjectSpec::Notifier(mail())));
     owner.fleet.must(Caller::System, first);
     assert!(owner.fleet.state.alerts.is_empty() && owner.fleet.state.deliveries.is_empty());
+}
+
+#[test]
+fn the_text_of_a_message_is_that_of_a_selected_case() {
+    let selector = [("region".to_owned(), "south".to_owned())].into();
+    let mut owner = Owner::new(Notifier { selector, ..mail() });
+    owner.fleet.settle(|_| true);
+    let (key, job) = owner.fleet.state.jobs.iter().next().unwrap();
+    let (key, mut job) = (key.clone(), job.clone());
+    assert_eq!(key.cluster.as_str(), "c01");
+    job.placements[0].current.as_mut().unwrap().error.as_mut().unwrap().text = "north".to_owned();
+    owner.fleet.state.jobs.put(key, job);
+    assert_eq!(owner.run(6), ["jobs/shop/web/CRASHED: shop 1 crashes on 6 clusters"]);
+    assert_eq!(owner.text(), "exit code 1");
+}
+
+#[test]
+fn an_update_is_not_blamed_for_the_crashes_before_it() {
+    let mut owner = Owner::new(Notifier { for_ms: 0, ..mail() });
+    owner.fleet.settle(|_| true);
+    assert_eq!(owner.run(1).len(), 1);
+    owner.fleet.user(shop("two"));
+    let (tenant, deployment) = (name("acme"), name("shop"));
+    let keys = model::expected_jobs(&owner.fleet.state, &tenant, &deployment).into_iter().collect();
+    owner.fleet.must(Caller::System, Command::AdvanceRollout { tenant, deployment });
+    assert_eq!(owner.run(1), NOTHING);
+    owner.fleet.must(Caller::System, Command::SyncJobs { keys });
+    assert_eq!(owner.run(1), NOTHING);
+}
+
+#[test]
+fn a_case_that_ends_within_a_pause_is_named_by_the_next_message() {
+    let mut owner = Owner::new(Notifier { for_ms: 0, ..mail() });
+    let flap = |owner: &mut Owner, number| {
+        owner.connect(number, Some(DISK));
+        assert_eq!(owner.run(1), NOTHING);
+        owner.connect(number, None);
+    };
+    (1..=2).for_each(|number| owner.connect(number, Some(DISK)));
+    assert_eq!(owner.run(1).len(), 1);
+    flap(&mut owner, 3);
+    assert_eq!(owner.run(15).len(), 1);
+    assert_eq!(owner.text(), format!("Also affected between two messages: h03. {DISK}"));
+    flap(&mut owner, 4);
+    (1..=2).for_each(|number| owner.connect(number, None));
+    assert_eq!(owner.run(11).len(), 1);
+    assert_eq!(owner.listed(), [(format!("hosts/{DISK}"), AlertState::Resolved)]);
+    assert_eq!(owner.text(), "Also affected between two messages: h04.");
+}
+
+#[test]
+fn an_alert_is_not_resolved_by_a_worse_health_that_its_notifier_does_not_take() {
+    let mut owner = Owner::new(mail());
+    owner.fleet.settle(|_| true);
+    assert_eq!(owner.run(6).len(), 1);
+    let health = [AlertHealth::Degraded].into();
+    owner.fleet.user(apply("ops", ObjectSpec::Notifier(Notifier { health, ..mail() })));
+    assert_eq!(owner.run(30), NOTHING);
+    owner.fleet.settle(|_| false);
+    assert_eq!(owner.run(11), ["jobs/shop/web/CRASHED resolved"]);
+}
+
+#[test]
+fn an_operation_that_cannot_begin_remains_a_case_of_its_lost_host() {
+    let mut owner = Owner::new(mail());
+    // The host is busy with one operation, so the other has to wait.
+    owner.add_run(model::HostRunState::Running);
+    let operation = model::Operation {
+        action: model::HostAction::Update,
+        hosts: [name("h01")].into(),
+        selector: Default::default(),
+        parallel: 1,
+        repeat: false,
+        now: true,
+        soak_ms: Default::default(),
+        version: Default::default(),
+        delete_data: Default::default(),
+    };
+    owner.fleet.user(apply("patch", ObjectSpec::Operation(operation)));
+    let at = (name("acme"), ObjectKind::Operation, name("patch"));
+    let uid = owner.fleet.state.objects.get(&at).unwrap().meta.uid;
+    owner.fleet.lose("h01", 0);
+    let at = (name("acme"), name("h01"));
+    let mut host = owner.fleet.state.hosts.get(&at).unwrap().clone();
+    host.runs.0.retain(|run| run.uid != uid);
+    let (operation, state) = (name("patch"), model::HostRunState::Waiting);
+    let waiting = model::HostRun { operation, uid, state, ..host.runs[0].clone() };
+    host.runs.0.push(waiting);
+    owner.fleet.state.hosts.put(at, host);
+    assert_eq!(owner.fleet.view().causes().hidden("operations/patch").count(), 1);
+}
+
+#[test]
+fn a_notifier_at_its_limit_is_a_problem() {
+    let mut owner = Owner::new(Notifier { for_ms: 0, ..mail() });
+    owner.fleet.lose("h01", 0);
+    owner.run(1);
+    let (key, row) = owner.fleet.state.alerts.iter().next().unwrap();
+    let (key, row) = (key.clone(), row.clone());
+    let failure = |owner: &Owner| owner.fleet.view().failure_of_notifier(&name("ops"));
+    assert_eq!(failure(&owner), None);
+    for number in 1..model::ALERTS_MAX {
+        let cause = format!("tasks/t{number}");
+        owner.fleet.state.alerts.put(model::AlertKey { cause, ..key.clone() }, row.clone());
+    }
+    assert!(failure(&owner).unwrap().0.contains("limit of 2000 alerts"));
+}
+
+#[test]
+fn a_notifier_needs_its_feature_level_in_every_kind_of_batch() {
+    let commands = vec![apply("ops", ObjectSpec::Notifier(mail()))];
+    let checked = Command::BatchSince { since: model::Revision(1), commands: commands.clone() };
+    assert_eq!([Command::Batch(commands), checked].map(|batch| batch.feature_level_min()), [15; 2]);
 }

@@ -49,11 +49,20 @@ impl<'a> ProblemGroup<'a> {
         Self { id, health, title, text, reason: "", of: None, since, clusters, cases }
     }
 
-    fn add(&mut self, view: FleetView<'a>, item: ListItem<'a>, since: Timestamp) {
-        let is_named = |only: &CaseNames| {
+    /// Whether a view includes a case. The text of a problem must not come from any other.
+    fn takes(&self, view: FleetView<'a>, item: ListItem<'a>) -> bool {
+        view.only.is_none_or(|only| {
             only.get(&self.id).is_some_and(|names| names.contains(&*item.name()))
-        };
-        if !view.only.is_none_or(is_named) {
+        })
+    }
+
+    /// Whether it has a case in a cluster, and no text yet.
+    fn needs_text_of(&self, cluster: &Name) -> bool {
+        self.text.is_empty() && self.clusters.contains(cluster)
+    }
+
+    fn add(&mut self, view: FleetView<'a>, item: ListItem<'a>, since: Timestamp) {
+        if !self.takes(view, item) {
             return;
         }
         self.clusters.extend(item.cluster(view));
@@ -159,7 +168,6 @@ impl<'a> FleetView<'a> {
                 let found = groups
                     .entry((revision, &key.application, cause.reason))
                     .or_insert_with(|| ProblemGroup {
-                        text: cause.text.to_owned(),
                         reason: cause.reason,
                         of: Some((row, revision)),
                         ..ProblemGroup::new(
@@ -169,6 +177,9 @@ impl<'a> FleetView<'a> {
                         )
                     });
                 found.health = found.health.min(health);
+                if found.cases.is_empty() && found.takes(self, ListItem::Job(key, job)) {
+                    (found.text, found.since) = (cause.text.to_owned(), job.progress_since);
+                }
                 found.add(self, ListItem::Job(key, job), job.progress_since);
             }
         }

@@ -3,7 +3,7 @@
 use super::{ProblemGroup, hosts::STOP_JOBS_WAIT};
 use crate::fleet::{FleetView, counted, rows::ListItem};
 use api::{
-    convert::alert::alert_health,
+    convert::notifier::health_from_proto,
     v1::{self, Health},
 };
 use model::{AlertHealth, Host, Labels, Name, Timestamp};
@@ -95,8 +95,16 @@ impl ProblemGroup<'_> {
         let reports_on_update = matches!(item, Some(ListItem::Job(_, job)) if job.placements.iter().any(|copy| {
             copy.current.as_ref().is_some_and(|current| current.spec_revision > stable)
         }));
+        // Just after an update it still reports on the spec before, which the update may well repair.
+        let is_old_failure = matches!(item, Some(ListItem::Job(_, job)) if job.placements.last().is_some_and(|copy| {
+            copy.current.as_ref().is_some_and(|current| {
+                current.error.as_ref().is_some_and(|error| error.reason == self.reason)
+                    && (current.order < copy.scheduled.revision || copy.scheduled.workload.spec_revision <= stable)
+            })
+        }));
+        let is_update = reports_on_update || (revision != stable && !is_old_failure);
         let is_part = matches!(self.kind(), "jobs" | "held" | "paused" | "waiting" | "migrations");
-        (is_part && (revision != stable || reports_on_update)).then(|| update_key(&row.meta.name))
+        (is_part && is_update).then(|| update_key(&row.meta.name))
     }
 }
 
@@ -136,7 +144,7 @@ impl<'a> FleetView<'a> {
     }
 
     fn case(self, found: &ProblemGroup<'a>, item: Option<ListItem<'a>>) -> Option<Case> {
-        let health = alert_health(found.health)?;
+        let health = health_from_proto(found.health)?;
         let of_route = || {
             let name = found.id.strip_prefix("routes/")?.split('/').next()?;
             let (_, route) =

@@ -18,11 +18,13 @@ impl<'a> FleetView<'a> {
                 (false, _) => ("labels", Health::Degraded),
             };
             let found = groups[usize::from(note.is_kept)].get_or_insert_with(|| ProblemGroup {
-                text: note.text.clone(),
                 of: Some((row, row.revision_on(part))),
                 ..ProblemGroup::new(format!("{id}/{name}"), health, self.now)
             });
             found.add_cluster(self, cluster, part.status.since);
+            if found.needs_text_of(cluster) {
+                found.text.clone_from(&note.text);
+            }
         }
         let titled = |(found, verb): (Option<ProblemGroup<'a>>, &str)| {
             let found = found?;

@@ -5,7 +5,9 @@
 
 use super::causes::{Causes, HiddenCase, LOST_HOSTS, Place, update_key};
 use crate::fleet::{FleetView, cut};
-use model::{Component, Contact, Host, Job, JobKey, Phase, Timestamp};
+use model::{
+    Component, Contact, Host, HostRunState, Job, JobKey, ObjectKind, ObjectSpec, Phase, Timestamp,
+};
 
 impl<'a> FleetView<'a> {
     pub(super) fn add_cases_out_of_contact(self, causes: &mut Causes) {
@@ -37,6 +39,14 @@ impl<'a> FleetView<'a> {
         };
         for problem in host.facts.components.iter().filter(|own| own.kind == Component::PROBLEM) {
             causes.hide(format!("hosts/{}", cut(&problem.name, 60)), case(Timestamp(0), lost_at));
+        }
+        for run in host.newest_runs().filter(|run| run.state == HostRunState::Waiting) {
+            if let Some(ObjectSpec::Operation(operation)) =
+                self.state.object(self.tenant, ObjectKind::Operation, &run.operation)
+                && self.state.obstacle_in_cluster(self.tenant, operation, host, self.now).is_some()
+            {
+                causes.hide(format!("operations/{}", run.operation), case(run.since, lost_at));
+            }
         }
         // The loss of its whole cluster takes the place of its own.
         let row = cluster.and_then(|name| self.state.cluster(self.tenant, name));

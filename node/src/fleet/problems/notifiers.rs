@@ -3,7 +3,7 @@
 use super::ProblemGroup;
 use crate::fleet::FleetView;
 use api::v1::Health;
-use model::{Name, ObjectKind, Timestamp};
+use model::{ALERTS_MAX, Name, ObjectKind, Timestamp};
 
 /// The id of a notifier's problem, which is the key of its alert too.
 pub(crate) fn notifier_key(name: &Name) -> String {
@@ -18,8 +18,21 @@ impl<'a> FleetView<'a> {
         let failure = state.delivery(tenant, name).and_then(|delivery| delivery.failure.as_ref());
         let text = state
             .notifier_problem(tenant, state.notifier(tenant, name)?)
-            .or_else(|| failure.map(|failure| failure.text.clone()))?;
+            .or_else(|| failure.map(|failure| failure.text.clone()))
+            .or_else(|| self.overflow_of_notifier(name))?;
         Some((text, failure.map_or(row.meta.updated_at, |failure| failure.since)))
+    }
+
+    /// Why a notifier cannot take new alerts. Delivered resolutions do not count, because they make room.
+    fn overflow_of_notifier(self, name: &Name) -> Option<String> {
+        let rows = self.state.alerts_of(self.tenant, name);
+        let kept = rows.filter(|row| row.is_firing() || !row.is_delivered());
+        (self.state.alerts.len() >= ALERTS_MAX && kept.count() >= ALERTS_MAX).then(|| {
+            format!(
+                "it has reached the limit of {ALERTS_MAX} alerts, so new ones stay pending; \
+                 repair their causes, or divide them among notifiers with selectors"
+            )
+        })
     }
 
     pub(super) fn of_notifiers(self) -> Vec<ProblemGroup<'a>> {

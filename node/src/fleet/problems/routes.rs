@@ -119,7 +119,7 @@ impl<'a> FleetView<'a> {
         {
             let Some(text) = self.why_unserved(route, cluster, part) else { continue };
             found.add_cluster(self, cluster, part.status.since);
-            if found.text.is_empty() {
+            if found.needs_text_of(cluster) {
                 found.text = text;
             }
         }

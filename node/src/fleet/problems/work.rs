@@ -28,7 +28,7 @@ impl<'a> FleetView<'a> {
             let ended =
                 self.state.task_runs_of(key).rev().find_map(|(_, run)| run.progress.finished_at);
             found.add_cluster(self, &key.cluster, ended.unwrap_or(self.now));
-            if found.text.is_empty() {
+            if found.needs_text_of(&key.cluster) {
                 found.text = format!("{}: {}", key.target(), row.reason);
             }
         }
@@ -88,7 +88,7 @@ impl<'a> FleetView<'a> {
             if waits {
                 found.add_cluster(self, cluster, part.status.since);
             }
-            if waits && found.text.is_empty() {
+            if waits && found.needs_text_of(cluster) {
                 let mut jobs = self.state.jobs_of_deployment_cluster(self.tenant, name, cluster);
                 let obstacle = jobs.find_map(|(key, job)| self.state.update_waits_for(key, job));
                 found.text = obstacle.unwrap_or_else(|| part.status.text.clone());
@@ -129,6 +129,7 @@ impl<'a> FleetView<'a> {
                     Some((host, run, obstacle?))
                 }));
             }
+            cases.retain(|(host, ..)| found.takes(self, ListItem::Host(host)));
             cases
                 .iter()
                 .for_each(|(host, run, _)| found.add(self, ListItem::Host(host), run.since));
