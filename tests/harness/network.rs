@@ -111,7 +111,8 @@ async fn carry(mut near: TcpStream, target: String, (mut there, mut back): Ways)
             _ = back.changed() => {}
             read = near.read_buf(&mut first), if first.len() < PIECE_BYTES => {
                 if read? == 0 {
-                    return Ok(());
+                    // A reset, because an orderly close tells a syslog client that its bytes have arrived.
+                    return near.set_zero_linger();
                 }
             }
         }
@@ -181,6 +182,16 @@ mod tests {
         far.set_read_timeout(None).unwrap();
         far.read_exact(&mut got).unwrap();
         assert_eq!(&got, b"late");
+    }
+
+    #[test]
+    fn held_link_resets_a_new_connection_whose_bytes_it_drops() {
+        let (network, ..) = connected();
+        network.hold(0, 1);
+        let mut near = std::net::TcpStream::connect(("127.0.0.1", network.port(0, 1))).unwrap();
+        near.write_all(b"lost").unwrap();
+        near.shutdown(std::net::Shutdown::Write).unwrap();
+        assert_eq!(near.read(&mut [0]).unwrap_err().kind(), io::ErrorKind::ConnectionReset);
     }
 
     #[test]
