@@ -41,6 +41,8 @@ use crate::images::stored::blocking;
 /// The folder with the orders and the positions of all sinks, in the agent's folder.
 const FOLDER: &str = "log-sinks";
 const ORDERS: &str = "orders.json";
+/// Files with positions that are kept for sinks that may select this host again. A sink has two.
+const FORMER_FILES_MAX: usize = 2 * model::limits::LOG_SINKS_MAX;
 
 /// Returns the present value of a key of a secret.
 pub(crate) type SecretReader =
@@ -127,7 +129,12 @@ impl LogForwarding {
                 continue;
             };
             let known = self.sinks.get(&order.id).map(|known| known.order.borrow().clone());
-            order.created_at = known.as_ref().map_or(order.created_at, |known| known.created_at);
+            order.created_at = match &known {
+                Some(known) if known.sink == order.sink => known.created_at,
+                // Further deployments begin at this time, and the clock may have been set back since.
+                Some(known) => known.created_at.min(order.created_at),
+                None => order.created_at,
+            };
             self.is_unsaved |= known.as_ref() != Some(&order);
             orders.push(order);
         }
@@ -152,7 +159,7 @@ impl LogForwarding {
         }
     }
 
-    /// Saves the orders if they have changed, and deletes the positions of other sinks.
+    /// Saves the orders if they have changed, and deletes the oldest positions of other sinks.
     pub(crate) async fn save(&mut self, data: &Path) {
         if !self.is_unsaved {
             return;
@@ -200,17 +207,23 @@ impl LogForwarding {
 }
 
 fn write_orders(folder: &Path, orders: &[SinkOrder]) -> io::Result<()> {
-    if orders.is_empty() {
-        // Needs no room on the disk.
-        return removed(fs::remove_dir_all(folder));
-    }
     fs::create_dir_all(folder)?;
+    let mut former = Vec::new();
     for entry in fs::read_dir(folder)? {
-        let name = entry?.file_name().to_string_lossy().into_owned();
+        let entry = entry?;
+        let name = entry.file_name().to_string_lossy().into_owned();
         let is_own = |order: &SinkOrder| name.contains(&format!("{}.", order.id));
         if name != ORDERS && !orders.iter().any(is_own) {
-            removed(fs::remove_file(folder.join(&name)))?;
+            former.push((entry.metadata().and_then(|file| file.modified()).ok(), entry.path()));
         }
+    }
+    former.sort();
+    for (_, path) in former.iter().rev().skip(FORMER_FILES_MAX) {
+        removed(fs::remove_file(path))?;
+    }
+    if orders.is_empty() {
+        // Needs no room on the disk.
+        return removed(fs::remove_file(folder.join(ORDERS)));
     }
     write_json(&folder.join(ORDERS), &orders)
 }

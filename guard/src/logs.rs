@@ -266,6 +266,14 @@ pub fn ends(dir: &Path, stream: LogStream) -> io::Result<Vec<LogPosition>> {
     Ok(files.map(|(file, offset)| LogPosition { file, offset }).collect())
 }
 
+/// The known times of a file up to a position, without its bytes. `at` counts from the start of the file.
+pub fn times_before(dir: &Path, stream: LogStream, end: LogPosition) -> io::Result<Vec<LogTime>> {
+    match times(&times_path(dir, stem(stream), end.file), 0, end.offset) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        found => found,
+    }
+}
+
 /// Reads up to `bytes_max` bytes of one file, starting at `from`. If that file has been deleted,
 /// starts at the oldest remaining one. If the log is shorter than that, the job was removed and
 /// created again: starts at the beginning.

@@ -137,25 +137,26 @@ fn first_line(bytes: &[u8], bytes_max: usize, is_end: bool) -> Option<(&[u8], us
     (is_end && !bytes.is_empty()).then_some((bytes, bytes.len()))
 }
 
-/// The position after the bytes of a stream that were written before a time.
+/// The position after the bytes of a stream that were surely written before a time.
+///
+/// Times need not grow. Bytes from after the clock was set back may be newer than they look, so they are only passed
+/// over if older bytes with a plausible time follow them.
 pub(super) fn seek(dir: &Path, stream: usize, time_ms: u64) -> io::Result<Offset> {
-    let mut found = Offset::default();
-    for LogPosition { file, offset: size } in logs::ends(dir, STREAMS[stream])? {
-        let (mut low, mut high) = (0, size);
-        while low < high {
-            let offset = u64::midpoint(low, high);
-            let chunk = logs::read(dir, STREAMS[stream], LogPosition { file, offset }, 1)?;
-            if time_at(&chunk, 0).is_some_and(|written_ms| written_ms >= time_ms) {
-                high = offset;
-            } else {
-                low = offset + 1;
+    let (mut found, mut newest_ms) = (Offset::default(), 0);
+    for end in logs::ends(dir, STREAMS[stream])? {
+        let times = logs::times_before(dir, STREAMS[stream], end)?;
+        let start_of = |index: usize| times.get(index).map_or(end.offset, |time| time.at as u64);
+        // Bytes without a time come from an earlier release.
+        if start_of(0) > 0 {
+            found = (end.file, start_of(0));
+        }
+        for (index, time) in times.iter().enumerate() {
+            if time.written_at_ms >= time_ms {
+                return Ok(found);
             }
-        }
-        if low > 0 {
-            found = (file, low);
-        }
-        if low < size {
-            break;
+            if time.written_at_ms >= newest_ms {
+                (found, newest_ms) = ((end.file, start_of(index + 1)), time.written_at_ms);
+            }
         }
     }
     Ok(found)

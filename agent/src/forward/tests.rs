@@ -136,6 +136,21 @@ fn lines_since_the_creation_come_oldest_first_with_their_times_and_versions() {
 }
 
 #[test]
+fn clock_that_was_set_back_hides_no_line_from_a_new_sink() {
+    let folder = Folder::new();
+    let sent_after = |lines: &[(&str, i64)], boot_id: &str| {
+        lines.iter().for_each(|(text, at_ms)| folder.print("shop", &format!("{text}\n"), *at_ms));
+        folder.send(&mut folder.reader(boot_id))
+    };
+    folder.start("shop", "1", 0);
+    let lines = [("old", -9), ("old", -9_000), ("old", -5), ("maybe new", -8_000)];
+    assert_eq!(sent_after(&lines, "first"), ["maybe new"]);
+    // No position was synced, so the sink begins anew.
+    let lines = [("new", 1), ("a", -7_003), ("b", -7_002), ("c", -7_001), ("d", -7_000)];
+    assert_eq!(sent_after(&lines, "second"), ["maybe new", "new", "a", "b", "c", "d"]);
+}
+
+#[test]
 fn only_logs_of_this_tenant_and_the_named_deployments_are_sent() {
     let mut folder = Folder::new();
     folder.order.sink.deployments = [name("shop"), name("other"), name("task")].into();
@@ -238,6 +253,25 @@ fn restart_repeats_nothing_and_power_cut_loses_nothing() {
     log.unwrap().set_len(4).unwrap();
     folder.print("shop", "after the boot\n", 3);
     assert_eq!(folder.send(&mut folder.reader("second")), ["after the boot"]);
+}
+
+#[test]
+fn positions_of_a_few_former_sinks_are_kept() {
+    let folder = Folder::new();
+    folder.start("shop", "1", 0);
+    folder.print("shop", "one\n", 1);
+    assert_eq!(folder.send(&mut folder.reader("first")), ["one"]);
+    let sinks = folder.data.path().join(FOLDER);
+    write_orders(&sinks, &[]).unwrap();
+    folder.print("shop", "two\n", 2);
+    write_orders(&sinks, std::slice::from_ref(&folder.order)).unwrap();
+    assert_eq!(folder.send(&mut folder.reader("first")), ["two"]);
+
+    for number in 0..FORMER_FILES_MAX {
+        fs::write(sinks.join(format!("other@{number}-0.json")), "{}").unwrap();
+    }
+    write_orders(&sinks, &[]).unwrap();
+    assert_eq!(fs::read_dir(&sinks).unwrap().count(), FORMER_FILES_MAX);
 }
 
 #[tokio::test]
