@@ -38,7 +38,7 @@ function add() {
         }),
         isOtlp() && field("Secret with the login", values, "credentials", { wide: true, note: "With the keys username and password, or the key token." }),
         field("Hosts with all these labels", values, "selector", { placeholder: "all hosts" }),
-        field("Deployments", values, "deployments", { placeholder: "all deployments and tasks" }),
+        field("Deployments", values, "deployments", { placeholder: "all deployments" }),
         field("Certificates to trust", values, "ca", { wide: true, rows: 2, note: "In PEM, if the hosts do not trust the server already." }),
       ),
       tick("Hosts on metered links send their logs too", values, "metered"),

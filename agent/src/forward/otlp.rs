@@ -7,7 +7,7 @@ use api::network::ProxiedTcp;
 use identity::{ClientConfig, Secret};
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER};
 use reqwest::redirect::Policy;
-use reqwest::{Client, Response};
+use reqwest::{Client, Response, Version};
 use serde_json::{Value, json};
 use storage::with_causes;
 
@@ -87,6 +87,9 @@ async fn judge(mut response: Response) -> Result<Delivery, SendError> {
     let status = response.status().as_u16();
     // A captive portal or a web application answers any request with a page.
     let is_page = header(&response, CONTENT_TYPE).starts_with("text/html");
+    // Servers in Go answer like this, with 400, to plain HTTP on a TLS port.
+    let is_bare =
+        response.version() == Version::HTTP_10 && header(&response, CONTENT_TYPE).is_empty();
     let retry_after = header(&response, RETRY_AFTER).parse::<u64>().unwrap_or_default();
     let cause = match status {
         200..=299 if !is_page => {
@@ -98,7 +101,7 @@ async fn judge(mut response: Response) -> Result<Delivery, SendError> {
             }
             return Ok(Delivery::Accepted { rejected: rejected_records(&body) });
         }
-        400 | 422 => return Ok(Delivery::Rejected),
+        400 | 422 if !is_page && !is_bare => return Ok(Delivery::Rejected),
         413 => return Ok(Delivery::TooLarge),
         401 | 403 => SinkFailure::Login,
         407 => SinkFailure::Unreachable,

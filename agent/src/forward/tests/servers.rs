@@ -82,8 +82,9 @@ impl Sink {
             let mut json = vec![0; length.unwrap().parse::<usize>().unwrap()];
             stream.read_exact(&mut json).await.unwrap();
             let length = body.len();
+            let version = if status.starts_with("HTTP/") { "" } else { "HTTP/1.1 " };
             let answer = format!(
-                "HTTP/1.1 {status}\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n{body}"
+                "{version}{status}\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n{body}"
             );
             stream.write_all(answer.as_bytes()).await.unwrap();
             (head, serde_json::from_slice::<Value>(&json).unwrap())
@@ -139,6 +140,8 @@ async fn otlp_keeps_lines_until_the_server_takes_them_and_uses_a_rotated_secret(
         ("404 No", SinkFailure::WrongAddress),
         ("307 Moved\r\nLocation: /elsewhere", SinkFailure::WrongAddress),
         ("200 OK\r\nContent-Type: text/html", SinkFailure::WrongAddress),
+        ("400 No\r\nContent-Type: text/html", SinkFailure::WrongAddress),
+        ("HTTP/1.0 400 No", SinkFailure::WrongAddress),
     ] {
         let request = sink.answer(status, "").await;
         assert_eq!(
