@@ -55,6 +55,9 @@ pub struct LogSinkServer<'a> {
 }
 
 impl LogSink {
+    /// The first words of each problem that an agent reports about a sink.
+    pub const PROBLEM_START: &str = "log sink ";
+
     /// The server in its address; `None` if the address breaks the rules of its type.
     pub fn server(&self) -> Option<LogSinkServer<'_>> {
         let (scheme, rest) = self.address.split_once("://")?;
@@ -93,7 +96,7 @@ impl LogSink {
 
     /// The beginning of each problem that an agent reports about the sink of this name.
     pub fn problem_prefix(name: &Name) -> String {
-        format!("log sink {name}: ")
+        format!("{}{name}: ", Self::PROBLEM_START)
     }
 
     pub(super) fn check(&self) -> Result<(), Rejection> {

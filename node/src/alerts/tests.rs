@@ -205,6 +205,20 @@ fn a_site_that_was_lost_before_an_alert_does_not_keep_it_firing() {
 }
 
 #[test]
+fn each_cause_of_a_failing_log_sink_is_one_alert_that_outlasts_a_lost_host() {
+    let mut owner = Owner::new(Notifier { health: [AlertHealth::Degraded].into(), ..mail() });
+    let sink = model::LogSink::problem_prefix(&name(&"s".repeat(60)));
+    let [away, login] =
+        ["cannot be reached", "refuses the login"].map(|cause| format!("{sink}the server {cause}"));
+    owner.connect(1, Some(away.as_str()));
+    owner.connect(2, Some(login.as_str()));
+    assert_eq!(owner.run(6).len(), 2);
+    owner.fleet.lose("h01", 0);
+    owner.connect(2, None);
+    assert_eq!(owner.run(30), [format!("hosts/{login} resolved")]);
+}
+
+#[test]
 fn more_than_fifty_problems_are_announced() {
     let mut owner = Owner::new(mail());
     for number in 1..=12 {

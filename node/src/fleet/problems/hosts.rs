@@ -3,7 +3,7 @@
 use super::ProblemGroup;
 use crate::fleet::{FleetView, counted, cut, health, rows::ListItem};
 use api::v1::Health;
-use model::Contact;
+use model::{Contact, LogSink};
 use std::collections::BTreeMap;
 
 /// Clusters that lose contact this soon after each other probably have one cause, in ms.
@@ -11,6 +11,12 @@ const BURST_MS: u64 = 60_000;
 
 pub(super) const STOP_JOBS_WAIT: &str = "These jobs move after their stopAfter, or after 24 hours if the host \
     has not reported since a restore. Declare a host lost only if its machine is off.";
+
+/// The id of a problem that agents report. That of a log sink is whole, because its cause follows a name of any length.
+pub(super) fn reported_id(text: &str) -> String {
+    let is_of_sink = text.starts_with(LogSink::PROBLEM_START);
+    format!("hosts/{}", cut(text, if is_of_sink { text.len() } else { 60 }))
+}
 
 impl<'a> FleetView<'a> {
     /// One problem for each burst of lost clusters, one for all others, and one for clusters that never had contact.
@@ -80,11 +86,7 @@ impl<'a> FleetView<'a> {
             let lost = is_lost.then(|| if waits() { STOP_JOBS_WAIT } else { "" });
             for text in health::reported(host).chain(lost) {
                 let found = groups.entry(text).or_insert_with(|| {
-                    ProblemGroup::new(
-                        format!("hosts/{}", cut(text, 60)),
-                        Health::Degraded,
-                        self.now,
-                    )
+                    ProblemGroup::new(reported_id(text), Health::Degraded, self.now)
                 });
                 found.add(self, item, item.since(self));
             }
@@ -102,6 +104,11 @@ impl<'a> FleetView<'a> {
                 },
                 STOP_JOBS_WAIT => ProblemGroup {
                     title: format!("{hosts} {is} out of contact, and may still run stop jobs"),
+                    text: text.to_owned(),
+                    ..found
+                },
+                _ if text.starts_with(LogSink::PROBLEM_START) => ProblemGroup {
+                    title: format!("{hosts} cannot send to {text}"),
                     text: text.to_owned(),
                     ..found
                 },

@@ -8,6 +8,9 @@ use crate::fleet::{FleetView, cut};
 use model::{
     Component, Contact, Host, HostRunState, Job, JobKey, ObjectKind, ObjectSpec, Phase, Timestamp,
 };
+use super::hosts::reported_id;
+use crate::fleet::FleetView;
+use model::{Component, Contact, Host, Job, JobKey, Phase, Timestamp};
 
 impl<'a> FleetView<'a> {
     pub(super) fn add_cases_out_of_contact(self, causes: &mut Causes) {
@@ -38,7 +41,7 @@ impl<'a> FleetView<'a> {
             place: Place { host: Some(name.clone()), cluster: cluster.cloned(), deployment: None },
         };
         for problem in host.facts.components.iter().filter(|own| own.kind == Component::PROBLEM) {
-            causes.hide(format!("hosts/{}", cut(&problem.name, 60)), case(Timestamp(0), lost_at));
+            causes.hide(reported_id(&problem.name), case(Timestamp(0), lost_at));
         }
         for run in host.newest_runs().filter(|run| run.state == HostRunState::Waiting) {
             if let Some(ObjectSpec::Operation(operation)) =
