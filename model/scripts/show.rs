@@ -151,14 +151,7 @@ fn tried(status: &model::Status) -> String {
 fn line(key: &Key, row: &Row) -> String {
     match row {
         Row::Tenant(row) => format!("{key}: {}{}", row.status.text, meta(&row.meta)),
-        Row::Host(row) => {
-            let contact = match row.contact {
-                Contact::Never => "never seen".into(),
-                Contact::Connected { node, session, .. } => format!("node {node} #{session}"),
-                Contact::Lost { session, .. } => format!("lost #{session}"),
-            };
-            format!("{key}: {:?}, {contact}, {}{}", row.state, row.status.text, meta(&row.meta))
-        }
+        Row::Host(row) => format!("{key}: {}", host(row)),
         Row::Cluster(row) => {
             let members: Vec<&str> = row.spec.members.iter().map(model::Name::as_str).collect();
             format!("{key}: [{}] {}{}", members.join(" "), row.status.text, meta(&row.meta))
@@ -221,6 +214,15 @@ fn line(key: &Key, row: &Row) -> String {
             format!("{key}: {}", numbers.collect::<Vec<_>>().join(", "))
         }
     }
+}
+
+fn host(row: &model::Host) -> String {
+    let contact = match row.contact {
+        Contact::Never => "never seen".into(),
+        Contact::Connected { node, session, .. } => format!("node {node} #{session}"),
+        Contact::Lost { session, .. } => format!("lost #{session}"),
+    };
+    format!("{:?}, {contact}, {}{}", row.state, row.status.text, meta(&row.meta))
 }
 
 fn meta(meta: &Meta) -> String {

@@ -23,25 +23,15 @@ impl<D: Disk> AgentLoop<D> {
             SessionEvent::Opened(out, peers) => {
                 self.out = Some(out);
                 self.machine.told = None;
-                self.orders_received = false;
-                self.executor.start_validity.session(false);
-                self.data_gc.pause();
-                self.volumes.reset();
-                self.tasks.reset();
+                self.forget_session();
                 self.last_lines.reset();
                 self.lease.begin_session();
-                self.reporter.reset();
                 self.learn(peers).await;
                 self.refresh_profile();
             }
             SessionEvent::Closed => {
                 self.out = None;
-                self.orders_received = false;
-                self.executor.start_validity.session(false);
-                self.data_gc.pause();
-                self.volumes.reset();
-                self.tasks.reset();
-                self.reporter.reset();
+                self.forget_session();
                 self.logs.clear();
             }
             SessionEvent::Renewing { sequence, at_boot_ms } => {
@@ -91,6 +81,16 @@ impl<D: Disk> AgentLoop<D> {
             ) => {}
         }
         Ok(())
+    }
+
+    /// Drops what was true only within the last session.
+    fn forget_session(&mut self) {
+        self.orders_received = false;
+        self.executor.start_validity.session(false);
+        self.data_gc.pause();
+        self.volumes.reset();
+        self.tasks.reset();
+        self.reporter.reset();
     }
 
     /// Tells a restored control plane which data this host has, and which jobs run on it.

@@ -119,7 +119,7 @@ pub(super) async fn silence(session: &Session, flags: SilenceArguments) -> Resul
         spec: Some(spec),
         duration: flags.duration.unwrap_or_default(),
         validate_only: session.dry_run,
-        request_id: request_id(),
+        request_id: request_id()?,
     };
     let outcome = session.client.change(rpc::alerts::Silence, request).await?;
     session.print_changed(&outcome, "applied")

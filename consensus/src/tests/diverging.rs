@@ -87,15 +87,15 @@ async fn diverged_node_stops(of_three: impl Fn(NodeId, &TestCluster) -> NodeId) 
 
 #[tokio::test(start_paused = true)]
 async fn diverged_follower_stops_and_is_rebuilt() {
-    diverged_node_stops(|leader, cluster| {
+    Box::pin(diverged_node_stops(|leader, cluster| {
         cluster.running().into_iter().find(|id| *id != leader).unwrap()
-    })
+    }))
     .await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn diverged_leader_stops_and_the_others_continue() {
-    diverged_node_stops(|leader, _| leader).await;
+    Box::pin(diverged_node_stops(|leader, _| leader)).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -53,7 +53,8 @@ impl Decision<'_> {
                 return Err(too_many("changes", changes.len(), ALERT_CHANGES_MAX));
             }
             DeliveryStep::Record { seen, at, changes } if *seen == before.recorded => {
-                if self.change_alerts(owner, *at, changes) {
+                let has_changed = self.change_alerts(owner, *at, changes);
+                if has_changed {
                     delivery.recorded = self.context.revision;
                 }
             }

@@ -4,13 +4,11 @@
 //! owner of the tenant finds them too.
 
 use super::causes::{Causes, HiddenCase, LOST_HOSTS, Place, update_key};
-use crate::fleet::{FleetView, cut};
+use super::hosts::reported_id;
+use crate::fleet::FleetView;
 use model::{
     Component, Contact, Host, HostRunState, Job, JobKey, ObjectKind, ObjectSpec, Phase, Timestamp,
 };
-use super::hosts::reported_id;
-use crate::fleet::FleetView;
-use model::{Component, Contact, Host, Job, JobKey, Phase, Timestamp};
 
 impl<'a> FleetView<'a> {
     pub(super) fn add_cases_out_of_contact(self, causes: &mut Causes) {
