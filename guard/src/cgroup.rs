@@ -6,6 +6,7 @@
 
 mod abandoned;
 mod counters;
+mod enclosing;
 mod measured;
 
 use std::collections::BTreeMap;
@@ -60,15 +61,18 @@ pub enum CgroupVersion {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cgroups {
     roots: BTreeMap<Controller, (CgroupVersion, PathBuf)>,
+    /// This process's own group in each hierarchy.
+    homes: BTreeMap<Controller, PathBuf>,
 }
 
 impl Cgroups {
     /// Reads this host's mounts.
     pub fn detect() -> Self {
         let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
-        Self::from_mounts(&mounts, |root| {
+        let found = Self::from_mounts(&mounts, |root| {
             fs::read_to_string(root.join("cgroup.controllers")).unwrap_or_default()
-        })
+        });
+        found.with_homes(&fs::read_to_string("/proc/self/cgroup").unwrap_or_default())
     }
 
     /// Parses the text of `/proc/self/mounts`. `offered` reads `cgroup.controllers` of a unified
@@ -99,7 +103,7 @@ impl Cgroups {
                 }
             }
         }
-        Self { roots }
+        Self { roots, homes: BTreeMap::new() }
     }
 
     /// The version that offers a controller, if any.
@@ -172,23 +176,20 @@ impl Cgroups {
 
     /// Path of `cgroup.procs` of this process's own group, in a controller's hierarchy.
     fn home(&self, controller: Controller) -> Option<PathBuf> {
-        let (version, root) = self.roots.get(&controller)?;
-        let own = fs::read_to_string("/proc/self/cgroup").ok()?;
-        let path = own_path(&own, (*version == CgroupVersion::V1).then(|| controller.name()))?;
-        Some(root.join(path.trim_start_matches('/')).join("cgroup.procs"))
+        Some(self.homes.get(&controller)?.join("cgroup.procs"))
     }
 
     /// Kills the processes in a job's group and removes it. Does nothing if there is none.
     pub fn remove(&self, parent: &str, name: &str) {
-        let dirs = self.roots.values().map(|(_, root)| root.join(parent).join(name)).collect();
+        let dirs = self.bases().map(|base| base.join(parent).join(name)).collect();
         JobCgroup { dirs, ..JobCgroup::default() }.remove();
     }
 
     /// Removes the empty groups below `parent` that killed processes left, except those with a name
     /// in use.
     pub fn remove_unused(&self, parent: &str, is_used: impl Fn(&str) -> bool) {
-        for (_, root) in self.roots.values() {
-            for group in fs::read_dir(root.join(parent)).into_iter().flatten().flatten() {
+        for base in self.bases() {
+            for group in fs::read_dir(base.join(parent)).into_iter().flatten().flatten() {
                 let is_group = group.file_type().is_ok_and(|kind| kind.is_dir());
                 if is_group && !is_used(&group.file_name().to_string_lossy()) {
                     remove_dirs(&group.path());
@@ -366,26 +367,13 @@ fn count(text: &str, prefix: &str) -> u64 {
     text.lines().find_map(|line| line.strip_prefix(prefix)?.trim().parse().ok()).unwrap_or(0)
 }
 
-/// Parses a group's path from `/proc/self/cgroup`: of a version 1 controller, or of the unified
-/// hierarchy if `controller` is `None`.
-fn own_path<'a>(text: &'a str, controller: Option<&str>) -> Option<&'a str> {
-    text.lines().find_map(|line| {
-        let mut fields = line.splitn(3, ':').skip(1);
-        let names = fields.next()?;
-        let here = match controller {
-            None => names.is_empty(),
-            Some(controller) => names.split(',').any(|name| name == controller),
-        };
-        if here { fields.next() } else { None }
-    })
-}
-
 fn pids(text: &str) -> Vec<i32> {
     text.lines().filter_map(|line| line.trim().parse().ok()).filter(|pid| *pid > 0).collect()
 }
 
 #[cfg(test)]
 mod tests {
+    use super::enclosing::own_path;
     use super::*;
 
     const HYBRID: &str = "\

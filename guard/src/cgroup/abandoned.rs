@@ -17,8 +17,8 @@ impl Cgroups {
         };
         let is_named =
             |dir: &PathBuf| dir.file_name().and_then(|name| name.to_str()).is_some_and(&is_parent);
-        for (_, root) in self.roots.values() {
-            for parent in groups_in(root).into_iter().filter(is_named) {
+        for base in self.bases() {
+            for parent in groups_in(base).into_iter().filter(is_named) {
                 groups_in(&parent).into_iter().filter(is_old).for_each(|dir| remove_dirs(&dir));
             }
         }

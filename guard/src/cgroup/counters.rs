@@ -1,15 +1,15 @@
 //! Reads what the processes of a job's control group use, and whether the kernel has killed any.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use super::{CgroupVersion, Cgroups, Controller, JobCgroup, count};
 
-/// The places of a job's counters. The job need not have a group there.
+/// The places of a job's counters, with limits and without. The job need not have a group in either.
 #[derive(Clone, Debug)]
 pub struct JobCounters {
-    cpu: Option<(CgroupVersion, PathBuf)>,
-    memory: Option<(CgroupVersion, PathBuf)>,
+    cpu: Option<(CgroupVersion, [PathBuf; 2])>,
+    memory: Option<(CgroupVersion, [PathBuf; 2])>,
 }
 
 impl Cgroups {
@@ -17,7 +17,8 @@ impl Cgroups {
     pub fn counters(&self, parent: &str, name: &str) -> JobCounters {
         let of = |controller: Controller| {
             let (version, root) = self.roots.get(&controller)?;
-            Some((*version, root.join(parent).join(name)))
+            let bases = [root, self.counting_base(controller)?];
+            Some((*version, bases.map(|base| base.join(parent).join(name))))
         };
         JobCounters { cpu: of(Controller::CpuAccounting), memory: of(Controller::Memory) }
     }
@@ -72,8 +73,8 @@ impl JobCgroup {
     }
 }
 
-fn read(dir: &Path, file: &str) -> Option<String> {
-    fs::read_to_string(dir.join(file)).ok()
+fn read(dirs: &[PathBuf], file: &str) -> Option<String> {
+    dirs.iter().find_map(|dir| fs::read_to_string(dir.join(file)).ok())
 }
 
 #[cfg(test)]

@@ -28,7 +28,13 @@ impl Cgroups {
     fn measure(&self, parent: &str, name: &str, group: &mut JobCgroup) {
         for controller in [Controller::Memory, Controller::CpuAccounting] {
             let Some((version, root)) = self.roots.get(&controller) else { continue };
-            let above = root.join(parent);
+            // A group that has the job's limits counts too.
+            let has_limits = group.dirs.contains(&root.join(parent).join(name));
+            if !has_limits && self.would_lift_limit(controller) {
+                continue;
+            }
+            let base = self.counting_base(controller).filter(|_| !has_limits);
+            let above = base.unwrap_or(root).join(parent);
             let Ok(dir) = make(controller, *version, &above, name) else {
                 if !group.dirs.contains(&above.join(name)) {
                     remove_dirs(&above.join(name));
@@ -87,6 +93,26 @@ mod tests {
         let (group, _) = group_of(&mounts, &limits);
         assert_eq!(group.procs_files(), [procs("memory")]);
         assert_eq!(group.measured_files(), [procs("cpuacct")]);
+    }
+
+    #[test]
+    fn counting_lifts_no_limit_of_the_agent() {
+        let root = tempfile::tempdir().unwrap();
+        let unit = root.path().join("system.slice/agent.service");
+        fs::create_dir_all(&unit).unwrap();
+        let counted = |kind: &str, own: &str| {
+            let mounts = format!("{kind} {} {kind} rw,memory 0 0\n", root.path().display());
+            let cgroups = Cgroups::from_mounts(&mounts, |_| "memory".to_owned())
+                .with_homes(&format!("{own}:/system.slice/agent.service\n"));
+            let mut group = JobCgroup::default();
+            cgroups.measure("muster", "job", &mut group);
+            group.measured
+        };
+        assert_eq!(counted("cgroup", "4:memory"), [unit.join("muster/job")]);
+        fs::write(unit.join("memory.max"), "max\n").unwrap();
+        assert_eq!(counted("cgroup2", "0:"), [root.path().join("muster/job")]);
+        fs::write(root.path().join("system.slice/cpu.max"), "50000 100000\n").unwrap();
+        assert_eq!(counted("cgroup2", "0:"), Vec::<PathBuf>::new());
     }
 
     #[test]
