@@ -5,6 +5,8 @@ export type Input<T> = T extends number ? number | string
   : { [Field in keyof T]?: Input<T[Field]> | null };
 
 export type Methods = {
+  "Alerts/List": { request: ListAlertsRequest; response: ListAlertsResponse };
+  "Alerts/Silence": { request: SilenceRequest; response: Outcome };
   "Apply/Apply": { request: ApplyRequest; response: ApplyResponse };
   "Apply/ApplyManifests": { request: ApplyManifestsRequest; response: ApplyResponse };
   "Artifacts/BeginUpload": { request: BeginUploadRequest; response: Upload };
@@ -73,10 +75,12 @@ export type Methods = {
   "Jobs/Get": { request: GetRequest; response: Job };
   "Jobs/List": { request: ListJobsRequest; response: ListJobsResponse };
   "Jobs/Retry": { request: RetryJobRequest; response: Outcome };
+  "Logs/ListLastLines": { request: ListLastLinesRequest; response: LastLinesList };
   "Logs/Read": { request: ReadLogsRequest; stream: LogsChunk };
   "Logs/ReadFailures": { request: ReadFailuresRequest; response: ReleaseFailures };
   "Logs/ReadLines": { request: ReadLinesRequest; stream: LogLines };
   "Nodes/List": { request: ListRequest; response: ListNodesResponse };
+  "Notifiers/Test": { request: TestNotifierRequest; response: TestNotifierResponse };
   "Objects/Delete": { request: DeleteRequest; response: Outcome };
   "Objects/Get": { request: GetRequest; response: Object };
   "Objects/List": { request: ListObjectsRequest; response: ListObjectsResponse };
@@ -118,6 +122,7 @@ export type Methods = {
   "Tokens/Create": { request: CreateTokenRequest; response: CreateTokenResponse };
   "Tokens/List": { request: ListRequest; response: ListTokensResponse };
   "Tokens/Revoke": { request: DeleteRequest; response: Outcome };
+  "Usage/GetHistory": { request: UsageHistoryRequest; response: UsageHistory };
   "Validations/Download": { request: DownloadArtifactRequest; stream: DownloadChunk };
   "Validations/Next": { request: NextValidationRequest; response: ValidationTask };
   "Validations/Report": { request: ReportRunRequest; response: Run };
@@ -136,6 +141,27 @@ export type AgentToken = {
   approval: boolean;
   cluster_per_host: boolean;
 };
+
+export type Alert = {
+  key: string;
+  state?: AlertState;
+  problem?: Problem;
+  resolved_at?: string;
+  silenced_cases: number;
+  silenced_by: string[];
+  deliveries: AlertDelivery[];
+  note: string;
+};
+
+export type AlertDelivery = {
+  notifier: string;
+  state?: AlertState;
+  delivered: boolean;
+  announced_at?: string;
+  cases: number;
+};
+
+export type AlertState = "firing" | "pending" | "silenced" | "resolved";
 
 export type ApiToken = {
   name: string;
@@ -668,6 +694,13 @@ export type DeploymentSpec = {
 
 export type DeploymentState = "UNKNOWN" | "RUNNING" | "DOWN" | "INTERNAL_ERROR" | "DEPLOYING" | "UPDATING" | "TERMINATING" | "ERROR" | "NO_TARGET_CLUSTERS" | "STOPPED";
 
+export type DiskUsage = {
+  used_kib: number;
+  available_kib: number;
+  percent: number;
+  inodes_percent?: number;
+};
+
 export type Distribution = {
   version: string;
   digest: string;
@@ -863,6 +896,7 @@ export type FleetRow = {
   version?: string;
   ready?: number;
   total?: number;
+  usage?: UsageFigures;
 };
 
 export type FleetSummary = {
@@ -1167,6 +1201,38 @@ export type LabelKey = {
 
 export type LabelSelector = { [key: string]: string };
 
+export type LastLines = {
+  job: string;
+  host: string;
+  time?: string;
+  reason: string;
+  text: string;
+  version: string;
+  package: string;
+  generation: number;
+  spec_revision: number;
+  lines: LogLine[];
+};
+
+export type LastLinesList = {
+  failures: LastLines[];
+  has_more: boolean;
+  unanswered_nodes: number[];
+};
+
+export type ListAlertsRequest = {
+  tenant: string;
+  notifier: string;
+  states: AlertState[];
+};
+
+export type ListAlertsResponse = {
+  alerts: Alert[];
+  total: number;
+  notifiers: NotifierHealth[];
+  revision: number;
+};
+
 export type ListCatalogRequest = {
   tenant: string;
   all: boolean;
@@ -1241,6 +1307,8 @@ export type ListFleetRequest = {
   host?: string;
   problem: string;
   wave?: number;
+  with_usage: boolean;
+  ask_host: boolean;
 };
 
 export type ListFleetResponse = {
@@ -1248,6 +1316,8 @@ export type ListFleetResponse = {
   total: number;
   counts: { [key: string]: number };
   revision: number;
+  silent_nodes: number[];
+  with_usage: boolean;
 };
 
 export type ListHostsResponse = {
@@ -1278,6 +1348,16 @@ export type ListJobsResponse = {
   jobs: Job[];
   next_page_token: string;
   revision: number;
+};
+
+export type ListLastLinesRequest = {
+  tenant: string;
+  jobs: string;
+  host: string;
+  package: string;
+  newest_spec: boolean;
+  production: boolean;
+  limit: number;
 };
 
 export type ListNodesResponse = {
@@ -1413,6 +1493,18 @@ export type LogLines = {
   skipped: number;
 };
 
+export type LogSinkSpec = {
+  type?: LogSinkType;
+  address: string;
+  credentials?: string;
+  ca: string;
+  selector: { [key: string]: string };
+  metered: boolean;
+  deployments: string[];
+};
+
+export type LogSinkType = "otlp" | "syslog";
+
 export type LogStream = "stdout" | "stderr" | "both";
 
 export type LogsChunk = {
@@ -1532,6 +1624,26 @@ export type NodeStatus = {
 export type NodeToken = {
 };
 
+export type NotifierHealth = {
+  name: string;
+  last_success_at?: string;
+  error: string;
+  failing_since?: string;
+  undelivered: number;
+  firing: number;
+};
+
+export type NotifierSpec = {
+  type?: NotifierType;
+  secret?: string;
+  to: string[];
+  selector: { [key: string]: string };
+  health: Health[];
+  for_ms?: number;
+};
+
+export type NotifierType = "webhook" | "slack" | "teams" | "alertmanager" | "mail";
+
 export type NpmPackage = {
   name: string;
   versions: number;
@@ -1547,6 +1659,7 @@ export type Object = {
   operation?: OperationStatus;
   upcoming: string[];
   inherited: { [key: string]: InheritedLabel };
+  silence_state?: SilenceState;
 };
 
 export type ObjectDraft = {
@@ -1571,6 +1684,9 @@ export type ObjectSpec = {
   site?: SiteSpec;
   window?: WindowSpec;
   operation?: OperationSpec;
+  notifier?: NotifierSpec;
+  silence?: SilenceSpec;
+  log_sink?: LogSinkSpec;
 };
 
 export type OnDisconnect = "keep_running" | "stop" | "replace";
@@ -2257,6 +2373,31 @@ export type SignInToken = {
   parent?: string;
 };
 
+export type SilenceRequest = {
+  tenant: string;
+  name: string;
+  spec?: SilenceSpec;
+  duration: string;
+  validate_only: boolean;
+  request_id: string;
+};
+
+export type SilenceSpec = {
+  region?: string;
+  site?: string;
+  cluster?: string;
+  host?: string;
+  deployment?: string;
+  selector: { [key: string]: string };
+  alert: string;
+  all: boolean;
+  until: string;
+  window?: string;
+  reason: string;
+};
+
+export type SilenceState = "active" | "waiting" | "expired";
+
 export type SiteSpec = {
   region?: string;
   address: string;
@@ -2461,6 +2602,15 @@ export type TestCounts = {
   removed: number;
 };
 
+export type TestNotifierRequest = {
+  resource: string;
+};
+
+export type TestNotifierResponse = {
+  message_id: string;
+  node_id: number;
+};
+
 export type Token = {
   meta: Meta;
   kind: TokenKind;
@@ -2523,6 +2673,64 @@ export type UploadVolumeRequest = {
   host: string;
   replace: boolean;
   data: string;
+};
+
+export type UsageFigures = {
+  time?: string;
+  cpu_millicores?: number;
+  cpu_capacity_millicores?: number;
+  memory_bytes?: number;
+  memory_capacity_bytes?: number;
+  disk?: DiskUsage;
+  recent_cpu_millicores: number[];
+  recent_memory_mib: number[];
+  is_stale: boolean;
+  unknown_parts: number;
+};
+
+export type UsageHistory = {
+  start?: string;
+  end?: string;
+  step_ms: number;
+  series: UsageSeries[];
+  marks: UsageMark[];
+  notes: string[];
+  copies: number;
+  copies_total: number;
+  is_metered: boolean;
+};
+
+export type UsageHistoryRequest = {
+  resource: string;
+  since_ms: number;
+  points: number;
+  with_jobs: boolean;
+};
+
+export type UsageMark = {
+  kind?: UsageMarkKind;
+  time?: string;
+  end?: string;
+  job: string;
+  host: string;
+  count: number;
+};
+
+export type UsageMarkKind = "outage" | "boot" | "restart" | "oom_kill" | "update";
+
+export type UsageMetric = "cpu" | "memory" | "disk" | "root_disk";
+
+export type UsagePoint = {
+  time?: string;
+  mean: number;
+  peak: number;
+};
+
+export type UsageSeries = {
+  job: string;
+  metric?: UsageMetric;
+  points: UsagePoint[];
+  capacity?: number;
 };
 
 export type UseVolumeRequest = {
