@@ -1,4 +1,4 @@
-//! What agents and control nodes have to agree on in a summary of usage.
+//! The rules for summaries of usage that agents and control nodes share.
 
 use model::JobKey;
 

@@ -46,7 +46,7 @@ pub struct NodeContext<L: Ledger> {
     pub folders: Arc<Folders>,
     /// All settings.
     pub config: Arc<Config>,
-    /// What hosts told this node, for the time when they are away.
+    /// The last reports of hosts to this node, for the time when they are away.
     pub last_seen: crate::LastSeen,
     /// gRPC channels to the other control nodes.
     pub peers: Peers,

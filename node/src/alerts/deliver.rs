@@ -12,8 +12,8 @@ use super::{
 use crate::NodeContext;
 use consensus::Ledger;
 use model::{
-    AlertCommand, AlertNotice, Delivery, DeliveryStep, Name, Notifier, NotifierType, ObjectKind,
-    ObjectSpec, Revision, State, Timestamp, Uid,
+    AlertCommand, AlertHealth, AlertNotice, Delivery, DeliveryStep, Name, Notifier, NotifierType,
+    ObjectKind, ObjectSpec, Revision, State, Timestamp, Uid,
 };
 use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};
@@ -25,6 +25,8 @@ const LOOK_MS: u64 = 1_000;
 const RETRY_MS: u64 = 5_000;
 /// Alertmanager gets the firing alerts at least this often, in ms.
 const REPEAT_MS: u64 = 60_000;
+/// Begins the text of a failure that a check found. By it any later owner knows that a check may end the failure.
+const WRONG_SETUP: &str = "its setup is wrong: ";
 
 /// The task of one notifier.
 pub(super) struct Courier<L: Ledger> {
@@ -35,7 +37,7 @@ pub(super) struct Courier<L: Ledger> {
     pub(super) uid: Uid,
 }
 
-/// What a courier remembers. A new owner begins without it, and so tries at once.
+/// The memory of a courier. A new owner begins without it, and so tries at once.
 #[derive(Default)]
 pub(super) struct Attempts {
     /// Failed ones since the last success.
@@ -47,6 +49,8 @@ pub(super) struct Attempts {
     /// Why that message did not reach all recipients.
     shortfall: Option<String>,
     repeated_at: Option<Instant>,
+    /// The setup that was checked last, and the text of the failure that the log had then.
+    checked: Option<(Setup, Option<String>)>,
 }
 
 /// The revisions of a notifier and of its secret.
@@ -87,6 +91,7 @@ impl<L: Ledger> Courier<L> {
     /// Commits or sends once, if that is due. Returns whether it did.
     pub(super) async fn step(&self, attempts: &mut Attempts) -> Result<bool, Status> {
         if self.next(attempts).is_none() {
+            Box::pin(self.check(attempts)).await?;
             return Ok(false);
         }
         // A node that is cut off must not repeat what the next owner has resolved since.
@@ -97,6 +102,52 @@ impl<L: Ledger> Courier<L> {
             None => return Ok(false),
         }
         Ok(true)
+    }
+
+    /// Records a wrong setup before any alert needs the notifier, and ends that failure after the repair.
+    async fn check(&self, attempts: &mut Attempts) -> Result<(), Status> {
+        let Some((notifier, setup, known)) = self.idle_notifier() else { return Ok(()) };
+        let seen = Some((setup, known.clone()));
+        // The failure of a real message ends only with a message.
+        let is_of_message = known.as_ref().is_some_and(|text| !text.starts_with(WRONG_SETUP));
+        if attempts.checked == seen || is_of_message {
+            return Ok(());
+        }
+        let result = self.sender.check(&self.tenant, &notifier).await;
+        let found = result.err().map(|error| format!("{WRONG_SETUP}{error}"));
+        let step = match (found, known) {
+            // The log cuts off a long text.
+            (Some(text), known)
+                if known.as_ref().is_none_or(|known| !text.starts_with(known.as_str())) =>
+            {
+                DeliveryStep::Fail { batch: None, text }
+            }
+            (None, Some(_)) => DeliveryStep::Succeed { batch: None },
+            _ => {
+                attempts.checked = seen;
+                return Ok(());
+            }
+        };
+        attempts.checked = None;
+        self.commit(step).await
+    }
+
+    /// The notifier with the text of its failure, unless it is sending or the state already shows that it lacks its secret.
+    fn idle_notifier(&self) -> Option<(Notifier, Setup, Option<String>)> {
+        let (state, _) = self.context.fork();
+        let object =
+            |kind, name: &Name| state.objects.get(&(self.tenant.clone(), kind, name.clone()));
+        let row = object(ObjectKind::Notifier, &self.notifier)?;
+        let ObjectSpec::Notifier(notifier) = &row.spec else { return None };
+        let delivery = state.delivery(&self.tenant, &self.notifier);
+        let is_idle = row.meta.uid == self.uid
+            && is_owner(&state, self.context.node_id, &self.tenant)
+            && delivery.is_none_or(|delivery| delivery.batch.is_none())
+            && state.notifier_problem(&self.tenant, notifier).is_none();
+        let secret = notifier.secret.as_ref().and_then(|name| object(ObjectKind::Secret, name));
+        let setup = (row.meta.revision, secret.map(|secret| secret.meta.revision));
+        let failure = delivery.and_then(failure_of).map(|(text, _)| text);
+        is_idle.then(|| (notifier.clone(), setup, failure))
     }
 
     fn next(&self, attempts: &Attempts) -> Option<Next> {
@@ -212,6 +263,20 @@ fn retry_pause(failures: u32, longest_ms: u64, error: &SendError) -> Duration {
     backoff.max(error.retry_after.unwrap_or_default())
 }
 
+/// The command for the last lines of jobs that have exited, or of a failed update; otherwise an empty text.
+pub(super) fn logs_command(notice: &AlertNotice) -> String {
+    let content = &notice.content;
+    let has_exited = matches!(content.reason.as_str(), "CRASHED" | "OOM" | "EXITED_UNREADY");
+    let is_failed_update = notice.cause.starts_with("update/")
+        && content.reason.is_empty()
+        && content.health == AlertHealth::Failing;
+    if (has_exited || is_failed_update) && !content.deployment.is_empty() {
+        format!("muster logs {} --previous", content.deployment)
+    } else {
+        String::new()
+    }
+}
+
 fn alert_of(notice: &AlertNotice) -> message::Alert {
     let content = &notice.content;
     message::Alert {
@@ -223,6 +288,7 @@ fn alert_of(notice: &AlertNotice) -> message::Alert {
         clusters: content.clusters,
         shared_labels: content.shared.iter().map(|(label, _)| label.clone()).collect(),
         examples: content.examples.iter().map(|example| example.name.clone()).collect(),
+        logs_command: logs_command(notice),
         // It stays the same for all notices of an alert, by which receivers match them.
         began_at: notice.fired_at,
         ended_at: notice.resolved_at,

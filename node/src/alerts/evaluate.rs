@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     config::AlertsConfig,
-    fleet::{Case, Causes, FleetView, notifier_key},
+    fleet::{Case, Causes, FleetView, Place, notifier_key},
 };
 use api::{convert::alert::content_of, v1};
 use model::{
@@ -17,11 +17,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// An evaluation stands for at most two intervals and this time, in ms. Nobody has watched a longer gap.
 const SLACK_MS: u64 = 5_000;
+const UNCOVERED: &str = "The problem goes on in cases that this notifier does not cover.";
 
 /// The cases of a tenant with their silences, which are the same for all its notifiers.
 pub(super) struct Survey<'a> {
     view: FleetView<'a>,
     causes: &'a Causes,
+    silences: Silences<'a>,
     pub(super) cases: BTreeMap<&'a str, Vec<(&'a Case, Option<Silenced<'a>>)>>,
 }
 
@@ -32,7 +34,13 @@ impl<'a> Survey<'a> {
             let judged = cases.iter().map(|case| (case, silences.of(key, &case.place)));
             (key.as_str(), judged.collect())
         });
-        Self { view, causes, cases: cases.collect() }
+        let cases = cases.collect();
+        Self { view, causes, silences, cases }
+    }
+
+    /// The silence of a hidden case.
+    pub(super) fn silence_of(&self, key: &str, place: &Place) -> Option<Silenced<'a>> {
+        self.silences.of(key, place)
     }
 
     /// The cases of a cause that a notifier selects. Its own failure is for the other notifiers.
@@ -51,11 +59,17 @@ impl<'a> Survey<'a> {
                     Some(silenced) => seen.silenced.push((case, silenced.since)),
                     None => seen.visible.push(case),
                 }
+            } else {
+                seen.uncovered.push(case.name.as_str());
             }
         }
-        let hidden = self.causes.hidden(key);
-        seen.hidden
-            .extend(hidden.filter(|case| self.view.is_selected(&case.place, &notifier.selector)));
+        for case in self.causes.hidden(key) {
+            if self.view.is_selected(&case.place, &notifier.selector) {
+                seen.hidden.push(case);
+            } else {
+                seen.uncovered.push(case.name.as_str());
+            }
+        }
         seen
     }
 }
@@ -131,9 +145,7 @@ fn changes(
                 news.push((key, seen.visible, pause_ms));
             }
             Some(Step::Resolve) => {
-                let change =
-                    watch.missed_text().map_or(AlertChange::Resolve, AlertChange::ResolveWith);
-                changes.push((key, change));
+                changes.push((key, resolution(row, &seen, watch)));
             }
             Some(Step::Forget) => changes.push((key, AlertChange::Forget)),
             None if is_spare => changes.push((key, AlertChange::Forget)),
@@ -155,6 +167,14 @@ fn changes(
         changes.extend(announce(found, &cases, pause_ms).map(|change| (key, change)));
     }
     changes
+}
+
+fn resolution(row: Option<&Alert>, seen: &Sighting<'_>, watch: &Watch) -> AlertChange {
+    // A new owner cannot tell whether the cases that the row does not name are among the uncovered ones.
+    let has_unnamed = row.is_some_and(|row| row.count as usize > row.last.content.examples.len());
+    let uncovered = (has_unnamed && !seen.uncovered.is_empty()).then(|| UNCOVERED.to_owned());
+    let parts: Vec<String> = uncovered.into_iter().chain(watch.missed_text()).collect();
+    if parts.is_empty() { AlertChange::Resolve } else { AlertChange::ResolveWith(parts.join(" ")) }
 }
 
 fn announce(problem: v1::Problem, cases: &[&Case], pause_ms: u64) -> Option<AlertChange> {

@@ -11,7 +11,10 @@ use api::{
     v1::{self, AlertState},
 };
 use model::{Alert, AlertHealth, AlertKey, Key, Name, Notifier, ObjectKind, Rejection};
-use std::{cmp::Reverse, collections::BTreeSet};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
 const LISTED_MAX: usize = 500;
 const SILENCERS_MAX: usize = 10;
@@ -58,7 +61,8 @@ pub(crate) fn list(
     let wanted: Vec<_> = present.iter().map(|(key, cases)| (*key, &cases[..])).collect();
     let mut problems = view.describe(&wanted);
     for alert in &mut alerts {
-        alert.problem = problems.remove(&alert.key).or(alert.problem.take());
+        let present = problems.remove(&alert.key);
+        set_problem(alert, present);
     }
     Ok(v1::ListAlertsResponse {
         alerts,
@@ -66,6 +70,22 @@ pub(crate) fn list(
         notifiers: notifiers.iter().map(|(name, _)| health_of(view, name)).collect(),
         revision: state.globals.revision.0,
     })
+}
+
+/// Prefers the present problem to the announced one. Its begin moves when a site returns, but that of the alert stays.
+fn set_problem(alert: &mut v1::Alert, present: Option<v1::Problem>) {
+    let is_announced = alert
+        .deliveries
+        .iter()
+        .any(|own| own.announced_at.is_some() && own.state() != AlertState::Resolved);
+    let announced = alert.problem.take();
+    let began = announced.as_ref().filter(|_| is_announced).and_then(|problem| problem.since);
+    alert.problem = present.or(announced).map(|problem| v1::Problem {
+        since: problem.since.into_iter().chain(began).min_by_key(|time| time.seconds),
+        // The problem of a whole deployment is one case.
+        cases: problem.cases.max(problem.clusters).max(1),
+        ..problem
+    });
 }
 
 /// An alert with its health. Its problem is the one that was announced last.
@@ -77,27 +97,35 @@ fn alert(
 ) -> Option<(AlertHealth, v1::Alert)> {
     let cases = survey.cases.get(key).map(Vec::as_slice).unwrap_or_default();
     let (mut deliveries, mut rows) = (Vec::<v1::AlertDelivery>::new(), Vec::<&Alert>::new());
-    let mut is_hidden = false;
+    let (mut is_hidden, mut silenced_hidden) = (false, BTreeMap::new());
     for &(name, notifier) in notifiers {
         let (tenant, cause) = (view.tenant.clone(), key.to_owned());
         let row = view.state.alerts.get(&AlertKey { tenant, notifier: name.clone(), cause });
         let seen = survey.sighting(key, (name, notifier));
-        is_hidden |= row.is_some_and(|row| {
-            row.is_firing() && seen.hidden.iter().any(|case| may_be_hidden_in(row, case))
-        });
-        deliveries.extend(delivery(name, row, &seen));
+        let hidden: Vec<_> = seen
+            .hidden
+            .iter()
+            .filter(|case| row.is_some_and(|row| row.is_firing() && may_be_hidden_in(row, case)))
+            .map(|case| (case.name.clone(), survey.silence_of(key, &case.place)))
+            .collect();
+        is_hidden |= !hidden.is_empty();
+        let is_silent = !seen.silenced.is_empty()
+            || (!hidden.is_empty() && hidden.iter().all(|(_, silenced)| silenced.is_some()));
+        silenced_hidden.extend(hidden.into_iter().filter_map(|(case, by)| Some((case, by?))));
+        deliveries.extend(delivery(name, row, &seen, is_silent));
         rows.extend(row);
     }
     let newest = rows.into_iter().max_by_key(|row| (row.is_firing(), row.last.sequence));
-    let silenced: Vec<_> = cases.iter().filter_map(|(_, silenced)| *silenced).collect();
+    let mut silenced: Vec<_> = cases.iter().filter_map(|(_, silenced)| *silenced).collect();
     let state = match deliveries.iter().map(v1::AlertDelivery::state).min() {
         Some(AlertState::Resolved) | None if cases.is_empty() => AlertState::Resolved,
         Some(AlertState::Resolved) | None if silenced.len() == cases.len() => AlertState::Silenced,
         Some(AlertState::Resolved) | None => AlertState::Firing,
         Some(state) => state,
     };
+    silenced.extend(silenced_hidden.into_values());
     let note = match state {
-        AlertState::Firing if cases.is_empty() && is_hidden => HIDDEN,
+        AlertState::Firing | AlertState::Silenced if cases.is_empty() && is_hidden => HIDDEN,
         AlertState::Firing if cases.is_empty() => CLEARING,
         _ => "",
     };
@@ -107,7 +135,10 @@ fn alert(
     let alert = v1::Alert {
         key: key.to_owned(),
         state: state.into(),
-        problem: newest.map(|row| problem_of(&row.last.content)),
+        problem: newest.map(|row| v1::Problem {
+            since: time_to_proto(row.last.content.since.min(row.last.fired_at)),
+            ..problem_of(&row.last.content)
+        }),
         resolved_at: resolved_at.and_then(time_to_proto),
         silenced_cases: small(silenced.len()),
         silenced_by: silencers.map(|(kind, name)| format!("{}/{name}", kind.plural())).collect(),
@@ -122,9 +153,10 @@ fn delivery(
     notifier: &Name,
     row: Option<&Alert>,
     seen: &Sighting<'_>,
+    is_silent: bool,
 ) -> Option<v1::AlertDelivery> {
     let state = match row {
-        _ if seen.visible.is_empty() && !seen.silenced.is_empty() => AlertState::Silenced,
+        _ if seen.visible.is_empty() && is_silent => AlertState::Silenced,
         Some(row) if row.is_firing() => AlertState::Firing,
         _ if !seen.visible.is_empty() => AlertState::Pending,
         Some(_) => AlertState::Resolved,
@@ -145,7 +177,9 @@ fn delivery(
 fn health_of(view: FleetView<'_>, name: &Name) -> v1::NotifierHealth {
     let alerts = || view.state.alerts_of(view.tenant, name);
     let (error, since) = view.failure_of_notifier(name).unzip();
-    let succeeded_at = view.state.delivery(view.tenant, name).and_then(|row| row.succeeded_at);
+    // The repair of a setup counts as a success in the log, also before the first alert.
+    let delivery = view.state.delivery(view.tenant, name).filter(|row| row.recorded.0 > 0);
+    let succeeded_at = delivery.and_then(|row| row.succeeded_at);
     v1::NotifierHealth {
         name: name.to_string(),
         last_success_at: succeeded_at.and_then(time_to_proto),

@@ -1,4 +1,4 @@
-//! What a notifier sends, before it gets the format of its receiver.
+//! The message of a notifier, before it gets the format of its receiver.
 
 use model::{AlertHealth, Name, Timestamp};
 use sha2::{Digest, Sha256};
@@ -38,6 +38,8 @@ pub struct Alert {
     pub shared_labels: Vec<String>,
     /// Names of some cases.
     pub examples: Vec<String>,
+    /// The command that shows the last lines of its failed jobs, or an empty text.
+    pub logs_command: String,
     /// When it began.
     pub began_at: Timestamp,
     /// When it was resolved; `None` while it fires.

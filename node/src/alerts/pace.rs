@@ -36,9 +36,11 @@ pub(super) struct Sighting<'a> {
     pub(super) hidden: Vec<&'a HiddenCase>,
     /// Those that are failing, if the notifier does not take that health. They have got worse instead of ending.
     pub(super) worse: Vec<&'a Case>,
+    /// The names of the other cases, hidden ones included. A change of labels, health or notifier does not end a case.
+    pub(super) uncovered: Vec<&'a str>,
 }
 
-/// What to record about an alert.
+/// The change to record about an alert.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     /// Announce all visible cases, and then pause for this time.
@@ -49,7 +51,7 @@ pub(super) enum Step {
     Forget,
 }
 
-/// What a case means for its alert.
+/// The meaning of a case for its alert.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum Standing {
     /// It has not lasted long enough to matter.
@@ -70,7 +72,7 @@ struct Track {
     clear_ms: u64,
     /// How often it has ended since it was last quiet for long.
     endings: u32,
-    /// Whether it was silenced when it was last seen.
+    /// Whether it was silenced or not covered when it was last seen.
     is_silenced: bool,
 }
 
@@ -208,6 +210,9 @@ impl Watch {
                 (track.clear_ms, track.is_silenced) = (0, true);
             }
         }
+        if let Some(row) = firing {
+            self.hold_uncovered(row, &seen.uncovered);
+        }
         self.tracks.retain(|name, track| {
             if track.clear_ms >= track.end_ms(moment.config) {
                 let was_news =
@@ -222,6 +227,23 @@ impl Watch {
                 track.end_ms(moment.config).saturating_mul(1 + u64::from(track.endings > 0));
             track.clear_ms < kept_ms
         });
+    }
+
+    /// Keeps the cases of an alert from ending when its notifier no longer covers them. A new owner knows only those
+    /// that the row names.
+    fn hold_uncovered(&mut self, row: &Alert, uncovered: &[&str]) {
+        let examples = &row.last.content.examples;
+        for &name in uncovered {
+            // The problem of a whole deployment has no examples.
+            let is_held = examples.is_empty()
+                || examples.iter().any(|example| example.name == name)
+                || self.tracks.get(name).is_some_and(|track| track.standing > Standing::New);
+            if is_held {
+                let track = self.tracks.entry(name.to_owned()).or_default();
+                track.standing = track.standing.max(Standing::Holding);
+                (track.clear_ms, track.is_silenced) = (0, true);
+            }
+        }
     }
 
     /// The pause after an announcement, if one is due.

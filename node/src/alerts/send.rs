@@ -8,12 +8,15 @@ mod mail;
 mod tests;
 
 use super::message::Message;
-use crate::{NodeContext, egress::EgressFilter};
+use crate::{
+    NodeContext,
+    egress::{EgressFilter, Refusal},
+};
 use api::BoxFuture;
 use consensus::Ledger;
 use credentials::Credentials;
 use format::Origin;
-use model::{Notifier, NotifierType};
+use model::{Name, Notifier, NotifierType};
 use std::{sync::Arc, time::Duration};
 
 /// Sends messages. Tests and the simulation have their own.
@@ -26,6 +29,15 @@ pub trait Sender: Send + Sync + 'static {
         notifier: &'a Notifier,
         message: &'a Message,
     ) -> BoxFuture<'a, Result<(), SendError>>;
+
+    /// Finds the errors of a notifier that show without contact with its receiver.
+    fn check<'a>(
+        &'a self,
+        _tenant: &'a Name,
+        _notifier: &'a Notifier,
+    ) -> BoxFuture<'a, Result<(), SendError>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
 }
 
 /// Why a message was not accepted. It has no value of a secret, so viewers may read it.
@@ -34,7 +46,7 @@ pub trait Sender: Send + Sync + 'static {
 pub struct SendError {
     /// The problem, such as `the receiver answered 404 Not Found`.
     pub text: String,
-    /// What to do about it.
+    /// The step that repairs it.
     pub remedy: String,
     /// The pause that the receiver asked for, at most an hour.
     pub retry_after: Option<Duration>,
@@ -46,6 +58,10 @@ impl SendError {
     /// An error without a pause.
     pub fn new(text: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self { text: text.into(), remedy: remedy.into(), retry_after: None, is_partial: false }
+    }
+
+    fn refused(refusal: &Refusal) -> Self {
+        Self::new(format!("the receiver is not called: {refusal}"), Refusal::REMEDY)
     }
 }
 
@@ -71,6 +87,21 @@ impl<L: Ledger> Sender for NetworkSender<L> {
                     "check that the control nodes reach it, or raise their egress.send_timeout_ms",
                 ))
             })
+        })
+    }
+
+    fn check<'a>(
+        &'a self,
+        tenant: &'a Name,
+        notifier: &'a Notifier,
+    ) -> BoxFuture<'a, Result<(), SendError>> {
+        Box::pin(async move {
+            if notifier.kind == NotifierType::Mail {
+                return mail::check(&self.0.config.mail, &notifier.to);
+            }
+            let url = Credentials::read(&self.0, tenant, notifier)?.url;
+            let filter = EgressFilter::for_notifiers(&self.0, tenant);
+            filter.check_literal(&url).await.map_err(|refusal| SendError::refused(&refusal))
         })
     }
 }

@@ -30,7 +30,7 @@ impl<'a> Silences<'a> {
         Self { view, all: all.collect() }
     }
 
-    /// What silences a case of the alert `key`. That of a whole cluster is silent only if all its hosts are.
+    /// The silence of a case of the alert `key`. A case of a whole cluster is silent only if all its hosts are.
     pub(super) fn of(&self, key: &str, place: &Place) -> Option<Silenced<'a>> {
         let hosts = self.view.hosts_at(place);
         if hosts.is_empty() {

@@ -1,5 +1,6 @@
 //! Alerts of a small fleet, from its problems to the rows in the log. Time is a number here.
 
+mod changes;
 mod delivery;
 mod pacing;
 mod silences;

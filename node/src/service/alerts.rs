@@ -10,12 +10,37 @@ use api::{
 use consensus::Ledger;
 use model::{
     Command, Draft, Key, Name, ObjectKind, ObjectSpec, Rejection, Revision, Silence, State,
-    Timestamp,
+    Timestamp, is_below_key,
 };
 use tonic::{Request, Response, Status};
 
 /// Characters of a place in the name of its silence.
 const PLACE_MAX: usize = 40;
+/// The first parts of keys whose second part is a deployment.
+const DEPLOYMENT_KEYS: [&str; 9] = [
+    "jobs",
+    "update",
+    "held",
+    "internal",
+    "migrations",
+    "paused",
+    "restart",
+    "uncertified",
+    "waiting",
+];
+/// The first parts of all other keys.
+const OTHER_KEYS: [&str; 10] = [
+    "lost",
+    "hosts",
+    "approval",
+    "databases",
+    "labels",
+    "logsinks",
+    "notifiers",
+    "operations",
+    "routes",
+    "tasks",
+];
 
 /// The service.
 pub(crate) struct Alerts<L: Ledger>(pub(crate) ResourceApi<L>, pub(crate) Fleet<L>);
@@ -61,6 +86,7 @@ fn command(
     if let Some((field, key)) = missing_place(state, &tenant, &silence) {
         return Err(Rejection { field: format!("spec.{field}"), ..unknown(&key) });
     }
+    check_alert(state, &tenant, &silence.alert)?;
     let is_new = asked.name.is_empty();
     let name = if is_new { format!("{}-{suffix}", subject(&silence)) } else { asked.name.clone() };
     let name =
@@ -89,6 +115,35 @@ fn missing_place(state: &State, tenant: &Name, silence: &Silence) -> Option<(&'s
         .find_map(|(field, key)| Some((field, key.filter(|key| state.row(key).is_none())?)))
 }
 
+/// Rejects a key that no alert can have. An alert of a deleted deployment can be silenced while it is listed.
+fn check_alert(state: &State, tenant: &Name, key: &str) -> Result<(), Rejection> {
+    let mut rows = state.notifiers(tenant).flat_map(|(name, _)| state.alerts_of(tenant, name));
+    let mut parts = key.split('/');
+    let first = parts.next().unwrap_or_default();
+    if key.is_empty()
+        || OTHER_KEYS.contains(&first)
+        || rows.any(|row| is_below_key(&row.last.cause, key))
+    {
+        return Ok(());
+    }
+    let remedy =
+        "write a key from `muster get alerts` or its first parts, such as lost or jobs/shop";
+    if !DEPLOYMENT_KEYS.contains(&first) {
+        return Err(bad_field(
+            "spec.alert",
+            format!("no key of an alert begins with {first:?}"),
+            remedy,
+        ));
+    }
+    let Some(second) = parts.next() else { return Ok(()) };
+    let name = Name::new(second).map_err(|bad| bad_field("spec.alert", bad, remedy))?;
+    let deployment = Key::Deployment(tenant.clone(), name);
+    if state.row(&deployment).is_none() {
+        return Err(Rejection { field: "spec.alert".to_owned(), ..unknown(&deployment) });
+    }
+    Ok(())
+}
+
 /// The first part of a new name, such as `site-ferry`.
 fn subject(silence: &Silence) -> String {
     let names = [
@@ -103,4 +158,22 @@ fn subject(silence: &Silence) -> String {
         Some(format!("{kind}-{name}"))
     });
     named.unwrap_or_else(|| "alerts".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::check_alert;
+    use crate::{fleet::tests::Fleet, testing::name};
+
+    #[test]
+    fn key_needs_a_known_first_part_and_deployment() {
+        let fleet = Fleet::running();
+        let check = |key: &str| check_alert(&fleet.state, &name("acme"), key);
+        for key in ["", "lost", "jobs", "jobs/shop/web", "update/shop", "routes/till/copies"] {
+            assert!(check(key).is_ok(), "{key}");
+        }
+        for key in ["job/shop", "jobs/shopp", "jobs/", "update/till", "/jobs"] {
+            assert_eq!(check(key).unwrap_err().field, "spec.alert", "{key}");
+        }
+    }
 }

@@ -83,6 +83,7 @@ impl<L: Ledger> Notifiers<L> {
             clusters: 0,
             shared_labels: Vec::new(),
             examples: Vec::new(),
+            logs_command: String::new(),
             began_at: now,
             ended_at: None,
             link: String::new(),

@@ -6,7 +6,7 @@
 use super::{SendError, credentials::Credentials};
 use crate::{
     artifacts::aside,
-    egress::{EgressFilter, LookupError, Refusal, host_and_port},
+    egress::{EgressFilter, LookupError, host_and_port},
 };
 use base64::{Engine, prelude::BASE64_STANDARD};
 use model::{NotifierType, Timestamp};
@@ -43,9 +43,7 @@ impl Receiver {
         };
         let (host, port) = host_and_port(&credentials.url).ok_or_else(unknown)?;
         let addresses = filter.lookup(host, port).await.map_err(|error| match error {
-            LookupError::Refused(refusal) => {
-                SendError::new(format!("the receiver is not called: {refusal}"), Refusal::REMEDY)
-            }
+            LookupError::Refused(refusal) => SendError::refused(&refusal),
             LookupError::Failed(_) => unknown(),
         })?;
         // Reading the system's certificates takes too long for the thread that serves everybody.

@@ -33,10 +33,7 @@ pub(super) async fn send(
     message: &Message,
     origin: &Origin,
 ) -> Result<(), SendError> {
-    let (Some((host, port)), Ok(from)) = (config.address(), config.from.parse::<Mailbox>()) else {
-        let remedy = "set mail.relay and mail.from on every control node";
-        return Err(SendError::new("the control node has no mail relay", remedy));
-    };
+    let ((host, port), from) = relay_and_sender(config)?;
     let hello = ClientId::Domain(from.email.domain().to_owned());
     let mail = compose(from, recipients(config, to)?, message, origin)?;
     let (config, host) = (config.clone(), host.to_owned());
@@ -55,6 +52,19 @@ pub(super) async fn send(
         }
         sent => sent.map_err(|error| of_relay(&error)),
     }
+}
+
+/// Checks that there is a relay, and that the settings permit all recipients.
+pub(super) fn check(config: &MailConfig, to: &[String]) -> Result<(), SendError> {
+    relay_and_sender(config)?;
+    recipients(config, to).map(drop)
+}
+
+fn relay_and_sender(config: &MailConfig) -> Result<((&str, u16), Mailbox), SendError> {
+    config.address().zip(config.from.parse::<Mailbox>().ok()).ok_or_else(|| {
+        let remedy = "set mail.relay and mail.from on every control node";
+        SendError::new("the control node has no mail relay", remedy)
+    })
 }
 
 fn recipients(config: &MailConfig, to: &[String]) -> Result<Vec<Mailbox>, SendError> {

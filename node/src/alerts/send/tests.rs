@@ -34,6 +34,7 @@ fn alert(key: &str) -> Alert {
         clusters: 300,
         shared_labels: vec!["till=v2".to_owned()],
         examples: vec!["shop/north/web/0".to_owned()],
+        logs_command: String::new(),
         began_at: Timestamp(1_700_000_000_000),
         ended_at: None,
         link: "#/acme/deployments/shop".to_owned(),
@@ -308,4 +309,21 @@ async fn stored_token_does_not_follow_a_new_url() {
     change(&[first], &[]).await.unwrap();
     change(&[second, ("token", "new")], &[]).await.unwrap();
     change(&[first], &["token"]).await.unwrap();
+}
+
+#[tokio::test]
+async fn check_finds_a_wrong_setup_without_sending() {
+    let receiver = Listener::http("200 OK".to_owned(), "").await;
+    let other = Listener::http("200 OK".to_owned(), "").await;
+    let node = start(Config::default(), &[&receiver.address]).await;
+    let (sender, acme) = (network_sender(&node.context), name("acme"));
+    let (webhook, mail) = (notifier(NotifierType::Webhook), notifier(NotifierType::Mail));
+    assert!(sender.check(&acme, &mail).await.unwrap_err().text.contains("no mail relay"));
+    for (url, is_right) in
+        [("htp://x".to_owned(), false), (other.url(), false), (receiver.url(), true)]
+    {
+        set(&node, &[("url", url.as_str())]).await;
+        assert_eq!(sender.check(&acme, &webhook).await.is_ok(), is_right, "{url}");
+    }
+    assert!(receiver.take().is_empty() && other.take().is_empty());
 }

@@ -17,7 +17,7 @@ use crate::{
 use api::BoxFuture;
 use consensus::{Ledger, MemoryLedger};
 use model::{
-    Caller, Clock, Command, NodeId, Notifier, NotifierType, ObjectKind, ObjectSpec, Revision,
+    Caller, Clock, Command, Name, NodeId, Notifier, NotifierType, ObjectKind, ObjectSpec, Revision,
     State, Timestamp,
 };
 use std::{
@@ -53,6 +53,16 @@ impl Sender for Receiver {
         }
         self.attempts.lock().unwrap().push((Instant::now(), message.clone()));
         Box::pin(std::future::ready(self.error.lock().unwrap().clone().map_or(Ok(()), Err)))
+    }
+
+    fn check<'a>(
+        &'a self,
+        _: &'a Name,
+        notifier: &'a Notifier,
+    ) -> BoxFuture<'a, Result<(), SendError>> {
+        let is_foreign = notifier.to.iter().any(|to| to.ends_with(".org"));
+        let result = if is_foreign { Err(SendError::new("foreign", "correct it")) } else { Ok(()) };
+        Box::pin(std::future::ready(result))
     }
 }
 
@@ -251,4 +261,20 @@ async fn a_restored_control_plane_uses_no_id_again() {
     restored.start();
     minutes(1).await;
     assert_ne!(plane.receiver.take().1[0].id, restored.receiver.take().1[0].id);
+}
+
+#[tokio::test]
+async fn a_wrong_setup_is_a_problem_without_an_alert_until_it_is_repaired() {
+    let quiet = Notifier { health: [model::AlertHealth::Failing].into(), ..mail() };
+    let wrong = Notifier { to: vec!["ops@example.org".to_owned()], ..quiet.clone() };
+    let first = Plane::new(&[("ops", wrong)]).await;
+    first.start();
+    minutes(1).await;
+    assert!(first.has_problem("notifiers/ops"));
+    let next = first.with_state(first.state());
+    next.must(apply("ops", ObjectSpec::Notifier(quiet))).await;
+    next.start();
+    minutes(1).await;
+    assert!(!next.has_problem("notifiers/ops"));
+    assert!(first.receiver.take().1.is_empty() && next.receiver.take().1.is_empty());
 }

@@ -1,7 +1,7 @@
 //! The formats that people read: Slack, Teams and mail.
 
 use super::{Origin, fit, line, list, text, time, title};
-use crate::alerts::message::{Alert, Message};
+use crate::alerts::message::{Alert, Message, TEST_KEY};
 use model::Timestamp;
 use serde_json::{Value, json};
 
@@ -23,7 +23,11 @@ fn counts(alerts: &[Alert]) -> String {
 }
 
 fn heading(alert: &Alert) -> String {
-    let state = if alert.is_firing() { alert.health.as_str() } else { "resolved" };
+    let state = match alert.ended_at {
+        Some(_) => "resolved",
+        None if alert.key == TEST_KEY => "test",
+        None => alert.health.as_str(),
+    };
     format!("{}: {}", state.to_uppercase(), title(alert))
 }
 
@@ -46,7 +50,8 @@ fn details(alert: &Alert) -> Vec<String> {
         (cases, clusters) => format!("{cases} in {clusters} clusters"),
     };
     let facts = [
-        ("Reason", text(alert)),
+        ("Details", text(alert)),
+        ("Last lines", alert.logs_command.clone()),
         ("Affected", affected),
         ("Shared labels", list(&alert.shared_labels)),
         ("Examples", list(&alert.examples)),

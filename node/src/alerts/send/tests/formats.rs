@@ -100,3 +100,11 @@ fn address_of_all_interfaces_gives_no_link() {
     assert!(alertmanager(&message, &origin)[0][0].get("generatorURL").is_none());
     assert!(!slack(&message, &origin).to_string().contains("console"));
 }
+
+#[test]
+fn mail_marks_a_test_and_names_the_command_for_logs() {
+    let logs_command = "muster logs shop --previous".to_owned();
+    let (subject, body) = mail(&message(vec![Alert { logs_command, ..alert("test") }]), &origin());
+    assert!(subject.starts_with("[acme] TEST: "), "{subject}");
+    assert!(body.contains("Details: exit code 1\n  Last lines: muster logs shop"), "{body}");
+}
