@@ -55,7 +55,6 @@ const ALWAYS_SET: &[&str] = &[
     "Meta.updated_at",
     "NpmPackage.changed_at",
     "Object.spec",
-    "Problem.since",
     "Release.state",
     "ReleaseNote.at",
     "RoleBinding.role",

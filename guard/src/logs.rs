@@ -266,6 +266,20 @@ pub fn ends(dir: &Path, stream: LogStream) -> io::Result<Vec<LogPosition>> {
     Ok(files.map(|(file, offset)| LogPosition { file, offset }).collect())
 }
 
+/// Ends the last line of a stream if it is unfinished, so that the output of the next attempt begins on a line of its
+/// own. No guard may be writing the log.
+pub fn end_line(dir: &Path, stream: LogStream, limits: &LogLimits, now_ms: u64) -> io::Result<()> {
+    let Some(end) = ends(dir, stream)?.into_iter().rfind(|end| end.offset > 0) else {
+        return Ok(());
+    };
+    let mut last = [0_u8];
+    File::open(log_path(dir, stem(stream), end.file))?.read_exact_at(&mut last, end.offset - 1)?;
+    if last[0] != b'\n' {
+        RotatedLog::open(dir, stream, limits)?.append(b"\n", now_ms);
+    }
+    Ok(())
+}
+
 /// The known times of a file up to a position, without its bytes. `at` counts from the start of the file.
 pub fn times_before(dir: &Path, stream: LogStream, end: LogPosition) -> io::Result<Vec<LogTime>> {
     match times(&times_path(dir, stem(stream), end.file), 0, end.offset) {
@@ -448,6 +462,17 @@ mod tests {
         let old = LogPosition { file: 2, offset: 7 };
         let chunk = read(dir.path(), LogStream::Stdout, old, 100).unwrap();
         assert_eq!((chunk.bytes.as_slice(), chunk.skipped), (&b"new\n"[..], true));
+    }
+
+    #[test]
+    fn only_an_unfinished_line_is_ended() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("stdout.0");
+        for (before, after) in [("", ""), ("a\n", "a\n"), ("a\nb", "a\nb\n")] {
+            fs::write(&path, before).unwrap();
+            end_line(dir.path(), LogStream::Stdout, &limits(), 1).unwrap();
+            assert_eq!(fs::read_to_string(&path).unwrap(), after);
+        }
     }
 
     #[test]

@@ -84,6 +84,7 @@ export function pageOf(problem) {
 /** @param {v1.Problem} problem */
 function problemItem(problem) {
   const [label, href] = pageOf(problem);
+  const { since } = problem;
   return h(
     "li",
     { key: problem.id },
@@ -95,7 +96,7 @@ function problemItem(problem) {
       h("p.clamp", null, problem.text),
       problem.shared.length > 0 && h("p", null, "All have ", sharedLabels(problem)),
     ),
-    h("div.since", null, h("span.num", null, age(problem.since)), h("p", null, h("time", null, `since ${clock(problem.since).split(",")[0]}`))),
+    h("div.since", null, since ? [h("span.num", null, age(since)), h("p", null, h("time", null, `since ${clock(since).split(",")[0]}`))] : null),
     h("a.button.small", { href }, label),
   );
 }

@@ -162,7 +162,7 @@ pub fn problem_of(content: &AlertContent) -> v1::Problem {
         text: content.text,
         reason: content.reason,
         deployment: content.deployment,
-        since: time_to_proto(content.since),
+        since: time_to_proto(content.since).filter(|_| content.since != Timestamp(0)),
         clusters: content.clusters,
         cases: content.cases,
         shared: content.shared.into_iter().map(shared).collect(),

@@ -141,12 +141,10 @@ pub(super) async fn summary(session: &Session) -> Result<Option<Value>, Failure>
 /// The problems of a summary for a person; empty if there are none.
 pub(super) fn problems(summary: &Value) -> String {
     let one = |problem: &Value| {
-        let mut text = format!(
-            "  {:<9} {}, for {}\n",
-            word(&problem["health"]),
-            word(&problem["title"]),
-            age(&problem["since"])
-        );
+        let since = &problem["since"];
+        let lasts = if since.is_string() { format!(", for {}", age(since)) } else { String::new() };
+        let mut text =
+            format!("  {:<9} {}{lasts}\n", word(&problem["health"]), word(&problem["title"]));
         let mut line = |line: String| text += &format!("{:12}{line}\n", "");
         line(word(&problem["text"]));
         for shared in problem["shared"].as_array().into_iter().flatten() {

@@ -51,7 +51,7 @@ impl<'a> FleetView<'a> {
     ) -> Result<v1::ListFleetResponse, Rejection> {
         let SortedItems { items, counts } = self.sorted(asked, usage)?;
         let row = |item: &ListItem<'a>| v1::FleetRow {
-            usage: usage.and_then(|usage| item.usage(self, usage)),
+            usage: usage.and_then(|usage| item.usage(self, usage, asked)),
             ..item.row(self)
         };
         Ok(v1::ListFleetResponse {
@@ -92,7 +92,7 @@ impl<'a> FleetView<'a> {
             ("health", _) => items.sort_by_key(|(health, _)| *health),
             ("since", _) => items.sort_by_cached_key(|(_, item)| Reverse(item.since(self))),
             (_, Some(by_usage)) => items.sort_by_cached_key(|(_, item)| {
-                by_usage.key(usage.and_then(|usage| item.usage(self, usage)).as_ref())
+                by_usage.key(usage.and_then(|usage| item.usage(self, usage, asked)).as_ref())
             }),
             (_, None) => {
                 return Err(bad_field(

@@ -39,6 +39,8 @@ pub(super) struct ProblemGroup<'a> {
     /// The deployment, with the workload revision whose jobs fail.
     of: Option<(&'a Deployment, Revision)>,
     since: Timestamp,
+    /// Whether `since` is its beginning. The state does not have that of a problem that an agent reports.
+    is_dated: bool,
     clusters: BTreeSet<&'a Name>,
     cases: Vec<ListItem<'a>>,
 }
@@ -46,7 +48,18 @@ pub(super) struct ProblemGroup<'a> {
 impl<'a> ProblemGroup<'a> {
     fn new(id: String, health: Health, since: Timestamp) -> Self {
         let (title, text, clusters, cases) = Default::default();
-        Self { id, health, title, text, reason: "", of: None, since, clusters, cases }
+        Self {
+            id,
+            health,
+            title,
+            text,
+            reason: "",
+            of: None,
+            since,
+            is_dated: true,
+            clusters,
+            cases,
+        }
     }
 
     /// Whether a view includes a case. The text of a problem must not come from any other.
@@ -300,7 +313,7 @@ impl<'a> FleetView<'a> {
             cases: small(found.cases.len()),
             examples: found.cases.iter().take(EXAMPLES_MAX).map(|item| item.row(self)).collect(),
             deployment: found.of.map(|(row, _)| row.meta.name.to_string()).unwrap_or_default(),
-            since: time_to_proto(found.since),
+            since: time_to_proto(found.since).filter(|_| found.is_dated),
             reason: found.reason.to_owned(),
             health: found.health.into(),
             text: cut(&found.text, TEXT_MAX),

@@ -352,3 +352,25 @@ fn update_that_waits_ten_minutes_is_a_problem() {
     fleet.now = fleet.now.plus_ms(2 * 60_000);
     assert_eq!(ids(&fleet), ["waiting/shop"]);
 }
+
+#[test]
+fn reported_problem_has_the_remedy_of_its_first_host_and_no_age() {
+    let mut fleet = Fleet::running();
+    for host in ["h02", "h03"] {
+        let (capacity, drivers) =
+            (Resources { cpu_millis: 1_000, memory_bytes: 1 << 30 }, [DriverKind::Exec].into());
+        let mut profile = Box::new(HostProfile { capacity, drivers, ..Default::default() });
+        profile.facts.components.extend([model::Component {
+            kind: model::Component::PROBLEM.to_owned(),
+            name: "the disk is nearly full".to_owned(),
+            detail: format!("free up space in /{host}"),
+        }]);
+        let report = Command::ReportHost { tenant: name("acme"), host: name(host), profile };
+        fleet.must(Caller::System, report);
+    }
+    let problems = fleet.view().summary(None).problems;
+    let problem = problems.into_iter().find(|own| own.id.starts_with("hosts/")).unwrap();
+    assert_eq!((problem.text.as_str(), problem.since), ("On h02: free up space in /h02", None));
+    let content = api::convert::alert::content_of(problem, model::AlertHealth::Degraded);
+    assert_eq!(api::convert::alert::problem_of(&content).since, None);
+}

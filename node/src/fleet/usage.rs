@@ -58,10 +58,12 @@ impl<'a> ListItem<'a> {
             .collect()
     }
 
+    /// The sum of a deployment has only the copies on the cluster and the host that the request names.
     pub(super) fn usage(
         self,
         view: FleetView<'a>,
         usage: &TenantUsage,
+        asked: &v1::ListFleetRequest,
     ) -> Option<v1::UsageFigures> {
         let of_copy = |key: &JobKey, copy: &Placement| {
             usage.of_copy(view.state.host(view.tenant, &copy.host)?, key, copy)
@@ -79,7 +81,13 @@ impl<'a> ListItem<'a> {
                 joined.for_each(|host| sum.add(usage.of_host(host)));
             }
             Self::Deployment(_) | Self::Target(..) | Self::Volume(..) => {
-                self.copies(view).into_iter().for_each(|(key, copy)| sum.add(of_copy(key, copy)));
+                for (key, copy) in self.copies(view) {
+                    if asked.cluster.as_deref().is_none_or(|name| name == key.cluster.as_str())
+                        && asked.host.as_deref().is_none_or(|name| name == copy.host.as_str())
+                    {
+                        sum.add(of_copy(key, copy));
+                    }
+                }
             }
         }
         sum.finish()

@@ -105,7 +105,7 @@ export class UsageHistory {
     const events = cursor === null ? [] : timeline.events(cursor);
     const more = events.length > EVENTS_MAX ? [`and ${number(events.length - EVENTS_MAX)} more`] : [];
     const { copies, copies_total: total } = history;
-    const sample = total > 0 && `Mean per replica and highest peak of ${copies < total ? `${number(copies)} of ` : ""}${count(total, "replica")}. `;
+    const sample = copies > 0 && `Mean per replica and highest peak of ${copies < total ? `${number(copies)} of ` : ""}${count(total, "replica")}. `;
     const step = timeline.step < 1_000 ? `${timeline.step} ms` : duration(timeline.step);
     return [
       h(

@@ -114,13 +114,13 @@ export class Plot {
     ];
   }
 
-  /** The most serious ones are drawn last, and so on top. */
+  /** Updates have a row of their own, because restarts often follow them. In the other row the most serious mark is on top. */
   #marks() {
     const { timeline } = this;
     return Object.keys(SHAPES).map((kind) =>
       timeline.marks
         .filter((mark) => mark.kind === kind)
-        .map((mark) => h("svg.event", { x: percent(timeline.middle(timeline.stepAt(mark.from))), y: -11 }, shape(kind))),
+        .map((mark) => h("svg.event", { x: percent(timeline.middle(timeline.stepAt(mark.from))), y: kind === "update" ? -18 : -7 }, shape(kind))),
     );
   }
 

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use guard::GUARD;
 use guard::files::{self, ImageRoot, LeaseFile, removed};
+use guard::logs::{self, LogStream};
 use guard::network::HostPort;
 use guard::spec::OnDisconnect;
 use identity::Secret;
@@ -52,7 +53,12 @@ impl GuardedDriver {
         blocking(format!("mark the volumes of {job}"), move || volumes.mark_start(&marked)).await?;
         match self.spec(job).await {
             Err(error) if error.cause() != Cause::Unknown => return Err(error),
-            Ok(earlier) if earlier == spec => return Ok(()),
+            Ok(earlier) if earlier == spec => {
+                if matches!(self.is_up(job).await, Ok(false)) {
+                    self.end_lines(job, &spec).await;
+                }
+                return Ok(());
+            }
             Ok(_) if self.is_up(job).await? => return Err(running(job)),
             // The specification is damaged, so nobody knows which program this copy runs.
             Err(_) if self.is_up(job).await? => {
@@ -60,6 +66,7 @@ impl GuardedDriver {
             }
             Ok(_) | Err(_) => {}
         }
+        self.end_lines(job, &spec).await;
         let (dir, named, root) = (self.dir(job), job.clone(), self.config.root.clone());
         let _volumes_stay = self.volumes.starts.read().await;
         blocking(format!("write the specification of {named}"), move || {
@@ -76,6 +83,17 @@ impl GuardedDriver {
             files::write_json(&dir.join(files::SPEC), &spec)
         })
         .await
+    }
+
+    /// Ends the lines that the previous attempt left unfinished. A failure must not hold up the start.
+    async fn end_lines(&self, job: &JobId, spec: &JobSpec) {
+        let (dir, limits) = (self.dir(job), spec.logs.clone());
+        let ended = blocking(format!("end the last lines of {job}"), move || {
+            [LogStream::Stdout, LogStream::Stderr]
+                .into_iter()
+                .try_for_each(|stream| logs::end_line(&dir, stream, &limits, files::wall_ms()))
+        });
+        drop(ended.await);
     }
 
     fn check(&self, spec: &JobSpec) -> Result<(), DriverError> {

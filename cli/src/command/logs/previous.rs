@@ -41,7 +41,9 @@ pub(super) async fn run(
                 Failure::of(exit::ERROR, "UNREACHABLE", format!("{message}; {silent}"), remedy)
             }
             None => {
-                let remedy = format!("`muster logs {name}` reads the whole log from the hosts");
+                let remedy = format!(
+                    "agents of earlier releases send none; `muster logs {name}` reads the whole log from the hosts"
+                );
                 Failure::of(exit::ERROR, "NOT_FOUND", message, &remedy)
             }
         });

@@ -51,6 +51,9 @@ pub(super) async fn run(
     }
     printer.text(&report(&render::short(&resource), &history, printer.headers))?;
     history.notes.iter().for_each(|note| printer.say(note));
+    if history.marks.iter().any(|mark| mark.kind() == UsageMarkKind::OomKill) {
+        printer.say("PEAK is the highest sample, so it may miss the rise before an OOM kill.");
+    }
     Ok(())
 }
 
@@ -86,25 +89,24 @@ fn report(name: &str, history: &v1::UsageHistory, headers: bool) -> String {
     if headers {
         let (from, to, step) = (date(axis.start), date(axis.end), span(axis.step));
         text += &format!("{name} from {from} to {to} UTC, in steps of {step}\n");
-        if history.copies_total > 0 {
-            let all = render::count(history.copies_total.into(), "replica");
-            text +=
-                &format!("The mean of {} of its {all}, and their highest peak\n", history.copies);
-        }
+        text += &replicas_line(history.copies, history.copies_total);
         text.push('\n');
     }
     let mut rows: Vec<_> = history.series.iter().map(|series| series_row(axis, series)).collect();
-    if rows.is_empty() {
+    if rows.is_empty() && history.notes.is_empty() {
         text += "There are no measurements in this time.\n";
+    } else if rows.is_empty() {
+        // The notes give the reason.
+        text += "No measurements could be read.\n";
     } else {
         if !history.marks.is_empty() {
             // The marks belong below the series of the resource itself, which come before those of its jobs.
             let own = history.series.iter().take_while(|series| series.job.is_empty()).count();
-            let mut row = vec![String::new(); 6];
+            let mut row = vec![String::new(); 5];
             (row[0], row[1]) = ("events".to_owned(), marks_line(axis, &history.marks));
             rows.insert(if own == 0 { rows.len() } else { own }, row);
         }
-        let headings = vec!["SERIES", "HISTORY", "LAST", "MEAN", "PEAK", "CAPACITY"];
+        let headings = vec!["SERIES", "HISTORY", "MEAN", "PEAK", "CAPACITY"];
         text += &render::cells(headers.then_some(headings), rows.into_iter());
     }
     if !history.marks.is_empty() {
@@ -113,6 +115,16 @@ fn report(name: &str, history: &v1::UsageHistory, headers: bool) -> String {
         text += &render::cells(headings, history.marks.iter().map(mark_row));
     }
     text
+}
+
+/// Says how many replicas of a deployment are in its figures, if it has several.
+fn replicas_line(read: u32, all: u32) -> String {
+    match (read, all) {
+        (0, _) | (_, 0 | 1) => String::new(),
+        (1, _) => format!("The figures of 1 of its {all} replicas\n"),
+        _ if read >= all => format!("The mean of its {all} replicas, and their highest peak\n"),
+        _ => format!("The mean of {read} of its {all} replicas, and their highest peak\n"),
+    }
 }
 
 fn series_row(axis: TimeAxis, series: &v1::UsageSeries) -> Vec<String> {
@@ -135,7 +147,6 @@ fn series_row(axis: TimeAxis, series: &v1::UsageSeries) -> Vec<String> {
     vec![
         format!("{} {metric}", series.job).trim_start().to_owned(),
         sparkline(&values, 0),
-        shown(series.points.last().map(|point| point.mean)),
         shown(mean(series.points.iter().map(|point| point.mean))),
         shown(series.points.iter().map(|point| point.peak).max()),
         shown(series.capacity),
@@ -204,6 +215,17 @@ mod tests {
     use serde_json::json;
 
     #[test]
+    fn history_that_is_out_of_reach_is_not_called_empty() {
+        let notes = vec!["h2: The host is out of contact.".to_owned()];
+        let history = v1::UsageHistory { notes, copies_total: 2, ..Default::default() };
+        let text = report("deployment/shop", &history, true);
+        assert!(text.ends_with("No measurements could be read.\n"), "{text}");
+        assert!(!text.contains("replica"), "{text}");
+        assert_eq!(replicas_line(1, 1), "");
+        assert!(replicas_line(2, 2).starts_with("The mean of its 2 replicas"));
+    }
+
+    #[test]
     fn history_shows_gaps_and_marks_on_one_axis() {
         let at = |minute: u32| format!("2026-01-05T10:{minute:02}:00Z");
         let history = json!({
@@ -218,7 +240,7 @@ mod tests {
         let text = report("host/till", &history, true);
         for expected in [
             "host/till from 2026-01-05 10:00 to 2026-01-05 10:05 UTC, in steps of 60s\n",
-            "\ncpu      ▁·█··     400m   200m   900m   -\n",
+            "\ncpu      ▁·█··     200m   900m   -\n",
             "\nevents   --Bxx\n",
             "\n2026-01-05 10:03   x      out of contact until now\n",
         ] {

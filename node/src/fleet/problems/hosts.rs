@@ -3,7 +3,7 @@
 use super::ProblemGroup;
 use crate::fleet::{FleetView, counted, cut, health, rows::ListItem};
 use api::v1::Health;
-use model::{Contact, LogSink};
+use model::{Component, Contact, LogSink};
 use std::collections::BTreeMap;
 
 /// Clusters that lose contact this soon after each other probably have one cause, in ms.
@@ -16,6 +16,16 @@ pub(super) const STOP_JOBS_WAIT: &str = "These jobs move after their stopAfter, 
 pub(super) fn reported_id(text: &str) -> String {
     let is_of_sink = text.starts_with(LogSink::PROBLEM_START);
     format!("hosts/{}", cut(text, if is_of_sink { text.len() } else { 60 }))
+}
+
+/// The detail that the first host gives for a reported problem, or else the name of the problem.
+fn remedy(found: &ProblemGroup<'_>, name: &str) -> String {
+    let Some(ListItem::Host(host)) = found.cases.first() else { return name.to_owned() };
+    let mut all = host.facts.components.iter();
+    match all.find(|own| own.kind == Component::PROBLEM && own.name == name) {
+        Some(own) if !own.detail.is_empty() => format!("On {}: {}", host.meta.name, own.detail),
+        _ => name.to_owned(),
+    }
 }
 
 impl<'a> FleetView<'a> {
@@ -109,7 +119,8 @@ impl<'a> FleetView<'a> {
                 },
                 _ if text.starts_with(LogSink::PROBLEM_START) => ProblemGroup {
                     title: format!("{hosts} cannot send to {text}"),
-                    text: text.to_owned(),
+                    text: remedy(&found, text),
+                    is_dated: false,
                     ..found
                 },
                 _ => ProblemGroup {
@@ -117,7 +128,8 @@ impl<'a> FleetView<'a> {
                         Some(rest) => format!("{hosts} {reports} that their {rest}"),
                         None => format!("{hosts} {reports} that {text}"),
                     },
-                    text: text.to_owned(),
+                    text: remedy(&found, text),
+                    is_dated: false,
                     ..found
                 },
             }

@@ -53,6 +53,13 @@ fn stale_and_unknown_figures_are_last_and_make_a_sum_partial() {
     let sum = fleet.rows(records(), json!({ "kind": "deployments" })).remove(0).usage.unwrap();
     assert_eq!((sum.cpu_millicores, sum.memory_bytes), (Some(70), Some(3 << 14)));
     assert_eq!((sum.unknown_parts, sum.is_stale), (9, false));
+    for asked in [
+        json!({ "kind": "deployments", "cluster": "c05" }),
+        json!({ "kind": "deployments", "host": "h05" }),
+    ] {
+        let sum = fleet.rows(records(), asked).remove(0).usage.unwrap();
+        assert_eq!((sum.cpu_millicores, sum.unknown_parts), (Some(50), 0));
+    }
     assert_eq!(fleet.rows(records(), json!({ "kind": "clusters", "host": "h07" }))[0].usage, None);
 
     let own = store.own(&fleet.state, NodeId(1), &fleet.tenant, fleet.now);
