@@ -1868,7 +1868,7 @@ export type Problem = {
   text: string;
   reason: string;
   deployment: string;
-  since: string;
+  since?: string;
   clusters: number;
   cases: number;
   shared: SharedLabel[];

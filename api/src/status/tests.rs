@@ -78,6 +78,8 @@ fn only_an_unknown_outcome_may_have_been_done() {
             reason::IMAGE_FETCHING,
             reason::INVALID_MANIFEST,
             reason::INVALID_OPTION,
+            reason::NOTIFIER_FAILED,
+            reason::TOO_MANY_TESTS,
             reason::VOLUME_FAILED,
         ]
         .map(str::to_owned),
