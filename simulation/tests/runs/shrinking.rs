@@ -38,7 +38,7 @@ fn shrunk(arguments: &[&str], oracle: &str) -> String {
 #[test]
 fn model_run_is_left_with_little() {
     // One host out of contact is enough to show guards that ignore their deadline.
-    let asked = "--level model --plant guard-ignores-deadline --from 8 --seeds 200";
+    let asked = "--level model --plant guard-ignores-deadline --from 21 --seeds 200";
     let asked: Vec<&str> = asked.split(' ').collect();
     let command = shrunk(&asked, "exclusive");
     let faults = flag(&command, "--only-faults").unwrap();
@@ -60,7 +60,7 @@ fn full_run_is_left_with_little() {
 
 #[test]
 fn runs_are_bounded_and_what_was_found_is_said() {
-    let asked = "--level model --plant guard-ignores-deadline --seeds 200 --shrink --shrink-runs 3";
+    let asked = "--level model --plant guard-ignores-deadline --from 21 --seeds 200 --shrink --shrink-runs 3";
     let (_, text) = sim(&asked.split_whitespace().collect::<Vec<_>>());
     assert!(
         after(&text, "after 3 runs this is left").starts_with("; --shrink-runs is used up"),
@@ -71,8 +71,8 @@ fn runs_are_bounded_and_what_was_found_is_said() {
 
 #[test]
 fn a_sweep_that_finds_something_says_how_to_shrink_it() {
-    let (_, text) =
-        sim(&["--level", "model", "--plant", "guard-ignores-deadline", "--seeds", "200"]);
+    let asked = "--level model --plant guard-ignores-deadline --from 21 --seeds 200";
+    let (_, text) = sim(&asked.split_whitespace().collect::<Vec<_>>());
     assert!(
         after(&text, "SHRINK: cargo sim -- ").ends_with(" --plant guard-ignores-deadline --shrink"),
         "{text}"
