@@ -2,7 +2,7 @@
 
 use identity::{SealingKeys, SystemEntropy};
 use model::{DriverKind, OnDisconnect, Order, Resources, ScheduledState, Slot};
-use storage::disk::real::{RealDisk, RealDiskConfig};
+use storage::disk::simulated::{SimulatedDisk, SimulatedDiskConfig};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
@@ -14,7 +14,7 @@ use crate::images::FakeImages;
 /// An executor on a fake host, fed as the main loop would.
 struct Bench {
     host: FakeHost,
-    executor: Arc<Executor<RealDisk>>,
+    executor: Arc<Executor<SimulatedDisk>>,
     memory: AgentState,
     _folder: tempfile::TempDir,
 }
@@ -22,7 +22,8 @@ struct Bench {
 impl Bench {
     async fn new(config: WorkConfig) -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let disk = RealDisk::start(&RealDiskConfig::new()).unwrap();
+        // The paused clock would jump ahead while a start waits for the threads of a real disk.
+        let disk = SimulatedDisk::new(SimulatedDiskConfig::default());
         let host = FakeHost::new();
         let work: (Arc<dyn Driver>, Arc<dyn HostImages>) =
             (Arc::new(host.driver()), Arc::new(FakeImages::default()));
