@@ -77,6 +77,7 @@ pub(crate) fn route(state: &State, changes: &[RowChange], route: &mut WakeTarget
             | Key::Frozen(..)
             | Key::Alert(_)
             | Key::Delivery(..)
+            | Key::Sync(..)
             | Key::Object(..)
             | Key::Content(..)
             | Key::Release(_)

@@ -18,6 +18,7 @@ pub mod database;
 pub mod deployment;
 pub mod draft;
 mod field;
+mod git_source;
 pub mod host;
 mod infrastructure;
 pub mod job;

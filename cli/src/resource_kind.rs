@@ -135,6 +135,7 @@ impl ResourceKind {
             Self::RoleBinding => "roleBinding",
             Self::Provider => "identityProvider",
             Self::Simple("logsink") => "logSink",
+            Self::Simple("gitsource") => "gitSource",
             _ => self.word(),
         };
         manifest::Kind::named(&(word[..1].to_ascii_uppercase() + &word[1..]))

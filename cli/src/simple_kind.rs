@@ -232,6 +232,18 @@ pub(crate) const SIMPLE_KINDS: &[SimpleKind] = &[
             column("PROBLEM", |sink| word(&sink["problem"])),
         ],
     },
+    SimpleKind {
+        words: &["gitsource", "gitsources", "git-source", "git-sources", "source", "sources"],
+        columns: &[
+            NAME,
+            column("URL", |source| word(&source["spec"]["url"])),
+            column("REF", |source| word(&source["spec"]["ref"])),
+            column("PATH", |source| word(&source["spec"]["path"])),
+            column("PAUSED", |source| word(&source["spec"]["paused"])),
+            AGE,
+            column("PROBLEM", |source| word(&source["problem"])),
+        ],
+    },
 ];
 
 const LABELS: Column = column("LABELS", |resource| pairs(&resource["meta"]["labels"]));

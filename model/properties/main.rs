@@ -8,6 +8,7 @@
 mod generate;
 mod heal;
 mod requirements;
+mod sources;
 
 use generate::{RandomInput, StampedCommand};
 use model::{

@@ -15,6 +15,7 @@ mod parse;
 mod people;
 mod release;
 mod show;
+mod source;
 mod task;
 mod verbs;
 mod volume;
@@ -30,11 +31,18 @@ pub(crate) struct ScriptRunner {
     pub(crate) state: State,
     pub(crate) time: Timestamp,
     batch: Option<Vec<Command>>,
+    /// The guard of the last `fetch`.
+    pub(crate) fetched: model::SourceGuard,
 }
 
 impl ScriptRunner {
     fn new() -> Self {
-        Self { state: State::default(), time: Timestamp(1_000_000_000), batch: None }
+        Self {
+            state: State::default(),
+            time: Timestamp(1_000_000_000),
+            batch: None,
+            fetched: Default::default(),
+        }
     }
 
     /// Applies a command, and says what came of it.

@@ -73,7 +73,7 @@ impl ScriptWords {
         self.take(key).map(|text| Ok(text.parse()?)).transpose()
     }
 
-    /// `by=operator:alice`, `by=agent:acme/h1`, `by=node:1` or `by=system`.
+    /// `by=operator:alice`, `by=agent:acme/h1`, `by=source:acme/stores`, `by=node:1` or `by=system`.
     pub(crate) fn caller(&mut self, usual: Caller) -> Caller {
         let Some(by) = self.take("by") else { return usual };
         match by.split_once(':') {
@@ -81,6 +81,11 @@ impl ScriptWords {
             Some(("agent", who)) => {
                 let (tenant, host) = who.split_once('/').unwrap();
                 Caller::Agent { tenant: Name::new(tenant).unwrap(), host: Name::new(host).unwrap() }
+            }
+            Some(("source", who)) => {
+                let (tenant, source) = who.split_once('/').unwrap();
+                let (tenant, source) = (name(tenant).unwrap(), name(source).unwrap());
+                Caller::Source { tenant, source, commit: String::new() }
             }
             Some(("node", who)) => Caller::Node(NodeId(who.parse().unwrap())),
             _ => Caller::System,

@@ -197,6 +197,7 @@ fn line(key: &Key, row: &Row) -> String {
         Row::TaskRun(row) => format!("{key}: {} by {}", row.progress.state.as_str(), row.by),
         Row::Alert(row) => format!("{key}: {}, delivered {}", row.last.sequence, row.delivered),
         Row::Delivery(row) => format!("{key}: recorded at {}", row.recorded),
+        Row::Sync(row) => crate::source::lines(key, row),
         Row::Tombstone(row) => format!("{key}: up to {}", row.assignment),
         Row::Image(row) => format!("{key}: {} bytes", row.size_bytes),
         Row::Package(row) => format!("{key}: {} applications", row.applications.len()),

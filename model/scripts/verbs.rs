@@ -23,6 +23,8 @@ pub(crate) fn run(world: &mut ScriptRunner, words: &mut ScriptWords) -> ParseRes
         "settle" => return loops::settle(world, words),
         "place" => return loops::place(world, words),
         "release" => crate::release::command(world, words)?,
+        "fetch" => return crate::source::fetch(world, words),
+        "source" => crate::source::command(world, words)?,
         "people" => crate::people::command(world, words)?,
         "sync" | "assign" | "explain" | "evict" | "move" => {
             (control(), loops::planner(world, words)?)
@@ -68,6 +70,7 @@ pub(crate) fn draft(name: Name, words: &mut ScriptWords) -> ParseResult<Draft> {
     let if_revision = words.number("rev")?.map(Revision);
     let annotations = words.take("note").map(|note| ("note".to_owned(), note));
     let now = words.flag("now").then(|| (model::NOW_ANNOTATION.to_owned(), String::new()));
+    let compose = words.flag("compose").then(|| (model::COMPOSE_ANNOTATION.into(), String::new()));
     let kept = ["by", "id"];
     let labels: BTreeMap<String, String> = words
         .pairs
@@ -79,7 +82,7 @@ pub(crate) fn draft(name: Name, words: &mut ScriptWords) -> ParseResult<Draft> {
     Ok(Draft {
         name,
         labels,
-        annotations: annotations.into_iter().chain(now).collect(),
+        annotations: annotations.into_iter().chain(now).chain(compose).collect(),
         if_revision,
     })
 }

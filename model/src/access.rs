@@ -123,6 +123,16 @@ pub enum Caller {
         /// The person's name, which gives no rights.
         name: String,
     },
+    /// A Git source. It has the roles of its spec in its own tenant.
+    Source {
+        /// Its tenant.
+        #[serde(serialize_with = "crate::common::added::added_value::<15, _, _>")]
+        tenant: Name,
+        /// The source.
+        source: Name,
+        /// The full id of the commit that it applies; may be empty.
+        commit: String,
+    },
 }
 
 impl fmt::Display for Caller {
@@ -134,6 +144,9 @@ impl fmt::Display for Caller {
             Self::Operator(name) => write!(f, "operator:{name}"),
             Self::Person { provider, name, .. } => {
                 write!(f, "person:{}", crate::people::author(name, provider))
+            }
+            Self::Source { tenant, source, commit } => {
+                write!(f, "source:{tenant}/{}", crate::source::with_commit(source, commit))
             }
         }
     }

@@ -194,11 +194,14 @@ impl State {
         self.deliveries.remove(&(tenant.clone(), notifier.clone()));
     }
 
-    /// Removes a resource of a simple kind. A notifier takes its alerts along.
+    /// Removes a resource of a simple kind. A notifier takes its alerts along, and a source releases its resources.
     pub(crate) fn remove_object(&mut self, at: &(Name, crate::ObjectKind, Name)) {
         self.objects.remove(at);
         if at.1 == crate::ObjectKind::Notifier {
             self.remove_alerts(&at.0, &at.2);
+        }
+        if at.1 == crate::ObjectKind::GitSource {
+            self.syncs.remove(&(at.0.clone(), at.2.clone()));
         }
     }
 }

@@ -266,6 +266,7 @@ impl State {
         take(&mut self.alerts, &mut changes, Key::Alert, Row::Alert);
         take(&mut self.deliveries, &mut changes, |(a, b)| Key::Delivery(a, b), Row::Delivery);
         take(&mut self.providers, &mut changes, Key::Provider, Row::Provider);
+        take(&mut self.syncs, &mut changes, |(a, b)| Key::Sync(a, b), Row::Sync);
         changes
     }
 }

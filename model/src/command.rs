@@ -388,4 +388,6 @@ pub enum Command {
     RevokePerson { person: String, provider: Option<Name> },
     /// Record that the caller forwards a port. Proposed before the agent hears of it.
     ForwardPort(Box<crate::PortForward>),
+    /// A step of a Git source.
+    Source(Box<crate::SourceCommand>),
 }

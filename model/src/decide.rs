@@ -38,6 +38,7 @@ mod rollout;
 mod run;
 mod secret;
 mod serving;
+mod source;
 mod sync;
 mod targets;
 mod task;
@@ -52,7 +53,7 @@ use crate::{
         LEVEL_WAVES,
     },
     evolve,
-    limits::{BATCH_MAX, ITEMS_MAX},
+    limits::ITEMS_MAX,
     rejection::Code,
 };
 use std::{cell::RefCell, collections::BTreeMap};
@@ -93,12 +94,14 @@ pub(crate) struct Decision<'a> {
     work: RefCell<BTreeMap<crate::Name, catalog::work::CheckBudget<'a>>>,
     /// In a trial, the function that runs validators.
     pub(crate) matcher: Option<Matcher<'a>>,
+    manual: source::ManualChanges,
 }
 
 impl<'a> Decision<'a> {
     /// Starts a decision on `state`, a fork.
     pub(crate) fn new(state: State, context: &'a Context) -> Self {
         Self {
+            manual: source::ManualChanges::new(&state, context),
             state,
             context,
             events: Vec::new(),
@@ -118,11 +121,17 @@ impl<'a> Decision<'a> {
             }
             single => self.single(single),
         });
+        if reply.is_ok() {
+            self.note_drift();
+        }
         (self.state, self.events, reply)
     }
 
     /// Records an event and applies it to the fork.
     fn emit(&mut self, event: Event) {
+        if self.manual.is_watched {
+            self.watch_for_drift(&event);
+        }
         evolve(&mut self.state, self.context, &event);
         self.events.push(event);
     }
@@ -137,8 +146,9 @@ impl<'a> Decision<'a> {
     /// Applies all commands or none. The first rejection, with the position of its command, is that
     /// of the batch.
     fn batch(&mut self, commands: &[Command]) -> Decided {
-        if commands.len() > BATCH_MAX {
-            return Err(too_many("documents", commands.len(), BATCH_MAX));
+        let max = self.admit_batch(commands)?;
+        if commands.len() > max {
+            return Err(too_many("documents", commands.len(), max));
         }
         let mut replies = Vec::with_capacity(commands.len());
         for (position, command) in commands.iter().enumerate() {
@@ -152,6 +162,7 @@ impl<'a> Decision<'a> {
 
     fn single(&mut self, command: &Command) -> Decided {
         owner::check(&self.context.caller, command)?;
+        self.check_source_caller(command)?;
         let items = items_of(command);
         if items > ITEMS_MAX {
             return Err(too_many("items", items, ITEMS_MAX));
@@ -218,6 +229,7 @@ impl<'a> Decision<'a> {
             Command::Release(command) => self.release_command(command),
             Command::Volume(command) => self.volume_command(command),
             Command::Catalog(command) => self.catalog_command(command),
+            Command::Source(command) => self.source_command(command),
             Command::Alert(command) => self.alert_command(command),
             Command::Task(command) => self.task_command(command),
             Command::Infrastructure(command) => self.infrastructure_command(command),
@@ -300,6 +312,7 @@ impl Command {
             Self::Infrastructure(command) => command.level(),
             Self::EndStopWait(_) => crate::LEVEL_STOP_AFTER,
             Self::Alert(_) => crate::ObjectKind::Notifier.level(),
+            Self::Source(_) => crate::LEVEL_GIT,
             Self::ExecJob { .. } => LEVEL_EXEC,
             Self::ForwardPort(_) => crate::common::feature_level::LEVEL_FORWARD,
             Self::BatchSince { commands, .. } => {

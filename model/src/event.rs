@@ -302,4 +302,6 @@ pub enum Event {
     People(Box<crate::PeopleEvent>),
     /// The caller forwards a port through a host, to a job or a device.
     PortForwarded { tenant: Name, host: Name, to: String, job: Option<Box<JobKey>> },
+    /// The progress of a Git source changed, as `text` says.
+    SyncStored { tenant: Name, source: Name, sync: Box<crate::SourceSync>, text: String },
 }

@@ -261,6 +261,9 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
         Event::DeliveryStored { tenant, notifier, delivery } => {
             write.state.deliveries.put((tenant.clone(), notifier.clone()), *delivery.clone());
         }
+        Event::SyncStored { tenant, source, sync, text: _ } => {
+            write.state.syncs.put((tenant.clone(), source.clone()), *sync.clone());
+        }
         Event::VolumeRemoved { key } => write.state.put_volume(key.clone(), None),
         Event::DeploymentDeletesVolumes { tenant, deployment } => {
             write.deployment_deletes_volumes(tenant, deployment);

@@ -37,6 +37,7 @@ pub fn check(state: &State) -> Vec<Violation> {
         found.job(state, key, job);
     }
     found.statuses(state);
+    found.0.extend(crate::source::violations(state));
     found.0
 }
 

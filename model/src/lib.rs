@@ -31,6 +31,7 @@ mod planted;
 pub mod rejection;
 mod release;
 mod route;
+mod source;
 mod state;
 mod task;
 mod volume;
@@ -73,9 +74,9 @@ pub use common::digest::{BadDigest, Digest};
 pub use common::expression::{LabelExpression, LabelTerm};
 pub use common::feature_level::{
     FEATURE_LEVEL_MAX, LEVEL_BOUNDS, LEVEL_CATALOG, LEVEL_CHARTS, LEVEL_CONSOLE, LEVEL_DATA,
-    LEVEL_EXEC, LEVEL_GATE, LEVEL_GROUPS, LEVEL_INFRASTRUCTURE, LEVEL_NPM, LEVEL_REQUEST_HASH,
-    LEVEL_ROLLOUTS, LEVEL_ROUTES, LEVEL_SCALE, LEVEL_SIDECARS, LEVEL_SIGN_ON, LEVEL_STOP_AFTER,
-    LEVEL_TASKS, LEVEL_VALUES, LEVEL_VOLUMES,
+    LEVEL_EXEC, LEVEL_GATE, LEVEL_GIT, LEVEL_GROUPS, LEVEL_INFRASTRUCTURE, LEVEL_NPM,
+    LEVEL_REQUEST_HASH, LEVEL_ROLLOUTS, LEVEL_ROUTES, LEVEL_SCALE, LEVEL_SIDECARS, LEVEL_SIGN_ON,
+    LEVEL_STOP_AFTER, LEVEL_TASKS, LEVEL_VALUES, LEVEL_VOLUMES,
 };
 pub use common::id::{Assignment, NodeId, Revision, Uid};
 pub use common::json::{JsonCount, JsonTooLarge, check_json_size};
@@ -143,6 +144,11 @@ pub use rejection::{Class, Outcome, Rejection, Reply};
 pub use release::*;
 pub use route::{
     Endpoint, FreedPort, Route, RoutingTable, Service, changes_endpoints, socket_address,
+};
+pub use source::{
+    AppliedFields, AppliedSpec, Approval, COMPOSE_ANNOTATION, CommitError, CommitInfo,
+    CommitResult, CommitWarning, InventoryItem, Managed, ManagedKey, ManualChange, SeenCommit,
+    SourceCommand, SourceGuard, SourceProblem, SourceStep, SourceSync,
 };
 pub use state::hash::HASH_FORMAT;
 pub use state::loader::{JobsHash, StateLoader};

@@ -287,3 +287,25 @@ pub const CHECK_STEPS_MAX: u64 = 300_000_000;
 pub const MATCH_STEPS_MAX: u64 = 100_000_000;
 /// Most values in a JSON document that is read as a whole.
 pub const JSON_VALUES_MAX: usize = 250_000;
+/// Most Git sources of a tenant.
+pub const SOURCES_MAX: usize = 100;
+/// Time between two polls of a Git source, unless the source says otherwise.
+pub const SOURCE_INTERVAL_MS: u64 = 60_000;
+/// Shortest time between two polls.
+pub const SOURCE_INTERVAL_MIN_MS: u64 = 5_000;
+/// Longest time between two polls.
+pub const SOURCE_INTERVAL_MAX_MS: u64 = 86_400_000;
+/// Longest ref and folder of a source, and the bytes that are kept of the name of a file, a subject or an author.
+pub const SOURCE_NAME_MAX_BYTES: usize = 255;
+/// Most resources of a source, and most changes and deletions of a commit. A Compose project is up to three resources.
+pub const INVENTORY_MAX: usize = 3 * BATCH_MAX;
+/// Commits that a source keeps.
+pub const COMMITS_KEPT: usize = 20;
+/// Longest id of a commit: a SHA-256 in hexadecimal.
+pub const COMMIT_ID_MAX_BYTES: usize = 64;
+/// Errors, warnings and removals that are kept of a commit, of each.
+pub const COMMIT_NOTES_KEPT: usize = 10;
+/// Changed resources that are kept of a commit.
+pub const COMMIT_CHANGES_KEPT: usize = 50;
+/// Most bytes of labels and specs that a source keeps to show manual changes.
+pub const DRIFT_MAX_BYTES: u64 = 1 << 20;

@@ -3,6 +3,7 @@
 //! All simple kinds share one table, two commands and two events. ARCHITECTURE.md lists the files that a new
 //! kind needs.
 
+mod git_source;
 mod log_sink;
 mod notifier;
 mod policy;
@@ -10,6 +11,7 @@ mod product;
 mod registry;
 mod secret;
 
+pub use git_source::{GitServer, GitSource};
 pub use log_sink::{LogSink, LogSinkServer, LogSinkType};
 pub use notifier::{AlertHealth, Notifier, NotifierType};
 pub use policy::{Certifiers, PRODUCTION, Policy, PolicyMode};
@@ -112,12 +114,18 @@ kinds! {
     Silence = 15: "silence", "silences";
     /// A server to which agents send the output of their jobs.
     LogSink = 15: "logsink", "logsinks";
+    /// A folder of a Git repository that the tenant follows.
+    GitSource = 15: "gitsource", "gitsources";
 }
 
 impl ObjectKind {
     /// The name of its field in a spec, in the API and in JSON.
     pub fn field(self) -> &'static str {
-        if self == Self::LogSink { "log_sink" } else { self.word() }
+        match self {
+            Self::LogSink => "log_sink",
+            Self::GitSource => "git_source",
+            _ => self.word(),
+        }
     }
 
     /// Whether resources of this kind decide which versions reach production.

@@ -107,11 +107,15 @@ pub(crate) fn author(name: &str, provider: &Name) -> String {
 }
 
 impl Caller {
-    /// The name of an operator, or that of a person with the provider: `ann@example.com (company)`.
+    /// The name of an operator, or that of a person with the provider: `ann@example.com (company)`. A source is
+    /// `stores@4f2a9c1 (git)`.
     pub fn author(&self) -> Option<String> {
         match self {
             Self::Operator(name) => Some(name.to_string()),
             Self::Person { provider, name, .. } => Some(author(name, provider)),
+            Self::Source { source, commit, .. } => {
+                Some(format!("{} (git)", crate::source::with_commit(source, commit)))
+            }
             Self::System | Self::Node(_) | Self::Agent { .. } => None,
         }
     }
@@ -189,12 +193,18 @@ impl State {
         match caller {
             Caller::Operator(name) => self.bindings_of(name).collect(),
             Caller::Person { sign_in, .. } => self.bindings_of_sign_in(sign_in),
-            Caller::System | Caller::Node(_) | Caller::Agent { .. } => Vec::new(),
+            Caller::System | Caller::Node(_) | Caller::Agent { .. } | Caller::Source { .. } => {
+                Vec::new()
+            }
         }
     }
 
-    /// The roles of an operator or a person that hold in `tenant`, or in the whole cluster if it is `None`.
+    /// The roles of an operator, a person or a source that hold in `tenant`, or in the whole cluster if it is `None`.
     pub fn roles_of_caller(&self, caller: &Caller, tenant: Option<&Name>) -> Vec<Role> {
+        if let Caller::Source { tenant: own, source, .. } = caller {
+            let found = self.git_source(own, source).filter(|_| tenant == Some(own));
+            return found.map(|(_, spec)| spec.roles()).unwrap_or_default();
+        }
         let bindings = self.bindings_of_caller(caller).into_iter();
         bindings.filter(|binding| binding.holds_in(tenant)).flat_map(RoleBinding::roles).collect()
     }

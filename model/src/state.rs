@@ -134,6 +134,8 @@ pub struct State {
     pub deliveries: Table<(Name, Name), Delivery>,
     /// Identity providers.
     pub providers: Table<Name, crate::IdentityProvider>,
+    /// The progress of Git sources, by (tenant, source).
+    pub syncs: Table<(Name, Name), crate::SourceSync>,
     /// Indexes derived from the rows.
     pub(crate) index: Index,
     /// Written rows that the current command must still check; empty between commands.
@@ -206,6 +208,8 @@ pub enum Key {
     Delivery(Name, Name),
     /// An identity provider.
     Provider(Name),
+    /// The progress of a Git source.
+    Sync(Name, Name),
 }
 
 /// Any row. Variants are appended only.
@@ -261,6 +265,8 @@ pub enum Row {
     Delivery(Arc<Delivery>),
     /// An identity provider.
     Provider(Arc<crate::IdentityProvider>),
+    /// The progress of a Git source.
+    Sync(Arc<crate::SourceSync>),
 }
 
 /// The change of one row by a command.

@@ -109,7 +109,7 @@ impl<L: Ledger> JournalReader<L> {
 
     fn is_stranger(&self, caller: &Caller, own: &Name) -> bool {
         match caller {
-            Caller::Agent { tenant, .. } => tenant != own,
+            Caller::Agent { tenant, .. } | Caller::Source { tenant, .. } => tenant != own,
             Caller::Operator(_) | Caller::Person { .. } => {
                 self.ledger.read(|state| state.roles_of_caller(caller, Some(own)).is_empty())
             }
@@ -131,6 +131,7 @@ pub(crate) fn tenant_of(key: &Key) -> Option<&Name> {
         | Key::DeploymentCluster(tenant, ..)
         | Key::Object(tenant, ..)
         | Key::Delivery(tenant, _)
+        | Key::Sync(tenant, _)
         | Key::Content(tenant, ..) => Some(tenant),
         Key::Job(key) => Some(&key.tenant),
         Key::Task(key) | Key::TaskRun(key, _) => Some(&key.tenant),

@@ -15,6 +15,7 @@
 //! | `evicted` | copies are evicted only from lost hosts, and as their policy says | each entry |
 //! | `settled` | no job is settled before the anti-flap time is over | each entry |
 //! | `tombstones` | a host that was deleted while lost leaves a tombstone | each entry |
+//! | `commits` | a commit of a Git source never replaces one that was fetched later | each entry |
 //! | `clock` | the state's time never goes back | each entry |
 //! | `memory` | a restarted agent knows every order it took | each start of an agent |
 //! | `pace` | failures are retried with pauses | each failure |
@@ -34,6 +35,7 @@ mod capacity;
 mod certified;
 mod changes;
 mod clock;
+mod commits;
 mod convergence;
 mod data;
 mod deletion;
@@ -181,6 +183,7 @@ impl ModelSimulation {
             ("waves", waves::begin_over_healthy_ones(state, applied)),
             ("certified", certified::in_production(&mut oracles.admitted, state, applied)),
             ("volumes", volumes::kept(&mut oracles.data_hosts, state, &command, applied)),
+            ("commits", commits::in_order(applied)),
             ("clock", clock::goes_on(oracles, state)),
             ("fence", fence::reports_in_force(&command, applied)),
         ];

@@ -319,6 +319,7 @@ impl Engine {
                 | Key::Frozen(..)
                 | Key::Alert(_)
                 | Key::Delivery(..)
+                | Key::Sync(..)
                 | Key::Volume(_)
                 | Key::Task(_)
                 | Key::TaskRun(..)

@@ -56,6 +56,7 @@ pub fn delete(kind: v1::Kind, request: &v1::DeleteRequest) -> FieldResult<Comman
         | Key::Frozen(..)
         | Key::Alert(_)
         | Key::Delivery(..)
+        | Key::Sync(..)
         | Key::Volume(_)
         | Key::Task(_)
         | Key::TaskRun(..)

@@ -30,7 +30,7 @@ pub fn read(state: &State, key: &Key) -> Option<Resource> {
     Some(found)
 }
 
-/// Adds the resources that use a secret, or the problem of a route or notifier.
+/// Adds the resources that use a secret, or the problem of a route, notifier, log sink or source.
 pub fn add_to_object(state: &State, users: &SecretUsers, key: &Key, object: &mut v1::Object) {
     if let Key::Object(tenant, kind, name) = key
         && let Some(ObjectSpec::Route(route)) = state.object(tenant, *kind, name)
@@ -46,6 +46,9 @@ pub fn add_to_object(state: &State, users: &SecretUsers, key: &Key, object: &mut
         && let Some(ObjectSpec::LogSink(sink)) = state.object(tenant, *kind, name)
     {
         object.problem = state.log_sink_problem(tenant, name, sink).unwrap_or_default();
+    }
+    if let Key::Object(tenant, model::ObjectKind::GitSource, name) = key {
+        object.problem = state.git_source_problem(tenant, name).unwrap_or_default();
     }
     let spec = object.spec.as_mut().and_then(|spec| spec.spec.as_mut());
     if let (Key::Object(_, _, name), Some(v1::object_spec::Spec::Secret(secret))) = (key, spec) {

@@ -30,6 +30,7 @@ fn spec_to_proto(spec: &ObjectSpec) -> v1::ObjectSpec {
         ObjectSpec::Route(route) => Spec::Route(super::route::to_proto(route)),
         ObjectSpec::Notifier(notifier) => Spec::Notifier(super::notifier::to_proto(notifier)),
         ObjectSpec::LogSink(sink) => Spec::LogSink(super::log_sink::to_proto(sink)),
+        ObjectSpec::GitSource(source) => Spec::GitSource(super::git_source::to_proto(source)),
         ObjectSpec::Region(region) => {
             Spec::Region(v1::RegionSpec { parent: region.parent.as_ref().map(Name::to_string) })
         }
@@ -63,6 +64,7 @@ fn spec_from_proto(spec: Option<v1::ObjectSpec>) -> FieldResult<ObjectSpec> {
         Spec::Route(route) => super::route::from_proto(route).map(ObjectSpec::Route),
         Spec::Notifier(notifier) => super::notifier::from_proto(notifier).map(ObjectSpec::Notifier),
         Spec::LogSink(sink) => super::log_sink::from_proto(sink).map(ObjectSpec::LogSink),
+        Spec::GitSource(source) => super::git_source::from_proto(source).map(ObjectSpec::GitSource),
         Spec::Region(region) => Ok(ObjectSpec::Region(model::Region {
             parent: field::optional_name("parent", region.parent.as_deref())?,
         })),

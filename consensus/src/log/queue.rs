@@ -66,7 +66,7 @@ pub(crate) enum Priority {
 impl Priority {
     pub(crate) fn of(caller: &Caller) -> Self {
         match caller {
-            Caller::Operator(_) | Caller::Person { .. } => Self::Operator,
+            Caller::Operator(_) | Caller::Person { .. } | Caller::Source { .. } => Self::Operator,
             Caller::Agent { .. } | Caller::Node(_) | Caller::System => Self::System,
         }
     }

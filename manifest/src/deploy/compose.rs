@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The annotation of everything that comes from a Compose file. It has the [`Choices`] of a deployment. A package has them
 /// too, because it outlasts the deployment, as the volumes do.
-pub const ANNOTATION: &str = "muster/compose";
+pub const ANNOTATION: &str = model::COMPOSE_ANNOTATION;
 /// The annotation of a package with the name of each application's image, as a JSON object.
 const IMAGES_ANNOTATION: &str = "muster/compose-images";
 /// The name for `unset` of the labels that a host must have.

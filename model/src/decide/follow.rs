@@ -29,7 +29,10 @@ impl Decision<'_> {
             let (state, events) = (self.state.clone(), self.events.len());
             let passed = self.passed_validators(tenant, &row.spec, &spec);
             self.with_work(tenant, |work| (work.passed, work.unmatched) = (passed, 0));
+            // The person whose command led here does not choose this version.
+            let is_watched = std::mem::replace(&mut self.manual.is_watched, false);
             let applied = self.apply_deployment(tenant, &draft, &spec);
+            self.manual.is_watched = is_watched;
             self.with_work(tenant, |work| work.passed.clear());
             // No trial precedes a change that the log makes itself.
             let rejection = match applied {
@@ -37,7 +40,7 @@ impl Decision<'_> {
                 Ok(_) if self.with_work(tenant, |work| work.unmatched) > 0 => Code::TooLarge.reject(
                     "it has too many values for the new validators: deploy this version by hand",
                 ),
-                Ok(_) => return,
+                Ok(_) => return self.follow_in_drift(tenant, deployment),
             };
             self.state = state;
             self.events.truncate(events);

@@ -86,7 +86,10 @@ impl Decision<'_> {
         let known = self.state.nodes.contains(&id);
         // Control nodes also remove members of the Raft group that never got a row.
         let bars = match self.context.caller {
-            Caller::Operator(_) | Caller::Person { .. } | Caller::Agent { .. } => false,
+            Caller::Operator(_)
+            | Caller::Person { .. }
+            | Caller::Agent { .. }
+            | Caller::Source { .. } => false,
             Caller::Node(_) | Caller::System => self.context.feature_level >= LEVEL_REMOVED_NODES,
         };
         if !known && !bars {

@@ -20,6 +20,8 @@ pub(super) fn check(caller: &Caller, command: &Command) -> Result<(), Rejection>
     let (owner, field) = owner(command);
     let (allowed, owner) = match (owner, caller) {
         (_, Caller::System | Caller::Node(_)) => return Ok(()),
+        // `check_source_caller` allows only a few commands.
+        (_, Caller::Source { .. }) => return Ok(()),
         (Owner::Operators, Caller::Operator(_) | Caller::Person { .. }) => return Ok(()),
         (Owner::Agent(t, h), Caller::Agent { tenant, host }) => {
             (t == tenant && h == host, "the agent of the host")
@@ -54,6 +56,7 @@ fn owner(command: &Command) -> (Owner<'_>, &'static str) {
         Command::ConnectHost { .. } | Command::LoseHost { .. } => (Owner::Control, "host.contact"),
         Command::EndStopWait(_) => (Owner::Control, "host.contact"),
         Command::Alert(_) => (Owner::Control, "alerts"),
+        Command::Source(own) if own.step.guard().is_some() => (Owner::Control, "source.commits"),
         Command::RegisterImage { .. } => (Owner::Control, "image"),
         Command::UseToken { .. } => (Owner::Control, "token.uses_left"),
         Command::ApplyNode { .. } | Command::MarkNode { .. } => (Owner::Control, "node"),
@@ -98,6 +101,7 @@ fn owner(command: &Command) -> (Owner<'_>, &'static str) {
         | Command::RetryJob { .. }
         | Command::ExecJob { .. }
         | Command::ForwardPort(_)
+        | Command::Source(_)
         | Command::Release(_)
         | Command::Catalog(_)
         | Command::PauseRollout { .. }

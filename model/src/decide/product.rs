@@ -60,6 +60,7 @@ impl Decision<'_> {
                 }
             }
             ObjectSpec::Route(route) => self.state.check_route(tenant, name, route),
+            ObjectSpec::GitSource(source) => self.check_source(tenant, name, source),
             ObjectSpec::Notifier(_) => self.state.check_notifiers(tenant, name),
             ObjectSpec::Silence(silence) => self.check_window_of(tenant, silence),
             ObjectSpec::Policy(_) if name.as_str() != PRODUCTION => Err(Code::ObjectField
@@ -116,6 +117,7 @@ impl Decision<'_> {
             ObjectSpec::Registry(_)
             | ObjectSpec::Notifier(_)
             | ObjectSpec::LogSink(_)
+            | ObjectSpec::GitSource(_)
             | ObjectSpec::Secret(_)
             | ObjectSpec::Silence(_)
             | ObjectSpec::Task(_)

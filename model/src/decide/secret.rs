@@ -136,7 +136,15 @@ impl Decision<'_> {
             let (name, _) = notifiers.find(|(_, own)| own.secret.as_ref() == Some(secret))?;
             Some((key.clone(), format!("notifiers/{name}")))
         };
-        in_deployment.or_else(in_task).or_else(in_notifier).or_else(|| {
+        let in_source = || {
+            self.state.git_sources_of(tenant).find_map(|(meta, source)| {
+                let keys = source.secret_keys().into_iter();
+                let mut used = keys.map(|(name, key)| (name.clone(), key.to_owned()));
+                let (_, key) = used.find(|value| values.contains(value))?;
+                Some((key, format!("gitsources/{}", meta.name)))
+            })
+        };
+        in_deployment.or_else(in_task).or_else(in_notifier).or_else(in_source).or_else(|| {
             let logs_in = |key: &&String| matches!(key.as_str(), "username" | "password");
             let key = values.iter().map(|(_, key)| key).find(logs_in)?;
             let users = self.state.users_of_secrets(tenant).remove(secret)?;

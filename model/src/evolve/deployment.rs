@@ -72,7 +72,8 @@ impl StateWriter<'_> {
             person @ crate::Caller::Person { .. } => {
                 self.state.roles_of_caller(person, Some(tenant)).is_empty()
             }
-            crate::Caller::Agent { tenant: own, .. } => own != tenant,
+            crate::Caller::Agent { tenant: own, .. }
+            | crate::Caller::Source { tenant: own, .. } => own != tenant,
             crate::Caller::System | crate::Caller::Node(_) => false,
         };
         if is_stranger && self.context.feature_level >= crate::LEVEL_BOUNDS {

@@ -225,6 +225,12 @@ impl State {
                 users.entry(secret.clone()).or_default().insert(format!("logsinks/{}", meta.name));
             }
         }
+        for (meta, source) in self.git_sources_of(tenant) {
+            for secret in source.credentials.iter().chain(&source.webhook_secret) {
+                let user = format!("gitsources/{}", meta.name);
+                users.entry(secret.clone()).or_default().insert(user);
+            }
+        }
         for (name, route) in self.routes(tenant) {
             if let Some(secret) = &route.tls_secret {
                 users.entry(secret.clone()).or_default().insert(format!("routes/{name}"));

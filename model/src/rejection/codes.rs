@@ -161,6 +161,12 @@ codes! {
     TaskInvalid, "TASK_INVALID", InvalidArgument, "correct the field; docs/tasks.md and docs/databases.md have its rule";
     TaskImmutable, "TASK_IMMUTABLE", AlreadyExists, "use another name, or delete the resource first";
     NoTargets, "NO_TARGETS", FailedPrecondition, "see `muster get clusters` for names and labels";
+    SourceForbidden, "SOURCE_FORBIDDEN", PermissionDenied, "remove it from the repository, and make this change by hand";
+    OtherSource, "OTHER_SOURCE", FailedPrecondition, "choose another name, or let the other source release it first";
+    SourceRoles, "SOURCE_ROLES", PermissionDenied, "ask somebody who has all roles of the source";
+    SourcePaused, "SOURCE_PAUSED", FailedPrecondition, "set spec.paused to false first";
+    NotWaiting, "NOT_WAITING", FailedPrecondition, "see `muster source status` for the newest commit";
+    NotApproved, "NOT_APPROVED", FailedPrecondition, "approve the commit with `muster source approve`";
 }
 
 impl Code {

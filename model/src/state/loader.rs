@@ -262,6 +262,7 @@ impl State {
         self.alerts.forget_touched();
         self.deliveries.forget_touched();
         self.providers.forget_touched();
+        self.syncs.forget_touched();
     }
 
     fn put_row(&mut self, key: Key, row: Row) {
@@ -298,6 +299,7 @@ impl State {
             (Key::Alert(at), Row::Alert(row)) => self.alerts.put_arc(at, row),
             (Key::Delivery(a, b), Row::Delivery(row)) => self.deliveries.put_arc((a, b), row),
             (Key::Provider(at), Row::Provider(row)) => self.providers.put_arc(at, row),
+            (Key::Sync(a, b), Row::Sync(row)) => self.syncs.put_arc((a, b), row),
             // Key and row are of different kinds. This is never written; if it was read, the row is
             // missing from the state and the state hash differs.
             (_key, _row) => {}

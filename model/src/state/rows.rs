@@ -60,6 +60,7 @@ impl State {
             (self.alerts.is_empty(), self.alerts.hash()),
             (self.deliveries.is_empty(), self.deliveries.hash()),
             (self.providers.is_empty(), self.providers.hash()),
+            (self.syncs.is_empty(), self.syncs.hash()),
         ];
         later
             .into_iter()
@@ -95,6 +96,7 @@ impl State {
             self.alerts.len(),
             self.deliveries.len(),
             self.providers.len(),
+            self.syncs.len(),
         ];
         counts.iter().sum()
     }
@@ -151,6 +153,7 @@ impl State {
             .chain(each(&self.alerts, |key| Key::Alert(key.clone()), Row::Alert))
             .chain(each(&self.deliveries, pair(Key::Delivery), Row::Delivery))
             .chain(each(&self.providers, |name: &Name| Key::Provider(name.clone()), Row::Provider))
+            .chain(each(&self.syncs, pair(Key::Sync), Row::Sync))
     }
 
     /// One row.
@@ -197,6 +200,7 @@ impl State {
             Key::Alert(key) => self.alerts.get_arc(key).cloned().map(Row::Alert),
             Key::Delivery(a, b) => self.deliveries.get_arc(&pair(a, b)).cloned().map(Row::Delivery),
             Key::Provider(a) => self.providers.get_arc(a).cloned().map(Row::Provider),
+            Key::Sync(a, b) => self.syncs.get_arc(&pair(a, b)).cloned().map(Row::Sync),
             Key::Content(a, b, c) => {
                 let at = (a.clone(), b.clone(), c.clone());
                 self.contents.get_arc(&at).cloned().map(Row::Content)

@@ -24,6 +24,9 @@ pub(crate) enum QuotaOwner {
 impl QuotaOwner {
     /// The party of an operator or a person while its request names no tenant: its tenant if it has roles in only one.
     pub(crate) fn of_caller(state: &State, caller: &Caller) -> Self {
+        if let Caller::Source { tenant, .. } = caller {
+            return Self::Tenant(tenant.clone());
+        }
         let bindings = state.bindings_of_caller(caller);
         let only = bindings.first().map(|binding| &binding.scope);
         match only.filter(|only| bindings.iter().all(|binding| binding.scope == **only)) {

@@ -3,8 +3,8 @@
 use super::{cut, rows::job_phase};
 use api::job_reason::without_retry_note;
 use model::{
-    Cluster, Contact, Deployment, ForwardRecord, Host, HostState, Job, JobKey, Key, Meta, Phase,
-    RolloutPhase, Row, RowChange,
+    Cluster, Contact, Deployment, ForwardRecord, Host, HostState, Job, JobKey, Key, Meta,
+    ObjectKind, Phase, RolloutPhase, Row, RowChange, SourceSync,
 };
 
 const TEXT_MAX: usize = 1_000;
@@ -19,6 +19,9 @@ pub(crate) fn text(change: &RowChange) -> Option<String> {
             let known =
                 if let Some(Row::Release(row)) = before { row.timeline.last() } else { None };
             after.timeline.last().filter(|note| Some(*note) != known).map(|note| note.text.clone())
+        }
+        (_, before, Some(Row::Sync(after))) => {
+            source(if let Some(Row::Sync(row)) = before { Some(row) } else { None }, after)
         }
         (_, None, Some(row)) => meta(row).map(|_| "created".to_owned()),
         (_, Some(row), None) => meta(row).map(|_| "deleted".to_owned()),
@@ -99,6 +102,35 @@ fn job(key: &JobKey, before: Option<&Job>, after: &Job) -> Option<String> {
             .unwrap_or_default();
         format!("{}{host}{why}", job_phase(key, after))
     })
+}
+
+/// The source whose progress has this key. The events of its commits are shown under its name.
+pub(crate) fn source_of(key: &Key) -> Option<Key> {
+    let Key::Sync(tenant, name) = key else { return None };
+    Some(Key::Object(tenant.clone(), ObjectKind::GitSource, name.clone()))
+}
+
+/// Drift has no event here, because the changed resource has one.
+fn source(before: Option<&SourceSync>, after: &SourceSync) -> Option<String> {
+    let known = before.and_then(|row| row.commits.first());
+    let newest = after.commits.first().filter(|newest| {
+        known.is_none_or(|known| known.info != newest.info || known.result != newest.result)
+    });
+    if let Some(newest) = newest {
+        return Some(newest.to_string());
+    }
+    let known = before.and_then(|row| row.approval.as_ref());
+    if let Some(approval) = after.approval.as_ref().filter(|own| Some(*own) != known) {
+        return Some(format!("commit {:.7} is approved", approval.commit));
+    }
+    match (before.and_then(|row| row.problem.as_ref()), &after.problem) {
+        (None, Some(problem)) => Some(problem.text.clone()),
+        (Some(known), Some(problem)) if known.reason != problem.reason => {
+            Some(problem.text.clone())
+        }
+        (Some(_), None) => Some("its repository can be read again".to_owned()),
+        _ => None,
+    }
 }
 
 /// The job to which a change of a host forwards a port.

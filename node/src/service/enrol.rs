@@ -104,7 +104,7 @@ impl<L: Ledger> Service for Enrol<L> {
         match &call.caller {
             Caller::Agent { tenant, host } => self.check_machine(tenant, host, key)?,
             Caller::Operator(operator) => self.check_role(operator)?,
-            Caller::Node(_) | Caller::System | Caller::Person { .. } => {}
+            Caller::Node(_) | Caller::System | Caller::Person { .. } | Caller::Source { .. } => {}
         }
         tracing::info!(caller = ?call.caller, "renewed a certificate");
         Ok(Response::new(v1::EnrolResponse {
@@ -239,7 +239,7 @@ fn named(caller: &Caller) -> Result<(Principal, Option<String>), Status> {
                 "sign in again with `muster login`",
             )));
         }
-        Caller::Node(_) | Caller::System => {
+        Caller::Node(_) | Caller::System | Caller::Source { .. } => {
             return Err(Status::internal("the caller is neither operator nor agent"));
         }
     })

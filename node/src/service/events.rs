@@ -157,7 +157,8 @@ impl<L: Ledger> Reader<'_, L> {
             let changes = rows.map(|(before, after)| {
                 manifest::history::changes(self.schema, key, before, after, CHANGES_MAX)
             });
-            event(api::resource::format(key).unwrap_or_default(), text, changes.unwrap_or_default())
+            let resource = api::resource::format(events::source_of(key).as_ref().unwrap_or(key));
+            event(resource.unwrap_or_default(), text, changes.unwrap_or_default())
         };
         let mut all: Vec<_> = notable.by_ref().take(REVISION_EVENTS_MAX).map(described).collect();
         let more = notable.count();

@@ -8,6 +8,7 @@ mod catalog;
 mod databases;
 mod features;
 mod forwards;
+mod git_sources;
 mod kubernetes;
 mod log_sinks;
 mod metered_hosts;

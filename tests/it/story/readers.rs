@@ -36,6 +36,7 @@ const MANIFESTS: &str = r#"
 --- {apiVersion: muster/v1, kind: Route, metadata: {name: cart}, spec: {host: shop.example.com, deployment: shop, application: ticker}}
 --- {apiVersion: muster/v1, kind: Policy, metadata: {name: production}}
 --- {apiVersion: muster/v1, kind: LogSink, metadata: {name: central}, spec: {type: otlp, address: "http://localhost:1/v1/logs", credentials: login, selector: {logs: central}}}
+--- {apiVersion: muster/v1, kind: GitSource, metadata: {name: fleet}, spec: {url: "https://localhost:1/fleet.git", credentials: login, paused: true}}
 --- {apiVersion: muster/v1, kind: Database, metadata: {name: shop}, spec: {targets: {clusters: [edge]}, server: {address: "localhost:1"},
      admin: {secret: login}, database: shop, schema: sales, owner: shop_owner, user: shop_app}}
 --- {apiVersion: muster/v1, kind: Product, metadata: {name: shop}, spec: {subscribers: [east, west], stages: [

@@ -152,6 +152,8 @@ impl Decision<'_> {
             caller @ (Caller::Operator(_) | Caller::Person { .. }) => {
                 self.state.roles_of_caller(caller, None).contains(&Role::Admin)
             }
+            // Its roles hold only in its tenant.
+            Caller::Source { .. } => false,
             Caller::System | Caller::Node(_) | Caller::Agent { .. } => true,
         }
     }

@@ -1,7 +1,10 @@
 //! Decides which changes a watch sends.
 
 use super::{EVERYTHING, ONE_TENANT};
-use crate::{fleet::events::forwarded_job, journal::tenant_of};
+use crate::{
+    fleet::events::{forwarded_job, source_of},
+    journal::tenant_of,
+};
 use api::{
     access::AccessRule, limits::WATCH_RESOURCES_MAX, reason::bad_field, selector::Selector, v1,
 };
@@ -113,6 +116,7 @@ impl Filter {
         self.passes_change(change, false)
             || forwarded_job(change)
                 .is_some_and(|job| self.passes_as(&Key::Job(job.clone()), change, false))
+            || source_of(&change.key).is_some_and(|source| self.passes_as(&source, change, false))
     }
 
     fn passes_as(&self, key: &Key, change: &RowChange, sees_grants: bool) -> bool {

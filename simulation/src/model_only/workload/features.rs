@@ -40,6 +40,7 @@ const LATER_FEATURES: &[(Feature, u64)] = &[
     (super::log_sinks::FEATURE, 1),
     (super::people::FEATURE, 1),
     (super::forwards::FEATURE, 1),
+    (super::git_sources::FEATURE, 2),
 ];
 
 /// The random stream that chooses the seeds.

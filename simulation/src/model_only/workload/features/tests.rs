@@ -47,6 +47,13 @@ const SIGNS: &[Sign] = &[
                 && state.hosts_of_log_sink(&tenant, sink).next().is_some()
         })
     }),
+    ("Git sources", "a commit is applied", |_, state| {
+        state.syncs.iter().any(|(_, row)| row.applied.is_some())
+    }),
+    ("Git sources", "a resource has drift", |_, state| {
+        let mut managed = state.syncs.iter().flat_map(|(_, row)| row.inventory.values());
+        managed.any(|own| own.drift.is_some())
+    }),
     ("people", "a person has a role", |_, state| {
         state.tokens.iter().any(|(id, _)| !state.bindings_of_sign_in(id).is_empty())
     }),

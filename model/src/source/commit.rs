@@ -1,0 +1,170 @@
+//! The commits that a source has seen. Their texts come from a repository, so they are stored as short single lines.
+
+use super::ManagedKey;
+use crate::{
+    Name, Revision, Timestamp,
+    limits::{COMMIT_ID_MAX_BYTES, SOURCE_NAME_MAX_BYTES, TEXT_MAX_BYTES},
+};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// A commit.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct CommitInfo {
+    /// Its full id.
+    pub id: String,
+    /// The first line of its message.
+    pub subject: String,
+    /// Its author, as the commit claims.
+    pub author: String,
+}
+
+/// A commit with its last result.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct SeenCommit {
+    /// The commit.
+    pub info: CommitInfo,
+    /// When the source first saw it.
+    pub seen_at: Timestamp,
+    /// Its last result.
+    pub result: CommitResult,
+    /// Its first warnings.
+    pub warnings: Vec<CommitWarning>,
+}
+
+/// The result of a commit. Variants are appended only.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum CommitResult {
+    /// Nothing of it is applied, because it has errors.
+    Rejected {
+        /// The first errors.
+        errors: Vec<CommitError>,
+        /// Number of all errors.
+        total: u32,
+    },
+    /// Nothing of it is applied, because its removals need an approval.
+    Waiting {
+        /// Identifies the commit with its removals.
+        plan_id: String,
+        /// The first removals, in words.
+        removals: Vec<String>,
+    },
+    /// It is applied.
+    Applied {
+        /// The revision of its batch.
+        revision: Revision,
+        /// The first resources that it created, changed or deleted.
+        changed: Vec<ManagedKey>,
+        /// The first removals, in words.
+        removals: Vec<String>,
+        /// The caller who approved them; may be empty.
+        approved_by: String,
+    },
+}
+
+/// An error in a commit.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct CommitError {
+    /// The file, from the top of the repository.
+    pub file: String,
+    /// Number of the document in that file.
+    pub document: u32,
+    /// Line, from 1; 0 if it is unknown.
+    pub line: u32,
+    /// Column, from 1; 0 if it is unknown.
+    pub column: u32,
+    /// Path of the field.
+    pub field: String,
+    /// A stable code.
+    pub reason: String,
+    /// The broken rule.
+    pub message: String,
+    /// How to correct it.
+    pub remedy: String,
+}
+
+/// A warning about a commit.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct CommitWarning {
+    /// Resource name; may be empty.
+    pub resource: String,
+    /// A stable code.
+    pub code: String,
+    /// One line for people.
+    pub message: String,
+}
+
+/// A text of at most `max` bytes, with spaces in place of control characters.
+pub(crate) fn one_line(text: &str, max: usize) -> String {
+    text[..text.floor_char_boundary(max)].replace(char::is_control, " ")
+}
+
+/// The first seven digits of a commit's id.
+pub(crate) fn short_id(id: &str) -> String {
+    one_line(id, 7)
+}
+
+/// A source with the commit that it applies, such as `stores@4f2a9c1`.
+pub(crate) fn with_commit(source: &Name, id: &str) -> String {
+    if id.is_empty() { source.to_string() } else { format!("{source}@{}", short_id(id)) }
+}
+
+impl CommitInfo {
+    /// The commit as the log stores it.
+    pub fn stored(&self) -> Self {
+        Self {
+            id: one_line(&self.id, COMMIT_ID_MAX_BYTES),
+            subject: one_line(&self.subject, SOURCE_NAME_MAX_BYTES),
+            author: one_line(&self.author, SOURCE_NAME_MAX_BYTES),
+        }
+    }
+}
+
+impl CommitError {
+    /// The error as the log stores it.
+    pub fn stored(&self) -> Self {
+        Self {
+            file: one_line(&self.file, SOURCE_NAME_MAX_BYTES),
+            document: self.document,
+            line: self.line,
+            column: self.column,
+            field: one_line(&self.field, SOURCE_NAME_MAX_BYTES),
+            reason: one_line(&self.reason, SOURCE_NAME_MAX_BYTES),
+            message: one_line(&self.message, TEXT_MAX_BYTES),
+            remedy: one_line(&self.remedy, TEXT_MAX_BYTES),
+        }
+    }
+}
+
+impl CommitWarning {
+    /// The warning as the log stores it.
+    pub fn stored(&self) -> Self {
+        Self {
+            resource: one_line(&self.resource, SOURCE_NAME_MAX_BYTES),
+            code: one_line(&self.code, SOURCE_NAME_MAX_BYTES),
+            message: one_line(&self.message, TEXT_MAX_BYTES),
+        }
+    }
+}
+
+/// The commit and its result in one line, such as `commit 4f2a9c1 is applied: Update the shop`.
+impl fmt::Display for SeenCommit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (result, detail) = match &self.result {
+            CommitResult::Applied { .. } => ("is applied", self.info.subject.clone()),
+            CommitResult::Waiting { removals, .. } => {
+                ("waits for an approval", removals.first().cloned().unwrap_or_default())
+            }
+            CommitResult::Rejected { errors, .. } => {
+                let first = errors.first().map(|error| match (error.file.as_str(), error.line) {
+                    ("", _) => error.message.clone(),
+                    (file, 0) => format!("{file}: {}", error.message),
+                    (file, line) => format!("{file}:{line}: {}", error.message),
+                });
+                ("is rejected", first.unwrap_or_default())
+            }
+        };
+        let separator = if detail.is_empty() { "" } else { ": " };
+        write!(f, "commit {} {result}{separator}{detail}", short_id(&self.info.id))
+    }
+}
