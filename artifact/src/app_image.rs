@@ -53,7 +53,7 @@ pub use self::{
         Architecture, File, Interpreter, Manifest, Module, Payload, ResourceLimits, StaticFolder,
         Template,
     },
-    pack::{PackError, PackedImage, pack},
+    pack::{PackError, PackedImage, pack, pack_files},
     violation::{Violation, ViolationCode, Warning, WarningCode},
 };
 use crate::limits::ImageLimits;

@@ -3,7 +3,7 @@
 //! [`app_image`] defines the application image: its format, its rules, and how to pack and unpack
 //! it, and [`container`] reads container images. [`Digest`] identifies content, [`Store`] keeps it on a disk, and [`Inspector`] validates the
 //! images in a store. [`junit`] reads test results, and [`npm`] packages of npm.
-//! All tar archives are read through [`tar_file`]. This crate handles only bytes and files. Other crates handle tenants and
+//! [`tree`] has the files of a commit. All tar archives are read through [`tar_file`]. This crate handles only bytes and files. Other crates handle tenants and
 //! deployments.
 
 pub mod app_image;
@@ -18,6 +18,7 @@ pub mod npm;
 pub mod project;
 pub mod registry;
 pub mod tar_file;
+pub mod tree;
 
 mod digest;
 mod inspect;

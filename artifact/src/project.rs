@@ -131,7 +131,10 @@ impl ProjectFolder {
     pub fn below(&self, folder: &str) -> impl Iterator<Item = (&str, &ProjectEntry)> + use<'_> {
         let prefix = if folder.is_empty() { String::new() } else { format!("{folder}/") };
         let entries = self.entries.range(prefix.clone()..);
-        entries.map_while(move |(path, entry)| Some((path.strip_prefix(&prefix)?, entry)))
+        let inner =
+            entries.map_while(move |(path, entry)| Some((path.strip_prefix(&prefix)?, entry)));
+        // A request may also have files from the folders around the project.
+        inner.filter(|(path, _)| !path.starts_with("../"))
     }
 
     /// The path to which links lead. `None` if one leaves the project, or if they form a circle.

@@ -5,7 +5,10 @@ use crate::{
     failure::{Failure, exit},
 };
 use api::{rpc, v1};
-use artifact::{Digest, chart::MANIFEST};
+use artifact::{
+    Digest,
+    chart::{ImagePart, MANIFEST},
+};
 use identity::Secret;
 use reqwest::{
     Body, Certificate, Method, RequestBuilder, Response, StatusCode,
@@ -33,12 +36,6 @@ pub(crate) struct RegistryClient {
     pass: Secret<String>,
     /// A password that only pulls the image of agents. It goes to edge clusters.
     pub(crate) agent_pass: Secret<String>,
-}
-
-/// A part of an image or a chart.
-pub(crate) struct ImagePart {
-    pub(crate) media_type: &'static str,
-    pub(crate) bytes: Vec<u8>,
 }
 
 /// The OCI manifest of an image or a chart with one layer.

@@ -1,10 +1,12 @@
 //! The formats of Helm: values files, `--set`, version constraints, and the index of a repository.
 
 mod index;
+mod resources;
 mod set;
 mod versions;
 
 pub use index::{About, Listed, about, listed};
+pub use resources::resources;
 pub use set::{Assignment, SetFlag, assignments, scalar};
 pub use versions::{check_constraint, newest};
 

@@ -2,10 +2,11 @@
 //!
 //! Entries are sorted, times are fixed, modes depend on file names, and no entry is compressed. The
 //! output of a compressor depends on its version and processor, which would change the image's
-//! digest. Transfers are compressed instead. This module uses the host's file system directly: it
-//! runs in the CLI and in tests, never in a control node.
+//! digest. Transfers are compressed instead. [`pack`] uses the host's file system directly: it
+//! runs in the CLI and in tests. A control node calls [`pack_files`].
 
 use std::{
+    collections::BTreeMap,
     fs,
     io::{self, Read, Seek, Write},
     path::{Path, PathBuf},
@@ -69,17 +70,11 @@ pub fn pack<W: Read + Write + Seek>(
     files.sort();
     let mut zip = ZipWriter::new(&mut *output);
     for path in files {
-        let mode = if is_executable(&path) { 0o755 } else { 0o644 };
         let place = folder.join(&path);
         let unread = |source| PackError::Read { path: place.clone(), source };
         let mut file = fs::File::open(&place).map_err(unread)?;
         let length = file.metadata().map_err(unread)?.len();
-        let options = SimpleFileOptions::default()
-            .compression_method(CompressionMethod::Stored)
-            .last_modified_time(DateTime::default())
-            .large_file(length >= u64::from(u32::MAX))
-            .unix_permissions(mode);
-        zip.start_file(path.as_str(), options).map_err(unwritten)?;
+        start_file(&mut zip, &path, length)?;
         io::copy(&mut file, &mut zip).map_err(PackError::Write)?;
     }
     zip.finish().map_err(unwritten)?;
@@ -95,6 +90,49 @@ pub fn pack<W: Read + Write + Seek>(
     }
     output.rewind().map_err(PackError::Write)?;
     Ok(PackedImage { size_bytes: hasher.length_bytes(), digest: hasher.finish() })
+}
+
+/// Packs files by their paths into the zip that [`pack`] makes of a folder with them.
+///
+/// # Errors
+/// See `PackError`.
+pub fn pack_files(
+    files: &BTreeMap<&str, &[u8]>,
+    limits: &ImageLimits,
+) -> Result<Vec<u8>, PackError> {
+    let mut findings = Findings::new(limits.violations_max);
+    for path in files.keys() {
+        if let Some((code, detail)) = broken_rule(path, limits.path_bytes_max) {
+            findings.add(code, path, detail);
+        }
+    }
+    if files.len() > limits.entries_max {
+        let detail = format!("the folder has more than {} files", limits.entries_max);
+        findings.add(ViolationCode::TooManyEntries, "", detail);
+    }
+    findings.finish().map_err(PackError::Violations)?;
+    let mut output = io::Cursor::new(Vec::new());
+    let mut zip = ZipWriter::new(&mut output);
+    for (path, bytes) in files {
+        start_file(&mut zip, path, bytes.len() as u64)?;
+        zip.write_all(bytes).map_err(PackError::Write)?;
+    }
+    zip.finish().map_err(unwritten)?;
+    Ok(output.into_inner())
+}
+
+fn start_file<W: Write + Seek>(
+    zip: &mut ZipWriter<W>,
+    path: &str,
+    length: u64,
+) -> Result<(), PackError> {
+    let mode = if is_executable(path) { 0o755 } else { 0o644 };
+    let options = SimpleFileOptions::default()
+        .compression_method(CompressionMethod::Stored)
+        .last_modified_time(DateTime::default())
+        .large_file(length >= u64::from(u32::MAX))
+        .unix_permissions(mode);
+    zip.start_file(path, options).map_err(unwritten)
 }
 
 fn unwritten(error: ZipError) -> PackError {

@@ -1,7 +1,7 @@
 //! Turns names and paths of images into stored images, or into descriptors for a dry run.
 
 use crate::{
-    chart::PackagedChart,
+    chart,
     command::Session,
     failure::Failure,
     registry::RegistryClient,
@@ -73,11 +73,12 @@ pub(crate) async fn local(
             "name an application image, a Helm chart or Kubernetes resources on this machine";
         return Err(Failure::usage(format!("{} does not exist", path.display()), remedy).at("path"));
     }
-    match PackagedChart::read(path, name)? {
-        Some(chart) if preview => chart.describe(),
-        Some(chart) => {
+    match chart::read(path, name)? {
+        Some(packaged) if preview => chart::describe(packaged),
+        Some(packaged) => {
             let reference =
-                chart.push(&RegistryClient::open(&session.client, tenant).await?).await?;
+                chart::push(packaged, &RegistryClient::open(&session.client, tenant).await?)
+                    .await?;
             resolve(session, tenant, &reference).await
         }
         None if preview => super::descriptor(session, path),

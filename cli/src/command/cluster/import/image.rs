@@ -3,10 +3,10 @@
 use crate::{
     chart::output_of,
     failure::{Failure, exit},
-    registry::{AGENT_REPOSITORY, ImagePart, RegistryClient},
+    registry::{AGENT_REPOSITORY, RegistryClient},
     render::say,
 };
-use artifact::{Digest, Hasher};
+use artifact::{Digest, Hasher, chart::ImagePart};
 use flate2::{Compression, write::GzEncoder};
 use serde_json::json;
 use std::{
