@@ -14,6 +14,7 @@ mod archive_file;
 mod chart;
 mod client;
 mod command;
+mod content_version;
 mod digest;
 mod failure;
 mod global;

@@ -1,6 +1,6 @@
 //! Reads the files of manifests.
 
-use crate::failure::Failure;
+use crate::{content_version, failure::Failure};
 use api::{json::Schema, v1};
 use manifest::{Document, text::decode};
 use std::{
@@ -52,12 +52,13 @@ impl ManifestFiles {
         files: Vec<v1::ManifestFile>,
         tenant: impl AsyncFnOnce() -> Result<String, Failure>,
     ) -> Result<Self, Failure> {
-        let documents = manifest::documents(&files).map_err(|rejection| {
+        let mut documents = manifest::documents(&files).map_err(|rejection| {
             let message = format!("{}: {}", path.display(), rejection.message);
             Failure::usage(message, &rejection.remedy).at("file")
         })?;
         let needs_tenant = documents.iter().any(Document::needs_tenant);
         let tenant = if needs_tenant { tenant().await? } else { String::new() };
+        content_version::fill(&mut documents, &tenant)?;
         Ok(Self { files, documents, tenant })
     }
 

@@ -1,4 +1,11 @@
 //! One manifest of a request: its draft, its merge or patch, and the location of its errors.
+//!
+//! `content` derives versions and fingerprints from its content, and `source` has the steps that only Git sources take.
+
+mod content;
+mod source;
+
+pub use content::{NamedPath, PathRole, fill_content_versions};
 
 use crate::{
     Change, Kind, Present, Target,
@@ -37,6 +44,8 @@ pub struct Document {
     syntax_error: Option<Problem>,
     /// If it was converted from other files: the places of its fields there, by the beginning of their paths.
     origins: Vec<(String, Origin)>,
+    /// Whether its version stands in the place of `${content.version}`.
+    has_content_version: bool,
 }
 
 /// The place of a field in a file.
@@ -101,8 +110,11 @@ pub(crate) fn documents_among(
                 );
                 return Err(invalid(&message, "apply fewer at a time, or use fewer aliases"));
             }
-            let (file, origins) = (file.name.clone(), Vec::new());
-            documents.push(Document { file, number, part, tree, syntax_error, origins });
+            documents.push(Document {
+                part,
+                syntax_error,
+                ..Document::new(&file.name, number, tree)
+            });
         }
     }
     if documents.is_empty() {
@@ -113,6 +125,11 @@ pub(crate) fn documents_among(
 }
 
 impl Document {
+    fn new(file: &str, number: u32, tree: Node) -> Self {
+        let (file, part, origins) = (file.to_owned(), Part::default(), Vec::new());
+        Self { file, number, part, tree, syntax_error: None, origins, has_content_version: false }
+    }
+
     /// The memory that it takes, roughly, in bytes.
     pub fn size(&self) -> usize {
         self.part.text.len() + self.tree.size()
@@ -127,8 +144,7 @@ impl Document {
         let origins = std::iter::once((String::new(), self.origin(self.tree.position, "")))
             .chain(origins)
             .collect();
-        let (file, tree) = (self.file.clone(), Node::from_json(manifest));
-        Self { file, number: self.number, part: Part::default(), tree, syntax_error: None, origins }
+        Self { origins, ..Self::new(&self.file, self.number, Node::from_json(manifest)) }
     }
 
     /// A manifest that was made from files which are no documents themselves.
@@ -137,8 +153,7 @@ impl Document {
         manifest: &serde_json::Value,
         origins: Vec<(String, Origin)>,
     ) -> Self {
-        let (file, tree) = (file.to_owned(), Node::from_json(manifest));
-        Self { file, number: 1, part: Part::default(), tree, syntax_error: None, origins }
+        Self { origins, ..Self::new(file, 1, Node::from_json(manifest)) }
     }
 
     pub(crate) fn origin(&self, position: Position, field: &str) -> Origin {

@@ -33,6 +33,7 @@ mod parameters;
 mod patch;
 mod path;
 mod read;
+mod recognise;
 mod shape;
 pub mod suggest;
 pub mod text;
@@ -41,13 +42,14 @@ pub mod yaml;
 
 pub use change::{Change, Present};
 pub use defaults::ImageDefaults;
-pub use document::{Document, Errors, documents};
+pub use document::{Document, Errors, NamedPath, PathRole, documents, fill_content_versions};
 pub use export::export;
 pub use images::{ContentField, ImageField, content_fields, image_fields};
 pub use kind::{Kind, Target};
 pub use parameters::parameters;
 pub use path::field_path;
 pub use read::{default_display_name, follow, on_disconnect, role};
+pub use recognise::Recogniser;
 
 #[cfg(test)]
 mod tests;

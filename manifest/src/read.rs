@@ -96,6 +96,12 @@ pub(crate) fn draft(root: &Field<'_>, schema: &Schema, tenant: &str) -> v1::Docu
     let revision: Option<u64> = metadata.get("revision").number();
     let shape = shape::spec(schema, kind);
     let field = if shape.has_required() { fields.require("spec") } else { fields.get("spec") };
+    if kind == Kind::Deployment && field.peek("compose").is_set() {
+        let remedy =
+            "deploy the file with `muster deploy FILE`, or let a GitSource read this manifest";
+        field.peek("compose").must("is read only by Git sources", remedy);
+        return v1::Document::default();
+    }
     let spec = read_message(&shape, &field);
     if root.has_problems() {
         return v1::Document::default();

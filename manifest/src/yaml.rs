@@ -137,6 +137,11 @@ impl Node {
         entries.iter().find(|(name, _)| name == key).map(|(_, node)| node)
     }
 
+    pub(crate) fn get_mut(&mut self, key: &str) -> Option<&mut Self> {
+        let Content::Map(entries) = &mut self.content else { return None };
+        entries.iter_mut().find(|(name, _)| name == key).map(|(_, node)| node)
+    }
+
     /// Renames a field of the object `parent`. If that has both names, the later field stays.
     pub(crate) fn rename(&mut self, parent: &str, old: &str, new: &str) {
         let Content::Map(entries) = &mut self.content else { return };

@@ -20,6 +20,7 @@ pub(crate) mod required;
 mod restart;
 pub(crate) mod rollback;
 mod sources;
+mod versions;
 mod warnings;
 
 pub(crate) use compose::owner_of_secret;

@@ -14,6 +14,7 @@ use crate::{
     failure::{Failure, exit},
     manifest_files::{ManifestFiles, joined, read_bytes},
     render::short,
+    resource_kind::ResourceKind,
     retry::CallKind,
 };
 use api::{
@@ -101,7 +102,12 @@ async fn request_for(
     paths: &[PathBuf],
 ) -> Result<Option<v1::ApplyManifestsRequest>, Failure> {
     let tenant = async || session.client.tenant().await;
-    let (files, data) = match sources::read(paths)? {
+    let read = sources::read(paths);
+    // An import reads subfolders.
+    if !matches!(read, Ok(Sources::Foreign(_))) {
+        sources::skipped(paths).iter().for_each(|warning| session.printer.say(warning));
+    }
+    let (files, data) = match read? {
         Sources::Nothing => return Ok(None),
         Sources::Archive(data) => (Vec::new(), data),
         Sources::Foreign(files) => (files, Vec::new()),
@@ -143,8 +149,20 @@ async fn request_with(
             )),
         }
     }
-    let ManifestFiles { files, tenant, .. } = files;
-    let request = v1::ApplyManifestsRequest { tenant, files, images, icons, ..Default::default() };
+    let ManifestFiles { files, tenant, documents } = files;
+    let packages =
+        documents.iter().zip(0..).filter(|(own, _)| own.kind() == Some(manifest::Kind::Package));
+    let content_versions = packages
+        .filter_map(|(own, position)| Some((position, own.content_version()?.to_owned())))
+        .collect();
+    let request = v1::ApplyManifestsRequest {
+        tenant,
+        files,
+        images,
+        icons,
+        content_versions,
+        ..Default::default()
+    };
     if unreadable.is_empty() {
         Ok(request)
     } else {
@@ -178,6 +196,9 @@ async fn prepare_images(
         let Some(mut draft) = draft else { continue };
         let resource =
             manifest::Target::of(&draft).map(|target| target.resource).unwrap_or_default();
+        if is_stored_version(session, source, &resource).await {
+            continue;
+        }
         let tenant = resource.split('/').nth(1).unwrap_or_default();
         let manifest = contents::Manifest { source, document, tenant, preview };
         images.extend(manifest.upload(session, &mut draft, &mut errors).await?);
@@ -225,6 +246,13 @@ async fn prepare_images(
         }
     }
     Ok((images, errors))
+}
+
+/// Whether a manifest is that of a stored content version. The control node keeps its images, so none is sent or looked up.
+async fn is_stored_version(session: &Session, source: &manifest::Document, resource: &str) -> bool {
+    source.kind() == Some(manifest::Kind::Package)
+        && source.content_version().is_some()
+        && Box::pin(ResourceKind::Package.get(&session.client, resource)).await.is_ok()
 }
 
 /// The errors of paths, together with those that a control node finds in the same manifests.

@@ -39,7 +39,7 @@ pub fn json_schema(schema: &Schema) -> Value {
 }
 
 fn of_message(message: &Message) -> Value {
-    let (mut properties, mut required) = (Map::new(), Vec::new());
+    let (mut properties, mut required) = (Map::new(), Vec::<&String>::new());
     for field in message.fields() {
         let mut property = of_type(&field.value, !field.is_mandatory());
         property["description"] = description(field).into();
@@ -51,6 +51,14 @@ fn of_message(message: &Message) -> Value {
     if message.choices().next().is_some() {
         object["anyOf"] =
             message.choices().map(|choice| json!({ "required": [choice.name] })).collect();
+    }
+    if message.names().contains(&"compose") {
+        // It stands for `package` and `version`.
+        let (replaced, others): (Vec<_>, Vec<_>) =
+            required.into_iter().partition(|name| ["package", "version"].contains(&name.as_str()));
+        object["required"] = json!(others);
+        object["if"] = json!({ "required": ["compose"] });
+        object["else"] = json!({ "required": replaced });
     }
     object
 }

@@ -47,6 +47,13 @@ use std::{
 /// The names of a project's file, in the order in which they are tried.
 pub const FILE_NAMES: [&str; 4] =
     ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
+/// The names of the override file, in the order in which Docker Compose tries them.
+pub const OVERRIDE_NAMES: [&str; 4] = [
+    "compose.override.yml",
+    "compose.override.yaml",
+    "docker-compose.override.yml",
+    "docker-compose.override.yaml",
+];
 /// Largest file that is read, in bytes.
 pub const FILE_MAX_BYTES: usize = 1 << 20;
 /// A larger folder is shipped only on request.

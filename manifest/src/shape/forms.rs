@@ -3,7 +3,7 @@
 
 use super::{
     Message, Property, Type, Word,
-    scalars::{ANY, DIGEST, SIGNED, SIZE, STRING},
+    scalars::{ANY, DIGEST, PATHS, SIGNED, SIZE, STRING},
 };
 use crate::field::Object;
 use serde_json::{Map, Value, json};
@@ -290,8 +290,12 @@ fn database_reference(message: &mut Message) -> Option<()> {
     Some(())
 }
 
-/// The API lists only the clusters on which a deployment is stopped.
+/// The API lists only the clusters on which a deployment is stopped. A Git source replaces `compose` before the manifest
+/// is read.
 fn deployment(message: &mut Message) -> Option<()> {
+    let description = "Only in a Git source, and in place of `package` and `version`: the path of a Compose file or of \
+        its folder, relative to the manifest. The files of a list are merged in order. See docs/compose.md#deploy-from-git.";
+    message.properties.push(Property::new("compose", Type::Scalar(&PATHS), description));
     message.form.after_read = |spec, _, _| {
         let clusters = remove_map(spec, "stopped_on").into_iter();
         spec["stopped_on"] = clusters.filter(|(_, is_stopped)| is_stopped == true).collect();

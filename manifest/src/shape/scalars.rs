@@ -52,6 +52,9 @@ pub(super) const NAME: Scalar = Scalar {
     ..STRING
 };
 
+pub(super) const PATHS: Scalar =
+    Scalar { name: "path or list of paths", types: &["string", "array"], ..STRING };
+
 pub(super) const BOOLEAN: Scalar = Scalar {
     name: "boolean",
     types: &["boolean", "string"],

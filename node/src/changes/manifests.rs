@@ -1,6 +1,6 @@
 //! `Apply.ApplyManifests`: reads the manifests, checks access, finds their images, and collects all errors.
 
-use super::{ChangeApplier, Plan, dry_run::DryRun};
+use super::{ChangeApplier, Plan, dry_run::DryRun, versions};
 use crate::{
     NodeContext,
     access::AuthorizedCall,
@@ -22,7 +22,7 @@ pub(super) type ApplyCall = AuthorizedCall<v1::ApplyManifestsRequest>;
 
 /// A manifest of the request.
 pub(super) struct ManifestEntry {
-    document: Document,
+    pub(super) document: Document,
     /// Its resource and, unless it is a patch, its draft.
     pub(super) read: Result<(Target, v1::Document), Errors>,
     /// The rejections of its images.
@@ -287,11 +287,15 @@ impl<L: Ledger> ChangeApplier<L> {
         options.reason.clone_from(&call.request.reason);
         options.now = call.request.now;
         let mut memory = self.admit(&call).await?;
-        let import = self.sources(&mut call).await?;
+        let mut import = self.sources(&mut call).await?;
         // The request may now wait for other registries. Its drafts and changes are copies of the documents.
         memory.shrink(4 * import.documents.iter().map(Document::size).sum::<usize>());
         let (tenant, mode) = (call.request.tenant.clone(), call.request.mode);
-        let read = move |changes: &Self| Manifests::read(changes.schema()?, import, tenant, mode);
+        let given = std::mem::take(&mut call.request.content_versions);
+        let read = move |changes: &Self| {
+            versions::fill(changes.schema()?, &mut import.documents, &tenant, &given);
+            Manifests::read(changes.schema()?, import, tenant, mode)
+        };
         let mut manifests = self.compute(&call, read).await?;
         // Before any resource or image is read: errors and changed fields would show them.
         for (position, entry) in manifests.entries.iter().enumerate() {
@@ -305,6 +309,9 @@ impl<L: Ledger> ChangeApplier<L> {
         self.context.linearize(call.deadline).await?;
         let mut images = BTreeMap::new();
         if self.remembered(&options).is_none() {
+            let state = self.context.ledger.read(State::clone);
+            versions::keep_stored(&state, &mut manifests, &mut call.request.images);
+            drop(state);
             images = self.put_digests(&call, &mut manifests, &mut options).await?;
         }
         options.warnings.append(&mut manifests.import.warnings);

@@ -1,5 +1,6 @@
 //! Concurrent and repeated requests, access, and requests that must store nothing.
 
+mod content_versions;
 mod schedules;
 mod secrets;
 mod sheets;

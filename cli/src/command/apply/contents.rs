@@ -6,6 +6,7 @@ use crate::{
     failure::Failure,
 };
 use api::v1;
+use artifact::{content::PackedContent, tree::NamedFiles};
 use std::path::Path;
 
 /// A manifest of a request.
@@ -32,7 +33,11 @@ impl Manifest<'_> {
                 continue;
             }
             let path = Path::new(self.source.file()).with_file_name(&field.volume.content);
-            let content = match image::pack_content(&path) {
+            let packed = match self.source.content_version() {
+                Some(_) => pack_as_in_git(&path),
+                None => image::pack_content(&path),
+            };
+            let content = match packed {
                 Ok(content) => content,
                 Err(failure) => {
                     errors.push(path_error(self.source, &field.path, failure));
@@ -48,4 +53,16 @@ impl Manifest<'_> {
         }
         Ok(given)
     }
+}
+
+/// Packs a content without the modes and empty folders that Git drops, because a content version does not depend on them.
+fn pack_as_in_git(path: &Path) -> Result<PackedContent, Failure> {
+    let failed = |why: String, remedy: &str| {
+        Failure::usage(format!("{} cannot be shipped: {why}", path.display()), remedy)
+    };
+    let files = NamedFiles::on_disk(path, NamedFiles::content);
+    let files = files.map_err(|error| failed(error.to_string(), error.remedy()))?;
+    let packed = files.pack_content();
+    packed
+        .map_err(|error| failed(error.to_string(), "correct that, or put the files into an image"))
 }

@@ -112,7 +112,7 @@ pub(super) fn files_below(
 }
 
 /// The files below a folder in order, without hidden ones. Links to folders are not followed.
-fn walk(root: &Path) -> io::Result<Vec<PathBuf>> {
+pub(super) fn walk(root: &Path) -> io::Result<Vec<PathBuf>> {
     let (mut files, mut open) = (Vec::new(), vec![root.to_owned()]);
     while let Some(folder) = open.pop() {
         for entry in fs::read_dir(folder)? {

@@ -3,12 +3,15 @@
 use super::{export::Export, import};
 use crate::{
     failure::Failure,
-    manifest_files::{check_one_input, no_manifest, read_bytes, read_files, without_repeats},
+    manifest_files::{
+        check_one_input, no_manifest, read_bytes, read_files, read_text, without_repeats,
+    },
     render::EMPTY_LIST,
 };
 use api::v1::ManifestFile;
 use artifact::archive::{self, IndexEntry};
 use manifest::{
+    Recogniser,
     import::{among, compose::is_compose, is_foreign, is_yaml},
     text,
 };
@@ -142,6 +145,32 @@ pub(super) fn read(paths: &[PathBuf]) -> Result<Sources, Failure> {
     Ok(Sources::Manifests { files, packed, exports })
 }
 
+/// A warning for each folder among the paths whose subfolders have manifests that no path names.
+pub(super) fn skipped(paths: &[PathBuf]) -> Vec<String> {
+    let named: BTreeSet<_> = paths.iter().filter_map(|path| path.canonicalize().ok()).collect();
+    let is_named = |path: &Path| path.canonicalize().is_ok_and(|real| named.contains(&real));
+    let mut recogniser = Recogniser::default();
+    let mut warnings = Vec::new();
+    for folder in paths.iter().filter(|path| path.is_dir()) {
+        // The subfolders are not applied, so their errors do not count.
+        let mut files = import::walk(folder).unwrap_or_default();
+        files.retain(|file| {
+            is_yaml(&file.to_string_lossy())
+                && !is_named(file)
+                && !file.parent().is_some_and(is_named)
+                && read_text(file).is_ok_and(|text| recogniser.has_manifest(&text))
+        });
+        let Some(first) = files.first() else { continue };
+        let more =
+            if files.len() > 1 { format!(" and {} more", files.len() - 1) } else { String::new() };
+        warnings.push(format!(
+            "warning: manifests in subfolders are skipped: {}{more}; name their folders with -f too",
+            first.display()
+        ));
+    }
+    warnings
+}
+
 /// The files of an import. A document of one path may name a values file of another.
 fn for_import(sources: Vec<Source>) -> Vec<ManifestFile> {
     let named = sources.iter().filter(|source| source.for_import.is_none());
@@ -235,6 +264,21 @@ mod tests {
         ] {
             assert_eq!(read_among(paths).unwrap(), request);
         }
+    }
+
+    #[test]
+    fn manifests_in_subfolders_get_a_warning_unless_a_path_names_them() {
+        let root = tempfile::tempdir().unwrap();
+        let (top, inner) = (root.path().to_owned(), root.path().join("inner"));
+        fs::create_dir(&inner).unwrap();
+        for (path, text) in
+            [("a.yaml", CLUSTER), ("inner/a.yaml", "a: 1"), ("inner/b.yaml", CLUSTER)]
+        {
+            fs::write(top.join(path), text).unwrap();
+        }
+        let warnings = skipped(std::slice::from_ref(&top));
+        assert!(warnings[0].contains("inner/b.yaml; "), "{warnings:?}");
+        assert!(skipped(&[top, inner]).is_empty());
     }
 
     #[test]

@@ -7,19 +7,12 @@ use crate::{
     parse,
 };
 use api::v1::{self, targets::Targets};
-use manifest::import::compose::{FILE_NAMES, is_compose, normalise};
+use manifest::import::compose::{FILE_NAMES, OVERRIDE_NAMES, is_compose, normalise};
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
 };
 
-/// The names of the override file, in the order in which Docker Compose tries them.
-const OVERRIDE_NAMES: [&str; 4] = [
-    "compose.override.yml",
-    "compose.override.yaml",
-    "docker-compose.override.yml",
-    "docker-compose.override.yaml",
-];
 /// The name of the file on standard input.
 const STDIN: &str = "stdin";
 

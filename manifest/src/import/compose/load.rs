@@ -1,7 +1,7 @@
 //! Finds the files of a project and merges them, with `include` and `extends`.
 
 use super::{
-    FILE_NAMES, Options, Project, ProjectFiles,
+    FILE_NAMES, OVERRIDE_NAMES, Options, Project, ProjectFiles,
     canonical::canonical,
     complete,
     files::read,
@@ -19,12 +19,6 @@ use std::{
     rc::Rc,
 };
 
-const OVERRIDE_NAMES: [&str; 4] = [
-    "compose.override.yml",
-    "compose.override.yaml",
-    "docker-compose.override.yml",
-    "docker-compose.override.yaml",
-];
 /// Longest chain of `include` or of `extends`.
 const CHAIN_MAX: usize = 16;
 /// A merge walks all of the project so far, and counts as this fraction of its size.

@@ -1,0 +1,71 @@
+//! The steps that a Git source takes with a manifest before it is read. All fields keep their lines.
+
+use super::{Document, Errors};
+use crate::{
+    Kind,
+    path::locate,
+    yaml::{Content, Node},
+};
+use api::{reason::INVALID_MANIFEST, v1};
+
+/// Most Compose files of one deployment.
+const COMPOSE_FILES_MAX: usize = 16;
+
+impl Document {
+    /// Removes `metadata.revision`. An export has it, and it would reject every later commit.
+    #[must_use]
+    pub fn without_revision(mut self) -> Self {
+        if let Some(Node { content: Content::Map(fields), .. }) = self.tree.get_mut("metadata") {
+            fields.retain(|(key, _)| key != "revision");
+        }
+        self
+    }
+
+    /// The paths in `spec.compose` of a deployment, and whether they are written as a list.
+    ///
+    /// # Errors
+    /// If the field is invalid, or the deployment also names a package.
+    pub fn compose_paths(&self) -> Result<Option<(Vec<String>, bool)>, Errors> {
+        if self.kind() != Some(Kind::Deployment) {
+            return Ok(None);
+        }
+        self.read(&self.tree, |root| {
+            let (spec, field) = (root.peek("spec"), root.peek("spec").peek("compose"));
+            let is_list = matches!(field.node()?.content, Content::List(_));
+            for (key, other) in spec.members() {
+                if matches!(key, "package" | "version") {
+                    other.must("cannot be used with `compose`", "keep one of them");
+                }
+            }
+            let paths = if is_list { field.texts() } else { vec![field.text()] };
+            let is_valid = (1..=COMPOSE_FILES_MAX).contains(&paths.len())
+                && paths.iter().all(|path| !path.is_empty());
+            if !is_valid && !field.has_problems() {
+                let rule = format!("must have 1 to {COMPOSE_FILES_MAX} paths");
+                field.must(&rule, "write a path such as ./compose.yaml");
+            }
+            Some((paths, is_list))
+        })
+    }
+
+    /// The deployment with a package and its version in the place of `spec.compose`.
+    #[must_use]
+    pub fn with_package(&self, package: &str, version: &str) -> Self {
+        let (mut own, position) = (self.clone(), locate(&self.tree, None, "spec.compose").position);
+        if let Some(Node { content: Content::Map(fields), .. }) = own.tree.get_mut("spec") {
+            fields.retain(|(key, _)| !["compose", "package", "version"].contains(&key.as_str()));
+            for (key, text) in [("package", package), ("version", version)] {
+                fields
+                    .push((key.to_owned(), Node { content: Content::Text(text.into()), position }));
+            }
+        }
+        own
+    }
+
+    /// An `INVALID_MANIFEST` at one of its fields, such as `kind` or `spec.applications[0].image`.
+    pub fn error_at(&self, field: &str, message: String, remedy: &str) -> v1::ManifestError {
+        let below = || locate(&self.tree, self.kind(), field).position;
+        let position = self.tree.get(field).map_or_else(below, |top| top.position);
+        self.error(position, field.to_owned(), INVALID_MANIFEST, message, remedy.to_owned())
+    }
+}

@@ -1,0 +1,41 @@
+//! `${content.version}` in requests.
+
+use super::{errors, request, send, start, state};
+use crate::testing::{digest, image, name};
+use api::v1::{self, ApplyMode};
+
+/// The deployment `till`, and then its package with an image.
+fn manifests(image: &str) -> v1::ApplyManifestsRequest {
+    let deployment = "kind: Deployment, metadata: {name: till}, \
+        spec: {package: till, version: '${content.version}', targets: {clusters: [north]}}";
+    let package = format!(
+        "kind: Package, metadata: {{name: till}}, spec: {{version: '${{content.version}}', \
+         applications: [{{name: web, version: '1', driver: exec, numPartitions: 1, image: '{image}'}}]}}"
+    );
+    request(ApplyMode::Merge, &[deployment, package.as_str()])
+}
+
+#[tokio::test]
+async fn a_stored_content_version_keeps_its_image_when_the_tag_has_moved() {
+    let node = start().await;
+    node.decide(image("acme", digest(2))).await;
+    let mut changed = Vec::new();
+    for (tag, resolved) in [("web:1", digest(1)), ("web:1", digest(2)), ("web:2", digest(2))] {
+        let image = Some(v1::Image { digest: resolved.to_string(), ..Default::default() });
+        let images = vec![v1::ManifestImage { document: 1, image, ..Default::default() }];
+        let sent = send(&node, v1::ApplyManifestsRequest { images, ..manifests(tag) }).await;
+        changed.push(sent.unwrap().outcomes.iter().filter(|outcome| outcome.changed).count());
+    }
+    assert_eq!(changed, [2, 0, 2]);
+    let state = state(&node);
+    let deployment = state.deployment(&name("acme"), &name("till")).unwrap();
+    assert!(deployment.spec.version.starts_with("content-"));
+}
+
+#[tokio::test]
+async fn a_node_derives_no_version_without_the_files_of_a_path() {
+    let node = start().await;
+    let rejected = send(&node, manifests("./web")).await.unwrap_err();
+    let error = (2, "INVALID_MANIFEST".to_owned(), "spec.version".to_owned());
+    assert!(errors(&rejected).contains(&error), "{rejected}");
+}
