@@ -48,7 +48,7 @@ pub use crate::login::{login_code, read_login_code, request_key_sha256};
 pub use crate::principal::{IDENTITY_BYTES_MAX, Identity, Principal, PrincipalError};
 pub use crate::registry_trust::{connect_by_name, registry_config};
 pub use crate::rotating_certificate::RotatingCertificate;
-pub use crate::sealing::{SealingKey, SealingKeys, hmac_sha256};
+pub use crate::sealing::{HmacSha256, SealingKey, SealingKeys, hmac_sha256};
 pub use crate::secret::Secret;
 pub use crate::served_certificate::ServedCertificate;
 pub use crate::tls::{

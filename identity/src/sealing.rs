@@ -46,6 +46,29 @@ pub fn hmac_sha256(key: &[u8], message: &[u8]) -> Vec<u8> {
     hmac::sign(&hmac::Key::new(HMAC_SHA256, key), message).as_ref().to_vec()
 }
 
+/// The HMAC-SHA256 of a message that arrives in parts.
+pub struct HmacSha256(hmac::Context);
+
+impl HmacSha256 {
+    /// Begins a message.
+    pub fn new(key: &[u8]) -> Self {
+        Self(hmac::Context::with_key(&hmac::Key::new(HMAC_SHA256, key)))
+    }
+
+    /// Adds the next part.
+    pub fn update(&mut self, part: &[u8]) {
+        self.0.update(part);
+    }
+
+    /// Whether the message has this tag. The time does not show how much of it is right.
+    pub fn matches(self, tag: &[u8]) -> bool {
+        // `ring` compares in constant time only when it verifies.
+        let own = self.0.sign();
+        let key = hmac::Key::new(HMAC_SHA256, own.as_ref());
+        hmac::verify(&key, tag, hmac::sign(&key, own.as_ref()).as_ref()).is_ok()
+    }
+}
+
 fn info<'a>(purpose: &'a str, name: &[&'a str]) -> Vec<&'a [u8]> {
     let parts = name.iter().flat_map(|part| [SEPARATOR, part.as_bytes()]);
     std::iter::once(purpose.as_bytes()).chain(parts).collect()

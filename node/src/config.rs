@@ -9,6 +9,7 @@ mod alerts;
 mod backups;
 mod egress;
 pub mod foreign;
+mod git;
 mod kv;
 mod mail;
 mod pages;
@@ -20,6 +21,7 @@ mod web;
 pub use alerts::AlertsConfig;
 pub use backups::BackupsConfig;
 pub use egress::EgressConfig;
+pub use git::GitConfig;
 pub use kv::KvConfig;
 pub use mail::{MailConfig, MailTls};
 pub use pages::PagesConfig;
@@ -65,6 +67,8 @@ pub struct Config {
     pub web: WebConfig,
     /// The addresses that notifiers and registries may have.
     pub egress: EgressConfig,
+    /// Requests to Git servers.
+    pub git: GitConfig,
     /// The relay for alerts by mail.
     pub mail: MailConfig,
     /// Connections of clients and agents.
@@ -367,6 +371,7 @@ impl Config {
             return Err(refused("server.token_ttl_ms", "it must not exceed token_ttl_max_ms"));
         }
         self.egress.check()?;
+        self.git.check()?;
         self.mail.check()?;
         self.alerts.check()?;
         self.web.check(&self.node)?;

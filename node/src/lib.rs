@@ -13,6 +13,7 @@ pub mod config;
 mod context;
 mod egress;
 mod fleet;
+mod git;
 mod journal;
 mod keys;
 mod last_lines;

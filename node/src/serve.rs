@@ -88,6 +88,7 @@ async fn run(
     disk.create_dir(folders.data()).await?;
     private_folder(folders.data())?;
     let _lock = disk.lock(&folders.lock()).await?;
+    crate::git::remove_leftovers(&folders).await;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock);
     let entropy: Arc<dyn Entropy> = Arc::new(SystemEntropy::new());
     let tcp = api::Tcp::new(config.tcp);
@@ -124,10 +125,7 @@ async fn run(
         node.registered().await;
     }
     write_addresses(&disk, &folders, (&addresses, web_addr.as_deref(), &named)).await?;
-    tokio::spawn(crate::service::releases::automatic::certify_when_due(node.context.clone()));
-    tokio::spawn(crate::recovery::automatic::run(node.context.clone()));
-    let sender = crate::alerts::send::network_sender(&node.context);
-    tokio::spawn(crate::alerts::run(node.context.clone(), sender));
+    node.start_machine_tasks();
     tracing::info!(client = addresses.0, peer = addresses.1, web = web_addr, "serving");
     let ended = tokio::select! {
         biased;
@@ -179,6 +177,7 @@ pub struct Node {
     self_registration: JoinHandle<()>,
     renewal: JoinHandle<()>,
     images: JoinHandle<()>,
+    follower: crate::git::Follower<RaftLedger>,
     /// Answers requests of the web port, which presents this certificate.
     web: (Arc<dyn WebService>, RotatingCertificate),
 }
@@ -260,6 +259,7 @@ impl Node {
             self_registration,
             renewal,
             images,
+            follower: web.follower.clone(),
             web: (web, certificate),
         })
     }
@@ -267,6 +267,15 @@ impl Node {
     /// The context that all services share.
     pub fn context(&self) -> &NodeContext<RaftLedger> {
         &self.context
+    }
+
+    /// Starts the tasks that a simulated node lacks. They end when the node stops.
+    fn start_machine_tasks(&self) {
+        tokio::spawn(crate::service::releases::automatic::certify_when_due(self.context.clone()));
+        tokio::spawn(crate::recovery::automatic::run(self.context.clone()));
+        let sender = crate::alerts::send::network_sender(&self.context);
+        tokio::spawn(crate::alerts::run(self.context.clone(), sender));
+        tokio::spawn(self.follower.clone().run());
     }
 
     /// Opens the web port. Without it the node serves everything else, so a failure is only logged.

@@ -3,11 +3,12 @@
 //! If it cannot be opened, the node runs on without it.
 //!
 //! Reading order: `port` (connections), [`Web::answer`] (paths), `headers`, `credentials` and `sign_in` (callers), `registry`,
-//! `npm`, `rest`, `console`, `metrics`.
+//! `npm`, `rest`, `console`, `metrics`, `hooks`.
 
 mod console;
 mod credentials;
 mod headers;
+mod hooks;
 mod install;
 mod metrics;
 mod npm;
@@ -21,7 +22,10 @@ pub use console::ConsoleFiles;
 pub(crate) use install::install_line;
 pub(crate) use port::{PortParts, WebService, open};
 
-use crate::{NodeContext, artifacts::Artifacts, membership::raft_group::RaftGroup};
+use crate::{
+    NodeContext, artifacts::Artifacts, changes::ChangeApplier, git::Follower,
+    membership::raft_group::RaftGroup,
+};
 use api::BoxFuture;
 use bytes::Bytes;
 use consensus::Ledger;
@@ -50,6 +54,8 @@ pub(crate) struct Web<L: Ledger, D: Disk> {
     npm: npm::Npm<L, D>,
     sign_on: sign_on::SignOnPaths<L>,
     rest: Arc<rest::RestGateway<L>>,
+    /// Webhooks wake it. Only a node on a real machine runs it.
+    pub(crate) follower: Follower<L>,
 }
 
 impl<L: Ledger, D: Disk> Web<L, D> {
@@ -64,7 +70,9 @@ impl<L: Ledger, D: Disk> Web<L, D> {
         let npm = npm::Npm::new(artifacts.clone());
         let registry = RegistryService::new(artifacts.clone());
         let sign_on = sign_on::SignOnPaths::new(context.clone());
-        Self { context, artifacts, npm, sign_on, rest, raft_group, sessions, registry }
+        let changes = ChangeApplier::new(context.clone(), Some(Arc::new(artifacts.clone())));
+        let follower = Follower::new(context.clone(), changes);
+        Self { context, artifacts, npm, sign_on, rest, raft_group, sessions, registry, follower }
     }
 
     async fn respond(&self, request: Request<Body>) -> Response<Body> {
@@ -95,6 +103,9 @@ impl<L: Ledger, D: Disk> Web<L, D> {
         }
         if path.starts_with("/npm/") {
             return self.npm.answer(request).await;
+        }
+        if path.starts_with(hooks::PREFIX) && request.method() == Method::POST {
+            return Box::pin(hooks::answer(&self.context, &self.follower, request)).await;
         }
         if sign_on::has_path(path) {
             return Box::pin(self.sign_on.answer(request)).await;

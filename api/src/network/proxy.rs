@@ -33,6 +33,15 @@ impl ProxiedTcp {
         self.proxy_for_url(url).is_some()
     }
 
+    /// Connects to `host:port` through its proxy, and never directly.
+    ///
+    /// # Errors
+    /// When the address has no proxy, or the proxy makes no connection.
+    pub async fn dial_by_proxy(&self, addr: &str) -> io::Result<TcpStream> {
+        let proxy = self.proxy_for(addr).ok_or(io::ErrorKind::NotFound)?;
+        self.tunnel(&proxy, addr).await
+    }
+
     fn proxy_for(&self, addr: &str) -> Option<Intercept> {
         self.proxy_for_url(&format!("https://{addr}"))
     }

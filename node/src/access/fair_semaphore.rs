@@ -36,6 +36,12 @@ pub struct WorkLimits {
     pub(crate) requests: FairSemaphore,
     /// Memory for parsed files: metadata of npm, charts and test results.
     pub(crate) files: FairSemaphore,
+    /// Requests to Git servers.
+    pub(crate) fetches: FairSemaphore,
+    /// Requests to Git servers that ran out of time when they were last asked.
+    pub(crate) hung_fetches: FairSemaphore,
+    /// Memory for the files of commits.
+    pub(crate) commits: FairSemaphore,
     pub(crate) bodies: Arc<FairPool>,
 }
 
@@ -47,6 +53,9 @@ impl Default for WorkLimits {
             images: FairSemaphore::new(64, 1),
             requests: FairSemaphore::new(2 * MEMORY_SHARE, MEMORY_SHARE),
             files: FairSemaphore::new(2 * MEMORY_SHARE, MEMORY_SHARE),
+            fetches: FairSemaphore::new(16, 6),
+            hung_fetches: FairSemaphore::new(8, 2),
+            commits: FairSemaphore::new(3 * MEMORY_SHARE, 2 * MEMORY_SHARE),
             bodies: FairPool::new(BODIES_BYTES),
         }
     }

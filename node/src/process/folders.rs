@@ -5,7 +5,7 @@ use storage::{Disk, Fault};
 
 /// Names allowed in a data folder without `node.json`: remains of an interrupted first start, files
 /// that an operator puts there before, and `lost+found`.
-const OWN: [&str; 12] = [
+const OWN: [&str; 13] = [
     "lock",
     "identity",
     "admin",
@@ -16,6 +16,7 @@ const OWN: [&str; 12] = [
     "backups",
     "last-seen",
     "newcomer",
+    "git-fetches",
     "muster.toml",
     "lost+found",
 ];
@@ -80,6 +81,11 @@ impl Folders {
     /// The last lines of failed jobs, and the last usage of lost hosts.
     pub fn last_seen(&self) -> PathBuf {
         self.data.join("last-seen")
+    }
+
+    /// The temporary repositories of Git sources.
+    pub(crate) fn git_fetches(&self) -> PathBuf {
+        self.data.join("git-fetches")
     }
 
     /// The first operator's certificate and `client.json`, created by a bootstrap.

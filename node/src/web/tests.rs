@@ -1,6 +1,7 @@
 //! The web port's answers, as its clients see them, over a real content store.
 
 mod console;
+mod hooks;
 mod limits;
 mod metrics;
 mod npm;

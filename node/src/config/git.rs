@@ -1,0 +1,34 @@
+//! Settings of Git sources.
+
+use super::{ConfigError, refused};
+use serde::{Deserialize, Serialize};
+
+/// The limits of requests to Git servers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct GitConfig {
+    /// Time in which a server has to name the commit of a branch or tag, in ms.
+    pub answer_ms: u64,
+    /// Time limit for fetching a commit, in ms.
+    pub fetch_ms: u64,
+    /// Most bytes that a server may send for one commit.
+    pub fetch_bytes_max: u64,
+}
+
+impl Default for GitConfig {
+    fn default() -> Self {
+        Self { answer_ms: 20_000, fetch_ms: 120_000, fetch_bytes_max: 256 << 20 }
+    }
+}
+
+impl GitConfig {
+    pub(super) fn check(&self) -> Result<(), ConfigError> {
+        let all = [
+            ("git.answer_ms", self.answer_ms),
+            ("git.fetch_ms", self.fetch_ms),
+            ("git.fetch_bytes_max", self.fetch_bytes_max),
+        ];
+        let zero = all.into_iter().find(|(_, value)| *value == 0);
+        zero.map_or(Ok(()), |(setting, _)| Err(refused(setting, "it must be above 0")))
+    }
+}

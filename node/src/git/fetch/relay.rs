@@ -1,0 +1,171 @@
+//! Carries the connections of `git` to the server: a port on loopback, which is the proxy for HTTPS and the host for SSH.
+//!
+//! So only addresses that the egress filter has judged are dialled, also by a `git` before 2.37, which cannot be told an
+//! address. The relay counts the bytes that arrive, and a `git` that outlives its node loses its connection. TLS and SSH
+//! pass through it unopened.
+
+use super::{FetchError, Reason};
+use crate::egress::{EgressFilter, LookupError};
+use api::network::ProxiedTcp;
+use futures::{StreamExt, stream::FuturesUnordered};
+use model::GitServer;
+use std::{
+    io,
+    net::{IpAddr, Ipv4Addr, SocketAddr},
+    sync::atomic::{AtomicU64, Ordering},
+    time::Duration,
+};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::{TcpListener, TcpStream},
+    time::timeout,
+};
+
+const CONNECTIONS_MAX: usize = 4;
+/// Time for each address but the last, so that a dead one does not hide the others.
+const CONNECT: Duration = Duration::from_secs(4);
+const REQUEST_BYTES_MAX: usize = 4_096;
+const CHUNK_BYTES: usize = 64 << 10;
+
+enum Route {
+    Direct(Vec<SocketAddr>),
+    /// The node's proxy, and `host:port` of the server.
+    Proxy(ProxiedTcp, String),
+}
+
+pub(super) struct Relay {
+    listener: TcpListener,
+    port: u16,
+    route: Route,
+    is_ssh: bool,
+}
+
+fn no_port(error: io::Error) -> FetchError {
+    FetchError::local(format!("the control node cannot listen on loopback: {error}"))
+}
+
+impl Relay {
+    pub(super) async fn open(
+        filter: &EgressFilter,
+        server: &GitServer,
+    ) -> Result<Self, FetchError> {
+        let (host, port) = (server.host.trim_matches(['[', ']']), server.port);
+        let address =
+            if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
+        let (proxies, url) = (ProxiedTcp::from_env(), format!("https://{address}"));
+        let is_proxied = !server.ssh && proxies.has_proxy_for(&url);
+        // A proxy looks up names itself. `Url` also knows the unusual forms of an address, such as `0x7f.1`.
+        let parsed = reqwest::Url::parse(&url).ok();
+        let is_name =
+            host.parse::<IpAddr>().is_err() && parsed.is_some_and(|url| url.domain().is_some());
+        let mut addresses = Vec::new();
+        if !(is_proxied && is_name) {
+            addresses = filter.lookup(host, port).await.map_err(|error| match error {
+                LookupError::Refused(refusal) => FetchError::refused(refusal),
+                LookupError::Failed(_) => FetchError::name_unknown(),
+            })?;
+        }
+        let route =
+            if is_proxied { Route::Proxy(proxies, address) } else { Route::Direct(addresses) };
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.map_err(no_port)?;
+        let port = listener.local_addr().map_err(no_port)?.port();
+        Ok(Self { listener, port, route, is_ssh: server.ssh })
+    }
+
+    pub(super) fn port(&self) -> u16 {
+        self.port
+    }
+
+    /// Relays until the server cannot be reached, or has sent too much.
+    pub(super) async fn serve(&self, bytes_max: u64) -> FetchError {
+        let received = AtomicU64::new(0);
+        let mut open = FuturesUnordered::new();
+        loop {
+            tokio::select! {
+                biased;
+                Some(ended) = open.next() => {
+                    if let Err(error) = ended {
+                        return error;
+                    }
+                }
+                accepted = self.listener.accept(), if open.len() < CONNECTIONS_MAX => match accepted {
+                    Ok((git, _)) => open.push(self.carry(git, &received, bytes_max)),
+                    Err(error) => return no_port(error),
+                },
+            }
+        }
+    }
+
+    /// A connection that breaks is not an error here: `git` notices that, and may open another.
+    async fn carry(
+        &self,
+        mut git: TcpStream,
+        received: &AtomicU64,
+        bytes_max: u64,
+    ) -> Result<(), FetchError> {
+        if !self.is_ssh && accept_tunnel(&mut git).await.is_err() {
+            return Ok(());
+        }
+        let mut server = self.dial().await?;
+        let _speed = (git.set_nodelay(true), server.set_nodelay(true));
+        let ((mut from_git, mut to_git), (mut from_server, mut to_server)) =
+            (git.split(), server.split());
+        let up = async {
+            let _sent = tokio::io::copy(&mut from_git, &mut to_server).await;
+            let _closed = to_server.shutdown().await;
+            Ok::<(), FetchError>(())
+        };
+        let down = async {
+            let mut chunk = vec![0; CHUNK_BYTES];
+            while let Ok(size @ 1..) = from_server.read(&mut chunk).await {
+                if received.fetch_add(size as u64, Ordering::Relaxed) + size as u64 > bytes_max {
+                    return Err(Reason::TooLarge.error(
+                        format!("the server sends more than {bytes_max} bytes"),
+                        "move large files to another repository, or raise git.fetch_bytes_max on the control nodes",
+                    ));
+                }
+                if to_git.write_all(&chunk[..size]).await.is_err() {
+                    break;
+                }
+            }
+            let _closed = to_git.shutdown().await;
+            Ok(())
+        };
+        tokio::try_join!(up, down).map(drop)
+    }
+
+    async fn dial(&self) -> Result<TcpStream, FetchError> {
+        let addresses = match &self.route {
+            Route::Direct(addresses) => addresses,
+            Route::Proxy(proxies, address) => {
+                let fault = "the control node's proxy made no connection to the server";
+                let tunnel = proxies.dial_by_proxy(address).await;
+                return tunnel.map_err(|_| FetchError::unreachable(fault));
+            }
+        };
+        let mut fault = "no connection to the server could be made";
+        for (index, address) in addresses.iter().enumerate() {
+            let limit = if index + 1 == addresses.len() { Duration::MAX } else { CONNECT };
+            match timeout(limit, TcpStream::connect(*address)).await {
+                Ok(Ok(server)) => return Ok(server),
+                Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
+                    fault = "the server refuses the connection";
+                }
+                _ => {}
+            }
+        }
+        Err(FetchError::unreachable(fault))
+    }
+}
+
+/// Answers a request `CONNECT`. The host that it names is ignored.
+async fn accept_tunnel(git: &mut TcpStream) -> io::Result<()> {
+    let mut request = Vec::new();
+    while !request.ends_with(b"\r\n\r\n") {
+        if request.len() == REQUEST_BYTES_MAX {
+            return Err(io::ErrorKind::InvalidData.into());
+        }
+        request.push(git.read_u8().await?);
+    }
+    git.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await
+}

@@ -1,0 +1,207 @@
+//! Decides when a source looks at its repository, and what it does with the commit that it finds. Pure.
+
+use model::{Approval, Revision};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Shortest pause between two looks.
+const GAP: Duration = Duration::from_millis(500);
+/// A server may call its webhook before all its replicas have the commit.
+const SECOND_LOOK: Duration = Duration::from_secs(10);
+const FIRST_RETRY: Duration = Duration::from_secs(5);
+const LOOK_RETRY_MAX: Duration = Duration::from_secs(5 * 60);
+const COMMIT_RETRY_MAX: Duration = Duration::from_secs(15 * 60);
+/// The removals of a waiting commit change with the fleet.
+const PLAN_AGAIN: Duration = Duration::from_secs(5 * 60);
+/// Conflicts in a row after which the next attempt is still made at once.
+const CONFLICTS_MAX: u32 = 3;
+
+/// The state of a commit that the log has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Applied,
+    Waiting,
+    Rejected,
+}
+
+/// The wishes of people that the source has yet to carry out.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Asked {
+    pub(super) request: Option<Revision>,
+    pub(super) approval: Option<Approval>,
+}
+
+/// A source as the state and this node know it.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Facts {
+    pub(super) is_owner: bool,
+    /// The time of the last webhook at this node.
+    pub(super) hook: Option<Instant>,
+    pub(super) interval: Duration,
+    /// The newest commit, if it was read with the source's present spec.
+    pub(super) newest: Option<(String, Verdict)>,
+    pub(super) asked: Asked,
+    pub(super) reset: bool,
+    pub(super) has_problem: bool,
+}
+
+/// The thing to do with the commit that the ref names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    /// Fetch and plan it.
+    Read,
+    /// The log is right about it: end a request and a problem.
+    Confirm,
+    /// It has failed a short time ago, so its problem stays.
+    Skip,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Failure {
+    /// Of the server, the credentials or `git`.
+    Fetch,
+    /// Of planning or proposing.
+    Apply,
+    /// The source was changed meanwhile.
+    Conflict,
+}
+
+/// The last attempts at a commit that is not applied.
+#[derive(Debug)]
+struct Attempt {
+    id: String,
+    count: u32,
+    /// The failures among the last ones; 0 if the log has a verdict.
+    failures: u32,
+    again_at: Instant,
+}
+
+/// The memory of one source on one node. A new one looks at once.
+#[derive(Debug, Default)]
+pub(super) struct Pace {
+    /// Begin and end of the last look.
+    last: Option<(Instant, Instant)>,
+    /// The wishes at its begin.
+    asked: Asked,
+    /// Looks in a row that found no commit.
+    failures: u32,
+    attempt: Option<Attempt>,
+}
+
+fn backoff(count: u32, most: Duration) -> Duration {
+    FIRST_RETRY.saturating_mul(1 << count.saturating_sub(1).min(16)).min(most)
+}
+
+/// Whether so many failures in a row are a problem. Servers restart, so a source that has worked gets a second try.
+fn is_problem(facts: &Facts, failure: Failure, count: u32) -> bool {
+    let is_awaited = facts.asked.request.is_some();
+    let tolerated = match failure {
+        Failure::Fetch => u32::from(!is_awaited && !facts.has_problem && facts.newest.is_some()),
+        Failure::Apply => 1 + u32::from(!is_awaited),
+        Failure::Conflict => CONFLICTS_MAX,
+    };
+    count > tolerated
+}
+
+impl Pace {
+    fn has_new_wish(&self, facts: &Facts) -> bool {
+        let Asked { request, approval } = &facts.asked;
+        request.is_some() && *request != self.asked.request
+            || approval.is_some() && *approval != self.asked.approval
+    }
+
+    /// The time of the next look. Other nodes than the owner look only after a webhook.
+    pub(super) fn due(&self, facts: &Facts, now: Instant) -> Option<Instant> {
+        let Some((began, ended)) = self.last else {
+            return (facts.is_owner || facts.hook.is_some()).then_some(now);
+        };
+        let hooks = facts.hook.into_iter().flat_map(|hook| [hook, hook + SECOND_LOOK]);
+        let own = if self.has_new_wish(facts) {
+            ended
+        } else if self.failures > 0 {
+            ended + backoff(self.failures, facts.interval.min(LOOK_RETRY_MAX))
+        } else {
+            let poll = ended + facts.interval;
+            self.attempt.as_ref().map_or(poll, |attempt| attempt.again_at.min(poll))
+        };
+        let all = hooks.filter(|hook| began <= *hook).chain(facts.is_owner.then_some(own));
+        all.min().map(|due| due.max(ended + GAP))
+    }
+
+    /// Notes the begin of a look.
+    pub(super) fn begin(&mut self, facts: &Facts, now: Instant) {
+        if self.has_new_wish(facts) {
+            (self.failures, self.attempt) = (0, None);
+        }
+        self.last = Some((now, now));
+        // Another node ends no request, and may become the owner.
+        if facts.is_owner {
+            self.asked = facts.asked.clone();
+        }
+    }
+
+    /// Notes the end of a look.
+    pub(super) fn end(&mut self, now: Instant) {
+        self.last = self.last.map(|(began, _)| (began, now));
+    }
+
+    /// The ref names this commit.
+    pub(super) fn found(&mut self, facts: &Facts, id: &str, now: Instant) -> Step {
+        let verdict =
+            facts.newest.as_ref().filter(|(newest, _)| newest == id).map(|newest| newest.1);
+        let is_done = verdict == Some(Verdict::Applied) && !facts.reset;
+        self.failures = 0;
+        self.attempt.take_if(|attempt| is_done || attempt.id != id);
+        match self.attempt.as_ref().filter(|attempt| now < attempt.again_at) {
+            _ if is_done => Step::Confirm,
+            Some(attempt) if attempt.failures > 0 => Step::Skip,
+            Some(_) if verdict.is_some() => Step::Confirm,
+            _ => Step::Read,
+        }
+    }
+
+    /// The look found no commit, or could not record its result. Returns whether that is a problem now.
+    pub(super) fn look_failed(&mut self, facts: &Facts) -> bool {
+        self.failures = self.failures.saturating_add(1);
+        // Its problem may be replaced now, so the commit has to be read again.
+        self.attempt = None;
+        is_problem(facts, Failure::Fetch, self.failures)
+    }
+
+    fn count_attempt(&mut self, id: &str, now: Instant) -> &mut Attempt {
+        self.attempt.take_if(|attempt| attempt.id != id);
+        let first = || Attempt { id: id.to_owned(), count: 0, failures: 0, again_at: now };
+        let attempt = self.attempt.get_or_insert_with(first);
+        attempt.count = attempt.count.saturating_add(1);
+        attempt.again_at = now + backoff(attempt.count, COMMIT_RETRY_MAX);
+        attempt
+    }
+
+    /// The log has a verdict on the commit.
+    pub(super) fn judged(&mut self, id: &str, verdict: Verdict, now: Instant) {
+        let attempt = self.count_attempt(id, now);
+        attempt.failures = 0;
+        match verdict {
+            Verdict::Applied => self.attempt = None,
+            Verdict::Waiting => (attempt.count, attempt.again_at) = (0, now + PLAN_AGAIN),
+            Verdict::Rejected => {}
+        }
+    }
+
+    /// The commit could not be fetched or recorded. Returns whether that is a problem now.
+    pub(super) fn commit_failed(
+        &mut self,
+        facts: &Facts,
+        id: &str,
+        failure: Failure,
+        now: Instant,
+    ) -> bool {
+        let attempt = self.count_attempt(id, now);
+        attempt.failures = attempt.failures.saturating_add(1);
+        let is_problem = is_problem(facts, failure, attempt.failures);
+        if !is_problem {
+            attempt.again_at = if failure == Failure::Conflict { now } else { now + FIRST_RETRY };
+        }
+        is_problem
+    }
+}

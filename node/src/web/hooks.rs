@@ -1,0 +1,92 @@
+//! Webhooks of Git servers: `POST /hooks/git/TENANT/NAME`.
+//!
+//! A valid call only makes the node look at the repository, so its content is hashed and dropped. Invalid calls are all
+//! read and answered alike, so that they do not show which sources exist.
+
+use super::{Body, text};
+use crate::{
+    NodeContext,
+    git::{Follower, secret_text},
+};
+use consensus::Ledger;
+use http_body_util::BodyExt;
+use hyper::{HeaderMap, Request, Response, StatusCode};
+use identity::{HmacSha256, Secret, hmac_sha256};
+use model::{Name, Uid};
+use tokio::time::timeout_at;
+
+pub(super) const PREFIX: &str = "/hooks/git/";
+/// The most that GitHub sends.
+const BODY_BYTES_MAX: usize = 25 << 20;
+/// The key of the secret's value.
+const TOKEN: &str = "token";
+/// GitHub sends both, the second with SHA-1. Bitbucket sends the second with SHA-256.
+const SIGNATURES: [&str; 2] = ["x-hub-signature-256", "x-hub-signature"];
+
+pub(super) async fn answer<L: Ledger>(
+    context: &NodeContext<L>,
+    follower: &Follower<L>,
+    request: Request<Body>,
+) -> Response<Body> {
+    let (head, body) = request.into_parts();
+    let source = source_of(context, head.uri.path());
+    let key = source.as_ref().map_or(&[][..], |(_, token)| token.expose().as_bytes());
+    let signed = match timeout_at(context.longest(), hash(key, body)).await {
+        Ok(Ok(signed)) => signed,
+        Ok(Err(refusal)) => return refusal,
+        Err(_) => return text(StatusCode::REQUEST_TIMEOUT, "the request is too slow\n"),
+    };
+    let is_valid = is_signed(&head.headers, key, signed);
+    match source.filter(|_| is_valid) {
+        Some((uid, _)) => {
+            follower.wake(uid);
+            text(StatusCode::ACCEPTED, "accepted\n")
+        }
+        None => text(
+            StatusCode::FORBIDDEN,
+            "no source accepts this call; check the address, and that the webhook's secret is the value token of the source's webhookSecret\n",
+        ),
+    }
+}
+
+/// The source of a path, with its token.
+fn source_of<L: Ledger>(context: &NodeContext<L>, path: &str) -> Option<(Uid, Secret<String>)> {
+    let (tenant, name) = path.strip_prefix(PREFIX)?.trim_end_matches('/').split_once('/')?;
+    let (tenant, name) = (Name::new(tenant).ok()?, Name::new(name).ok()?);
+    let (uid, secret) = context.ledger.read(|state| {
+        let (meta, source) = state.git_source(&tenant, &name)?;
+        Some((meta.uid, source.webhook_secret.clone()?))
+    })?;
+    Some((uid, secret_text(context, (&tenant, &secret, TOKEN)).ok()?))
+}
+
+async fn hash(key: &[u8], mut body: Body) -> Result<HmacSha256, Response<Body>> {
+    let (mut signed, mut size) = (HmacSha256::new(key), 0);
+    while let Some(frame) = body.frame().await {
+        let Ok(frame) = frame else {
+            return Err(text(StatusCode::BAD_REQUEST, "the request was interrupted\n"));
+        };
+        let part = frame.into_data().unwrap_or_default();
+        size += part.len();
+        if size > BODY_BYTES_MAX {
+            return Err(text(StatusCode::PAYLOAD_TOO_LARGE, "the request is larger than 25 MiB\n"));
+        }
+        signed.update(&part);
+    }
+    Ok(signed)
+}
+
+fn is_signed(headers: &HeaderMap, key: &[u8], body: HmacSha256) -> bool {
+    let signature = SIGNATURES.iter().find_map(|name| {
+        hex::decode(headers.get(*name)?.as_bytes().strip_prefix(b"sha256=")?).ok()
+    });
+    if let Some(signature) = signature {
+        return body.matches(&signature);
+    }
+    // GitLab sends the token itself. Comparing hashes hides its length too.
+    headers.get("x-gitlab-token").is_some_and(|token| {
+        let mut sent = HmacSha256::new(key);
+        sent.update(token.as_bytes());
+        sent.matches(&hmac_sha256(key, key))
+    })
+}
