@@ -69,6 +69,8 @@ pub const FORWARD_NOT_ALLOWED: &str = "FORWARD_NOT_ALLOWED";
 pub const TOO_MANY_FORWARDS: &str = "TOO_MANY_FORWARDS";
 /// FAILED_PRECONDITION: the receiver of a notifier did not accept a test.
 pub const NOTIFIER_FAILED: &str = "NOTIFIER_FAILED";
+/// FAILED_PRECONDITION: the repository of a Git source cannot be read.
+pub const SOURCE_UNREADABLE: &str = "SOURCE_UNREADABLE";
 /// RESOURCE_EXHAUSTED: a tenant has tested its notifiers too often.
 pub const TOO_MANY_TESTS: &str = "TOO_MANY_TESTS";
 /// UNAVAILABLE: the control node cannot reach an identity provider. The request had no effect.
@@ -83,6 +85,7 @@ pub const REASONS: &[&str] = &[
     FORWARD_NOT_ALLOWED,
     TOO_MANY_FORWARDS,
     NOTIFIER_FAILED,
+    SOURCE_UNREADABLE,
     TOO_MANY_TESTS,
     PROVIDER_UNREACHABLE,
     PROVIDER_MISCONFIGURED,

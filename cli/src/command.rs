@@ -37,6 +37,8 @@ mod rollout;
 mod route;
 mod run_state;
 mod secret;
+mod session;
+mod source;
 mod status;
 mod task;
 mod tenant;
@@ -47,15 +49,19 @@ mod volume;
 mod watch;
 
 use crate::{
-    client::Client, failure::Failure, global::GlobalFlags, render::Printer,
-    resource_kind::ResourceKind,
+    client::Client,
+    failure::Failure,
+    global::{GlobalFlags, Output},
+    render::Printer,
 };
 use clap::Subcommand;
+use session::print_outcome;
 use std::{path::Path, process::ExitCode};
 
 pub use backup::BackupInfo;
 pub use change::require_consent;
 pub use members::{ControlNode, ControlNodes};
+pub(crate) use session::Session;
 
 /// The verbs of the CLI.
 #[derive(Debug, Subcommand)]
@@ -110,6 +116,9 @@ pub enum Verb {
     Apply(apply::Arguments),
     /// Show the effect of manifests or of a Compose file without applying them
     Plan(Box<apply::PlanArguments>),
+    /// Follow and approve the commits of Git sources
+    #[command(subcommand)]
+    Source(source::Verb),
     /// Print the manifests for a Compose file
     Convert(Box<compose::ConvertArguments>),
     /// Describe a kind of manifest, or one of its fields
@@ -201,21 +210,14 @@ pub enum Verb {
     Inspect(inspect::Arguments),
 }
 
-/// The client and the printer that most verbs need.
-pub(crate) struct Session {
-    pub(crate) client: Client,
-    pub(crate) printer: Printer,
-    /// Whether changes are only tried.
-    pub(crate) dry_run: bool,
-    /// Whether running jobs are stopped without a question.
-    pub(crate) yes: bool,
-    /// The tenant of `--tenant`.
-    pub(crate) named_tenant: Option<String>,
-}
-
 /// Runs a verb.
 pub(crate) async fn run(verb: Verb, global: &GlobalFlags) -> Result<ExitCode, Failure> {
     let printer = Printer::new(global);
+    if global.output == Output::Markdown && !matches!(&verb, Verb::Plan(plan) if plan.has_source())
+    {
+        let message = "only `muster plan --source` prints Markdown".to_owned();
+        return Err(Failure::usage(message, "choose another output format").at("output"));
+    }
     match verb {
         Verb::Explain(arguments) => {
             return explain::explain(&arguments, printer).map(|()| ExitCode::SUCCESS);
@@ -259,28 +261,6 @@ pub(crate) async fn run(verb: Verb, global: &GlobalFlags) -> Result<ExitCode, Fa
             };
             Session::with(global, async |session| carry_out(session, verb).await).await
         }
-    }
-}
-
-impl Session {
-    /// Does work with the control nodes, and meanwhile renews the operator's certificate if that is due.
-    async fn with<T>(
-        global: &GlobalFlags,
-        work: impl AsyncFnOnce(&Self) -> Result<T, Failure>,
-    ) -> Result<T, Failure> {
-        let session = Self {
-            client: Client::open(global)?,
-            printer: Printer::new(global),
-            dry_run: global.dry_run,
-            yes: global.yes,
-            named_tenant: global.tenant.clone(),
-        };
-        let (done, ()) = tokio::join!(work(&session), session.client.renew());
-        // --server applies to this command only, so its addresses are not stored.
-        if done.is_ok() && global.server.is_empty() {
-            session.client.save_servers().await;
-        }
-        done.map_err(|failure| session.client.with_login_remedy(failure))
     }
 }
 
@@ -338,6 +318,7 @@ async fn carry_out(session: &Session, verb: Verb) -> Result<ExitCode, Failure> {
         Verb::Deploy(arguments) => return deploy::run(session, *arguments).await,
         Verb::Apply(arguments) => apply::run(session, &arguments).await?,
         Verb::Plan(arguments) => apply::plan(session, *arguments).await?,
+        Verb::Source(verb) => Box::pin(source::run(session, verb)).await?,
         Verb::Delete(arguments) => delete::run(session, &arguments).await?,
         Verb::Get(arguments) => get::run(session, arguments).await?,
         Verb::Describe(arguments) => get::describe(session, &arguments).await?,
@@ -377,21 +358,6 @@ async fn carry_out(session: &Session, verb: Verb) -> Result<ExitCode, Failure> {
 /// Backs up the cluster that the flags name into a file, for other verbs of this program.
 pub(crate) async fn backup_to(file: &Path, global: &GlobalFlags) -> Result<BackupInfo, Failure> {
     backup::take(&Client::open(global)?, file).await
-}
-
-/// Prints the outcome of a change of one resource, or its error with a suggestion for a misspelled
-/// name.
-async fn print_outcome(
-    session: &Session,
-    kind: ResourceKind,
-    name: &str,
-    outcome: Result<api::v1::Outcome, Failure>,
-    done: &str,
-) -> Result<(), Failure> {
-    match outcome {
-        Ok(outcome) => session.print_changed(&outcome, done),
-        Err(failure) => Err(kind.with_suggestion(&session.client, name, failure).await),
-    }
 }
 
 #[cfg(test)]

@@ -93,6 +93,8 @@ pub enum Output {
     Yaml,
     /// Resource names only, one per line
     Name,
+    /// A comment for a pull request; only for `muster plan --source`
+    Markdown,
 }
 
 #[cfg(test)]

@@ -90,7 +90,7 @@ impl Printer {
                 documents => documents.iter().try_for_each(|document| self.next(document)),
             },
             Output::Name => self.names(kind, rows),
-            Output::Table | Output::Wide => {
+            Output::Table | Output::Wide | Output::Markdown => {
                 if rows.is_empty() {
                     say(&format!("no {}", kind.plural()));
                     return Ok(());
@@ -119,7 +119,7 @@ impl Printer {
         match self.output {
             Output::Json => self.document(row),
             Output::Yaml => self.document(to_manifests(kind, rows)?.first().unwrap_or(row)),
-            Output::Name | Output::Table | Output::Wide => self.list(kind, rows),
+            Output::Name | Output::Table | Output::Wide | Output::Markdown => self.list(kind, rows),
         }
     }
 

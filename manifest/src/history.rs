@@ -9,7 +9,7 @@ use serde_json::Value;
 const VALUE_MAX: usize = 300;
 
 /// A row as a manifest without its status; `None` for a kind that has none.
-fn manifest_of(schema: &Schema, key: &Key, row: &Row) -> Option<Value> {
+pub(crate) fn manifest_of(schema: &Schema, key: &Key, row: &Row) -> Option<Value> {
     let kind = match key {
         Key::Tenant(_) => Kind::Tenant,
         Key::Host(..) => Kind::Host,

@@ -22,6 +22,7 @@ pub mod deploy;
 pub mod describe;
 mod diff;
 mod document;
+pub mod drift;
 mod export;
 mod field;
 pub mod history;

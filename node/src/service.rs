@@ -20,6 +20,7 @@ pub(crate) mod events;
 pub(crate) mod exec;
 pub(crate) mod fleet;
 pub(crate) mod forecast;
+pub(crate) mod git;
 pub(crate) mod hosts;
 pub(crate) mod images;
 pub(crate) mod infrastructure;
@@ -151,7 +152,8 @@ impl<L: Ledger> ResourceApi<L> {
                 deleted_releases::of_deletion(state, &call.request)
                     .into_iter()
                     .chain(of_required)
-                    .chain(of_people),
+                    .chain(of_people)
+                    .chain(crate::git::drift::warning(state, &call.request.resource)),
             )
         });
         let changed =

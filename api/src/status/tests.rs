@@ -81,6 +81,7 @@ fn only_an_unknown_outcome_may_have_been_done() {
             reason::INVALID_OPTION,
             reason::NOTIFIER_FAILED,
             reason::PROVIDER_MISCONFIGURED,
+            reason::SOURCE_UNREADABLE,
             reason::TOO_MANY_TESTS,
             reason::VOLUME_FAILED,
             reason::FORWARD_FAILED,

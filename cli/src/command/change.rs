@@ -181,14 +181,14 @@ impl Session {
         let Some(forecast) = answer.forecast().filter(|_| !self.printer.is_structured()) else {
             return Ok(());
         };
-        self.printer.text(&(versions(forecast) + &text(forecast, revision)))?;
+        self.printer.text(&effect(forecast, revision))?;
         self.say_losses(Some(forecast));
         Ok(())
     }
 }
 
 /// The lines about data that is out of sight after a change. Silence would mean that none is.
-fn data_lines(forecast: &v1::Forecast) -> Vec<String> {
+pub(super) fn data_lines(forecast: &v1::Forecast) -> Vec<String> {
     if !forecast.names_losses {
         return vec![format!("warning: {LOSSES_UNKNOWN}")];
     }
@@ -203,6 +203,11 @@ fn loss_lines(loss: &v1::DataLoss) -> Vec<String> {
     }
     lines.extend(Some(loss.effect.clone()).filter(|text| !text.is_empty()));
     lines
+}
+
+/// The effect on deployments and jobs for a person.
+pub(super) fn effect(forecast: &v1::Forecast, revision: u64) -> String {
+    versions(forecast) + &text(forecast, revision)
 }
 
 /// A line for each deployment that changes.

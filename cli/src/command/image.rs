@@ -28,7 +28,7 @@ mod resolve;
 mod tagged;
 mod upload;
 
-pub(super) use build::run as build;
+pub(super) use build::{git_output, run as build};
 pub(crate) use content::{pack_content, push_content};
 pub(super) use init::run as init;
 pub(super) use list::print_list;

@@ -158,6 +158,7 @@ fn has_no_other_end(path: &str) -> bool {
         "Databases/",
         "Routes/",
         "Notifiers/",
+        "GitSources/",
         "IdentityProviders/",
         "Logins/",
         "Infrastructure/Retry",

@@ -7,6 +7,7 @@ mod last_reports;
 mod log_sinks;
 mod notifiers;
 mod routes;
+mod sources;
 mod work;
 
 pub(crate) use causes::{Case, CaseNames, Causes, HiddenCase, Place};
@@ -144,6 +145,7 @@ impl<'a> FleetView<'a> {
             all.extend(self.of_operations());
             all.extend(self.of_routes());
             all.extend(self.of_log_sinks());
+            all.extend(self.of_sources());
         }
         all.sort_by_key(|found| {
             (found.health, Reverse(found.clusters.len()), Reverse(found.since))

@@ -13,9 +13,9 @@ use crate::{
     service::{
         self, ResourceApi, agents::Agents, apply::Apply, bindings::RoleBindings,
         clusters::Clusters, control_plane::ControlPlane, deployments::Deployments, enrol::Enrol,
-        hosts::Hosts, images, inspect::Inspect, jobs::Jobs, join::Join, logs::Logs, nodes::Nodes,
-        objects::Objects, packages::Packages, raft::PeerCalls, relay::PeerRelay, tenants::Tenants,
-        tokens::Tokens, watch::Watch,
+        git::GitSources, hosts::Hosts, images, inspect::Inspect, jobs::Jobs, join::Join,
+        logs::Logs, nodes::Nodes, objects::Objects, packages::Packages, raft::PeerCalls,
+        relay::PeerRelay, tenants::Tenants, tokens::Tokens, watch::Watch,
     },
     sessions::Sessions,
 };
@@ -87,6 +87,7 @@ pub(crate) fn client_routes<L: Ledger>(
         images_server::ImagesServer(images::Images(resources.clone())),
         packages_server::PackagesServer(Packages(resources.clone())),
         deployments_server::DeploymentsServer(Deployments(resources.clone(), changes.clone())),
+        git_sources_server::GitSourcesServer(GitSources::new(resources.clone(), changes.clone())),
         jobs_server::JobsServer(Jobs(resources.clone())),
         objects_server::ObjectsServer(Objects(resources.clone())),
         secrets_server::SecretsServer(service::secrets::Secrets(resources.clone())),

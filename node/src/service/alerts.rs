@@ -29,11 +29,12 @@ const DEPLOYMENT_KEYS: [&str; 9] = [
     "waiting",
 ];
 /// The first parts of all other keys.
-const OTHER_KEYS: [&str; 10] = [
+const OTHER_KEYS: [&str; 11] = [
     "lost",
     "hosts",
     "approval",
     "databases",
+    "gitsources",
     "labels",
     "logsinks",
     "notifiers",

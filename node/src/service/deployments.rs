@@ -150,6 +150,7 @@ impl<L: Ledger> Service for Deployments<L> {
         let Ok((tenant, name)) = named else { return Ok(Response::new(outcome)) };
         let revision = before.globals.revision.0;
         outcome.warnings = required::of_rollback(&before, &after, (&tenant, &name));
+        outcome.warnings.extend(crate::git::drift::warning(&before, &call.request.resource));
         // A repeated request gets its first answer, and the state has its effect already.
         if *validate_only || outcome.revision > revision {
             outcome.warnings.extend(rollback::warning(&before, (&tenant, &name), &call.request));

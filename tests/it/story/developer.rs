@@ -246,6 +246,8 @@ fn library_reaches_a_url() {
 #[test]
 fn workflow_of_the_example_is_valid() {
     if prerequisites::require_programs(&["actionlint"]) {
-        assert_eq!(output("actionlint", &[example("ci/release.yml").to_str().unwrap()]), "");
+        for workflow in ["ci/release.yml", "ci/plan.yml"] {
+            assert_eq!(output("actionlint", &[example(workflow).to_str().unwrap()]), "");
+        }
     }
 }

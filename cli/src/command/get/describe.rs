@@ -7,7 +7,7 @@ mod secret;
 
 use super::{events, history, read_as};
 use crate::{
-    command::{Session, host::operation, rollout, secret::SECRET, task},
+    command::{Session, host::operation, rollout, secret::SECRET, source, task},
     failure::Failure,
     global::Output,
     render::{
@@ -72,6 +72,9 @@ pub(in crate::command) async fn run(
         operation::OPERATION => return operation::describe(session, &one),
         SECRET if !session.printer.is_structured() => {
             return session.printer.text(&facts(&secret::facts(&one)));
+        }
+        source::SOURCE if !session.printer.is_structured() => {
+            return source::describe(session, &one, &fields::simple(&one), consistency).await;
         }
         ResourceKind::Simple(_) | ResourceKind::Provider if !session.printer.is_structured() => {
             return session.printer.text(&fields::simple(&one));

@@ -9,6 +9,8 @@ mod sources;
 mod stage;
 mod worktree;
 
+pub(in crate::command) use git::output as git_output;
+
 use super::{LocalImage, Rules, open_with, send, tagged};
 use crate::{
     client::request_id,

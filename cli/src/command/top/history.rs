@@ -47,7 +47,7 @@ pub(super) async fn run(
     match printer.output {
         Output::Json | Output::Yaml => return printer.document(&client.json(&history)?),
         Output::Name => return printer.text(&format!("{resource}\n")),
-        Output::Table | Output::Wide => {}
+        Output::Table | Output::Wide | Output::Markdown => {}
     }
     printer.text(&report(&render::short(&resource), &history, printer.headers))?;
     history.notes.iter().for_each(|note| printer.say(note));

@@ -48,6 +48,7 @@ pub(super) async fn call(
         "IdentityProviders" | "Logins" => content::sign_on(path, channel).await,
         "Infrastructure" => content::infrastructure(path, channel).await,
         "Alerts" => content::alerts(path, channel).await,
+        "GitSources" => Box::pin(content::git_sources(path, channel)).await,
         "Routes" => content::routes(channel).await,
         "Catalog" => catalog(path, channel).await,
         "ControlPlane" => control_plane(node, path, channel).await,

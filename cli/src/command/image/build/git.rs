@@ -140,7 +140,7 @@ pub(super) fn git(
 }
 
 /// [`git`] with the output as it is.
-pub(super) fn output(
+pub(in crate::command) fn output(
     folder: &Path,
     words: impl IntoIterator<Item = impl AsRef<OsStr>>,
 ) -> Result<Vec<u8>, String> {

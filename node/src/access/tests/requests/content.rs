@@ -354,3 +354,30 @@ pub(super) async fn catalog(path: &str, channel: Channel) -> Result<(), Status> 
         _ => panic!("{path} has no request in this test"),
     }
 }
+
+pub(super) async fn git_sources(path: &str, channel: Channel) -> Result<(), Status> {
+    let resource = "tenants/acme/gitsources/missing".to_owned();
+    let mut sources = v1::git_sources_client::GitSourcesClient::new(channel);
+    match path.trim_start_matches("/muster.v1.GitSources/") {
+        "List" => {
+            sources.list(v1::ListSourcesRequest { tenant: "acme".to_owned() }).await.map(drop)
+        }
+        "GetStatus" => sources.get_status(v1::SourceRequest { resource }).await.map(drop),
+        "GetPlan" => sources
+            .get_plan(v1::SourcePlanRequest { resource, ..Default::default() })
+            .await
+            .map(drop),
+        "PlanFiles" => {
+            let asked = v1::PlanFilesRequest { resource, ..Default::default() };
+            sources.plan_files(tokio_stream::once(asked)).await.map(drop)
+        }
+        "Approve" => sources
+            .approve(v1::ApproveCommitRequest { resource, ..Default::default() })
+            .await
+            .map(drop),
+        "Sync" => {
+            sources.sync(v1::SyncSourceRequest { resource, ..Default::default() }).await.map(drop)
+        }
+        _ => panic!("{path} has no request in this test"),
+    }
+}

@@ -1,0 +1,188 @@
+//! Decides whether the applied commit runs. All resources of the source count, also those that an earlier commit changed.
+//!
+//! The rollups of deployments and tasks decide. Clusters are read only for the reason of one update, and after removals.
+
+use api::v1::{
+    self,
+    CommitState::{self, Held, Running, Updating},
+};
+use model::{
+    CommitResult, Deployment, DeploymentState, ManagedKey, Name, ObjectKind, RolloutPhase,
+    SourceSync, State, Targets, TaskOwner, TaskState, Timestamp, limits::COMMIT_CHANGES_KEPT,
+};
+
+/// The words with which the flag of a deployment names the clusters that wait for a certification.
+const GATED: &str = "HELD for ";
+
+/// The commit that a source applied last.
+pub(super) struct AppliedCommit<'a> {
+    pub(super) state: &'a State,
+    pub(super) now: Timestamp,
+    pub(super) tenant: &'a Name,
+    pub(super) source: &'a Name,
+    pub(super) sync: &'a SourceSync,
+    /// The first resources that it changed.
+    pub(super) changed: &'a [ManagedKey],
+    pub(super) has_removals: bool,
+    pub(super) drift: &'a [v1::Drift],
+}
+
+/// `Held` if a person has to act, or else `Updating`; with the reason.
+type Obstacle = (CommitState, String);
+
+impl AppliedCommit<'_> {
+    /// Its state, and the first reason for it.
+    pub(super) fn verdict(&self) -> (CommitState, String) {
+        let mut open = Vec::new();
+        for key in self.sync.inventory.keys() {
+            let found = match key {
+                ManagedKey::Deployment(name) => self.of_deployment(key, name),
+                ManagedKey::Object(kind, name) => self.of_task(*kind, name),
+                _ => None,
+            };
+            match found {
+                Some((Held, text)) => return (Held, text),
+                Some((_, text)) => open.push((key, text)),
+                None => {}
+            }
+        }
+        let Some((key, text)) = open.first() else {
+            let removal = self.open_deletion().or_else(|| self.open_removal());
+            return removal.map_or((Running, String::new()), |text| (Updating, text));
+        };
+        let more = match open.len() - 1 {
+            0 => String::new(),
+            others => format!(" (and {others} more)"),
+        };
+        let cause = self.cause(key).map(|cause| format!("; {cause}")).unwrap_or_default();
+        (Updating, format!("{text}{cause}{more}"))
+    }
+
+    fn of_deployment(&self, key: &ManagedKey, name: &Name) -> Option<Obstacle> {
+        let held = |text: &str| Some((Held, format!("deployment {name} {text}")));
+        let updating = |text: &str| Some((Updating, format!("deployment {name}: {text}")));
+        let row =
+            self.state.deployment(self.tenant, name).filter(|row| row.meta.deletion.is_none());
+        let Some(row) = row else { return held("was deleted by hand") };
+        if let Some(by) = self.respecified_by(key) {
+            return held(&format!("differs from Git: {by} changed it by hand"));
+        }
+        if is_stopped_by_hand(row) {
+            return held(&format!("was stopped by hand; `muster start {name}` starts it"));
+        }
+        if row.state == DeploymentState::Stopped {
+            return None;
+        }
+        match row.rollout.as_deref().map(|rollout| (rollout.phase, &rollout.reason)) {
+            Some((RolloutPhase::Held, reason)) => {
+                return held(&format!("was rolled back, because its update failed: {reason}"));
+            }
+            Some((RolloutPhase::Paused, reason)) => {
+                return held(&format!("has a paused update: {reason}"));
+            }
+            _ => {}
+        }
+        let text = &row.status.text;
+        match row.state {
+            DeploymentState::InternalError => held(&format!("cannot be reconciled: {text}")),
+            DeploymentState::Error if !row.status.retryable => held(&format!("has failed: {text}")),
+            // The clusters that wait at the gate may not be targets yet, so the counts lack them.
+            _ if row.flag().is_some_and(|flag| flag.contains(GATED)) => updating(text),
+            // A deployment may be meant for later clusters, so it holds only the commit that brings it.
+            DeploymentState::NoTargetClusters
+                if row.spec.targets != Targets::Required && self.may_have_changed(key) =>
+            {
+                held("matches no cluster")
+            }
+            DeploymentState::NoTargetClusters => None,
+            DeploymentState::Running if !row.in_progress && row.rollout.is_none() => None,
+            _ => updating(text),
+        }
+    }
+
+    /// The author of a manual change of a resource's spec.
+    fn respecified_by(&self, key: &ManagedKey) -> Option<&str> {
+        let resource = format!("tenants/{}/{key}", self.tenant);
+        let drift = self.drift.iter().find(|drift| drift.resource == resource)?;
+        let is_spec = |change: &v1::FieldChange| change.field.starts_with("spec");
+        (drift.changes.is_empty() || drift.changes.iter().any(is_spec)).then_some(drift.by.as_str())
+    }
+
+    fn may_have_changed(&self, key: &ManagedKey) -> bool {
+        self.changed.len() >= COMMIT_CHANGES_KEPT || self.changed.contains(key)
+    }
+
+    /// The obstacle of a database or a one-time task. The runs of a schedule say nothing about a commit.
+    fn of_task(&self, kind: ObjectKind, name: &Name) -> Option<Obstacle> {
+        let owner = TaskOwner::of(kind, name)?;
+        let is_schedule = kind == ObjectKind::Task
+            && self.state.task(self.tenant, name).is_some_and(|task| task.schedule.is_some());
+        if is_schedule {
+            return None;
+        }
+        let counts = self.state.task_counts(self.tenant, &owner);
+        let number = |counts_state: fn(TaskState) -> bool| -> u64 {
+            counts.states.iter().filter(|(state, _)| counts_state(**state)).map(|(_, n)| *n).sum()
+        };
+        let (verdict, words, targets) = match number(TaskState::is_failure) {
+            0 => (Updating, "has not finished", number(|state| !state.is_final())),
+            failed => (Held, "did not succeed", failed),
+        };
+        let text =
+            format!("{} {name} {words} on {targets} of {} targets", kind.word(), counts.total());
+        (targets > 0).then_some((verdict, text))
+    }
+
+    /// The database, migration, label or required deployment that an update waits for. Its rollup lacks these.
+    fn cause(&self, key: &ManagedKey) -> Option<String> {
+        let ManagedKey::Deployment(name) = key else { return None };
+        let row = self.state.deployment(self.tenant, name)?;
+        let is_explained = row.counts.pending == 0
+            || row.rollout.as_ref().is_some_and(|rollout| !rollout.waiting.is_empty());
+        let cause =
+            (!is_explained).then(|| self.state.progress(self.tenant, row, self.now).waiting);
+        cause.filter(|cause| !cause.is_empty())
+    }
+
+    /// A former deployment of the source whose jobs have not all stopped.
+    fn open_deletion(&self) -> Option<String> {
+        let author = format!("source:{}/{}@", self.tenant, self.source);
+        let was_managed = |row: &Deployment| {
+            let key = ManagedKey::Deployment(row.meta.name.clone());
+            let mut notes =
+                row.revisions.iter().map(|earlier| &earlier.note.by).chain([&row.note.by]);
+            notes.any(|by| by.starts_with(&author))
+                || self.sync.commits.iter().any(|seen| {
+                    matches!(&seen.result, CommitResult::Applied { changed, .. } if changed.contains(&key))
+                })
+        };
+        let mut rows = self.state.deployments_of(self.tenant);
+        let row = rows.find(|row| row.meta.deletion.is_some() && was_managed(row))?;
+        Some(format!(
+            "deployment {} is being deleted, and its jobs have not all stopped",
+            row.meta.name
+        ))
+    }
+
+    /// A cluster that still has jobs of a deployment that has left it. The counts are only those of the targets.
+    fn open_removal(&self) -> Option<String> {
+        self.sync.inventory.keys().filter(|_| self.has_removals).find_map(|key| {
+            let ManagedKey::Deployment(name) = key else { return None };
+            let mut parts = self.state.deployment_clusters_of(self.tenant, name);
+            let ((.., cluster), _) = parts.find(|(_, part)| !part.targeted)?;
+            Some(format!("deployment {name} still has jobs on cluster {cluster}"))
+        })
+    }
+}
+
+/// Whether a deployment is stopped anywhere although its manifest does not say so.
+fn is_stopped_by_hand(row: &Deployment) -> bool {
+    let everywhere = (*row.spec.stopped).then(|| "/spec/stopped".to_owned());
+    let on_clusters =
+        row.spec.stopped_on.iter().map(|cluster| format!("/spec/stoppedOn/{cluster}"));
+    let stops: Vec<String> = everywhere.into_iter().chain(on_clusters).collect();
+    !stops.is_empty() && {
+        let named = manifest::drift::named_fields(&row.meta);
+        stops.iter().any(|stop| !named.contains(stop))
+    }
+}

@@ -1,0 +1,219 @@
+//! A source that manages the deployment of a small fleet whose agents the test plays.
+
+use super::status_of;
+use crate::{
+    fleet::tests::{Fleet, shop},
+    git::drift,
+    testing::{digest, draft, name},
+};
+use api::{
+    json::Schema,
+    v1::{
+        self,
+        CommitState::{self, Held, Rejected, Running, Superseded, Updating, Waiting},
+    },
+};
+use model::{
+    Caller, Command, CommitInfo, DeploymentSpec, GitSource, InventoryItem, ManagedKey, ObjectSpec,
+    SourceCommand, SourceGuard, SourceStep, Targets, Value,
+};
+
+const SHOP: &str = "tenants/acme/deployments/shop";
+const NAMED: &str = "/spec/overrides/web/env/MODE\n/spec/package\n/spec/targets\n/spec/version";
+
+fn source(path: &str) -> Command {
+    let url = "https://git.example.com/fleet.git".to_owned();
+    let spec =
+        ObjectSpec::GitSource(GitSource { url, path: path.to_owned(), ..Default::default() });
+    Command::ApplyObject { tenant: name("acme"), draft: draft("stores"), spec: Box::new(spec) }
+}
+
+/// The deployment as its manifest applies it, with a further change.
+fn manifest(mode: &str, change: impl FnOnce(&mut DeploymentSpec)) -> Command {
+    let mut command = shop(mode);
+    let Command::ApplyDeployment { draft, spec, .. } = &mut command else { unreachable!() };
+    draft.annotations.insert("muster/applied-fields".to_owned(), NAMED.to_owned());
+    change(spec);
+    command
+}
+
+fn add_variable(spec: &mut DeploymentSpec) {
+    let env = &mut spec.overrides.get_mut(&name("web")).unwrap().env;
+    env.insert("DEBUG".to_owned(), Value::Literal("1".to_owned()));
+}
+
+fn info(digit: &str) -> CommitInfo {
+    CommitInfo { id: digit.repeat(40), ..Default::default() }
+}
+
+/// Proposes the commands of a commit, and the step that records it.
+fn record(
+    fleet: &mut Fleet,
+    mut commands: Vec<Command>,
+    step: impl FnOnce(SourceGuard) -> SourceStep,
+) {
+    let (tenant, source) = (name("acme"), name("stores"));
+    let step = step(fleet.state.source_guard(&tenant, &source).unwrap());
+    let caller =
+        Caller::Source { tenant: tenant.clone(), source: source.clone(), commit: "a".repeat(40) };
+    commands.push(Command::Source(Box::new(SourceCommand { tenant, source, step })));
+    fleet.must(caller, Command::Batch(commands));
+}
+
+/// Applies a commit. Without a `change` it is unrelated to the deployment.
+fn commit(fleet: &mut Fleet, digit: &str, change: Option<Command>, removals: &[&str]) {
+    let item = InventoryItem {
+        key: ManagedKey::Deployment(name("shop")),
+        file: "shop.yaml".to_owned(),
+        fingerprint: digest(1),
+        applied: change.is_some(),
+    };
+    let is_kept = !matches!(change, Some(Command::DeleteDeployment { .. }));
+    record(fleet, Vec::from_iter(change), |guard| SourceStep::Apply {
+        guard,
+        commit: info(digit),
+        inventory: Vec::from_iter(is_kept.then_some(item)),
+        removals: removals.iter().map(|text| (*text).to_owned()).collect(),
+        approval: None,
+        warnings: Vec::new(),
+    });
+}
+
+/// A fleet that runs commit `a`.
+fn following() -> Fleet {
+    let mut fleet = Fleet::running();
+    fleet.state.globals.feature_level = model::LEVEL_GIT;
+    fleet.must(Caller::System, source("stores"));
+    commit(&mut fleet, "a", Some(manifest("one", |_| {})), &[]);
+    assert_eq!(states(&fleet), [Running]);
+    fleet
+}
+
+fn status(fleet: &Fleet) -> v1::SourceStatus {
+    let schema = Schema::load().unwrap();
+    status_of(&schema, (&fleet.state, fleet.now), &name("acme"), &name("stores")).unwrap()
+}
+
+fn states(fleet: &Fleet) -> Vec<CommitState> {
+    status(fleet).commits.iter().map(v1::SourceCommit::state).collect()
+}
+
+#[track_caller]
+fn assert_newest(fleet: &Fleet, state: CommitState, words: &str) {
+    let newest = status(fleet).commits.remove(0);
+    assert!(newest.state() == state && newest.detail.contains(words), "{newest:?}");
+}
+
+fn drifted(fleet: &Fleet) -> Vec<String> {
+    let all = status(fleet).drift.into_iter().flat_map(|drift| drift.changes);
+    all.map(|change| change.field).collect()
+}
+
+fn finish_update(fleet: &mut Fleet) {
+    (0..4).for_each(|_| fleet.settle(|_| false));
+}
+
+#[test]
+fn commit_runs_only_when_all_sites_have_it() {
+    let mut fleet = following();
+    commit(&mut fleet, "b", Some(manifest("two", |_| {})), &[]);
+    assert_eq!(states(&fleet), [Updating, Superseded]);
+    fleet.settle(|_| false);
+    assert_newest(&fleet, Updating, "wave");
+    finish_update(&mut fleet);
+    assert_eq!(states(&fleet), [Running, Superseded]);
+    fleet.lose("h07", 1_000);
+    assert_newest(&fleet, Updating, "out of contact");
+}
+
+#[test]
+fn failed_update_holds_unrelated_commits_too() {
+    let mut fleet = following();
+    fleet.crashed = model::Phase::Failed;
+    commit(&mut fleet, "b", Some(manifest("two", |_| {})), &[]);
+    fleet.settle(|_| true);
+    assert_newest(&fleet, Held, "rolled back");
+    fleet.settle(|_| false);
+    commit(&mut fleet, "c", None, &[]);
+    assert_newest(&fleet, Held, "rolled back");
+}
+
+#[test]
+fn only_fields_of_the_manifest_are_drift() {
+    let mut fleet = following();
+    fleet.user(manifest("one", add_variable));
+    assert_eq!(status(&fleet).drift, []);
+    fleet.user(manifest("by hand", add_variable));
+    assert_eq!(drifted(&fleet), ["spec.overrides.web.env.MODE"]);
+    assert_newest(&fleet, Held, "operator:ann");
+    assert!(drift::warning(&fleet.state, SHOP).unwrap().message.contains("shop.yaml"));
+    assert_eq!(drift::warning(&fleet.state, "tenants/acme/clusters/c01"), None);
+}
+
+#[test]
+fn rollback_to_a_field_that_git_has_dropped_is_drift() {
+    let mut fleet = following();
+    commit(&mut fleet, "b", Some(manifest("one", add_variable)), &[]);
+    commit(&mut fleet, "c", Some(manifest("one", |_| {})), &[]);
+    fleet.user(manifest("one", add_variable));
+    assert_eq!(drifted(&fleet), ["spec.overrides.web.env.DEBUG"]);
+    assert_newest(&fleet, Held, "differs from Git");
+}
+
+#[test]
+fn manual_stop_is_no_drift_but_holds_the_commit() {
+    let mut fleet = following();
+    fleet.user(manifest("one", |spec| spec.stopped = true.into()));
+    assert_eq!(status(&fleet).drift, []);
+    assert_newest(&fleet, Held, "stopped by hand");
+}
+
+#[test]
+fn removals_count_until_their_jobs_are_gone() {
+    let mut fleet = following();
+    let one_site =
+        |spec: &mut DeploymentSpec| spec.targets = Targets::Clusters([name("c01")].into());
+    commit(&mut fleet, "b", Some(manifest("one", one_site)), &["web leaves 11 clusters"]);
+    assert_newest(&fleet, Updating, "still has jobs on cluster c02");
+    let request = v1::DeleteRequest { resource: SHOP.to_owned(), ..Default::default() };
+    let delete = api::convert::command::delete(v1::Kind::Deployment, &request).unwrap();
+    commit(&mut fleet, "c", Some(delete), &["web leaves 1 cluster"]);
+    assert_newest(&fleet, Updating, "is being deleted");
+}
+
+#[test]
+fn changed_source_does_not_run_its_old_commit() {
+    let mut fleet = following();
+    fleet.must(Caller::System, source("other"));
+    assert!(status(&fleet).pending);
+    assert_eq!(states(&fleet), [Updating]);
+}
+
+#[test]
+fn problems_keep_their_keys_and_the_applied_commit_keeps_running() {
+    let mut fleet = following();
+    let keys = |fleet: &Fleet| Vec::from_iter(fleet.view().causes().present.into_keys());
+    record(&mut fleet, Vec::new(), |guard| SourceStep::Wait {
+        guard,
+        commit: info("b"),
+        plan_id: "plan".to_owned(),
+        removals: vec!["web leaves 12 clusters".to_owned()],
+        warnings: Vec::new(),
+    });
+    assert_eq!(states(&fleet), [Waiting, Running]);
+    assert_eq!(keys(&fleet), ["gitsources/stores/waiting"]);
+    for digit in ["c", "d"] {
+        let (commit, errors) = (info(digit), vec![Default::default()]);
+        record(&mut fleet, Vec::new(), |guard| SourceStep::Reject {
+            guard,
+            commit,
+            errors,
+            total: 1,
+        });
+        assert_eq!(keys(&fleet), ["gitsources/stores/rejected"]);
+    }
+    assert_eq!(states(&fleet), [Rejected, Rejected, Superseded, Running]);
+    let problem = Some(("UNREACHABLE".to_owned(), "no answer".to_owned()));
+    record(&mut fleet, Vec::new(), |guard| SourceStep::Poll { guard, problem });
+    assert_eq!(keys(&fleet), ["gitsources/stores/rejected", "gitsources/stores/unreadable"]);
+}
