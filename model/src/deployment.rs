@@ -44,7 +44,7 @@ pub enum Targets {
 
 impl Targets {
     /// Whether they include a cluster. Selectors also match its `environment`.
-    pub(crate) fn includes(&self, name: &Name, cluster: &Cluster) -> bool {
+    pub fn includes(&self, name: &Name, cluster: &Cluster) -> bool {
         match self {
             Self::Clusters(names) => names.contains(name),
             Self::Required => false,

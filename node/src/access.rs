@@ -231,6 +231,27 @@ impl<T> AuthorizedCall<T> {
         Self { caller, request, deadline, key: None, method: String::new(), auth }
     }
 
+    /// The work of a Git source, which comes through no port. It has no rights until [`AuthorizedCall::require`] or
+    /// [`AuthorizedCall::check_again`] finds them among the source's roles.
+    pub(crate) fn of_source(
+        (tenant, source): (&Name, &Name),
+        commit: &str,
+        request: T,
+        deadline: Instant,
+    ) -> Self {
+        const READING: AccessRule = AccessRule {
+            role: Some(Role::Viewer),
+            scope: RequiredScope::Tenant,
+            callers: &[api::access::CallerKind::Operator],
+            streams: false,
+        };
+        let (source, commit) = (source.clone(), commit.to_owned());
+        let caller = Caller::Source { tenant: tenant.clone(), source, commit };
+        let tenant = Some(tenant.clone());
+        let auth = CallAuth { principal: None, requirement: &READING, tenant, not_after_ms: None };
+        Self { caller, request, deadline, key: None, method: String::new(), auth }
+    }
+
     /// Reads the request's id, and binds it to this caller, method and request.
     ///
     /// # Errors
@@ -271,6 +292,10 @@ impl<T> AuthorizedCall<T> {
         requirement: &AccessRule,
         tenant: Option<&Name>,
     ) -> Result<(), Status> {
+        if matches!(self.caller, Caller::Source { .. }) {
+            let checked = context.ledger.read(|state| self.check_again(state, requirement, tenant));
+            return checked.map_err(grpc_status::of_denied);
+        }
         let principal = self.auth.principal.as_ref();
         context.authorize(principal, (requirement, tenant), self.deadline).await
     }
@@ -292,6 +317,9 @@ impl<T> AuthorizedCall<T> {
         requirement: &AccessRule,
         tenant: Option<&Name>,
     ) -> Result<(), AccessError> {
+        if matches!(self.caller, Caller::Source { .. }) {
+            return rules::authorized_source(state, &self.caller, (requirement, tenant));
+        }
         authorized(state, self.auth.principal.as_ref(), (requirement, tenant))
     }
 

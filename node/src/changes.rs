@@ -5,8 +5,9 @@
 //! again. The crate `manifest` has the rules.
 //!
 //! `manifests`, `deploy` and `compose` are the calls. `sources` reads the files of a request, `lookup` and `images` find the images
-//! that it names, and `warnings`, `labels` and `required` look at the result.
+//! that it names, and `warnings`, `labels` and `required` look at the result. `commit` uses all of them for Git sources.
 
+mod commit;
 mod compose;
 mod contents;
 mod deploy;
@@ -23,6 +24,7 @@ mod sources;
 mod versions;
 mod warnings;
 
+pub(crate) use commit::{FetchedCommit, PlanOptions, SyncResult};
 pub(crate) use compose::owner_of_secret;
 pub(crate) use images::ImageSource;
 
@@ -57,7 +59,7 @@ pub(crate) struct ChangeApplier<L: Ledger> {
 }
 
 /// The options that all these requests have.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 struct Options {
     validate_only: bool,
     request_id: Option<RequestId>,
@@ -94,15 +96,7 @@ impl<L: Ledger> ChangeApplier<L> {
         at_revision: u64,
     ) -> Result<Options, Status> {
         let request_id = call.request_id(&self.context, request_id)?.filter(|_| !validate_only);
-        Ok(Options {
-            validate_only,
-            request_id,
-            at_revision,
-            reason: String::new(),
-            now: false,
-            registrations: Vec::new(),
-            warnings: Vec::new(),
-        })
+        Ok(Options { validate_only, request_id, at_revision, ..Options::default() })
     }
 
     fn schema(&self) -> Result<&Schema, Status> {
@@ -139,7 +133,7 @@ impl<L: Ledger> ChangeApplier<L> {
         loop {
             self.context.linearize(call.deadline).await?;
             let state = self.context.ledger.read(State::clone);
-            let (outcome, mut details) = match answer_in(&state, &options, attempt) {
+            let (outcome, details) = match answer_in(&state, &options, attempt) {
                 // The state has the effect of the first try, so a new trial could be rejected.
                 Some(outcome) => (outcome, dry_run::DryRunDetails::default()),
                 None => {
@@ -183,12 +177,11 @@ impl<L: Ledger> ChangeApplier<L> {
                         (None, rejection) => grpc_status::of_rejection(&rejection),
                     }
                 })?;
-            for (outcome, fields) in response.outcomes.iter_mut().zip(details.fields.drain(..)) {
-                outcome.changes = fields;
-            }
-            (response.warnings, response.forecast) = (details.warnings, details.forecast);
-            response.required = details.required;
+            details.add_to(&mut response);
             response.warnings.extend(options.warnings.iter().cloned());
+            let of_sources = |state: &State| crate::git::drift::warnings(state, &response.outcomes);
+            let of_sources = self.context.ledger.read(of_sources);
+            response.warnings.extend(of_sources);
             return Ok(response);
         }
     }
@@ -196,12 +189,13 @@ impl<L: Ledger> ChangeApplier<L> {
 
 /// Whether a guard rejected the change. If the guard is the user's own, the next trial rejects it too.
 fn lost_race(outcome: &Outcome, options: &Options) -> bool {
-    let is_guard = |rejection: &Rejection| {
-        [Code::Conflict, Code::Exists].iter().any(|code| rejection.code == code.as_str())
-    };
     !options.validate_only
         && options.at_revision == 0
         && outcome.result.as_ref().is_err_and(is_guard)
+}
+
+fn is_guard(rejection: &Rejection) -> bool {
+    [Code::Conflict, Code::Exists].iter().any(|code| rejection.code == code.as_str())
 }
 
 /// The log remembers a rejection under its request id, so each attempt needs an id of its own. All nodes derive

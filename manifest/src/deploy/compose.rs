@@ -64,7 +64,8 @@ impl Choices {
         Self::left_in(own.map(|package| (package.meta.revision.0, &package.meta.annotations)))
     }
 
-    fn text(&self) -> String {
+    /// The value of [`ANNOTATION`].
+    pub fn text(&self) -> String {
         serde_json::to_string(self).unwrap_or_default()
     }
 

@@ -117,7 +117,7 @@ impl Process {
     }
 
     /// The first label of its `host_selector` that a host lacks.
-    pub(crate) fn missing_label(&self, host: &crate::Host) -> Option<(&String, &String)> {
+    pub fn missing_label(&self, host: &crate::Host) -> Option<(&String, &String)> {
         self.host_selector.iter().find(|(key, value)| host.label(key) != Some(value.as_str()))
     }
 

@@ -64,7 +64,7 @@ impl State {
     }
 
     /// The requirements of the spec of a workload revision on one cluster.
-    fn requirements_on<'a>(
+    pub fn requirements_on<'a>(
         &'a self,
         (tenant, row): (&Name, &'a Deployment),
         revision: Revision,

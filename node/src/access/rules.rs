@@ -93,6 +93,23 @@ pub(super) fn authorized(
     }
 }
 
+/// [`authorized`] for a Git source. It is like an operator with the source's roles, in the source's tenant only.
+pub(super) fn authorized_source(
+    state: &State,
+    source: &Caller,
+    (requirement, tenant): (&AccessRule, Option<&Name>),
+) -> Result<(), AccessError> {
+    let kind = CallerKind::Operator;
+    if !requirement.callers.contains(&kind) || requirement.scope != RequiredScope::Tenant {
+        return Err(AccessError::Caller { kind });
+    }
+    let roles = tenant.map(|tenant| state.roles_of_caller(source, Some(tenant)));
+    let roles = roles.filter(|roles| !roles.is_empty()).ok_or(AccessError::NotVisible)?;
+    let needed = requirement.role.unwrap_or(Role::Viewer);
+    let has_role = roles.iter().any(|role| role.includes(needed));
+    if has_role { Ok(()) } else { Err(AccessError::Role { needed }) }
+}
+
 /// The role bindings of an operator or a person.
 fn bindings_of<'a>(state: &'a State, principal: &'a Principal) -> Vec<&'a RoleBinding> {
     match principal {

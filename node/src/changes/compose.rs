@@ -2,12 +2,15 @@
 //! deployment as one change.
 //!
 //! `files` answers the questions of the translation from the request, `secret` keeps the values of all versions, and `tags`
-//! decides which images are looked up again.
+//! decides which images are looked up again. `of_commit` offers the same steps to a Git source.
 
 mod files;
+mod of_commit;
 mod secret;
 mod tags;
 
+pub(super) use of_commit::Project;
+pub(super) use secret::has_passwords;
 pub(crate) use secret::owner_of_secret;
 
 use super::{
@@ -68,45 +71,68 @@ struct Attachments {
     answer: v1::ApplyResponse,
 }
 
-/// `None` if the log has the answer already.
-impl Plan for Option<Arc<Stack>> {
-    fn build<L: Ledger>(&self, schema: &Schema, trial: &mut DryRun<L>) -> Result<(), Status> {
-        let own = self.as_ref().ok_or_else(api::status::unknown_outcome)?;
-        let (tenant, name, error) = (&own.tenant, &own.name, |rejection| self.error(0, rejection));
-        stack::check_name(trial.state(), tenant, name).map_err(rejected)?;
-        if ![&own.before, &own.after].contains(&&Choices::of(trial.state(), tenant, name))
-            || own.tags.is_outdated(trial.state(), tenant, name)
+impl Stack {
+    /// Adds the package version and its values. Returns the version.
+    fn add_package<L: Ledger>(
+        &self,
+        schema: &Schema,
+        trial: &mut DryRun<L>,
+    ) -> Result<String, Status> {
+        let (tenant, name, error) = (&self.tenant, &self.name, |rejection| self.status(rejection));
+        stack::check_name(trial.so_far(), tenant, name).map_err(rejected)?;
+        if ![&self.before, &self.after].contains(&&Choices::of(trial.state(), tenant, name))
+            || self.tags.is_outdated(trial.state(), tenant, name)
         {
             let message = format!("the paths, options or images of {name} have just been changed");
             let remedy = "look at a new plan, and deploy again".to_owned();
             return Err(rejected(Rejection { remedy, ..Code::Conflict.reject(message) }));
         }
-        let mut draft = own.draft.clone();
+        let mut draft = self.draft.clone();
         // Its warnings are about the defaults of earlier releases, which no such package had.
-        own.document.fill_defaults(trial.state(), &own.images, &mut draft);
+        self.document.fill_defaults(trial.state(), &self.images, &mut draft);
         let (version, change) = stack::package(
             (schema, trial.state()),
             (tenant, name),
-            (draft, &own.after, &own.tags.images[..]),
+            (draft, &self.after, &self.tags.images[..]),
         )
         .map_err(error)?;
         change.into_iter().try_for_each(|change| trial.add(change)).map_err(error)?;
-        own.secret.add_to(trial, &version)?;
-        let changes =
-            stack::deployment((schema, trial.so_far()), &own.request, (name, &version), &own.after);
+        self.secret.add_to(trial, &version)?;
+        Ok(version)
+    }
+
+    /// The status for a rejection of one of its resources.
+    fn status(&self, rejection: Rejection) -> Status {
+        if rejection.field.contains("applications") {
+            manifest_errors::status(vec![self.document.locate(&rejection)], Some(&rejection))
+        } else {
+            at_manifest_field(rejection)
+        }
+    }
+}
+
+fn at_manifest_field(rejection: Rejection) -> Status {
+    rejected(Rejection { field: manifest::field_path(&rejection.field), ..rejection })
+}
+
+/// `None` if the log has the answer already.
+impl Plan for Option<Arc<Stack>> {
+    fn build<L: Ledger>(&self, schema: &Schema, trial: &mut DryRun<L>) -> Result<(), Status> {
+        let own = self.as_ref().ok_or_else(api::status::unknown_outcome)?;
+        let version = own.add_package(schema, trial)?;
+        let named = (&own.name, version.as_str());
+        let changes = stack::deployment((schema, trial.so_far()), &own.request, named, &own.after);
         changes
             .map_err(rejected)?
             .into_iter()
             .try_for_each(|change| trial.add(change))
-            .map_err(error)
+            .map_err(|rejection| own.status(rejection))
     }
 
     fn error(&self, _position: usize, rejection: Rejection) -> Status {
         match self {
-            Some(own) if rejection.field.contains("applications") => {
-                manifest_errors::status(vec![own.document.locate(&rejection)], Some(&rejection))
-            }
-            _ => rejected(Rejection { field: manifest::field_path(&rejection.field), ..rejection }),
+            Some(own) => own.status(rejection),
+            None => at_manifest_field(rejection),
         }
     }
 }
@@ -129,7 +155,7 @@ impl<L: Ledger> ChangeApplier<L> {
         let mut memory =
             self.context.turns.requests.wait(&party, MEMORY_SHARE, call.deadline).await?;
         let state = self.context.ledger.read(State::clone);
-        let read = move |changes: &Self| changes.translate(&state, request, project);
+        let read = move |changes: &Self| changes.translate(&state, request, project, false);
         let (mut own, Attachments { packed, registrations, answer }) =
             self.compute(call, read).await?;
         // The request may now wait for other registries.
@@ -156,11 +182,13 @@ impl<L: Ledger> ChangeApplier<L> {
         Ok(v1::ApplyResponse { images, paths, secret_variables, ..response })
     }
 
+    /// With `hides_passwords` the result does not depend on secret values: see [`ProjectSecret::stand_in`].
     fn translate(
         &self,
         state: &State,
         mut request: v1::DeployRequest,
         mut project: v1::ComposeProject,
+        hides_passwords: bool,
     ) -> Result<(Stack, Attachments), Status> {
         let tenant = name_in("tenant", &request.tenant)?;
         let files = SentFiles::take(&mut project, &std::mem::take(&mut request.data))?;
@@ -176,7 +204,11 @@ impl<L: Ledger> ChangeApplier<L> {
         let mut attachments = Attachments::default();
         attachments.answer.warnings.clone_from(&translation.warnings);
         let digests = files.ship(&tenant, &translation, &mut attachments)?;
-        let secret = ProjectSecret::new(&self.context, (&tenant, &name), &translation.secrets)?;
+        let secret = if hides_passwords {
+            ProjectSecret::stand_in(state, (&tenant, &name), &translation.secrets)?
+        } else {
+            ProjectSecret::new(&self.context, (&tenant, &name), &translation.secrets)?
+        };
         let bindings = Bindings {
             version: "0",
             secret: &|value| secret.reference(&self.context, value),

@@ -9,7 +9,7 @@ use crate::{
 use api::{convert::schedule::DraftSchedule, json::Schema, v1};
 use consensus::Ledger;
 use manifest::{Change, Present, Target};
-use model::{Caller, Command, Name, Outcome, Rejection, Revision, State};
+use model::{Caller, Command, Name, Outcome, Rejection, Revision, RowChange, State};
 use std::collections::BTreeSet;
 use tokio::time::Instant;
 use tonic::Status;
@@ -22,6 +22,27 @@ pub(super) struct DryRunDetails {
     pub(super) warnings: Vec<v1::Warning>,
     pub(super) forecast: Option<v1::Forecast>,
     pub(super) required: Vec<v1::RequiredDeployment>,
+}
+
+impl DryRunDetails {
+    pub(super) fn add_to(self, response: &mut v1::ApplyResponse) {
+        for (outcome, fields) in response.outcomes.iter_mut().zip(self.fields) {
+            outcome.changes = fields;
+        }
+        (response.warnings, response.forecast) = (self.warnings, self.forecast);
+        response.required = self.required;
+    }
+}
+
+/// The effect of all commands of a trial as one batch.
+pub(super) struct Rehearsal {
+    pub(super) commands: Vec<Command>,
+    /// Its revision is that of the real state.
+    pub(super) outcome: Outcome,
+    pub(super) details: DryRunDetails,
+    pub(super) before: State,
+    pub(super) after: State,
+    pub(super) rows: Vec<RowChange>,
 }
 
 /// The resources of one request so far.
@@ -115,6 +136,33 @@ impl<L: Ledger> DryRun<L> {
         Ok(())
     }
 
+    /// Adds several resources, or none of them.
+    pub(super) fn attempt<E>(
+        &mut self,
+        add: impl FnOnce(&mut Self) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let kept = (self.after.clone(), self.resources.clone());
+        let (commands, warnings) = (self.commands.len(), self.warnings.len());
+        let added = add(self);
+        if added.is_err() {
+            (self.after, self.resources) = kept;
+            self.commands.truncate(commands);
+            self.fields.truncate(commands);
+            self.warnings.truncate(warnings);
+        }
+        added
+    }
+
+    /// Whether these are the changes of a Git source.
+    pub(super) fn is_of_source(&self) -> bool {
+        matches!(self.caller, Caller::Source { .. })
+    }
+
+    /// The number of commands so far.
+    pub(super) fn count(&self) -> usize {
+        self.commands.len()
+    }
+
     /// Adds a patched resource.
     pub(super) fn add_patch(&mut self, change: Change) -> Result<(), Rejection> {
         let command = api::convert::draft::command(change.document.clone())?;
@@ -194,19 +242,35 @@ impl<L: Ledger> DryRun<L> {
         }
     }
 
-    /// The command for all resources. With `validate_only`, or if it is too costly for the log, also its outcome.
-    pub(super) fn finish(
-        mut self,
-        at_revision: u64,
-        validate_only: bool,
-        (reason, now): (&str, bool),
-    ) -> (Command, Option<Outcome>, DryRunDetails) {
+    fn annotate(&mut self, (reason, now): (&str, bool)) {
         for command in &mut self.commands {
             api::convert::command::add_reason(command, reason, &self.before);
             if now {
                 api::convert::command::add_now(command, &self.before);
             }
         }
+    }
+
+    /// Applies the commands and `last` as one batch, for a caller that judges the result before it proposes them.
+    pub(super) fn rehearse(mut self, reason: &str, last: Command) -> Rehearsal {
+        self.annotate((reason, false));
+        let (mut details, mut after) = (self.details(), self.before.clone());
+        let command = Command::Batch(self.commands.iter().cloned().chain([last]).collect());
+        let time = ValidationTime::default();
+        let (outcome, rows) = self.context.try_on(&mut after, self.caller, &command, &time);
+        details.forecast = Some(forecast::to_proto(planner::forecast(&self.before, &after, &rows)));
+        let outcome = Outcome { revision: self.revision, ..outcome };
+        Rehearsal { commands: self.commands, outcome, details, before: self.before, after, rows }
+    }
+
+    /// The command for all resources. With `validate_only`, or if it is too costly for the log, also its outcome.
+    pub(super) fn finish(
+        mut self,
+        at_revision: u64,
+        validate_only: bool,
+        notes: (&str, bool),
+    ) -> (Command, Option<Outcome>, DryRunDetails) {
+        self.annotate(notes);
         let mut details = self.details();
         let command = match at_revision {
             0 => Command::Batch(self.commands),

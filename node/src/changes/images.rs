@@ -3,7 +3,7 @@
 use super::ChangeApplier;
 use crate::{
     access::AuthorizedCall,
-    artifacts::{Artifacts, ImageDescription, KnownTag},
+    artifacts::{Artifacts, ImageDescription, KnownTag, PackedImage},
     rpc::grpc_status,
     service::rejected,
 };
@@ -61,6 +61,14 @@ pub(crate) trait ImageSource: Send + Sync {
         deadline: Instant,
     ) -> Result<(), Status>;
 
+    async fn keep_image(
+        &self,
+        tenant: &Name,
+        caller: &Caller,
+        image: &PackedImage,
+        deadline: Instant,
+    ) -> Result<(), Status>;
+
     fn with_registries(&self, state: State) -> Arc<dyn ImageSource>;
 }
 
@@ -106,6 +114,16 @@ impl<L: Ledger, D: Disk> ImageSource for Artifacts<L, D> {
         deadline: Instant,
     ) -> Result<(), Status> {
         Self::keep_volume_content(self, tenant, content, deadline).await
+    }
+
+    async fn keep_image(
+        &self,
+        tenant: &Name,
+        caller: &Caller,
+        image: &PackedImage,
+        deadline: Instant,
+    ) -> Result<(), Status> {
+        Self::keep_image(self, (tenant, caller), image, deadline).await
     }
 
     fn with_registries(&self, state: State) -> Arc<dyn ImageSource> {

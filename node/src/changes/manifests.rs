@@ -13,7 +13,7 @@ use api::{
     v1::{self, ApplyMode, document::Draft},
 };
 use consensus::Ledger;
-use manifest::{Document, Errors, ImageDefaults, Kind, Target, import::Import};
+use manifest::{Change, Document, Errors, ImageDefaults, Kind, Target, import::Import};
 use model::{Class, Command, Name, Rejection, State, rejection::Code};
 use std::collections::{BTreeMap, BTreeSet};
 use tonic::Status;
@@ -30,6 +30,16 @@ pub(super) struct ManifestEntry {
     pub(super) images: ImageDefaults,
 }
 
+impl ManifestEntry {
+    /// Reads a complete manifest.
+    pub(super) fn complete(schema: &Schema, document: Document, tenant: &str) -> Self {
+        let read = document
+            .draft(schema, tenant)
+            .and_then(|draft| Ok((Target::of(&draft).ok_or_else(Vec::new)?, draft)));
+        Self { document, read, rejections: Vec::new(), images: ImageDefaults::new() }
+    }
+}
+
 pub(super) struct Manifests {
     pub(super) entries: Vec<ManifestEntry>,
     /// The rest of an import, whose documents are the entries.
@@ -39,13 +49,13 @@ pub(super) struct Manifests {
 }
 
 /// The reason why a manifest cannot be applied.
-enum Failure {
+pub(super) enum Failure {
     Invalid(Errors),
     Rejected(Vec<Rejection>),
 }
 
 impl Manifests {
-    fn read(
+    pub(super) fn read(
         schema: &Schema,
         mut import: Import,
         tenant: String,
@@ -56,12 +66,11 @@ impl Manifests {
         };
         let mode = ApplyMode::try_from(mode).map_err(unknown)?;
         let entry = |document: Document| {
-            let read = match mode {
-                ApplyMode::Unspecified | ApplyMode::Merge => document
-                    .draft(schema, &tenant)
-                    .and_then(|draft| Ok((Target::of(&draft).ok_or_else(Vec::new)?, draft))),
-                _ => document.patch_target(&tenant).map(|target| (target, v1::Document::default())),
-            };
+            if matches!(mode, ApplyMode::Unspecified | ApplyMode::Merge) {
+                return ManifestEntry::complete(schema, document, &tenant);
+            }
+            let read =
+                document.patch_target(&tenant).map(|target| (target, v1::Document::default()));
             ManifestEntry { document, read, rejections: Vec::new(), images: ImageDefaults::new() }
         };
         let entries = std::mem::take(&mut import.documents).into_iter().map(entry).collect();
@@ -118,7 +127,7 @@ impl Manifests {
     }
 
     /// Moves each deployment behind those whose packages it requires. Else it would create them itself.
-    fn put_providers_first(&mut self, state: &State) {
+    pub(super) fn put_providers_first(&mut self, state: &State) {
         let mut requires: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         let deployed = self
             .entries
@@ -178,12 +187,13 @@ impl Manifests {
         }
     }
 
-    fn add<L: Ledger>(
+    /// The change that a manifest makes after those of the trial.
+    pub(super) fn change<L: Ledger>(
         &self,
         schema: &Schema,
         trial: &mut DryRun<L>,
         entry: &ManifestEntry,
-    ) -> Result<(), Failure> {
+    ) -> Result<Change, Failure> {
         let (target, draft) =
             entry.read.as_ref().map_err(|errors| Failure::Invalid(errors.clone()))?;
         if !entry.rejections.is_empty() {
@@ -206,38 +216,33 @@ impl Manifests {
             }
             _ => entry.document.patch((schema, trial.so_far()), &self.tenant, present.as_ref()),
         };
+        change.map_err(Failure::Invalid)
+    }
+
+    pub(super) fn add<L: Ledger>(
+        &self,
+        schema: &Schema,
+        trial: &mut DryRun<L>,
+        entry: &ManifestEntry,
+    ) -> Result<(), Failure> {
+        let change = self.change(schema, trial, entry)?;
         let add = if self.mode == ApplyMode::Patch { DryRun::add_patch } else { DryRun::add };
-        add(trial, change.map_err(Failure::Invalid)?).map_err(one)
+        add(trial, change).map_err(|rejection| Failure::Rejected(vec![rejection]))
     }
 }
 
 impl Plan for Manifests {
     fn build<L: Ledger>(&self, schema: &Schema, trial: &mut DryRun<L>) -> Result<(), Status> {
-        let (mut errors, mut first) = (self.import.errors.clone(), None);
-        let mut failed: Vec<&Document> = Vec::new();
+        let mut failures = Vec::new();
         for entry in &self.entries {
             if tokio::time::Instant::now() > trial.deadline {
                 return Err(api::status::overloaded());
             }
-            match self.add(schema, trial, entry) {
-                Ok(()) => continue,
-                Err(Failure::Invalid(found)) => errors.extend(found),
-                Err(Failure::Rejected(rejections)) => {
-                    for rejection in rejections {
-                        if !failed
-                            .iter()
-                            .any(|earlier| follows_from(earlier, &entry.document, &rejection))
-                        {
-                            errors.push(entry.document.locate(&rejection));
-                            first.get_or_insert(rejection);
-                        }
-                    }
-                }
-            }
-            failed.push(&entry.document);
+            let failure = self.add(schema, trial, entry).err();
+            failures.extend(failure.map(|failure| (&entry.document, failure)));
         }
-        if !failed.is_empty() || !errors.is_empty() {
-            return Err(manifest_errors::status(errors, first.as_ref()));
+        if !failures.is_empty() || !self.import.errors.is_empty() {
+            return Err(status_of(self.import.errors.clone(), failures));
         }
         let logins = self.logins(&trial.context, trial.state())?;
         logins.into_iter().try_for_each(|command| trial.add_command(command)).map_err(rejected)?;
@@ -252,6 +257,26 @@ impl Plan for Manifests {
             None => rejected(rejection),
         }
     }
+}
+
+/// The status for `errors` and the failures of manifests, without those that follow from an earlier one.
+pub(super) fn status_of(mut errors: Errors, failures: Vec<(&Document, Failure)>) -> Status {
+    let (mut failed, mut first) = (Vec::<&Document>::new(), None);
+    for (document, failure) in failures {
+        match failure {
+            Failure::Invalid(found) => errors.extend(found),
+            Failure::Rejected(rejections) => {
+                for rejection in rejections {
+                    if !failed.iter().any(|earlier| follows_from(earlier, document, &rejection)) {
+                        errors.push(document.locate(&rejection));
+                        first.get_or_insert(rejection);
+                    }
+                }
+            }
+        }
+        failed.push(document);
+    }
+    manifest_errors::status(errors, first.as_ref())
 }
 
 /// Whether a manifest is rejected only because it refers to an `earlier` one that has an error of its own.

@@ -40,6 +40,20 @@ pub(super) struct ProjectSecret {
     deployment: Name,
     name: Name,
     values: BTreeMap<String, Vec<u8>>,
+    /// In a stand-in: the key in the secret for each [`compose::Secret::key`].
+    stand_ins: BTreeMap<String, String>,
+}
+
+/// The name of the secret of a Compose deployment.
+fn secret_name(deployment: &Name) -> Result<Name, Status> {
+    // The hash tells long names apart, and nobody chooses such a name by chance.
+    let hash = hex::encode(Sha256::digest(deployment.as_str()));
+    name_in("name", &format!("{:.46}-compose-{hash:.8}", deployment.as_str()))
+}
+
+/// Whether a Compose deployment has stored secret values.
+pub(in crate::changes) fn has_passwords(state: &State, tenant: &Name, deployment: &Name) -> bool {
+    secret_name(deployment).is_ok_and(|name| state.secret(tenant, &name).is_some())
 }
 
 /// The Compose deployment to which a secret belongs.
@@ -49,19 +63,44 @@ pub(crate) fn owner_of_secret(state: &State, tenant: &Name, name: &Name) -> Opti
 }
 
 impl ProjectSecret {
+    fn empty((tenant, deployment): (&Name, &Name)) -> Result<Self, Status> {
+        let (name, (values, stand_ins)) = (secret_name(deployment)?, Default::default());
+        Ok(Self { tenant: tenant.clone(), deployment: deployment.clone(), name, values, stand_ins })
+    }
+
     pub(super) fn new<L: Ledger>(
         context: &NodeContext<L>,
-        (tenant, deployment): (&Name, &Name),
+        project: (&Name, &Name),
         secrets: &[compose::Secret],
     ) -> Result<Self, Status> {
-        // The hash tells long names apart, and nobody chooses such a name by chance.
-        let hash = hex::encode(Sha256::digest(deployment.as_str()));
-        let name = name_in("name", &format!("{:.46}-compose-{hash:.8}", deployment.as_str()))?;
-        let (tenant, deployment) = (tenant.clone(), deployment.clone());
-        let own = Self { tenant, deployment, name, values: BTreeMap::new() };
+        let own = Self::empty(project)?;
         let values =
             secrets.iter().map(|secret| (own.reference(context, secret).1, secret.value.clone()));
         Ok(Self { values: values.collect(), ..own })
+    }
+
+    /// The secret for the plan of a viewer, who could otherwise test guesses. No value is read: each variable keeps the key
+    /// that it has in the deployed version.
+    pub(super) fn stand_in(
+        state: &State,
+        (tenant, deployment): (&Name, &Name),
+        secrets: &[compose::Secret],
+    ) -> Result<Self, Status> {
+        let mut own = Self::empty((tenant, deployment))?;
+        let row = state.deployment(tenant, deployment);
+        let package = row.and_then(|row| state.package_of(tenant, &row.spec));
+        let deployed = own.keys(package.into_iter().flat_map(values_of_package));
+        for secret in secrets {
+            let stem = format!("{:.50}", secret.key);
+            let has_stem = |key: &&str| key.rsplit_once('-').is_some_and(|(of, _)| of == stem);
+            let kept = deployed.iter().copied().find(has_stem);
+            let key = kept.map_or_else(|| format!("{stem}-unknown"), str::to_owned);
+            if kept.is_none() {
+                own.values.insert(key.clone(), b"unknown".to_vec());
+            }
+            own.stand_ins.insert(secret.key.clone(), key);
+        }
+        Ok(own)
     }
 
     /// The name of the secret, and the key of a value. Only a control node can compare the key with guesses.
@@ -70,6 +109,9 @@ impl ProjectSecret {
         context: &NodeContext<L>,
         secret: &compose::Secret,
     ) -> (String, String) {
+        if let Some(key) = self.stand_ins.get(&secret.key) {
+            return (self.name.to_string(), key.clone());
+        }
         let place = ["compose", self.tenant.as_str(), self.name.as_str(), &secret.key];
         let digest = hex::encode(context.authority.sealing_keys().digest(&place, &secret.value));
         (self.name.to_string(), format!("{:.50}-{digest:.12}", secret.key))
@@ -131,6 +173,13 @@ impl ProjectSecret {
         } else {
             command(true)?
         };
+        // A source deletes neither secrets nor versions, whose passwords old data may need.
+        if trial.is_of_source() && is_empty {
+            return Ok(());
+        }
+        if trial.is_of_source() && !outdated.borrow().is_empty() {
+            return Err(rejected(self.is_full()));
+        }
         self.delete_versions(trial, outdated.take())?;
         match trial.add_command(pruned) {
             // A task or a database has a value that no package has any more.

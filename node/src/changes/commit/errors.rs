@@ -1,0 +1,75 @@
+//! Gives the failures of a commit their files and lines.
+//!
+//! A status with `ManifestErrors` rejects the commit. Any other one may pass, and nothing is recorded.
+
+use super::{prepare::Prepared, select::Missing, trial::Step};
+use crate::{
+    changes::{manifests::rejection_of, split_position},
+    git::folder::Item,
+    service::rejected,
+};
+use api::{reason::IMAGE_FETCHING, status::manifest_errors, v1};
+use manifest::{Errors, import::compose::normalise};
+use model::Rejection;
+use tonic::Status;
+
+fn in_file(file: &str, rejection: Rejection) -> v1::ManifestError {
+    let Rejection { code: reason, message, remedy, .. } = rejection;
+    v1::ManifestError { file: file.to_owned(), reason, message, remedy, ..Default::default() }
+}
+
+/// An error of the commit as a whole.
+pub(super) fn of_commit(rejection: Rejection) -> Status {
+    manifest_errors::status(vec![in_file(".", rejection.clone())], Some(&rejection))
+}
+
+/// The error of a resource that cannot be deleted, at the file that it had.
+pub(super) fn of_deletion(missing: &Missing, rejection: Rejection) -> v1::ManifestError {
+    let message =
+        format!("{} is missing, and cannot be deleted: {}", missing.key, rejection.message);
+    in_file(&missing.file, Rejection { message, ..rejection })
+}
+
+/// The rejection in a status, unless another try may succeed.
+pub(super) fn lasting(status: Status) -> Result<Rejection, Status> {
+    let rejection = rejection_of(status)?;
+    if rejection.code == IMAGE_FETCHING { Err(rejected(rejection)) } else { Ok(rejection) }
+}
+
+/// [`of_commit`] for a status, unless another try may succeed.
+pub(super) fn of_whole(status: Status) -> Status {
+    lasting(status).map_or_else(|passing| passing, of_commit)
+}
+
+/// The errors in a status about the Compose project of an item.
+pub(super) fn of_project(item: &Item, status: Status) -> Result<Errors, Status> {
+    let listed = manifest_errors::read(&status);
+    let mut rejection = lasting(status)?;
+    let Some(v1::ManifestErrors { mut errors, .. }) = listed else {
+        if rejection.field == "name" {
+            rejection.remedy = "give the deployment another name, or delete the other one".into();
+        }
+        let field = if rejection.field == "name" { "metadata.name" } else { "spec.compose" };
+        return Ok(vec![item.document.locate(&rejection.at(field))]);
+    };
+    let folder = item.compose.as_ref().map_or("", |files| files.project.folder.as_str());
+    for error in &mut errors {
+        let path = normalise(&format!("{folder}/{}", error.file));
+        error.file = path.trim_start_matches('/').to_owned();
+    }
+    Ok(errors)
+}
+
+/// The error for the rejection of a whole batch. `origins` has the step of each command.
+pub(super) fn of_batch(rejection: Rejection, origins: &[Step], prepared: &Prepared) -> Status {
+    let (position, rejection) = split_position(rejection);
+    let Some(step) = position.and_then(|position| origins.get(position)) else {
+        return of_commit(rejection);
+    };
+    let error = match *step {
+        Step::Manifest(at) => prepared.manifests.entries[at].document.locate(&rejection),
+        Step::Project(at) => prepared.project(at).0.document.locate(&rejection),
+        Step::Delete(at) => of_deletion(&prepared.selection.missing[at], rejection.clone()),
+    };
+    manifest_errors::status(vec![error], Some(&rejection))
+}

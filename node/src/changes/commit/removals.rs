@@ -1,0 +1,282 @@
+//! Judges a commit by the states before and after it; pure functions.
+//!
+//! The files do not count, because a mistyped selector stops as much as a deleted manifest. The work is linear in the
+//! clusters that the commit touches.
+
+use super::holdings::{Fleet, Loss, Thing};
+use crate::fleet::counted;
+use api::v1;
+use model::{
+    HostAction, Key, LEVEL_CHARTS, Name, ObjectKind, ObjectSpec, Rejection, RowChange, State,
+    TaskOwner, VolumeId, rejection::Code,
+};
+use sha2::{Digest, Sha256};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Most removals that a verdict names.
+const REMOVALS_NAMED: usize = 100;
+/// Most clusters that a removal names.
+const CLUSTERS_NAMED: usize = 5;
+
+/// The clusters that lose each thing.
+type Losses = BTreeMap<(Thing, Loss), BTreeSet<Name>>;
+
+/// Everything that a commit takes away.
+#[derive(Debug)]
+pub(super) struct Verdict {
+    /// The first removals, those of data before the others.
+    pub(super) removals: Vec<v1::Removal>,
+    /// The number of clusters that lose anything.
+    pub(super) clusters: u32,
+    pub(super) risks_data: bool,
+    /// Covers all losses that follow from specs and labels. Those of the forecast change with the jobs.
+    digest: [u8; 32],
+}
+
+impl Verdict {
+    pub(super) fn waits(&self, removal_limit: u32) -> bool {
+        self.risks_data || self.clusters > removal_limit
+    }
+
+    /// The id to which an approval is bound.
+    pub(super) fn plan_id(&self, commit: &str) -> String {
+        let hash = Sha256::new().chain_update(commit).chain_update(self.digest).finalize();
+        format!("{:.16}", hex::encode(hash))
+    }
+
+    /// The removals, each with its first clusters.
+    pub(super) fn lines(&self) -> Vec<String> {
+        let line = |removal: &v1::Removal| {
+            let v1::Removal { text, clusters, clusters_total, .. } = removal;
+            let more = if clusters.len() < *clusters_total as usize { ", ..." } else { "" };
+            let names = clusters.join(", ");
+            if names.is_empty() { text.clone() } else { format!("{text} ({names}{more})") }
+        };
+        self.removals.iter().map(line).collect()
+    }
+}
+
+/// The change of one tenant by a batch.
+#[derive(Clone, Copy)]
+pub(super) struct Judge<'a> {
+    pub(super) tenant: &'a Name,
+    pub(super) before: &'a State,
+    pub(super) after: &'a State,
+    pub(super) rows: &'a [RowChange],
+}
+
+/// The part of a fleet in which a batch can remove something.
+#[derive(Default)]
+struct Touched {
+    /// The clusters, each with whether it or one of its hosts has changed.
+    clusters: BTreeMap<Name, bool>,
+    /// The deployments, tasks and databases to look at on the other clusters.
+    names: BTreeSet<Name>,
+}
+
+impl Judge<'_> {
+    /// `data` has the losses of the forecast.
+    ///
+    /// # Errors
+    /// If data would be deleted. No approval allows that.
+    pub(super) fn verdict(self, data: &[v1::DataLoss]) -> Result<Verdict, Rejection> {
+        let losses = self.losses();
+        self.check_data_stays(&losses, data)?;
+        let (mut hash, mut removals) = (Sha256::new(), Vec::new());
+        for ((thing, loss), clusters) in &losses {
+            let removal = self.removal(thing, *loss, clusters);
+            hash.update(format!("{}\n{}\n", removal.resource, removal.text));
+            clusters.iter().for_each(|cluster| hash.update(format!("{cluster} ")));
+            removals.push((self.is_of_data(thing, *loss, clusters), removal));
+        }
+        let of_forecast =
+            |loss: &v1::DataLoss| v1::Removal { text: loss.summary.clone(), ..Default::default() };
+        removals.extend(data.iter().map(|loss| (true, of_forecast(loss))));
+        removals.sort_by_key(|(is_of_data, _)| !is_of_data);
+        Ok(Verdict {
+            risks_data: removals.iter().any(|(is_of_data, _)| *is_of_data),
+            removals: removals.into_iter().take(REMOVALS_NAMED).map(|(_, own)| own).collect(),
+            clusters: small(losses.values().flatten().collect::<BTreeSet<_>>().len()),
+            digest: hash.finalize().into(),
+        })
+    }
+
+    fn losses(self) -> Losses {
+        let Self { tenant, before, after, .. } = self;
+        let (was, is) = (Fleet::new(before, before, tenant), Fleet::new(after, before, tenant));
+        let (touched, mut losses) = (self.touched(), Losses::new());
+        for (cluster, has_changed) in &touched.clusters {
+            let only = (!has_changed).then_some(&touched.names);
+            let (had, has) = (was.holdings(cluster, only), is.holdings(cluster, only));
+            let was_idle = had.keys().all(|thing| matches!(thing, Thing::Host(_)));
+            for (thing, presence) in had.into_iter().filter(|_| !was_idle) {
+                if let Some(loss) = presence.loss(has.get(&thing)) {
+                    losses.entry((thing, loss)).or_default().insert(cluster.clone());
+                }
+            }
+        }
+        for row in self.rows {
+            let Key::Object(_, kind, name) = &row.key else { continue };
+            let spec = after.object(tenant, *kind, name);
+            if let Some(ObjectSpec::Operation(operation)) = spec
+                && operation.action == HostAction::RemoveKubernetes
+                && before.object(tenant, *kind, name) != spec
+            {
+                let hosts = operation.hosts.iter().chain(operation.delete_data.keys());
+                let clusters = hosts.filter_map(|host| before.cluster_of(tenant, host)).cloned();
+                losses.insert((Thing::Kubernetes(name.clone()), Loss::Removed), clusters.collect());
+            }
+        }
+        losses
+    }
+
+    fn touched(self) -> Touched {
+        let Self { tenant, before, after, .. } = self;
+        let (mut touched, mut deployments) = (Touched::default(), BTreeSet::new());
+        for row in self.rows {
+            match &row.key {
+                Key::Cluster(_, cluster) => _ = touched.clusters.insert(cluster.clone(), true),
+                Key::Host(_, host) => {
+                    let cluster = before.cluster_of(tenant, host);
+                    touched.clusters.extend(cluster.map(|cluster| (cluster.clone(), true)));
+                }
+                Key::Deployment(_, name) | Key::DeploymentCluster(_, name, _) => {
+                    deployments.insert(name.clone());
+                }
+                Key::Object(_, ObjectKind::Route, name) => {
+                    for state in [before, after] {
+                        if let Some(ObjectSpec::Route(route)) =
+                            state.object(tenant, ObjectKind::Route, name)
+                        {
+                            deployments.insert(route.deployment.clone());
+                        }
+                    }
+                }
+                Key::Object(_, kind, name) => {
+                    let Some(owner) = TaskOwner::of(*kind, name) else { continue };
+                    touched.names.insert(name.clone());
+                    for (key, _) in before.targets_of(tenant, &owner, None) {
+                        touched.clusters.entry(key.cluster.clone()).or_default();
+                    }
+                }
+                _ => {}
+            }
+        }
+        for name in &deployments {
+            for ((.., cluster), _) in before.deployment_clusters_of(tenant, name) {
+                touched.clusters.entry(cluster.clone()).or_default();
+            }
+        }
+        touched.names.extend(before.with_providers(tenant, deployments));
+        touched
+    }
+
+    fn check_data_stays(self, losses: &Losses, data: &[v1::DataLoss]) -> Result<(), Rejection> {
+        let Self { tenant, before, .. } = self;
+        if let Some(loss) = data.iter().find(|loss| loss.fate() == v1::DataFate::Deleted) {
+            let message = format!("{}, and a source never deletes volumes", loss.summary);
+            return Err(Code::SourceForbidden.reject(message));
+        }
+        let is_old = |host: &&Name| {
+            before.host(tenant, host).is_some_and(|row| row.agent.feature_level < LEVEL_CHARTS)
+        };
+        for ((thing, _), clusters) in losses {
+            let Thing::Application { deployment, name, is_chart: true } = thing else { continue };
+            let old = clusters
+                .iter()
+                .flat_map(|cluster| before.jobs_of_deployment_cluster(tenant, deployment, cluster))
+                .filter(|(key, _)| key.application == *name)
+                .flat_map(|(_, job)| job.placements.iter().map(|copy| &copy.host))
+                .find(is_old);
+            if let Some(host) = old {
+                let message = format!(
+                    "the agent of host {host} is of an earlier release, and would delete the volume claims of {deployment}"
+                );
+                return Err(Code::AgentTooOld.reject(message));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a loss puts data out of use. Control does not know the volume claims of a chart, so each may have some.
+    fn is_of_data(self, thing: &Thing, loss: Loss, clusters: &BTreeSet<Name>) -> bool {
+        match thing {
+            Thing::Volume { .. } | Thing::Database { .. } | Thing::Kubernetes(_) => true,
+            Thing::Route { .. } | Thing::Schedule(_) | Thing::Host(_) => false,
+            Thing::Application { .. } if loss == Loss::Stopped => false,
+            Thing::Application { deployment, name, is_chart } => {
+                // The forecast misses the data of a job that has no host at the moment.
+                let has_folder = self.before.volumes_of(self.tenant, Some(deployment)).any(|(key, row)| {
+                    matches!(&key.id, VolumeId::OfJob { application, .. } if application == name)
+                        && clusters.contains(&key.cluster)
+                        && !row.deleting
+                });
+                *is_chart || has_folder
+            }
+        }
+    }
+
+    fn removal(self, thing: &Thing, loss: Loss, clusters: &BTreeSet<Name>) -> v1::Removal {
+        let Self { tenant, before, .. } = self;
+        let count = counted(clusters.len(), "cluster");
+        let fate = match (loss, thing) {
+            (Loss::Removed, Thing::Application { is_chart: true, .. }) => {
+                format!("is uninstalled from {count}; its volume claims stay")
+            }
+            (Loss::Removed, _) => format!("is removed from {count}"),
+            (Loss::Stopped, _) => format!("is stopped on {count}"),
+            (Loss::Displaced, _) => format!("loses hosts that it needs on {count}"),
+        };
+        let (resource, text) = match thing {
+            Thing::Application { deployment, name, .. } => (
+                format!("deployments/{deployment}"),
+                format!("application {name} of {deployment} {fate}"),
+            ),
+            Thing::Volume { owner, id } => {
+                let is_task = before.deployment(tenant, owner).is_none();
+                let volume = match id {
+                    VolumeId::Named(name) => name.to_string(),
+                    VolumeId::OfJob { application, path, .. } => format!("{path} in {application}"),
+                };
+                (
+                    format!("{}/{owner}", if is_task { "tasks" } else { "deployments" }),
+                    format!(
+                        "volume {volume} of {owner} is no longer used on {count}; its data stays"
+                    ),
+                )
+            }
+            Thing::Route { host, path } => {
+                let route =
+                    before.routes(tenant).find(|(_, own)| own.host == *host && own.path == *path);
+                let name = route.map_or("", |(name, _)| name.as_str());
+                (format!("routes/{name}"), format!("route {name} for {host}{path} {fate}"))
+            }
+            Thing::Schedule(name) => (format!("tasks/{name}"), format!("task {name} {fate}")),
+            Thing::Database { name, server } => (
+                format!("databases/{name}"),
+                format!("database {name} at {server} is no longer used on {count}; its data stays"),
+            ),
+            Thing::Host(name) => {
+                (format!("hosts/{name}"), format!("host {name} leaves a cluster that is in use"))
+            }
+            Thing::Kubernetes(name) => (
+                format!("operations/{name}"),
+                format!("operation {name} removes Kubernetes from its hosts, and deletes its data"),
+            ),
+        };
+        v1::Removal {
+            resource: format!("tenants/{tenant}/{resource}"),
+            text,
+            clusters: clusters.iter().take(CLUSTERS_NAMED).map(Name::to_string).collect(),
+            clusters_total: small(clusters.len()),
+        }
+    }
+}
+
+/// A count in a message.
+pub(super) fn small(number: usize) -> u32 {
+    u32::try_from(number).unwrap_or(u32::MAX)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,345 @@
+//! Whole commits on a node: drift, order, approvals, guards, roles, files and Compose projects.
+
+use super::{FetchedCommit, PlanOptions, SyncResult};
+use crate::{
+    Folders, NodeContext, SingleNodeGroup,
+    access::AuthorizedCall,
+    artifacts::Artifacts,
+    changes::{ChangeApplier, rollback},
+    git::folder::{self, FolderError},
+    testing::{self, TestNode, digest, draft, name, tenant},
+};
+use SyncResult::{Applied, Rejected, Waiting};
+use api::{status::ClientError, v1};
+use artifact::tree::{Entry, Tree};
+use consensus::{Ledger, MemoryLedger};
+use model::{
+    Caller, Command, CommitError, CommitInfo, CommitResult, Deployment, Draft, DriverKind,
+    GitSource, ManagedKey, ObjectSpec, Role, SourceCommand, SourceStep, SourceSync, State,
+};
+use std::{sync::Arc, time::Duration};
+use storage::disk::real::RealDisk;
+use tokio::time::Instant;
+use tonic::Status;
+
+type Files = Vec<(&'static str, Vec<u8>)>;
+
+/// The tenant `acme` with the source `stores`, and two clusters without hosts. Images 1 and 2 are containers.
+struct Fleet {
+    node: TestNode,
+    changes: ChangeApplier<MemoryLedger>,
+    _blobs: tempfile::TempDir,
+}
+
+fn source(own: &str, roles: &[Role]) -> Command {
+    let url = "https://git.example.com/fleet.git".to_owned();
+    let spec =
+        ObjectSpec::GitSource(GitSource { url, roles: roles.to_vec(), ..Default::default() });
+    Command::ApplyObject { tenant: name("acme"), draft: draft(own), spec: Box::new(spec) }
+}
+
+fn store(own: &str) -> Command {
+    let draft = Draft { labels: [("tier".to_owned(), "store".to_owned())].into(), ..draft(own) };
+    Command::ApplyCluster { tenant: name("acme"), draft, spec: Default::default() }
+}
+
+/// A file with one manifest for each of `manifests`, which lack only `apiVersion`.
+fn yaml(manifests: &[&str]) -> Vec<u8> {
+    let document = |fields: &&str| format!("---\n{{apiVersion: muster/v1, {fields}}}\n");
+    manifests.iter().map(document).collect::<String>().into_bytes()
+}
+
+fn package(version: &str, driver: &str, image: &str) -> String {
+    let web = format!("{{name: web, version: 1.0.0, driver: {driver}, image: '{image}'}}");
+    format!(
+        "kind: Package, metadata: {{name: shop}}, spec: {{version: '{version}', applications: [{web}]}}"
+    )
+}
+
+fn deployment(own: &str, what: &str, tier: &str) -> String {
+    format!(
+        "kind: Deployment, metadata: {{name: {own}}}, spec: {{{what}, targets: {{selector: {{tier: {tier}}}}}}}"
+    )
+}
+
+/// A deployment before its package, whose image has the number of its version.
+fn shop(version: u8, tier: &str) -> Files {
+    let deployment = deployment("shop", &format!("package: shop, version: '{version}'"), tier);
+    let package = package(&version.to_string(), "container", &digest(version).to_string());
+    vec![("shop.yaml", yaml(&[&deployment, &package]))]
+}
+
+fn region() -> Files {
+    vec![("region.yaml", yaml(&["kind: Region, metadata: {name: west}, spec: {}"]))]
+}
+
+impl Fleet {
+    async fn start() -> Self {
+        let node = TestNode::start().await;
+        for command in [tenant("acme"), store("north"), store("south")] {
+            node.decide(command).await;
+        }
+        for number in [1, 2] {
+            let mut image = testing::image("acme", digest(number));
+            if let Command::RegisterImage { application, .. } = &mut image {
+                application.driver = DriverKind::Container;
+            }
+            node.decide(image).await;
+        }
+        node.decide_as(Caller::System, source("stores", &[])).await;
+        let blobs = tempfile::tempdir().unwrap();
+        let folders = Arc::new(Folders::new(blobs.path()));
+        let context = NodeContext { folders, ..node.context.clone() };
+        let group = Arc::new(SingleNodeGroup(context.ledger.clone()));
+        let disk = RealDisk::start(&context.config.disk).unwrap();
+        let images = Artifacts::open(context.clone(), group, disk).await.unwrap();
+        Self { node, changes: ChangeApplier::new(context, Some(Arc::new(images))), _blobs: blobs }
+    }
+
+    fn state(&self) -> State {
+        self.node.context.ledger.read(State::clone)
+    }
+
+    fn progress(&self) -> SourceSync {
+        self.state().source_sync(&name("acme"), &name("stores")).unwrap().clone()
+    }
+
+    fn shop(&self) -> Option<Deployment> {
+        let state = self.state();
+        let row = state.deployment(&name("acme"), &name("shop"));
+        row.filter(|row| row.meta.deletion.is_none()).cloned()
+    }
+
+    fn errors(&self) -> Vec<CommitError> {
+        match self.progress().commits.remove(0).result {
+            CommitResult::Rejected { errors, .. } => errors,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn fetch(&self, source: &str, id: &str, files: &Files) -> FetchedCommit {
+        let (tenant, source, mut tree) = (name("acme"), name(source), Tree::new(1 << 20));
+        for (path, bytes) in files {
+            let entry = Entry::File { bytes: bytes.clone().into(), executable: false };
+            tree.insert(path, entry).unwrap();
+        }
+        tree.mark_loaded("");
+        let folder = folder::read(self.changes.schema().unwrap(), &tree, "", &tenant);
+        let folder = folder.map_err(|error| match error {
+            FolderError::Invalid(errors) => errors,
+            other => panic!("{other:?}"),
+        });
+        let guard = self.state().source_guard(&tenant, &source).unwrap();
+        let info = CommitInfo { id: id.repeat(40), subject: "Edit".into(), author: "Ann".into() };
+        FetchedCommit { tenant, source, guard, info, tree: Arc::new(tree), folder }
+    }
+
+    async fn finish(&self, commit: FetchedCommit) -> Result<SyncResult, Status> {
+        let deadline = Instant::now() + Duration::from_secs(20);
+        Box::pin(self.changes.sync_commit(commit, deadline)).await
+    }
+
+    async fn expect(&self, id: &str, files: &Files, expected: SyncResult) {
+        let result = self.finish(self.fetch("stores", id, files)).await.unwrap();
+        assert_eq!(result, expected, "{:?}", self.progress().commits.first());
+    }
+
+    /// The plan for a caller without any role. It has to store nothing.
+    async fn plan(&self, id: &str, files: &Files, options: PlanOptions) -> v1::SourcePlan {
+        let before = self.state().globals.revision;
+        let call = AuthorizedCall::for_test(Caller::Operator(name("vic")), ());
+        let plan = self.changes.plan_commit(&call, self.fetch("stores", id, files), options);
+        let plan = Box::pin(plan).await.unwrap();
+        assert_eq!(self.state().globals.revision, before);
+        plan
+    }
+
+    async fn ask(&self, step: SourceStep) {
+        let command = SourceCommand { tenant: name("acme"), source: name("stores"), step };
+        self.node.decide(Command::Source(Box::new(command))).await;
+    }
+
+    async fn approve(&self, id: &str, files: &Files, keep: bool) -> v1::SourcePlan {
+        let plan = self.plan(id, files, PlanOptions { keep, ..Default::default() }).await;
+        let (commit, plan_id) = (plan.commit.clone(), plan.plan_id.clone());
+        self.ask(SourceStep::Approve { commit, plan_id, keep }).await;
+        plan
+    }
+}
+
+#[tokio::test]
+async fn rollback_outlasts_unrelated_commits_and_renamed_files_but_not_a_reset() {
+    let fleet = Fleet::start().await;
+    fleet.expect("a", &shop(1, "store"), Applied).await;
+    fleet.expect("b", &shop(2, "store"), Applied).await;
+    assert_eq!(fleet.shop().unwrap().note.reason, "bbbbbbb Edit (Ann)");
+    let resource = "tenants/acme/deployments/shop".to_owned();
+    let asked = v1::RollbackDeploymentRequest { resource, generation: 1, ..Default::default() };
+    fleet.node.decide(rollback::command(&fleet.state(), &asked).unwrap()).await;
+
+    let moved = [vec![("apps/web.yaml", shop(2, "store").remove(0).1)], region()].concat();
+    fleet.expect("c", &moved, Applied).await;
+    assert_eq!(fleet.shop().unwrap().spec.version, "1");
+    let managed = &fleet.progress().inventory[&ManagedKey::Deployment(name("shop"))];
+    assert_eq!((managed.file.as_str(), managed.drift.is_some()), ("apps/web.yaml", true));
+    let revision = fleet.state().globals.revision;
+    fleet.expect("c", &moved, Applied).await;
+    assert_eq!(fleet.state().globals.revision, revision, "nothing new enters the log");
+
+    let plan = fleet.plan("c", &moved, PlanOptions { reset: true, ..Default::default() }).await;
+    assert_eq!((plan.overwritten.len(), plan.unchanged), (1, 2));
+    fleet.ask(SourceStep::Request { reset: true }).await;
+    fleet.expect("c", &moved, Applied).await;
+    assert_eq!(fleet.shop().unwrap().spec.version, "2");
+}
+
+#[tokio::test]
+async fn mistyped_selector_waits_for_an_approval_of_its_present_plan() {
+    let fleet = Fleet::start().await;
+    fleet.expect("a", &shop(1, "store"), Applied).await;
+    let (before, typo) = (fleet.shop().unwrap().spec, [shop(1, "stroe"), region()].concat());
+    fleet.expect("b", &typo, Waiting).await;
+    let revision = fleet.state().globals.revision;
+    fleet.expect("b", &typo, Waiting).await;
+    assert_eq!(fleet.state().globals.revision, revision);
+    assert!(
+        fleet.state().object(&name("acme"), model::ObjectKind::Region, &name("west")).is_none()
+    );
+
+    let plan = fleet.approve("b", &typo, false).await;
+    let removals = vec!["application web of shop is removed from 2 clusters (north, south)".into()];
+    let waiting = CommitResult::Waiting { plan_id: plan.plan_id, removals };
+    assert_eq!((&fleet.progress().commits[0].result, plan.clusters_losing), (&waiting, 2));
+    fleet.node.decide(store("east")).await;
+    fleet.expect("b", &typo, Waiting).await;
+    assert_eq!(fleet.shop().unwrap().spec, before);
+
+    assert_eq!(fleet.approve("b", &typo, false).await.clusters_losing, 3);
+    fleet.expect("b", &typo, Applied).await;
+    assert_ne!(fleet.shop().unwrap().spec, before);
+}
+
+#[tokio::test]
+async fn missing_deployment_is_deleted_or_kept_as_approved_and_its_package_stays() {
+    let fleet = Fleet::start().await;
+    for (first, second, keep) in [("a", "b", true), ("c", "d", false)] {
+        fleet.expect(first, &shop(1, "store"), Applied).await;
+        fleet.expect(second, &region(), Waiting).await;
+        let usual = fleet.plan(second, &region(), PlanOptions::default()).await;
+        let plan = fleet.approve(second, &region(), keep).await;
+        assert_eq!((&plan.plan_id, plan.waits), (&usual.plan_id, true));
+        assert_eq!((plan.deleted.is_empty(), plan.removals.is_empty()), (keep, keep));
+        fleet.expect(second, &region(), Applied).await;
+        assert_eq!((fleet.shop().is_some(), fleet.progress().inventory.len()), (keep, 1));
+        assert!(fleet.state().package(&name("acme"), &name("shop"), "1").is_some());
+    }
+}
+
+#[tokio::test]
+async fn any_order_works_and_a_route_can_get_another_name() {
+    let fleet = Fleet::start().await;
+    let files = |route: &str, [a, b]: [&str; 2]| -> Files {
+        let all = yaml(&[
+            &format!("kind: Route, metadata: {{name: {route}}}, spec: {{deployment: shop}}"),
+            &format!("kind: Cluster, metadata: {{name: a}}, spec: {{members: [{a}]}}"),
+            &format!("kind: Cluster, metadata: {{name: b}}, spec: {{members: [{b}]}}"),
+            "kind: Host, metadata: {name: h1}, spec: {site: oslo}",
+            "kind: Site, metadata: {name: oslo}, spec: {region: norway}",
+            "kind: Region, metadata: {name: norway}, spec: {parent: europe}",
+            "kind: Region, metadata: {name: europe}, spec: {}",
+        ]);
+        vec![("all.yaml", all)]
+    };
+    fleet.expect("a", &files("old", ["", "h1"]), Applied).await;
+    fleet.expect("b", &files("new", ["h1", ""]), Applied).await;
+    let (state, acme) = (fleet.state(), name("acme"));
+    assert_eq!(state.cluster_of(&acme, &name("h1")), Some(&name("a")));
+    assert_eq!(state.routes(&acme).map(|(own, _)| own.as_str()).collect::<Vec<_>>(), ["new"]);
+}
+
+#[tokio::test]
+async fn outdated_fetches_missing_roles_and_other_sources_change_nothing() {
+    let fleet = Fleet::start().await;
+    let [slow, twice] =
+        [("a", 1), ("b", 2)].map(|(id, n)| fleet.fetch("stores", id, &shop(n, "store")));
+    fleet.expect("b", &shop(2, "store"), Applied).await;
+    for commit in [slow, twice] {
+        assert_eq!(ClientError::from(fleet.finish(commit).await.unwrap_err()).reason, "CONFLICT");
+    }
+
+    fleet.node.decide_as(Caller::System, source("other", &[])).await;
+    assert_eq!(fleet.finish(fleet.fetch("other", "c", &region())).await.unwrap(), Applied);
+    fleet.expect("d", &[shop(1, "store"), region()].concat(), Rejected).await;
+    let error = fleet.errors().remove(0);
+    assert_eq!((&*error.file, error.line, &*error.reason), ("region.yaml", 2, "OTHER_SOURCE"));
+
+    fleet.node.decide_as(Caller::System, source("stores", &[Role::Exec])).await;
+    fleet.expect("e", &shop(1, "store"), Rejected).await;
+    let error = fleet.errors().remove(0);
+    assert_eq!((&*error.file, error.line, &*error.reason), ("shop.yaml", 2, "ROLE"));
+    assert_eq!(fleet.shop().unwrap().spec.version, "2");
+}
+
+#[tokio::test]
+async fn image_of_a_repository_is_stored_only_with_a_valid_commit() {
+    let fleet = Fleet::start().await;
+    let files = |used: &str| -> Files {
+        let what = format!("package: {used}, version: '1'");
+        let manifests =
+            yaml(&[&package("1", "exec", "./web.zip"), &deployment("shop", &what, "store")]);
+        vec![("shop.yaml", manifests), ("web.zip", testing::image_bytes())]
+    };
+    let images = fleet.state().images.len();
+    fleet.expect("a", &files("shpo"), Rejected).await;
+    fleet.plan("b", &files("shop"), PlanOptions::default()).await;
+    assert_eq!(fleet.state().images.len(), images);
+    fleet.expect("b", &files("shop"), Applied).await;
+    assert_eq!(fleet.state().images.len(), images + 1);
+}
+
+#[tokio::test]
+async fn offline_plan_has_stand_ins_for_images() {
+    let fleet = Fleet::start().await;
+    fleet.expect("a", &shop(1, "store"), Applied).await;
+    let package = package("2", "container", "registry.invalid/web:2");
+    let deployment = deployment("shop", "package: shop, version: '2'", "store");
+    let files = vec![("shop.yaml", yaml(&[&package, &deployment]))];
+    let plan = fleet.plan("", &files, PlanOptions { offline: true, ..Default::default() }).await;
+    let changes = plan.changes.unwrap();
+    assert!(changes.warnings.iter().any(|warning| warning.code == "IMAGE_NOT_CHECKED"));
+    assert_eq!((changes.outcomes.len(), plan.waits), (2, false));
+}
+
+#[tokio::test]
+async fn compose_project_keeps_its_passwords_and_a_plan_confirms_no_guess() {
+    let fleet = Fleet::start().await;
+    let project = |password: &str| -> Files {
+        let db = format!("image: '{}', environment: {{DB_PASSWORD: $PW}}", digest(1));
+        let text = format!(
+            "services:\n  db: {{{db}, volumes: ['data:/data']}}\nvolumes: {{data: {{}}}}\n"
+        );
+        vec![
+            ("shop.yaml", yaml(&[&deployment("shop", "compose: ./shop/compose.yaml", "store")])),
+            ("shop/compose.yaml", text.into_bytes()),
+            ("shop/.env", format!("PW={password}\n").into_bytes()),
+        ]
+    };
+    fleet.expect("a", &project("first-Pw"), Applied).await;
+    let first = fleet.shop().unwrap().spec.version;
+    let offline = PlanOptions { offline: true, ..Default::default() };
+    let right = fleet.plan("", &project("first-Pw"), offline).await;
+    assert_eq!(right, fleet.plan("", &project("wrong-Pw"), offline).await);
+    assert_eq!(right.changes.unwrap().outcomes, []);
+
+    let plan = fleet.plan("b", &project("other-Pw"), PlanOptions::default()).await;
+    assert!(!format!("{plan:?}").contains("-Pw"), "{plan:?}");
+    fleet.expect("b", &project("other-Pw"), Applied).await;
+    assert_ne!(fleet.shop().unwrap().spec.version, first);
+
+    fleet.expect("c", &region(), Waiting).await;
+    let plan = fleet.approve("c", &region(), false).await;
+    assert!(plan.removals[0].text.starts_with("volume "), "{plan:?}");
+    fleet.expect("c", &region(), Applied).await;
+    assert!(fleet.shop().is_none());
+    assert!(crate::changes::compose::has_passwords(&fleet.state(), &name("acme"), &name("shop")));
+}

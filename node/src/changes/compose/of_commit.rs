@@ -1,0 +1,81 @@
+//! A Compose project in a commit. It takes the steps of `Deploy`, but a manifest describes its deployment.
+
+use super::{Attachments, Stack};
+use crate::{
+    access::AuthorizedCall,
+    changes::{ChangeApplier, Options, dry_run::DryRun},
+    git::folder::ComposeFiles,
+};
+use api::{json::Schema, v1};
+use artifact::content::PackedContent;
+use consensus::Ledger;
+use model::{Name, State};
+use tonic::Status;
+
+/// A translated project.
+pub(in crate::changes) struct Project {
+    stack: Stack,
+    /// The paths that it ships.
+    pub(in crate::changes) packed: Vec<PackedContent>,
+}
+
+impl Project {
+    /// The name of its deployment and of its package.
+    pub(in crate::changes) fn name(&self) -> &Name {
+        &self.stack.name
+    }
+
+    /// The annotation with the choices that its deployment keeps.
+    pub(in crate::changes) fn choices(&self) -> String {
+        self.stack.after.text()
+    }
+
+    /// The draft of its package.
+    pub(in crate::changes) fn draft(&mut self) -> &mut v1::Document {
+        &mut self.stack.draft
+    }
+
+    /// Adds the package version and its values. Returns the version.
+    pub(in crate::changes) fn add_package<L: Ledger>(
+        &self,
+        schema: &Schema,
+        trial: &mut DryRun<L>,
+    ) -> Result<String, Status> {
+        self.stack.add_package(schema, trial)
+    }
+}
+
+impl<L: Ledger> ChangeApplier<L> {
+    /// Translates a project, and keeps the digests that its deployment has. `is_offline` is for the plan of a viewer's files.
+    pub(in crate::changes) fn read_project(
+        &self,
+        state: &State,
+        (tenant, name): (&Name, &Name),
+        files: &ComposeFiles,
+        is_offline: bool,
+        options: &mut Options,
+    ) -> Result<Project, Status> {
+        let (tenant, name, data) = (tenant.to_string(), name.to_string(), files.data.clone());
+        let request = v1::DeployRequest { tenant, name, data, ..Default::default() };
+        let (mut stack, Attachments { packed, registrations, answer }) =
+            self.translate(state, request, files.project.clone(), is_offline)?;
+        options.warnings.extend(answer.warnings);
+        options.warnings.extend(stack.keep_images(self.images.as_deref()));
+        if options.validate_only {
+            options.registrations.extend(registrations);
+        }
+        Ok(Project { stack, packed })
+    }
+
+    /// Replaces the other names of its images by their digests.
+    pub(in crate::changes) async fn find_project_images(
+        &self,
+        call: &AuthorizedCall<v1::DeployRequest>,
+        project: &mut Project,
+        options: &mut Options,
+    ) -> Result<(), Status> {
+        self.find_images(call, &mut project.stack, options).await?;
+        options.warnings.extend(project.stack.updated_images());
+        Ok(())
+    }
+}
