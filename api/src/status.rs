@@ -7,6 +7,7 @@
 //! every other try with that id gets the same answer. [`ClientError`] has the same fields at the
 //! client.
 
+pub mod history;
 pub mod manifest_errors;
 
 use crate::reason;

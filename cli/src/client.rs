@@ -258,6 +258,9 @@ impl Client {
         if let Some(tenant) = &self.tenant {
             return Ok(tenant.clone());
         }
+        // The tenant is one of the present, also for a read of the past, which needs no leader.
+        let present = ReadConsistency { stale: true, ..ReadConsistency::default() };
+        let consistency = if consistency.at.is_some() { present } else { consistency };
         let filter = ListFilter { consistency, ..ListFilter::default() };
         let tenants = ResourceKind::Tenant.list(self, &filter).await?;
         let names: Vec<_> =

@@ -11,6 +11,7 @@ mod cluster;
 mod compose;
 mod delete;
 mod deploy;
+mod diff;
 mod drain;
 mod exec;
 mod explain;
@@ -138,6 +139,8 @@ pub enum Verb {
     Top(top::Verb),
     /// Show the details of one resource, with its state, jobs and recent events
     Describe(get::DescribeArguments),
+    /// Show the specs and labels that have changed, and their authors
+    Diff(diff::Arguments),
     /// Print changes of resources as they happen
     Watch(watch::Arguments),
     /// Show the status of deployments, or wait until one runs
@@ -322,6 +325,7 @@ async fn carry_out(session: &Session, verb: Verb) -> Result<ExitCode, Failure> {
         Verb::Delete(arguments) => delete::run(session, &arguments).await?,
         Verb::Get(arguments) => get::run(session, arguments).await?,
         Verb::Describe(arguments) => get::describe(session, &arguments).await?,
+        Verb::Diff(arguments) => Box::pin(diff::run(session, arguments)).await?,
         Verb::Watch(arguments) => watch::run(session, &arguments).await?,
         Verb::Status(arguments) => return status::run(session, &arguments).await,
         Verb::Logs(arguments) => logs::run(session, &arguments).await?,

@@ -4,7 +4,7 @@ use crate::{
     client::Client,
     failure::Failure,
     render::word,
-    resource_kind::{ListFilter, ResourceKind},
+    resource_kind::{ListFilter, ReadConsistency, ResourceKind},
 };
 
 /// Number of hex digits of a whole digest.
@@ -15,11 +15,15 @@ const DIGITS_MIN: usize = 4;
 
 /// Completes the digest in the resource name of an image: `tenants/acme/images/sha256:0123456789ab`, with or
 /// without `sha256:`. Other names stay as they are, for the control nodes to reject.
-pub(crate) async fn with_whole_digest(client: &Client, resource: &str) -> Result<String, Failure> {
+pub(crate) async fn with_whole_digest(
+    client: &Client,
+    resource: &str,
+    consistency: ReadConsistency,
+) -> Result<String, Failure> {
     let unchanged = Ok(resource.to_owned());
     let Some(digits) = digits_of(resource) else { return unchanged };
     let tenant = resource.split('/').nth(1).unwrap_or_default().to_owned();
-    let filter = ListFilter { tenant, ..ListFilter::default() };
+    let filter = ListFilter { consistency, tenant, ..ListFilter::default() };
     let images = Box::pin(ResourceKind::Image.list(client, &filter)).await?;
     let begins =
         |digest: &String| digest.strip_prefix("sha256:").is_some_and(|hex| hex.starts_with(digits));

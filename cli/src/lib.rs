@@ -20,6 +20,7 @@ mod failure;
 mod global;
 mod link;
 mod manifest_files;
+mod moment;
 mod oci;
 mod pages;
 pub mod parse;

@@ -12,7 +12,9 @@ pub(crate) use columns::{
     placement, reason, short_digest,
 };
 pub(crate) use table::cells;
-pub(crate) use text::{age, arguments, number, pairs, time_left, word, words};
+pub(crate) use text::{
+    age, arguments, count_ages_from, number, pairs, shown_ago, time_left, word, words,
+};
 pub use text::{bytes, duration};
 
 use crate::{

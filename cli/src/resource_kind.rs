@@ -4,6 +4,7 @@ use crate::{
     client::Client,
     digest::with_whole_digest,
     failure::Failure,
+    moment::{self, Moment},
     pages::all_pages,
     render::Column,
     simple_kind::{SIMPLE_KINDS, SimpleKind},
@@ -39,6 +40,16 @@ pub(crate) struct ReadConsistency {
     /// Read the contacted node's own state once it has this revision; works without a leader
     #[arg(long, value_name = "REVISION", default_value_t = 0, hide_default_value = true)]
     pub(crate) at_least: u64,
+    /// Read an earlier state: 90m (ago), 03:12, 2026-12-27, 2026-12-27T03:12, or a revision
+    #[arg(long, value_name = "TIME", value_parser = moment::parse, conflicts_with_all = ["stale", "at_least"])]
+    pub(crate) at: Option<Moment>,
+}
+
+impl ReadConsistency {
+    /// The field `at` of a request.
+    pub(crate) fn at_text(self) -> String {
+        self.at.map(|moment| moment.to_string()).unwrap_or_default()
+    }
 }
 
 /// Filters of a list.
@@ -197,12 +208,17 @@ impl ResourceKind {
         resource: &str,
         consistency: ReadConsistency,
     ) -> Result<Value, Failure> {
-        let ReadConsistency { stale, at_least } = consistency;
+        let ReadConsistency { stale, at_least, .. } = consistency;
         let resource = match self {
-            Self::Image => &with_whole_digest(client, resource).await?,
+            Self::Image => &with_whole_digest(client, resource, consistency).await?,
             _ => resource,
         };
-        let request = v1::GetRequest { resource: resource.to_owned(), stale, at_least };
+        let request = v1::GetRequest {
+            resource: resource.to_owned(),
+            stale,
+            at_least,
+            at: consistency.at_text(),
+        };
         match self {
             Self::Tenant => client.json(&client.call(rpc::tenants::Get, request).await?),
             Self::Host => client.json(&client.call(rpc::hosts::Get, request).await?),
@@ -295,7 +311,7 @@ impl ResourceKind {
                 .await
             };
         }
-        let ReadConsistency { stale, at_least } = filter.consistency;
+        let ReadConsistency { stale, at_least, .. } = filter.consistency;
         let plain = |page_token| v1::ListRequest {
             tenant: if self.has_tenant() { filter.tenant.clone() } else { String::new() },
             page_size: PAGE_SIZE,
@@ -303,6 +319,7 @@ impl ResourceKind {
             selector: filter.selector.clone(),
             stale,
             at_least,
+            at: filter.consistency.at_text(),
         };
         let jobs = |page_token| v1::ListJobsRequest {
             tenant: filter.tenant.clone(),
@@ -310,6 +327,7 @@ impl ResourceKind {
             page_token,
             stale,
             at_least,
+            at: filter.consistency.at_text(),
             deployment: filter.deployment.clone(),
             cluster: filter.cluster.clone(),
             host: filter.host.clone(),
@@ -322,6 +340,7 @@ impl ResourceKind {
             selector: filter.selector.clone(),
             stale,
             at_least,
+            at: filter.consistency.at_text(),
             kind: self.plural().to_owned(),
         };
         match self {

@@ -38,8 +38,19 @@ pub fn changes(
     after: &Row,
     most: usize,
 ) -> Vec<v1::FieldChange> {
-    let [before, after] =
-        [before, after].map(|row| manifest_of(schema, key, row).unwrap_or_default());
+    changes_from(schema, key, Some(before), after, most)
+}
+
+/// [`changes`] for a row that may be new. Then all its fields are added ones.
+pub fn changes_from(
+    schema: &Schema,
+    key: &Key,
+    before: Option<&Row>,
+    after: &Row,
+    most: usize,
+) -> Vec<v1::FieldChange> {
+    let [before, after] = [before, Some(after)]
+        .map(|row| row.and_then(|row| manifest_of(schema, key, row)).unwrap_or_default());
     let cut = |text: String| match text.char_indices().nth(VALUE_MAX) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text,

@@ -9,6 +9,7 @@ pub(crate) mod history;
 pub(crate) mod index;
 pub(crate) mod loader;
 pub(crate) mod read;
+mod rewind;
 pub(crate) mod rows;
 pub(crate) mod table;
 

@@ -328,6 +328,11 @@ impl<T> AuthorizedCall<T> {
         self.auth.requirement = requirement;
     }
 
+    /// The tenant in which the call is authorized; `None` for a method of another scope.
+    pub(crate) fn tenant(&self) -> Option<&Name> {
+        self.auth.tenant.as_ref()
+    }
+
     /// The party whose turns the call takes.
     pub(crate) fn party<L: Ledger>(&self, context: &NodeContext<L>) -> QuotaOwner {
         match &self.auth.tenant {

@@ -14,6 +14,7 @@ mod summary;
 mod usage;
 
 pub(crate) use health::word;
+pub(crate) use problems::scope::ProblemScope;
 pub(crate) use problems::{Case, Causes, HiddenCase, Place, RouteFacts, notifier_key};
 
 use crate::service::of_tenant;

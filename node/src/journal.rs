@@ -18,6 +18,11 @@ pub(crate) struct JournalScope {
 }
 
 impl JournalScope {
+    /// All rows and callers, for a reader that shows none of them as they are.
+    pub(crate) fn everything() -> Self {
+        Self { tenant: None, begins: None }
+    }
+
     /// The audience of a call that is authorized for `tenant`, or for everything.
     pub(crate) fn of<T>(state: &State, call: &AuthorizedCall<T>, tenant: Option<&Name>) -> Self {
         let own = tenant.filter(|_| call.visibility(state, Role::Viewer) != Visibility::All);
@@ -50,9 +55,16 @@ impl ShownCaller {
         self.0.author()
     }
 
-    /// Whether it is the operator or person `wanted`, or any of them for `*`. A person's provider may be left out.
+    /// The id of the commit that a Git source has applied.
+    pub(crate) fn commit(&self) -> Option<&str> {
+        if let Caller::Source { commit, .. } = &self.0 { Some(commit.as_str()) } else { None }
+    }
+
+    /// Whether it is the operator or person `wanted`, or any of them for `*`. A person's provider may be left out. The name of a
+    /// Git source stands for all its commits.
     pub(crate) fn is_named(&self, wanted: &str) -> bool {
         matches!(&self.0, Caller::Person { name, .. } if name.eq_ignore_ascii_case(wanted))
+            || matches!(&self.0, Caller::Source { source, .. } if source.as_str() == wanted)
             || self.operator().is_some_and(|own| wanted == "*" || own == wanted)
     }
 }

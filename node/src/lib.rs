@@ -14,6 +14,7 @@ mod context;
 mod egress;
 mod fleet;
 mod git;
+mod history;
 mod journal;
 mod keys;
 mod last_lines;

@@ -21,6 +21,7 @@ pub(crate) mod exec;
 pub(crate) mod fleet;
 pub(crate) mod forecast;
 pub(crate) mod git;
+pub(crate) mod history;
 pub(crate) mod hosts;
 pub(crate) mod images;
 pub(crate) mod infrastructure;
@@ -54,11 +55,11 @@ use crate::{
     access::AuthorizedCall,
     rpc::consistency::{Consistency, ReadRequest},
     rpc::grpc_status,
-    rpc::page::{Page, PageCache, PageRequest},
+    rpc::page::{Page, PageCache, PageRequest, PageStart},
 };
 use api::{json::Message, reason::bad_field, v1};
 use consensus::Ledger;
-use model::{Class, Command, Key, Name, Outcome, Rejection, RequestId, State, Table};
+use model::{Class, Command, Key, Name, Outcome, Rejection, RequestId, State, Table, Timestamp};
 use std::{
     collections::BTreeMap,
     ops::Bound::{Excluded, Included, Unbounded},
@@ -167,6 +168,15 @@ impl<L: Ledger> ResourceApi<L> {
         call: &AuthorizedCall<v1::GetRequest>,
         kind: v1::Kind,
     ) -> Result<v1::resource::Resource, Status> {
+        self.get_with_state(call, kind).await.map(|(found, ..)| found)
+    }
+
+    /// [`ResourceApi::get`], with the state that was read and its time, for further computed fields.
+    pub(crate) async fn get_with_state(
+        &self,
+        call: &AuthorizedCall<v1::GetRequest>,
+        kind: v1::Kind,
+    ) -> Result<(v1::resource::Resource, State, Timestamp), Status> {
         let resource = &call.request.resource;
         let key = api::resource::parse("resource", resource)
             .map_err(|bad| grpc_status::of_rejection(&bad))?;
@@ -175,9 +185,9 @@ impl<L: Ledger> ResourceApi<L> {
             let bad = bad_field("resource", message, "use the service of that kind");
             return Err(grpc_status::of_rejection(&bad));
         }
-        self.context.ensure_consistency(call.request.consistency()?, call.deadline).await?;
-        let found = self.context.ledger.read(|state| api::convert::computed::read(state, &key));
-        found.ok_or_else(|| grpc_status::of_rejection(&unknown(&key)))
+        let (state, now) = self.context.fork_for(call, call.request.consistency()?).await?;
+        let found = api::convert::computed::read(&state, &key);
+        Ok((found.ok_or_else(|| grpc_status::of_rejection(&unknown(&key)))?, state, now))
     }
 
     /// Returns one page of a list. `rows` gets the state and the last row already shown, and
@@ -189,20 +199,32 @@ impl<L: Ledger> ResourceApi<L> {
         consistency: Consistency,
         rows: impl for<'a> FnOnce(&'a State, Option<&'a Key>) -> Result<Rows<'a, M>, Rejection>,
     ) -> Result<Page<M>, Status> {
+        let start = Box::pin(self.page_start(call, wanted, consistency)).await?;
+        let rows = rows(start.state(), start.after())
+            .map_err(|rejection| grpc_status::of_rejection(&rejection))?;
+        Ok(self.pages.page(&start, rows))
+    }
+
+    async fn page_start<T>(
+        &self,
+        call: &AuthorizedCall<T>,
+        mut wanted: PageRequest<'_>,
+        consistency: Consistency,
+    ) -> Result<PageStart, Status> {
+        if let Consistency::At(moment) = consistency {
+            wanted.filter = format!("{} {moment:?}", wanted.filter);
+            let state = self.context.state_at(call, moment, wanted.revision()?).await?;
+            return PageStart::in_the_past(&wanted, state);
+        }
         let again = |revision| {
             let ledger = &self.context.ledger;
             ledger.read(|state| (state.globals.revision == revision).then(|| state.clone()))
         };
-        let start = match self.pages.resume(&wanted, again)? {
-            Some(start) => start,
-            None => {
-                self.context.ensure_consistency(consistency, call.deadline).await?;
-                self.pages.first(&wanted, self.context.ledger.read(State::clone))?
-            }
-        };
-        let rows = rows(start.state(), start.after())
-            .map_err(|rejection| grpc_status::of_rejection(&rejection))?;
-        Ok(self.pages.page(&start, rows))
+        if let Some(start) = self.pages.resume(&wanted, again)? {
+            return Ok(start);
+        }
+        self.context.ensure_consistency(consistency, call.deadline).await?;
+        self.pages.first(&wanted, self.context.ledger.read(State::clone))
     }
 }
 

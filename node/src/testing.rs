@@ -66,12 +66,18 @@ impl TestNode {
     }
 
     pub(crate) async fn start_with(config: Config) -> Self {
-        let (now, life) = (SystemClock.now(), config.certificates.clone());
+        Self::start_with_clock(config, Arc::new(SystemClock)).await
+    }
+
+    /// Starts a node whose commands and certificates have the time of `clock`.
+    pub(crate) async fn start_with_clock(config: Config, clock: Arc<dyn Clock>) -> Self {
+        let (now, life) = (clock.now(), config.certificates.clone());
         let authority =
             Authority::generate(name("c1"), now.0, &SystemEntropy::new(), life).unwrap();
         let mut state = State::default();
         state.globals.feature_level = model::FEATURE_LEVEL_MAX;
-        Self::start_in(tempfile::tempdir().unwrap(), config, Arc::new(authority), state).await
+        Self::start_in(tempfile::tempdir().unwrap(), config, Arc::new(authority), state, clock)
+            .await
     }
 
     /// Another node with the settings and the authority of this one, as after a restart or a restore.
@@ -85,7 +91,14 @@ impl TestNode {
             std::fs::copy(file.path(), to.join(file.file_name())).unwrap();
         }
         let config = Config::clone(&self.context.config);
-        Self::start_in(folder, config, self.context.authority.clone(), state).await
+        Self::start_in(
+            folder,
+            config,
+            self.context.authority.clone(),
+            state,
+            self.context.clock.clone(),
+        )
+        .await
     }
 
     async fn start_in(
@@ -93,8 +106,8 @@ impl TestNode {
         config: Config,
         authority: Arc<Authority>,
         state: State,
+        clock: Arc<dyn Clock>,
     ) -> Self {
-        let clock: Arc<dyn Clock> = Arc::new(SystemClock);
         let entropy = Arc::new(SystemEntropy::new());
         let cluster = name("c1");
         let ledger = MemoryLedger::with_state(NodeId(1), clock.clone(), state);

@@ -56,6 +56,7 @@ impl ScriptedServer {
         let incoming = accept(incoming, accept_anyone, AcceptConfig::default());
         let serving = server(GrpcConfig::default())
             .add_service(TenantsServer::new(self.clone()))
+            .add_service(v1::history_server::HistoryServer::new(self.clone()))
             .add_service(WatchServer::new(self.clone()));
         tokio::spawn(serving.serve_with_incoming(incoming));
         addr.to_string()
@@ -98,6 +99,23 @@ impl Tenants for ScriptedServer {
 
     async fn delete(&self, _: Request<v1::DeleteRequest>) -> Result<Response<v1::Outcome>, Status> {
         self.answer(v1::Outcome::default()).await
+    }
+}
+
+#[tonic::async_trait]
+impl v1::history_server::History for ScriptedServer {
+    async fn get_revision(
+        &self,
+        _: Request<v1::GetRevisionRequest>,
+    ) -> Result<Response<v1::PastRevision>, Status> {
+        self.answer(v1::PastRevision::default()).await
+    }
+
+    async fn list_changes(
+        &self,
+        _: Request<v1::ListChangesRequest>,
+    ) -> Result<Response<v1::ListChangesResponse>, Status> {
+        self.answer(v1::ListChangesResponse::default()).await
     }
 }
 

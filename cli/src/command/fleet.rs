@@ -155,6 +155,9 @@ pub(super) fn problems(summary: &Value) -> String {
                 count(number(&problem["compared"]), "healthy cluster")
             ));
         }
+        for change in problem["changes"].as_array().into_iter().flatten() {
+            line(super::diff::cause_line(change));
+        }
         if number(&problem["clusters"]) > 2 {
             line(format!("muster find clusters --problem {}", problem["id"]));
         }

@@ -3,6 +3,7 @@
 mod describe;
 mod events;
 mod history;
+mod past;
 mod related;
 
 pub(super) use describe::{Arguments as DescribeArguments, details, run as describe};
@@ -31,6 +32,7 @@ use std::{str::FromStr, time::Duration};
     muster get endpoints --deployment shop\n  \
     muster get events --host till-17 -w\n  \
     muster get migrations shop --cluster north\n  \
+    muster get jobs --at 03:12\n  \
     muster get hosts --stale")]
 pub struct Arguments {
     /// Kind, such as host, deployment, job or volume, or alert, event or endpoint; an unknown one lists all
@@ -99,6 +101,19 @@ fn check_flags(arguments: &Arguments) -> Result<(), Failure> {
         let remedy = "use it with `muster get events`";
         return Err(Failure::usage("--by applies to events".into(), remedy).at("by"));
     }
+    if arguments.consistency.at.is_some() {
+        let only_present = match arguments.kind {
+            _ if arguments.watch => Some("--watch"),
+            Subject::Alerts => Some("alerts"),
+            Subject::Migrations => Some("migrations"),
+            _ => None,
+        };
+        if let Some(other) = only_present {
+            return Err(
+                Failure::usage(format!("--at cannot be used with {other}"), "omit --at").at("at")
+            );
+        }
+    }
     let Arguments { selector, deployment, cluster, host, watch, since, consistency, .. } =
         arguments;
     let has_flag = !selector.is_empty()
@@ -115,6 +130,7 @@ fn check_flags(arguments: &Arguments) -> Result<(), Failure> {
 
 pub(super) async fn run(session: &Session, arguments: Arguments) -> Result<(), Failure> {
     check_flags(&arguments)?;
+    let up_to_revision = Box::pin(past::enter(session, arguments.consistency)).await?.unwrap_or(0);
     let Arguments { kind, name, selector, deployment, cluster, host, .. } = arguments;
     let request = v1::WatchRequest {
         selector: selector.clone(),
@@ -135,9 +151,13 @@ pub(super) async fn run(session: &Session, arguments: Arguments) -> Result<(), F
                 cluster,
                 host,
                 operator,
+                up_to_revision,
                 ..Default::default()
             };
-            return events::run(session, request, arguments.since, arguments.watch).await;
+            // The node counts from its present.
+            let since =
+                arguments.since.map(|since| since.saturating_add(crate::render::shown_ago()));
+            return events::run(session, request, since, arguments.watch).await;
         }
         (Subject::Events, Some(_)) => {
             let remedy = "use --deployment, --cluster or --host to filter events";
@@ -199,7 +219,10 @@ async fn resources(
         None => {
             let is_related = kind != ResourceKind::Job && related::has_filter(&filter);
             let rows = rows(session, kind, filter).await?;
-            print_list(session, kind, &rows).await?;
+            match consistency.at {
+                Some(_) => session.printer.list(kind, &rows)?,
+                None => print_list(session, kind, &rows).await?,
+            }
             if is_related {
                 let names = rows.iter().filter_map(|row| row["meta"]["resource"].as_str());
                 request.resources = names.map(str::to_owned).collect();
@@ -295,7 +318,10 @@ async fn read_as(
     };
     let resource = kind.resource(&tenant, name)?;
     match kind.get_as(&session.client, &resource, consistency).await {
-        Err(failure) => Err(kind.with_suggestion(&session.client, name, failure).await),
+        // A suggestion would be a name of the present.
+        Err(failure) if consistency.at.is_none() => {
+            Err(kind.with_suggestion(&session.client, name, failure).await)
+        }
         found => found,
     }
 }

@@ -132,7 +132,8 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         Verb::Delete { digest } => {
             let tenant = session.client.tenant().await?;
             let resource = ResourceKind::Image.resource(&tenant, &digest)?;
-            let resource = with_whole_digest(&session.client, &resource).await?;
+            let resource =
+                with_whole_digest(&session.client, &resource, Default::default()).await?;
             delete::remove_resource(session, ResourceKind::Image, &resource, false).await
         }
     }

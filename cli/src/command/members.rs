@@ -355,6 +355,13 @@ fn summary(status: &Value) -> Vec<String> {
     });
     let mut lines = vec![first, leader, format!("{up} of {voters} voters up, {bears}")];
     lines.extend(leaving);
+    if status["history_since"].is_string() {
+        let time = crate::moment::local_cell(&status["history_since"]);
+        lines.push(format!(
+            "history since {time}, revision {}",
+            number(&status["history_revision"])
+        ));
+    }
     lines
 }
 

@@ -45,9 +45,9 @@ pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<Exit
         }
         if matches!(session.printer.output, Output::Table | Output::Wide) && session.printer.headers
         {
-            session
-                .printer
-                .text(&fleet::problems(&fleet::summary(session).await?.unwrap_or_default()))?;
+            let mut summary = fleet::summary(session).await?.unwrap_or_default();
+            Box::pin(super::diff::add_causes(session, &filter.tenant, &mut summary)).await;
+            session.printer.text(&fleet::problems(&summary))?;
         }
         return Ok(ExitCode::SUCCESS);
     };

@@ -105,6 +105,7 @@ pub(super) async fn list(
         tenant,
         stale,
         at_least,
+        at: consistency.at_text(),
         deployment,
         cluster,
         host,
@@ -191,7 +192,7 @@ pub(super) async fn print(
     filter: ListFilter,
     name: Option<&str>,
 ) -> Result<(), Failure> {
-    let sizes = session.printer.output != Output::Name;
+    let sizes = session.printer.output != Output::Name && filter.consistency.at.is_none();
     let rows = match name {
         Some(name) => Some(named(session, filter, name, sizes).await?)
             .filter(|rows| !rows.is_empty())

@@ -2,6 +2,24 @@
 
 use crate::client::now_ms;
 use serde_json::Value;
+use std::{sync::OnceLock, time::Duration};
+
+/// The moment that this command shows, if it is an earlier one, in Unix milliseconds.
+static SHOWN_MS: OnceLock<u64> = OnceLock::new();
+
+/// Makes all ages of this command relative to an earlier time.
+pub(crate) fn count_ages_from(time: jiff::Timestamp) {
+    SHOWN_MS.get_or_init(|| u64::try_from(time.as_millisecond()).unwrap_or_default());
+}
+
+/// The time from the moment that this command shows until now.
+pub(crate) fn shown_ago() -> Duration {
+    Duration::from_millis(SHOWN_MS.get().map_or(0, |shown| now_ms().saturating_sub(*shown)))
+}
+
+fn shown_ms() -> u64 {
+    SHOWN_MS.get().copied().unwrap_or_else(now_ms)
+}
 
 /// Formats a scalar as one line; `-` if it is missing.
 pub(crate) fn word(value: &Value) -> String {
@@ -62,14 +80,14 @@ pub fn bytes(bytes: u64) -> String {
 /// Formats the time since an RFC 3339 time: `5m`, `3h`, `12d`.
 pub(crate) fn age(moment: &Value) -> String {
     match moment.as_str().and_then(unix_ms) {
-        Some(then) => duration(now_ms().saturating_sub(then)),
+        Some(then) => duration(shown_ms().saturating_sub(then)),
         None => "-".to_owned(),
     }
 }
 
 /// Formats the time until an RFC 3339 time; `None` if it has passed.
 pub(crate) fn time_left(moment: &Value) -> Option<String> {
-    let left = unix_ms(moment.as_str()?)?.checked_sub(now_ms())?;
+    let left = unix_ms(moment.as_str()?)?.checked_sub(shown_ms())?;
     Some(duration(left))
 }
 

@@ -30,6 +30,10 @@ pub struct WorkLimits {
     pub(crate) plans: FairSemaphore,
     /// Threads that compute views of a fleet.
     pub(crate) views: FairSemaphore,
+    /// The thread that rebuilds earlier states.
+    pub(crate) rewinds: FairSemaphore,
+    /// Its last results.
+    pub(crate) past: crate::history::PastStates,
     /// Places in the queue for the validation of images.
     pub(crate) images: FairSemaphore,
     /// Memory for parsed requests. A request may need a turn for files while it has this one.
@@ -50,6 +54,8 @@ impl Default for WorkLimits {
         Self {
             plans: FairSemaphore::new(3, 2),
             views: FairSemaphore::new(3, 2),
+            rewinds: FairSemaphore::new(1, 1),
+            past: Default::default(),
             images: FairSemaphore::new(64, 1),
             requests: FairSemaphore::new(2 * MEMORY_SHARE, MEMORY_SHARE),
             files: FairSemaphore::new(2 * MEMORY_SHARE, MEMORY_SHARE),

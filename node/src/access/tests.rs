@@ -114,6 +114,10 @@ fn expected(path: &str, requirement: &AccessRule, who: &TestCaller) -> Expected 
     };
     match (requirement.scope, who.kind) {
         _ if judged_by_service.is_some() => in_acme(judged_by_service.unwrap()),
+        _ if path.ends_with("History/GetRevision") => match who.role {
+            Some((role, _)) if role.includes(Role::Viewer) => Expected::Allowed,
+            _ => Expected::Rejected(Code::PermissionDenied),
+        },
         (RequiredScope::Any | RequiredScope::OwnHost, _) => Expected::Allowed,
         (RequiredScope::Tenant, CallerKind::Agent) if who.tenant == Some("acme") => {
             Expected::Allowed

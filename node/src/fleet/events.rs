@@ -33,7 +33,7 @@ pub(crate) fn text(change: &RowChange) -> Option<String> {
 }
 
 /// The envelope of a row of a kind with events.
-fn meta(row: &Row) -> Option<&Meta> {
+pub(crate) fn meta(row: &Row) -> Option<&Meta> {
     Some(match row {
         Row::Tenant(row) => &row.meta,
         Row::Host(row) => &row.meta,

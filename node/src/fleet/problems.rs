@@ -8,6 +8,7 @@ mod log_sinks;
 mod notifiers;
 mod routes;
 mod sources;
+pub(super) mod scope;
 mod work;
 
 pub(crate) use causes::{Case, CaseNames, Causes, HiddenCase, Place};

@@ -55,9 +55,32 @@ pub(crate) struct PageStart {
     after: Option<Key>,
     rows: usize,
     filter: String,
+    /// Whether the fork is cached for further pages.
+    is_kept: bool,
+}
+
+impl PageRequest<'_> {
+    /// The revision of the pages before this one.
+    ///
+    /// # Errors
+    /// INVALID_ARGUMENT for an invalid token or number of rows.
+    pub(crate) fn revision(&self) -> Result<Option<Revision>, Status> {
+        Ok(read(self)?.after.map(|cursor| cursor.revision))
+    }
 }
 
 impl PageStart {
+    /// Begins a page of an earlier state. That has only the jobs of one tenant, so it must not serve other lists.
+    ///
+    /// # Errors
+    /// INVALID_ARGUMENT for an invalid token or number of rows.
+    pub(crate) fn in_the_past(wanted: &PageRequest<'_>, state: State) -> Result<Self, Status> {
+        let ParsedPage { size: rows, after } = read(wanted)?;
+        let after = after.map(|cursor| key_of(&cursor.resource)).transpose();
+        let after = after.map_err(|rejection| grpc_status::of_rejection(&rejection))?;
+        Ok(Self { state, after, rows, filter: wanted.filter.clone(), is_kept: false })
+    }
+
     /// The state that all pages show.
     pub(crate) fn state(&self) -> &State {
         &self.state
@@ -95,7 +118,13 @@ impl PageCache {
                 state
             }
         };
-        Ok(Some(PageStart { state, after: Some(after), rows, filter: wanted.filter.clone() }))
+        Ok(Some(PageStart {
+            state,
+            after: Some(after),
+            rows,
+            filter: wanted.filter.clone(),
+            is_kept: true,
+        }))
     }
 
     /// The cached fork of a revision. Each use extends its lifetime.
@@ -118,7 +147,7 @@ impl PageCache {
         state: State,
     ) -> Result<PageStart, Status> {
         let rows = read(wanted)?.size;
-        Ok(PageStart { state, after: None, rows, filter: wanted.filter.clone() })
+        Ok(PageStart { state, after: None, rows, filter: wanted.filter.clone(), is_kept: true })
     }
 
     /// Makes a page from `rows`, which are in order and begin after [`PageStart::after`].
@@ -137,7 +166,7 @@ impl PageCache {
             }
             _ => String::new(),
         };
-        if !next.is_empty() && start.after.is_none() {
+        if !next.is_empty() && start.after.is_none() && start.is_kept {
             self.cache(start.state.clone());
         }
         let rows = page.into_iter().map(|(_, row)| row).collect();

@@ -103,6 +103,7 @@ pub(crate) fn client_routes<L: Ledger>(
         logs_server::LogsServer(Logs(sessions.clone(), fleet.clone())),
         alerts_server::AlertsServer(service::alerts::Alerts(resources.clone(), fleet.clone())),
         events_server::EventsServer(service::events::Events(fleet.clone())),
+        history_server::HistoryServer(service::history::History::new(fleet.clone())),
         usage_server::UsageServer(service::usage::Usage::new(sessions.clone(), fleet.clone())),
         fleet_server::FleetServer(fleet),
         callers_server::CallersServer(service::callers::Callers(context.clone())),

@@ -27,9 +27,8 @@ fn add_health<'a>(view: FleetView<'a>, row: &'a model::Cluster, message: &mut v1
 impl<L: Ledger> Service for Clusters<L> {
     async fn get(&self, request: Request<v1::GetRequest>) -> Result<Response<v1::Cluster>, Status> {
         let call = self.0.context.granted_in_tenant(request).await?;
-        match self.0.get(&call, v1::Kind::Cluster).await? {
-            Resource::Cluster(mut found) => {
-                let (state, now) = self.0.context.fork();
+        match self.0.get_with_state(&call, v1::Kind::Cluster).await? {
+            (Resource::Cluster(mut found), state, now) => {
                 if let Ok(Key::Cluster(tenant, name)) =
                     api::resource::parse("resource", &call.request.resource)
                     && let Some(row) = state.cluster(&tenant, &name)
@@ -48,11 +47,10 @@ impl<L: Ledger> Service for Clusters<L> {
     ) -> Result<Response<v1::ListClustersResponse>, Status> {
         let call = self.0.context.granted_in_tenant(request).await?;
         let (asked, now) = (&call.request, self.0.context.clock.now());
-        let page = self.0.list(
-            &call,
-            page_request("clusters", asked),
-            asked.consistency()?,
-            |state, after| {
+        let consistency = asked.consistency()?;
+        let page =
+            self.0.list(&call, page_request("clusters", asked), consistency, |state, after| {
+                let now = consistency.now(state, now);
                 let tenant = tenant_of(state, &asked.tenant)?;
                 let selector = Selector::parse(&asked.selector)?;
                 let rows = of_tenant(&state.clusters, &tenant, after);
@@ -69,8 +67,7 @@ impl<L: Ledger> Service for Clusters<L> {
                     add_health(FleetView::new(state, tenant, now), row, &mut cluster);
                     (key, cluster)
                 })))
-            },
-        );
+            });
         let Page { rows: clusters, next: next_page_token, revision } = page.await?;
         Ok(Response::new(v1::ListClustersResponse { clusters, next_page_token, revision }))
     }

@@ -30,13 +30,13 @@ impl<L: Ledger> Service for Deployments<L> {
         request: Request<v1::GetRequest>,
     ) -> Result<Response<v1::Deployment>, Status> {
         let call = self.0.context.granted_in_tenant(request).await?;
-        let Resource::Deployment(mut found) = self.0.get(&call, v1::Kind::Deployment).await? else {
+        let (found, state, now) = self.0.get_with_state(&call, v1::Kind::Deployment).await?;
+        let Resource::Deployment(mut found) = found else {
             return Err(Status::internal("unexpected kind of resource"));
         };
         if let Ok(Key::Deployment(tenant, name)) =
             api::resource::parse("resource", &call.request.resource)
         {
-            let (state, now) = self.0.context.fork();
             add_upcoming(&mut found.status, &state.upcoming(&tenant).of(&name, None), now);
             found.progress = state.deployment(&tenant, &name).map(|row| {
                 convert::rollout::progress_to_proto(row, state.progress(&tenant, row, now))
@@ -54,6 +54,7 @@ impl<L: Ledger> Service for Deployments<L> {
         let consistency = asked.consistency()?;
         let page =
             self.0.list(&call, page_request("deployments", asked), consistency, |state, after| {
+                let now = consistency.now(state, now);
                 let tenant = tenant_of(state, &asked.tenant)?;
                 let selector = Selector::parse(&asked.selector)?;
                 let rows = of_tenant(&state.deployments, &tenant, after);
@@ -81,9 +82,9 @@ impl<L: Ledger> Service for Deployments<L> {
         let filter = format!("deployment_clusters {resource}");
         let wanted = PageRequest { size: *page_size, token: page_token, filter };
         let (consistency, now) = (call.request.consistency()?, self.0.context.clock.now());
-        let page = self
-            .0
-            .list(&call, wanted, consistency, |state, after| parts(state, resource, after, now));
+        let page = self.0.list(&call, wanted, consistency, |state, after| {
+            parts(state, resource, after, consistency.now(state, now))
+        });
         let Page { rows: deployment_clusters, next: next_page_token, revision } = page.await?;
         Ok(Response::new(v1::ListDeploymentClustersResponse {
             deployment_clusters,

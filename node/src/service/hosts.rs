@@ -1,7 +1,7 @@
 //! Hosts: the edge machines in the state.
 
 use crate::{
-    rpc::consistency::ReadRequest,
+    rpc::consistency::{Consistency, ReadRequest},
     rpc::grpc_status,
     rpc::page::Page,
     service::{ResourceApi, WriteOptions, of_tenant, page_request, tenant_of},
@@ -35,8 +35,8 @@ fn still_runs(state: &State, command: &Command) -> Option<v1::Warning> {
 
 impl<L: Ledger> Hosts<L> {
     /// Adds the problems of a connected host to its status: those that its agent reports, and
-    /// another machine with a copy of the agent's folder.
-    fn add_problems(&self, host: &mut v1::Host) {
+    /// another machine with a copy of the agent's folder. Only the sessions of the present know of that.
+    fn add_problems(&self, host: &mut v1::Host, consistency: Consistency) {
         let contact = host.contact.as_ref().map(v1::Contact::state);
         let resource = host.meta.as_ref().map(|meta| api::resource::parse("", &meta.resource));
         let (Some(v1::ContactState::Connected), Some(Ok(Key::Host(tenant, name)))) =
@@ -47,7 +47,7 @@ impl<L: Ledger> Hosts<L> {
         let components = host.facts.iter().flat_map(|facts| &facts.components);
         let reported = components.filter(|component| component.kind == Component::PROBLEM);
         let mut problems: Vec<String> = reported.map(|component| component.name.clone()).collect();
-        let copy = self.1.machine_with_copy(&(tenant, name));
+        let copy = self.1.machine_with_copy(&(tenant, name)).filter(|_| !consistency.is_past());
         problems.extend(copy.map(|machine| {
             format!("another machine ({machine}) runs a copy of its agent's folder")
         }));
@@ -81,7 +81,7 @@ impl<L: Ledger> Service for Hosts<L> {
         let call = self.0.context.granted_in_tenant(request).await?;
         match self.0.get(&call, v1::Kind::Host).await? {
             Resource::Host(mut found) => {
-                self.add_problems(&mut found);
+                self.add_problems(&mut found, call.request.consistency()?);
                 Ok(Response::new(found))
             }
             _ => Err(Status::internal("unexpected kind of resource")),
@@ -94,25 +94,21 @@ impl<L: Ledger> Service for Hosts<L> {
     ) -> Result<Response<v1::ListHostsResponse>, Status> {
         let call = self.0.context.granted_in_tenant(request).await?;
         let asked = &call.request;
-        let page = self.0.list(
-            &call,
-            page_request("hosts", asked),
-            asked.consistency()?,
-            |state, after| {
-                let tenant = tenant_of(state, &asked.tenant)?;
-                let selector = Selector::parse(&asked.selector)?;
-                let rows = of_tenant(&state.hosts, &tenant, after);
-                let rows = rows.filter(move |(_, row)| selector.matches_by(|key| row.label(key)));
-                Ok(Box::new(rows.map(move |((tenant, name), row)| {
-                    let key = Key::Host(tenant.clone(), name.clone());
-                    let mut message = convert::host::to_proto(tenant, row);
-                    convert::computed::add_to_host(state, &key, &mut message);
-                    (key, message)
-                })))
-            },
-        );
+        let consistency = asked.consistency()?;
+        let page = self.0.list(&call, page_request("hosts", asked), consistency, |state, after| {
+            let tenant = tenant_of(state, &asked.tenant)?;
+            let selector = Selector::parse(&asked.selector)?;
+            let rows = of_tenant(&state.hosts, &tenant, after);
+            let rows = rows.filter(move |(_, row)| selector.matches_by(|key| row.label(key)));
+            Ok(Box::new(rows.map(move |((tenant, name), row)| {
+                let key = Key::Host(tenant.clone(), name.clone());
+                let mut message = convert::host::to_proto(tenant, row);
+                convert::computed::add_to_host(state, &key, &mut message);
+                (key, message)
+            })))
+        });
         let Page { rows: mut hosts, next: next_page_token, revision } = page.await?;
-        hosts.iter_mut().for_each(|host| self.add_problems(host));
+        hosts.iter_mut().for_each(|host| self.add_problems(host, consistency));
         Ok(Response::new(v1::ListHostsResponse { hosts, next_page_token, revision }))
     }
 

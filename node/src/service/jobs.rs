@@ -27,11 +27,10 @@ pub(crate) struct Jobs<L: Ledger>(pub(crate) ResourceApi<L>);
 impl<L: Ledger> Service for Jobs<L> {
     async fn get(&self, request: Request<v1::GetRequest>) -> Result<Response<v1::Job>, Status> {
         let call = self.0.context.granted_in_tenant(request).await?;
-        match self.0.get(&call, v1::Kind::Job).await? {
-            Resource::Job(mut found) => {
+        match self.0.get_with_state(&call, v1::Kind::Job).await? {
+            (Resource::Job(mut found), state, _) => {
                 let tenant = found.key.as_ref().and_then(|key| Name::new(&key.tenant).ok());
-                let ledger = &self.0.context.ledger;
-                ledger.read(|state| add_host_facts(state, tenant.as_ref(), &mut found));
+                add_host_facts(&state, tenant.as_ref(), &mut found);
                 Ok(Response::new(found))
             }
             _ => Err(Status::internal("unexpected kind of resource")),

@@ -1,7 +1,7 @@
 //! The control nodes in the state.
 
 use crate::{
-    rpc::consistency::{Consistency, ReadRequest},
+    rpc::consistency::ReadRequest,
     rpc::page::Page,
     service::{ResourceApi, no_tenant, page_request},
 };
@@ -25,23 +25,23 @@ impl<L: Ledger> Service for Nodes<L> {
     ) -> Result<Response<v1::ListNodesResponse>, Status> {
         let call = self.0.context.granted(request)?;
         let asked = &call.request;
-        self.0.context.ensure_consistency(asked.consistency()?, call.deadline).await?;
+        let consistency =
+            self.0.context.ensure_present(asked.consistency()?, call.deadline).await?;
         let visible = self.0.context.ledger.read(|state| call.visibility(state, Role::Viewer));
-        let page =
-            self.0.list(&call, page_request("nodes", asked), Consistency::Stale, |state, after| {
-                no_tenant(&asked.tenant)?;
-                let from = match after {
-                    Some(Key::Node(id)) => Excluded(*id),
-                    _ => Unbounded,
-                };
-                let rows = state.nodes.range((from, Unbounded));
-                let rows = rows.filter(move |_| !visible.is_nothing());
-                Ok(Box::new(
-                    rows.map(|(id, row)| (Key::Node(*id), convert::access::node_to_proto(row))),
-                ))
-            });
+        let page = self.0.list(&call, page_request("nodes", asked), consistency, |state, after| {
+            no_tenant(&asked.tenant)?;
+            let from = match after {
+                Some(Key::Node(id)) => Excluded(*id),
+                _ => Unbounded,
+            };
+            let rows = state.nodes.range((from, Unbounded));
+            let rows = rows.filter(move |_| !visible.is_nothing());
+            Ok(Box::new(
+                rows.map(|(id, row)| (Key::Node(*id), convert::access::node_to_proto(row))),
+            ))
+        });
         let Page { rows: nodes, next: next_page_token, revision } = page.await?;
-        let web = self.0.context.web_addr();
+        let web = if consistency.is_past() { String::new() } else { self.0.context.web_addr() };
         Ok(Response::new(v1::ListNodesResponse { nodes, next_page_token, revision, web }))
     }
 }

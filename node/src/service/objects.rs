@@ -51,11 +51,10 @@ fn add_notifier_problem(state: &State, key: &Key, now: Timestamp, object: &mut v
 impl<L: Ledger> Service for Objects<L> {
     async fn get(&self, request: Request<v1::GetRequest>) -> Result<Response<v1::Object>, Status> {
         let call = self.0.context.granted_in_tenant(request).await?;
-        match self.0.get(&call, v1::Kind::Object).await? {
-            Resource::Object(mut found) => {
+        match self.0.get_with_state(&call, v1::Kind::Object).await? {
+            (Resource::Object(mut found), state, now) => {
                 let key = api::resource::parse("resource", &call.request.resource)
                     .map_err(super::rejected)?;
-                let (state, now) = self.0.context.fork();
                 computed::add_status(&state, &key, now, RUNS_MAX, &mut found);
                 add_notifier_problem(&state, &key, now, &mut found);
                 if let Key::Object(tenant, ObjectKind::Route, name) = &key {
@@ -78,8 +77,9 @@ impl<L: Ledger> Service for Objects<L> {
         let kind = ObjectKind::of_plural(&call.request.kind).ok_or_else(not_simple)?;
         let filter = format!("{} {tenant} {selector}", kind.plural());
         let wanted = PageRequest { size: *page_size, token: page_token, filter };
-        let now = self.0.context.clock.now();
-        let page = self.0.list(&call, wanted, call.request.consistency()?, |state, after| {
+        let (consistency, now) = (call.request.consistency()?, self.0.context.clock.now());
+        let page = self.0.list(&call, wanted, consistency, |state, after| {
+            let now = consistency.now(state, now);
             let tenant = tenant_of(state, tenant)?;
             let of = tenant.clone();
             let selector = Selector::parse(selector)?;

@@ -94,8 +94,7 @@ impl<L: Ledger, D: Disk> Service for Releases<L, D> {
         let context = &self.0.context;
         let call = context.granted_in_tenant(request).await?;
         let key = release::key(&call.request.resource).map_err(rejected)?;
-        context.ensure_consistency(call.request.consistency()?, call.deadline).await?;
-        let (state, now) = context.fork();
+        let (state, now) = context.fork_for(&call, call.request.consistency()?).await?;
         let Some(row) = state.releases.get(&key) else {
             let blocked = warnings::not_received(&state, &key.tenant, Some(&key.product));
             let blocked = blocked.into_iter().find(|blocker| blocker.resource == key.resource());
@@ -127,27 +126,22 @@ impl<L: Ledger, D: Disk> Service for Releases<L, D> {
             filter: format!("releases {tenant} {product}"),
         };
         let product = (!product.is_empty()).then(|| name_in("product", product)).transpose()?;
-        let clock = self.0.context.clock.now();
-        let page = self.0.list(&call, wanted, call.request.consistency()?, |state, after| {
-            let rows = state.releases_of(&tenant_of(state, tenant)?, product.as_ref());
+        let (consistency, clock) = (call.request.consistency()?, self.0.context.clock.now());
+        let mut warnings = Vec::new();
+        let page = self.0.list(&call, wanted, consistency, |state, after| {
+            let (tenant, now) =
+                (tenant_of(state, tenant)?, consistency.now(state, state.time_at(clock)));
+            if after.is_none() {
+                warnings = warnings::not_received(state, &tenant, product.as_ref());
+            }
+            let rows = state.releases_of(&tenant, product.as_ref());
             let rows = rows
                 .filter(move |(key, _)| !matches!(after, Some(Key::Release(last)) if *key <= last));
             Ok(Box::new(rows.map(move |(key, row)| {
-                (
-                    Key::Release(key.clone()),
-                    release::with_progress(state, key, row, state.time_at(clock)),
-                )
+                (Key::Release(key.clone()), release::with_progress(state, key, row, now))
             })))
         });
         let Page { rows: releases, next: next_page_token, revision } = page.await?;
-        let tenant = name_in("tenant", tenant)?;
-        let warnings = self.0.context.ledger.read(|state| {
-            if page_token.is_empty() {
-                warnings::not_received(state, &tenant, product.as_ref())
-            } else {
-                Vec::new()
-            }
-        });
         Ok(Response::new(v1::ListReleasesResponse {
             releases,
             next_page_token,

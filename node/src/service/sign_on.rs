@@ -67,8 +67,12 @@ impl<L: Ledger> identity_providers_server::IdentityProviders for IdentityProvide
         let context = &self.0.context;
         let call = context.granted(request)?;
         let name = name_of(&call.request.resource)?;
-        context.ensure_consistency(call.request.consistency()?, call.deadline).await?;
-        let row = self.row(name)?;
+        let consistency = call.request.consistency()?;
+        let row = context.fork_for(&call, consistency).await?.0.providers.get(&name).cloned();
+        let row = row.ok_or_else(|| rejected(unknown(&Key::Provider(name))))?;
+        if consistency.is_past() {
+            return Ok(Response::new(provider_to_proto(&row)));
+        }
         let mut found = problems(context, Patience::OF_QUESTION).await;
         let problem = found.remove(&row.meta.name).unwrap_or_default();
         Ok(Response::new(v1::IdentityProvider { problem, ..provider_to_proto(&row) }))
@@ -98,7 +102,13 @@ impl<L: Ledger> identity_providers_server::IdentityProviders for IdentityProvide
             },
         );
         let Page { rows: mut providers, next: next_page_token, revision } = page.await?;
-        for (name, problem) in problems(context, Patience::OF_QUESTION).await {
+        // Failures of sign-ins are known only for the present.
+        let failures = if asked.at.is_empty() {
+            problems(context, Patience::OF_QUESTION).await
+        } else {
+            Default::default()
+        };
+        for (name, problem) in failures {
             let is_meant = |meta: &v1::Meta| meta.name == name.as_str();
             if let Some(row) =
                 providers.iter_mut().find(|row| row.meta.as_ref().is_some_and(is_meant))

@@ -1,7 +1,7 @@
 //! Tenants, which own all other resources except control nodes.
 
 use crate::{
-    rpc::consistency::{Consistency, ReadRequest},
+    rpc::consistency::ReadRequest,
     rpc::page::Page,
     service::{ResourceApi, WriteOptions, no_tenant, page_request},
 };
@@ -35,10 +35,15 @@ impl<L: Ledger> Service for Tenants<L> {
         let call = self.0.context.granted(request)?;
         let asked = &call.request;
         let wanted = page_request("tenants", asked);
-        self.0.context.ensure_consistency(asked.consistency()?, call.deadline).await?;
+        let consistency =
+            self.0.context.ensure_present(asked.consistency()?, call.deadline).await?;
         // Uses the caller's current roles, not those at the revision of the pages.
         let visible = self.0.context.ledger.read(|state| call.visibility(state, Role::Viewer));
-        let page = self.0.list(&call, wanted, Consistency::Stale, move |state, after| {
+        // A role in a tenant gives nothing of an earlier one with its name.
+        let present = consistency
+            .is_past()
+            .then(|| self.0.context.ledger.read(|state| state.tenants.clone()));
+        let page = self.0.list(&call, wanted, consistency, move |state, after| {
             no_tenant(&asked.tenant)?;
             let selector = Selector::parse(&asked.selector)?;
             let from = match after {
@@ -47,7 +52,10 @@ impl<L: Ledger> Service for Tenants<L> {
             };
             let rows = state.tenants.range((from, Unbounded));
             let rows = rows.filter(move |(name, row)| {
-                visible.contains(name) && selector.matches(&row.meta.labels)
+                let is_same = present.as_ref().is_none_or(|present| {
+                    present.get(name).is_some_and(|own| own.meta.uid == row.meta.uid)
+                });
+                is_same && visible.contains(name) && selector.matches(&row.meta.labels)
             });
             Ok(Box::new(
                 rows.map(|(name, row)| (Key::Tenant(name.clone()), convert::tenant::to_proto(row))),

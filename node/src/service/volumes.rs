@@ -47,6 +47,10 @@ impl<L: Ledger> Service for Volumes<L> {
     ) -> Result<Response<v1::ListVolumesResponse>, Status> {
         let call = self.0.context.granted_in_tenant(request).await?;
         let asked = &call.request;
+        if asked.sizes && !asked.at.is_empty() {
+            let message = "sizes are known only for the present";
+            return Err(rejected(bad_field("sizes", message, "leave out sizes or at")));
+        }
         let name = |field, text: &Option<String>| {
             text.as_deref().map(|text| name_in(field, text)).transpose()
         };

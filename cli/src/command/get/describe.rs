@@ -3,9 +3,10 @@
 mod deployment;
 mod fields;
 mod machine;
+mod recent;
 mod secret;
 
-use super::{events, history, read_as};
+use super::{history, past, read_as};
 use crate::{
     command::{Session, host::operation, rollout, secret::SECRET, source, task},
     failure::Failure,
@@ -16,21 +17,18 @@ use crate::{
     },
     resource_kind::{ListFilter, ReadConsistency, ResourceKind},
 };
-use api::v1;
 use deployment::deployment_spec;
 use serde_json::Value;
 
 /// Number of jobs that are listed; those that do not run come first.
 const JOBS_SHOWN: usize = 20;
 
-/// Number of events that are listed.
-const EVENTS_SHOWN: usize = 10;
-
 /// Flags of `muster describe`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
     muster describe deployment shop\n  \
     muster describe host till-17\n  \
+    muster describe host till-17 --at 03:12\n  \
     muster describe package shop@1.2\n  \
     muster describe job shop/north/web/0")]
 pub struct Arguments {
@@ -57,6 +55,7 @@ pub(in crate::command) async fn run(
     arguments: &Arguments,
 ) -> Result<(), Failure> {
     let (kind, consistency) = (arguments.kind, arguments.consistency);
+    let past = Box::pin(past::enter(session, consistency)).await?;
     let one = read_as(session, kind, &arguments.name, consistency).await?;
     if session.printer.output == Output::Name {
         return session.printer.one(kind, &one);
@@ -68,7 +67,9 @@ pub(in crate::command) async fn run(
         ResourceKind::Cluster => filter.cluster = name,
         ResourceKind::Host => filter.host = name,
         ResourceKind::Job => return job(session, one).await,
-        task::TASK | task::DATABASE => return task::describe(session, kind, one).await,
+        task::TASK | task::DATABASE => {
+            return task::describe(session, kind, one, past.is_none()).await;
+        }
         operation::OPERATION => return operation::describe(session, &one),
         SECRET if !session.printer.is_structured() => {
             return session.printer.text(&facts(&secret::facts(&one)));
@@ -92,16 +93,18 @@ pub(in crate::command) async fn run(
         document["jobs"] = jobs.into();
         return session.printer.document(&document);
     }
-    let (state, spec) = match kind {
+    let (mut state, spec) = match kind {
         ResourceKind::Deployment => (deployment_state(&one), deployment_spec(&one)),
         ResourceKind::Cluster => (cluster_state(&one), cluster_spec(&one)),
         _ => (host_state(&one), host_spec(&one)),
     };
+    // Advice applies only to the present.
+    state.retain(|(name, _)| past.is_none() || *name != "Next");
     session.printer.text(&facts(&state))?;
     jobs.sort_by_key(|job| matches!(job["phase"].as_str(), Some("RUNNING" | "COMPLETED")));
     print_jobs(session, kind, &jobs)?;
     session.printer.text(&format!("\nSpec:\n{}", indented(&facts(&spec))))?;
-    print_events(session, filter).await
+    recent::print_events(session, filter, past).await
 }
 
 fn print_jobs(session: &Session, kind: ResourceKind, jobs: &[Value]) -> Result<(), Failure> {
@@ -127,21 +130,6 @@ fn print_jobs(session: &Session, kind: ResourceKind, jobs: &[Value]) -> Result<(
         }
     }
     Ok(())
-}
-
-async fn print_events(session: &Session, filter: ListFilter) -> Result<(), Failure> {
-    let ListFilter { consistency, tenant, deployment, cluster, host, .. } = filter;
-    if consistency != ReadConsistency::default() {
-        // Events need a leader, and these reads must work without one.
-        return Ok(());
-    }
-    let filter = v1::ListEventsRequest { tenant, deployment, cluster, host, ..Default::default() };
-    let events = events::newest(session, filter, EVENTS_SHOWN).await?;
-    if events.is_empty() {
-        Ok(())
-    } else {
-        session.printer.text(&format!("\nEvents:\n{}", indented(&events.concat())))
-    }
 }
 
 async fn job(session: &Session, one: Value) -> Result<(), Failure> {

@@ -105,11 +105,16 @@ pub(in crate::command) async fn describe(
     session: &Session,
     kind: ResourceKind,
     mut one: Value,
+    with_targets: bool,
 ) -> Result<(), Failure> {
-    let (printer, mut rows) =
-        (session.printer, targets(session, &word(&one["meta"]["resource"]), None).await?);
+    let (printer, mut rows) = (session.printer, Vec::new());
+    if with_targets {
+        rows = targets(session, &word(&one["meta"]["resource"]), None).await?;
+    }
     if printer.is_structured() {
-        one["targets"] = rows.into();
+        if with_targets {
+            one["targets"] = rows.into();
+        }
         return printer.document(&one);
     }
     let status = &one["status"];

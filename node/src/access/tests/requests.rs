@@ -22,7 +22,7 @@ pub(super) async fn call(
     let service = path.strip_prefix("/muster.v1.").unwrap();
     let (service, _) = service.split_once('/').unwrap();
     match service {
-        _ if matches!(service, "Fleet" | "Usage" | "Events" | "Callers")
+        _ if matches!(service, "Fleet" | "Usage" | "Events" | "History" | "Callers")
             || path.contains(".Logs/") && path.ends_with("Lines") =>
         {
             views(path, channel).await
@@ -81,6 +81,16 @@ async fn views(path: &str, channel: Channel) -> Result<(), Status> {
             let asked = v1::UsageHistoryRequest { resource: host.resource, ..Default::default() };
             ask!(channel, usage_client::UsageClient.get_history(asked))
         }
+        "History/GetRevision" => ask!(
+            channel,
+            history_client::HistoryClient
+                .get_revision(v1::GetRevisionRequest { at: jiff::Timestamp::now().to_string() })
+        ),
+        "History/ListChanges" => ask!(
+            channel,
+            history_client::HistoryClient
+                .list_changes(v1::ListChangesRequest { tenant, ..Default::default() })
+        ),
         "Events/List" => ask!(
             channel,
             events_client::EventsClient

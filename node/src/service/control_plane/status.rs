@@ -3,6 +3,7 @@
 //! It needs no leader, because operators also need it when there is none.
 
 use super::ControlPlane;
+use crate::history::Timeline;
 use api::v1::{self, inspect_client::InspectClient};
 use consensus::{Leadership, Ledger, Member};
 use futures::future::join_all;
@@ -39,6 +40,8 @@ impl<L: Ledger> ControlPlane<L> {
             let parts = (rows.get(&member.id), answers.get(&member.id));
             v1::Member { role: role(member, leads).into(), ..shown(member, parts, newest) }
         });
+        let oldest =
+            self.context.ledger.read(|state| Timeline::new(&self.context, state)).oldest().ok();
         v1::ControlPlaneStatus {
             cluster_id: self.context.cluster_id.to_string(),
             leader: leader.map(|id| id.0),
@@ -49,6 +52,8 @@ impl<L: Ledger> ControlPlane<L> {
             answered_by: self.context.node_id.0,
             quorum: Some(quorum),
             leaving: self.losing_vote().into_iter().map(|id| id.0).collect(),
+            history_since: oldest.and_then(|oldest| api::convert::time_to_proto(oldest.time)),
+            history_revision: oldest.map_or(0, |oldest| oldest.revision.0),
         }
     }
 

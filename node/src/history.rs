@@ -1,0 +1,71 @@
+//! The past, as far back as the journal of this node goes.
+//!
+//! Reading order: `timeline` (from a time to a revision), `rewind` (earlier states), `fields` (the change of one row in
+//! words), `changes` (lists of changes), `causes` (the changes before a problem).
+
+mod causes;
+mod changes;
+mod fields;
+mod rewind;
+mod timeline;
+
+pub(crate) use causes::CauseCache;
+pub(crate) use changes::{ChangeLog, ChangeQuery};
+pub(crate) use rewind::PastStates;
+pub(crate) use timeline::Timeline;
+
+use api::reason::bad_field;
+use model::{Rejection, Revision, State, Timestamp};
+
+/// A time may be this far ahead of the node's, because the caller's clock may be, in ms.
+const SKEW_MS: u64 = 30_000;
+
+/// A moment that a request names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Moment {
+    Revision(Revision),
+    Time(Timestamp),
+}
+
+impl Moment {
+    /// Reads a field of a request; `None` if it is empty.
+    pub(crate) fn read(field: &str, text: &str) -> Result<Option<Self>, Rejection> {
+        if text.is_empty() {
+            return Ok(None);
+        }
+        if let Some(revision) = manifest::units::digits(text) {
+            return Ok(Some(Self::Revision(Revision(revision))));
+        }
+        let time: jiff::Timestamp = text.parse().map_err(|_| {
+            let message = format!("{field} is neither a time with an offset nor a revision");
+            bad_field(field, message, "write it like 2026-12-27T03:12:00Z, or like 4711")
+        })?;
+        Ok(Some(Self::Time(Timestamp(u64::try_from(time.as_millisecond()).unwrap_or_default()))))
+    }
+
+    /// Whether no later command can change the state of this moment.
+    fn is_settled(self, state: &State) -> bool {
+        match self {
+            Self::Revision(revision) => revision <= state.globals.revision,
+            Self::Time(time) => time < state.globals.time,
+        }
+    }
+
+    /// Rejects a moment in the future of a current state.
+    fn check_passed(self, field: &str, state: &State, now: Timestamp) -> Result<(), Rejection> {
+        let newest = state.globals.revision;
+        let message = match self {
+            Self::Revision(revision) if revision > newest => {
+                format!("revision {revision} is in the future: the newest one is {newest}")
+            }
+            Self::Time(time) if time.since_ms(now) > SKEW_MS => {
+                format!("the time is {} s in the future", time.since_ms(now) / 1_000)
+            }
+            Self::Revision(_) | Self::Time(_) => return Ok(()),
+        };
+        Err(bad_field(field, message, "name an earlier moment; check the clock and the time zone"))
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,88 @@
+//! Revisions of the past, and the changes between them.
+
+use super::{fleet::Fleet, name_in, rejected};
+use crate::{
+    history::{CauseCache, ChangeLog, ChangeQuery, Moment, Timeline},
+    journal::JournalScope,
+};
+use api::{
+    convert::time_to_proto,
+    reason::bad_field,
+    v1::{self, history_server::History as Service},
+};
+use consensus::Ledger;
+use model::{LEVEL_GIT, Role, rejection::Code};
+use std::sync::Arc;
+use tonic::{Request, Response, Status};
+
+/// The service.
+pub(crate) struct History<L: Ledger> {
+    fleet: Fleet<L>,
+    causes: Arc<CauseCache>,
+}
+
+impl<L: Ledger> History<L> {
+    pub(crate) fn new(fleet: Fleet<L>) -> Self {
+        Self { fleet, causes: Arc::default() }
+    }
+}
+
+#[tonic::async_trait]
+impl<L: Ledger> Service for History<L> {
+    async fn get_revision(
+        &self,
+        request: Request<v1::GetRevisionRequest>,
+    ) -> Result<Response<v1::PastRevision>, Status> {
+        let context = &self.fleet.context;
+        let call = context.granted(request)?;
+        let moment = Moment::read("at", &call.request.at).map_err(rejected)?.ok_or_else(|| {
+            rejected(bad_field("at", "at is empty", "give a time as in RFC 3339, or a revision"))
+        })?;
+        let facts = || {
+            context.ledger.read(|state| {
+                let has_role = !call.visibility(state, Role::Viewer).is_nothing();
+                (has_role, state.globals.feature_level >= LEVEL_GIT)
+            })
+        };
+        if facts() != (true, true) {
+            context.linearize(call.deadline).await?;
+        }
+        let (has_role, has_level) = facts();
+        if !has_role {
+            let denied = crate::AccessError::Role { needed: Role::Viewer };
+            return Err(crate::rpc::grpc_status::of_denied(denied));
+        }
+        // Clients rely on this: a node of an earlier release would answer their next read with the present.
+        if !has_level {
+            let message = format!("reading the past needs feature level {LEVEL_GIT}");
+            return Err(rejected(Code::RulesUnknown.reject(message)));
+        }
+        let (revision, time) = Box::pin(context.revision_at(&call, moment)).await?;
+        Ok(Response::new(v1::PastRevision { revision: revision.0, time: time_to_proto(time) }))
+    }
+
+    async fn list_changes(
+        &self,
+        request: Request<v1::ListChangesRequest>,
+    ) -> Result<Response<v1::ListChangesResponse>, Status> {
+        let context = self.fleet.context.clone();
+        let call = context.granted_in_tenant(request).await?;
+        let query = ChangeQuery::read(&call.request).map_err(rejected)?;
+        let (tenant, deadline) = (name_in("tenant", &call.request.tenant)?, call.deadline);
+        let uid = context.ledger.read(|state| state.tenants.get(&tenant).map(|row| row.meta.uid));
+        if let Some(causes) = uid.and_then(|uid| self.causes.fresh(uid, &call.request.problem)) {
+            return Ok(Response::new(causes.page(query.size)));
+        }
+        let causes = self.causes.clone();
+        let listed = self.fleet.look(tenant.as_str(), deadline, move |view, schema| {
+            let scope = JournalScope::of(view.state, &call, Some(view.tenant));
+            let log =
+                ChangeLog { timeline: Timeline::new(&context, view.state), scope, view, schema };
+            Ok(match call.request.problem.as_str() {
+                "" => log.page(&query),
+                problem => causes.look(&log, problem).map(|causes| causes.page(query.size)),
+            })
+        });
+        Box::pin(listed).await?.map(Response::new)
+    }
+}
