@@ -17,6 +17,8 @@ nav:
        releases.md, images.md, building.md, registry.md, npm.md]
   - Monitoring: [usage.md, alerting.md, logs.md, log-sinks.md, history.md, monitoring.md]
   - Operations: [infrastructure.md, kubernetes.md, proxies.md, remote-access.md, roles.md, sign-on.md, upgrades.md, doctor.md, recovery.md, what-if.md]
+  - Monitoring: [usage.md, alerting.md, logs.md, log-sinks.md, monitoring.md]
+  - Operations: [infrastructure.md, kubernetes.md, proxies.md, remote-access.md, roles.md, sign-on.md, audit.md, upgrades.md, doctor.md, recovery.md, what-if.md]
   - Reference:
       [cli.md, cli-reference.md, manifests.md, rest.md, settings.md, limits.md, job-reasons.md, rejections.md, exit-codes.md,
        image-violations.md, performance.md]

@@ -3,6 +3,7 @@
 
 mod alert;
 mod apply;
+mod audit;
 mod backup;
 mod caller;
 mod catalog;
@@ -209,6 +210,8 @@ pub enum Verb {
     /// Manage identity providers for single sign-on
     #[command(subcommand)]
     Provider(provider::Verb),
+    /// Show who changed, signed in, exported or was denied, and when
+    Audit(Box<audit::Arguments>),
     /// Show the internal state of control nodes
     Inspect(inspect::Arguments),
 }
@@ -354,6 +357,7 @@ async fn carry_out(session: &Session, verb: Verb) -> Result<ExitCode, Failure> {
         Verb::Validator(verb) => validator::run(session, verb).await?,
         Verb::Role(verb) => role::run(session, verb).await?,
         Verb::Provider(verb) => provider::run(session, verb).await?,
+        Verb::Audit(arguments) => Box::pin(audit::run(session, *arguments)).await?,
         Verb::Inspect(arguments) => inspect::run(session, &arguments).await?,
     }
     Ok(ExitCode::SUCCESS)

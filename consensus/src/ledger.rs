@@ -94,6 +94,12 @@ pub trait Ledger: Clone + Send + Sync + 'static {
     /// [`WatchError::Compacted`] when this node no longer has the next revision.
     fn watch(&self, after: Revision) -> Result<WatchStream, WatchError>;
 
+    /// One revision with its command and outcome; `None` if this node's journal does not have it.
+    ///
+    /// # Errors
+    /// The store's fault.
+    fn journal_row(&self, revision: Revision) -> Result<Option<crate::JournalRow>, storage::Fault>;
+
     /// The newest applied revision; changes after each applied entry.
     fn applied(&self) -> watch::Receiver<Revision>;
 

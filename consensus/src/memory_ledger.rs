@@ -3,17 +3,21 @@
 //! Tests and dry runs use it. It commits each command at once, in the order of the calls.
 
 use crate::{
-    Error, Leadership, Leases, Ledger, Proposal, QuorumConfirmation, WatchError, WatchEvent,
-    WatchStream,
+    Error, JournalRow, Leadership, Leases, Ledger, Proposal, QuorumConfirmation, WatchError,
+    WatchEvent, WatchStream,
     ledger::publish::{PublishedState, RingLimits, wait_for},
     log::entry::{self, QueuedCommand},
 };
 use model::{Clock, NodeId, Outcome, Revision, State};
 use std::{
+    collections::VecDeque,
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 use tokio::{sync::watch, time::Instant};
+
+/// Revisions that are kept with their commands.
+const ROWS_MAX: usize = 4_096;
 
 /// A ledger in one process. Clones share it.
 #[derive(Clone)]
@@ -30,6 +34,7 @@ struct Inner {
     leader_ttl: Mutex<Duration>,
     lag: Mutex<Duration>,
     failures: Mutex<Vec<Error>>,
+    rows: Mutex<VecDeque<JournalRow>>,
 }
 
 impl MemoryLedger {
@@ -70,6 +75,7 @@ impl MemoryLedger {
             leader_ttl,
             lag: Mutex::default(),
             failures: Mutex::default(),
+            rows: Mutex::default(),
         };
         let ledger = Self { inner: Arc::new(inner) };
         ledger.confirm_quorum();
@@ -102,6 +108,23 @@ impl MemoryLedger {
     /// Notes that the leader just exchanged messages with `node`, so that a test can simulate one.
     pub fn exchange(&self, node: NodeId) {
         self.inner.leases.note_exchange(node, Instant::now());
+    }
+
+    fn keep_row(&self, step: &entry::AppliedCommand) {
+        let mut rows = self.inner.rows.lock().unwrap_or_else(PoisonError::into_inner);
+        if rows.len() == ROWS_MAX {
+            rows.pop_front();
+        }
+        rows.push_back(JournalRow {
+            revision: step.revision,
+            time: step.time,
+            caller: step.queued.caller.clone(),
+            request_id: step.queued.request_id.clone(),
+            command: step.queued.command.clone(),
+            outcome: step.outcome(),
+            events: step.applied.events.clone(),
+            changes: step.applied.changes.clone(),
+        });
     }
 
     fn confirm_quorum(&self) {
@@ -138,6 +161,7 @@ impl Ledger for MemoryLedger {
             state.globals.applied_index += 1;
             let steps = entry::apply(state, time, feature_level, vec![queued]);
             let outcome = steps.first().map(entry::AppliedCommand::outcome);
+            steps.iter().for_each(|step| self.keep_row(step));
             let bytes = |step: &entry::AppliedCommand| {
                 storage::codec::encode(&step.applied.changes).map_or(0, |bytes| bytes.len())
             };
@@ -168,6 +192,11 @@ impl Ledger for MemoryLedger {
 
     fn watch(&self, after: Revision) -> Result<WatchStream, WatchError> {
         self.inner.published.watch(after)
+    }
+
+    fn journal_row(&self, revision: Revision) -> Result<Option<JournalRow>, storage::Fault> {
+        let rows = self.inner.rows.lock().unwrap_or_else(PoisonError::into_inner);
+        Ok(rows.iter().rfind(|row| row.revision == revision).cloned())
     }
 
     fn applied(&self) -> watch::Receiver<Revision> {

@@ -293,6 +293,11 @@ impl Ledger for RaftLedger {
         self.inner.core.replica.published.watch(after)
     }
 
+    fn journal_row(&self, revision: Revision) -> Result<Option<JournalRow>, Fault> {
+        let rows = self.journal(Revision(revision.0.saturating_sub(1)), 1)?;
+        Ok(rows.into_iter().find(|row| row.revision == revision))
+    }
+
     fn applied(&self) -> watch::Receiver<Revision> {
         self.inner.core.replica.published.applied()
     }

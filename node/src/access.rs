@@ -123,7 +123,8 @@ impl<L: Ledger> NodeContext<L> {
         let tenant = named.map_err(|rejection| grpc_status::of_rejection(&rejection))?;
         let deadline = self.deadline(request.metadata().as_ref());
         let need = (authenticated.requirement, Some(&tenant));
-        self.authorize(authenticated.principal.as_ref(), need, deadline).await?;
+        let principal = authenticated.principal.as_ref();
+        self.authorize_call((principal, &authenticated.method), need, deadline).await?;
         // Charged after the check, so that a caller without a role cannot use up the tenant's
         // quota.
         if !authenticated.quota.charge_tenant(&tenant) {
@@ -297,7 +298,9 @@ impl<T> AuthorizedCall<T> {
             return checked.map_err(grpc_status::of_denied);
         }
         let principal = self.auth.principal.as_ref();
-        context.authorize(principal, (requirement, tenant), self.deadline).await
+        context
+            .authorize_call((principal, &self.method), (requirement, tenant), self.deadline)
+            .await
     }
 
     /// Whether `state` still allows the caller what `requirement` asks. For long streams.

@@ -6,6 +6,7 @@
 
 mod ages;
 mod alerts;
+mod audit;
 mod backups;
 mod egress;
 pub mod foreign;
@@ -19,6 +20,7 @@ mod watch;
 mod web;
 
 pub use alerts::AlertsConfig;
+pub use audit::AuditConfig;
 pub use backups::BackupsConfig;
 pub use egress::EgressConfig;
 pub use git::GitConfig;
@@ -57,6 +59,8 @@ pub struct Config {
     pub artifacts: crate::ArtifactsConfig,
     /// Automatic backups.
     pub backups: BackupsConfig,
+    /// The audit log.
+    pub audit: AuditConfig,
     /// The pace of alerts.
     pub alerts: AlertsConfig,
     /// Pages of lists.
@@ -374,6 +378,7 @@ impl Config {
         self.git.check()?;
         self.mail.check()?;
         self.alerts.check()?;
+        self.audit.check()?;
         self.web.check(&self.node)?;
         self.check_ages()
     }

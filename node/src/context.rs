@@ -48,6 +48,8 @@ pub struct NodeContext<L: Ledger> {
     pub config: Arc<Config>,
     /// The last reports of hosts to this node, for the time when they are away.
     pub last_seen: crate::LastSeen,
+    /// The records of changes, calls and denials.
+    pub audit: crate::AuditLog,
     /// gRPC channels to the other control nodes.
     pub peers: Peers,
     /// The cluster's certificate authority, key included.
@@ -107,8 +109,13 @@ impl<L: Ledger> NodeContext<L> {
         command: Command,
         deadline: Instant,
     ) -> Result<Outcome, Status> {
+        let asked = caller.author().map(|_| Box::new((caller.clone(), command.clone())));
         let proposal = Proposal { command, caller, request_id, deadline };
-        self.ledger.propose(proposal).await.map_err(|error| grpc_status::of_ledger(&error))
+        let outcome = self.ledger.propose(proposal).await;
+        if let (Some(asked), Ok(outcome)) = (&asked, &outcome) {
+            crate::audit::rejected(self, asked, outcome);
+        }
+        outcome.map_err(|error| grpc_status::of_ledger(&error))
     }
 
     /// The outcome that a command would have on this node's state. Changes and proposes nothing.

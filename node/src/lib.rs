@@ -8,6 +8,7 @@
 mod access;
 mod alerts;
 mod artifacts;
+mod audit;
 mod changes;
 pub mod config;
 mod context;
@@ -37,6 +38,7 @@ pub use access::{AccessError, AuthorizedCall, WorkLimits};
 pub use alerts::message::{Alert, Message};
 pub use alerts::send::{SendError, Sender};
 pub use artifacts::ArtifactsConfig;
+pub use audit::AuditLog;
 pub use config::{
     Config, ConfigError, KvConfig, LeaseConfig, NodeConfig, PagesConfig, ServerConfig,
     SessionsConfig, WatchConfig, WebConfig,

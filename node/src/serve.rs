@@ -116,8 +116,10 @@ async fn run(
     let addresses = (client.addr.clone(), peer.addr.clone());
     let named = config.node.clone();
     let (network, raft) = (tcp, thread.handle.clone());
+    let audit_disk = bulk_disk.clone();
     let env = Environment { network, disk: disk.clone(), bulk_disk, kv_home, clock, entropy, raft };
     let mut node = Box::pin(Node::start(config, env, client, peer)).await?;
+    let audit = crate::audit::start(&node.context, audit_disk);
     thread.handle.spawn(node.context.ledger.clone().hold_elections_after_stalls());
     // At once: a script that has reached the client port expects the web port too.
     let (web_addr, web_port) = node.open_web(tcp).await.unzip();
@@ -137,6 +139,12 @@ async fn run(
     if let Some(port) = web_port {
         end(port, limit, "web").await;
     }
+    end(audit, limit, "audit").await;
+    result_of(ended)
+}
+
+/// The result of a node whose ledger has stopped by itself for this reason, if it has.
+fn result_of(ended: Option<StopReason>) -> Result<(), ServeError> {
     match ended {
         None => Ok(()),
         Some(reason @ StopReason::FeatureLevelUnknown { .. }) => {

@@ -7,6 +7,7 @@ pub(crate) mod agents;
 pub(crate) mod alerts;
 pub(crate) mod apply;
 pub(crate) mod artifacts;
+pub(crate) mod audit;
 pub(crate) mod bindings;
 pub(crate) mod callers;
 pub(crate) mod catalog;

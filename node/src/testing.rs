@@ -124,6 +124,7 @@ impl TestNode {
             authority,
             actor_statuses: actors::ActorStatuses::default(),
             usage: Default::default(),
+            audit: Default::default(),
             stop: CancellationToken::new(),
             started_at: clock.now(),
             web: Default::default(),

@@ -22,7 +22,11 @@ fn tar_archives_are_read_within_limits() {
 #[test]
 fn readers_get_the_journal_without_the_callers_of_other_tenants() {
     let found = users("node/", &[".watch(", ".journal(", "JournalRow"]);
-    compare("use node::journal", &found, &["node/src/journal.rs", "node/src/sessions/notifier.rs"]);
+    compare(
+        "use node::journal",
+        &found,
+        &["node/src/audit/derive.rs", "node/src/journal.rs", "node/src/sessions/notifier.rs"],
+    );
 }
 
 #[test]

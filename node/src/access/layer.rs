@@ -10,7 +10,7 @@ use super::{
     request_budget::MeteredBody,
     response_memory,
 };
-use crate::{NodeContext, rpc::grpc_status};
+use crate::{NodeContext, audit, rpc::grpc_status};
 use api::access::{AccessRule, RequiredScope};
 use consensus::Ledger;
 use identity::Principal;
@@ -66,6 +66,13 @@ impl<L: Ledger> AccessLayer<L> {
         let quotas =
             Quotas::new(server.calls_per_tenant_max.min((server.calls_max * 3 / 4).max(1)));
         Self { context, calls, system_calls, bytes, system_bytes, quotas }
+    }
+
+    fn record_denial(&self, request: &Request<Body>, denied: &Status) {
+        let connection = request.extensions().get::<ConnectionInfo>();
+        let peer = connection.and_then(|connection| connection.peer.as_deref());
+        let action = audit::call_action(request.uri().path());
+        audit::denied(&self.context, peer.map(|peer| &peer.principal), (&action, None), denied);
     }
 
     /// The permits for a call; `None` if a limit is reached.
@@ -161,7 +168,10 @@ where
             let until = (!streams).then(|| access.context.longest());
             let authenticated = match access.authenticate(info, release.0.clone()).await {
                 Ok(authenticated) => authenticated,
-                Err(refused) => return Ok(refused.into_http()),
+                Err(refused) => {
+                    access.record_denial(&request, &refused);
+                    return Ok(refused.into_http());
+                }
             };
             let granted = authenticated.granted.clone();
             request.extensions_mut().insert(authenticated);
@@ -290,6 +300,20 @@ impl<L: Ledger> AccessLayer<L> {
         // The local state may be outdated.
         self.context.linearize(deadline).await?;
         if known() { Ok(()) } else { Err(grpc_status::of_denied(AccessError::NotVisible)) }
+    }
+}
+
+impl<L: Ledger> NodeContext<L> {
+    /// Authorizes a call of the method at a path, and records a denial.
+    pub(super) async fn authorize_call(
+        &self,
+        (principal, method): (Option<&Principal>, &str),
+        need: (&AccessRule, Option<&Name>),
+        deadline: Instant,
+    ) -> Result<(), Status> {
+        self.authorize(principal, need, deadline).await.inspect_err(|denied| {
+            audit::denied(self, principal, (&audit::call_action(method), need.1), denied);
+        })
     }
 }
 

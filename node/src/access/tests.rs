@@ -108,6 +108,8 @@ fn expected(path: &str, requirement: &AccessRule, who: &TestCaller) -> Expected 
         "/muster.v1.Tokens/Create" => Some(Role::Operator),
         // The resource is a registry.
         "/muster.v1.Objects/Delete" => Some(Role::Operator),
+        // The records are those of acme.
+        "/muster.v1.Audit/List" => Some(Role::Admin),
         // The watch is of acme.
         "/muster.v1.Watch/Watch" => Some(Role::Viewer),
         _ => None,

@@ -30,7 +30,7 @@ use tonic::Status;
 
 /// Media types of the metadata, so that the state alone tells where a package is from.
 const PUBLISHED: &str = "application/vnd.muster.npm.published+json";
-const COPIED: &str = "application/vnd.muster.npm.copied+json";
+pub(crate) const COPIED: &str = "application/vnd.muster.npm.copied+json";
 /// A copy that an operator has unpublished as a whole.
 const REMOVED: &str = "application/vnd.muster.npm.removed+json";
 

@@ -14,6 +14,7 @@ const OWN: [&str; 13] = [
     "kv",
     "blobs",
     "backups",
+    "audit",
     "last-seen",
     "newcomer",
     "git-fetches",
@@ -76,6 +77,11 @@ impl Folders {
     /// Images by digest.
     pub fn blobs(&self) -> PathBuf {
         self.data.join("blobs")
+    }
+
+    /// The audit log.
+    pub fn audit(&self) -> PathBuf {
+        self.data.join("audit")
     }
 
     /// The last lines of failed jobs, and the last usage of lost hosts.

@@ -107,6 +107,7 @@ pub(crate) fn client_routes<L: Ledger>(
         usage_server::UsageServer(service::usage::Usage::new(sessions.clone(), fleet.clone())),
         fleet_server::FleetServer(fleet),
         callers_server::CallersServer(service::callers::Callers(context.clone())),
+        audit_server::AuditServer(service::audit::Audit(context.clone())),
         volumes_server::VolumesServer(service::volumes::Volumes(
             resources.clone(),
             sessions.clone()

@@ -91,6 +91,7 @@ pub(super) fn node_context<F: Network, D: Disk, H: KvFactory>(
         authority: node_identity.authority.clone(),
         actor_statuses,
         usage: Default::default(),
+        audit: Default::default(),
         stop: CancellationToken::new(),
         started_at: env.clock.now(),
         web: Default::default(),

@@ -103,7 +103,14 @@ impl<L: Ledger, D: Disk> Service for Artifacts<L, D> {
                     .read(|state| call.is_still_allowed(state, rule, Some(&tenant)))
             });
         let by = (request_id, may_fetch.then(|| call.caller.clone()));
+        let image = (tenant.clone(), model::Digest(*digest.as_bytes()));
+        let is_new = !self.0.context().ledger.read(|state| state.images.contains(&image));
         let finished = Box::pin(self.0.finish_upload(item, by, call.deadline)).await?;
+        if is_new {
+            let resource = format!("tenants/{tenant}/images/{digest}");
+            let entry = crate::audit::Entry::new("image.upload", resource);
+            crate::audit::note(self.0.context(), &call.caller, entry);
+        }
         Ok(Response::new(finished))
     }
 

@@ -9,6 +9,7 @@ mod status;
 
 use crate::{
     NodeContext,
+    audit::{self, Entry},
     membership::raft_group::RaftGroup,
     rpc::grpc_status,
     service::{ResourceApi, WriteOptions},
@@ -53,6 +54,10 @@ impl<L: Ledger> Service for ControlPlane<L> {
         self.reject_removed(id)?;
         let voted = self.raft_group.members().iter().any(|member| member.id == id && member.voter);
         self.change(MemberChange::Promote { id }, call.deadline).await?;
+        if !voted {
+            let entry = Entry::new("node.promote", format!("nodes/{id}"));
+            audit::note(&self.context, &call.caller, entry);
+        }
         Ok(self.changed(id, !voted))
     }
 
@@ -66,6 +71,9 @@ impl<L: Ledger> Service for ControlPlane<L> {
             (self.context.ledger).read(|state| (state.nodes.contains(&id), state.was_removed(id)));
         if !is_member && !known {
             return if gone { Ok(self.changed(id, false)) } else { Err(unknown(id)) };
+        }
+        if !force {
+            Box::pin(audit::hand_over(&self.context, id, call.deadline)).await?;
         }
         let demoted = self.change(MemberChange::Demote { id, force }, call.deadline).await;
         self.explain_unfinished_removal(id, demoted)?;
@@ -107,6 +115,10 @@ impl<L: Ledger> Service for ControlPlane<L> {
         let Ok(Ok(leader)) = heard.map(|now| now.map(|now| now.leader.unwrap_or(from))) else {
             return Err(grpc_status::of_ledger(&Error::Unknown));
         };
+        if leader != from {
+            let entry = Entry::new("node.lead", format!("nodes/{leader}")).with("previous", from);
+            audit::note(&self.context, &call.caller, entry);
+        }
         Ok(self.changed(leader, leader != from))
     }
 
@@ -121,6 +133,8 @@ impl<L: Ledger> Service for ControlPlane<L> {
         let state = self.context.ledger.read(State::clone);
         let (revision, cluster_id) =
             (state.globals.revision.0, self.context.cluster_id.to_string());
+        let entry = Entry::new("control.backup", "").with("revision", revision);
+        Box::pin(audit::record(&self.context, &call.caller, entry)).await;
         let chunks = backup::chunks(Backup { cluster_id, state }).map(move |chunk| match chunk {
             Ok(data) => Ok(v1::BackupChunk { data, revision }),
             Err(fault) => Err(Status::internal(format!("could not create the backup: {fault}"))),

@@ -50,7 +50,8 @@ impl<L: Ledger> Service for Enrol<L> {
         let asked = &call.request;
         let mut enrolment = self.enrolment(asked)?;
         self.0.linearize(call.deadline).await?;
-        let kind = self.kind_of(&enrolment.token, asked.kind())?;
+        let denied = |status: &Status| crate::audit::denied(&self.0, None, ("enrol", None), status);
+        let kind = self.kind_of(&enrolment.token, asked.kind()).inspect_err(denied)?;
         if matches!(kind, TokenKind::Agent { .. }) != enrolment.host.is_some() {
             let message = "host is required for an agent and not allowed for others";
             return Err(refused(bad_field("host", message, "set host for an agent only")));
@@ -72,7 +73,7 @@ impl<L: Ledger> Service for Enrol<L> {
         // The caller has no identity yet, so this node proposes for it.
         let caller = Caller::Node(self.0.node_id);
         let spent = self.0.decided(caller, enrolment.request_id, command, call.deadline).await;
-        let (revision, _reply) = spent?;
+        let (revision, _reply) = spent.inspect_err(denied)?;
         let (principal, node_id, tenant) = new_principal(&kind, enrolment.host, revision)?;
         let cert_pem = self.sign(asked, principal)?;
         tracing::info!(kind = ?asked.kind(), revision = revision.0, "issued the first certificate");

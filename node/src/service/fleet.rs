@@ -115,6 +115,7 @@ impl<L: Ledger> Fleet<L> {
             .await?;
         Box::pin(crate::sign_on::problems::add_to_summary(&self.context, reader, &mut summary))
             .await;
+        crate::audit::add_to_summary(&self.context, reader, &mut summary);
         Ok(summary)
     }
 

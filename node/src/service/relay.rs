@@ -61,6 +61,15 @@ impl<L: Ledger> Service for PeerRelay<L> {
         Ok(Response::new(crate::last_lines::list(context, &asked).await))
     }
 
+    async fn read_audit(
+        &self,
+        request: Request<v1::AuditExchange>,
+    ) -> Result<Response<v1::AuditExchange>, Status> {
+        let context = self.0.context();
+        let asked = context.granted(request)?.request;
+        crate::audit::answer(&context.audit, asked).await.map(Response::new)
+    }
+
     async fn exec(
         &self,
         request: Request<Streaming<v1::ExecInput>>,

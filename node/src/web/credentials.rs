@@ -10,7 +10,7 @@ use hyper::{
     header::{AUTHORIZATION, HOST, ORIGIN},
 };
 use identity::{ApiToken, Principal, password_of};
-use model::{Digest, Name, PersonUse, TokenKind};
+use model::{Digest, Name, PersonUse, TokenKind, rejection::Code};
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -47,7 +47,26 @@ pub(super) async fn caller<L: Ledger>(
     }
     // The token may have been created, or the agent may have joined, a moment ago through another node.
     context.linearize(deadline).await.map_err(AuthError::Failed)?;
-    look().ok_or(AuthError::Unauthenticated)
+    look().ok_or_else(|| {
+        // A client without a login may send an empty password.
+        if !password.expose().is_empty() {
+            let token = password.expose().parse::<ApiToken>().ok();
+            record_invalid(context, "web.login", token.as_ref());
+        }
+        AuthError::Unauthenticated
+    })
+}
+
+/// Records that a caller has shown an invalid token or password. The record names only a token that exists.
+pub(super) fn record_invalid<L: Ledger>(
+    context: &NodeContext<L>,
+    action: &'static str,
+    token: Option<&ApiToken>,
+) {
+    let id = token.and_then(|token| Name::new(token.id()).ok());
+    let id = id.filter(|id| context.ledger.read(|state| state.tokens.contains(id)));
+    let resource = id.map(|id| format!("tokens/{id}")).unwrap_or_default();
+    crate::audit::refused(context, action, &resource, Code::TokenInvalid.as_str());
 }
 
 /// The holder of a pass. An agent counts only while no other machine has joined as its host, and a person only

@@ -75,6 +75,9 @@ impl<L: Ledger, D: Disk> Web<L, D> {
             )
         };
         let allowed = context.authorize_caller(&caller, (like, tenant.as_ref()), deadline).await;
+        if let Err(status) = &allowed {
+            crate::audit::denied(context, Some(&caller), ("metrics.read", tenant.as_ref()), status);
+        }
         allowed.map_err(|status| match status.code() {
             Code::Unavailable | Code::DeadlineExceeded => NO_LEADER,
             _ => (StatusCode::FORBIDDEN, denied),
@@ -139,6 +142,9 @@ impl<L: Ledger, D: Disk> Web<L, D> {
             "Agents that are connected to this control node.",
             one(u64::from(sessions)),
         );
+        for (name, help, value) in context.audit.metrics() {
+            out.of(name, help, one(value));
+        }
         let voters = members.iter().filter(|member| member.voter).count() as u64;
         out.of("muster_voters", "Control nodes with a vote.", one(voters));
         out.of(

@@ -81,12 +81,20 @@ impl RepositoryAction {
     ) -> Result<(), tonic::Status> {
         let check =
             |right: Self| context.authorize_caller(caller, (right.like(), Some(tenant)), deadline);
-        match check(self).await {
+        let checked = match check(self).await {
             Err(denied) if self == Self::Pull && denied.code() == tonic::Code::PermissionDenied => {
                 check(Self::Push).await.map_err(|_| denied)
             }
             checked => checked,
-        }
+        };
+        let action = match self {
+            Self::Pull => "repository.pull",
+            Self::Push => "repository.push",
+            Self::Delete => "repository.delete",
+        };
+        checked.inspect_err(|denied| {
+            crate::audit::denied(context, Some(caller), (action, Some(tenant)), denied);
+        })
     }
 
     /// The call that needs the same right.

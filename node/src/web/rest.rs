@@ -126,7 +126,13 @@ impl<L: Ledger> RestGateway<L> {
             // Another node may have made it a moment ago.
             self.context.linearize(self.context.longest()).await?;
         }
-        let principal = proof.principal(&self.context).ok_or_else(no_token)?;
+        let Some(principal) = proof.principal(&self.context) else {
+            // The console learns in this way that its sign-in has ended.
+            if !proof.is_browser {
+                super::credentials::record_invalid(&self.context, "web.login", Some(&proof.token));
+            }
+            return Err(no_token());
+        };
         Ok((proof, principal))
     }
 
@@ -147,7 +153,11 @@ impl<L: Ledger> RestGateway<L> {
             call.set(&name, &text);
         }
         let caller = self.context.caller_of(&principal)?;
-        let body = self.messages(&call, &caller, body, is_file(&head.headers)).await?;
+        let body = self.messages(&call, &caller, body, is_file(&head.headers)).await;
+        let body = body.inspect_err(|denied| {
+            let action = crate::audit::call_action(&call.path());
+            crate::audit::denied(&self.context, Some(&principal), (&action, None), denied);
+        })?;
         // The caller has proved no key, so it cannot ask for a certificate.
         let peer = Peer { principal, serial: 0, not_after_ms: u64::MAX, key_sha256: [0; 32] };
         // The end of a stream of requests tells the service that its caller is gone.

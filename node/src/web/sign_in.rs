@@ -5,7 +5,7 @@
 
 use super::{
     Body,
-    credentials::{RestToken, valid_token},
+    credentials::{RestToken, record_invalid, valid_token},
     full, whole,
 };
 use crate::{NodeContext, rpc::grpc_status, service::rejected};
@@ -107,10 +107,14 @@ pub(super) async fn begin<L: Ledger>(
             "send {\"secret\": TOKEN}",
         ))
     })?;
-    let shown: ApiToken =
-        body["secret"].as_str().and_then(|text| text.trim().parse().ok()).ok_or_else(invalid)?;
+    let denied = |token: Option<&ApiToken>| {
+        record_invalid(context, "signin.begin", token);
+        invalid()
+    };
+    let shown = body["secret"].as_str().and_then(|text| text.trim().parse::<ApiToken>().ok());
+    let shown = shown.ok_or_else(|| denied(None))?;
     context.linearize(deadline).await?;
-    let (id, kind) = valid_token(context, &shown).ok_or_else(invalid)?;
+    let (id, kind) = valid_token(context, &shown).ok_or_else(|| denied(Some(&shown)))?;
     let created = match kind {
         TokenKind::Api { name } => {
             create(context, SignIn { name, link: false, parent: Some(id) }, None, deadline).await
@@ -122,7 +126,7 @@ pub(super) async fn begin<L: Ledger>(
             let browser = PersonSignIn { used_by: PersonUse::Browser, ..*link };
             create_for_person(context, browser, Some(id), deadline).await
         }
-        _ => return Err(invalid()),
+        _ => return Err(denied(Some(&shown))),
     };
     let (token, _) = created.map_err(|status| match status.code() {
         tonic::Code::NotFound | tonic::Code::Unauthenticated => invalid(),

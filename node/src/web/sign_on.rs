@@ -128,7 +128,10 @@ impl<L: Ledger> SignOnPaths<L> {
                         utf8_percent_encode(&own.return_to, NON_ALPHANUMERIC)
                     )
                 }
-                Err(cause) => failure(cause),
+                Err(cause) => {
+                    crate::audit::refused(&self.context, "signin.begin", "", cause.code());
+                    failure(cause)
+                }
             },
             None => failure(Cause::Expired),
         };
@@ -156,7 +159,10 @@ impl<L: Ledger> SignOnPaths<L> {
         let answer = match (asked.provider.as_deref(), asked.id_token.as_deref()) {
             (None, None) => Box::pin(login::of_person(context, csr_pem)).await?,
             (Some(provider), Some(token)) => {
-                Box::pin(login::of_job(context, csr_pem, (provider, token.trim()))).await?
+                let login = Box::pin(login::of_job(context, csr_pem, (provider, token.trim())));
+                login.await.inspect_err(|denied| {
+                    crate::audit::denied(context, None, ("signin.begin", None), denied);
+                })?
             }
             _ => {
                 return Err(rejected(bad_field(

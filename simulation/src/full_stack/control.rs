@@ -272,6 +272,7 @@ impl ControlMachine {
             authority: common.authority.clone(),
             actor_statuses: actors.statuses().clone(),
             usage: Default::default(),
+            audit: Default::default(),
             stop: stop.clone(),
             started_at: self.clock.now(),
             web: Default::default(),

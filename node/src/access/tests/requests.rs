@@ -41,6 +41,10 @@ pub(super) async fn call(
             cluster_wide(node, path, channel, new).await
         }
         "Releases" | "Validations" => releases(path, channel).await,
+        "Audit" => {
+            let asked = v1::ListAuditRequest { tenant: "acme".into(), ..Default::default() };
+            ask!(channel, audit_client::AuditClient.list(asked))
+        }
         "Volumes" => volumes(path, channel).await,
         "Tasks" | "Databases" => content::tasks(path, channel).await,
         "Programs" => content::programs(path, channel).await,
@@ -460,6 +464,10 @@ async fn peers(path: &str, channel: Channel) -> Result<(), Status> {
         "/muster.v1.PeerRelay/ListLastLines" => {
             let asked = v1::ListLastLinesRequest::default();
             ask!(channel, peer_relay_client::PeerRelayClient.list_last_lines(asked))
+        }
+        "/muster.v1.PeerRelay/ReadAudit" => {
+            let asked = v1::AuditExchange::default();
+            ask!(channel, peer_relay_client::PeerRelayClient.read_audit(asked))
         }
         "/muster.v1.PeerRelay/Exec" => {
             let asked = tokio_stream::once(v1::ExecInput::default());

@@ -166,6 +166,7 @@ impl ThreeNodeCluster {
                 authority: authority.clone(),
                 actor_statuses: actors::ActorStatuses::default(),
                 usage: Default::default(),
+                audit: Default::default(),
                 stop: CancellationToken::new(),
                 started_at: clock.now(),
                 web: Default::default(),

@@ -4,6 +4,7 @@ use super::{Volumes, end_of_input, named_copy};
 use crate::{
     NodeContext,
     access::{AuthorizedCall, Further},
+    audit,
     rpc::grpc_status,
     service::{name_in, rejected, unknown},
 };
@@ -45,6 +46,8 @@ impl<L: Ledger> Volumes<L> {
             ..Default::default()
         };
         let output = self.task((&key.tenant, &key.host), task, end_of_input()).await?;
+        let entry = audit::of_volume("volume.export", &key);
+        Box::pin(audit::record(context, &call.caller, entry)).await;
         let (own, caller) = (context.clone(), call.caller.clone());
         let output = output.try_filter_map(move |message| {
             let (context, caller, key) = (own.clone(), caller.clone(), key.clone());
@@ -85,6 +88,8 @@ impl<L: Ledger> Volumes<L> {
         let mut command = Command::Volume(Box::new(VolumeCommand::Imported(key.clone())));
         context.dry_run(call.caller.clone(), &command).result.map_err(rejected)?;
 
+        let entry = audit::of_volume("volume.import", &key).with("replace", asked.replace);
+        Box::pin(audit::record(context, &call.caller, entry)).await;
         let action = if asked.replace { Action::Replace } else { Action::Import };
         let task = v1::VolumeTask {
             action: action.into(),

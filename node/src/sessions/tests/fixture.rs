@@ -149,6 +149,7 @@ impl SessionFixture {
             authority: Arc::new(authority.unwrap()),
             actor_statuses: actors::ActorStatuses::default(),
             usage: Default::default(),
+            audit: Default::default(),
             stop: CancellationToken::new(),
             started_at: clock.now(),
             web: Default::default(),
