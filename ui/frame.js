@@ -5,7 +5,7 @@ import { app, caller, closeDialog, link, openDialog, toast } from "./app.js";
 import { h } from "./dom.js";
 import { draftsView } from "./drafts.js";
 import { head, icon, problem, segments } from "./parts/basics.js";
-import { MENU, openSearch } from "./parts/search.js";
+import { menuEntries, openSearch } from "./parts/search.js";
 import { clock, number, sum } from "./text.js";
 
 /** @import {Failure} from "./api.js" */
@@ -83,7 +83,7 @@ function group(name, entries) {
 }
 
 function menu() {
-  const groups = Map.groupBy(MENU, ([, , name]) => name);
+  const groups = Map.groupBy(menuEntries(), ([, , name]) => name);
   return h(
     "nav.side",
     { "aria-label": "Main" },

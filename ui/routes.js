@@ -7,6 +7,7 @@ import { activity, logs } from "./pages/activity.js";
 import { alerts } from "./pages/alerting/alerts.js";
 import { notifiers } from "./pages/alerting/notifiers.js";
 import { silences } from "./pages/alerting/silences.js";
+import { audit } from "./pages/audit.js";
 import { catalog, catalogEntry } from "./pages/catalog.js";
 import { cluster, clusters } from "./pages/clusters.js";
 import { compose } from "./pages/compose.js";
@@ -14,6 +15,7 @@ import { controlPlane } from "./pages/control-plane.js";
 import { database, databases } from "./pages/databases.js";
 import { deploy } from "./pages/deploy.js";
 import { deployment, deployments } from "./pages/deployment.js";
+import { source, sources } from "./pages/git/sources.js";
 import { host, hosts } from "./pages/hosts.js";
 import { operation, operations, sites, windows } from "./pages/infrastructure.js";
 import { job, jobs, volumes } from "./pages/jobs.js";
@@ -57,10 +59,12 @@ const PAGES = new Map([
   ["deploy", [() => deploy({}), (name) => deploy({ package: name })]],
   ["compose", [compose]],
   ["edit", [deployments, (name) => deploy({ deployment: name })]],
+  ["gitsources", [sources, source]],
   ["releases", [products, product]],
   ["registry", [registry]],
   ["secrets", [secrets]],
   ["access", [access]],
+  ["audit", [audit]],
   ["login", [login]],
   ["control-plane", [controlPlane]],
 ]);
@@ -71,6 +75,7 @@ const PAGES = new Map([
  */
 export function pageAt([first = "", ...rest]) {
   if (!app.tenant && first === "login") return login();
+  if (!app.tenant && first === "audit") return audit();
   if (!app.tenant) return first === "control-plane" ? controlPlane() : access();
   const page = PAGES.get(first)?.[rest.length ? 1 : 0];
   const view = () => [head("Page not found"), h("section.card", null, empty("Choose one from the menu."))];

@@ -58,6 +58,12 @@ export function clock(time) {
   return date.toLocaleString("en-GB", { ...day, hour: "2-digit", minute: "2-digit" });
 }
 
+/**
+ * A time with its year and its seconds.
+ * @param {string} time
+ */
+export const moment = (time) => new Date(time).toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "medium" });
+
 /** @param {number} size */
 export function bytes(size) {
   const power = Math.min(4, Math.floor(Math.log2(Math.max(size, 1)) / 10));
@@ -67,8 +73,39 @@ export function bytes(size) {
 /** @param {number} value */
 export const millicores = (value) => `${number(value)}m`;
 
+/**
+ * The parts of a caller such as `source:acme/stores@4f2a9c1`; null for any other.
+ * @param {string} caller
+ */
+export function sourceOf(caller) {
+  const [, tenant, name, commit = ""] = /^source:([a-z0-9-]+)\/([a-z0-9-]+)(?:@([0-9a-f]*))?$/.exec(caller) ?? [];
+  return name ? { tenant, name, commit } : null;
+}
+
 /** @param {string} caller */
-export const author = (caller) => caller.replace(/^(operator|person):/, "");
+export function author(caller) {
+  const own = sourceOf(caller);
+  return own ? `${own.name}${own.commit && `@${own.commit}`} (git)` : caller.replace(/^(operator|person):/, "");
+}
+
+/** @param {string} commit */
+export const shortId = (commit) => commit.slice(0, 7);
+
+/**
+ * A copy of an answer without the control characters with which a stranger's text could hide or reorder its neighbours.
+ * @template Answer
+ * @param {Answer} answer
+ * @returns {Answer}
+ */
+export const defused = (answer) =>
+  JSON.parse(JSON.stringify(answer), (_, value) => (typeof value === "string" ? value.replace(/(?![\n\t])[\p{Cc}\p{Bidi_Control}]/gu, "\ufffd") : value));
+
+/**
+ * The first names of `total`.
+ * @param {string[]} names
+ * @param {number} total
+ */
+export const some = (names, total, most = 5) => names.slice(0, most).join(", ") + (total > most ? ` and ${number(total - most)} more` : "");
 
 /** @param {Record<string, string>} labels */
 export const pairs = (labels) => Object.entries(labels).map(([key, value]) => `${key}=${value}`);

@@ -15,6 +15,7 @@ export type Methods = {
   "Artifacts/GetUpload": { request: GetUploadRequest; response: Upload };
   "Artifacts/Resolve": { request: ResolveImageRequest; response: ResolvedImage };
   "Artifacts/WriteChunk": { request: WriteChunkRequest; response: WriteChunkResponse };
+  "Audit/List": { request: ListAuditRequest; response: ListAuditResponse };
   "Callers/CreateLink": { request: CreateLinkRequest; response: SignInLink };
   "Callers/Get": { request: GetCallerRequest; response: CallerInfo };
   "Catalog/Download": { request: DownloadCatalogRequest; stream: CatalogChunk };
@@ -59,6 +60,14 @@ export type Methods = {
   "Fleet/ListLabels": { request: ListFleetRequest; response: LabelCounts };
   "Fleet/ParseSelector": { request: ParseSelectorRequest; response: ParsedSelector };
   "Fleet/Watch": { request: FleetSummaryRequest; stream: FleetSummary };
+  "GitSources/Approve": { request: ApproveCommitRequest; response: Outcome };
+  "GitSources/GetPlan": { request: SourcePlanRequest; response: SourcePlan };
+  "GitSources/GetStatus": { request: SourceRequest; response: SourceStatus };
+  "GitSources/List": { request: ListSourcesRequest; response: ListSourcesResponse };
+  "GitSources/PlanFiles": { request: PlanFilesRequest; response: SourcePlan };
+  "GitSources/Sync": { request: SyncSourceRequest; response: Outcome };
+  "History/GetRevision": { request: GetRevisionRequest; response: PastRevision };
+  "History/ListChanges": { request: ListChangesRequest; response: ListChangesResponse };
   "Hosts/Apply": { request: ApplyHostRequest; response: Outcome };
   "Hosts/Cordon": { request: CordonHostRequest; response: Outcome };
   "Hosts/DeclareLost": { request: DeclareHostLostRequest; response: Outcome };
@@ -300,12 +309,38 @@ export type ApplyTenantRequest = {
   request_id: string;
 };
 
+export type ApproveCommitRequest = {
+  resource: string;
+  commit: string;
+  plan_id: string;
+  keep: boolean;
+  validate_only: boolean;
+  request_id: string;
+};
+
 export type ApproveLoginRequest = {
   code: string;
 };
 
 export type ApproveLoginResponse = {
   expires_at?: string;
+};
+
+export type AuditOutcome = "done" | "rejected" | "denied";
+
+export type AuditRecord = {
+  id: string;
+  time?: string;
+  revision: number;
+  caller: string;
+  action: string;
+  resource: string;
+  tenant: string;
+  outcome?: AuditOutcome;
+  reason: string;
+  details: { [key: string]: string };
+  count: number;
+  node: number;
 };
 
 export type Authority = {
@@ -429,6 +464,8 @@ export type ClusterSpec = {
   members: string[];
 };
 
+export type CommitState = "rejected" | "waiting" | "updating" | "running" | "held" | "superseded";
+
 export type Component = {
   kind: string;
   name: string;
@@ -490,6 +527,8 @@ export type ControlPlaneStatus = {
   answered_by: number;
   quorum: Quorum;
   leaving: number[];
+  history_since?: string;
+  history_revision: number;
 };
 
 export type CordonHostRequest = {
@@ -802,6 +841,14 @@ export type DownloadVolumeRequest = {
   host: string;
 };
 
+export type Drift = {
+  resource: string;
+  by: string;
+  time?: string;
+  deleted: boolean;
+  changes: FieldChange[];
+};
+
 export type DriverKind = "exec" | "wasm" | "container" | "helm";
 
 export type EarlierSpec = {
@@ -1039,6 +1086,11 @@ export type GetRequest = {
   resource: string;
   stale: boolean;
   at_least: number;
+  at: string;
+};
+
+export type GetRevisionRequest = {
+  at: string;
 };
 
 export type GetRunRequest = {
@@ -1053,6 +1105,19 @@ export type GetSourceRequest = {
 export type GetUploadRequest = {
   tenant: string;
   digest: string;
+};
+
+export type GitSourceSpec = {
+  url: string;
+  ref: string;
+  path: string;
+  credentials?: string;
+  roles: Role[];
+  removal_limit: number;
+  interval_ms: number;
+  paused: boolean;
+  ca: string;
+  webhook_secret?: string;
 };
 
 export type Health = "failing" | "lost" | "degraded" | "updating" | "idle" | "healthy";
@@ -1320,6 +1385,28 @@ export type ListAlertsResponse = {
   revision: number;
 };
 
+export type ListAuditRequest = {
+  tenant: string;
+  since?: string;
+  until?: string;
+  by: string;
+  resource: string;
+  action: string;
+  outcome?: AuditOutcome;
+  page_size: number;
+  page_token: string;
+  after: string;
+};
+
+export type ListAuditResponse = {
+  records: AuditRecord[];
+  next_page_token: string;
+  cursor: string;
+  more: boolean;
+  silent_nodes: number[];
+  oldest?: string;
+};
+
 export type ListCatalogRequest = {
   tenant: string;
   all: boolean;
@@ -1328,6 +1415,23 @@ export type ListCatalogRequest = {
 export type ListCatalogResponse = {
   items: CatalogItem[];
   left_out: number;
+};
+
+export type ListChangesRequest = {
+  tenant: string;
+  since: string;
+  until: string;
+  resources: string[];
+  by: string;
+  problem: string;
+  page_size: number;
+  page_token: string;
+};
+
+export type ListChangesResponse = {
+  changes: ResourceChange[];
+  next_page_token: string;
+  incomplete_before?: string;
 };
 
 export type ListClustersResponse = {
@@ -1342,6 +1446,7 @@ export type ListDeploymentClustersRequest = {
   page_token: string;
   stale: boolean;
   at_least: number;
+  at: string;
 };
 
 export type ListDeploymentClustersResponse = {
@@ -1435,6 +1540,7 @@ export type ListJobsRequest = {
   host?: string;
   at_least: number;
   selector: string;
+  at: string;
 };
 
 export type ListJobsResponse = {
@@ -1468,6 +1574,7 @@ export type ListObjectsRequest = {
   stale: boolean;
   at_least: number;
   kind: string;
+  at: string;
 };
 
 export type ListObjectsResponse = {
@@ -1493,6 +1600,7 @@ export type ListReleasesRequest = {
   product: string;
   stale: boolean;
   at_least: number;
+  at: string;
 };
 
 export type ListReleasesResponse = {
@@ -1509,12 +1617,21 @@ export type ListRequest = {
   selector: string;
   stale: boolean;
   at_least: number;
+  at: string;
 };
 
 export type ListRoleBindingsResponse = {
   role_bindings: RoleBinding[];
   next_page_token: string;
   revision: number;
+};
+
+export type ListSourcesRequest = {
+  tenant: string;
+};
+
+export type ListSourcesResponse = {
+  sources: SourceStatus[];
 };
 
 export type ListTaskResultsRequest = {
@@ -1562,6 +1679,7 @@ export type ListVolumesRequest = {
   cluster?: string;
   host?: string;
   sizes: boolean;
+  at: string;
 };
 
 export type ListVolumesResponse = {
@@ -1624,6 +1742,17 @@ export type LostData = {
   host: string;
   volumes: string[];
   text: string;
+};
+
+export type ManifestError = {
+  file: string;
+  document: number;
+  line: number;
+  column: number;
+  field: string;
+  reason: string;
+  message: string;
+  remedy: string;
 };
 
 export type ManifestFile = {
@@ -1801,6 +1930,7 @@ export type ObjectSpec = {
   notifier?: NotifierSpec;
   silence?: SilenceSpec;
   log_sink?: LogSinkSpec;
+  git_source?: GitSourceSpec;
 };
 
 export type OnDisconnect = "keep_running" | "stop" | "replace";
@@ -1904,6 +2034,11 @@ export type ParsedSelector = {
   labels: { [key: string]: string };
 };
 
+export type PastRevision = {
+  revision: number;
+  time?: string;
+};
+
 export type PathOutcome = {
   path: string;
   shipped: boolean;
@@ -1967,6 +2102,12 @@ export type Placement = {
   current?: Current;
   host_lost: boolean;
   endpoints: { [key: string]: string };
+};
+
+export type PlanFilesRequest = {
+  resource: string;
+  files: TreeFile[];
+  complete: string[];
 };
 
 export type PolicyMode = "enforce" | "warn" | "off";
@@ -2251,6 +2392,13 @@ export type ReleaseNote = {
 
 export type ReleaseState = "VALIDATING" | "FAILED" | "VALIDATED" | "CERTIFIED" | "REVOKED" | "RETIRED";
 
+export type Removal = {
+  resource: string;
+  text: string;
+  clusters: string[];
+  clusters_total: number;
+};
+
 export type RemoveNodeRequest = {
   node: number;
   force: boolean;
@@ -2341,6 +2489,18 @@ export type Resource = {
   release?: Release;
   run?: Run;
   identity_provider?: IdentityProvider;
+};
+
+export type ResourceChange = {
+  revision: number;
+  time?: string;
+  caller: string;
+  resource: string;
+  action: string;
+  changes: FieldChange[];
+  changes_total: number;
+  reason: string;
+  commit: string;
 };
 
 export type Resources = {
@@ -2615,6 +2775,70 @@ export type SiteSpec = {
   no_proxy: string;
 };
 
+export type SourceCommit = {
+  id: string;
+  subject: string;
+  author: string;
+  seen_at?: string;
+  state?: CommitState;
+  detail: string;
+  revision: number;
+  errors: ManifestError[];
+  errors_total: number;
+  warnings: Warning[];
+  removals: string[];
+  approved_by: string;
+  changed: string[];
+};
+
+export type SourcePlan = {
+  commit: string;
+  plan_id: string;
+  changes?: ApplyResponse;
+  deleted: string[];
+  released: string[];
+  removals: Removal[];
+  clusters_losing: number;
+  waits: boolean;
+  unchanged: number;
+  overwritten: Drift[];
+  missing: string[];
+};
+
+export type SourcePlanRequest = {
+  resource: string;
+  commit: string;
+  keep: boolean;
+  reset: boolean;
+};
+
+export type SourceRequest = {
+  resource: string;
+};
+
+export type SourceResource = {
+  resource: string;
+  file: string;
+};
+
+export type SourceStatus = {
+  resource: string;
+  url: string;
+  ref: string;
+  path: string;
+  paused: boolean;
+  commits: SourceCommit[];
+  applied: string;
+  problem: string;
+  problem_since?: string;
+  resources: SourceResource[];
+  drift: Drift[];
+  drift_total: number;
+  synced: number;
+  webhook_url: string;
+  pending: boolean;
+};
+
 export type Stage = {
   name: string;
   validators: string[];
@@ -2673,6 +2897,13 @@ export type SubscriptionSpec = {
 export type SyncCatalogRequest = {
   tenants: string[];
   validate_only: boolean;
+};
+
+export type SyncSourceRequest = {
+  resource: string;
+  reset: boolean;
+  validate_only: boolean;
+  request_id: string;
 };
 
 export type Targets = {
@@ -2839,6 +3070,14 @@ export type TokenKind = {
 
 export type TransferLeaderRequest = {
   node?: number;
+};
+
+export type TreeFile = {
+  path: string;
+  data: string;
+  executable: boolean;
+  link: boolean;
+  submodule: boolean;
 };
 
 export type Trouble = {

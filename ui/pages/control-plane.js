@@ -5,7 +5,7 @@ import { caller, definePage } from "../app.js";
 import { h } from "../dom.js";
 import { action, card, command, empty, facts, head, save, state, table } from "../parts/basics.js";
 import { perform } from "../parts/plan.js";
-import { number } from "../text.js";
+import { age, moment, number } from "../text.js";
 
 /** @import * as v1 from "../v1.js" */
 /** @import {Column} from "../parts/basics.js" */
@@ -78,6 +78,10 @@ export const controlPlane = () =>
           facts([
             ["Id", h("code", null, status.cluster_id)],
             ["Revision", number(status.revision)],
+            [
+              "History",
+              status.history_since && `Back to ${moment(status.history_since)} (${age(status.history_since)}), revision ${number(status.history_revision)}`,
+            ],
             ["Term", number(status.term)],
             ["Feature level", String(status.rules)],
             ["Add a node", command("muster control add HOST --systemd")],

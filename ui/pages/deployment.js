@@ -7,10 +7,12 @@ import { action, card, cells, diff, empty, facts, HEALTH, head, icon, legend, ma
 import { sections } from "../parts/events.js";
 import { LastLines } from "../parts/last-lines.js";
 import { listView, loadList, loadRow, openCluster } from "../parts/list.js";
+import { authorLink } from "../parts/names.js";
 import { hasFailed, resultsView, targetParts, targetsText, targetsView } from "../parts/targets.js";
 import { UsageHistory } from "../parts/usage/history.js";
-import { author, clock, count, duration, number, sum } from "../text.js";
+import { author, clock, count, defused, duration, number, sourceOf, sum } from "../text.js";
 import { more, pause, retry, rollBack } from "./deployment-actions.js";
+import { managedNotice } from "./git/managed.js";
 import { CELLS_MAX, sharedLabels } from "./overview.js";
 
 /** @import * as v1 from "../v1.js" */
@@ -43,6 +45,7 @@ export function deployment(name) {
   const lastLines = new LastLines();
   const migrations = targetParts(resource(`deployments/${name}`));
   const usage = new UsageHistory(resource(`deployments/${name}`), "limit");
+  const managed = managedNotice();
   return definePage({
     crumbs: [["Deployments", "deployments"], [name]],
     async load() {
@@ -61,7 +64,7 @@ export function deployment(name) {
       if (runs) parts.log.show(null);
       lastLines.show(!tab && !runs && report.problems.some(isHalt) && { jobs: name, newest_spec: true });
       const content = tab ? parts.view(tab, part) : runs || [rollout(found, report, parts.log, lastLines, targets?.list), usage.view()];
-      return [header(found, report, row), tabs(TABS), content];
+      return [header(found, report, row), managed(found.meta), tabs(TABS), content];
     },
   });
 }
@@ -84,7 +87,7 @@ function header(found, report, row) {
     text: [
       h("a", { href: link(`catalog/${spec.package}@${spec.version}`) }, h("b", null, version)),
       spec.profile && `, profile ${spec.profile}`,
-      note && `, applied by ${author(note.by)} at ${clock(note.at)}`,
+      note && [", applied by ", authorLink(note.by), ` at ${clock(note.at)}`],
       " for ",
       targetsText(spec.targets),
     ],
@@ -273,9 +276,10 @@ const generation = ({ generation: own, package: version, note, result, changes }
         null,
         h("b", null, version.split("@")[1]),
         h("span", { class: result === "failed" ? "fail" : "dim" }, result),
-        note && h("time.end.note", null, `${author(note.by)}, ${clock(note.at)}`),
+        note && h("time.end.note", null, !sourceOf(note.by) && `${author(note.by)}, `, clock(note.at)),
       ),
-      note?.reason && h("p.note", null, `“${note.reason}”`),
+      note && sourceOf(note.by) && h("p.note", null, "Commit ", authorLink(note.by)),
+      note?.reason && h("p.note", null, `“${defused(note.reason)}”`),
       note?.ran_at
         ? h("p.note", null, `Ran on all clusters after ${duration(Date.parse(note.ran_at) - Date.parse(note.at))}`)
         : note?.failure && h("p.note.clamp", null, note.failure),

@@ -4,6 +4,7 @@ import { call } from "../api.js";
 import { app, definePage, link, narrow } from "../app.js";
 import { h } from "../dom.js";
 import { action, card, cells, empty, HEALTH, head, icon, legend, mark, meter } from "../parts/basics.js";
+import { causesView } from "../parts/causes.js";
 import { feed } from "../parts/events.js";
 import { chooser } from "../parts/fields.js";
 import { openCluster } from "../parts/list.js";
@@ -71,6 +72,7 @@ export const sharedLabels = (problem) => problem.shared.map(({ label }) => [h("c
 /** The label and address of the page that helps with a problem. @param {v1.Problem} problem @returns {[string, string]} */
 export function pageOf(problem) {
   const [kind, name] = problem.id.split("/");
+  if (kind === "sources") return ["Source", link(`gitsources/${name}`)];
   if (problem.deployment) return ["Rollout", link(`deployments/${problem.deployment}`)];
   if (kind === "hosts") return ["Hosts", link("hosts", { health: "lost,degraded" })];
   if (kind === "approval") return ["Hosts", link("hosts", { health: "idle" })];
@@ -97,6 +99,7 @@ function problemItem(problem) {
       h("a", { href }, h("b", null, problem.title)),
       h("p.clamp", null, problem.text),
       problem.shared.length > 0 && h("p", null, "All have ", sharedLabels(problem)),
+      causesView(problem),
     ),
     h("div.since", null, since ? [h("span.num", null, age(since)), h("p", null, h("time", null, `since ${clock(since).split(",")[0]}`))] : null),
     h("a.button.small", { href }, label),

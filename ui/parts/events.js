@@ -1,35 +1,18 @@
 // Events, and the sections that the pages of deployments, clusters and hosts share.
 
 import { call } from "../api.js";
-import { app, asked, here, link, resource } from "../app.js";
+import { app, asked, here, resource } from "../app.js";
 import { h } from "../dom.js";
-import { author, clock } from "../text.js";
+import { clock } from "../text.js";
 import { card, diff, empty } from "./basics.js";
 import { listView, loadList } from "./list.js";
 import { Log } from "./log.js";
+import { authorLink, resourceLink } from "./names.js";
 
 /** @import * as v1 from "../v1.js" */
 /** @import {RequestOf} from "../api.js" */
 /** @import {Child} from "../dom.js" */
 /** @import {List} from "./list.js" */
-
-/** @type {Record<string, (parts: string[]) => string>} The page of a resource, by its collection. */
-const PAGES = {
-  deployments: ([name]) => `deployments/${name}`,
-  clusters: ([name]) => `clusters/${name}`,
-  hosts: ([name]) => `hosts/${name}`,
-  jobs: (parts) => `jobs/${parts.join("/")}`,
-  tasks: ([name]) => `tasks/${name}`,
-  databases: ([name]) => `databases/${name}`,
-  packages: ([name, , version]) => `catalog/${name}@${version}`,
-  products: ([name]) => `releases/${name}`,
-  secrets: () => "secrets",
-  notifiers: () => "notifiers",
-  silences: () => "silences",
-  logsinks: () => "logsinks",
-  images: () => "registry",
-  registries: () => "registry",
-};
 
 /**
  * @param {v1.Event[]} events
@@ -38,20 +21,12 @@ const PAGES = {
 export function feed(events, isShort) {
   /** @param {v1.Event} event */
   const entry = (event) => {
-    const [, tenant, collection, ...parts] = event.resource.split("/");
-    const name = collection === "images" ? parts[0].slice(7, 19) : parts.join("/").replace("/versions/", "@") || tenant;
-    const kind = h("span.dim", null, `${(collection ?? "tenant").replace(/ies$/, "y").replace(/s$/, "")} `);
-    const by = /^(operator|person):/.test(event.caller) && h("span.dim", null, ` by ${author(event.caller)}`);
+    const by = /^(operator|person|source):/.test(event.caller) && h("span.dim", null, " by ", authorLink(event.caller));
     return h(
       "li",
       { key: `${event.revision} ${event.resource}` },
       h("time", null, isShort ? clock(event.time).slice(-5) : clock(event.time)),
-      h(
-        "div",
-        null,
-        h("p", { class: isShort && "cut" }, kind, h("a", { href: link(PAGES[collection]?.(parts) ?? "") }, h("b", null, name)), ` ${event.event}`, by),
-        !isShort && diff(event.changes, 6),
-      ),
+      h("div", null, h("p", { class: isShort && "cut" }, resourceLink(event.resource), ` ${event.event}`, by), !isShort && diff(event.changes, 6)),
     );
   };
   return h("ol.feed", { class: !isShort && "dated", "data-steady": true }, events.map(entry));

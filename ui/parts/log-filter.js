@@ -18,7 +18,7 @@ const utc = (ms) => new Date(Math.max(0, ms)).toISOString();
  * @param {string} name
  * @param {string} label
  */
-function timeField(name, label) {
+export function timeField(name, label) {
   /** @param {Event} event */
   const onchange = ({ target }) => {
     const ms = Date.parse(/** @type {HTMLInputElement} */ (target).value);

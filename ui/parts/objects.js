@@ -14,6 +14,7 @@ import { app, resource } from "../app.js";
 /**
  * @typedef {object} Objects The objects of each collection.
  * @property {ObjectWith<"database", "status">} databases
+ * @property {ObjectWith<"git_source">} gitsources
  * @property {ObjectWith<"log_sink">} logsinks
  * @property {ObjectWith<"notifier">} notifiers
  * @property {ObjectWith<"operation", "operation">} operations

@@ -4,7 +4,7 @@ import { ApiError, call, details, json, requestId } from "../api.js";
 import { app, closeDialog, obstacle, openDialog, toast } from "../app.js";
 import { h } from "../dom.js";
 import { finishDraft } from "../drafts.js";
-import { count, number, sentence } from "../text.js";
+import { count, number, sentence, some } from "../text.js";
 import { command, diff, mark, problem } from "./basics.js";
 import { field } from "./fields.js";
 
@@ -16,7 +16,15 @@ import { field } from "./fields.js";
 /** @typedef {MethodWith<{request: {validate_only: boolean}, response: Answer}>} PlannedMethod */
 /** @typedef {MethodWith<{request: {resource: string, validate_only: boolean}, response: Answer}>} ResourceMethod */
 /** @typedef {{method: PlannedMethod, request: RequestOf<PlannedMethod>}} Step */
-/** @typedef {{calls: Step[], command: string}} Change */
+/** @typedef {{calls: Step[], command: string, preview?: Preview}} Change */
+
+/**
+ * @typedef {object} Preview The plan of what the calls set off, if their own answers lack it.
+ * @property {Answer} [answer]
+ * @property {Child} view The parts that `answer` lacks.
+ * @property {unknown} stakes Those of them that the user consents to.
+ * @property {boolean} isGrave Whether the user has to type the name.
+ */
 
 /** Methods that reject a change if something that it depends on has changed since its plan. Pause, cancel and retry never do. */
 const GUARDED = /^(Apply\/|Deployments\/(Deploy|Scale|Rollback)$|Hosts\/(Cordon|DeclareLost|Distrust)$|Volumes\/Use$|Databases\/Drop$|\w+\/Delete$)/;
@@ -61,9 +69,23 @@ const subjectOf = ({ calls }) => JSON.stringify(calls, (key, value) => (key === 
 /**
  * The parts of a plan that the user consents to, as text.
  * @param {Answer[]} answers
+ * @param {Preview} [preview]
  */
-const stakesOf = (answers) =>
-  JSON.stringify(answers.map((answer) => [outcomesOf(answer).map((outcome) => outcome.changes), answer.forecast?.versions, answer.forecast?.losses]));
+const stakesOf = (answers, preview) =>
+  JSON.stringify([
+    answers.map((answer) => [outcomesOf(answer).map((outcome) => outcome.changes), answer.forecast?.versions, answer.forecast?.losses]),
+    preview?.stakes,
+  ]);
+
+/**
+ * Rejects a change whose preview is outdated. No revision guards a repository.
+ * @param {Preview} shown
+ * @param {Preview | undefined} present
+ */
+function checkPreview(shown, present) {
+  const [before, after] = [shown, present].map((own) => stakesOf(own?.answer ? [own.answer] : [], own));
+  if (before !== after) throw new ApiError({ code: "ABORTED", reason: "CONFLICT", message: "the plan is no longer the same" });
+}
 
 /** @param {v1.DataLoss} loss */
 function lossView({ fate, summary, effect, items, total }) {
@@ -138,12 +160,13 @@ export class Plan {
     try {
       change = await this.describe();
       for (const { method, request } of change?.calls ?? []) answers.push(await call(method, { ...request, validate_only: true }));
+      if (change?.preview?.answer) answers.push(change.preview.answer);
     } catch (thrown) {
       error = details(thrown);
     }
     if (round !== this.#round) return;
     [this.change, this.answers, this.error, this.#ids] = [change, change && !error ? answers : null, error, []];
-    if (change && !error) this.#compare({ subject: subjectOf(change), stakes: stakesOf(answers) });
+    if (change && !error) this.#compare({ subject: subjectOf(change), stakes: stakesOf(answers, change.preview) });
     app.draw();
   }
 
@@ -186,6 +209,7 @@ export class Plan {
     app.draw();
     let done = 0;
     try {
+      if (change.preview && !this.#ids.length) checkPreview(change.preview, (await this.describe())?.preview);
       for (const { method, request } of change.calls) {
         if (!this.#ids[done]) await checkImages({ method, request }, imagesOf(answers[done]));
         this.#ids[done] ??= requestId();
@@ -233,6 +257,7 @@ export class Plan {
     return [
       this.note && h("div.pad", { key: "note" }, h("p.alert", { role: "alert" }, mark("warn"), this.note)),
       this.error && h("div.pad", { key: "error" }, problem(this.error)),
+      this.answers && this.change?.preview?.view,
       this.total("clusters_total") > 0 &&
         h("dl.pad.figures", null, figure("starts", "jobs start"), figure("restarts", "restart"), figure("moves", "move"), figure("stops", "stop")),
       checks.length + this.#losses.length > 0 &&
@@ -253,8 +278,6 @@ export class Plan {
    * @returns {[string, string, string?][]}
    */
   #checks(answers) {
-    /** @type {(names: string[], total: number) => string} */
-    const some = (names, total) => names.slice(0, 5).join(", ") + (total > 5 ? ` and ${number(total - 5)} more` : "");
     const forecasts = answers.flatMap((answer) => answer.forecast ?? []);
     const clusters = forecasts.flatMap((forecast) => forecast.clusters);
     const troubles = forecasts.flatMap((forecast) => forecast.troubles);
@@ -292,7 +315,7 @@ export class Plan {
    * @param {{label: string, method: Method, name: string, destroys?: boolean}} button
    */
   footer({ label, method, name, destroys }) {
-    const isGrave = destroys || this.#losses.length > 0 || this.#isBlind;
+    const isGrave = destroys || this.change?.preview?.isGrave || this.#losses.length > 0 || this.#isBlind;
     const asks = this.answers && (isGrave || (this.total("stops") > 0 && this.total("production") > 0));
     const clusters = this.total("clusters_total");
     const disabled = !this.answers || this.isBusy || this.#isNew || Boolean(obstacle(method)) || Boolean(asks && this.confirmation.name !== name);
@@ -325,6 +348,7 @@ export class Plan {
  * @property {string} [name] The word that confirms it.
  * @property {() => boolean} [destroys] Whether data is lost.
  * @property {string} [text]
+ * @property {string} [done] The message afterwards, if the change only sets something off.
  * @property {() => Child} [fields]
  * @property {() => void} [applied] It is called even if the user has closed the dialog meanwhile.
  * @property {string | (() => string)} [next] The address to go to afterwards.
@@ -334,7 +358,7 @@ export class Plan {
  * Opens a dialog that shows the plan of a change, and applies it.
  * @param {Proposal} proposal
  */
-export function propose({ title, label, method, change, name = app.tenant, destroys, text, fields, applied, next }) {
+export function propose({ title, label, method, change, name = app.tenant, destroys, text, done, fields, applied, next }) {
   const plan = new Plan(change);
   /** @param {Event} event */
   const onsubmit = async (event) => {
@@ -343,7 +367,7 @@ export function propose({ title, label, method, change, name = app.tenant, destr
     if (!(await plan.apply())) return;
     if (dialog) finishDraft(dialog);
     applied?.();
-    toast(`${title}: done.`);
+    toast(done ?? `${title}: done.`);
     // The user may have left it meanwhile, and opened another one.
     if (app.dialog !== dialog) return;
     closeDialog();

@@ -1,7 +1,7 @@
 // Finds pages and resources by name.
 
 import { call, details } from "../api.js";
-import { app, closeDialog, link, openDialog } from "../app.js";
+import { app, caller, closeDialog, link, openDialog } from "../app.js";
 import { h } from "../dom.js";
 import { HEALTH, icon, mark } from "./basics.js";
 import { field } from "./fields.js";
@@ -9,7 +9,7 @@ import { field } from "./fields.js";
 /** @import * as v1 from "../v1.js" */
 
 /** Path, title, group, and icon. */
-export const MENU = [
+const MENU = [
   ["", "Overview", "Fleet", "overview"],
   ["clusters", "Clusters", "Fleet", "cluster"],
   ["hosts", "Hosts", "Fleet", "host"],
@@ -30,11 +30,16 @@ export const MENU = [
   ["silences", "Silences", "Monitoring", "silence"],
   ["notifiers", "Notifiers", "Monitoring", "send"],
   ["logsinks", "Log sinks", "Monitoring", "sink"],
+  ["gitsources", "Git sources", "Software", "git"],
   ["releases", "Releases", "Software", "release"],
   ["registry", "Registry", "Software", "registry"],
   ["access", "Access", "Administration", "access"],
+  ["audit", "Audit log", "Administration", "audit"],
   ["control-plane", "Control plane", "Administration", "control"],
 ];
+
+/** The entries for the person who is signed in. */
+export const menuEntries = () => MENU.filter(([path]) => path !== "audit" || caller().roles.includes("admin"));
 
 export function openSearch() {
   /** @type {{words: string, rows: (v1.FleetRow & {kind: string})[]}} */
@@ -60,7 +65,7 @@ export function openSearch() {
     event.preventDefault();
   };
   openDialog("Find", () => {
-    const pages = MENU.filter(([, title]) => title.toLowerCase().includes(own.words.trim().toLowerCase()));
+    const pages = menuEntries().filter(([, title]) => title.toLowerCase().includes(own.words.trim().toLowerCase()));
     return h(
       "div",
       { oninput, onkeydown },
