@@ -1,4 +1,4 @@
-"""A throwaway Gitea on loopback, as an identity provider."""
+"""A throwaway Gitea on loopback, as an identity provider or a Git server."""
 
 import base64
 import json
@@ -18,8 +18,11 @@ SETTINGS = """[server]
 HTTP_ADDR = 127.0.0.1
 HTTP_PORT = {port}
 ROOT_URL = http://localhost:{port}/
-DISABLE_SSH = true
 OFFLINE_MODE = true
+{ssh}
+[webhook]
+ALLOWED_HOST_LIST = loopback
+SKIP_TLS_VERIFY = true
 [database]
 DB_TYPE = sqlite3
 SQLITE_JOURNAL_MODE = MEMORY
@@ -30,6 +33,11 @@ ENABLED = false
 [log]
 LEVEL = Warn
 """
+SSH = """START_SSH_SERVER = true
+SSH_LISTEN_HOST = 127.0.0.1
+SSH_PORT = {port}
+BUILTIN_SSH_SERVER_USER = git
+SSH_SERVER_HOST_KEYS = {folder}/host-key"""
 
 
 def await_port(process, port):
@@ -42,8 +50,13 @@ def await_port(process, port):
         time.sleep(0.1)
 
 
+def new_ssh_key(path):
+    subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", "", "-f", path], check=True)
+
+
 class Gitea:
-    def __init__(self, process, port):
+    def __init__(self, process, port, folder):
+        self.folder = Path(folder)
         # Another site than the console's 127.0.0.1, so that the browser treats cookies as it does in production.
         self.process, self.issuer = process, f"http://localhost:{port}"
 
@@ -81,9 +94,12 @@ def sign_in_at_gitea(page, name):
 
 
 @contextmanager
-def gitea(port):
+def gitea(port, ssh_port=None):
     with tempfile.TemporaryDirectory() as folder:
-        Path(folder, "app.ini").write_text(SETTINGS.format(port=port))
+        ssh = SSH.format(port=ssh_port, folder=folder) if ssh_port else "DISABLE_SSH = true"
+        Path(folder, "app.ini").write_text(SETTINGS.format(port=port, ssh=ssh))
+        if ssh_port:
+            new_ssh_key(f"{folder}/host-key")
         # Gitea would generate a key of 4096 bits, which takes seconds.
         Path(folder, "data/jwt").mkdir(parents=True)
         subprocess.run(["openssl", "genpkey", "-quiet", "-algorithm", "RSA", "-out", f"{folder}/data/jwt/private.pem"], check=True)
@@ -100,7 +116,7 @@ def gitea(port):
         admin = ["--admin", "--username", "root1", "--password", PASSWORD, "--email", "root1@example.com", "--must-change-password=false"]
         subprocess.run([*command, "migrate"], check=True, **options)
         subprocess.run([*command, "admin", "user", "create", *admin], check=True, **options)
-        server = Gitea(subprocess.Popen([*command, "web"], **options), port)
+        server = Gitea(subprocess.Popen([*command, "web"], **options), port, folder)
         try:
             await_port(server.process, port)
             yield server

@@ -12,6 +12,7 @@ mod developer;
 mod docker;
 mod editor;
 mod forms;
+mod gitops;
 mod infrastructure;
 mod kubernetes;
 mod migrations;
