@@ -72,7 +72,7 @@ export const sharedLabels = (problem) => problem.shared.map(({ label }) => [h("c
 /** The label and address of the page that helps with a problem. @param {v1.Problem} problem @returns {[string, string]} */
 export function pageOf(problem) {
   const [kind, name] = problem.id.split("/");
-  if (kind === "sources") return ["Source", link(`gitsources/${name}`)];
+  if (kind === "gitsources") return ["Source", link(`gitsources/${name}`)];
   if (problem.deployment) return ["Rollout", link(`deployments/${problem.deployment}`)];
   if (kind === "hosts") return ["Hosts", link("hosts", { health: "lost,degraded" })];
   if (kind === "approval") return ["Hosts", link("hosts", { health: "idle" })];

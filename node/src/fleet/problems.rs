@@ -7,8 +7,8 @@ mod last_reports;
 mod log_sinks;
 mod notifiers;
 mod routes;
-mod sources;
 pub(super) mod scope;
+mod sources;
 mod work;
 
 pub(crate) use causes::{Case, CaseNames, Causes, HiddenCase, Place};

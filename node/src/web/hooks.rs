@@ -37,22 +37,34 @@ pub(super) async fn answer<L: Ledger>(
         Err(_) => return text(StatusCode::REQUEST_TIMEOUT, "the request is too slow\n"),
     };
     let is_valid = is_signed(&head.headers, key, signed);
-    match source.filter(|_| is_valid) {
-        Some((uid, _)) => {
-            follower.wake(uid);
-            text(StatusCode::ACCEPTED, "accepted\n")
-        }
-        None => text(
-            StatusCode::FORBIDDEN,
-            "no source accepts this call; check the address, and that the webhook's secret is the value token of the source's webhookSecret\n",
-        ),
+    if let Some((uid, _)) = source.filter(|_| is_valid) {
+        follower.wake(uid);
+        return text(StatusCode::ACCEPTED, "accepted\n");
     }
+    let resource = resource_of(context, head.uri.path()).unwrap_or_default();
+    crate::audit::refused(context, "gitsource.webhook", &resource, "SIGNATURE");
+    text(
+        StatusCode::FORBIDDEN,
+        "no source accepts this call; check the address, and that the webhook's secret is the value token of the source's webhookSecret\n",
+    )
+}
+
+/// The tenant and the source that a path names.
+fn names_in(path: &str) -> Option<(Name, Name)> {
+    let (tenant, name) = path.strip_prefix(PREFIX)?.trim_end_matches('/').split_once('/')?;
+    Some((Name::new(tenant).ok()?, Name::new(name).ok()?))
+}
+
+/// The resource name of a source that exists. Strangers must not choose the text of a record.
+fn resource_of<L: Ledger>(context: &NodeContext<L>, path: &str) -> Option<String> {
+    let (tenant, name) = names_in(path)?;
+    let exists = context.ledger.read(|state| state.git_source(&tenant, &name).is_some());
+    exists.then(|| format!("tenants/{tenant}/gitsources/{name}"))
 }
 
 /// The source of a path, with its token.
 fn source_of<L: Ledger>(context: &NodeContext<L>, path: &str) -> Option<(Uid, Secret<String>)> {
-    let (tenant, name) = path.strip_prefix(PREFIX)?.trim_end_matches('/').split_once('/')?;
-    let (tenant, name) = (Name::new(tenant).ok()?, Name::new(name).ok()?);
+    let (tenant, name) = names_in(path)?;
     let (uid, secret) = context.ledger.read(|state| {
         let (meta, source) = state.git_source(&tenant, &name)?;
         Some((meta.uid, source.webhook_secret.clone()?))
