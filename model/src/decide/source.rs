@@ -180,8 +180,12 @@ impl Decision<'_> {
             let row = self.state.row(&key.key(tenant));
             row.as_ref().and_then(meta_of).is_none_or(|meta| meta.deletion.is_some())
         };
+        // Two routes cannot have one path, so a route that gets another name cannot be kept.
+        let is_route = |key: &&ManagedKey| matches!(key, ManagedKey::Object(ObjectKind::Route, _));
+        let applies_route = changed.iter().any(|key| is_route(&key) && !is_deleted(&key));
         if approval.is_some_and(|approval| approval.keep)
-            && let Some(key) = changed.iter().find(is_deleted)
+            && let Some(key) =
+                changed.iter().find(|key| is_deleted(key) && !(applies_route && is_route(key)))
         {
             let message = format!("the approval keeps {key}");
             return Err(Code::NotApproved.reject(message).at("approval"));

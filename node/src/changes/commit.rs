@@ -220,8 +220,7 @@ impl<L: Ledger> ChangeApplier<L> {
     ) -> Result<v1::SourcePlan, Status> {
         let (selection, files) = self.select(work, folder, state.clone(), false).await?;
         let prepared = self.prepare(work, &selection, &files, Pass::Preview).await?;
-        let Trial { plan_id, needs_approval, verdict, mut response, .. } =
-            self.try_commit(work, &prepared).await?;
+        let trial = self.try_commit(work, &prepared).await?;
         let (own, chosen) = (work.clone(), selection.clone());
         let overwritten = move |changes: &Self| {
             let mut drift = drift_of(changes.schema()?, &state, &own.tenant, &own.source);
@@ -231,13 +230,14 @@ impl<L: Ledger> ChangeApplier<L> {
             Ok(drift)
         };
         let overwritten = self.compute(&work.call(()), overwritten).await?;
-        let missing = selection.missing.iter().map(|missing| work.resource(&missing.key));
-        let mut deleted: Vec<String> = missing.collect();
+        let mut deleted = Vec::new();
         let mut released: Vec<_> =
             selection.released.iter().map(|key| work.resource(key)).collect();
-        if work.options.keep {
-            released.append(&mut deleted);
+        for (at, missing) in selection.missing.iter().enumerate() {
+            let list = if trial.deletes(at) { &mut deleted } else { &mut released };
+            list.push(work.resource(&missing.key));
         }
+        let Trial { plan_id, needs_approval, verdict, mut response, .. } = trial;
         response.outcomes.retain(|outcome| outcome.changed && !deleted.contains(&outcome.resource));
         Ok(v1::SourcePlan {
             commit: work.info.id.clone(),

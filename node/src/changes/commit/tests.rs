@@ -258,6 +258,23 @@ async fn any_order_works_and_a_route_can_get_another_name() {
 }
 
 #[tokio::test]
+async fn approval_that_keeps_resources_lets_a_route_get_another_name() {
+    let fleet = Fleet::start().await;
+    let route = |own: &str| -> Files {
+        let route = format!("kind: Route, metadata: {{name: {own}}}, spec: {{deployment: shop}}");
+        vec![("route.yaml", yaml(&[&route]))]
+    };
+    fleet.expect("a", &[shop(1, "store"), route("old")].concat(), Applied).await;
+    fleet.expect("b", &route("new"), Waiting).await;
+    let plan = fleet.approve("b", &route("new"), true).await;
+    assert_eq!(plan.deleted, ["tenants/acme/routes/old"]);
+    fleet.expect("b", &route("new"), Applied).await;
+    let (state, acme) = (fleet.state(), name("acme"));
+    assert_eq!(state.routes(&acme).map(|(own, _)| own.as_str()).collect::<Vec<_>>(), ["new"]);
+    assert!(fleet.shop().is_some());
+}
+
+#[tokio::test]
 async fn outdated_fetches_missing_roles_and_other_sources_change_nothing() {
     let fleet = Fleet::start().await;
     let [slow, twice] =

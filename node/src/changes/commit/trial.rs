@@ -16,7 +16,9 @@ use api::{
 };
 use consensus::Ledger;
 use manifest::{Kind, deploy::compose::ANNOTATION};
-use model::{Command, Deployment, ManagedKey, Name, ObjectKind, Rejection, Revision, State};
+use model::{
+    Command, Deployment, ManagedKey, Name, ObjectKind, ObjectSpec, Rejection, Revision, State,
+};
 use std::sync::Arc;
 use tokio::time::Instant;
 use tonic::Status;
@@ -49,6 +51,15 @@ pub(super) struct Trial {
     pub(super) needs_approval: bool,
     /// The removals in words.
     pub(super) asked: Vec<String>,
+    /// The positions of the missing routes whose paths other routes take. They are deleted even with `keep`.
+    replaced: Vec<usize>,
+}
+
+impl Trial {
+    /// Whether it deletes the missing resource at this position.
+    pub(super) fn deletes(&self, position: usize) -> bool {
+        self.origins.iter().any(|step| matches!(step, Step::Delete(at) if *at == position))
+    }
 }
 
 /// The place of a kind in the batch. Policies and freezes come before the deployments that they are meant for.
@@ -69,13 +80,12 @@ fn rank(kind: Option<Kind>) -> u8 {
 }
 
 impl Prepared {
-    /// The steps in the order that most commits need.
-    fn steps(&self, deletes: bool) -> Vec<Step> {
-        let missing = if deletes { self.selection.missing.len() } else { 0 };
+    /// The steps in the order that most commits need. `deletes` has positions of missing resources.
+    fn steps(&self, deletes: &[usize]) -> Vec<Step> {
         let manifests = (0..self.manifests.entries.len()).map(Step::Manifest);
         let projects = (0..self.projects.len()).map(Step::Project);
         let mut all: Vec<_> =
-            manifests.chain(projects).chain((0..missing).map(Step::Delete)).collect();
+            manifests.chain(projects).chain(deletes.iter().copied().map(Step::Delete)).collect();
         all.sort_by_key(|step| match *step {
             Step::Manifest(at) => rank(self.manifests.entries[at].document.kind()),
             Step::Project(_) => rank(Some(Kind::Deployment)),
@@ -189,12 +199,13 @@ impl<L: Ledger> ChangeApplier<L> {
         let (own, prepared) = (work.clone(), prepared.clone());
         let make = move |changes: &Self| {
             let state = changes.context.ledger.read(State::clone);
-            let whole = changes.judged(state.clone(), &own, &prepared, true)?;
-            if !own.options.keep || prepared.selection.missing.is_empty() {
+            let all: Vec<usize> = (0..prepared.selection.missing.len()).collect();
+            let whole = changes.judged(state.clone(), &own, &prepared, &all)?;
+            if !own.options.keep || all.is_empty() {
                 return Ok(whole);
             }
-            let Trial { plan_id, needs_approval, asked, .. } = whole;
-            let kept = changes.judged(state, &own, &prepared, false)?;
+            let Trial { plan_id, needs_approval, asked, replaced, .. } = whole;
+            let kept = changes.judged(state, &own, &prepared, &replaced)?;
             Ok(Trial { plan_id, needs_approval, asked, ..kept })
         };
         self.compute(&work.call(()), make).await
@@ -205,7 +216,7 @@ impl<L: Ledger> ChangeApplier<L> {
         state: State,
         work: &Work,
         prepared: &Prepared,
-        deletes: bool,
+        deletes: &[usize],
     ) -> Result<Trial, Status> {
         let (tenant, last) = (&work.tenant, work.trial_step(&state, &prepared.selection));
         let (context, caller) = (self.context.clone(), work.call(()).caller);
@@ -227,7 +238,11 @@ impl<L: Ledger> ChangeApplier<L> {
         let verdict = judge.verdict(data).map_err(errors::of_commit)?;
         let is_guarded = commands.iter().any(|command| can_remove([&before, &after], command));
         let now = self.context.ledger.read(State::clone);
+        let is_taken = |at: &usize| {
+            is_replaced([&before, &after], tenant, &prepared.selection.missing[*at].key)
+        };
         Ok(Trial {
+            replaced: deletes.iter().copied().filter(is_taken).collect(),
             is_outdated: is_guarded && has_moved([&before, &now], tenant, &commands),
             since: is_guarded.then_some(outcome.revision),
             plan_id: verdict.plan_id(&work.info.id),
@@ -239,6 +254,13 @@ impl<L: Ledger> ChangeApplier<L> {
             response,
         })
     }
+}
+
+/// Whether a resource is a deleted route whose host and path another route has afterwards.
+fn is_replaced([before, after]: [&State; 2], tenant: &Name, key: &ManagedKey) -> bool {
+    let ManagedKey::Object(kind, name) = key else { return false };
+    let Some(ObjectSpec::Route(was)) = before.object(tenant, *kind, name) else { return false };
+    after.routes(tenant).any(|(_, is)| is.host == was.host && is.path == was.path)
 }
 
 /// Whether a command could remove something from some fleet. Other batches need no guard against changes of clusters,
