@@ -1,6 +1,7 @@
 //! Compares a resource that was changed by hand with the form in which its manifest left it.
 
 use crate::{
+    Present,
     diff::diff,
     history::{self, manifest_of},
     merge::{self, APPLIED},
@@ -15,6 +16,18 @@ const STOPS: [&str; 2] = ["/spec/stopped", "/spec/stoppedOn"];
 /// The fields that the last applied manifest of a resource named, as JSON pointers.
 pub fn named_fields(meta: &Meta) -> BTreeSet<String> {
     merge::read_fields(meta.annotations.get(APPLIED).map_or("", String::as_str))
+}
+
+impl Present {
+    /// Makes the next manifest remove the fields of the spec that the `applied` row lacks, unless it names them.
+    pub fn drop_fields_beyond(&mut self, schema: &Schema, key: &Key, applied: &Row) {
+        let Some(applied) = manifest_of(schema, key, applied) else { return };
+        let [had, has] = [&applied, &self.manifest].map(merge::fields);
+        let added = has.difference(&had).filter(|field| {
+            field.starts_with("/spec/") && !STOPS.iter().any(|stop| field.starts_with(*stop))
+        });
+        self.applied.extend(added.cloned());
+    }
 }
 
 /// The first `most` differences from the applied row to the present one, in the `named` fields. A field that is gone counts

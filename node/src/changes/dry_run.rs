@@ -110,7 +110,16 @@ impl<L: Ledger> DryRun<L> {
     /// The resource that a manifest changes: the real one, or that of an earlier manifest of the request.
     pub(super) fn present(&self, schema: &Schema, target: &Target) -> Option<Present> {
         let is_repeated = self.resources.contains(&target.resource);
-        Present::read(schema, if is_repeated { &self.after } else { &self.before }, target)
+        let state = if is_repeated { &self.after } else { &self.before };
+        let mut present = Present::read(schema, state, target)?;
+        // A rollback may have brought back fields that Git has dropped.
+        if matches!(self.caller, Caller::Source { .. })
+            && let Some((key, applied)) =
+                crate::git::drift::before_rollback(state, &target.resource)
+        {
+            present.drop_fields_beyond(schema, &key, &applied);
+        }
+        Some(present)
     }
 
     /// Adds a resource. A rejected one leaves the trial as it was.

@@ -2,7 +2,7 @@
 //! left out here.
 
 use api::{convert::time_to_proto, json::Schema, v1};
-use model::{Deployment, Managed, ManagedKey, Meta, Name, Row, State};
+use model::{Key, Managed, ManagedKey, Meta, Name, Row, State};
 
 /// Most fields that are listed for one resource.
 const CHANGES_MAX: usize = 20;
@@ -53,10 +53,7 @@ fn of_resource(
         return Some(drift);
     }
     let (applied, named) = (change.row_as_applied(present), manifest::drift::named_fields(meta));
-    let is_rolled_back = matches!(
-        (&applied, present),
-        (Row::Deployment(applied), Row::Deployment(present)) if has_returned(managed, applied, present)
-    );
+    let is_rolled_back = has_returned(managed, &applied, present);
     let is_replaced = is_rolled_back || named.is_empty() || meta.uid != managed.uid;
     let rows = [&applied, present];
     let changes =
@@ -65,9 +62,22 @@ fn of_resource(
 }
 
 /// Whether a deployment runs a spec from before the one in Git. That may bring back a field which Git has dropped.
-fn has_returned(managed: &Managed, applied: &Deployment, present: &Deployment) -> bool {
+fn has_returned(managed: &Managed, applied: &Row, present: &Row) -> bool {
+    let (Row::Deployment(applied), Row::Deployment(present)) = (applied, present) else {
+        return false;
+    };
     let mut earlier = present.revisions.iter().filter(|own| own.generation < managed.generation);
     !present.spec.runs_like(&applied.spec) && earlier.any(|own| own.spec.runs_like(&present.spec))
+}
+
+/// A deployment as its source applied it, if it was rolled back by hand since.
+pub(crate) fn before_rollback(state: &State, resource: &str) -> Option<(Key, Row)> {
+    let key = api::resource::parse("resource", resource).ok()?;
+    let (tenant, own) = (api::resource::tenant(resource)?, ManagedKey::of(&key)?);
+    let sync = state.source_sync(&tenant, state.managed_by(&tenant, &own)?)?;
+    let (managed, present) = (sync.inventory.get(&own)?, state.row(&key)?);
+    let applied = managed.drift.as_ref()?.row_as_applied(&present);
+    has_returned(managed, &applied, &present).then_some((key, applied))
 }
 
 /// The warning for a manual change of a resource, if a source manages it.

@@ -194,6 +194,25 @@ async fn rollback_outlasts_unrelated_commits_and_renamed_files_but_not_a_reset()
 }
 
 #[tokio::test]
+async fn reset_removes_a_dropped_field_that_a_rollback_has_brought_back() {
+    let fleet = Fleet::start().await;
+    let what = "package: shop, version: '1', overrides: {web: {env: {DEBUG: 'on'}}}";
+    let package = package("1", "container", &digest(1).to_string());
+    let first = vec![("shop.yaml", yaml(&[&deployment("shop", what, "store"), &package]))];
+    let has_variable =
+        || fleet.shop().unwrap().spec.overrides.values().any(|own| own.env.contains_key("DEBUG"));
+    fleet.expect("a", &first, Applied).await;
+    fleet.expect("b", &shop(1, "store"), Applied).await;
+    let resource = "tenants/acme/deployments/shop".to_owned();
+    let asked = v1::RollbackDeploymentRequest { resource, generation: 1, ..Default::default() };
+    fleet.node.decide(rollback::command(&fleet.state(), &asked).unwrap()).await;
+    assert!(has_variable());
+    fleet.ask(SourceStep::Request { reset: true }).await;
+    fleet.expect("b", &shop(1, "store"), Applied).await;
+    assert!(!has_variable());
+}
+
+#[tokio::test]
 async fn mistyped_selector_waits_for_an_approval_of_its_present_plan() {
     let fleet = Fleet::start().await;
     fleet.expect("a", &shop(1, "store"), Applied).await;
