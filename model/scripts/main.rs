@@ -142,7 +142,9 @@ impl goldenscript::Runner for ScriptRunner {
             "commit" => {
                 let commands = self.batch.take().ok_or("no batch")?;
                 let caller = words.caller(verbs::operator());
-                let command = match words.number("since")?.map(Revision) {
+                // With `slow`, since the last step of the source before `fetch`.
+                let fetched = words.flag("slow").then_some(self.fetched.sync);
+                let command = match words.number("since")?.map(Revision).or(fetched) {
                     Some(since) => Command::BatchSince { since, commands },
                     None => Command::Batch(commands),
                 };

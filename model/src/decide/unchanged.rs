@@ -4,7 +4,8 @@ mod data;
 
 use super::{Decision, check};
 use crate::{
-    Cluster, Command, Deployment, Meta, Name, Rejection, Revision, Targets, VolumeCommand,
+    Caller, Cluster, Command, Deployment, Meta, Name, ObjectKind, Rejection, Revision, Targets,
+    VolumeCommand,
 };
 
 impl Decision<'_> {
@@ -160,6 +161,20 @@ impl Decision<'_> {
                 });
                 named.try_for_each(|((_, name), row)| seen("cluster", name, Some(&row.meta)))
             }
+            // A source may remove a deployment only from the clusters of its plan.
+            Command::DeleteDeployment { tenant, deployment, .. }
+                if matches!(self.context.caller, Caller::Source { .. }) =>
+            {
+                state.deployment_clusters_of(tenant, deployment).try_for_each(|((.., name), _)| {
+                    seen("cluster", name, state.cluster(tenant, name).map(|row| &row.meta))
+                })
+            }
+            // Clusters inherit the labels of these. New ones do not count, so that a commit passes while sites are set up.
+            Command::Source(own) => [ObjectKind::Region, ObjectKind::Site]
+                .into_iter()
+                .flat_map(|kind| state.objects_of(&own.tenant, kind))
+                .filter(|row| row.meta.uid.revision <= since)
+                .try_for_each(|row| seen(row.spec.kind().word(), &row.meta.name, Some(&row.meta))),
             _ => Ok(()),
         }
     }

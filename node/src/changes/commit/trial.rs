@@ -297,8 +297,8 @@ fn has_same_reach(tenant: &Name, was: (&State, &Deployment), is: (&State, &Deplo
     was == is
 }
 
-/// Whether the fleet has changed in a way that `BatchSince` does not see: a cluster in use has other labels from its sites,
-/// or a deployment that is to be deleted has reached another cluster.
+/// Whether the fleet has changed in a way that `BatchSince` does not see, such as by a host that moves to another site: a
+/// cluster in use has other labels from its sites, or a deployment that is to be deleted has reached another cluster.
 fn has_moved([judged, now]: [&State; 2], tenant: &Name, commands: &[Command]) -> bool {
     let has_spread = |command: &Command| {
         let Command::DeleteDeployment { deployment, .. } = command else { return false };
