@@ -98,6 +98,25 @@ fn take(state: &mut State, applied: &mut Applied, stamp: Stamp, command: Command
     result.events.len()
 }
 
+#[test]
+fn tenant_at_its_limit_of_sources_can_only_change_them() {
+    let (mut state, _) = stage();
+    let mut apply = |command: Command| {
+        let stamp = system(state.globals.time.0, &command);
+        state.apply(&stamp, &command).outcome.result.map(drop).map_err(|rejection| rejection.code)
+    };
+    for number in 0..model::limits::SOURCES_MAX {
+        assert_eq!(apply(create(&name(&format!("s{number}")))), Ok(()));
+    }
+    let too_many = model::rejection::Code::TooMany.as_str();
+    assert_eq!(apply(create(&name("more"))), Err(too_many.to_owned()));
+    let mut labelled = create(&name("s0"));
+    if let Command::ApplyObject { draft: own, .. } = &mut labelled {
+        *own = draft(name("s0"), 1);
+    }
+    assert_eq!(apply(labelled), Ok(()));
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 32, failure_persistence: None, ..ProptestConfig::default() })]
 
