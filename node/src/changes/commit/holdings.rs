@@ -46,6 +46,8 @@ pub(super) enum Loss {
     Stopped,
     /// It is still wanted, but hosts that it needs do not fit any more.
     Displaced,
+    /// It comes back with an update, which may take days to get there, or fail.
+    Interrupted,
 }
 
 /// How a cluster has a thing.
@@ -84,6 +86,8 @@ pub(super) struct Fleet<'a> {
     tenant: &'a Name,
     /// By their deployments.
     routes: BTreeMap<&'a Name, Vec<&'a Route>>,
+    /// Whether updates count as having reached all clusters.
+    is_updated: bool,
 }
 
 impl<'a> Fleet<'a> {
@@ -92,7 +96,12 @@ impl<'a> Fleet<'a> {
         for (_, route) in state.routes(tenant) {
             routes.entry(&route.deployment).or_default().push(route);
         }
-        Self { state, before, tenant, routes }
+        Self { state, before, tenant, routes, is_updated: true }
+    }
+
+    /// The same tenant, but each cluster has the specs that it runs at this moment.
+    pub(super) fn without_updates(&self) -> Self {
+        Self { routes: self.routes.clone(), is_updated: false, ..*self }
     }
 
     /// The holdings of a cluster; with `only`, those of the deployments, tasks and databases with these names.
@@ -165,7 +174,8 @@ impl<'a> Fleet<'a> {
         let had = self.before.deployment(tenant, name).map(|was| was.workload_revision);
         let stays_halted = matches!(phase, Some(RolloutPhase::Held | RolloutPhase::Paused))
             && had == Some(row.workload_revision);
-        Some((row, if stays_halted { row.revision_on(part) } else { row.workload_revision }))
+        let is_reached = self.is_updated && !stays_halted;
+        Some((row, if is_reached { row.workload_revision } else { row.revision_on(part) }))
     }
 
     fn add_deployment(

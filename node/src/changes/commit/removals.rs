@@ -105,12 +105,24 @@ impl Judge<'_> {
         let Self { tenant, before, after, .. } = self;
         let (was, is) = (Fleet::new(before, before, tenant), Fleet::new(after, before, tenant));
         let (touched, mut losses) = (self.touched(), Losses::new());
+        let early = [was.without_updates(), is.without_updates()];
+        let is_route = |row: &RowChange| matches!(row.key, Key::Object(_, ObjectKind::Route, _));
+        let has_routes = self.rows.iter().any(is_route);
         for (cluster, has_changed) in &touched.clusters {
             let only = (!has_changed).then_some(&touched.names);
             let (had, has) = (was.holdings(cluster, only), is.holdings(cluster, only));
             let was_idle = had.keys().all(|thing| matches!(thing, Thing::Host(_)));
+            // Labels and routes change at once, also where the update that goes with them comes later.
+            let meanwhile = (*has_changed || has_routes)
+                .then(|| early.each_ref().map(|fleet| fleet.holdings(cluster, only)));
+            let interruption = |thing: &Thing| {
+                let [had, has] = meanwhile.as_ref()?;
+                let serves = matches!(thing, Thing::Application { .. } | Thing::Route { .. });
+                had.get(thing)?.loss(has.get(thing)).and(serves.then_some(Loss::Interrupted))
+            };
             for (thing, presence) in had.into_iter().filter(|_| !was_idle) {
-                if let Some(loss) = presence.loss(has.get(&thing)) {
+                if let Some(loss) = presence.loss(has.get(&thing)).or_else(|| interruption(&thing))
+                {
                     losses.entry((thing, loss)).or_default().insert(cluster.clone());
                 }
             }
@@ -224,6 +236,9 @@ impl Judge<'_> {
                 format!("is uninstalled from {count}; its volume claims stay")
             }
             (Loss::Removed, _) => format!("is removed from {count}"),
+            (Loss::Interrupted, _) => {
+                format!("is out of service on {count} until the update arrives")
+            }
             (Loss::Stopped, _) => format!("is stopped on {count}"),
             (Loss::Displaced, _) => format!("loses hosts that it needs on {count}"),
         };

@@ -167,6 +167,21 @@ fn updates_additions_and_labels_that_move_together_remove_nothing() {
 }
 
 #[test]
+fn labels_that_move_ahead_of_their_update_interrupt_the_later_waves() {
+    let picky = |tier: &str| {
+        let mut web = app("web");
+        web.process.host_selector.0 = labels(tier);
+        vec![web]
+    };
+    let state = fleet(picky("edge"), &[]);
+    let mut commands = vec![host(0, labels("till"), None), host(1, labels("till"), None)];
+    commands.push(host(2, labels("till"), Some("oslo")));
+    commands.extend(update("2", picky("till"), &[]));
+    let found = texts(&state, commands);
+    assert!(found.len() == 1 && found[0].ends_with("until the update arrives"), "{found:?}");
+}
+
+#[test]
 fn provider_is_lost_with_its_last_user_although_it_stays_for_a_while() {
     let mut state = fleet(vec![app("web")], &["db"]);
     let without = || update("2", vec![app("web")], &[]);
@@ -246,6 +261,11 @@ fn route_is_known_by_its_requests() {
         let text = "route cart for shop.example.com/cart is removed from 3 clusters";
         assert_eq!(texts(&state, commands), [text]);
     }
+    let mut renamed = app("web");
+    renamed.serving.ports.insert(name("public"), Some(8080));
+    let both = [update("2", vec![renamed], &[]), vec![route("cart", "/cart", "public")]].concat();
+    let found = texts(&state, both);
+    assert!(found.len() == 1 && found[0].ends_with("until the update arrives"), "{found:?}");
 }
 
 #[test]
