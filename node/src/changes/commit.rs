@@ -95,7 +95,11 @@ impl Work {
             return Err(rejected(unknown(&Key::Object(tenant, ObjectKind::GitSource, source))));
         };
         let sync = state.source_sync(&tenant, &source).filter(|_| !options.offline);
-        options.reset |= sync.is_some_and(|sync| sync.reset);
+        // A reset that waits with one commit must not undo a rollback with the next one.
+        options.reset |= sync.is_some_and(|sync| {
+            let is_newest = sync.commits.first().is_some_and(|seen| seen.info.id == info.id);
+            sync.reset && (is_newest || sync.synced < sync.requested)
+        });
         let approval = sync.and_then(|sync| sync.approval.clone());
         let approval = approval.filter(|approval| approval.commit == info.id);
         let removal_limit = spec.removal_limit;

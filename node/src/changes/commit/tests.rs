@@ -379,3 +379,22 @@ async fn compose_project_keeps_its_passwords_and_a_plan_confirms_no_guess() {
     assert!(fleet.shop().is_none());
     assert!(crate::changes::compose::has_passwords(&fleet.state(), &name("acme"), &name("shop")));
 }
+
+#[tokio::test]
+async fn reset_that_waits_ends_with_its_commit() {
+    let fleet = Fleet::start().await;
+    let other = deployment("other", "package: shop, version: '1'", "store");
+    let other: Files = vec![("other.yaml", yaml(&[&other]))];
+    fleet.expect("a", &[shop(1, "store"), other.clone()].concat(), Applied).await;
+    let both = [shop(2, "store"), other].concat();
+    fleet.expect("b", &both, Applied).await;
+    let resource = "tenants/acme/deployments/shop".to_owned();
+    let asked = v1::RollbackDeploymentRequest { resource, generation: 1, ..Default::default() };
+    fleet.node.decide(rollback::command(&fleet.state(), &asked).unwrap()).await;
+    fleet.ask(SourceStep::Request { reset: true }).await;
+    fleet.expect("c", &shop(2, "store"), Waiting).await;
+    let plan = fleet.plan("c", &shop(2, "store"), PlanOptions::default()).await;
+    assert_eq!(plan.overwritten.len(), 1);
+    fleet.expect("d", &both, Applied).await;
+    assert_eq!((&*fleet.shop().unwrap().spec.version, fleet.progress().reset), ("1", false));
+}
