@@ -269,6 +269,11 @@ async fn any_order_works_and_a_route_can_get_another_name() {
         ]);
         vec![("all.yaml", all)]
     };
+    let with_shop = [shop(1, "store"), files("old", ["", "h1"])].concat();
+    let plan = fleet.plan("a", &with_shop, PlanOptions::default()).await;
+    let outcomes = plan.changes.unwrap().outcomes;
+    let place = |end: &str| outcomes.iter().position(|own| own.resource.ends_with(end)).unwrap();
+    assert!(place("/clusters/b") < place("/deployments/shop"), "{outcomes:?}");
     fleet.expect("a", &files("old", ["", "h1"]), Applied).await;
     fleet.expect("b", &files("new", ["h1", ""]), Applied).await;
     let (state, acme) = (fleet.state(), name("acme"));

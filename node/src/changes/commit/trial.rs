@@ -87,6 +87,13 @@ impl Prepared {
         let mut all: Vec<_> =
             manifests.chain(projects).chain(deletes.iter().copied().map(Step::Delete)).collect();
         all.sort_by_key(|step| match *step {
+            manifests.chain(projects).chain((0..missing).map(Step::Delete)).collect();
+        all.sort_by_key(|step| self.rank_of(*step));
+        all
+    }
+
+    fn rank_of(&self, step: Step) -> u8 {
+        match step {
             Step::Manifest(at) => rank(self.manifests.entries[at].document.kind()),
             Step::Project(_) => rank(Some(Kind::Deployment)),
             // Its providers stay if a new deployment needs them.
@@ -97,37 +104,41 @@ impl Prepared {
             }
             // Another route may take its path.
             Step::Delete(_) => 0,
-        });
-        all
+        }
     }
 
     /// Adds all steps, and returns the step of each command. One that fails is tried again after the others, which may
-    /// create what it refers to, or free what it takes.
+    /// create what it refers to, or free what it takes. That comes before the next rank, so that no deployment overtakes
+    /// its clusters or their freeze.
     fn add_all<L: Ledger>(
         &self,
         (schema, tenant): (&Schema, &Name),
         trial: &mut DryRun<L>,
-        mut open: Vec<Step>,
+        steps: &[Step],
     ) -> Result<Vec<Step>, Status> {
-        let mut origins = Vec::new();
-        loop {
-            let mut failed = Vec::new();
-            for &step in &open {
-                if Instant::now() > trial.deadline {
-                    return Err(api::status::overloaded());
+        let (mut origins, mut failed) = (Vec::new(), Vec::<(Step, Failure)>::new());
+        for mut fresh in steps.chunk_by(|a, b| self.rank_of(*a) == self.rank_of(*b)) {
+            loop {
+                let mut open: Vec<Step> = failed.drain(..).map(|(step, _)| step).collect();
+                open.extend_from_slice(std::mem::take(&mut fresh));
+                for &step in &open {
+                    if Instant::now() > trial.deadline {
+                        return Err(api::status::overloaded());
+                    }
+                    match trial.attempt(|trial| self.add((schema, tenant), trial, step)) {
+                        Ok(()) => origins.resize(trial.count(), step),
+                        Err(failure) => failed.push((step, failure?)),
+                    }
                 }
-                match trial.attempt(|trial| self.add((schema, tenant), trial, step)) {
-                    Ok(()) => origins.resize(trial.count(), step),
-                    Err(failure) => failed.push((step, failure?)),
+                if failed.is_empty() || failed.len() == open.len() {
+                    break;
                 }
             }
-            if failed.is_empty() && self.errors.is_empty() {
-                return Ok(origins);
-            }
-            if failed.is_empty() || failed.len() == open.len() {
-                return Err(self.status_of(failed));
-            }
-            open = failed.into_iter().map(|(step, _)| step).collect();
+        }
+        if failed.is_empty() && self.errors.is_empty() {
+            Ok(origins)
+        } else {
+            Err(self.status_of(failed))
         }
     }
 
@@ -224,7 +235,7 @@ impl<L: Ledger> ChangeApplier<L> {
         let mut trial = DryRun::new(context, caller, state, registrations, work.deadline)
             .map_err(errors::of_whole)?;
         let origins =
-            prepared.add_all((self.schema()?, tenant), &mut trial, prepared.steps(deletes))?;
+            prepared.add_all((self.schema()?, tenant), &mut trial, &prepared.steps(deletes))?;
         trial.add_passwords().map_err(errors::of_whole)?;
         let Rehearsal { commands, outcome, details, before, after, rows } =
             trial.rehearse(&work.reason(), last);
