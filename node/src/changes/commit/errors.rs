@@ -4,13 +4,16 @@
 
 use super::{prepare::Prepared, select::Missing, trial::Step};
 use crate::{
-    changes::{manifests::rejection_of, split_position},
+    changes::{
+        manifests::{Failure, rejection_of},
+        split_position,
+    },
     git::folder::Item,
     service::rejected,
 };
 use api::{reason::IMAGE_FETCHING, status::manifest_errors, v1};
-use manifest::{Errors, import::compose::normalise};
-use model::Rejection;
+use manifest::{Document, Errors, Kind, import::compose::normalise};
+use model::{ObjectKind, Rejection, rejection::Code};
 use tonic::Status;
 
 fn in_file(file: &str, rejection: Rejection) -> v1::ManifestError {
@@ -28,6 +31,35 @@ pub(super) fn of_deletion(missing: &Missing, rejection: Rejection) -> v1::Manife
     let message =
         format!("{} is missing, and cannot be deleted: {}", missing.key, rejection.message);
     in_file(&missing.file, Rejection { message, ..rejection })
+}
+
+/// Gives another remedy to routes and clusters that each wait for a path or a host of another.
+pub(super) fn explain_swaps(failures: &mut [(&Document, Failure)]) {
+    let is_taken = |own: &Rejection| {
+        [Code::Exists, Code::HostTaken].iter().any(|code| own.code == code.as_str())
+    };
+    let blocked: Vec<&Document> = failures
+        .iter()
+        .filter(|(_, own)| matches!(own, Failure::Rejected(all) if all.iter().any(is_taken)))
+        .map(|(document, _)| *document)
+        .collect();
+    for (document, failure) in failures {
+        let Failure::Rejected(all) = failure else { continue };
+        let (kind, thing) = match document.kind() {
+            Some(Kind::Cluster) => ("cluster", "host"),
+            Some(Kind::Simple(ObjectKind::Route)) => ("route", "path"),
+            _ => continue,
+        };
+        for own in all.iter_mut().filter(|own| is_taken(own)) {
+            let others = blocked.iter().filter(|other| other.kind() == document.kind());
+            let mut names = others.filter_map(|other| other.name());
+            if names.any(|name| own.message.contains(&format!("{kind} {name} already"))) {
+                own.remedy = format!(
+                    "a swap needs two commits: free the {thing} in the first, and take it in the second"
+                );
+            }
+        }
+    }
 }
 
 /// The rejection in a status, unless another try may succeed.

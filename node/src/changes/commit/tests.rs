@@ -403,3 +403,25 @@ async fn reset_that_waits_ends_with_its_commit() {
     fleet.expect("d", &both, Applied).await;
     assert_eq!((&*fleet.shop().unwrap().spec.version, fleet.progress().reset), ("1", false));
 }
+
+#[tokio::test]
+async fn swap_of_paths_or_hosts_asks_for_two_commits() {
+    let fleet = Fleet::start().await;
+    let files = |numbers: [u8; 2]| -> Files {
+        let of = |(own, n): (&str, u8)| {
+            yaml(&[
+                &format!(
+                    "kind: Route, metadata: {{name: {own}}}, spec: {{deployment: shop, path: /p{n}}}"
+                ),
+                &format!("kind: Cluster, metadata: {{name: {own}}}, spec: {{members: [h{n}]}}"),
+                &format!("kind: Host, metadata: {{name: h{n}}}, spec: {{}}"),
+            ])
+        };
+        vec![("all.yaml", ["a", "b"].into_iter().zip(numbers).flat_map(of).collect())]
+    };
+    fleet.expect("a", &files([1, 2]), Applied).await;
+    fleet.expect("b", &files([2, 1]), Rejected).await;
+    let errors = fleet.errors();
+    let explained = errors.iter().filter(|error| error.remedy.contains("two commits"));
+    assert_eq!(explained.count(), 4, "{errors:?}");
+}

@@ -157,6 +157,7 @@ impl Prepared {
                 }
             }
         }
+        errors::explain_swaps(&mut failures);
         status_of(errors, failures)
     }
 
