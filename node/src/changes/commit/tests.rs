@@ -1,6 +1,6 @@
 //! Whole commits on a node: drift, order, approvals, guards, roles, files and Compose projects.
 
-use super::{FetchedCommit, PlanOptions, SyncResult};
+use super::{FetchedCommit, Pass, PlanOptions, SyncResult, Work};
 use crate::{
     Folders, NodeContext, SingleNodeGroup,
     access::AuthorizedCall,
@@ -424,4 +424,60 @@ async fn swap_of_paths_or_hosts_asks_for_two_commits() {
     let errors = fleet.errors();
     let explained = errors.iter().filter(|error| error.remedy.contains("two commits"));
     assert_eq!(explained.count(), 4, "{errors:?}");
+}
+
+#[tokio::test]
+async fn cluster_that_comes_after_the_trial_fails_the_batch() {
+    let fleet = Fleet::start().await;
+    fleet.expect("a", &shop(1, "store"), Applied).await;
+    let (changes, commit) = (&fleet.changes, fleet.fetch("stores", "b", &shop(1, "stroe")));
+    let deadline = Instant::now() + Duration::from_secs(20);
+    let (work, folder) =
+        Work::new(&fleet.state(), commit, PlanOptions::default(), deadline).unwrap();
+    let work = Arc::new(work);
+    let (selection, files) =
+        changes.select(&work, folder.unwrap(), fleet.state(), true).await.unwrap();
+    let prepared = Box::pin(changes.prepare(&work, &selection, &files, Pass::Real)).await.unwrap();
+    let mut trial = changes.try_commit(&work, &prepared).await.unwrap();
+    fleet.node.decide(store("east")).await;
+    let result = changes.propose_commit(&work, &selection, &mut trial).await.unwrap();
+    assert_eq!(result.unwrap_err().code, "CONFLICT");
+}
+
+#[tokio::test]
+async fn chart_of_a_repository_is_stored_and_its_release_is_data() {
+    let fleet = Fleet::start().await;
+    let deployment = deployment("shop", "package: shop, version: '1'", "store");
+    let files: Files = vec![
+        ("shop.yaml", yaml(&[&package("1", "helm", "./web"), &deployment])),
+        ("web/Chart.yaml", b"apiVersion: v2\nname: web\nversion: 1.0.0\n".to_vec()),
+        (
+            "web/templates/map.yaml",
+            b"apiVersion: v1\nkind: ConfigMap\nmetadata: {name: web}\n".to_vec(),
+        ),
+    ];
+    let images = fleet.state().images.len();
+    fleet.expect("a", &files, Applied).await;
+    assert_eq!(fleet.state().images.len(), images + 1);
+    let plan = fleet.plan("b", &region(), PlanOptions::default()).await;
+    assert!(plan.waits && plan.removals[0].text.contains("is uninstalled"), "{plan:?}");
+}
+
+#[tokio::test]
+async fn database_waits_before_it_goes_out_of_use_and_is_never_deleted() {
+    let fleet = Fleet::start().await;
+    let files = |server: &str, tier: &str| -> Files {
+        let database = format!(
+            "kind: Database, metadata: {{name: shop}}, spec: {{targets: {{selector: {{tier: {tier}}}}}, \
+             server: {{address: '{server}.example.com:5432'}}, admin: {{secret: db}}, \
+             database: shop, schema: sales, owner: shop_owner, user: shop_app}}"
+        );
+        vec![("db.yaml", yaml(&[&database]))]
+    };
+    fleet.expect("a", &files("db", "store"), Applied).await;
+    fleet.expect("b", &files("bd", "store"), Waiting).await;
+    fleet.expect("c", &files("db", "stroe"), Waiting).await;
+    fleet.expect("d", &region(), Applied).await;
+    let (state, kind) = (fleet.state(), model::ObjectKind::Database);
+    assert!(state.object(&name("acme"), kind, &name("shop")).is_some());
 }
