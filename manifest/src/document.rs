@@ -6,6 +6,7 @@ mod content;
 mod source;
 
 pub use content::{NamedPath, PathRole, fill_content_versions};
+pub use source::ComposeField;
 
 use crate::{
     Change, Kind, Present, Target,

@@ -43,7 +43,9 @@ pub mod yaml;
 
 pub use change::{Change, Present};
 pub use defaults::ImageDefaults;
-pub use document::{Document, Errors, NamedPath, PathRole, documents, fill_content_versions};
+pub use document::{
+    ComposeField, Document, Errors, NamedPath, PathRole, documents, fill_content_versions,
+};
 pub use export::export;
 pub use images::{ContentField, ImageField, content_fields, image_fields};
 pub use kind::{Kind, Target};

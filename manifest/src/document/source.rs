@@ -3,13 +3,50 @@
 use super::{Document, Errors};
 use crate::{
     Kind,
+    field::Object,
     path::locate,
     yaml::{Content, Node},
 };
 use api::{reason::INVALID_MANIFEST, v1};
+use std::collections::BTreeSet;
 
 /// Most Compose files of one deployment.
 const COMPOSE_FILES_MAX: usize = 16;
+/// The keys of `spec.compose` as an object. All but the first stand for options of `muster deploy`.
+const COMPOSE_KEYS: [&str; 8] = [
+    "path",
+    "envFiles",
+    "variables",
+    "profiles",
+    "ship",
+    "volume",
+    "secretVariables",
+    "plainVariables",
+];
+
+/// The field `spec.compose` of a deployment.
+#[derive(Debug)]
+pub struct ComposeField {
+    /// Its Compose files, or their folder, relative to the manifest.
+    pub paths: Vec<String>,
+    /// Whether they are written as a list.
+    pub is_list: bool,
+    /// Its options. The paths in `env_files` are relative to the manifest too.
+    pub options: v1::ComposeProject,
+}
+
+fn compose_options(object: &Object<'_>) -> v1::ComposeProject {
+    v1::ComposeProject {
+        env_files: object.get("envFiles").texts(),
+        variables: object.get("variables").map(|value| value.text()),
+        profiles: object.get("profiles").texts(),
+        ship: object.get("ship").texts(),
+        volume: object.get("volume").texts(),
+        secret_variables: object.get("secretVariables").texts(),
+        plain_variables: object.get("plainVariables").texts(),
+        ..Default::default()
+    }
+}
 
 impl Document {
     /// Removes `metadata.revision`. An export has it, and it would reject every later commit.
@@ -21,16 +58,24 @@ impl Document {
         self
     }
 
-    /// The paths in `spec.compose` of a deployment, and whether they are written as a list.
+    /// The paths and options in `spec.compose` of a deployment.
     ///
     /// # Errors
     /// If the field is invalid, or the deployment also names a package.
-    pub fn compose_paths(&self) -> Result<Option<(Vec<String>, bool)>, Errors> {
+    pub fn compose_paths(&self) -> Result<Option<ComposeField>, Errors> {
         if self.kind() != Some(Kind::Deployment) {
             return Ok(None);
         }
         self.read(&self.tree, |root| {
             let (spec, field) = (root.peek("spec"), root.peek("spec").peek("compose"));
+            let object = matches!(field.node()?.content, Content::Map(_))
+                .then(|| field.object(&COMPOSE_KEYS));
+            let options = object.as_ref().map(compose_options).unwrap_or_default();
+            let plain = BTreeSet::from_iter(&options.plain_variables);
+            if options.secret_variables.iter().any(|name| plain.contains(name)) {
+                field.must("names a variable as secret and as plain", "name it once");
+            }
+            let field = object.map_or(field, |object| object.require("path"));
             let is_list = matches!(field.node()?.content, Content::List(_));
             for (key, other) in spec.members() {
                 if matches!(key, "package" | "version") {
@@ -44,7 +89,7 @@ impl Document {
                 let rule = format!("must have 1 to {COMPOSE_FILES_MAX} paths");
                 field.must(&rule, "write a path such as ./compose.yaml");
             }
-            Some((paths, is_list))
+            Some(ComposeField { paths, is_list, options })
         })
     }
 

@@ -294,7 +294,8 @@ fn database_reference(message: &mut Message) -> Option<()> {
 /// is read.
 fn deployment(message: &mut Message) -> Option<()> {
     let description = "Only in a Git source, and in place of `package` and `version`: the path of a Compose file or of \
-        its folder, relative to the manifest. The files of a list are merged in order. See docs/compose.md#deploy-from-git.";
+        its folder, relative to the manifest. The files of a list are merged in order. An object has these in `path`, beside \
+        options such as `ship`, `volume` and `profiles`. See docs/compose.md#deploy-from-git.";
     message.properties.push(Property::new("compose", Type::Scalar(&PATHS), description));
     message.form.after_read = |spec, _, _| {
         let clusters = remove_map(spec, "stopped_on").into_iter();

@@ -52,8 +52,11 @@ pub(super) const NAME: Scalar = Scalar {
     ..STRING
 };
 
-pub(super) const PATHS: Scalar =
-    Scalar { name: "path or list of paths", types: &["string", "array"], ..STRING };
+pub(super) const PATHS: Scalar = Scalar {
+    name: "path, list of paths or object",
+    types: &["string", "array", "object"],
+    ..STRING
+};
 
 pub(super) const BOOLEAN: Scalar = Scalar {
     name: "boolean",

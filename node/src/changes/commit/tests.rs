@@ -480,4 +480,18 @@ async fn database_waits_before_it_goes_out_of_use_and_is_never_deleted() {
     fleet.expect("d", &region(), Applied).await;
     let (state, kind) = (fleet.state(), model::ObjectKind::Database);
     assert!(state.object(&name("acme"), kind, &name("shop")).is_some());
+async fn manifest_says_whether_a_path_that_looks_like_data_is_shipped() {
+    let fleet = Fleet::start().await;
+    let project = |compose: &str| -> Files {
+        let text =
+            format!("services:\n  db: {{image: '{}', volumes: ['./data:/data']}}\n", digest(1));
+        vec![
+            ("shop.yaml", yaml(&[&deployment("shop", compose, "store")])),
+            ("compose.yaml", text.into_bytes()),
+            ("data/PG_VERSION", b"17".to_vec()),
+        ]
+    };
+    fleet.expect("a", &project("compose: ."), Rejected).await;
+    assert!(fleet.errors()[0].remedy.contains("spec.compose"), "{:?}", fleet.errors());
+    fleet.expect("b", &project("compose: {path: ., volume: [./data]}"), Applied).await;
 }

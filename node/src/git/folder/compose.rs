@@ -12,7 +12,7 @@ use artifact::{
     tree::{Form, NamedFiles, Reader, TreeError, ancestors, file_name, join, parent},
 };
 use manifest::{
-    Document,
+    ComposeField, Document,
     deploy::compose::Choices,
     import::compose::{
         self, FILE_MAX_BYTES, FILE_NAMES, OVERRIDE_NAMES, Options, PathKind, ProjectFiles,
@@ -33,6 +33,8 @@ struct Recorder<'a, 'r> {
     reader: &'r Reader<'a>,
     /// The project's folder in the tree.
     folder: String,
+    /// The variables of the manifest.
+    variables: BTreeMap<String, String>,
     /// By their paths in the project.
     entries: RefCell<BTreeMap<String, ContentEntry>>,
     bytes: Cell<u64>,
@@ -57,18 +59,26 @@ fn in_tree(folder: &str, path: &str) -> String {
 pub(super) fn gather(
     reader: &Reader<'_>,
     document: &Document,
-    paths: &(Vec<String>, bool),
+    paths: &ComposeField,
     uses: &mut Uses,
 ) {
     let (folder, compose_files) = match locate(reader, document, paths) {
         Ok(found) => found,
         Err(error) => return uses.fail(document, FIELD, error),
     };
-    let mut project =
-        v1::ComposeProject { folder: format!("/{folder}"), compose_files, ..Default::default() };
+    let from_folder = |text: &String| relative(&folder, &in_tree("", &path_of(document, text)));
+    let env_files = paths.options.env_files.iter().map(from_folder).collect();
+    let mut project = v1::ComposeProject {
+        folder: format!("/{folder}"),
+        compose_files,
+        env_files,
+        ..paths.options.clone()
+    };
+    let variables = project.variables.clone();
     let options = Choices::default().options(document.name().unwrap_or("compose"), &project);
     let (entries, bytes, kinds, asked, sources, errors) = Default::default();
-    let recorder = Recorder { reader, folder, entries, bytes, kinds, asked, sources, errors };
+    let recorder =
+        Recorder { reader, folder, variables, entries, bytes, kinds, asked, sources, errors };
     let digest = recorder.record(&options);
     let packed = recorder.pack(&mut project);
     let errors = recorder.errors.take();
@@ -95,7 +105,7 @@ pub(super) fn gather(
 fn locate(
     reader: &Reader<'_>,
     document: &Document,
-    (written, is_list): &(Vec<String>, bool),
+    ComposeField { paths: written, is_list, .. }: &ComposeField,
 ) -> Result<(String, Vec<String>), TreeError> {
     let paths: Vec<String> =
         written.iter().map(|text| in_tree("", &path_of(document, text))).collect();
@@ -155,6 +165,13 @@ impl Recorder<'_, '_> {
         drop(compose::translate(&loaded, self, options));
         let (asked, mut hasher) = (self.asked.take(), Hasher::new());
         hasher.update(config.config().to_string().as_bytes());
+        // The other options have had their effect on that text.
+        let choices = [&options.ship, &options.volume, &options.secret, &options.plain];
+        for (list, names) in choices.into_iter().enumerate() {
+            for name in names {
+                hasher.update(format!("\0{list}\0{}\0{name}", name.len()).as_bytes());
+            }
+        }
         for (path, entry) in self.entries.borrow().iter() {
             let (mode, bytes) = match entry {
                 _ if parsed.contains(path) && !asked.contains(path) => continue,
@@ -251,8 +268,8 @@ impl ProjectFiles for Recorder<'_, '_> {
     }
 
     /// The environment of a control node stays hidden.
-    fn variable(&self, _name: &str) -> Option<String> {
-        None
+    fn variable(&self, name: &str) -> Option<String> {
+        self.variables.get(name).cloned()
     }
 
     fn inspect(&self, path: &str) -> PathKind {

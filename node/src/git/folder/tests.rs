@@ -177,3 +177,35 @@ fn a_compose_project_has_the_files_that_it_names() {
     let module = [&files(COMPOSE, "")[..], &[("site/till/data", "submodule")][..]].concat();
     assert!(errors(&module).iter().any(|error| error.field == "spec.compose"));
 }
+
+#[test]
+fn options_of_a_compose_project_reach_its_request_and_its_fingerprint() {
+    let files = |options: &str| {
+        let stack = STACK.replace("./till/compose.yaml", &format!("{{path: ./till, {options}}}"));
+        let stack: &str = stack.leak();
+        let compose = "services:\n  web: {image: 'web:${TAG:-1}', volumes: ['./data:/data']}\n  \
+            more: {image: 'web:1', profiles: [more]}\n";
+        [
+            ("site/stack.yaml", stack),
+            ("site/till/compose.yaml", compose),
+            ("north.env", "TAG=2\r\n"),
+        ]
+    };
+    let all = [
+        "ship: []",
+        "ship: [./data]",
+        "volume: [./data]",
+        "profiles: [more]",
+        "envFiles: [../north.env]",
+        "variables: {TAG: 3}",
+        "secretVariables: [A]",
+        "plainVariables: [A]",
+    ];
+    let different = BTreeSet::from(all.map(|options| fingerprints(&files(options))));
+    assert_eq!(different.len(), all.len());
+    let found = folder(&files("envFiles: [../north.env]"));
+    let project = &found.items[0].compose.as_ref().unwrap().project;
+    assert_eq!(project.env_files, ["../../north.env"]);
+    assert!(project.binary_files.contains_key("../../north.env"));
+    assert_eq!(errors(&files("shipp: []"))[0].field, "spec.compose.shipp");
+}
