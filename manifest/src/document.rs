@@ -357,6 +357,10 @@ impl Document {
                 self.name().unwrap_or_default()
             );
         }
+        if rejection.code == "PACKAGE_IMMUTABLE" && self.origins.is_empty() {
+            remedy += ", or write `version: \"${content.version}\"` here and in its deployments; \
+                an unchanged chart folder needs that too, if it moves between `muster apply` and a Git source";
+        }
         self.error(found.position, found.path, &rejection.code, rejection.message.clone(), remedy)
     }
 

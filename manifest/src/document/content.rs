@@ -312,6 +312,13 @@ mod tests {
     }
 
     #[test]
+    fn the_remedy_for_a_changed_version_names_the_placeholder() {
+        let rejection = model::rejection::Code::PackageImmutable.reject("it is stored".to_owned());
+        let fixed = PACKAGE.replace(PLACEHOLDER, "'2'");
+        assert!(filled(&[&fixed])[0].locate(&rejection).remedy.contains(PLACEHOLDER));
+    }
+
+    #[test]
     fn compose_is_rejected_with_one_error_outside_a_source() {
         let text =
             DEPLOYMENT.replace("package: shop\n  version: ${content.version}", "compose: ./a");
