@@ -236,11 +236,13 @@ impl Scan {
         if !top.is_folder() {
             return Err(FolderError::NoFolder);
         }
+        // Manifests may lie beside the `Chart.yaml` of the folder itself, but its templates are not YAML.
+        let templates = reader.has(&top, "Chart.yaml").then(|| join(&top.path, "templates"));
         let mut scanner = Scanner {
             reader,
             top: top.path.clone(),
             recogniser: Recogniser::default(),
-            packages: BTreeSet::new(),
+            packages: templates.into_iter().collect(),
             candidates: Vec::new(),
             texts: BTreeMap::new(),
             bytes: 0,

@@ -209,3 +209,15 @@ fn options_of_a_compose_project_reach_its_request_and_its_fingerprint() {
     assert!(project.binary_files.contains_key("../../north.env"));
     assert_eq!(errors(&files("shipp: []"))[0].field, "spec.compose.shipp");
 }
+
+#[test]
+fn templates_of_a_chart_at_the_top_are_not_read_as_manifests() {
+    let shop = SHOP.replace("./web", ".");
+    let template = "apiVersion: {{ include \"api\" . }}\nkind: Deployment\nmetadata:\n  name: a\n";
+    let Folder { items, warnings } = folder(&[
+        ("site/Chart.yaml", "{apiVersion: v2, name: web, version: 1.0.0}"),
+        ("site/shop.yaml", &shop[..]),
+        ("site/templates/web.yaml", template),
+    ]);
+    assert_eq!((items.len(), warnings.len()), (2, 0));
+}
