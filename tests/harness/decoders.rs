@@ -62,6 +62,7 @@ pub const DECODERS: &[(&str, Decoder)] = &[
     ("dns", names::dns),
     ("last-seen", disks::last_seen),
     ("id-tokens", id_tokens::id_tokens),
+    ("trees", files::trees),
 ];
 
 /// Feeds the decoder of this name.

@@ -5,6 +5,7 @@ use artifact::{
     container::{ImageConfig, OciDocument},
     npm::{AuditKind, NpmAudit, NpmDocument, NpmStamp, Packument, Publication, has_shrinkwrap},
     tar_file,
+    tree::{Entry, NamedFiles, Reader, Tree},
 };
 use std::{io, sync::LazyLock};
 
@@ -60,6 +61,27 @@ pub(super) fn charts(bytes: &[u8]) -> bool {
     assert!(newest.is_none_or(|newest| versions.iter().any(|entry| entry.version == newest)));
     drop(manifest::chart::about(text));
     manifest::chart::values(text).is_ok() && !versions.is_empty()
+}
+
+/// Packages the chart `web` of a commit. Each file begins with a line `=PATH`, and a link is a line `=PATH->TARGET`.
+pub(super) fn trees(bytes: &[u8]) -> bool {
+    let (text, mut tree) = (String::from_utf8_lossy(bytes), Tree::new(1 << 20));
+    for file in text.split("\n=").skip(1) {
+        let (head, content) = file.split_once('\n').unwrap_or((file, ""));
+        let _ = manifest::Recogniser::default().has_manifest(content);
+        let (path, entry) = match head.split_once("->") {
+            Some((path, target)) => (path, Entry::Link(target.to_owned())),
+            None => (head, Entry::File { bytes: content.to_owned().into(), executable: false }),
+        };
+        drop(tree.insert(path, entry));
+    }
+    tree.mark_loaded("");
+    let reader = Reader::new(&tree);
+    drop(NamedFiles::content(&reader, "web").map(|files| files.pack_content()));
+    let values = |text: &str| manifest::chart::values(text).map_err(|error| error.to_string());
+    NamedFiles::image(&reader, "web")
+        .and_then(|files| artifact::chart::PackagedChart::of_folder(&files, &values))
+        .is_ok()
 }
 
 pub(super) fn oci(bytes: &[u8]) -> bool {
