@@ -15,6 +15,8 @@ const COMMIT_RETRY_MAX: Duration = Duration::from_secs(15 * 60);
 const PLAN_AGAIN: Duration = Duration::from_secs(5 * 60);
 /// Conflicts in a row after which the next attempt is still made at once.
 const CONFLICTS_MAX: u32 = 3;
+/// Most times that another node than the owner repeats a failed look: for about a quarter of an hour.
+const HOOK_RETRIES_MAX: u32 = 8;
 
 /// The state of a commit that the log has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,6 +85,8 @@ pub(super) struct Pace {
     last: Option<(Instant, Instant)>,
     /// The wishes at its begin.
     asked: Asked,
+    /// Whether this node has been the owner ever since its begin.
+    has_owned: bool,
     /// Looks in a row that found no commit.
     failures: u32,
     attempt: Option<Attempt>,
@@ -111,33 +115,47 @@ impl Pace {
     }
 
     /// The time of the next look. Other nodes than the owner look only after a webhook.
-    pub(super) fn due(&self, facts: &Facts, now: Instant) -> Option<Instant> {
+    pub(super) fn due(&mut self, facts: &Facts, now: Instant) -> Option<Instant> {
+        self.has_owned &= facts.is_owner;
+        // An approval that has ended may be given again.
+        self.asked.approval.take_if(|_| facts.asked.approval.is_none());
         let Some((began, ended)) = self.last else {
             return (facts.is_owner || facts.hook.is_some()).then_some(now);
         };
         let hooks = facts.hook.into_iter().flat_map(|hook| [hook, hook + SECOND_LOOK]);
-        let own = if self.has_new_wish(facts) {
-            ended
-        } else if self.failures > 0 {
-            ended + backoff(self.failures, facts.interval.min(LOOK_RETRY_MAX))
+        let retry = if self.failures > 0 {
+            let pause = backoff(self.failures, facts.interval.min(LOOK_RETRY_MAX));
+            Some((self.failures, ended + pause))
         } else {
-            let poll = ended + facts.interval;
-            self.attempt.as_ref().map_or(poll, |attempt| attempt.again_at.min(poll))
+            self.attempt.as_ref().map(|attempt| (attempt.failures, attempt.again_at))
         };
-        let all = hooks.filter(|hook| began <= *hook).chain(facts.is_owner.then_some(own));
+        let own = if !facts.is_owner {
+            // The owner has not heard of the webhook, and may poll only once a day.
+            retry.filter(|(failures, _)| (1..=HOOK_RETRIES_MAX).contains(failures)).map(|own| own.1)
+        } else if self.is_called(facts) {
+            Some(ended)
+        } else {
+            // Without an attempt of this node, another one has rejected the commit, or made it wait.
+            let is_open = facts.newest.as_ref().is_some_and(|newest| newest.1 != Verdict::Applied);
+            let again = retry.map(|own| own.1).or(is_open.then_some(ended + FIRST_RETRY));
+            again.into_iter().chain([ended + facts.interval]).min()
+        };
+        let all = hooks.filter(|hook| began <= *hook).chain(own);
         all.min().map(|due| due.max(ended + GAP))
+    }
+
+    /// Whether the owner has to look at once. The one before it may have died with a webhook or a request.
+    fn is_called(&self, facts: &Facts) -> bool {
+        facts.is_owner && (!self.has_owned || self.has_new_wish(facts))
     }
 
     /// Notes the begin of a look.
     pub(super) fn begin(&mut self, facts: &Facts, now: Instant) {
-        if self.has_new_wish(facts) {
+        if self.is_called(facts) {
             (self.failures, self.attempt) = (0, None);
         }
         self.last = Some((now, now));
-        // Another node ends no request, and may become the owner.
-        if facts.is_owner {
-            self.asked = facts.asked.clone();
-        }
+        (self.asked, self.has_owned) = (facts.asked.clone(), facts.is_owner);
     }
 
     /// Notes the end of a look.

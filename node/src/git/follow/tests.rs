@@ -121,6 +121,55 @@ fn other_node_looks_twice_after_a_webhook_and_never_else() {
     assert_eq!(story.wait(), 0);
 }
 
+#[test]
+fn node_that_is_the_owner_again_looks_at_once() {
+    let mut story = Story::new(Verdict::Applied);
+    assert_eq!(story.look("a"), (0, Step::Confirm));
+    story.facts.is_owner = false;
+    assert_eq!(story.pace.due(&story.facts, story.now), None);
+    story.facts.is_owner = true;
+    assert_eq!([story.look("a").0, story.look("a").0], [0, 60]);
+}
+
+#[test]
+fn other_node_repeats_a_failed_webhook_for_a_while() {
+    let mut story = Story::new(Verdict::Applied);
+    (story.facts.is_owner, story.facts.hook) = (false, Some(story.now));
+    // Only the owner serves a request, so it does not start the count again.
+    story.facts.asked.request = Some(Revision(7));
+    story.now += Duration::from_secs(11);
+    for pause in [0, 5, 10, 20, 40, 60, 60, 60, 60] {
+        assert_eq!(story.wait(), pause);
+        story.pace.look_failed(&story.facts);
+    }
+    assert_eq!(story.pace.due(&story.facts, story.now), None);
+    story.facts.hook = Some(story.now);
+    assert_eq!(story.look("b"), (0, Step::Read));
+    story.fail("b", Failure::Apply);
+    assert_eq!(story.look("b"), (5, Step::Read));
+}
+
+#[test]
+fn owner_tries_a_commit_again_that_another_node_has_rejected() {
+    let mut story = Story::new(Verdict::Applied);
+    assert_eq!(story.look("a"), (0, Step::Confirm));
+    story.facts.newest = Some(("b".to_owned(), Verdict::Rejected));
+    assert_eq!(story.look("b"), (5, Step::Read));
+}
+
+#[test]
+fn same_approval_is_served_at_once_a_second_time() {
+    let mut story = Story::new(Verdict::Waiting);
+    let (commit, plan_id, by) = ("a".to_owned(), "p".to_owned(), String::new());
+    let approval = Approval { commit, plan_id, keep: false, by };
+    for _ in 0..2 {
+        story.facts.asked.approval = Some(approval.clone());
+        assert_eq!(story.look("a"), (0, Step::Read));
+        story.judge("a", Verdict::Waiting);
+        assert_eq!(story.pace.due(&story.facts, story.now), Some(story.now + story.facts.interval));
+    }
+}
+
 async fn apply(node: &TestNode, own: &str, spec: ObjectSpec) {
     let (tenant, draft, spec) = (name("acme"), draft(own), Box::new(spec));
     node.decide_as(Caller::System, Command::ApplyObject { tenant, draft, spec }).await;
