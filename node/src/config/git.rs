@@ -13,11 +13,18 @@ pub struct GitConfig {
     pub fetch_ms: u64,
     /// Most bytes that a server may send for one commit.
     pub fetch_bytes_max: u64,
+    /// A fetch is stopped when less space is free on the disk, in bytes.
+    pub free_bytes_min: u64,
 }
 
 impl Default for GitConfig {
     fn default() -> Self {
-        Self { answer_ms: 20_000, fetch_ms: 120_000, fetch_bytes_max: 256 << 20 }
+        Self {
+            answer_ms: 20_000,
+            fetch_ms: 120_000,
+            fetch_bytes_max: 256 << 20,
+            free_bytes_min: 512 << 20,
+        }
     }
 }
 

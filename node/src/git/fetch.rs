@@ -172,7 +172,7 @@ impl<'a, L: Ledger> Remote<'a, L> {
     ) -> Result<Bytes, FetchError> {
         let ended = tokio::select! {
             biased;
-            error = self.relay.serve(self.context.config.git.fetch_bytes_max) => return Err(error),
+            error = self.relay.serve(&self.context.config.git, &self.workspace.folder) => return Err(error),
             ended = self.workspace.run(arguments, &[], REFS_BYTES_MAX) => ended?,
             () = tokio::time::sleep(Duration::from_millis(limit_ms)) => {
                 let fault = format!("the server did not finish its answer within {limit_ms} ms");

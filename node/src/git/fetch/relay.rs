@@ -5,13 +5,18 @@
 //! pass through it unopened.
 
 use super::{FetchError, Reason};
-use crate::egress::{EgressFilter, LookupError};
+use crate::{
+    artifacts::aside,
+    config::GitConfig,
+    egress::{EgressFilter, LookupError},
+};
 use api::network::ProxiedTcp;
 use futures::{StreamExt, stream::FuturesUnordered};
 use model::GitServer;
 use std::{
     io,
     net::{IpAddr, Ipv4Addr, SocketAddr},
+    path::Path,
     sync::atomic::{AtomicU64, Ordering},
     time::Duration,
 };
@@ -26,6 +31,8 @@ const CONNECTIONS_MAX: usize = 4;
 const CONNECT: Duration = Duration::from_secs(4);
 const REQUEST_BYTES_MAX: usize = 4_096;
 const CHUNK_BYTES: usize = 64 << 10;
+/// Bytes between two checks of the disk. A smaller commit needs none, so a correction arrives on a nearly full disk too.
+const CHECK_EVERY: u64 = 1 << 20;
 
 enum Route {
     Direct(Vec<SocketAddr>),
@@ -38,6 +45,41 @@ pub(super) struct Relay {
     port: u16,
     route: Route,
     is_ssh: bool,
+}
+
+/// Counts the bytes of all connections of one `git`.
+struct Meter<'a> {
+    limits: &'a GitConfig,
+    /// The folder in which `git` stores them.
+    folder: &'a Path,
+    received: AtomicU64,
+}
+
+impl Meter<'_> {
+    /// Many fetches share the disk of the log, so the limit of each does not protect it.
+    async fn add(&self, size: u64) -> Result<(), FetchError> {
+        let (bytes_max, free_min) = (self.limits.fetch_bytes_max, self.limits.free_bytes_min);
+        let before = self.received.fetch_add(size, Ordering::Relaxed);
+        if before + size > bytes_max {
+            return Err(Reason::TooLarge.error(
+                format!("the server sends more than {bytes_max} bytes"),
+                "move large files to another repository, or raise git.fetch_bytes_max on the control nodes",
+            ));
+        }
+        if before / CHECK_EVERY == (before + size) / CHECK_EVERY {
+            return Ok(());
+        }
+        let folder = self.folder.to_owned();
+        match aside(move || rustix::fs::statvfs(folder.as_path())).await {
+            Ok(Ok(disk)) if disk.f_bavail.saturating_mul(disk.f_frsize) < free_min => {
+                Err(Reason::Failed.error(
+                    format!("the control node's disk has less than {free_min} bytes free"),
+                    "free some space, or lower git.free_bytes_min on the control nodes",
+                ))
+            }
+            _ => Ok(()),
+        }
+    }
 }
 
 fn no_port(error: io::Error) -> FetchError {
@@ -76,9 +118,9 @@ impl Relay {
         self.port
     }
 
-    /// Relays until the server cannot be reached, or has sent too much.
-    pub(super) async fn serve(&self, bytes_max: u64) -> FetchError {
-        let received = AtomicU64::new(0);
+    /// Relays until the server cannot be reached, or has sent too much for the limits or for the disk of `folder`.
+    pub(super) async fn serve(&self, limits: &GitConfig, folder: &Path) -> FetchError {
+        let meter = Meter { limits, folder, received: AtomicU64::new(0) };
         let mut open = FuturesUnordered::new();
         loop {
             tokio::select! {
@@ -89,7 +131,7 @@ impl Relay {
                     }
                 }
                 accepted = self.listener.accept(), if open.len() < CONNECTIONS_MAX => match accepted {
-                    Ok((git, _)) => open.push(self.carry(git, &received, bytes_max)),
+                    Ok((git, _)) => open.push(self.carry(git, &meter)),
                     Err(error) => return no_port(error),
                 },
             }
@@ -97,12 +139,7 @@ impl Relay {
     }
 
     /// A connection that breaks is not an error here: `git` notices that, and may open another.
-    async fn carry(
-        &self,
-        mut git: TcpStream,
-        received: &AtomicU64,
-        bytes_max: u64,
-    ) -> Result<(), FetchError> {
+    async fn carry(&self, mut git: TcpStream, meter: &Meter<'_>) -> Result<(), FetchError> {
         if !self.is_ssh && accept_tunnel(&mut git).await.is_err() {
             return Ok(());
         }
@@ -118,18 +155,13 @@ impl Relay {
         let down = async {
             let mut chunk = vec![0; CHUNK_BYTES];
             while let Ok(size @ 1..) = from_server.read(&mut chunk).await {
-                if received.fetch_add(size as u64, Ordering::Relaxed) + size as u64 > bytes_max {
-                    return Err(Reason::TooLarge.error(
-                        format!("the server sends more than {bytes_max} bytes"),
-                        "move large files to another repository, or raise git.fetch_bytes_max on the control nodes",
-                    ));
-                }
+                meter.add(size as u64).await?;
                 if to_git.write_all(&chunk[..size]).await.is_err() {
                     break;
                 }
             }
             let _closed = to_git.shutdown().await;
-            Ok(())
+            Ok::<(), FetchError>(())
         };
         tokio::try_join!(up, down).map(drop)
     }

@@ -3,10 +3,12 @@
 use super::{objects::*, refs::*, workspace::Access, *};
 use crate::{
     Config,
+    config::GitConfig,
     testing::{TestNode, name},
 };
 use artifact::tree::Entry;
 use model::Revision;
+use std::path::Path;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpListener,
@@ -196,8 +198,27 @@ async fn relay_counts_bytes_and_dials_only_its_own_address() {
         server.write_all(&[0; 101]).await.unwrap();
         (git, server)
     };
-    let (error, _open) = tokio::join!(relay.serve(100), exchange);
+    let limits = GitConfig { fetch_bytes_max: 100, ..GitConfig::default() };
+    let (error, _open) = tokio::join!(relay.serve(&limits, Path::new(".")), exchange);
     assert!(error.is(Reason::TooLarge), "{error}");
+}
+
+#[tokio::test]
+async fn relay_stops_before_the_disk_is_full() {
+    let (listener, source) = server().await;
+    let relay =
+        Relay::open(&EgressFilter::default(), &source.spec.server().unwrap()).await.unwrap();
+    let exchange = async {
+        let mut git = tokio::net::TcpStream::connect(("127.0.0.1", relay.port())).await.unwrap();
+        git.write_all(b"CONNECT git.invalid:443 HTTP/1.1\r\n\r\n").await.unwrap();
+        let (mut server, _) = listener.accept().await.unwrap();
+        let (pack, mut arrived) = (vec![0_u8; 2 << 20], Vec::new());
+        let _broken = tokio::join!(server.write_all(&pack), git.read_to_end(&mut arrived));
+    };
+    let limits = GitConfig { free_bytes_min: u64::MAX, ..GitConfig::default() };
+    let both = Box::pin(async { tokio::join!(relay.serve(&limits, Path::new(".")), exchange) });
+    let (error, ()) = timeout(Duration::from_secs(30), both).await.unwrap();
+    assert!(error.text.contains("git.free_bytes_min"), "{error}");
 }
 
 #[tokio::test]
