@@ -48,6 +48,8 @@ impl AppliedCommit<'_> {
         }
         let Some((key, text)) = open.first() else {
             let removal = self.open_deletion().or_else(|| self.open_removal());
+            let removal =
+                removal.or_else(|| self.open_task_deletion()).or_else(|| self.open_schedule());
             return removal.map_or((Running, String::new()), |text| (Updating, text));
         };
         let more = match open.len() - 1 {
@@ -171,6 +173,33 @@ impl AppliedCommit<'_> {
             let mut parts = self.state.deployment_clusters_of(self.tenant, name);
             let ((.., cluster), _) = parts.find(|(_, part)| !part.targeted)?;
             Some(format!("deployment {name} still has jobs on cluster {cluster}"))
+        })
+    }
+
+    /// A deleted task that a host still has. A site that is away keeps running its schedule.
+    fn open_task_deletion(&self) -> Option<String> {
+        let mut changed = self.sync.commits.iter().flat_map(|seen| match &seen.result {
+            CommitResult::Applied { changed, .. } => changed.as_slice(),
+            _ => &[],
+        });
+        changed.find_map(|key| {
+            let ManagedKey::Object(ObjectKind::Task, name) = key else { return None };
+            let owner = TaskOwner::Task(name.clone());
+            let (target, _) = self.state.targets_of(self.tenant, &owner, None).next()?;
+            let text = format!("the deleted task {name} is still on cluster {}", target.cluster);
+            self.state.task(self.tenant, name).is_none().then_some(text)
+        })
+    }
+
+    /// A host that has not given up a schedule that has left it.
+    fn open_schedule(&self) -> Option<String> {
+        self.sync.inventory.keys().filter(|_| self.has_removals).find_map(|key| {
+            let ManagedKey::Object(ObjectKind::Task, name) = key else { return None };
+            let owner = TaskOwner::Task(name.clone());
+            let mut targets = self.state.targets_of(self.tenant, &owner, None);
+            let (target, _) =
+                targets.find(|(_, row)| row.order.as_ref().is_some_and(|order| order.release))?;
+            Some(format!("task {name} is still scheduled on cluster {}", target.cluster))
         })
     }
 }

@@ -14,8 +14,9 @@ use api::{
     },
 };
 use model::{
-    Caller, Command, CommitInfo, DeploymentSpec, GitSource, InventoryItem, ManagedKey, ObjectSpec,
-    SourceCommand, SourceGuard, SourceStep, Targets, Value,
+    Caller, Command, CommitInfo, CommitResult, DeploymentSpec, GitSource, InventoryItem,
+    ManagedKey, ObjectKind, ObjectSpec, SourceCommand, SourceGuard, SourceStep, Targets, TaskKey,
+    TaskOwner, TaskTarget, Value,
 };
 
 const SHOP: &str = "tenants/acme/deployments/shop";
@@ -179,6 +180,21 @@ fn removals_count_until_their_jobs_are_gone() {
     let delete = api::convert::command::delete(v1::Kind::Deployment, &request).unwrap();
     commit(&mut fleet, "c", Some(delete), &["web leaves 1 cluster"]);
     assert_newest(&fleet, Updating, "is being deleted");
+}
+
+#[test]
+fn deleted_task_counts_while_a_host_has_it() {
+    let mut fleet = following();
+    commit(&mut fleet, "b", None, &[]);
+    let (tenant, source) = (name("acme"), name("stores"));
+    let mut sync = fleet.state.source_sync(&tenant, &source).unwrap().clone();
+    let CommitResult::Applied { changed, .. } = &mut sync.commits[1].result else { unreachable!() };
+    changed.push(ManagedKey::Object(ObjectKind::Task, name("backup")));
+    fleet.state.syncs.put((tenant.clone(), source), sync);
+    assert_eq!(states(&fleet), [Running, Superseded]);
+    let target = TaskKey::first(&tenant, &TaskOwner::Task(name("backup")), Some(&name("c03")));
+    fleet.state.tasks.put(target, TaskTarget::default());
+    assert_newest(&fleet, Updating, "task backup is still on cluster c03");
 }
 
 #[test]
