@@ -153,6 +153,13 @@ fn assert_absent(answers: &[(String, String)], text: &str, in_base64: bool) {
     }
 }
 
+/// Fails unless the answer to a call with both parts has the text. Mere errors would pass every check for a leak.
+#[track_caller]
+fn assert_answered(answers: &[(String, String)], parts: [&str; 2], text: &str) {
+    let mut own = answers.iter().filter(|(call, _)| parts.iter().all(|part| call.contains(part)));
+    assert!(own.any(|(_, answer)| answer.contains(text)), "no call with {parts:?} shows {text}");
+}
+
 #[test]
 fn no_reader_gets_a_secret_or_the_callers_of_another_tenant() {
     let (mut steps, mut market) = (Steps::begin("readers"), Market::start());
@@ -169,6 +176,8 @@ fn no_reader_gets_a_secret_or_the_callers_of_another_tenant() {
     assert!(live(&market, "mxcaller").contains(&format!("old-{SECRET}-tail")));
     steps.done("a viewer gets the live output of a task masked, and the role exec its exact bytes");
 
+    let status = market.cluster.cli(&["control", "status", "-o", "json"]).json();
+    let past = status["revision"].to_string().replace('"', "");
     market.vendor(&format!("secret set api token=new-{SECRET}-tail key=new-{SECRET}-key"));
     market.cluster.kill_agent(0);
     market.cluster.start_agent(0);
@@ -180,8 +189,13 @@ fn no_reader_gets_a_secret_or_the_callers_of_another_tenant() {
     let missing: Vec<_> =
         ObjectKind::ALL.iter().filter(|kind| !kinds.contains(kind.plural())).collect();
     assert!(missing.is_empty(), "the tenants lack resources of the kinds {missing:?}");
-    let (answers, refused) = viewer.read_all(&resources);
+    let records = market.vendor("audit --since 1h -o json");
+    assert!(records.contains("secret.set"), "{records}");
+    assert_absent(&[("audit".to_owned(), records)], SECRET, true);
+    let (answers, refused) = viewer.read_all(&resources, &past);
     assert!(refused.is_empty(), "crawl.rs knows no valid request for {refused:#?}");
+    assert_answered(&answers, ["Objects/List", r#"("at", "#], "secrets/api");
+    assert_answered(&answers, ["History/ListChanges", "acme"], "values.token");
     assert_absent(&answers, SECRET, true);
     steps.done(&format!(
         "after a rotation and a restart, {} answers show a viewer no secret",
@@ -196,7 +210,8 @@ fn no_reader_gets_a_secret_or_the_callers_of_another_tenant() {
     let events = market.run("eve", "get events --since 1h").ok();
     assert!(events.lines().all(|line| !line.starts_with("two")), "{events}");
 
-    let (answers, _) = subscriber.read_all(&resources);
+    let (answers, _) = subscriber.read_all(&resources, &past);
+    assert_answered(&answers, ["Audit/List", "east"], "deployments/shop");
     for shown in ["operator:ed", "changed from shop@1.1 to shop@1.2", r#""by":"system""#] {
         assert!(answers.iter().any(|(_, answer)| answer.contains(shown)), "{shown}");
     }

@@ -14,6 +14,9 @@ use tokio::{runtime::Runtime, time::timeout};
 /// A stream that sends nothing for this long has sent what there is.
 const QUIET: Duration = Duration::from_millis(1_500);
 
+/// The answer to a valid `GitSources/GetPlan`, because no Git server runs here. `story::gitops` gets real plans.
+const NO_COMMIT: &str = "has not seen any commit";
+
 type Query = Vec<(String, String)>;
 
 pub(super) struct Reader {
@@ -59,11 +62,15 @@ fn values(field: &str, resources: &BTreeSet<String>) -> Vec<Query> {
 }
 
 /// The settings of a field that may make a request valid, or its answer larger. One of another type is just rejected.
-fn options(field: &str) -> Option<(String, String)> {
+fn options(field: &str, past: &str) -> Option<(String, String)> {
     let value = match field {
         "resource" | "tenant" | "stale" | "at_least" | "page_size" | "page_token" | "selector" => {
             return None;
         }
+        "at" => past,
+        // The denied calls of this crawl would fill a page of the audit log.
+        "outcome" => "done",
+        "after" => "start",
         "from_revision" => "0",
         "cluster" => "edge",
         "deployment" => "shop",
@@ -98,17 +105,18 @@ impl Reader {
 
     /// The names of all resources of all tenants that ever existed.
     pub(super) fn resources(&self) -> BTreeSet<String> {
-        let query = Query::from_iter(options("from_revision"));
+        let query = Query::from_iter(options("from_revision", ""));
         let (_, events) = self.runtime.block_on(self.get("/v1/Watch/Watch", &query));
         let events = events.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
         let names = events.filter_map(|event| Some(event["name"].as_str()?.to_owned()));
         names.filter(|name| name.starts_with("tenants/")).collect()
     }
 
-    /// Returns each request with its answer, and the calls of viewers that never succeeded.
+    /// Returns each request with its answer, and the calls of viewers that never succeeded. `past` is an earlier revision.
     pub(super) fn read_all(
         &self,
         resources: &BTreeSet<String>,
+        past: &str,
     ) -> (Vec<(String, String)>, Vec<String>) {
         let schema = Schema::load().unwrap();
         let index: Value = api::rest::index(&schema);
@@ -117,14 +125,18 @@ impl Reader {
                 .is_some()
         });
         let all = stream::iter(calls).map(|(path, fields)| async move {
-            let fields: Vec<_> =
+            let mut fields: Vec<_> =
                 fields.as_array().unwrap().iter().filter_map(Value::as_str).collect();
-            let answers = self.call(path, &fields, resources).await;
+            // There it is a filter, and would hide the records without a resource.
+            fields.retain(|field| (path.as_str(), *field) != ("/v1/Audit/List", "resource"));
+            let answers = self.call(path, &fields, resources, past).await;
             let needs = requirement(&path.replace("/v1/", "/muster.v1.")).unwrap();
             let is_for_viewers =
                 needs.role == Some(Role::Viewer) && needs.scope != RequiredScope::Cluster;
-            let is_refused =
-                is_for_viewers && answers.iter().all(|(_, (status, _))| *status != 200);
+            let is_refused = is_for_viewers
+                && answers
+                    .iter()
+                    .all(|(_, (status, text))| *status != 200 && !text.contains(NO_COMMIT));
             let refusal = is_refused.then(|| format!("{:?}", answers.first()));
             (answers.into_iter().map(|(call, (_, text))| (call, text)).collect::<Vec<_>>(), refusal)
         });
@@ -139,6 +151,7 @@ impl Reader {
         path: &str,
         fields: &[&str],
         resources: &BTreeSet<String>,
+        past: &str,
     ) -> Vec<(String, (u16, String))> {
         let mut queries = vec![Query::new()];
         for field in fields {
@@ -156,7 +169,7 @@ impl Reader {
             let is_worth_more = answers[0].1.0 == 200 || !fields.contains(&"resource");
             let options = fields
                 .iter()
-                .filter_map(|field| options(field))
+                .filter_map(|field| options(field, past))
                 .filter(|option| is_worth_more && is_free(option));
             let tried = options.map(|option| async {
                 let query = [query.clone(), vec![option]].concat();
@@ -165,8 +178,9 @@ impl Reader {
             answers.extend(futures::future::join_all(tried).await);
             let accepted = answers[1..].iter().filter(|(_, (status, _))| *status == 200);
             let accepted = accepted.filter_map(|(query, _)| query.last().cloned());
-            let flags = accepted
-                .filter(|(field, _)| !["host", "cluster", "deployment"].contains(&field.as_str()));
+            let flags = accepted.filter(|(field, _)| {
+                !["host", "cluster", "deployment", "at"].contains(&field.as_str())
+            });
             let together: Query = query.iter().cloned().chain(flags).collect();
             if together.len() > query.len() + 1 {
                 answers.push((together.clone(), self.get(path, &together).await));
