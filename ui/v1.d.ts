@@ -1405,6 +1405,8 @@ export type ListAuditResponse = {
   more: boolean;
   silent_nodes: number[];
   oldest?: string;
+  cut_by_size: boolean;
+  pruned: boolean;
 };
 
 export type ListCatalogRequest = {

@@ -13,7 +13,7 @@ import { count, defused, moment, number, pairs } from "../text.js";
 /** @import * as v1 from "../v1.js" */
 /** @import {Failure} from "../api.js" */
 
-/** @typedef {Pick<v1.ListAuditResponse, "records" | "next_page_token" | "silent_nodes" | "oldest"> & {error?: Failure}} Records */
+/** @typedef {Pick<v1.ListAuditResponse, "records" | "next_page_token" | "silent_nodes" | "oldest"> & {cut_by_size?: boolean, error?: Failure}} Records */
 
 const PAGE = 50;
 const CALLS_MAX = 5;
@@ -108,7 +108,7 @@ const filters = () =>
   );
 
 /** @param {Records} page */
-function recordsView({ records, next_page_token: older, oldest, error }) {
+function recordsView({ records, next_page_token: older, oldest, cut_by_size, error }) {
   const clear = FILTERS.some(asked) && h("a.button", { href: link("audit", { tenants: asked("tenants") }) }, "Show all");
   const none = older
     ? empty("Nothing matches in this part of the log.", "Older records may match.")
@@ -120,6 +120,7 @@ function recordsView({ records, next_page_token: older, oldest, error }) {
         "footer",
         null,
         oldest && h("span.note", null, `Changes are kept back to ${moment(oldest)}.`),
+        cut_by_size && h("span.note.warn", null, "Older ones were removed early, because the log has reached its size."),
         h(
           "span.row.end",
           null,
