@@ -1,6 +1,8 @@
 # .gitlab-ci.yml of the repository that the Git source `stores` follows. The runner has muster and curl, and the jobs need
 # only the role viewer. They log in with their ID token, through the provider gitlab of docs/sign-on.md. COMMENT_TOKEN
 # (masked) is a variable of the project: an access token with the role Reporter and the scope api.
+# A fork can edit this file, and a pipeline that a member starts for it in this project would get that token. So turn off
+# the project's setting ci_allow_fork_pipelines_to_run_in_parent_project.
 .muster:
   # A source applies only its newest commit, so the job for an older one has nothing to wait for.
   interruptible: true

@@ -1,6 +1,7 @@
 # .github/workflows/fleet.yml, or .gitea/workflows/fleet.yml, of the repository that the Git source `stores` follows. The
 # runner has muster, curl and jq, and the jobs need only the role viewer. On GitHub they log in with their ID token,
-# through the provider github of docs/sign-on.md. A runner without ID tokens uses the login of its own user.
+# through the provider github of docs/sign-on.md. On Gitea the runner needs a stored login with only that role.
+# A fork can edit this file, and then use the runner with its logins. So do not run the workflows of forks on this runner.
 name: fleet
 on:
   pull_request:
@@ -16,7 +17,7 @@ env:
   CONSOLE: ${{ vars.MUSTER_URL }} # https://muster.example.com
 jobs:
   fleet:
-    # A plan shows the fleet's settings, so pull requests from forks get none.
+    # A plan shows the fleet's settings, so pull requests from forks get none. See the note at the top.
     if: github.event_name == 'push' || github.event.pull_request.head.repo.full_name == github.repository
     runs-on: [self-hosted, linux]
     permissions:
@@ -25,9 +26,12 @@ jobs:
       pull-requests: write
     steps:
       - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
       - name: Log in for one hour
         run: |
-          [ -n "${ACTIONS_ID_TOKEN_REQUEST_URL:-}" ] || exit 0
+          # On GitHub a missing ID token is an error, and never leads to the runner's own login.
+          if [ -n "${GITEA_ACTIONS:-}" ]; then exit 0; fi
           export MUSTER_IDENTITY="$RUNNER_TEMP/muster"
           echo "MUSTER_IDENTITY=$MUSTER_IDENTITY" >>"$GITHUB_ENV"
           muster login "$CONSOLE" --provider github
