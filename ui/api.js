@@ -32,6 +32,8 @@
 const STORED = "muster-sign-in";
 const END_MARK = "Muster-End-Mark";
 const CALL_MS = 45_000;
+/** The plan of a commit includes its fetch, for which a control node has four minutes. */
+const COMMIT_PLAN_MS = 250_000;
 /** The largest body that nginx passes on by default. */
 const PROXY_BYTES = 1 << 20;
 const LARGER_BODIES = "raise the proxy's limit for uploads. In nginx, add the line client_max_body_size 0; beside proxy_pass";
@@ -171,7 +173,8 @@ export async function call(method, request) {
   let mayBeApplied = false;
   for (let attempt = 1; ; attempt++) {
     try {
-      return await (await send(path, isFile ? data : { ...fields, data })).json();
+      const signal = path.endsWith("/GitSources/GetPlan") ? AbortSignal.timeout(COMMIT_PLAN_MS) : undefined;
+      return await (await send(path, isFile ? data : { ...fields, data }, { signal })).json();
     } catch (error) {
       const { code, reason } = details(error);
       const mayPass = ["UNAVAILABLE", "DEADLINE_EXCEEDED", "UNREACHABLE"].includes(code) && reason !== "REGISTRY_FAILED";
