@@ -190,7 +190,7 @@ fn no_reader_gets_a_secret_or_the_callers_of_another_tenant() {
         ObjectKind::ALL.iter().filter(|kind| !kinds.contains(kind.plural())).collect();
     assert!(missing.is_empty(), "the tenants lack resources of the kinds {missing:?}");
     let records = market.vendor("audit --since 1h -o json");
-    assert!(records.contains("secret.set"), "{records}");
+    assert!(records.contains("secrets/api"), "{records}");
     assert_absent(&[("audit".to_owned(), records)], SECRET, true);
     let (answers, refused) = viewer.read_all(&resources, &past);
     assert!(refused.is_empty(), "crawl.rs knows no valid request for {refused:#?}");
