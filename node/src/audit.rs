@@ -56,6 +56,8 @@ struct Inner {
     shared: Mutex<Shared>,
     /// Begins the next round of the keeper at once.
     wake: Notify,
+    /// Tells the keeper of a record for which no call waits.
+    queued: Notify,
 }
 
 #[derive(Default)]

@@ -139,7 +139,7 @@ async fn run(
     if let Some(port) = web_port {
         end(port, limit, "web").await;
     }
-    end(audit, limit, "audit").await;
+    end(audit.stop(), limit, "audit").await;
     result_of(ended)
 }
 

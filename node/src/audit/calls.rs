@@ -4,6 +4,7 @@
 //! repetitions become one more record when the minute ends.
 
 use super::{
+    AuditLog,
     commands::describe,
     entry::{Entry, Verdict},
 };
@@ -100,6 +101,11 @@ fn is_alike(one: &Entry, other: &Entry) -> bool {
         == (&other.action, &other.resource, &other.tenant_uid, &other.reason, other.outcome)
 }
 
+fn deny(log: &AuditLog, entry: Entry) {
+    log.shared().pending.deny(entry);
+    log.0.queued.notify_one();
+}
+
 /// Adds the time, and shows the record to the admins of its tenant if `is_shown` says so.
 fn stamped<L: Ledger>(
     context: &NodeContext<L>,
@@ -127,6 +133,7 @@ pub(crate) fn note<L: Ledger>(context: &NodeContext<L>, caller: &Caller, entry: 
         tracing::warn!(%caller, %action, %resource, "the audit log has this call only in memory");
     }
     shared.pending.calls.push(entry);
+    context.audit.0.queued.notify_one();
 }
 
 /// [`note`], and waits for the disk. A disk that fails refuses no call: a backup or an export may be the way out.
@@ -166,7 +173,7 @@ pub(crate) fn denied<L: Ledger>(
         Some(caller) => !state.roles_of_caller(caller, Some(tenant)).is_empty(),
         None => false,
     });
-    context.audit.shared().pending.deny(entry);
+    deny(&context.audit, entry);
 }
 
 /// Records that an unknown caller has shown a wrong password, token or signature. It never waits, and its memory is
@@ -182,8 +189,7 @@ pub(crate) fn refused<L: Ledger>(
         reason: reason.to_owned(),
         ..Entry::new(action, resource).by(ANONYMOUS)
     };
-    let entry = stamped(context, entry, |_, _| true);
-    context.audit.shared().pending.deny(entry);
+    deny(&context.audit, stamped(context, entry, |_, _| true));
 }
 
 /// Records a command that the log has rejected. It gets no details, because a mistyped field may hold a secret. A
@@ -211,6 +217,5 @@ pub(crate) fn rejected<L: Ledger>(
         details: BTreeMap::new(),
         ..entry.by(caller)
     };
-    let entry = stamped(context, entry, |_, _| true);
-    context.audit.shared().pending.deny(entry);
+    deny(&context.audit, stamped(context, entry, |_, _| true));
 }

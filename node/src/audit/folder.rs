@@ -279,6 +279,10 @@ impl Folder {
         Ok(())
     }
 
+    pub(super) fn is_saved(&self) -> bool {
+        self.streams().values().all(|stream| stream.head == stream.saved)
+    }
+
     /// Writes the heads that have changed.
     pub(super) async fn save(&self) -> Result<(), Fault> {
         for name in self.heads().into_keys() {

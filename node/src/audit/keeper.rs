@@ -12,21 +12,25 @@ use super::{
 };
 use crate::NodeContext;
 use consensus::Ledger;
+use futures::future::join;
 use model::{Caller, NodeId, Revision};
 use std::{cmp::Reverse, mem::take, sync::Arc, time::Duration};
 use storage::{Disk, Fault};
 use tokio::{
     sync::oneshot,
     task::JoinHandle,
-    time::{Instant, sleep},
+    time::{Instant, sleep, sleep_until},
 };
+use tokio_util::sync::CancellationToken;
 
-/// Time between two rounds, so that many records share a sync.
+/// Least time between two rounds, so that many records share a sync.
 const ROUND_EVERY: Duration = Duration::from_millis(250);
 /// Time between two writes of the heads, and between two attempts after a fault.
 const SAVE_EVERY: Duration = Duration::from_secs(5);
 /// Time between two questions to the other nodes, unless one has news.
-const ASK_EVERY: Duration = Duration::from_secs(10);
+const ASK_EVERY: Duration = Duration::from_secs(60);
+/// The same while a node is silent or cannot write, or a copy has failed.
+const ASK_IN_TROUBLE: Duration = Duration::from_secs(10);
 /// The same while the journal lacks revisions.
 const ASK_WHILE_MISSING: Duration = Duration::from_secs(1);
 /// Longest wait for a node that may have missing revisions. Meanwhile this node's journal loses further ones.
@@ -38,10 +42,25 @@ const PARTS_MAX: usize = 8;
 /// A gap follows all records of its revision.
 const GAP_INDEX: u32 = 1_000_000_000;
 
-/// Starts the keeper. It ends after the node's stop, when it has written everything.
-pub(crate) fn start<L: Ledger, D: Disk>(context: &NodeContext<L>, disk: D) -> JoinHandle<()> {
+/// Starts the keeper. It sleeps while there is no new revision or record.
+pub(crate) fn start<L: Ledger, D: Disk>(context: &NodeContext<L>, disk: D) -> RunningKeeper {
     let keeper = Keeper::new(context.clone(), Arc::new(context.clone()), disk);
-    tokio::spawn(Box::pin(keeper.run()))
+    let stop = CancellationToken::new();
+    RunningKeeper { task: tokio::spawn(Box::pin(keeper.run(stop.clone()))), stop }
+}
+
+/// The task of the keeper. It outlives the ports, because their last calls have records too.
+pub(crate) struct RunningKeeper {
+    task: JoinHandle<()>,
+    stop: CancellationToken,
+}
+
+impl RunningKeeper {
+    /// Returns the task, which ends when it has written everything.
+    pub(crate) fn stop(self) -> JoinHandle<()> {
+        self.stop.cancel();
+        self.task
+    }
 }
 
 /// The result of copying a stream from another node.
@@ -89,10 +108,11 @@ impl<L: Ledger> Keeper<L> {
         }
     }
 
-    async fn run(mut self) {
-        let (stop, log) = (self.context.stop.clone(), self.context.audit.clone());
+    async fn run(mut self, stop: CancellationToken) {
+        let (log, mut applied) = (self.context.audit.clone(), self.context.ledger.applied());
         // A round is never cancelled, because the end of its file would be unknown.
         while !stop.is_cancelled() {
+            applied.mark_unchanged();
             let (pause, listens) = match self.round(false).await {
                 Ok(true) => {
                     tokio::task::yield_now().await;
@@ -101,11 +121,21 @@ impl<L: Ledger> Keeper<L> {
                 Ok(false) => (ROUND_EVERY, true),
                 Err(_) => (SAVE_EVERY, false),
             };
+            let save_at = if self.folder.is_saved() { self.ask_at } else { self.save_at };
+            let due_at = self.ask_at.min(save_at).min(self.count_until);
+            let work = async {
+                tokio::select! {
+                    biased;
+                    () = log.0.queued.notified() => {}
+                    Ok(()) = applied.changed() => {}
+                    () = sleep_until(due_at) => {}
+                }
+            };
             tokio::select! {
                 biased;
                 () = stop.cancelled() => {}
                 () = log.0.wake.notified(), if listens => {}
-                () = sleep(pause) => {}
+                _ = join(sleep(pause), work) => {}
             }
         }
         drop(self.round(true).await);
@@ -148,8 +178,9 @@ impl<L: Ledger> Keeper<L> {
         self.folder.load_if_stale().await?;
         // One wrong clock must not expire the log.
         self.folder.prune(clock.min(last).0).await?;
-        let tail = tail(&self.context.ledger, self.folder.head(CHANGES).through).await?;
+        // These come first, because the journal does not have them.
         self.write_own(now.0).await?;
+        let tail = tail(&self.context.ledger, self.folder.head(CHANGES).through).await?;
         self.folder.append(CHANGES, &tail.entries).await?;
         self.folder.edit_head(CHANGES, |head| head.through = head.through.max(tail.through));
         self.context.audit.shared().is_ready = tail.end != End::More;
@@ -198,6 +229,10 @@ impl<L: Ledger> Keeper<L> {
             self.folder.append(&name, &self.unwritten[index]).await?;
             self.unwritten[index].clear();
             self.has_news = true;
+            if is_retry {
+                // Further records may have arrived during the fault.
+                self.context.audit.0.queued.notify_one();
+            }
         }
         Ok(())
     }
@@ -219,6 +254,8 @@ impl<L: Ledger> Keeper<L> {
         all.answers.remove(&self.context.node_id);
         self.context.audit.shared().problems_of_others =
             all.answers.iter().map(|(id, survey)| (*id, survey.problem.clone())).collect();
+        let mut has_trouble =
+            !all.silent.is_empty() || all.answers.values().any(|survey| !survey.problem.is_empty());
         let mut has_more = false;
         if let Some(oldest) = missing {
             has_more = self.mend(&all, oldest).await?;
@@ -227,10 +264,13 @@ impl<L: Ledger> Keeper<L> {
             let end = self.folder.head(&name).end;
             let source = best(&all, &name, |head| name != CHANGES && head.end > end);
             if let Some(source) = source {
-                has_more |= matches!(self.copy(&name, source, None).await?, Copied::Partly);
+                let copied = self.copy(&name, source, None).await?;
+                has_more |= matches!(copied, Copied::Partly);
+                has_trouble |= matches!(copied, Copied::Failed);
             }
         }
-        let pause = if missing.is_some() { ASK_WHILE_MISSING } else { ASK_EVERY };
+        let pause = if has_trouble { ASK_IN_TROUBLE } else { ASK_EVERY };
+        let pause = if missing.is_some() { ASK_WHILE_MISSING } else { pause };
         self.ask_at = Instant::now() + if has_more { Duration::ZERO } else { pause };
         Ok(has_more)
     }

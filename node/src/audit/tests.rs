@@ -20,6 +20,7 @@ use model::{
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex},
+    time::Duration,
 };
 use storage::{
     Disk, Rng,
@@ -387,4 +388,29 @@ async fn admin_of_a_tenant_sees_only_its_own_records() {
     assert!(all.records.iter().any(|record| record.caller == "operator:eve"));
     assert!(actions(&all).contains(&"tenant.delete"));
     assert!(!format!("{all:?}").contains(&"0".repeat(64)), "the hash of a token");
+}
+
+#[tokio::test]
+async fn sleeping_keeper_wakes_for_each_kind_of_record_and_outlives_the_ports() {
+    let net = Net::new(1 << 30).await;
+    let keeper = super::start(&net.base, disk());
+    let folder = net.base.audit.folder().unwrap();
+    let backup = || super::note(&net.base, &ann(), Entry::new("control.backup", ""));
+    for step in 0..3 {
+        tokio::time::sleep(Duration::from_secs(13)).await;
+        let before = folder.bytes();
+        match step {
+            0 => net.add_hosts(0..1).await,
+            1 => backup(),
+            _ => super::refused(&net.base, "web.login", "", "TOKEN_INVALID"),
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        assert!(folder.bytes() > before, "step {step}");
+    }
+    net.base.stop.cancel();
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let before = folder.bytes();
+    backup();
+    keeper.stop().await.unwrap();
+    assert!(folder.bytes() > before && folder.is_saved());
 }
