@@ -107,7 +107,11 @@ fn may_have_records(event: &WatchEvent) -> bool {
 async fn read_row<L: Ledger>(ledger: &L, event: &WatchEvent) -> Result<Option<Vec<Entry>>, Fault> {
     let (ledger, revision) = (ledger.clone(), event.revision);
     let read = move || -> Result<Option<Vec<Entry>>, Fault> {
-        let row = ledger.journal_row(revision)?;
+        let row = match ledger.journal_row(revision) {
+            // Another attempt would fail too. Another node may have its records.
+            Err(fault) if fault.is_corrupt() => None,
+            row => row?,
+        };
         Ok(row.map(|row| ledger.read(|state| entries_of(&row, state))))
     };
     if event.changes.len() <= LARGE_CHANGES {

@@ -94,10 +94,13 @@ pub(super) async fn list_of<L: Ledger>(
     Ok(response)
 }
 
+/// The most complete of the copies that are up to date.
 fn best(all: &Surveys, name: &str, own: NodeId) -> Option<(NodeId, Head)> {
-    all.copies(name).into_iter().max_by_key(|(node, head)| {
-        (head.end, Reverse(head.lost), Reverse(head.kept_from), *node == own)
-    })
+    let copies = all.copies(name);
+    let end = copies.iter().map(|(_, head)| head.end).max()?;
+    // The last record may be a gap, which a copy that has read those revisions does not have.
+    let current = copies.into_iter().filter(|(_, head)| head.end == end || head.through >= end.0);
+    current.max_by_key(|(node, head)| (Reverse(head.lost), Reverse(head.kept_from), *node == own))
 }
 
 fn read_cursor(asked: &v1::ListAuditRequest, tag: &str) -> Result<Positions, Status> {

@@ -414,3 +414,20 @@ async fn sleeping_keeper_wakes_for_each_kind_of_record_and_outlives_the_ports() 
     keeper.stop().await.unwrap();
     assert!(folder.bytes() > before && folder.is_saved());
 }
+
+#[tokio::test]
+async fn gap_of_one_node_hides_no_records_of_another() {
+    let net = Net::new(1 << 30).await;
+    // A revision without a record.
+    net.run(tenant("acme")).await;
+    let mut whole = net.node(1, &disk());
+    whole.settle().await;
+    net.set_up(1, false);
+    let mut late = net.after_snapshot(|_| ()).node(2, &disk());
+    late.settle().await;
+    tokio::time::advance(PATIENCE).await;
+    late.settle().await;
+    assert_eq!(actions(&late.after("start").await), ["audit.gap"]);
+    net.set_up(1, true);
+    assert_eq!(actions(&late.after("start").await), ["tenant.apply"]);
+}
