@@ -317,6 +317,15 @@ impl<L: Ledger> NodeContext<L> {
     }
 }
 
+impl<T> super::AuthorizedCall<T> {
+    /// Records the error of an access check that the service has made itself, and returns it.
+    pub(crate) fn denied<L: Ledger>(&self, context: &NodeContext<L>, status: Status) -> Status {
+        let action = audit::call_action(&self.method);
+        audit::denied(context, self.auth.principal.as_ref(), (&action, self.tenant()), &status);
+        status
+    }
+}
+
 /// Whether the response is a success. An error response has its status in the headers.
 fn succeeds(response: &Response<Body>) -> bool {
     let status = response.headers().get("grpc-status");

@@ -431,3 +431,19 @@ async fn gap_of_one_node_hides_no_records_of_another() {
     net.set_up(1, true);
     assert_eq!(actions(&late.after("start").await), ["tenant.apply"]);
 }
+
+#[tokio::test]
+async fn renewals_of_certificates_are_recorded_with_their_outcome() {
+    let node = TestNode::start().await;
+    let ann = node.bundle(operator("ann"));
+    let request = identity::CertificateRequest::renewing(&ann).unwrap();
+    let asked = v1::RenewRequest { csr_pem: request.request_pem().to_owned() };
+    let mut client = v1::enrol_client::EnrolClient::new(node.client_with(&ann));
+    client.renew(asked.clone()).await.unwrap_err();
+    node.bind("ann", Scope::Cluster, Role::Viewer).await;
+    client.renew(asked).await.unwrap();
+    let pending = std::mem::take(&mut node.context.audit.shared().pending);
+    let records = [pending.denials, pending.calls].into_iter().flat_map(|mut queue| queue.take(0));
+    let seen: Vec<_> = records.map(|own| format!("{} {}", own.action, own.caller)).collect();
+    assert_eq!(seen, ["call.Enrol.Renew operator:ann", "operator.renew operator:ann"]);
+}

@@ -101,9 +101,10 @@ impl<L: Ledger> ChangeApplier<L> {
                 Ok(_) => self.require_applying(call, v1::Kind::Package, &tenant).await.err(),
                 Err(_) => None,
             };
-            let mut refusal = super::manifests::rejection_of(
-                status.unwrap_or_else(|| grpc_status::of_denied(denied)),
-            )?;
+            let mut refusal =
+                super::manifests::rejection_of(status.unwrap_or_else(|| {
+                    call.denied(&self.context, grpc_status::of_denied(denied))
+                }))?;
             if refusal.class == model::Class::PermissionDenied {
                 refusal.remedy +=
                     "; the role exec is enough for tasks, and release-manager for products";

@@ -102,9 +102,16 @@ impl<L: Ledger> Service for Enrol<L> {
             return Err(refused(bad_field("csr_pem", message, remedy)));
         }
         self.0.linearize(call.deadline).await?;
+        let denied = |status: Status| call.denied(&self.0, status);
         match &call.caller {
-            Caller::Agent { tenant, host } => self.check_machine(tenant, host, key)?,
-            Caller::Operator(operator) => self.check_role(operator)?,
+            Caller::Agent { tenant, host } => {
+                self.check_machine(tenant, host, key).map_err(denied)?
+            }
+            Caller::Operator(operator) => {
+                self.check_role(operator).map_err(denied)?;
+                let entry = crate::audit::Entry::new("operator.renew", "");
+                crate::audit::note(&self.0, &call.caller, entry);
+            }
             Caller::Node(_) | Caller::System | Caller::Person { .. } | Caller::Source { .. } => {}
         }
         tracing::info!(caller = ?call.caller, "renewed a certificate");

@@ -50,7 +50,7 @@ impl<L: Ledger> Service for History<L> {
         let (has_role, has_level) = facts();
         if !has_role {
             let denied = crate::AccessError::Role { needed: Role::Viewer };
-            return Err(crate::rpc::grpc_status::of_denied(denied));
+            return Err(call.denied(context, crate::rpc::grpc_status::of_denied(denied)));
         }
         // Clients rely on this: a node of an earlier release would answer their next read with the present.
         if !has_level {

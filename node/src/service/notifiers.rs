@@ -124,6 +124,8 @@ impl<L: Ledger> Service for Notifiers<L> {
                 remedy,
             )));
         }
+        let entry = crate::audit::Entry::new("notifier.test", &call.request.resource);
+        crate::audit::note(context, &call.caller, entry);
         let (sender, message) = (network_sender(context), self.message(tenant, name));
         let sent = timeout_at(call.deadline, sender.send(&notifier, &message)).await;
         let sent = sent.unwrap_or_else(|_| {

@@ -3,6 +3,7 @@
 use super::OwnerState;
 use crate::{
     access::{AuthorizedCall, Further},
+    audit,
     service::{exec::work_on, rejected},
     sessions::Sessions,
 };
@@ -55,6 +56,8 @@ pub(super) async fn send<L: Ledger>(
         });
     let place = (found.tenant.clone(), host);
     let output = work_on(sessions, (&place, node), first, Box::pin(parts)).await?;
+    let entry = audit::Entry::new("task.input", &call.request.resource).with("host", &place.1);
+    audit::note(sessions.context(), &call.caller, entry);
     let mut output = sessions.context().while_granted_to_end(call, output);
     while let Some(message) = output.try_next().await? {
         if message.exit_code == Some(0) {
