@@ -263,22 +263,32 @@ impl StateStore {
         if max == 0 {
             return Ok(rows);
         }
-        self.kv.visit(&journal_key(after.next()), &to, &mut |key, part| {
-            let (_, begins) = revision_of(key)?;
+        let mut reading = None;
+        let mut read = self.kv.visit(&journal_key(after.next()), &to, &mut |key, part| {
+            let (revision, begins) = revision_of(key)?;
             if begins && !row.is_empty() {
                 rows.push(decode(&std::mem::take(&mut row))?);
             }
             if rows.len() == max || (begins && !rows.is_empty() && bytes >= bytes_max) {
                 return Ok(ControlFlow::Break(()));
             }
+            if row.is_empty() {
+                reading = Some(journal_key(Revision(revision)));
+            }
             row.extend_from_slice(part);
             bytes += part.len();
             Ok(ControlFlow::Continue(()))
-        })?;
-        if !row.is_empty() {
-            rows.push(decode(&row)?);
+        });
+        if read.is_ok() && !row.is_empty() {
+            read = decode(&row).map(|last| rows.push(last));
         }
-        Ok(rows)
+        // Another thread can remove a row while its parts are read. That is not damage. The first part never goes last.
+        if let (Err(_), Some(first)) = (&read, reading)
+            && self.kv.get(&first)?.is_none()
+        {
+            return Ok(rows);
+        }
+        read.map(|()| rows)
     }
 }
 

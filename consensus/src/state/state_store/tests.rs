@@ -125,6 +125,26 @@ fn large_journal_row_is_stored_in_parts_and_removed_as_a_whole() {
 }
 
 #[test]
+fn journal_row_that_is_removed_during_a_read_is_not_damage() {
+    let without_part = |part: usize| {
+        let kv = SimulatedKvFactory::new(SimulatedKvConfig::default()).open().unwrap();
+        let store = StateStore::open(Arc::new(kv.clone()), JournalLimits::none()).unwrap();
+        let (mut large, name) = (step(1, 1), model::Name::new("t").unwrap());
+        let (labels, annotations) = Default::default();
+        let draft = model::Draft { name, labels, annotations, if_revision: None };
+        large.queued.command = Command::ApplyTenant { draft, display_name: "x".repeat(10_000) };
+        store.write(&position(), &[large, step(2, 1)]).unwrap();
+        let (from, to) = KeyPrefix::Journal.bounds();
+        let mut batch = Batch::new();
+        batch.remove(Kv::range(&kv, &from, &to, 3).unwrap().swap_remove(part).0);
+        Kv::apply(&kv, batch).unwrap();
+        store.journal(Revision(0), (100, usize::MAX))
+    };
+    assert!(without_part(0).unwrap().is_empty());
+    assert!(without_part(2).unwrap_err().is_corrupt());
+}
+
+#[test]
 fn journal_without_stored_size_is_counted_and_shrinks_step_by_step_to_a_lower_limit() {
     let kv = SimulatedKvFactory::new(SimulatedKvConfig::default()).open().unwrap();
     let kv: Arc<dyn AnyKv> = Arc::new(kv);
