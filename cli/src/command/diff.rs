@@ -11,13 +11,16 @@ use crate::{
 };
 use api::{rpc, v1};
 use serde_json::{Value, json};
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
+use tokio::time::{Instant, timeout_at};
 
 /// Number of fields of one change in a table that is not wide.
 const FIELDS_SHOWN: usize = 10;
 /// Number of problems whose changes `muster status` shows, and of the changes of each.
 const PROBLEMS_EXPLAINED: usize = 5;
 const CAUSES_SHOWN: i32 = 3;
+/// Longest wait for the changes of all these problems. The node keeps a late answer for the next run.
+const CAUSES_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Flags of `muster diff`.
 #[derive(Debug, clap::Args)]
@@ -159,7 +162,9 @@ fn author(caller: &str) -> String {
 /// Adds `changes` to the first problems of a summary. The problems matter more, so a failure only ends this.
 pub(super) async fn add_causes(session: &Session, tenant: &str, summary: &mut Value) {
     let problems = summary.get_mut("problems").and_then(Value::as_array_mut);
-    for problem in problems.into_iter().flatten().take(PROBLEMS_EXPLAINED) {
+    let first = problems.into_iter().flatten().take(PROBLEMS_EXPLAINED);
+    let deadline = Instant::now() + CAUSES_TIMEOUT;
+    for problem in first.filter(|problem| problem["since"].is_string()) {
         let request = v1::ListChangesRequest {
             tenant: tenant.to_owned(),
             problem: word(&problem["id"]),
@@ -167,7 +172,7 @@ pub(super) async fn add_causes(session: &Session, tenant: &str, summary: &mut Va
             ..Default::default()
         };
         let call = session.client.call(rpc::history::ListChanges, request);
-        let Ok(Ok(page)) = tokio::time::timeout(crate::client::TRY_TIMEOUT, call).await else {
+        let Ok(Ok(page)) = timeout_at(deadline, call).await else {
             return;
         };
         let Ok(mut page) = session.client.json(&page) else { return };
@@ -196,6 +201,7 @@ pub(super) fn cause_line(change: &Value) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::client::tests::{MakeStatus, session_with_rejecting_nodes};
 
     #[test]
     fn a_change_names_its_commit_its_fields_and_its_reason() {
@@ -224,6 +230,17 @@ mod tests {
             lines(&change),
             ["T|7|deployment/shop|ann|created", "||||reason: Update the shop"]
         );
+    }
+
+    #[tokio::test]
+    async fn node_without_history_leaves_the_problems_as_they_are() {
+        let old: MakeStatus = || tonic::Status::unimplemented("");
+        let session = session_with_rejecting_nodes([old]).await;
+        let problem = json!({ "id": "held/shop", "since": "2026-12-27T03:12:00Z" });
+        let before = json!({ "problems": [problem, problem] });
+        let mut summary = before.clone();
+        Box::pin(add_causes(&session, "acme", &mut summary)).await;
+        assert_eq!(summary, before);
     }
 
     #[test]
