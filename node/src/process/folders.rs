@@ -5,7 +5,7 @@ use storage::{Disk, Fault};
 
 /// Names allowed in a data folder without `node.json`: remains of an interrupted first start, files
 /// that an operator puts there before, and `lost+found`.
-const OWN: [&str; 13] = [
+const OWN: [&str; 14] = [
     "lock",
     "identity",
     "admin",

@@ -3,7 +3,8 @@
 //! The node checks the roles of a source as those of any caller. These rules hold whatever its roles are.
 
 use crate::{
-    COMPOSE_ANNOTATION, Caller, Command, GitSource, ManagedKey, Name, ObjectKind, Rejection, Role,
+    COMPOSE_ANNOTATION, Caller, Command, GitSource, HostAction, ManagedKey, Name, ObjectKind,
+    ObjectSpec, Rejection, Role,
     decide::{Decision, check::CheckResult},
     limits::SOURCES_MAX,
     rejection::Code,
@@ -80,6 +81,17 @@ impl Decision<'_> {
         if of != tenant {
             let message = format!("source {source} changes only the tenant {tenant}");
             return Err(Code::SourceForbidden.reject(message).at("metadata.tenant"));
+        }
+        if let Command::ApplyObject { spec, .. } = command
+            && let ObjectSpec::Operation(operation) = &**spec
+            && operation.action == HostAction::RemoveKubernetes
+        {
+            let message = "a source does not remove Kubernetes, because that deletes its volumes";
+            let remedy = "remove the manifest, and use `muster kubernetes remove`".to_owned();
+            return Err(Rejection {
+                remedy,
+                ..Code::SourceForbidden.reject(message).at("spec.action")
+            });
         }
         match effect {
             Effect::Records => Ok(()),

@@ -35,8 +35,6 @@ pub(super) enum Thing {
     },
     /// A member. It is lost only by a cluster that has applications.
     Host(Name),
-    /// The installations that an operation with this name removes.
-    Kubernetes(Name),
 }
 
 /// The way in which a thing is lost.

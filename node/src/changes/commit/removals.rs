@@ -7,8 +7,8 @@ use super::holdings::{Fleet, Loss, Thing};
 use crate::fleet::counted;
 use api::v1;
 use model::{
-    HostAction, Key, LEVEL_CHARTS, Name, ObjectKind, ObjectSpec, Rejection, RowChange, State,
-    TaskOwner, VolumeId, rejection::Code,
+    Key, LEVEL_CHARTS, Name, ObjectKind, ObjectSpec, Rejection, RowChange, State, TaskOwner,
+    VolumeId, rejection::Code,
 };
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
@@ -127,18 +127,6 @@ impl Judge<'_> {
                 }
             }
         }
-        for row in self.rows {
-            let Key::Object(_, kind, name) = &row.key else { continue };
-            let spec = after.object(tenant, *kind, name);
-            if let Some(ObjectSpec::Operation(operation)) = spec
-                && operation.action == HostAction::RemoveKubernetes
-                && before.object(tenant, *kind, name) != spec
-            {
-                let hosts = operation.hosts.iter().chain(operation.delete_data.keys());
-                let clusters = hosts.filter_map(|host| before.cluster_of(tenant, host)).cloned();
-                losses.insert((Thing::Kubernetes(name.clone()), Loss::Removed), clusters.collect());
-            }
-        }
         losses
     }
 
@@ -213,7 +201,7 @@ impl Judge<'_> {
     /// Whether a loss puts data out of use. Control does not know the volume claims of a chart, so each may have some.
     fn is_of_data(self, thing: &Thing, loss: Loss, clusters: &BTreeSet<Name>) -> bool {
         match thing {
-            Thing::Volume { .. } | Thing::Database { .. } | Thing::Kubernetes(_) => true,
+            Thing::Volume { .. } | Thing::Database { .. } => true,
             Thing::Route { .. } | Thing::Schedule(_) | Thing::Host(_) => false,
             Thing::Application { .. } if loss == Loss::Stopped => false,
             Thing::Application { deployment, name, is_chart } => {
@@ -274,10 +262,6 @@ impl Judge<'_> {
             Thing::Host(name) => {
                 (format!("hosts/{name}"), format!("host {name} leaves a cluster that is in use"))
             }
-            Thing::Kubernetes(name) => (
-                format!("operations/{name}"),
-                format!("operation {name} removes Kubernetes from its hosts, and deletes its data"),
-            ),
         };
         v1::Removal {
             resource: format!("tenants/{tenant}/{resource}"),

@@ -480,6 +480,9 @@ async fn database_waits_before_it_goes_out_of_use_and_is_never_deleted() {
     fleet.expect("d", &region(), Applied).await;
     let (state, kind) = (fleet.state(), model::ObjectKind::Database);
     assert!(state.object(&name("acme"), kind, &name("shop")).is_some());
+}
+
+#[tokio::test]
 async fn manifest_says_whether_a_path_that_looks_like_data_is_shipped() {
     let fleet = Fleet::start().await;
     let project = |compose: &str| -> Files {

@@ -86,8 +86,6 @@ impl Prepared {
         let projects = (0..self.projects.len()).map(Step::Project);
         let mut all: Vec<_> =
             manifests.chain(projects).chain(deletes.iter().copied().map(Step::Delete)).collect();
-        all.sort_by_key(|step| match *step {
-            manifests.chain(projects).chain((0..missing).map(Step::Delete)).collect();
         all.sort_by_key(|step| self.rank_of(*step));
         all
     }

@@ -56,7 +56,7 @@ pub(super) fn read_the_audit_log(cluster: &Cluster, commits: &Commits) {
     let by_hand = items(cluster, &["audit", "--by", "admin", "--resource", "deployment/shop"]);
     assert_eq!(by_hand.len(), 1, "{by_hand:?}");
     let text = Value::from(records).to_string();
-    for action in ["token.create", "secret.set", "gitsource.apply"] {
+    for action in ["token.create", "secret.apply", "gitsource.apply"] {
         assert!(text.contains(action), "{action}: {text}");
     }
     assert!(!text.contains(PASSWORD) && !text.contains(WEBHOOK_TOKEN), "{text}");
