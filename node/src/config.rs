@@ -374,6 +374,10 @@ impl Config {
         if self.server.token_ttl_ms > self.server.token_ttl_max_ms {
             return Err(refused("server.token_ttl_ms", "it must not exceed token_ttl_max_ms"));
         }
+        self.check_sections()
+    }
+
+    fn check_sections(&self) -> Result<(), ConfigError> {
         self.egress.check()?;
         self.git.check()?;
         self.mail.check()?;

@@ -66,7 +66,7 @@ impl TestNode {
     }
 
     pub(crate) async fn start_with(config: Config) -> Self {
-        Self::start_with_clock(config, Arc::new(SystemClock)).await
+        Box::pin(Self::start_with_clock(config, Arc::new(SystemClock))).await
     }
 
     /// Starts a node whose commands and certificates have the time of `clock`.

@@ -8,6 +8,18 @@ use crate::{
     VolumeCommand,
 };
 
+fn unchanged_since(
+    since: Revision,
+    what: &str,
+    name: &Name,
+    meta: Option<&Meta>,
+) -> Result<(), Rejection> {
+    match meta {
+        Some(meta) if meta.changed_by_user() > since => Err(check::conflict(what, name, meta)),
+        _ => Ok(()),
+    }
+}
+
 impl Decision<'_> {
     /// Rejects the commands if a user changed something after `since` that they depend on.
     pub(super) fn check_unchanged(
@@ -17,6 +29,7 @@ impl Decision<'_> {
     ) -> Result<(), Rejection> {
         for (position, command) in commands.iter().enumerate() {
             self.unchanged(since, command)
+                .and_then(|()| self.removals_unchanged(since, command))
                 .and_then(|()| self.jobs_unchanged(since, command))
                 .and_then(|()| data::check(&self.state, self.context, since, command))
                 .map_err(|rejection| rejection.within(&format!("documents[{position}]")))?;
@@ -101,10 +114,8 @@ impl Decision<'_> {
 
     fn unchanged(&self, since: Revision, command: &Command) -> Result<(), Rejection> {
         let state = &self.state;
-        let seen = |what: &str, name: &Name, meta: Option<&Meta>| match meta {
-            Some(meta) if meta.changed_by_user() > since => Err(check::conflict(what, name, meta)),
-            _ => Ok(()),
-        };
+        let seen =
+            |what: &str, name: &Name, meta: Option<&Meta>| unchanged_since(since, what, name, meta);
         match command {
             Command::ApplyTenant { draft, .. } => {
                 let row = state.tenants.get(&draft.name);
@@ -161,6 +172,16 @@ impl Decision<'_> {
                 });
                 named.try_for_each(|((_, name), row)| seen("cluster", name, Some(&row.meta)))
             }
+            _ => Ok(()),
+        }
+    }
+
+    /// The further resources that decide what the commit of a source removes.
+    fn removals_unchanged(&self, since: Revision, command: &Command) -> Result<(), Rejection> {
+        let state = &self.state;
+        let seen =
+            |what: &str, name: &Name, meta: Option<&Meta>| unchanged_since(since, what, name, meta);
+        match command {
             // A source may remove a deployment only from the clusters of its plan.
             Command::DeleteDeployment { tenant, deployment, .. }
                 if matches!(self.context.caller, Caller::Source { .. }) =>
