@@ -2,7 +2,7 @@
 
 mod access;
 
-use super::text::{age, bytes, count, number, pairs, time_left, word, words};
+use super::text::{age, bytes, count, is_past, number, pairs, time_left, word, words};
 use crate::resource_kind::ResourceKind;
 use api::job_reason::without_retry_note;
 use serde_json::Value;
@@ -37,6 +37,10 @@ pub(crate) fn columns(kind: ResourceKind, wide: bool) -> Vec<Column> {
     let mut all = narrow.to_vec();
     if wide {
         all.extend_from_slice(more);
+    }
+    // The first question about the past is which version ran.
+    if kind == ResourceKind::Job && (wide || is_past()) {
+        all.insert(if wide { all.len() } else { 2 }, column("VERSION", version));
     }
     all
 }
@@ -235,6 +239,18 @@ pub(crate) fn short_digest(digest: &Value) -> String {
 /// Returns the newest placement of a job.
 pub(crate) fn placement(job: &Value) -> &Value {
     job["placements"].as_array().and_then(|all| all.last()).unwrap_or(&Value::Null)
+}
+
+/// Returns the version of the application in a job; empty while its host still runs another image than that of its order.
+fn version(job: &Value) -> String {
+    let (ordered, runs) =
+        (&placement(job)["scheduled"]["workload"], &placement(job)["current"]["image"]);
+    let workload = if ordered.is_null() { &job["workload"] } else { ordered };
+    if runs.is_null() || *runs == workload["image"] {
+        word(&workload["version"])
+    } else {
+        String::new()
+    }
 }
 
 /// Returns the phase of a job.

@@ -12,6 +12,11 @@ pub(crate) fn count_ages_from(time: jiff::Timestamp) {
     SHOWN_MS.get_or_init(|| u64::try_from(time.as_millisecond()).unwrap_or_default());
 }
 
+/// Whether this command shows an earlier moment.
+pub(crate) fn is_past() -> bool {
+    SHOWN_MS.get().is_some()
+}
+
 /// The time from the moment that this command shows until now.
 pub(crate) fn shown_ago() -> Duration {
     Duration::from_millis(SHOWN_MS.get().map_or(0, |shown| now_ms().saturating_sub(*shown)))

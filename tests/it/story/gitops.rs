@@ -34,6 +34,8 @@ spec:
   version: "${content.version}"
   applications:
   - name: web
+    version: 1.0.0
+    driver: exec
     image: ./image
     numPartitions: 1
     onDisconnect: keep_running
@@ -136,6 +138,7 @@ fn follow_over_ssh(cluster: &Cluster, repository: &Repository) {
 /// Returns the broken commit.
 fn break_the_update(cluster: &Cluster, repository: &Repository) -> String {
     write_image(repository, "2.0.0", CRASHES);
+    repository.edit(SHOP_FILE, "1.0.0", "2.0.0");
     let broken = repository.push("Use the new database");
     assert_ne!(wait_for(cluster, &broken).code, 0);
     await_state(cluster, &broken, "held");
@@ -210,6 +213,7 @@ fn repair_while_the_leader_dies(cluster: &mut Cluster, repository: &Repository) 
     let leader = let_the_owner_lead(cluster);
     repository.edit(SHOP_FILE, "shpo", "shop");
     write_image(repository, "3.0.0", WORKS);
+    repository.edit(SHOP_FILE, "2.0.0", "3.0.0");
     fs::write(repository.files.join("hold"), "").unwrap();
     let repaired = repository.push("Repair the shop");
     until("the leader fetches", 30, || repository.files.join("held").exists());

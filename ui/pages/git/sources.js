@@ -236,7 +236,7 @@ function commitsView({ commits, applied }) {
         h(
           "p.note",
           null,
-          h("span", { class: tone }, capital(word)),
+          h("span", { class: tone !== "skip" && tone }, capital(word)),
           commit === lastApplied && at > 0 && ", last applied",
           commit.author && `, by ${commit.author}`,
           commit.revision > 0 && approved_by && `, approved by ${author(approved_by)}`,

@@ -16,7 +16,7 @@ pub(super) fn read_the_past(cluster: &Cluster, commits: &Commits) {
             && event["event"].as_str().unwrap().contains("CRASHED")
     });
     let time = crash.unwrap_or_else(|| panic!("{events:?}"))["time"].as_str().unwrap();
-    let then = run(cluster, &["get", "jobs", "--at", time, "-o", "wide"]).ok();
+    let then = run(cluster, &["get", "jobs", "--at", time]).ok();
     let crashed: Vec<_> = then.lines().filter(|job| job.contains("CRASHED")).collect();
     assert!(crashed.len() == 1 && crashed[0].contains("2.0.0"), "{then}");
     assert_eq!(then.lines().filter(|job| job.contains("1.0.0")).count(), 2, "{then}");
@@ -45,6 +45,7 @@ pub(super) fn read_the_audit_log(cluster: &Cluster, commits: &Commits) {
     });
     let steps_of = |commit: &str| {
         let own = records.iter().filter(|record| record["details"]["commit"] == commit);
+        let own = own.filter(|record| record["resource"] == "tenants/acme/gitsources/stores");
         let actions = own.map(|record| record["action"].as_str().unwrap());
         actions.filter_map(|action| action.strip_prefix("commit.")).collect::<Vec<_>>()
     };
