@@ -268,6 +268,7 @@ export type ApplyManifestsRequest = {
   now: boolean;
   sheet: string;
   sheet_part: number;
+  content_versions: { [key: string]: string };
 };
 
 export type ApplyMode = "merge" | "patch" | "patch_or_create";
