@@ -7,7 +7,7 @@ use jiff::{
     tz::{AmbiguousOffset, TimeZone},
 };
 use manifest::units::{digits, ms, span};
-use std::fmt;
+use std::{fmt, sync::Once};
 
 const FORMS: &str = "write a duration such as 90m, a local time such as 03:12 or 2026-12-27T03:12, \
     a date, a time with its zone such as 2026-12-27T03:12:00Z, or a revision";
@@ -35,7 +35,15 @@ pub(crate) fn parse(text: &str) -> Result<Moment, String> {
 
 /// Such as `2026-12-27 03:12:00 CET`.
 pub(crate) fn local_text(time: Timestamp) -> String {
-    let zone = local_zone().unwrap_or(TimeZone::UTC);
+    static WARNING: Once = Once::new();
+    let zone = local_zone().unwrap_or_else(|| {
+        WARNING.call_once(|| {
+            crate::render::say(
+                "warning: the variable TZ names no time zone; times are shown in UTC",
+            );
+        });
+        TimeZone::UTC
+    });
     time.to_zoned_datetime(zone).strftime("%Y-%m-%d %H:%M:%S %Z").to_string()
 }
 

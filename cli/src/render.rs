@@ -227,6 +227,8 @@ pub(crate) fn short(resource: &str) -> String {
         }
         ["tenants", _, "jobs", rest @ ..] => format!("job/{}", rest.join("/")),
         ["tenants", _, "volumes", rest @ ..] => format!("volume/{}", rest.join("/")),
+        ["tenants", _, "repositories", rest @ ..] => format!("repository/{}", rest.join("/")),
+        ["tenants", _, "npm", rest @ ..] => format!("npm/{}", rest.join("/")),
         ["tenants", _, kind, name] | [kind, name] => {
             let simple = ResourceKind::of_object(resource).map(ResourceKind::word);
             format!("{}/{name}", simple.unwrap_or(kind.strip_suffix('s').unwrap_or(kind)))
@@ -252,6 +254,9 @@ mod tests {
         assert_eq!(short("tenants/a/packages/p/versions/1.0"), "package/p@1.0");
         assert_eq!(short("tenants/a/jobs/d/c/app/3"), "job/d/c/app/3");
         assert_eq!(short("tenants/a/bindings/ann"), "binding/ann");
+        assert_eq!(short("tenants/a/repositories/web"), "repository/web");
+        assert_eq!(short("tenants/a/repositories/shop/web"), "repository/shop/web");
+        assert_eq!(short("tenants/a/npm/@acme/ui"), "npm/@acme/ui");
     }
     #[test]
     fn stream_prints_json_lines_or_yaml_documents() {

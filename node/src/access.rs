@@ -114,7 +114,7 @@ impl<L: Ledger> NodeContext<L> {
     /// NOT_FOUND for a tenant in which the caller has no role, PERMISSION_DENIED for a role that is
     /// too low, INVALID_ARGUMENT without a tenant, OVERLOADED when the tenant has used its quota of
     /// calls.
-    pub async fn granted_in_tenant<T: TenantRequest>(
+    pub async fn granted_in_tenant<T: TenantRequest + 'static>(
         &self,
         request: Request<T>,
     ) -> Result<AuthorizedCall<T>, Status> {
@@ -124,7 +124,8 @@ impl<L: Ledger> NodeContext<L> {
         let deadline = self.deadline(request.metadata().as_ref());
         let need = (authenticated.requirement, Some(&tenant));
         let principal = authenticated.principal.as_ref();
-        self.authorize_call((principal, &authenticated.method), need, deadline).await?;
+        let target = crate::audit::target_of(request.get_ref()).unwrap_or_default();
+        self.authorize_call((principal, &authenticated.method, &target), need, deadline).await?;
         // Charged after the check, so that a caller without a role cannot use up the tenant's
         // quota.
         if !authenticated.quota.charge_tenant(&tenant) {
@@ -293,14 +294,7 @@ impl<T> AuthorizedCall<T> {
         requirement: &AccessRule,
         tenant: Option<&Name>,
     ) -> Result<(), Status> {
-        if matches!(self.caller, Caller::Source { .. }) {
-            let checked = context.ledger.read(|state| self.check_again(state, requirement, tenant));
-            return checked.map_err(grpc_status::of_denied);
-        }
-        let principal = self.auth.principal.as_ref();
-        context
-            .authorize_call((principal, &self.method), (requirement, tenant), self.deadline)
-            .await
+        self.require_on(context, (requirement, tenant), "").await
     }
 
     /// Whether `state` still allows the caller what `requirement` asks. For long streams.

@@ -17,15 +17,17 @@ mod folder;
 mod keeper;
 mod list;
 mod peers;
+mod target;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use calls::{call_action, denied, note, record, refused, rejected};
+pub(crate) use calls::{call_action, denied, denied_on, note, record, refused, rejected};
 pub(crate) use commands::of_volume;
 pub(crate) use entry::Entry;
 pub(crate) use keeper::start;
 pub(crate) use list::list;
 pub(crate) use peers::{answer, hand_over};
+pub(crate) use target::{target_of, target_of_document};
 
 use crate::NodeContext;
 use api::v1;

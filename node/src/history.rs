@@ -59,11 +59,21 @@ impl Moment {
                 format!("revision {revision} is in the future: the newest one is {newest}")
             }
             Self::Time(time) if time.since_ms(now) > SKEW_MS => {
-                format!("the time is {} s in the future", time.since_ms(now) / 1_000)
+                format!("the time is {} in the future", rough_span(time.since_ms(now)))
             }
             Self::Revision(_) | Self::Time(_) => return Ok(()),
         };
         Err(bad_field(field, message, "name an earlier moment; check the clock and the time zone"))
+    }
+}
+
+/// Such as `36 hours`, rounded down.
+fn rough_span(ms: u64) -> String {
+    match ms / 1_000 {
+        seconds @ 0..120 => format!("{seconds} seconds"),
+        seconds @ 120..7_200 => format!("{} minutes", seconds / 60),
+        seconds @ 7_200..172_800 => format!("{} hours", seconds / 3_600),
+        seconds => format!("{} days", seconds / 86_400),
     }
 }
 

@@ -119,8 +119,8 @@ function recordsView({ records, next_page_token: older, oldest, cut_by_size, err
       h(
         "footer",
         null,
-        oldest && h("span.note", null, `Changes are kept back to ${moment(oldest)}.`),
-        cut_by_size && h("span.note.warn", null, "Older ones were removed early, because the log has reached its size."),
+        oldest && h("span.note", null, `${cut_by_size ? "All records" : "Changes"} are kept back to ${moment(oldest)}.`),
+        cut_by_size && h("span.note.warn", null, "Some older ones were removed early, because the log has reached its size."),
         h(
           "span.row.end",
           null,

@@ -6,7 +6,7 @@ use crate::{
     global::Output,
     moment::{self, Moment},
     render::{Column, number, pairs, say, short, word},
-    resource_kind::ResourceKind,
+    resource_kind::{ReadConsistency, ResourceKind},
 };
 use api::{rpc, v1};
 use jiff::Timestamp;
@@ -84,7 +84,7 @@ fn resource(text: &str) -> Result<String, String> {
         "volume" | "volumes" => "volumes",
         "repository" | "repositories" => "repositories",
         "npm" => "npm",
-        _ => match kind.parse::<ResourceKind>()? {
+        _ => match kind.parse::<ResourceKind>().map_err(with_own_kinds)? {
             ResourceKind::RoleBinding => "bindings",
             kind => kind.plural(),
         },
@@ -93,6 +93,19 @@ fn resource(text: &str) -> Result<String, String> {
         Some((name, version)) => format!("{plural}/{name}/versions/{version}"),
         None => format!("{plural}/{name}"),
     })
+}
+
+/// Completes the list of kinds at the end of an error.
+fn with_own_kinds(error: String) -> String {
+    error + ", npm, release, repository, volume"
+}
+
+/// A mistyped action must not look like a quiet day.
+fn action_hint(action: &str, all_tenants: bool) -> String {
+    let scope = if all_tenants { "" } else { "; sign-ins, API tokens and backups need -A" };
+    format!(
+        "check that {action:?} is an action or its first words, such as token.create or token (docs/audit.md){scope}"
+    )
 }
 
 pub(super) async fn run(session: &Session, arguments: Arguments) -> Result<(), Failure> {
@@ -104,8 +117,15 @@ pub(super) async fn run(session: &Session, arguments: Arguments) -> Result<(), F
         Some(Outcome::Rejected) => v1::AuditOutcome::Rejected,
         Some(Outcome::Denied) => v1::AuditOutcome::Denied,
     };
+    // The log can be read without a leader.
+    let stale = ReadConsistency { stale: true, ..ReadConsistency::default() };
+    let hint = arguments.action.as_deref().map(|action| action_hint(action, arguments.all_tenants));
     let mut request = v1::ListAuditRequest {
-        tenant: if arguments.all_tenants { String::new() } else { session.client.tenant().await? },
+        tenant: if arguments.all_tenants {
+            String::new()
+        } else {
+            session.client.tenant_as(stale).await?
+        },
         by: arguments.by.unwrap_or_default(),
         resource: arguments.resource.unwrap_or_default(),
         action: arguments.action.unwrap_or_default(),
@@ -140,7 +160,7 @@ pub(super) async fn run(session: &Session, arguments: Arguments) -> Result<(), F
         return session.printer.document(&document);
     }
     print(session, &items, arguments.all_tenants)?;
-    for note in notes(&all, &oldest) {
+    for note in hint.filter(|_| items.is_empty()).into_iter().chain(notes(&all, &oldest)) {
         say(&note);
     }
     Ok(())
@@ -225,7 +245,9 @@ fn notes(all: &v1::ListAuditResponse, oldest: &Value) -> Vec<String> {
     }
     if all.cut_by_size && !all.more {
         let oldest = moment::local_cell(oldest);
-        notes.push(format!("audit.bytes_max has removed the changes before {oldest}"));
+        notes.push(format!(
+            "warning: records before {oldest} may be missing; audit.bytes_max has removed some"
+        ));
     }
     if !all.cursor.is_empty() {
         notes.push(format!("continue with --after {}", all.cursor));
@@ -252,5 +274,9 @@ mod tests {
             assert_eq!(resource(typed).as_deref(), Ok(sent));
         }
         assert!(resource("shop").is_err() && resource("").is_err() && time("90").is_err());
+        assert!(resource("foo/bar").unwrap_err().ends_with("npm, release, repository, volume"));
+        assert!(
+            action_hint("tokn", false).contains("-A") && !action_hint("tokn", true).contains("-A")
+        );
     }
 }

@@ -6,7 +6,7 @@ use crate::{
     global::Output,
     moment::{self, Moment, local_cell},
     render::{age, short, word},
-    resource_kind::ResourceKind,
+    resource_kind::{ReadConsistency, ResourceKind},
     retry::CallKind,
 };
 use api::{rpc, v1};
@@ -48,7 +48,8 @@ pub struct Arguments {
 
 pub(super) async fn run(session: &Session, arguments: Arguments) -> Result<(), Failure> {
     let Arguments { kind, name, since, until, by } = arguments;
-    let tenant = session.client.tenant().await?;
+    let consistency = ReadConsistency { at: until, ..ReadConsistency::default() };
+    let tenant = session.client.tenant_as(consistency).await?;
     let resource = kind.map(|kind| resource_of(&tenant, kind, name.as_deref())).transpose()?;
     let mut request = v1::ListChangesRequest {
         tenant,

@@ -143,7 +143,7 @@ pub(super) async fn run(session: &Session, arguments: Arguments) -> Result<(), F
     let kind = match (kind, &name) {
         (Subject::Events, None) => {
             let (tenant, operator) =
-                (session.client.tenant().await?, arguments.by.unwrap_or_default());
+                (session.client.tenant_as(consistency).await?, arguments.by.unwrap_or_default());
             let request = v1::ListEventsRequest {
                 tenant,
                 selector,

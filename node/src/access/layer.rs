@@ -307,17 +307,37 @@ impl<L: Ledger> NodeContext<L> {
     /// Authorizes a call of the method at a path, and records a denial.
     pub(super) async fn authorize_call(
         &self,
-        (principal, method): (Option<&Principal>, &str),
+        (principal, method, target): (Option<&Principal>, &str, &str),
         need: (&AccessRule, Option<&Name>),
         deadline: Instant,
     ) -> Result<(), Status> {
         self.authorize(principal, need, deadline).await.inspect_err(|denied| {
-            audit::denied(self, principal, (&audit::call_action(method), need.1), denied);
+            audit::denied_on(
+                self,
+                principal,
+                (&audit::call_action(method), need.1, target),
+                denied,
+            );
         })
     }
 }
 
 impl<T> super::AuthorizedCall<T> {
+    /// [`Self::require`] for one resource, which the record of a denial names.
+    pub(crate) async fn require_on<L: Ledger>(
+        &self,
+        context: &NodeContext<L>,
+        need: (&AccessRule, Option<&Name>),
+        target: &str,
+    ) -> Result<(), Status> {
+        if matches!(self.caller, Caller::Source { .. }) {
+            let checked = context.ledger.read(|state| self.check_again(state, need.0, need.1));
+            return checked.map_err(grpc_status::of_denied);
+        }
+        let principal = self.auth.principal.as_ref();
+        context.authorize_call((principal, &self.method, target), need, self.deadline).await
+    }
+
     /// Records the error of an access check that the service has made itself, and returns it.
     pub(crate) fn denied<L: Ledger>(&self, context: &NodeContext<L>, status: Status) -> Status {
         let action = audit::call_action(&self.method);

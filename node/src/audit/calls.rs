@@ -7,12 +7,13 @@ use super::{
     AuditLog,
     commands::describe,
     entry::{Entry, Verdict},
+    target::checked,
 };
 use crate::NodeContext;
 use api::status::ClientError;
 use consensus::Ledger;
 use identity::Principal;
-use model::{Caller, Class, Command, Name, Outcome, State};
+use model::{Caller, Class, Command, Name, Outcome, State, rejection::Code::NodeRemoved};
 use std::{collections::BTreeMap, mem::take, time::Duration};
 use tonic::{Code, Status};
 
@@ -74,6 +75,14 @@ impl Pending {
             entry = other(entry).by(OTHER);
         }
         let kinds = self.counted.entry(entry.caller.clone()).or_default();
+        // A caller who tries many names leaves room for its other actions.
+        if kinds.len() >= KINDS_MAX / 2
+            && entry.outcome == Verdict::Denied
+            && !entry.tenant.is_empty()
+            && !kinds.iter().any(|known| is_alike(known, &entry))
+        {
+            entry.resource = format!("tenants/{}", entry.tenant);
+        }
         if kinds.len() >= KINDS_MAX && !kinds.iter().any(|known| is_alike(known, &entry)) {
             entry = other(entry);
         }
@@ -154,14 +163,29 @@ pub(crate) fn denied<L: Ledger>(
     (action, tenant): (&str, Option<&Name>),
     status: &Status,
 ) {
+    denied_on(context, principal, (action, tenant, ""), status);
+}
+
+/// [`denied`] for a request that names the resource `target`.
+pub(crate) fn denied_on<L: Ledger>(
+    context: &NodeContext<L>,
+    principal: Option<&Principal>,
+    (action, tenant, target): (&str, Option<&Name>, &str),
+    status: &Status,
+) {
     if !matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied | Code::NotFound) {
+        return;
+    }
+    let reason = ClientError::from(status.clone()).reason;
+    // A node learns of its removal from this answer.
+    if matches!(principal, Some(Principal::Node { .. })) && reason == NodeRemoved.as_str() {
         return;
     }
     let caller = principal.and_then(|principal| context.caller_of(principal).ok());
     let entry = Entry {
         outcome: Verdict::Denied,
-        reason: ClientError::from(status.clone()).reason,
-        ..Entry::new(action, tenant.map(|tenant| format!("tenants/{tenant}")).unwrap_or_default())
+        reason,
+        ..Entry::new(action, tenant.map(|tenant| checked(tenant, target)).unwrap_or_default())
     };
     let entry = match (&caller, principal) {
         (Some(caller), _) => entry.by(caller),

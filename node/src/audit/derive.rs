@@ -12,6 +12,7 @@ use consensus::{JournalRow, Ledger, WatchError, WatchEvent};
 use model::{
     Caller, Command, ContentName, ContentValue, Event, Key, Name, ObjectKind, ObjectSpec,
     PersonUse, Reply, Revision, Row, RowChange, SealedValue, State, Timestamp, Token, TokenKind,
+    VolumeCommand,
 };
 use std::collections::BTreeMap;
 use storage::Fault;
@@ -136,7 +137,7 @@ fn entries_of(row: &JournalRow, state: &State) -> Vec<Entry> {
     let changes: Changes<'_> = row.changes.iter().map(|change| (&change.key, change)).collect();
     let mut entries = Vec::new();
     for (command, reply) in commands {
-        if !matches!(reply, Reply::Done { changed: false, .. }) {
+        if ends_transfer(command) || !matches!(reply, Reply::Done { changed: false, .. }) {
             let entry = describe(command).map(|entry| entry.by(&row.caller));
             entries.extend(entry.and_then(|entry| completed(entry, command, row, &changes)));
         }
@@ -151,6 +152,17 @@ fn entries_of(row: &JournalRow, state: &State) -> Vec<Entry> {
         entry.tenant_uid = uid.map(|uid| uid.to_string()).unwrap_or_default();
     }
     entries
+}
+
+/// A transfer has moved data even if it changes no row, as the export of a volume in use does.
+fn ends_transfer(command: &Command) -> bool {
+    let Command::Volume(command) = command else { return false };
+    matches!(
+        **command,
+        VolumeCommand::Exported(..)
+            | VolumeCommand::Imported(_)
+            | VolumeCommand::ImportedArchive(..)
+    )
 }
 
 type Changes<'a> = BTreeMap<&'a Key, &'a RowChange>;

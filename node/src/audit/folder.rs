@@ -22,7 +22,7 @@ use std::{
 use storage::Fault;
 
 const HEAD: &str = "head.json";
-const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
+pub(super) const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 /// A file takes no further line beyond this size. Readers and other nodes get whole files.
 const SEGMENT_BYTES: u64 = 256 << 10;
 /// No file of this folder is read further.

@@ -332,31 +332,42 @@ impl<L: Ledger> Keeper<L> {
 
     /// Gives up the revisions before `oldest`, or those before a restore.
     async fn write_gap(&self, oldest: Revision) -> Result<(), Fault> {
-        let after = self.folder.head(CHANGES).through;
+        let Head { through: after, end, .. } = self.folder.head(CHANGES);
         let mut through = oldest.0.saturating_sub(1);
         if through <= after {
             return Ok(());
         }
+        // A full journal loses a revision with each new one, so it is read before the wait for the disk.
+        let kept = tail(&self.context.ledger, through).await?;
+        // The head is saved later than the records, so a copied folder may have records beyond `after`.
+        let recorded = if end.1 > 0 { after.max(end.0) } else { after };
         let time_ms = time_of(&self.context.ledger, oldest).0;
         let restored = self.context.ledger.read(|state| state.globals.restored_at.0.0);
         let gap = |reason: &str, last: u64, time_ms: u64| Entry {
             at: Position(last, GAP_INDEX),
-            ..Entry::gap(reason, time_ms).with("after_revision", after)
+            ..Entry::gap(reason, time_ms)
         };
-        let entries = if after < restored && restored <= through {
+        let mut entries = if after < restored && restored <= through {
             // The earlier history may have continued on nodes that are gone. The revision is a time in microseconds.
             let time_ms = time_ms.min(restored / 1_000);
             let restore = Entry::new(RESTORE, "").by(Caller::System);
+            let gap = gap("RESTORED", restored - 1, time_ms).with("after_revision", recorded);
             through = restored;
             vec![
-                Entry { lost: 1, ..gap("RESTORED", restored - 1, time_ms) },
+                Entry { lost: 1, ..gap },
                 Entry { at: Position(restored, 0), revision: restored, time_ms, ..restore },
             ]
         } else {
-            let gap = gap("JOURNAL_PRUNED", through, time_ms).with("before_revision", oldest);
+            let gap = gap("JOURNAL_PRUNED", through, time_ms)
+                .with("first_revision", through.min(recorded.saturating_add(1)))
+                .with("last_revision", through);
             vec![Entry { lost: through - after, ..gap }]
         };
         tracing::warn!(after, through, "no control node has these revisions for the audit log");
+        if through + 1 == oldest.0 {
+            entries.extend(kept.entries);
+            through = kept.through;
+        }
         self.folder.append(CHANGES, &entries).await?;
         self.folder.edit_head(CHANGES, |head| head.through = head.through.max(through));
         self.folder.save().await

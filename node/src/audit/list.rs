@@ -3,9 +3,9 @@
 //! A cursor holds the next position of each stream, so a stream whose node is silent just stays where it is.
 
 use super::{
-    CHANGES,
+    CHANGES, DENIALS,
     entry::{Entry, GAP, Position, RESTORE},
-    folder::{Head, Wanted, is_stream},
+    folder::{DAY_MS, Head, Wanted, is_stream},
     peers::{Nodes, Plane, Surveys},
 };
 use crate::{NodeContext, service::rejected};
@@ -59,14 +59,14 @@ pub(super) async fn list_of<L: Ledger>(
     let mut positions = read_cursor(asked, &tag)?;
     let all = plane.survey(false, true).await;
     let mut response = v1::ListAuditResponse::default();
-    let mut readers = Vec::new();
+    let (mut readers, mut cut_ms) = (Vec::new(), 0_u64);
+    let begins = own.map_or(0, |tenant| tenant.created_at.0);
     for name in all.names() {
         let Some((node, head)) = best(&all, &name, context.node_id) else { continue };
         if name == CHANGES && head.oldest_ms > 0 {
-            let begins = own.map_or(0, |tenant| tenant.created_at.0);
             response.oldest = time_to_proto(Timestamp(head.oldest_ms.max(begins)));
-            response.cut_by_size = head.is_cut && head.oldest_ms > begins;
         }
+        cut_ms = cut_ms.max(filter.cut_before_ms(&name, &head));
         let first = match asked.after.as_str() {
             "" => head.end,
             START => head.kept_from,
@@ -76,6 +76,11 @@ pub(super) async fn list_of<L: Ledger>(
         let is_done = if filter.is_forward { at >= head.end } else { at == Position::default() };
         let (buffer, next) = (VecDeque::new(), (!is_done).then_some(at));
         readers.push(Reader { name, node, at, buffer, next, is_pruned: false });
+    }
+    // The stream of a removed node stays cut, but its records would have expired at some time.
+    let kept_ms = context.config.audit.keep_days.saturating_mul(DAY_MS);
+    if cut_ms > begins.max(context.clock.now().0.saturating_sub(kept_ms)) {
+        (response.oldest, response.cut_by_size) = (time_to_proto(Timestamp(cut_ms)), true);
     }
     response.records = merge(&plane, &mut readers, &filter).await?;
     let has_more = readers.iter().any(|reader| reader.next.is_some() || !reader.buffer.is_empty());
@@ -256,6 +261,21 @@ impl<'a> Filter<'a> {
             until_ms.ok_or_else(|| bad("until", "is not after since", "give a later time"))?;
         let own = own.map(|tenant| (tenant.uid.to_string(), tenant.created_at.0));
         Ok(Self { asked, own, is_forward: !asked.after.is_empty(), size, since_ms, until_ms })
+    }
+
+    /// The time before which the size has removed records of a stream that might pass; 0 if it has removed none.
+    fn cut_before_ms(&self, stream: &str, head: &Head) -> u64 {
+        let may_pass = match self.asked.outcome() {
+            v1::AuditOutcome::Done => !stream.starts_with(DENIALS),
+            v1::AuditOutcome::Denied => stream.starts_with(DENIALS),
+            // The rejection of a commit is among the changes.
+            v1::AuditOutcome::Rejected | v1::AuditOutcome::Unspecified => true,
+        };
+        if !(may_pass && head.is_cut) {
+            return 0;
+        }
+        // A node's own stream may be empty, and its positions are times in microseconds.
+        if stream == CHANGES { head.oldest_ms } else { head.kept_from.0 / 1_000 }
     }
 
     fn passes(&self, entry: &Entry) -> bool {

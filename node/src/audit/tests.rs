@@ -307,7 +307,8 @@ async fn lost_revisions_and_restores_are_recorded() {
     node.settle().await;
     let before = node.after("start").await;
     assert_eq!(actions(&before), ["tenant.apply", "audit.gap"]);
-    assert_eq!(before.records[1].details["before_revision"], "5");
+    let lost = &before.records[1].details;
+    assert_eq!([&lost["first_revision"], &lost["last_revision"]], ["2", "4"]);
 
     let later = Revision(net.base.clock.now().0 * 1_000);
     let net = net.after_snapshot(|state| state.begin_history(later));
@@ -338,13 +339,19 @@ async fn denials_are_counted_and_never_push_out_changes() {
 
     node.settle().await;
     let rest = node.after("start").await;
-    assert!(node.after(&cursor).await.pruned && !rest.pruned && !rest.cut_by_size);
+    assert!(node.after(&cursor).await.pruned && !rest.pruned && rest.cut_by_size);
+    for (outcome, is_cut) in [(v1::AuditOutcome::Rejected, true), (v1::AuditOutcome::Done, false)] {
+        let asked = v1::ListAuditRequest { outcome: outcome.into(), ..Default::default() };
+        assert_eq!(node.list(asked).await.cut_by_size, is_cut);
+    }
     assert_eq!(actions(&rest).iter().filter(|action| **action == "tenant.apply").count(), 1);
 
     net.add_hosts(0..400).await;
     node.settle().await;
     node.settle().await;
-    assert!(node.after("start").await.cut_by_size);
+    let done =
+        v1::ListAuditRequest { outcome: v1::AuditOutcome::Done.into(), ..Default::default() };
+    assert!(node.list(done).await.cut_by_size);
     let folder = node.net.base.audit.folder().unwrap();
     assert!(folder.bytes() <= 48 << 10);
     folder.prune(net.base.clock.now().0 + 402 * 86_400_000).await.unwrap();
@@ -446,4 +453,54 @@ async fn renewals_of_certificates_are_recorded_with_their_outcome() {
     let records = [pending.denials, pending.calls].into_iter().flat_map(|mut queue| queue.take(0));
     let seen: Vec<_> = records.map(|own| format!("{} {}", own.action, own.caller)).collect();
     assert_eq!(seen, ["call.Enrol.Renew operator:ann", "operator.renew operator:ann"]);
+}
+
+#[tokio::test]
+async fn export_that_changes_no_row_has_its_end_recorded() {
+    let net = Net::new(1 << 30).await;
+    net.add_hosts(0..1).await;
+    let key = model::VolumeKey::parse(&name("acme"), "shop/north/data", &name("h0")).unwrap();
+    net.run(Command::Volume(Box::new(model::VolumeCommand::Exported(key, digest(1))))).await;
+    let mut node = net.node(1, &disk());
+    node.settle().await;
+    let all = node.after("start").await;
+    let last = all.records.last().unwrap();
+    assert_eq!(last.action, "volume.export.finish");
+    assert_eq!(last.outcome(), v1::AuditOutcome::Done);
+}
+
+#[tokio::test]
+async fn restore_names_the_last_record_of_a_copied_folder() {
+    let (net, disk) = (Net::new(1 << 30).await, disk());
+    let mut first = net.node(1, &disk);
+    first.keeper.round(true).await.unwrap();
+    net.add_hosts(0..1).await;
+    // This round leaves the saved head behind.
+    first.settle().await;
+    let later = Revision(net.base.clock.now().0 * 1_000);
+    let mut node = net.after_snapshot(|state| state.begin_history(later)).node(1, &disk);
+    node.settle().await;
+    let all = node.after("start").await.records;
+    let gap = all.iter().find(|record| record.reason == "RESTORED").unwrap();
+    assert_eq!(gap.details["after_revision"], "2");
+}
+
+#[tokio::test]
+async fn denials_name_their_target_and_leave_out_removed_nodes() {
+    let node = TestNode::start().await;
+    node.decide(tenant("acme")).await;
+    node.bind("bob", Scope::Tenant(name("acme")), Role::Viewer).await;
+    let removed = crate::rpc::grpc_status::of_denied(crate::AccessError::Removed { node: 7 });
+    let left = identity::Principal::Node { id: 7 };
+    super::denied(&node.context, Some(&left), ("call.Forward.Linearize", None), &removed);
+    let mut client =
+        v1::deployments_client::DeploymentsClient::new(node.client(Some(operator("bob"))));
+    for number in 0..20 {
+        let resource = format!("tenants/acme/deployments/d{number}");
+        client.delete(v1::DeleteRequest { resource, ..Default::default() }).await.unwrap_err();
+    }
+    let records = node.context.audit.shared().pending.denials.take(0);
+    assert_eq!(records.len(), 9);
+    assert_eq!(records[0].resource, "tenants/acme/deployments/d0");
+    assert_eq!(records[8].resource, "tenants/acme");
 }

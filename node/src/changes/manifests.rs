@@ -364,6 +364,6 @@ impl<L: Ledger> ChangeApplier<L> {
         resource: &str,
     ) -> Result<(), Status> {
         let (requirement, tenant) = api::access::applying(kind, resource).map_err(rejected)?;
-        call.require(&self.context, requirement, tenant.as_ref()).await
+        call.require_on(&self.context, (requirement, tenant.as_ref()), resource).await
     }
 }

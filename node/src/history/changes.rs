@@ -34,7 +34,7 @@ const PAGE_BYTES: usize = 1 << 20;
 pub(crate) struct ChangeQuery {
     pub(crate) size: usize,
     since: Option<Moment>,
-    until: Option<Moment>,
+    pub(crate) until: Option<Moment>,
     resources: Vec<String>,
     by: String,
     /// The revision and the number of the row with which the page begins.

@@ -7,7 +7,8 @@ use crate::{
 };
 use api::{convert::time_to_proto, json::Schema, v1};
 use model::{
-    Deployment, Host, HostState, Key, Name, Object, ObjectSpec, RolloutPhase, Row, RowChange,
+    Caller, Deployment, Host, HostState, Key, Name, Object, ObjectSpec, RolloutPhase, Row,
+    RowChange,
 };
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -60,7 +61,11 @@ pub(super) fn describe(
         is.is_none_or(|is| is.deletion.is_some() && was.is_some_and(|was| was.deletion.is_none()));
     let (action, mut changes) = match after.as_ref().filter(|_| !is_deleted) {
         None => ("deleted", Vec::new()),
-        Some(after) if before.is_none() => ("created", fields(schema, key, None, after)),
+        Some(after) if before.is_none() => {
+            let mut changes = fields(schema, key, None, after);
+            changes.retain(|change| !is_unset(change));
+            ("created", changes)
+        }
         Some(after) => {
             let mut changes = fields(schema, key, before, after);
             // A host that returns ends the declaration of its loss by itself.
@@ -77,10 +82,17 @@ pub(super) fn describe(
         Some(Row::Deployment(after)) => reason_of(before, after),
         _ => None,
     };
+    let caller = match (&entry.caller, key) {
+        // A node registers a host that joins, in its own name.
+        (Caller::Node(_), Key::Host(tenant, host)) if before.is_none() => {
+            Caller::Agent { tenant: tenant.clone(), host: host.clone() }.to_string()
+        }
+        (caller, _) => caller.to_string(),
+    };
     Some(v1::ResourceChange {
         revision: entry.revision.0,
         time: time_to_proto(entry.time),
-        caller: entry.caller.to_string(),
+        caller,
         resource: api::resource::format(key)?,
         action: action.to_owned(),
         changes,
@@ -88,6 +100,12 @@ pub(super) fn describe(
         reason: one_line(reason.or_else(|| subject_of(entry, commit)).unwrap_or_default()),
         commit: commit.to_owned(),
     })
+}
+
+/// Whether a field of a new spec is empty. A label without a value still selects.
+fn is_unset(change: &v1::FieldChange) -> bool {
+    change.field.starts_with("spec.")
+        && matches!(change.after.as_deref(), Some("\"\"" | "[]" | "{}"))
 }
 
 /// The start of a text that a user or a job has written, without line breaks.

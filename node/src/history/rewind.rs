@@ -137,15 +137,30 @@ impl<L: Ledger> NodeContext<L> {
         Ok(past)
     }
 
-    /// A fork that includes a moment, and the present time. A moment that this node has passed needs no leader.
+    /// Waits until the local state includes a moment. One that this node has passed needs no leader.
+    pub(crate) async fn reach(&self, moment: Moment, deadline: Instant) -> Result<(), Status> {
+        if self.ledger.read(|state| moment.is_settled(state)) {
+            return Ok(());
+        }
+        self.linearize(deadline).await.map_err(|status| {
+            let (revision, time) = self.ledger.read(|state| (state.globals.revision, state.globals.time));
+            let time = i64::try_from(time.0).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
+            let message = format!(
+                "{}; without a leader, the latest moment that this node can show is revision {revision}, of {}",
+                status.message(),
+                time.unwrap_or_default()
+            );
+            Status::with_details(status.code(), message, status.details().to_vec().into())
+        })
+    }
+
+    /// A fork that includes a moment, and the present time.
     async fn fork_after(
         &self,
         moment: Moment,
         deadline: Instant,
     ) -> Result<(Arc<State>, Timestamp), Status> {
-        if !self.ledger.read(|state| moment.is_settled(state)) {
-            self.linearize(deadline).await?;
-        }
+        self.reach(moment, deadline).await?;
         let (state, now) = self.fork();
         moment.check_passed("at", &state, now).map_err(rejected)?;
         Ok((Arc::new(state), now))

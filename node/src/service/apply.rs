@@ -52,7 +52,8 @@ impl<L: Ledger> Service for Apply<L> {
             for document in &call.request.documents {
                 let (requirement, tenant) = api::access::document(document)
                     .map_err(|rejection| grpc_status::of_rejection(&rejection))?;
-                call.require(&self.0.context, requirement, tenant.as_ref()).await?;
+                let target = crate::audit::target_of_document(document);
+                call.require_on(&self.0.context, (requirement, tenant.as_ref()), target).await?;
             }
         }
         if command.is_ok() && has_schedule {

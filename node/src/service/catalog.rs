@@ -105,7 +105,7 @@ impl<L: Ledger, D: Disk> Service for Catalog<L, D> {
             more.insert(name.clone(), image);
         }
         let (size_bytes, bytes) = self.1.export(&state, &tenant, package, more).await?;
-        let entry = crate::audit::Entry::new("package.export", resource(&tenant, package));
+        let entry = crate::audit::Entry::new("package.export.begin", resource(&tenant, package));
         Box::pin(crate::audit::record(&self.0.context, &call.caller, entry)).await;
         let chunks = bytes.map_ok(move |bytes| {
             let starts = (0..bytes.len()).step_by(CHUNK_BYTES);

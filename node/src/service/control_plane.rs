@@ -133,7 +133,7 @@ impl<L: Ledger> Service for ControlPlane<L> {
         let state = self.context.ledger.read(State::clone);
         let (revision, cluster_id) =
             (state.globals.revision.0, self.context.cluster_id.to_string());
-        let entry = Entry::new("control.backup", "").with("revision", revision);
+        let entry = Entry::new("control.backup.begin", "").with("revision", revision);
         Box::pin(audit::record(&self.context, &call.caller, entry)).await;
         let chunks = backup::chunks(Backup { cluster_id, state }).map(move |chunk| match chunk {
             Ok(data) => Ok(v1::BackupChunk { data, revision }),

@@ -3,6 +3,7 @@
 use super::{fleet::Fleet, rejected, watch::Filter};
 use crate::{
     fleet::{FleetView, events},
+    history::Moment,
     journal::{JournalEntry, JournalReader, JournalScope},
 };
 use api::{
@@ -49,7 +50,9 @@ impl<L: Ledger> Service for Events<L> {
         });
         let (filter, ledger) = (filter.map_err(rejected)?, self.0.context.ledger.clone());
         let (tenant, deadline) = (call.request.tenant.clone(), call.deadline);
-        let listed = self.0.look(&tenant, deadline, move |view, schema| {
+        let until =
+            (asked.up_to_revision > 0).then_some(Moment::Revision(Revision(asked.up_to_revision)));
+        let listed = self.0.look_until(&tenant, until, deadline, move |view, schema| {
             let audience = JournalScope::of(view.state, &call, Some(view.tenant));
             Ok(Reader { ledger, audience, view, schema, asked, filter }.page(size))
         });

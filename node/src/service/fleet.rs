@@ -7,6 +7,7 @@ use crate::{
     NodeContext,
     access::{AuthorizedCall, QuotaOwner, WatchQuota},
     fleet::{FleetView, RouteFacts},
+    history::Moment,
     service::{rejected, tenant_of, unknown},
     sessions::Sessions,
 };
@@ -62,17 +63,36 @@ impl<L: Ledger> Fleet<L> {
     }
 
     /// Runs `work` on the present state of a tenant, on another thread.
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "the work only reads, and no simulation asks for it"
-    )]
     pub(super) async fn look<T: Send + 'static>(
         &self,
         tenant: &str,
         deadline: Instant,
         work: impl FnOnce(FleetView<'_>, &Schema) -> Result<T, Rejection> + Send + 'static,
     ) -> Result<T, Status> {
-        self.context.linearize(deadline).await?;
+        self.look_until(tenant, None, deadline, work).await
+    }
+
+    /// [`Self::look`] for work that reads the journal up to a moment. One that this node has passed needs no leader.
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the work only reads, and no simulation asks for it"
+    )]
+    pub(super) async fn look_until<T: Send + 'static>(
+        &self,
+        tenant: &str,
+        until: Option<Moment>,
+        deadline: Instant,
+        work: impl FnOnce(FleetView<'_>, &Schema) -> Result<T, Rejection> + Send + 'static,
+    ) -> Result<T, Status> {
+        if let Some(moment) = until {
+            Box::pin(self.context.reach(moment, deadline)).await?;
+            // The state is ahead of the journal while an entry is stored.
+            let newest = self.context.ledger.read(|state| state.globals.revision);
+            let stored = self.context.ledger.wait_for(newest, deadline).await;
+            stored.map_err(|_| api::status::history::not_ready())?;
+        } else {
+            self.context.linearize(deadline).await?;
+        }
         let tenant =
             self.context.ledger.read(|state| tenant_of(state, tenant)).map_err(rejected)?;
         let turn =

@@ -73,16 +73,21 @@ impl<L: Ledger> Service for History<L> {
         if let Some(causes) = uid.and_then(|uid| self.causes.fresh(uid, &call.request.problem)) {
             return Ok(Response::new(causes.page(query.size)));
         }
-        let causes = self.causes.clone();
-        let listed = self.fleet.look(tenant.as_str(), deadline, move |view, schema| {
-            let scope = JournalScope::of(view.state, &call, Some(view.tenant));
-            let log =
-                ChangeLog { timeline: Timeline::new(&context, view.state), scope, view, schema };
-            Ok(match call.request.problem.as_str() {
-                "" => log.page(&query),
-                problem => causes.look(&log, problem).map(|causes| causes.page(query.size)),
-            })
-        });
+        let (causes, until) = (self.causes.clone(), query.until);
+        let listed =
+            self.fleet.look_until(tenant.as_str(), until, deadline, move |view, schema| {
+                let scope = JournalScope::of(view.state, &call, Some(view.tenant));
+                let log = ChangeLog {
+                    timeline: Timeline::new(&context, view.state),
+                    scope,
+                    view,
+                    schema,
+                };
+                Ok(match call.request.problem.as_str() {
+                    "" => log.page(&query),
+                    problem => causes.look(&log, problem).map(|causes| causes.page(query.size)),
+                })
+            });
         Box::pin(listed).await?.map(Response::new)
     }
 }

@@ -119,8 +119,8 @@ impl<L: Ledger> Service for Objects<L> {
         let requirement = api::access::requirement(api::access::like_object(resource));
         let requirement =
             requirement.ok_or_else(|| Status::internal("no access rule for this kind"))?;
-        call.require(&self.0.context, requirement, api::resource::tenant(resource).as_ref())
-            .await?;
+        let tenant = api::resource::tenant(resource);
+        call.require_on(&self.0.context, (requirement, tenant.as_ref()), resource).await?;
         self.0.deleted(&call, v1::Kind::Object).await
     }
 }

@@ -72,7 +72,7 @@ impl<L: Ledger> Tasks<L> {
         let (tenant, owner) = task::owner(resource).map_err(rejected)?;
         let (requirement, _) =
             api::access::applying(v1::Kind::Object, resource).map_err(rejected)?;
-        call.require(&self.0.context, requirement, Some(&tenant)).await?;
+        call.require_on(&self.0.context, (requirement, Some(&tenant)), resource).await?;
         let command = Command::Task(Box::new(command(tenant, owner)));
         self.0
             .changed(call, Ok(command), WriteOptions { validate_only: *validate_only, request_id })

@@ -125,8 +125,13 @@ impl<L: Ledger, D: Disk> Npm<L, D> {
             }
             _ => RepositoryAction::Push,
         };
-        right.check(self.0.artifacts().context(), (&principal, &tenant), self.0.deadline()).await?;
-        let caller = self.0.artifacts().context().caller_of(&principal)?;
+        let named = match &target {
+            NpmRoute::Package(package, _) => format!("tenants/{tenant}/npm/{package}"),
+            _ => String::new(),
+        };
+        let context = self.0.artifacts().context();
+        right.check(context, (&principal, &tenant), &named, self.0.deadline()).await?;
+        let caller = context.caller_of(&principal)?;
         let by = caller.author().unwrap_or_else(|| principal.to_string());
         match (&head.method, target) {
             (&Method::GET, NpmRoute::Ping) => ok(&json!({})),

@@ -77,6 +77,7 @@ impl RepositoryAction {
         self,
         context: &NodeContext<L>,
         (caller, tenant): (&Principal, &Name),
+        target: &str,
         deadline: Instant,
     ) -> Result<(), tonic::Status> {
         let check =
@@ -93,7 +94,7 @@ impl RepositoryAction {
             Self::Delete => "repository.delete",
         };
         checked.inspect_err(|denied| {
-            crate::audit::denied(context, Some(caller), (action, Some(tenant)), denied);
+            crate::audit::denied_on(context, Some(caller), (action, Some(tenant), target), denied);
         })
     }
 
@@ -207,7 +208,8 @@ impl<L: Ledger, D: Disk> RegistryService<L, D> {
         (tenant, repository): (Name, Repository),
         right: RepositoryAction,
     ) -> Result<Access, RegistryError> {
-        right.check(self.context(), (&caller, &tenant), self.deadline()).await?;
+        let target = format!("tenants/{tenant}/repositories/{repository}");
+        right.check(self.context(), (&caller, &tenant), &target, self.deadline()).await?;
         Ok(Access { caller, tenant, repository })
     }
 

@@ -162,3 +162,36 @@ async fn a_rolled_back_update_lists_the_change_that_began_it_hours_ago() {
     let noted = rebuilt.changes(problem("held/shop", 0)).await;
     assert_eq!(noted.iter().map(line).collect::<Vec<_>>(), [line(&closest[0])]);
 }
+
+#[tokio::test]
+async fn a_new_resource_has_its_author_and_no_empty_fields() {
+    let world = World::start().await;
+    let begin = world.revision();
+    world.node.decide(object("oslo", "", ObjectSpec::Site(Site::default()))).await;
+    world.attempt(Caller::Node(NodeId(1)), host("acme", "h1")).await;
+    let changes = world.changes(since(begin)).await;
+    assert_eq!(changes[0].caller, "agent:acme/h1");
+    let empty = changes[1].changes.iter().filter(|field| field.after.as_deref() == Some("\"\""));
+    assert!(empty.map(|field| &field.field).all(|field| field == "metadata.labels.tier"));
+}
+
+#[tokio::test]
+async fn changes_and_events_up_to_a_passed_moment_need_no_leader() {
+    let world = World::start().await;
+    let begin = world.revision();
+    world.user(host("acme", "h1")).await;
+    let last = world.revision();
+    // No read is confirmed in time.
+    world.node.context.ledger.set_lag(Duration::from_secs(3_600));
+    let asked = v1::ListChangesRequest { until: last.to_string(), ..since(begin) };
+    assert_eq!(world.changes(asked).await.len(), 1);
+    let (tenant, up_to_revision) = ("acme".to_owned(), last.0);
+    let asked = v1::ListEventsRequest { tenant, up_to_revision, ..Default::default() };
+    assert_eq!(world.ask(rpc::events::List, asked).await.unwrap().revision, last.0);
+
+    let later = crate::history::Moment::Time(world.clock.now().plus_ms(1));
+    let failed = world.node.context.reach(later, Instant::now()).await.unwrap_err();
+    assert!(failed.message().contains(&format!("is revision {last}, of 20")), "{failed:?}");
+    assert_eq!(reason(failed), "NO_LEADER");
+    assert_eq!(crate::history::rough_span(133_073_000), "36 hours");
+}

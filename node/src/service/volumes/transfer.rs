@@ -46,7 +46,7 @@ impl<L: Ledger> Volumes<L> {
             ..Default::default()
         };
         let output = self.task((&key.tenant, &key.host), task, end_of_input()).await?;
-        let entry = audit::of_volume("volume.export", &key);
+        let entry = audit::of_volume("volume.export.begin", &key);
         Box::pin(audit::record(context, &call.caller, entry)).await;
         let (own, caller) = (context.clone(), call.caller.clone());
         let output = output.try_filter_map(move |message| {
@@ -88,7 +88,7 @@ impl<L: Ledger> Volumes<L> {
         let mut command = Command::Volume(Box::new(VolumeCommand::Imported(key.clone())));
         context.dry_run(call.caller.clone(), &command).result.map_err(rejected)?;
 
-        let entry = audit::of_volume("volume.import", &key).with("replace", asked.replace);
+        let entry = audit::of_volume("volume.import.begin", &key).with("replace", asked.replace);
         Box::pin(audit::record(context, &call.caller, entry)).await;
         let action = if asked.replace { Action::Replace } else { Action::Import };
         let task = v1::VolumeTask {
