@@ -223,11 +223,8 @@ async fn approve(
     }
     check_not_paused(&before)?;
     if !session.yes {
-        let losing = count(shown.clusters_losing.into(), "cluster");
-        require_consent(&format!(
-            "this applies commit {}, with removals on {losing}",
-            short_id(&commit)
-        ))?;
+        let losing = plan::losing(&shown).map(|text| format!(", with {text}")).unwrap_or_default();
+        require_consent(&format!("this applies commit {}{losing}", short_id(&commit)))?;
     }
     let request = v1::ApproveCommitRequest {
         resource,
@@ -311,10 +308,15 @@ async fn sync(session: &Session, name: &str, reset: bool) -> Result<(), Failure>
         return Err(unreadable(&after));
     }
     status::print_result(session, &after, "")?;
+    check_applied(&after)
+}
+
+/// Fails if nothing of the newest commit is applied.
+fn check_applied(after: &v1::SourceStatus) -> Result<(), Failure> {
     match after.commits.first().map(|newest| (newest.state(), newest)) {
-        Some((CommitState::Rejected, newest)) => Err(status::failure_of(&after, newest)),
-        // The manual changes stay until that commit is applied.
-        Some((CommitState::Waiting, newest)) if reset => Err(status::failure_of(&after, newest)),
+        Some((CommitState::Rejected | CommitState::Waiting, newest)) => {
+            Err(status::failure_of(after, newest))
+        }
         _ => Ok(()),
     }
 }
@@ -343,7 +345,9 @@ mod tests {
         assert!(waiting_commit(&status, "").is_ok() && waiting_commit(&status, "bbbbbbb").is_ok());
         let other = waiting_commit(&status, "aaaaaaa").unwrap_err();
         assert_eq!(other.message, "commit bbbbbbb waits, and not aaaaaaa");
+        assert_eq!(check_applied(&status).unwrap_err().reason, "COMMIT_WAITING");
         status.commits[0].set_state(CommitState::Running);
+        assert!(check_applied(&status).is_ok());
         assert_eq!(waiting_commit(&status, "").unwrap_err().reason, "NOT_WAITING");
     }
 }

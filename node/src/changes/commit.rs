@@ -2,8 +2,8 @@
 //!
 //! `select` finds the manifests that have changed and the resources that are missing, and checks the source's roles.
 //! `files` packs the files that they name, `prepare` finds their images (`stand_ins` without a registry), and `trial` makes
-//! one batch. `removals` compares the `holdings` of the clusters before and after it. `errors` gives each failure its file
-//! and line, and `step` proposes the result.
+//! one batch. `removals` compares the `holdings` of the clusters before and after it, and `runs` their one-time tasks.
+//! `errors` gives each failure its file and line, and `step` proposes the result.
 //!
 //! A commit is tried twice. The first trial stores nothing, and is the same as that of a plan. Only if it passes are files
 //! and images stored, and the second trial is proposed.
@@ -13,6 +13,7 @@ mod files;
 mod holdings;
 mod prepare;
 mod removals;
+mod runs;
 mod select;
 mod stand_ins;
 mod step;

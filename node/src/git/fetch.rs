@@ -175,7 +175,8 @@ impl<'a, L: Ledger> Remote<'a, L> {
             error = self.relay.serve(&self.context.config.git, &self.workspace.folder) => return Err(error),
             ended = self.workspace.run(arguments, &[], REFS_BYTES_MAX) => ended?,
             () = tokio::time::sleep(Duration::from_millis(limit_ms)) => {
-                let fault = format!("the server did not finish its answer within {limit_ms} ms");
+                let seconds = Duration::from_millis(limit_ms).as_secs_f64();
+                let fault = format!("the server did not finish its answer within {seconds} s");
                 let remedy = format!("check the server, or raise {setting} on the control nodes");
                 return Err(Reason::Timeout.error(fault, remedy));
             }

@@ -85,7 +85,7 @@ fn not_in_force(
         (_, Some(approval)) => {
             (Waiting, format!("{} has approved it, and the source applies it next", approval.by))
         }
-        (_, None) => (Waiting, "its removals need an approval".to_owned()),
+        (_, None) => (Waiting, "it needs an approval".to_owned()),
     }
 }
 

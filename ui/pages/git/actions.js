@@ -29,7 +29,7 @@ function lossesView({ removals, deleted, released, overwritten }) {
   /** @param {string[]} resources */
   const names = (resources) => h("p.note", null, some(resources.map(local), resources.length, NAMES_MAX));
   const items = [
-    ...removals.map(({ text, clusters, clusters_total }) => item("fail", sentence(text), h("p.note", null, some(clusters, clusters_total)))),
+    ...removals.map(({ text, clusters, clusters_total }) => item("fail", sentence(text), clusters_total > 0 && h("p.note", null, some(clusters, clusters_total)))),
     deleted.length > 0 && item("fail", `Deletes ${count(deleted.length, "resource")}`, names(deleted)),
     released.length > 0 && item("skip", `Keeps ${count(released.length, "resource")} that the source then no longer manages`, names(released)),
     ...overwritten.map(({ resource, by, changes }) =>
@@ -50,7 +50,7 @@ function lossesView({ removals, deleted, released, overwritten }) {
 async function planOf(request) {
   const plan = defused(await call("GitSources/GetPlan", request));
   const { commit, plan_id, removals, deleted, released, overwritten } = plan;
-  const waits = request.reset && plan.waits && h("p.alert", null, mark("warn"), "Because of its removals, this then waits for an approval.");
+  const waits = request.reset && plan.waits && h("p.alert", null, mark("warn"), "This then waits for an approval.");
   const view = [h("div.pad.form-rows", { key: "commit" }, h("p", null, "The plan of commit ", h("code", null, shortId(commit))), waits), lossesView(plan)];
   const stakes = [commit, plan_id, removals, deleted, released, overwritten];
   return { plan, preview: { answer: plan.changes, view, stakes, isGrave: removals.length + deleted.length > 0 } };

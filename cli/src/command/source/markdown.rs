@@ -5,7 +5,7 @@
 //! out the removals or the warnings.
 
 use super::{
-    plan::{changed, job_lines, other_resources, removal_line, summary},
+    plan::{changed, job_lines, losing, other_resources, removal_line, summary},
     status::{drift_line, error_line},
 };
 use crate::{
@@ -93,17 +93,21 @@ fn field_lines(plan: &v1::SourcePlan) -> Vec<String> {
 
 pub(super) fn of_plan(source: &str, plan: &v1::SourcePlan) -> String {
     let mut text = format!("{}{}.\n", heading(source), summary(plan));
-    let losing = count(plan.clusters_losing.into(), "cluster");
+    let extent = losing(plan);
     if plan.waits {
+        let extent = extent.map(|text| format!(" It has {text}.")).unwrap_or_default();
         text.push_str(&format!(
-            "\n**After the merge, the whole commit will wait for an approval.** It has removals on {losing}.\n"
+            "\n**After the merge, the whole commit will wait for an approval.**{extent}\n"
         ));
-    } else if !plan.removals.is_empty() {
-        text.push_str(&format!("\n**The commit has removals on {losing}, and will not wait.**\n"));
+    } else if let Some(extent) = extent {
+        text.push_str(&format!("\n**The commit has {extent}, and will not wait.**\n"));
     }
     let warnings = plan.changes.iter().flat_map(|changes| &changes.warnings);
     let sections = [
-        list("Removals", plan.removals.iter().map(removal_line)),
+        list(
+            if plan.waits { "To approve" } else { "Removals" },
+            plan.removals.iter().map(removal_line),
+        ),
         block("Changed fields", "diff", FIELDS_BYTES, field_lines(plan)),
         list("Other resources", other_resources(plan)),
         list("Manual changes that are undone", plan.overwritten.iter().map(drift_line)),

@@ -134,6 +134,12 @@ pub(super) fn summary(plan: &v1::SourcePlan) -> String {
     if parts.is_empty() { "no resources".to_owned() } else { parts.join(", ") }
 }
 
+/// The extent of the removals. A commit can also wait although no cluster loses anything.
+pub(super) fn losing(plan: &v1::SourcePlan) -> Option<String> {
+    let clusters = count(plan.clusters_losing.into(), "cluster");
+    (plan.clusters_losing > 0).then(|| format!("removals on {clusters}"))
+}
+
 pub(super) fn removal_line(removal: &v1::Removal) -> String {
     match some_of(removal.clusters_total.into(), removal.clusters.iter().cloned()).as_str() {
         "" => removal.text.clone(),
@@ -195,10 +201,9 @@ fn text(plan: &v1::SourcePlan) -> String {
     lines.extend(other_resources(plan));
     lines.extend(plan.overwritten.iter().map(|own| format!("{}; this undoes it", drift_line(own))));
     lines.extend(job_lines(plan));
-    if plan.waits {
-        lines.push("these removals need an approval:".to_owned());
-    } else if !plan.removals.is_empty() {
-        lines.push("removals:".to_owned());
+    if !plan.removals.is_empty() {
+        let title = if plan.waits { "the commit needs an approval for this:" } else { "removals:" };
+        lines.push(title.to_owned());
     }
     lines.extend(plan.removals.iter().map(|removal| format!("  {}", removal_line(removal))));
     lines.iter().map(|line| line.trim_end().replace('\n', " ") + "\n").collect()
@@ -207,6 +212,16 @@ fn text(plan: &v1::SourcePlan) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn plan_that_waits_without_losses_speaks_of_no_removals() {
+        let mut plan = v1::SourcePlan { waits: true, ..Default::default() };
+        assert_eq!(text(&plan), "no resources\n");
+        plan.removals.push(v1::Removal { text: "task a may run".into(), ..Default::default() });
+        for shown in [text(&plan), markdown::of_plan("stores", &plan)] {
+            assert!(shown.contains("approval") && !shown.contains("emoval"), "{shown}");
+        }
+    }
 
     #[test]
     fn large_file_is_split_and_empty_one_is_sent() {

@@ -280,7 +280,8 @@ fn details(commit: &v1::SourceCommit) -> String {
     }
     let more = (commit.errors_total as usize).saturating_sub(commit.errors.len());
     lines.extend((more > 0).then(|| format!("  and {more} more")));
-    lines.extend(commit.removals.iter().map(|text| format!("  removal: {text}")));
+    let label = if commit.revision > 0 { "removal" } else { "to approve" };
+    lines.extend(commit.removals.iter().map(|text| format!("  {label}: {text}")));
     if commit.revision > 0 && !commit.approved_by.is_empty() {
         lines.push(format!("  approved by {}", commit.approved_by));
     }

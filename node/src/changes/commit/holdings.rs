@@ -28,6 +28,8 @@ pub(super) enum Thing {
         path: String,
     },
     Schedule(Name),
+    /// A one-time task. It follows from its targets, so no holdings have it.
+    Run(Name),
     /// Another server would begin without the data.
     Database {
         name: Name,

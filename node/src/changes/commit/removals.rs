@@ -19,23 +19,25 @@ const REMOVALS_NAMED: usize = 100;
 const CLUSTERS_NAMED: usize = 5;
 
 /// The clusters that lose each thing.
-type Losses = BTreeMap<(Thing, Loss), BTreeSet<Name>>;
+pub(super) type Losses = BTreeMap<(Thing, Loss), BTreeSet<Name>>;
 
 /// Everything that a commit takes away.
 #[derive(Debug)]
 pub(super) struct Verdict {
-    /// The first removals, those of data before the others.
+    /// The first removals: the repeats after a restore, then those of data, then the others.
     pub(super) removals: Vec<v1::Removal>,
+    /// The number of those repeats.
+    repeats: usize,
     /// The number of clusters that lose anything.
     pub(super) clusters: u32,
     pub(super) risks_data: bool,
-    /// Covers all losses that follow from specs and labels. Those of the forecast change with the jobs.
+    /// Covers all losses that follow from specs and labels. Those of the forecast, and runs that end early, change with the jobs.
     digest: [u8; 32],
 }
 
 impl Verdict {
     pub(super) fn waits(&self, removal_limit: u32) -> bool {
-        self.risks_data || self.clusters > removal_limit
+        self.risks_data || self.repeats > 0 || self.clusters > removal_limit
     }
 
     /// The id to which an approval is bound.
@@ -54,12 +56,18 @@ impl Verdict {
         };
         self.removals.iter().map(line).collect()
     }
+
+    /// The same without the repeats, which take nothing away.
+    pub(super) fn lines_of_losses(&self) -> Vec<String> {
+        self.lines().into_iter().skip(self.repeats).collect()
+    }
 }
 
 /// The change of one tenant by a batch.
 #[derive(Clone, Copy)]
 pub(super) struct Judge<'a> {
     pub(super) tenant: &'a Name,
+    pub(super) source: &'a Name,
     pub(super) before: &'a State,
     pub(super) after: &'a State,
     pub(super) rows: &'a [RowChange],
@@ -85,17 +93,28 @@ impl Judge<'_> {
         let (mut hash, mut removals) = (Sha256::new(), Vec::new());
         for ((thing, loss), clusters) in &losses {
             let removal = self.removal(thing, *loss, clusters);
-            hash.update(format!("{}\n{}\n", removal.resource, removal.text));
-            clusters.iter().for_each(|cluster| hash.update(format!("{cluster} ")));
+            // An approval has to outlast the end of a run.
+            let is_run = matches!(thing, Thing::Run(_));
+            if !is_run || *loss == Loss::Removed {
+                let text = if is_run { "" } else { removal.text.as_str() };
+                hash.update(format!("{}\n{text}\n", removal.resource));
+                clusters.iter().for_each(|cluster| hash.update(format!("{cluster} ")));
+            }
             removals.push((self.is_of_data(thing, *loss, clusters), removal));
         }
         let of_forecast =
             |loss: &v1::DataLoss| v1::Removal { text: loss.summary.clone(), ..Default::default() };
         removals.extend(data.iter().map(|loss| (true, of_forecast(loss))));
         removals.sort_by_key(|(is_of_data, _)| !is_of_data);
+        let (repeats, restored_at) = (self.repeats(), self.before.globals.restored_at.0);
+        // An approval that the backup has may have been used already.
+        repeats.iter().for_each(|own| hash.update(format!("{restored_at} {}\n", own.resource)));
+        let risks_data = removals.iter().any(|(is_of_data, _)| *is_of_data);
+        let removals = removals.into_iter().map(|(_, own)| own);
         Ok(Verdict {
-            risks_data: removals.iter().any(|(is_of_data, _)| *is_of_data),
-            removals: removals.into_iter().take(REMOVALS_NAMED).map(|(_, own)| own).collect(),
+            risks_data,
+            repeats: repeats.len(),
+            removals: repeats.into_iter().chain(removals).take(REMOVALS_NAMED).collect(),
             clusters: small(losses.values().flatten().collect::<BTreeSet<_>>().len()),
             digest: hash.finalize().into(),
         })
@@ -127,6 +146,8 @@ impl Judge<'_> {
                 }
             }
         }
+        let changed = touched.clusters.iter().filter(|(_, has_changed)| **has_changed);
+        self.add_lost_runs(&changed.map(|(name, _)| name).collect::<Vec<_>>(), &mut losses);
         losses
     }
 
@@ -198,11 +219,12 @@ impl Judge<'_> {
         Ok(())
     }
 
-    /// Whether a loss puts data out of use. Control does not know the volume claims of a chart, so each may have some.
+    /// Whether a loss puts data out of use, or cuts a run short. Control does not know the volume claims of a chart, so each may have some.
     fn is_of_data(self, thing: &Thing, loss: Loss, clusters: &BTreeSet<Name>) -> bool {
         match thing {
             Thing::Volume { .. } | Thing::Database { .. } => true,
             Thing::Route { .. } | Thing::Schedule(_) | Thing::Host(_) => false,
+            Thing::Run(name) => self.is_unfinished(name),
             Thing::Application { .. } if loss == Loss::Stopped => false,
             Thing::Application { deployment, name, is_chart } => {
                 // The forecast misses the data of a job that has no host at the moment.
@@ -216,12 +238,29 @@ impl Judge<'_> {
         }
     }
 
-    fn removal(self, thing: &Thing, loss: Loss, clusters: &BTreeSet<Name>) -> v1::Removal {
-        let Self { tenant, before, .. } = self;
-        let count = counted(clusters.len(), "cluster");
-        let fate = match (loss, thing) {
+    /// The words for a deleted deployment whose package a new one has.
+    fn note_on_renaming(self, name: &Name) -> Option<String> {
+        let Self { tenant, before, after, .. } = self;
+        let stays = after.deployment(tenant, name).is_some_and(|is| is.meta.deletion.is_none());
+        let was = before.deployment(tenant, name).filter(|_| !stays)?;
+        let new = after.deployments_of(tenant).find(|is| {
+            is.spec.package == was.spec.package
+                && before.deployment(tenant, &is.meta.name).is_none()
+        })?;
+        Some(format!(", and the new deployment {} starts empty", new.meta.name))
+    }
+
+    /// A loss in words. `count` has the clusters.
+    fn fate(self, thing: &Thing, loss: Loss, count: &str) -> String {
+        match (loss, thing) {
             (Loss::Removed, Thing::Application { is_chart: true, .. }) => {
                 format!("is uninstalled from {count}; its volume claims stay")
+            }
+            (Loss::Removed, Thing::Run(name)) if self.is_unfinished(name) => {
+                format!("has not finished, and is removed from {count}; its runs are cancelled")
+            }
+            (Loss::Removed, Thing::Run(_)) => {
+                format!("is removed from {count}; it would run again if its manifest came back")
             }
             (Loss::Removed, _) => format!("is removed from {count}"),
             (Loss::Interrupted, _) => {
@@ -229,7 +268,13 @@ impl Judge<'_> {
             }
             (Loss::Stopped, _) => format!("is stopped on {count}"),
             (Loss::Displaced, _) => format!("loses hosts that it needs on {count}"),
-        };
+        }
+    }
+
+    fn removal(self, thing: &Thing, loss: Loss, clusters: &BTreeSet<Name>) -> v1::Removal {
+        let Self { tenant, before, .. } = self;
+        let count = counted(clusters.len(), "cluster");
+        let fate = self.fate(thing, loss, &count);
         let (resource, text) = match thing {
             Thing::Application { deployment, name, .. } => (
                 format!("deployments/{deployment}"),
@@ -241,10 +286,11 @@ impl Judge<'_> {
                     VolumeId::Named(name) => name.to_string(),
                     VolumeId::OfJob { application, path, .. } => format!("{path} in {application}"),
                 };
+                let note = self.note_on_renaming(owner).unwrap_or_default();
                 (
                     format!("{}/{owner}", if is_task { "tasks" } else { "deployments" }),
                     format!(
-                        "volume {volume} of {owner} is no longer used on {count}; its data stays"
+                        "volume {volume} of {owner} is no longer used on {count}; its data stays{note}"
                     ),
                 )
             }
@@ -254,7 +300,9 @@ impl Judge<'_> {
                 let name = route.map_or("", |(name, _)| name.as_str());
                 (format!("routes/{name}"), format!("route {name} for {host}{path} {fate}"))
             }
-            Thing::Schedule(name) => (format!("tasks/{name}"), format!("task {name} {fate}")),
+            Thing::Schedule(name) | Thing::Run(name) => {
+                (format!("tasks/{name}"), format!("task {name} {fate}"))
+            }
             Thing::Database { name, server } => (
                 format!("databases/{name}"),
                 format!("database {name} at {server} is no longer used on {count}; its data stays"),

@@ -37,7 +37,7 @@ pub(super) struct Selection {
     /// One for each item.
     pub(super) inventory: Vec<InventoryItem>,
     pub(super) missing: Vec<Missing>,
-    /// The other resources that the commit lacks. They stay as they are.
+    /// The other resources that the commit lacks, except package versions. They stay as they are.
     pub(super) released: Vec<ManagedKey>,
     pub(super) warnings: Vec<v1::Warning>,
 }
@@ -220,7 +220,10 @@ impl Selection {
                     | ManagedKey::Object(ObjectKind::Route | ObjectKind::Task, _)
             );
             if !is_pruned || meta.uid != was.uid {
-                self.released.push(key.clone());
+                // With versions from content, each update leaves a package version behind.
+                if !matches!(key, ManagedKey::Package(..)) {
+                    self.released.push(key.clone());
+                }
                 continue;
             }
             let missing = Missing { key: key.clone(), file: was.file.clone() };

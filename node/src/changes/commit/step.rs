@@ -66,7 +66,7 @@ impl<L: Ledger> ChangeApplier<L> {
             guard: work.guard,
             commit: work.info.clone(),
             inventory: selection.inventory.clone(),
-            removals: trial.verdict.lines(),
+            removals: trial.verdict.lines_of_losses(),
             approval: work.is_approved(trial).then(|| trial.plan_id.clone()),
             warnings: earlier.filter(|_| commands.is_empty()).unwrap_or_else(|| warnings_of(trial)),
         };

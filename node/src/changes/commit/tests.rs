@@ -248,6 +248,7 @@ async fn missing_deployment_is_deleted_or_kept_as_approved_and_its_package_stays
         let plan = fleet.approve(second, &region(), keep).await;
         assert_eq!((&plan.plan_id, plan.waits), (&usual.plan_id, true));
         assert_eq!((plan.deleted.is_empty(), plan.removals.is_empty()), (keep, keep));
+        assert_eq!(plan.released.len(), usize::from(keep), "the package is not listed");
         fleet.expect(second, &region(), Applied).await;
         assert_eq!((fleet.shop().is_some(), fleet.progress().inventory.len()), (keep, 1));
         assert!(fleet.state().package(&name("acme"), &name("shop"), "1").is_some());

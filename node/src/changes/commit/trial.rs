@@ -244,7 +244,8 @@ impl<L: Ledger> ChangeApplier<L> {
         details.add_to(&mut response);
         response.warnings.extend(prepared.options.warnings.iter().cloned());
         let data = response.forecast.as_ref().map_or(&[][..], |forecast| &forecast.losses[..]);
-        let judge = Judge { tenant, before: &before, after: &after, rows: &rows };
+        let judge =
+            Judge { tenant, source: &work.source, before: &before, after: &after, rows: &rows };
         let verdict = judge.verdict(data).map_err(errors::of_commit)?;
         let is_guarded = commands.iter().any(|command| can_remove([&before, &after], command));
         let now = self.context.ledger.read(State::clone);

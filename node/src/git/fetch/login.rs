@@ -36,8 +36,14 @@ pub(crate) fn secret_text<L: Ledger>(
     context: &NodeContext<L>,
     (tenant, name, key): (&Name, &Name, &str),
 ) -> Result<Secret<String>, FetchError> {
+    let values = match key {
+        "username" | "password" => "username=USER --from-file password=FILE",
+        "sshKey" | "knownHosts" => "--from-file sshKey=FILE --from-file knownHosts=FILE",
+        other => other,
+    };
     let invalid = |fault: String| {
-        Reason::SecretInvalid.error(fault, format!("set it with `muster secret set {name} {key}`"))
+        Reason::SecretInvalid
+            .error(fault, format!("set it with `muster secret set {name} {values}`"))
     };
     let bad_value = |problem: &str| invalid(format!("the value {key} of secret {name} {problem}"));
     let sealed = context

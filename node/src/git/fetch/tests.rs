@@ -171,7 +171,8 @@ async fn server_that_hangs_runs_out_of_time_and_leaves_no_files() {
     config.git.answer_ms = 300;
     let (node, (_listener, source)) = (TestNode::start_with(config).await, server().await);
     let remote = Remote::open(&node.context, &source, false).await.unwrap();
-    assert!(remote.resolve().await.unwrap_err().is(Reason::Timeout));
+    let error = remote.resolve().await.unwrap_err();
+    assert!(error.is(Reason::Timeout) && error.text.contains("within 0.3 s"), "{error}");
     let folder = remote.workspace.folder.clone();
     drop(remote);
     // The folder lasts until the processes are reaped.
@@ -181,6 +182,15 @@ async fn server_that_hangs_runs_out_of_time_and_leaves_no_files() {
         }
     };
     timeout(Duration::from_secs(30), gone).await.unwrap();
+}
+
+#[tokio::test]
+async fn remedy_for_a_missing_secret_names_all_keys_of_the_login() {
+    let (node, name) = (TestNode::start().await, crate::testing::name("git"));
+    for (key, other) in [("username", "password=FILE"), ("sshKey", "knownHosts=FILE")] {
+        let error = super::secret_text(&node.context, (&name, &name, key)).err().unwrap();
+        assert!(error.text.contains(key) && error.text.contains(other), "{error}");
+    }
 }
 
 #[tokio::test]

@@ -149,6 +149,13 @@ fn only_fields_of_the_manifest_are_drift() {
     assert_newest(&fleet, Held, "operator:ann");
     assert!(drift::warning(&fleet.state, SHOP).unwrap().message.contains("shop.yaml"));
     assert_eq!(drift::warning(&fleet.state, "tenants/acme/clusters/c01"), None);
+    for (field, words) in
+        [("spec.stopped", "leave this change alone"), ("spec.version", "may undo")]
+    {
+        let changes = vec![api::v1::FieldChange { field: field.to_owned(), ..Default::default() }];
+        let outcome = api::v1::Outcome { resource: SHOP.to_owned(), changes, ..Default::default() };
+        assert!(drift::warnings(&fleet.state, &[outcome])[0].message.contains(words), "{field}");
+    }
 }
 
 #[test]

@@ -4,9 +4,10 @@ use super::{Judge, Verdict};
 use crate::testing::{application, deployment, digest, draft, image, name, spec, tenant};
 use model::{
     Application, Caller, CatalogEntry, ClusterSpec, Command, ConcurrencyPolicy, Context,
-    DeploymentSpec, Draft, DriverKind, Event, FEATURE_LEVEL_MAX, Labels, ObjectKind, ObjectSpec,
-    Profile, Requirement, RolloutPhase, RolloutStep, Route, RowChange, Schedule, Site, Stamp,
-    State, Targets, Task, TaskRules, Timestamp, Volume,
+    DeploymentSpec, Draft, DriverKind, Event, FEATURE_LEVEL_MAX, GitSource, Labels, ObjectKind,
+    ObjectSpec, Profile, Requirement, Revision, RolloutPhase, RolloutStep, Route, RowChange,
+    Schedule, Site, Stamp, State, Targets, Task, TaskOwner, TaskRules, TaskState, TaskTarget,
+    Timestamp, Volume,
 };
 
 fn labels(tier: &str) -> Labels {
@@ -77,6 +78,28 @@ fn update(version: &str, applications: Vec<Application>, needs: &[&str]) -> Vec<
     vec![package("shop", version, applications, needs), shop(version, "store")]
 }
 
+fn task(tier: &str, schedule: Option<Schedule>) -> Command {
+    let task = Task {
+        image: digest(1),
+        targets: Some(Targets::Selector(labels(tier))),
+        hosts: Default::default(),
+        every_host: false,
+        include_new: false,
+        env: Default::default(),
+        limits: None,
+        process: Default::default(),
+        volumes_from: None,
+        rules: TaskRules { timeout_ms: 1_000, retries: 0, idempotent: false },
+        parallel: 0,
+        max_failures: None,
+        deadline_ms: 0,
+        schedule,
+        temporary: false,
+        has_input: false.into(),
+    };
+    object(draft("backup"), ObjectSpec::Task(task))
+}
+
 fn delete_shop() -> Command {
     Command::DeleteDeployment { tenant: name("acme"), deployment: name("shop"), force: false }
 }
@@ -110,7 +133,8 @@ fn fleet(applications: Vec<Application>, needs: &[&str]) -> State {
 fn verdict(before: &State, commands: Vec<Command>) -> Verdict {
     let mut after = before.clone();
     let rows = apply(&mut after, commands);
-    Judge { tenant: &name("acme"), before, after: &after, rows: &rows }.verdict(&[]).unwrap()
+    let (tenant, source) = (&name("acme"), &name("stores"));
+    Judge { tenant, source, before, after: &after, rows: &rows }.verdict(&[]).unwrap()
 }
 
 fn texts(before: &State, commands: Vec<Command>) -> Vec<String> {
@@ -220,7 +244,8 @@ fn data_waits_whatever_the_limit() {
     };
     let state = fleet(with_volume("db", "data"), &[]);
     let renamed = deployment("acme", "store", shop_spec("1", "store"));
-    assert!(verdict(&state, vec![renamed, delete_shop()]).waits(u32::MAX));
+    let renamed = verdict(&state, vec![renamed, delete_shop()]);
+    assert!(renamed.waits(u32::MAX) && renamed.lines().concat().contains("store starts empty"));
     let mistyped = verdict(&state, update("2", with_volume("db", "date"), &[]));
     let line = "volume data of shop is no longer used on 3 clusters; its data stays (c0, c1, c2)";
     assert_eq!((mistyped.lines(), mistyped.risks_data), (vec![line.to_owned()], true));
@@ -279,25 +304,7 @@ fn schedule_is_lost_by_its_deletion_its_targets_or_a_suspension() {
             suspended,
             site_time: false.into(),
         };
-        let task = Task {
-            image: digest(1),
-            targets: Some(Targets::Selector(labels(tier))),
-            hosts: Default::default(),
-            every_host: false,
-            include_new: false,
-            env: Default::default(),
-            limits: None,
-            process: Default::default(),
-            volumes_from: None,
-            rules: TaskRules { timeout_ms: 1_000, retries: 0, idempotent: false },
-            parallel: 0,
-            max_failures: None,
-            deadline_ms: 0,
-            schedule: Some(schedule),
-            temporary: false,
-            has_input: false.into(),
-        };
-        object(draft("backup"), ObjectSpec::Task(task))
+        task(tier, Some(schedule))
     };
     let mut state = fleet(vec![app("web")], &[]);
     apply(&mut state, vec![backup("store", false)]);
@@ -319,4 +326,50 @@ fn plan_id_follows_the_clusters_and_not_the_jobs() {
     assert_ne!(id(&state, "b"), first);
     apply(&mut state, vec![cluster(3, labels("store"), &[])]);
     assert_ne!(id(&state, "a"), first);
+}
+
+#[test]
+fn deleted_one_time_task_waits_and_keeps_its_plan_id_when_it_finishes() {
+    let mut state = fleet(vec![app("web")], &[]);
+    apply(&mut state, vec![task("store", None)]);
+    let deletion = |state: &State| verdict(state, vec![delete(ObjectKind::Task, "backup")]);
+    let open = deletion(&state);
+    assert!(open.waits(u32::MAX) && open.lines()[0].contains("are cancelled"), "{open:?}");
+    let relabelled = texts(&state, vec![cluster(1, labels("depot"), &[1])]);
+    assert_eq!(relabelled, ["application web of shop is removed from 1 cluster"]);
+
+    let model::Globals { revision, time, feature_level, .. } = state.globals;
+    let context =
+        Context { revision, time, feature_level, caller: Caller::System, request_id: None };
+    let (before, acme, owner) = (state.clone(), name("acme"), TaskOwner::Task(name("backup")));
+    for (key, row) in before.targets_of(&acme, &owner, None) {
+        let target = Box::new(TaskTarget { state: TaskState::Succeeded, ..row.clone() });
+        model::evolve(&mut state, &context, &Event::TaskStored { key: key.clone(), target });
+    }
+    let done = deletion(&state);
+    assert!(done.waits(2) && !done.waits(3) && done.lines()[0].contains("run again"), "{done:?}");
+    assert_eq!(done.plan_id("a"), open.plan_id("a"));
+}
+
+#[test]
+fn one_time_task_waits_if_its_source_is_older_than_a_restore() {
+    let source = || {
+        let url = "https://git.example.com/fleet.git".to_owned();
+        object(draft("stores"), ObjectSpec::GitSource(GitSource { url, ..Default::default() }))
+    };
+    let run = |state: &State| verdict(state, vec![task("store", None)]);
+    let mut state = fleet(vec![app("web")], &[]);
+    let mut later = state.clone();
+    apply(&mut state, vec![source()]);
+    let usual = run(&state);
+    state.begin_history(Revision(1_000));
+    let found = run(&state);
+    assert!(!usual.waits(0) && found.waits(u32::MAX) && found.clusters == 0, "{found:?}");
+    assert!(found.lines()[0].contains("second time") && found.lines_of_losses().is_empty());
+    assert_ne!(found.plan_id("a"), usual.plan_id("a"));
+    assert!(!verdict(&state, update("2", vec![app("web")], &[])).waits(0));
+
+    later.begin_history(Revision(1_000));
+    apply(&mut later, vec![source()]);
+    assert!(!run(&later).waits(0));
 }
