@@ -100,6 +100,7 @@ impl Choices {
             volume: paths(&project.volume).into_iter().collect(),
             secret: named(true),
             plain: named(false),
+            is_of_source: false,
         }
     }
 

@@ -146,9 +146,20 @@ pub struct Options {
     pub secret: BTreeSet<String>,
     /// Variables that are no secrets, whatever their names and values.
     pub plain: BTreeSet<String>,
+    /// Whether a Git source reads it. No person sees a warning first, so a variable without a value is an error.
+    pub is_of_source: bool,
 }
 
 impl Options {
+    /// The remedy for a variable that has to have a value.
+    fn how_to_set(&self) -> &'static str {
+        if self.is_of_source {
+            "set it in the file .env, or in `variables` of spec.compose"
+        } else {
+            "set it in your shell or in the file .env"
+        }
+    }
+
     /// Whether `--ship` names a path, or has named it at an earlier deploy.
     pub fn is_asked(&self, path: &str) -> bool {
         self.ship.contains(path) || self.stored.get(&format!("{path}/")) == Some(&Choice::Ship)

@@ -24,6 +24,9 @@ pub(super) fn inherit(project: &mut Tree, filler: Filler<'_>) {
                 variables.map_mut().into_iter().flatten().filter(|(_, value)| !value.is_set())
             {
                 *value = filler.inherited(value, name).unwrap_or_else(|| value.clone());
+                if filler.options.is_of_source && !value.is_set() && keys.ends_with("environment") {
+                    filler.reject_unset(value, name);
+                }
             }
         });
     }

@@ -48,11 +48,7 @@ pub(super) fn add(application: &mut Application<'_>) {
             } else if !text.is_set() {
                 let message =
                     format!("the variable {} is not set", word(source.get("environment").text()));
-                report.fail(
-                    source.get("environment"),
-                    message,
-                    "set it in your shell or in the file .env",
-                );
+                report.fail(source.get("environment"), message, context.options.how_to_set());
             } else if kind == "secrets"
                 || text.is_secret
                 || passwords::is_in(text.text())

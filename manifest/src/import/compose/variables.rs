@@ -84,18 +84,38 @@ impl Filler<'_> {
     /// The value of `$NAME`.
     fn plain(self, at: &Tree, name: &str, hides_name: bool) -> Tree {
         let Some(value) = (self.lookup)(name) else {
-            let message = if hides_name {
-                format!(
-                    "a `$` in line {} begins a variable that is not set; write `$$` for a dollar sign",
-                    at.line
-                )
+            if hides_name {
+                let message =
+                    format!("a `$` in line {} begins a variable that is not set", at.line);
+                let remedy = "write `$$` for a dollar sign";
+                if self.options.is_of_source {
+                    self.report.fail(at, message, remedy);
+                } else {
+                    self.report.warn(VARIABLE_UNSET, at, &format!("{message}; {remedy}"));
+                }
+            } else if self.options.is_of_source {
+                self.reject_unset(at, name);
             } else {
-                format!("the variable {} is not set, so it is empty", word(name))
-            };
-            self.report.warn(VARIABLE_UNSET, at, &message);
+                let message = format!("the variable {} is not set, so it is empty", word(name));
+                self.report.warn(VARIABLE_UNSET, at, &message);
+            }
             return Tree { has_pwd: name == "PWD", ..at.with("") };
         };
         self.marked(name, value)
+    }
+
+    /// The error of a Git source for a variable that has neither a value nor a default.
+    pub(super) fn reject_unset(self, at: &Tree, name: &str) {
+        let (name, set) = (word(name), self.options.how_to_set());
+        let remedy = if name == "PWD" {
+            "write `.` for the project's folder".to_owned()
+        } else {
+            format!(
+                "{set}; for an empty value write ${{{name}:-}}; for a password that is not in Git, \
+                 write that too, and name a secret in spec.overrides: docs/compose.md#deploy-from-git"
+            )
+        };
+        self.report.fail(at, format!("the variable {name} is not set"), remedy);
     }
 
     fn marked(self, name: &str, value: Tree) -> Tree {
@@ -127,7 +147,7 @@ impl Filler<'_> {
                 let reason = Tree::default().with(other).shown();
                 let colon = if reason.is_empty() { "" } else { ": " };
                 let message = format!("the variable {} needs a value{colon}{reason}", word(name));
-                self.report.fail(at, message, "set it in your shell or in the file .env");
+                self.report.fail(at, message, self.options.how_to_set());
                 at.with("")
             }
             _ => return None,

@@ -97,6 +97,10 @@ impl<L: Ledger> ChangeApplier<L> {
                 }
             }
         }
+        // A commit keeps only its first warnings, and those about ignored files matter least.
+        options
+            .warnings
+            .sort_by_key(|own| own.code == "IGNORED" && selection.warnings.contains(own));
         let sort = move |changes: &Self| {
             let state = changes.context.ledger.read(State::clone);
             prepared.manifests.put_providers_first(&state);

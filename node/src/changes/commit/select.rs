@@ -153,7 +153,7 @@ impl Selection {
                 resource: item.target.resource.clone(),
                 code: "PASSWORDS_NOT_COMPARED".to_owned(),
                 message: format!(
-                    "{key} is planned as if its files had changed and its passwords had not"
+                    "{key} has passwords, which this plan does not compare; if one has changed, the services that use it restart"
                 ),
             });
         }

@@ -387,6 +387,31 @@ async fn compose_project_keeps_its_passwords_and_a_plan_confirms_no_guess() {
 }
 
 #[tokio::test]
+async fn password_can_stay_out_of_git_and_warnings_name_files_from_the_top() {
+    let fleet = Fleet::start().await;
+    let project = |value: &str| -> Files {
+        let db = format!("image: '{}', tty: true, environment: {{PW: '{value}'}}", digest(1));
+        let what = "compose: ./shop, overrides: {db: {env: {PW: {secret: {name: own, key: pw}}}}}";
+        vec![
+            ("shop.yaml", yaml(&[&deployment("shop", what, "store")])),
+            ("shop/compose.yaml", format!("services:\n  db: {{{db}}}\n").into_bytes()),
+            ("map.yaml", b"kind: ConfigMap\n".to_vec()),
+        ]
+    };
+    fleet.expect("a", &project("${PW}"), Rejected).await;
+    fleet.expect("b", &project("${PW:-}"), Applied).await;
+    let (state, row, acme) = (fleet.state(), fleet.shop().unwrap(), name("acme"));
+    let workloads = state.workloads_of(&acme, &row.meta.name, row.workload_revision);
+    let values = workloads.flat_map(|(_, workload)| workload.env.get("PW"));
+    assert_eq!(Vec::from_iter(model::named_secrets(values)), [(&name("own"), "pw")]);
+
+    let warnings = fleet.progress().commits.remove(0).warnings;
+    let place = |start: &str| warnings.iter().position(|own| own.message.starts_with(start));
+    assert!(place("shop/compose.yaml:2: ").is_some(), "{warnings:?}");
+    assert_eq!(place("map.yaml"), Some(warnings.len() - 1));
+}
+
+#[tokio::test]
 async fn reset_that_waits_ends_with_its_commit() {
     let fleet = Fleet::start().await;
     let other = deployment("other", "package: shop, version: '1'", "store");

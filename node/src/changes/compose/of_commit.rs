@@ -9,6 +9,7 @@ use crate::{
 use api::{json::Schema, v1};
 use artifact::content::PackedContent;
 use consensus::Ledger;
+use manifest::import::compose::normalise;
 use model::{Name, State};
 use tonic::Status;
 
@@ -45,6 +46,15 @@ impl Project {
     }
 }
 
+/// Names the file at the start of a project's warning from the top of the repository.
+fn from_the_top(folder: &str, mut warning: v1::Warning) -> v1::Warning {
+    if let Some((file, rest)) = warning.message.split_once(':') {
+        let path = normalise(&format!("{folder}/{file}"));
+        warning.message = format!("{}:{rest}", path.trim_start_matches('/'));
+    }
+    warning
+}
+
 impl<L: Ledger> ChangeApplier<L> {
     /// Translates a project, and keeps the digests that its deployment has. `is_offline` is for the plan of a viewer's files.
     pub(in crate::changes) fn read_project(
@@ -59,7 +69,8 @@ impl<L: Ledger> ChangeApplier<L> {
         let request = v1::DeployRequest { tenant, name, data, ..Default::default() };
         let (mut stack, Attachments { packed, registrations, answer }) =
             self.translate(state, request, files.project.clone(), is_offline)?;
-        options.warnings.extend(answer.warnings);
+        let folder = files.project.folder.as_str();
+        options.warnings.extend(answer.warnings.into_iter().map(|own| from_the_top(folder, own)));
         options.warnings.extend(stack.keep_images(self.images.as_deref()));
         if options.validate_only {
             options.registrations.extend(registrations);

@@ -77,7 +77,7 @@ fn pack_one(files: &NamedFiles, role: PathRole) -> Result<Attachment, Problem> {
                 |text: &str| manifest::chart::values(text).map_err(|error| error.to_string());
             PackagedChart::of_folder(files, &read).map_err(problem)?
         }
-        Form::Resources => chart_of_resources(files, name)?,
+        Form::Resources => chart_of_resources(files, name).map_err(|own| if_chart(files, own))?,
         Form::ImageFolder => {
             return Ok(Attachment::Image { application, migration, zip: zip(files)? });
         }
@@ -107,6 +107,19 @@ fn chart_of_archive(archive: &[u8]) -> Result<PackagedChart, Problem> {
     let metadata = yaml::to_json(&part).map_err(|error| failed(format!("Chart.yaml: {error}")))?;
     PackagedChart::new(metadata, archive.to_vec())
         .ok_or_else(|| failed("it is not a Helm chart".to_owned()))
+}
+
+/// A chart without its `Chart.yaml` is read as plain resources, whose error would point at a template.
+fn if_chart(files: &NamedFiles, (message, remedy): Problem) -> Problem {
+    if !files.files().any(|(path, _)| path == "values.yaml" || path.starts_with("templates/")) {
+        return (message, remedy);
+    }
+    (
+        "the folder looks like a chart, but its Chart.yaml is missing".to_owned(),
+        format!(
+            "add Chart.yaml; if the folder has plain resources, correct this instead: {message}"
+        ),
+    )
 }
 
 fn chart_of_resources(files: &NamedFiles, name: Option<String>) -> Result<PackagedChart, Problem> {

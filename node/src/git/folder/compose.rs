@@ -76,6 +76,7 @@ pub(super) fn gather(
     };
     let variables = project.variables.clone();
     let options = Choices::default().options(document.name().unwrap_or("compose"), &project);
+    let options = Options { is_of_source: true, ..options };
     let (entries, bytes, kinds, asked, sources, errors) = Default::default();
     let recorder =
         Recorder { reader, folder, variables, entries, bytes, kinds, asked, sources, errors };

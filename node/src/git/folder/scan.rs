@@ -7,7 +7,10 @@ use api::{limits::REQUEST_BYTES_MAX, v1};
 use artifact::tree::{Place, Reader, TreeError, Visit, ancestors, file_name, join, parent};
 use manifest::{
     Errors, Recogniser,
-    import::{compose::OVERRIDE_NAMES, is_yaml},
+    import::{
+        compose::{FILE_NAMES, OVERRIDE_NAMES},
+        is_yaml,
+    },
     text,
 };
 use model::Name;
@@ -21,14 +24,17 @@ const WARNINGS_MAX: usize = 20;
 const STEP_BYTES: usize = 256;
 /// The output of `muster get -o yaml` without resources, which `muster apply` skips too.
 const EMPTY_LIST: &str = "items: []";
+/// A file with one of these may be meant to be applied.
+const RESOURCE_SIGNS: [&str; 4] = ["kind:", "\"kind\"", "apiVersion", "specSchema"];
 
 /// The thing that a candidate is.
 enum Sort {
     Manifests,
     Compose,
+    /// It describes a resource, such as one of Kubernetes.
     Other,
-    /// It has at most comments.
-    Empty,
+    /// It has at most comments, or the settings of another tool.
+    Unrelated,
     NotLoaded(Vec<String>),
     Broken(v1::ManifestError),
 }
@@ -203,11 +209,10 @@ impl<'a> Scanner<'a, '_> {
             return Ok(if text.contains("muster/v1") { Sort::Manifests } else { Sort::Other });
         }
         if text::split(&text).is_empty() {
-            return Ok(Sort::Empty);
+            return Ok(Sort::Unrelated);
         }
         if !self.recogniser.has_manifest(&text) {
-            let is_compose = text.lines().any(|line| line.trim_end() == "services:");
-            return Ok(if is_compose { Sort::Compose } else { Sort::Other });
+            return Ok(without_manifest(path, &text));
         }
         self.bytes += text.len();
         if self.bytes > REQUEST_BYTES_MAX {
@@ -218,6 +223,19 @@ impl<'a> Scanner<'a, '_> {
         let kept = lines.map(|line| if line.trim_end() == EMPTY_LIST { "\n" } else { line });
         self.texts.insert(file.path.clone(), kept.collect());
         Ok(Sort::Manifests)
+    }
+}
+
+/// The sort of a file that has no manifest.
+fn without_manifest(path: &str, text: &str) -> Sort {
+    let lines = || text.lines().filter(|line| !line.trim_start().starts_with('#'));
+    let has_resource = |line: &str| RESOURCE_SIGNS.iter().any(|sign| line.contains(*sign));
+    if FILE_NAMES.contains(&file_name(path)) || lines().any(|line| line.starts_with("services:")) {
+        Sort::Compose
+    } else if lines().any(has_resource) {
+        Sort::Other
+    } else {
+        Sort::Unrelated
     }
 }
 
@@ -274,7 +292,7 @@ impl Scan {
                     "the manifests in {name} are not applied, because the file belongs to a chart, \
                      an image, or a path that another manifest names"
                 )),
-                Sort::Empty => {}
+                Sort::Unrelated => {}
                 _ if own.is_in(&covers.hiding) => {}
                 Sort::NotLoaded(paths) => report.missing.extend(paths.iter().cloned()),
                 Sort::Broken(error) => report.errors.push(error.clone()),

@@ -221,3 +221,45 @@ fn templates_of_a_chart_at_the_top_are_not_read_as_manifests() {
     ]);
     assert_eq!((items.len(), warnings.len()), (2, 0));
 }
+
+#[test]
+fn a_variable_without_a_value_or_a_default_is_an_error() {
+    let files = |environment: &str| {
+        let compose = format!("services:\n  db:\n    image: db\n    environment: {environment}\n");
+        let compose: &'static str = compose.leak();
+        [("site/stack.yaml", STACK), ("site/till/compose.yaml", compose)]
+    };
+    for environment in ["{A: '${PW}'}", "{A: $PW}", "[PW]", "{PW: null}"] {
+        let error = errors(&files(environment)).remove(0);
+        assert_eq!((error.file.as_str(), error.line), ("site/till/compose.yaml", 4));
+        assert!(error.remedy.contains("${PW:-}"), "{error:?}");
+        folder(&[&files(environment)[..], &[("site/till/.env", "PW=\n")][..]].concat());
+    }
+    folder(&files("{A: '${PW:-}'}"));
+    let hidden = errors(&files("{PASSWORD: one$half}"));
+    assert!(!format!("{hidden:?}").contains("half"), "{hidden:?}");
+}
+
+#[test]
+fn settings_of_other_tools_get_no_warning() {
+    let Folder { warnings, .. } = folder(&[
+        ("site/north.yaml", CLUSTER),
+        ("site/package.json", r#"{"name": "shop"}"#),
+        ("site/mkdocs.yml", "site_name: Shop\n"),
+        ("site/map.json", r#"{"kind": "ConfigMap"}"#),
+    ]);
+    assert!(
+        warnings.len() == 1 && warnings[0].message.starts_with("site/map.json"),
+        "{warnings:?}"
+    );
+}
+
+#[test]
+fn a_chart_without_its_descriptor_says_so() {
+    let template = "metadata:\n  {{- include \"labels\" . }}\n  name: a\n";
+    for file in [("site/web/templates/web.yaml", template), ("site/web/values.yaml", "a: 1\n")] {
+        let (tree, found) = load(&[("site/shop.yaml", SHOP), file]);
+        let errors = found.unwrap().items[0].attachments(&SCHEMA, &tree).unwrap_err();
+        assert!(errors[0].message.ends_with("Chart.yaml is missing"), "{errors:?}");
+    }
+}
