@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn nine_requests_are_streams() {
+    fn few_requests_are_streams() {
         let streams = |(_, requirement): &&(&str, AccessRule)| requirement.streams;
         let streams: Vec<&str> = TABLE.iter().filter(streams).map(|(path, _)| *path).collect();
         let wanted = [
@@ -226,6 +226,7 @@ mod tests {
             "Exec/Forward",
             "Exec/Run",
             "Exec/Tunnel",
+            "GitSources/PlanFiles",
             "PeerRelay/Exec",
             "Raft/Snapshot",
             "Tasks/SendInput",

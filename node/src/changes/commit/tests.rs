@@ -50,7 +50,9 @@ fn yaml(manifests: &[&str]) -> Vec<u8> {
 }
 
 fn package(version: &str, driver: &str, image: &str) -> String {
-    let web = format!("{{name: web, version: 1.0.0, driver: {driver}, image: '{image}'}}");
+    let web = format!(
+        "{{name: web, version: 1.0.0, numPartitions: 1, driver: {driver}, image: '{image}'}}"
+    );
     format!(
         "kind: Package, metadata: {{name: shop}}, spec: {{version: '{version}', applications: [{web}]}}"
     )
