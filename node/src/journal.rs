@@ -55,6 +55,10 @@ impl ShownCaller {
         self.0.author()
     }
 
+    pub(crate) fn is_node(&self) -> bool {
+        matches!(self.0, Caller::Node(_))
+    }
+
     /// The id of the commit that a Git source has applied.
     pub(crate) fn commit(&self) -> Option<&str> {
         if let Caller::Source { commit, .. } = &self.0 { Some(commit.as_str()) } else { None }

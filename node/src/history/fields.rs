@@ -82,12 +82,12 @@ pub(super) fn describe(
         Some(Row::Deployment(after)) => reason_of(before, after),
         _ => None,
     };
-    let caller = match (&entry.caller, key) {
+    let caller = match key {
         // A node registers a host that joins, in its own name.
-        (Caller::Node(_), Key::Host(tenant, host)) if before.is_none() => {
+        Key::Host(tenant, host) if before.is_none() && entry.caller.is_node() => {
             Caller::Agent { tenant: tenant.clone(), host: host.clone() }.to_string()
         }
-        (caller, _) => caller.to_string(),
+        _ => entry.caller.to_string(),
     };
     Some(v1::ResourceChange {
         revision: entry.revision.0,

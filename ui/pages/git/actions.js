@@ -29,7 +29,9 @@ function lossesView({ removals, deleted, released, overwritten }) {
   /** @param {string[]} resources */
   const names = (resources) => h("p.note", null, some(resources.map(local), resources.length, NAMES_MAX));
   const items = [
-    ...removals.map(({ text, clusters, clusters_total }) => item("fail", sentence(text), clusters_total > 0 && h("p.note", null, some(clusters, clusters_total)))),
+    ...removals.map(({ text, clusters, clusters_total }) =>
+      item("fail", sentence(text), clusters_total > 0 && h("p.note", null, some(clusters, clusters_total))),
+    ),
     deleted.length > 0 && item("fail", `Deletes ${count(deleted.length, "resource")}`, names(deleted)),
     released.length > 0 && item("skip", `Keeps ${count(released.length, "resource")} that the source then no longer manages`, names(released)),
     ...overwritten.map(({ resource, by, changes }) =>

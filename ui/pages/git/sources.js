@@ -243,7 +243,9 @@ function commitsView({ commits, applied }) {
           commit.detail && `. ${sentence(commit.detail)}`,
         ),
         errors.length > 0 && folded(count(errors_total, "error"), isOpen, h("div.alert", null, mark("fail"), h("div", null, errors.map(errorView), rest))),
-        removals.length > 0 && (commit.state !== "waiting" || approved_by) && folded(commit.revision > 0 ? "Removals" : "Reasons to wait", isOpen, lines(removals.map(sentence))),
+        removals.length > 0 &&
+          (commit.state !== "waiting" || approved_by) &&
+          folded(commit.revision > 0 ? "Removals" : "Reasons to wait", isOpen, lines(removals.map(sentence))),
         warnings.length > 0 &&
           folded("Warnings", isOpen, lines(warnings.map((own) => [own.resource && [resourceLink(own.resource), ": "], sentence(own.message)]))),
         changed.length > 0 && folded("Changed resources", isOpen, lines(changed.map((own) => resourceLink(own)))),
