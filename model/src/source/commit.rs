@@ -42,7 +42,7 @@ pub enum CommitResult {
         /// Number of all errors.
         total: u32,
     },
-    /// Nothing of it is applied, because its removals need an approval.
+    /// Nothing of it is applied, because it needs an approval.
     Waiting {
         /// Identifies the commit with its removals.
         plan_id: String,
