@@ -42,7 +42,7 @@ pub enum SourceStep {
     },
     /// Record a commit with the first of its `total` errors.
     Reject { guard: SourceGuard, commit: CommitInfo, errors: Vec<CommitError>, total: u32 },
-    /// Record a commit whose removals need an approval. An earlier approval ends.
+    /// Record a commit that needs an approval. An earlier approval ends.
     Wait {
         guard: SourceGuard,
         commit: CommitInfo,
