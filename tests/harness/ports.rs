@@ -5,7 +5,8 @@
 
 use std::{fs::File, net::TcpListener, ops::Range, os::unix::fs::FileExt as _};
 
-const NODE_PORTS: Range<u32> = 10_000..16_000;
+/// They begin after 10080, to which browsers do not connect.
+const NODE_PORTS: Range<u32> = 10_100..16_000;
 const JOB_PORTS: Range<u32> = 16_000..20_000;
 /// Ports for the jobs of one host.
 const HOST_PORTS: u32 = 20;
