@@ -74,7 +74,7 @@ pub(crate) async fn start(cluster: &mut DevCluster, began: Instant) -> Result<Va
         let hosts = Hosts::read(&cli).await?;
         start_agents(cluster, &hosts.staying).await?;
         until_jobs_are_back(cluster).await?;
-        return summary(&cli).await;
+        return summary_with_jobs(cluster).await;
     }
     // Each step can be repeated, because Ctrl-C may have ended an earlier start anywhere.
     let folder = cluster.folder.join("examples");
@@ -179,8 +179,13 @@ async fn until(
     }
 }
 
-async fn summary(cli: &VerbRunner) -> Result<Value> {
-    Ok(cli.json(&["-t", TENANT, "status"]).await?["fleet"].take())
+/// The summary once a job counts as running: a new report may come between two looks. The wait has an end, because a user
+/// may have stopped all jobs.
+async fn summary_with_jobs(cluster: &mut DevCluster) -> Result<Value> {
+    let end = Instant::now() + Duration::from_secs(20);
+    let has_jobs =
+        |status: &Value| number(&status["fleet"]["jobs"]["running"]) > 0 || Instant::now() > end;
+    Ok(until(cluster, &["status"], has_jobs).await?["fleet"].take())
 }
 
 /// Applies manifests from a file, because they name their images by relative paths.
