@@ -6,7 +6,7 @@
 use crate::{
     NodeContext, RaftGroup,
     access::{AccessLayer, ConnectionInfo},
-    rpc::ports::client_routes,
+    rpc::ports::{routes_without_agents, with_agents},
     service::inspect::Inspect,
     sessions::Sessions,
 };
@@ -14,7 +14,7 @@ use api::{
     CallerConnection, Incoming,
     network::{GrpcConfig, RpcChannel, in_process_channel},
 };
-use consensus::Ledger;
+use consensus::RaftLedger;
 use futures::StreamExt as _;
 use identity::Peer;
 use std::{convert::Infallible, sync::Arc};
@@ -37,9 +37,23 @@ pub struct LocalPort {
     slots: Arc<Semaphore>,
 }
 
+/// Not generic, so these services are compiled only in this crate. The simulation calls them too rarely to gain from an
+/// optimised copy, which takes minutes to build.
+#[inline(never)]
+fn other_routes(
+    context: &NodeContext<RaftLedger>,
+    raft_group: &Arc<dyn RaftGroup>,
+    inspect: Inspect<RaftLedger>,
+    sessions: &Sessions<RaftLedger>,
+) -> Routes {
+    routes_without_agents(context, raft_group, inspect, sessions, None)
+}
+
 impl LocalPort {
     /// Opens the port and starts the session tasks; both end with the node.
-    pub fn open<L: Ledger>(context: &NodeContext<L>, raft_group: &Arc<dyn RaftGroup>) -> Self {
+    // Inline, so that the simulation gets its own optimised copy of the sessions.
+    #[inline]
+    pub fn open(context: &NodeContext<RaftLedger>, raft_group: &Arc<dyn RaftGroup>) -> Self {
         let sessions = Sessions::start(context.clone());
         let held = sessions.clone();
         let inspect = Inspect {
@@ -48,7 +62,8 @@ impl LocalPort {
             sessions: Arc::new(move || held.count()),
             parts: sessions.parts(),
         };
-        let routes = client_routes(context, raft_group, inspect, &sessions, None).prepare();
+        let routes =
+            with_agents(other_routes(context, raft_group, inspect, &sessions), &sessions).prepare();
         let services = AccessLayer::new(context.clone()).layer(routes);
         let slots = context.config.server.client_connections_max.min(Semaphore::MAX_PERMITS);
         Self {

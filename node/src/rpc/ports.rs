@@ -67,6 +67,25 @@ pub(crate) fn client_routes<L: Ledger>(
     sessions: &Sessions<L>,
     images: Option<Arc<dyn ImageSource>>,
 ) -> Routes {
+    with_agents(routes_without_agents(context, raft_group, inspect, sessions, images), sessions)
+}
+
+/// Adds the sessions of agents.
+pub(super) fn with_agents<L: Ledger>(routes: Routes, sessions: &Sessions<L>) -> Routes {
+    routes.add_service(
+        v1::agents_server::AgentsServer::new(Agents(sessions.clone()))
+            .max_decoding_message_size(SESSION_BYTES_MAX)
+            .max_encoding_message_size(SESSION_BYTES_MAX),
+    )
+}
+
+pub(super) fn routes_without_agents<L: Ledger>(
+    context: &NodeContext<L>,
+    raft_group: &Arc<dyn RaftGroup>,
+    inspect: Inspect<L>,
+    sessions: &Sessions<L>,
+    images: Option<Arc<dyn ImageSource>>,
+) -> Routes {
     let resources = ResourceApi::new(context.clone());
     let changes = ChangeApplier::new(context.clone(), images);
     let fleet = service::fleet::Fleet::new(sessions.clone());
@@ -127,11 +146,6 @@ pub(crate) fn client_routes<L: Ledger>(
             resources,
             raft_group: raft_group.clone(),
         }),
-    )
-    .add_service(
-        v1::agents_server::AgentsServer::new(Agents(sessions.clone()))
-            .max_decoding_message_size(SESSION_BYTES_MAX)
-            .max_encoding_message_size(SESSION_BYTES_MAX),
     )
 }
 
