@@ -1,11 +1,16 @@
-//! The guard's control socket: `status`, `plan`, `lease <ms of CLOCK_BOOTTIME>`, `stop <grace ms>` or
-//! `kill`, one line each.
+//! The guard's control socket: `status`, `plan`, `lease <ms of CLOCK_BOOTTIME>`, `stop <grace ms>`,
+//! `kill` or `watch`, one line each.
 //!
 //! A connection carries one request and one answer, the job's state as a line of JSON, or for `plan` the plan of its
 //! init process. `status`, `plan` and `lease` are answered at once, `stop` and `kill` when all processes of the job have ended. The number of
 //! connections, their duration and the length of a request are limited. Only the agent's user can
 //! open the socket, because it lies in the job's directory. It is opened through `/proc/self/fd`,
 //! because a socket's path may have only 107 bytes.
+//!
+//! After `watch` a connection stays open until the guard ends, and gets an empty line at once and after each change of
+//! the state (see `watchers`).
+
+mod watchers;
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
@@ -16,7 +21,9 @@ use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 
+use self::watchers::Watchers;
 use crate::files::{self, removed};
+use crate::state::GuardPhase;
 
 const CONNECTIONS_MAX: usize = 8;
 const REQUEST_BYTES_MAX: usize = 64;
@@ -27,6 +34,8 @@ const WRITE_TIMEOUT: Duration = Duration::from_millis(200);
 const ANSWER_MS: u64 = 5_000;
 /// Maximum size of a guard's answer, in bytes.
 pub const ANSWER_BYTES_MAX: u64 = 256 << 10;
+/// The request to hear of each change of the job's state. Guards of earlier releases never answer it.
+pub const WATCH: &str = "watch\n";
 
 /// A driver's request to a guard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -106,6 +115,7 @@ struct ControlConnection {
 pub(crate) struct ControlSocket {
     listener: UnixListener,
     connections: Vec<ControlConnection>,
+    watchers: Watchers,
 }
 
 impl ControlSocket {
@@ -114,7 +124,7 @@ impl ControlSocket {
         removed(fs::remove_file(dir.join(files::CONTROL)))?;
         let listener = UnixListener::bind(short_path(&File::open(dir)?))?;
         listener.set_nonblocking(true)?;
-        Ok(Self { listener, connections: Vec::new() })
+        Ok(Self { listener, connections: Vec::new(), watchers: Watchers::default() })
     }
 
     /// File descriptors to poll. The listener is first, unless the connection limit is reached.
@@ -124,7 +134,7 @@ impl ControlSocket {
     }
 
     /// Reads available data and returns the complete requests, each with the number of its
-    /// connection for `answer` or `keep`. Never blocks.
+    /// connection for `answer` or `keep`. Serves the watchers itself. Never blocks.
     pub(crate) fn requests(&mut self, now_ms: u64) -> Vec<(usize, GuardRequest)> {
         while self.connections.len() < CONNECTIONS_MAX
             && let Ok((stream, _)) = self.listener.accept()
@@ -140,6 +150,10 @@ impl ControlSocket {
             }
         }
         self.connections.retain_mut(|connection| connection.receive(now_ms));
+        self.watchers.send_due(now_ms);
+        for connection in self.connections.extract_if(.., |c| c.request == WATCH.as_bytes()) {
+            self.watchers.add(connection.stream);
+        }
         let complete = self.connections.iter_mut().enumerate().filter(|(_, c)| !c.waiting);
         complete
             .filter_map(|(number, connection)| {
@@ -149,10 +163,16 @@ impl ControlSocket {
             .collect()
     }
 
-    /// Time at which the next silent connection is closed.
+    /// Time at which the next silent connection is closed, or the watchers get a notice.
     pub(crate) fn wake_at_ms(&self) -> u64 {
         let silent = self.connections.iter().filter(|connection| !connection.waiting);
-        silent.map(|c| c.since_ms + REQUEST_MS_MAX + 1).min().unwrap_or(u64::MAX)
+        let closed_at = silent.map(|c| c.since_ms + REQUEST_MS_MAX + 1);
+        closed_at.chain(self.watchers.due_ms).min().unwrap_or(u64::MAX)
+    }
+
+    /// Notes for the watchers that the job has a new state, with this phase.
+    pub(crate) fn note_change(&mut self, phase: GuardPhase, now_ms: u64) {
+        self.watchers.note_change(phase, now_ms);
     }
 
     /// Keeps a connection open for `answer_all`.
@@ -245,5 +265,23 @@ mod tests {
         control.requests(1_003 + REQUEST_MS_MAX);
         control.requests(1_003 + REQUEST_MS_MAX);
         assert_eq!(control.connections.len(), 2, "a request that is too long is cut");
+    }
+
+    #[test]
+    fn watcher_has_no_timeout_and_takes_no_place_of_a_request() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut control = ControlSocket::open(dir.path()).unwrap();
+        let open = File::open(dir.path()).unwrap();
+        let mut client = UnixStream::connect(short_path(&open)).unwrap();
+        client.write_all(WATCH.as_bytes()).unwrap();
+        assert!(control.requests(1_000).is_empty() && control.connections.is_empty());
+        assert_eq!(control.wake_at_ms(), u64::MAX, "an idle guard sleeps");
+        control.note_change(GuardPhase::Running, 60_000);
+        assert_eq!(control.wake_at_ms(), 60_000);
+        control.requests(60_000);
+        drop(control);
+        let mut notices = String::new();
+        client.read_to_string(&mut notices).unwrap();
+        assert_eq!(notices, "\n\n");
     }
 }

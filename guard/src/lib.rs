@@ -13,7 +13,7 @@
 //!
 //! - [`spec`]: the job to run, written by the agent before the start.
 //! - [`state`]: the job's phase and exit, written by the guard. [`is_guarded`] and [`is_up`] say whether it is current.
-//! - [`control`]: the socket for status, lease and stop requests. [`JOIN`] and [`replace_secrets`] act on a running job.
+//! - [`control`]: the socket for status, watch, lease and stop requests. [`JOIN`] and [`replace_secrets`] act on a running job.
 //!
 //! The other public modules describe the places on the host that both sides use: [`files`] and [`logs`] in the job's
 //! directory, [`layout`] for images and volumes, [`cgroup`] and `wasm_cache`. Agent and guard may come from different

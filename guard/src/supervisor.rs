@@ -392,7 +392,8 @@ impl Supervisor {
         serde_json::to_string(&self.state).unwrap_or_default()
     }
 
-    fn publish(&self) -> io::Result<()> {
+    fn publish(&mut self) -> io::Result<()> {
+        self.control.note_change(self.state.phase, files::boottime_ms());
         files::write_json(&self.dir.join(files::STATE), &self.state)
     }
 }
