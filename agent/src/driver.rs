@@ -209,6 +209,11 @@ pub trait Driver: Send + Sync + 'static {
     /// lives but does not answer.
     fn probe<'a>(&'a self, job: &'a JobId) -> BoxFuture<'a, Result<JobState, DriverError>>;
 
+    /// The way to hear of changes of running jobs; `None` if only `probe` shows them. Charts never announce any.
+    fn watcher(&self) -> Option<guarded::GuardWatcher> {
+        None
+    }
+
     /// Stops a job and kills it `grace_ms` later. Returns its exit when all its processes have
     /// ended. Succeeds for a stopped job. Errors: as `probe`.
     fn stop<'a>(

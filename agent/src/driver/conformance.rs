@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use guard::spec::OnDisconnect;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
+use crate::driver::guarded::GuardWatch;
 use crate::driver::{
     Cause, Driver, DriverError, ExitReason, GuardPhase, JobId, JobSpec, JobState, LogPosition,
     LogStream,
@@ -87,6 +88,24 @@ pub async fn until(
         }
         assert!(begun.elapsed() < PATIENCE, "{what}: still {state:?}");
         sleep(LOOK).await;
+    }
+}
+
+/// Watches a running job; `None` if the driver announces nothing.
+async fn watch_of(driver: &dyn Driver, job: &JobId) -> Option<GuardWatch> {
+    let watcher = driver.watcher()?;
+    let watch = watcher.open(job).await;
+    assert!(watch.is_some(), "the guard of {job} confirms a watch");
+    watch
+}
+
+/// Panics unless a watch ends within 30 s.
+async fn until_closed(mut watch: Option<GuardWatch>) {
+    while let Some(open) = watch {
+        let Ok(next) = timeout(PATIENCE, open.changed()).await else {
+            panic!("the end of a guard was not announced");
+        };
+        watch = next;
     }
 }
 
@@ -202,7 +221,9 @@ async fn jobs_survive_a_restart_of_the_agent(fixture: &mut dyn DriverFixture) {
     assert_eq!(found[0].state.phase, GuardPhase::Prepared);
     assert_eq!(found[1].spec.assignment, 7);
     assert_eq!(found[1].state, started, "the same guard, the same processes");
+    let watch = watch_of(&*driver, &up).await;
     let stopped = must(driver.stop(&up, GRACE_MS).await, "stop");
+    until_closed(watch).await;
     assert_eq!(reason(&stopped), Some(ExitReason::Stopped));
     must(driver.remove(&up).await, "remove");
     must(driver.remove(&down).await, "remove");
@@ -212,7 +233,9 @@ async fn killed_guard_is_reported_and_replaced(fixture: &mut dyn DriverFixture) 
     let (driver, job) = (fixture.driver(), name("f"));
     must(driver.prepare(&job, fixture.spec(TestBehaviour::RunsUntilStopped, 1)).await, "prepare");
     let first = must(driver.start(&job, &[]).await, "start");
+    let watch = watch_of(&*driver, &job).await;
     fixture.kill_guard(&job, &first).await;
+    until_closed(watch).await;
     let lost = must(driver.probe(&job).await, "probe");
     assert_eq!(reason(&lost), Some(ExitReason::GuardLost), "{lost:?}");
     let second = must(driver.start(&job, &[]).await, "start again");

@@ -34,6 +34,7 @@ use crate::volumes::VolumeStore;
 
 pub use self::config::GuardedConfig;
 use self::detect::{detect_containers, detect_isolation};
+pub use self::watch::{GuardWatch, GuardWatcher};
 
 mod command;
 mod config;
@@ -44,6 +45,7 @@ mod former;
 mod host_access;
 mod launch;
 mod probe;
+mod watch;
 
 /// Runs jobs under guard processes.
 pub struct GuardedDriver {
@@ -253,6 +255,10 @@ impl Driver for GuardedDriver {
 
     fn probe<'a>(&'a self, job: &'a JobId) -> BoxFuture<'a, Result<JobState, DriverError>> {
         self.state(job).boxed()
+    }
+
+    fn watcher(&self) -> Option<GuardWatcher> {
+        Some(GuardWatcher::new(self.config.jobs()))
     }
 
     fn stop<'a>(

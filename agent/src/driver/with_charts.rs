@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
+use super::guarded::GuardWatcher;
 use super::helm::HelmDriver;
 use super::{
     Capability, Cause, CommandSpec, Driver, DriverError, DriverKind, JobCommand, JobId, JobSpec,
@@ -88,6 +89,10 @@ impl Driver for WithCharts {
 
     fn probe<'a>(&'a self, job: &'a JobId) -> BoxFuture<'a, Result<JobState, DriverError>> {
         self.of(job).probe(job)
+    }
+
+    fn watcher(&self) -> Option<GuardWatcher> {
+        self.guards.watcher()
     }
 
     fn stop<'a>(

@@ -166,6 +166,11 @@ pub(crate) async fn lease_end_stops_a_job_without_an_agent() {
     let deadline = fixture.driver.boottime_ms() + 3_000;
     must(fixture.driver.renew(deadline).await, "renew");
     fixture.up(&job, spec).await;
+    // Watchers that never read, like those of a stopped agent, and more than a guard keeps.
+    let (watcher, mut unread) = (fixture.driver.watcher().unwrap(), Vec::new());
+    for _ in 0..10 {
+        unread.push(watcher.open(&job).await);
+    }
     family(&mark).await;
     // From here on only the guard acts. The test just reads /proc.
     let driver = fixture.driver.clone();
@@ -180,6 +185,7 @@ pub(crate) async fn lease_end_stops_a_job_without_an_agent() {
         alive == 0 && now > deadline
     })
     .await;
+    assert!(unread.iter().any(Option::is_some), "the guard had watchers");
     conformance::DriverFixture::restart_agent(&mut fixture).await;
     let state = must(fixture.driver.probe(&job).await, "probe");
     assert_eq!(reason(&state), Some(ExitReason::LeaseExpired), "{state:?}");

@@ -23,6 +23,7 @@ mod mounts;
 mod network;
 mod network_jobs;
 mod wasm;
+mod watch;
 
 use std::future::Future;
 use std::pin::Pin;
@@ -95,6 +96,7 @@ const TESTS: &[Test] = &tests![
     wasm::trapped_module_reports_a_crash,
     wasm::undamaged_compiled_code_is_reused,
     wasm::wasm_guards_are_small,
+    watch::changes_of_readiness_are_announced,
 ];
 
 /// Timeout of each test.

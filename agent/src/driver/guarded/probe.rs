@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::path::Path;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -49,8 +50,7 @@ impl GuardedDriver {
     ) -> Result<Option<JobState>, DriverError> {
         let dir = self.dir(job);
         let talk = async {
-            let open = File::open(&dir)?;
-            let mut stream = UnixStream::connect(short_path(&open)).await?;
+            let mut stream = connect_to_guard(&dir).await?;
             stream.write_all(request.line().as_bytes()).await?;
             let mut answer = Vec::new();
             let mut limited = (&mut stream).take(ANSWER_BYTES_MAX);
@@ -167,6 +167,12 @@ impl GuardedDriver {
         }
         Ok(found)
     }
+}
+
+/// Connects to the socket in a job's directory.
+pub(super) async fn connect_to_guard(dir: &Path) -> io::Result<UnixStream> {
+    let open = File::open(dir)?;
+    UnixStream::connect(short_path(&open)).await
 }
 
 /// Whether an error means that no guard is listening.
