@@ -169,9 +169,9 @@ pub struct WorkConfig {
     pub fetches_max: usize,
     /// Concurrent queries to guards.
     pub probes_max: usize,
-    /// Interval between queries for the state of running jobs, in ms.
+    /// Interval between queries for the state of running jobs that announce no changes, in ms.
     pub probe_every_ms: u64,
-    /// Interval between checks of the hardware, images and unused data, in ms.
+    /// Interval between checks of the hardware, images, unused data and all guards, in ms.
     pub discover_every_ms: u64,
     /// Pause after a failed stop or a failed listing of jobs, in ms.
     pub retry_ms: u64,

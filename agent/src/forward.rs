@@ -25,6 +25,7 @@ use std::{fs, io};
 
 use api::v1;
 use futures::future::BoxFuture;
+use futures::stream::{FuturesUnordered, StreamExt};
 use guard::files::{read_json, removed, write_json};
 use identity::Secret;
 use model::{Clock, LogSink, Name, Timestamp};
@@ -196,6 +197,15 @@ impl LogForwarding {
             Some((LogSink::problem_prefix(&sink.order.borrow().name) + cause, remedy))
         };
         self.sinks.values().filter_map(problem).collect()
+    }
+
+    /// Waits until the task of a sink tells of a failure or of its end. `None` without sinks.
+    pub(crate) async fn changed(&mut self) -> Option<()> {
+        let mut changes = FuturesUnordered::new();
+        for sink in self.sinks.values_mut() {
+            changes.push(sink.failure.changed());
+        }
+        changes.next().await?.ok()
     }
 
     /// Whether the problems have changed since the last call.

@@ -3,6 +3,7 @@
 //! ```text
 //! session    connection to control: lease renewals, orders in, reports out   session
 //! steps      the steps of a plan, one task each                              executor
+//! watches    notices from the guards that a job has changed                  watches
 //! probes     state queries to the guards
 //! logs       logs that control requested                                     logs
 //! ```
@@ -19,12 +20,15 @@ mod host;
 mod last_lines;
 mod machine;
 mod networks;
+mod rest;
 mod routes;
 mod session_events;
+mod steps;
 #[cfg(test)]
 mod tests;
 mod usage;
 mod volumes;
+mod watches;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -45,11 +49,11 @@ use crate::control::report::Reporter;
 use crate::control::session::{HelloInfo, OutboundQueues, SessionClient, SessionEvent};
 use crate::credentials::host_secrets::HostSecrets;
 use crate::credentials::rejoin::AcceptanceNotice;
-use crate::executor::{Executor, FinishedStep, IMAGE};
+use crate::executor::{Executor, FinishedStep};
 use crate::host::data_gc::DataGc;
 use crate::host::naming::DataFolder;
 use crate::reconcile::{
-    ActiveStep, LeaseState, ObservedJob, ReconcileInput, ReconcilePlan, Step, failed, reconcile,
+    ActiveStep, LeaseState, ObservedJob, ReconcileInput, ReconcilePlan, reconcile,
 };
 use crate::routes::HostRoutes;
 use crate::tasks::TaskRunner;
@@ -162,6 +166,7 @@ struct AgentLoop<D: Disk> {
     data: BTreeSet<JobKey>,
     steps: JoinSet<FinishedStep>,
     probes: host::ProbeRounds,
+    rest: rest::Rest,
     /// Listings of the data folders.
     folder_scans: JoinSet<BTreeSet<DataFolder>>,
     volumes: volumes::VolumeSync,
@@ -217,6 +222,7 @@ impl<D: Disk> AgentLoop<D> {
             data: BTreeSet::new(),
             steps: JoinSet::new(),
             probes: Default::default(),
+            rest: rest::Rest::new(deps.driver.watcher()),
             folder_scans: JoinSet::new(),
             machine: Default::default(),
             usage: Default::default(),
@@ -241,6 +247,7 @@ impl<D: Disk> AgentLoop<D> {
         let mut probe_at = Instant::now() + probe_every;
         let mut discover_at = Instant::now() + discover_every;
         loop {
+            self.rest.has_work_left = self.has_unsettled_job();
             self.publish_network_members().await;
             let wake_at = self.reconcile(&mut probe_at).await?;
             self.renew_certificates().await;
@@ -250,12 +257,14 @@ impl<D: Disk> AgentLoop<D> {
                 .advance(self.deps.clock.now())
                 .await?
                 .map_or(wake_at, |at| at.min(wake_at));
+            self.follow_guards();
             self.report_full_disk();
             self.follow_machine();
             self.follow_usage();
             self.report_log_sinks();
             let report_at = self.send_reports();
-            let next = wake_at.min(probe_at).min(discover_at).min(report_at);
+            let next = wake_at.min(discover_at).min(report_at);
+            let next = if self.is_at_rest() { next } else { next.min(probe_at) };
             tokio::select! {
                 biased;
                 () = &mut until => return Ok(()),
@@ -275,6 +284,7 @@ impl<D: Disk> AgentLoop<D> {
                         self.volumes.job_stopped();
                     }
                 }
+                () = self.rest.news(&mut self.machine, &mut self.usage, &mut self.forwarding) => {}
                 () = sleep_until(next) => {}
             }
             let now = Instant::now();
@@ -286,6 +296,7 @@ impl<D: Disk> AgentLoop<D> {
             }
             if now >= discover_at {
                 discover_at = now + discover_every;
+                self.rest.watches.check_all();
                 self.refresh_host().await;
             }
         }
@@ -294,7 +305,7 @@ impl<D: Disk> AgentLoop<D> {
     /// Carries out plans until one is empty. Returns when to reconcile next, and may advance the next probe.
     async fn reconcile(&mut self, probe_at: &mut Instant) -> Result<Instant, RunError> {
         let mut wake_at = None;
-        for _ in 0..PLANS_MAX {
+        for number in 1..=PLANS_MAX {
             let plan = self.plan();
             wake_at = plan.wake_at_boot_ms;
             if plan.probe_soon {
@@ -303,6 +314,7 @@ impl<D: Disk> AgentLoop<D> {
             if plan.is_empty() {
                 break;
             }
+            self.rest.has_work_left |= number == PLANS_MAX;
             self.keep_last_lines(&plan.steps).await;
             let early = PlantedBug::ActBeforeSync.is_planted();
             if !early {
@@ -323,19 +335,6 @@ impl<D: Disk> AgentLoop<D> {
         Ok(Instant::now() + Duration::from_millis(sleep_ms.max(1)))
     }
 
-    fn begin(&mut self, step: Step) {
-        tracing::debug!(?step, "begin");
-        self.busy.insert(step.key().clone(), step.busy());
-        if step.busy() == ActiveStep::Starting {
-            let order = self.log.state().job(step.key()).and_then(|job| job.order.as_ref());
-            let fence = order.map(crate::agent_state::AcceptedOrder::fence).unwrap_or_default();
-            self.executor.start_validity.begun(step.key(), fence);
-        }
-        self.bump_version(step.key());
-        let drain = self.drain_time(&step);
-        self.steps.spawn(self.executor.clone().carry_out_after(drain, step));
-    }
-
     fn plan(&mut self) -> ReconcilePlan {
         let now_boot_ms = self.deps.driver.boottime_ms();
         reconcile(&ReconcileInput {
@@ -350,42 +349,5 @@ impl<D: Disk> AgentLoop<D> {
             now_boot_ms,
             tuning: &self.config.tuning,
         })
-    }
-
-    /// Records the result of a finished step.
-    async fn on_step_finished(&mut self, done: FinishedStep) -> Result<(), RunError> {
-        let FinishedStep { key, busy, result, placed, probe } = done;
-        if self.busy.get(&key) == Some(&busy) {
-            self.busy.remove(&key);
-        }
-        if busy == ActiveStep::Starting {
-            self.executor.start_validity.over(&key);
-            self.certificates.is_current = false;
-        }
-        if let (ActiveStep::Fetching(image), Ok(())) = (busy, &result) {
-            self.images.insert(image);
-        }
-        self.bump_version(&key);
-        self.note_probe(&key, placed, probe);
-        if busy == ActiveStep::Stopping {
-            self.volumes.job_stopped();
-            self.check_for_data(&key).await;
-        }
-        let Err(failure) = result else { return Ok(()) };
-        if busy == ActiveStep::Stopping {
-            return Ok(());
-        }
-        if busy == ActiveStep::Starting && failure.reason == IMAGE {
-            // The image may be damaged. Then it is unpacked or fetched again.
-            self.images = self.deps.images.present().await?;
-        }
-        self.keep_last_lines_of_start(placed).await;
-        let now = self.deps.driver.boottime_ms();
-        let records = failed(self.log.state(), &key, &failure, now, &self.config.tuning);
-        Ok(self.log.remember(&records).await?)
-    }
-
-    fn bump_version(&mut self, key: &JobKey) {
-        *self.versions.entry(key.clone()).or_default() += 1;
     }
 }

@@ -156,6 +156,11 @@ impl<D: Disk> TaskRunner<D> {
         schedules.chain(self.journal.runs.iter().map(|run| &run.order)).map(|order| &order.workload)
     }
 
+    /// Whether no run is open, and the disk has the journal.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.journal.runs.is_empty() && self.journal == self.saved
+    }
+
     /// Whether an image may be on its way.
     pub(crate) fn is_fetching(&self) -> bool {
         self.fetch_at.is_none()

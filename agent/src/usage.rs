@@ -34,7 +34,7 @@ use std::time::Duration;
 
 use api::v1;
 use model::Clock;
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 use tokio::time::timeout;
 
 pub use self::history::accepts_record;
@@ -65,6 +65,8 @@ struct Shared {
     /// The time of this boot by the clock of the control nodes, in ms since 1970.
     booted_at_ms: Option<i64>,
     problems: Problems,
+    /// Wakes the main loop when the problems have changed.
+    new_problems: Arc<Notify>,
     summaries: Summaries,
 }
 
@@ -164,6 +166,12 @@ impl UsageHandle {
     /// The present problems of the host.
     pub(crate) fn problems(&self) -> Problems {
         lock(&self.shared).problems
+    }
+
+    /// Waits until the problems have changed since this last returned.
+    pub(crate) async fn problems_changed(&self) {
+        let new_problems = lock(&self.shared).new_problems.clone();
+        new_problems.notified().await;
     }
 
     /// Asks for a history. The channel closes without one if the sampler is too far behind.

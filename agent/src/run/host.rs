@@ -8,6 +8,7 @@ use storage::Disk;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use super::watches::JobWatches;
 use super::{AgentLoop, RECOVERIES_MAX, RunError};
 use crate::agent_state::{AgentState, StateRecord};
 use crate::driver::{GuardPhase, JobState};
@@ -148,26 +149,50 @@ impl<D: Disk> AgentLoop<D> {
         };
     }
 
-    /// Probes all running jobs, unless the last round of probes is still running.
-    pub(super) fn probe_jobs(&mut self) {
-        self.begin_probes(false);
-        self.begin_probes(true);
+    /// The jobs that are up. One that is being started or stopped gets its state from that step instead.
+    pub(super) fn probed_jobs(&self) -> impl Iterator<Item = (&JobKey, &ObservedJob)> {
+        let busy = &self.busy;
+        self.found.iter().filter(move |(key, found)| {
+            found.is_up()
+                && !matches!(busy.get(*key), Some(ActiveStep::Starting | ActiveStep::Stopping))
+        })
     }
 
-    fn begin_probes(&mut self, charts: bool) {
+    /// Watches the guards of running jobs, and probes the jobs for which a change was announced.
+    pub(super) fn follow_guards(&mut self) {
+        if !self.rest.watches.is_enabled() {
+            return;
+        }
+        let guarded = self.probed_jobs().filter(|(_, found)| found.release.is_none());
+        let guarded: BTreeSet<_> = guarded.map(|(key, _)| key.clone()).collect();
+        self.rest.watches.follow(&guarded);
+        self.begin_probes(false, JobWatches::has_changed);
+    }
+
+    /// Probes the running jobs that may have changed without a notice.
+    pub(super) fn probe_jobs(&mut self) {
+        self.begin_probes(false, |watches, key| !watches.is_quiet(key));
+        self.begin_probes(true, |_, _| true);
+        if self.rest.awaits_listeners && self.probes.jobs.is_empty() {
+            self.find_hidden_ports();
+        }
+    }
+
+    /// Begins a round of probes for the jobs that are due, unless the last one is still running.
+    fn begin_probes(&mut self, charts: bool, is_due: fn(&JobWatches, &JobKey) -> bool) {
         if !self.probes.of(charts).is_empty() || PlantedBug::MissExit.is_planted() {
             return;
         }
-        let moving = |key: &JobKey| {
-            matches!(self.busy.get(key), Some(ActiveStep::Starting | ActiveStep::Stopping))
-        };
-        let up = self.found.iter().filter(|(key, found)| {
-            found.is_up() && found.release.is_some() == charts && !moving(key)
+        let due = self.probed_jobs().filter(|&(key, found)| {
+            found.release.is_some() == charts && is_due(&self.rest.watches, key)
         });
         let turn = |key: &JobKey| self.versions.get(key).copied().unwrap_or_default();
-        let asked: Vec<_> = up.map(|(key, _)| (key.clone(), turn(key))).collect();
+        let asked: Vec<_> = due.map(|(key, _)| (key.clone(), turn(key))).collect();
         if asked.is_empty() {
             return;
+        }
+        for (key, _) in &asked {
+            self.rest.watches.note_asked(key);
         }
         let executor = self.executor.clone();
         self.probes.of(charts).spawn(async move {
@@ -186,6 +211,9 @@ impl<D: Disk> AgentLoop<D> {
     pub(super) fn on_probed(&mut self, probes: Probes) {
         for (key, turn, probe) in probes {
             if self.versions.get(&key).copied().unwrap_or_default() == turn {
+                if probe != ProbeResult::Unclear {
+                    self.rest.watches.note_answered(&key);
+                }
                 self.note_probe(&key, None, probe);
             }
         }

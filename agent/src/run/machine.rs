@@ -40,6 +40,16 @@ impl MachineWork {
         });
     }
 
+    /// Whether there is neither an order nor a download. Both are followed at each tick.
+    pub(super) fn is_idle(&self) -> bool {
+        self.order.is_none() && self.download.is_empty()
+    }
+
+    /// Waits until the operator has new findings. `None` without an operator.
+    pub(super) async fn changed(&mut self) -> Option<()> {
+        self.link.as_mut()?.findings.changed().await.ok()
+    }
+
     /// The images to keep; `None` while one may be downloaded.
     pub(super) fn images(&self) -> Option<&BTreeSet<Digest>> {
         let downloads = self.order.is_some_and(|order| {
@@ -72,7 +82,7 @@ impl MachineWork {
 }
 
 impl<D: Disk> AgentLoop<D> {
-    /// Runs after each event, and so at least with each round of probes.
+    /// Runs after each event.
     pub(super) fn follow_machine(&mut self) {
         self.prefetch();
         let situation = self.situation();

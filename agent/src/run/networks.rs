@@ -27,9 +27,10 @@ impl<D: Disk> AgentLoop<D> {
         }
         match self.deps.driver.write_network_members(members.clone()).await {
             Ok(()) => self.network_members = Some(members),
-            // The next event retries it. Running containers have their names anyway.
+            // The next turn retries it. Running containers have their names anyway.
             Err(error) => {
-                tracing::warn!(%error, "could not write the members of the private networks")
+                tracing::warn!(%error, "could not write the members of the private networks");
+                self.rest.has_work_left = true;
             }
         }
     }

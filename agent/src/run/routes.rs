@@ -1,5 +1,6 @@
 //! Keeps the files of the routing table in step with the jobs of this host.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use api::v1::{self, agent_message::Message};
@@ -28,10 +29,13 @@ impl<D: Disk> AgentLoop<D> {
         if self.routes.has_copies() {
             self.routes.set_own(self.ready_copies());
         }
-        if let Some(table) = self.routes.take_unwritten(self.deps.driver.boottime_ms())
+        let unwritten = self.routes.take_unwritten(self.deps.driver.boottime_ms());
+        self.rest.awaits_listeners |= unwritten.is_some();
+        if let Some(table) = unwritten
             && let Err(error) = self.deps.driver.write_routes(table, self.certificates.mark()).await
         {
             tracing::warn!(%error, "could not write the routes");
+            self.rest.has_work_left = true;
             return self.routes.mark_unwritten();
         }
         if let Some(out) = &self.out {
@@ -44,14 +48,18 @@ impl<D: Disk> AgentLoop<D> {
 
     /// Notes the running jobs that no proxy can reach, because they listen on loopback only.
     pub(super) fn find_hidden_ports(&mut self) {
-        let mut listeners = None;
+        let (mut listeners, mut awaits) = (None::<Vec<SocketAddr>>, false);
         for (key, found) in &mut self.found {
+            let mut is_closed = false;
             found.loopback = self.routes.routed_ports(key).into_iter().find_map(|(address, port)| {
                 let listeners = listeners.get_or_insert_with(|| self.deps.driver.listeners());
+                is_closed |= listeners.iter().all(|socket| socket.port() != port);
                 let socket = only_loopback(listeners, (address, port))?;
                 Some(format!("listens only on {socket}, but proxies connect to {address}: let it listen on all addresses"))
             });
+            awaits |= found.is_up() && (is_closed || found.loopback.is_some());
         }
+        self.rest.awaits_listeners = awaits;
     }
 
     fn ready_copies(&self) -> ReadyCopies {

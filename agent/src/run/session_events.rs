@@ -122,20 +122,21 @@ impl<D: Disk> AgentLoop<D> {
         points.pass(Failpoint::AgentAfterRenew).await;
     }
 
-    /// Sends due reports, after the volumes that control has to know first. Returns when the next ones are due.
+    /// Sends due reports, after the volumes that control has to know first. Returns when there may be more to send.
     pub(super) fn send_reports(&mut self) -> Instant {
         let far = Instant::now() + Duration::from_millis(SLEEP_MS_MAX);
         let Some(out) = &self.out else { return far };
         self.last_lines.send(out, &*self.deps.driver, &*self.deps.clock);
         let has_volumes = self.orders_received && self.control_level >= model::LEVEL_VOLUMES;
         let is_behind = has_volumes && !self.volumes.advance(self.log.state(), out);
+        let scan_at = self.volumes.due().filter(|_| has_volumes).unwrap_or(far);
         if is_behind || self.log.state().is_disk_full() {
-            return far;
+            return scan_at;
         }
         self.deps.disk.failpoints().reach(Failpoint::AgentBeforeReport);
         self.reporter.send(self.log.state(), out);
         self.tasks.report(out);
-        self.reporter.due(self.log.state()).unwrap_or(far)
+        self.reporter.due(self.log.state()).map_or(scan_at, |due| due.min(scan_at))
     }
 
     /// Writes and syncs new orders before the agent acts on them.

@@ -10,10 +10,13 @@ use model::{
     ScheduledState, Slot, Timestamp, Uid, Workload,
 };
 use storage::disk::real::{RealDisk, RealDiskConfig};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::*;
 use crate::control::nodes::ControlNodePool;
 use crate::driver::fake::{FakeHost, JobScript};
+use crate::driver::guarded::GuardWatcher;
+use crate::host::naming::job_id;
 use crate::images::FakeImages;
 use crate::reconcile::FailureStage;
 
@@ -102,6 +105,19 @@ impl Bench {
             self.core.on_step_finished(done.unwrap()).await.unwrap();
             self.core.reconcile(&mut Instant::now()).await.unwrap();
         }
+    }
+
+    /// Waits for a notice of a guard, and begins the probes that follow from it.
+    async fn hears_guard(&mut self) {
+        self.core.rest.watches.hear().await.unwrap();
+        self.core.follow_guards();
+    }
+
+    /// Finishes a round of probes. Returns whether one had begun.
+    async fn has_probed(&mut self) -> bool {
+        let Some(probes) = self.core.probes.finished().await else { return false };
+        self.core.on_probed(probes);
+        true
     }
 }
 
@@ -321,4 +337,77 @@ async fn completed_job_runs_again_only_after_a_reboot() {
         assert!(*report.completed && report.error.is_none(), "{report:?}");
         assert_eq!(bench.host.starts(), starts);
     }
+}
+
+#[tokio::test]
+async fn loop_rests_only_while_it_knows_the_state_of_each_job() {
+    let mut bench = Bench::new(|_| {}).await;
+    let job = order(OnDisconnect::KeepRunning);
+    bench.opens().await;
+    bench.hears(7, &[&job]).await;
+    bench.settle().await;
+    bench.core.renew_certificates().await;
+    bench.core.tasks.advance(FixedClock.now()).await.unwrap();
+    assert!(!bench.core.is_at_rest(), "the fake driver announces nothing");
+
+    // The test takes the part of the guard.
+    let (jobs, id) = (bench.folder.path().join("jobs"), job_id(&job.key).unwrap());
+    std::fs::create_dir_all(jobs.join(id.as_str())).unwrap();
+    let dir = std::fs::File::open(jobs.join(id.as_str())).unwrap();
+    let listener = tokio::net::UnixListener::bind(guard::control::short_path(&dir)).unwrap();
+    bench.core.rest = rest::Rest::new(Some(GuardWatcher::new(jobs)));
+    bench.core.follow_guards();
+    let (mut socket, _) = listener.accept().await.unwrap();
+    let mut request = [0_u8; 6];
+    socket.read_exact(&mut request).await.unwrap();
+    assert_eq!(&request[..], guard::control::WATCH.as_bytes());
+    bench.core.probe_jobs();
+    assert!(bench.has_probed().await && !bench.core.is_at_rest(), "an old guard is polled");
+
+    socket.write_all(b"\n").await.unwrap();
+    bench.hears_guard().await;
+    assert!(bench.has_probed().await, "the job may have changed before the confirmation");
+    bench.core.probe_jobs();
+    assert!(!bench.has_probed().await && bench.core.is_at_rest());
+
+    socket.write_all(b"\n").await.unwrap();
+    bench.hears_guard().await;
+    socket.write_all(b"\n").await.unwrap();
+    bench.hears_guard().await;
+    assert!(bench.has_probed().await && !bench.core.is_at_rest(), "a notice during a probe");
+    bench.core.follow_guards();
+    bench.core.bump_version(&job.key);
+    assert!(bench.has_probed().await && !bench.core.is_at_rest(), "an outdated answer");
+    bench.core.probe_jobs();
+    assert!(bench.has_probed().await && bench.core.is_at_rest());
+
+    bench.core.rest.watches.check_all();
+    bench.core.follow_guards();
+    assert!(bench.has_probed().await && bench.core.is_at_rest(), "the slow poll");
+
+    assert!(bench.host.kill_guard(&id));
+    drop(socket);
+    bench.hears_guard().await;
+    assert!(bench.has_probed().await && !bench.core.found[&job.key].is_up());
+}
+
+#[tokio::test]
+async fn watches_are_limited_and_a_failed_one_is_not_repeated_at_once() {
+    let folder = tempfile::tempdir().unwrap();
+    let watcher = GuardWatcher::new(folder.path().to_owned());
+    let mut all = watches::JobWatches::new(Some(watcher), 1);
+    let first = order(OnDisconnect::KeepRunning).key;
+    let second = JobKey { slot: Slot::Partition(1), ..first.clone() };
+    all.follow(&BTreeSet::from([first.clone(), second.clone()]));
+    while all.hear().await.is_some() {}
+    assert!(all.has_changed(&first) && !all.has_changed(&second));
+
+    all.note_asked(&first);
+    all.note_answered(&first);
+    let running = BTreeSet::from([first.clone()]);
+    all.follow(&running);
+    assert!(all.hear().await.is_none() && !all.is_quiet(&first), "it is polled");
+    all.check_all();
+    all.follow(&running);
+    assert!(all.hear().await.is_some());
 }

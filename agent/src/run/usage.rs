@@ -31,8 +31,16 @@ pub(super) struct UsageWork {
     replies: JoinSet<()>,
 }
 
+impl UsageWork {
+    /// Waits until the problems of the host have changed. `None` without a sampler.
+    pub(super) async fn changed(&mut self) -> Option<()> {
+        self.handle.as_ref()?.problems_changed().await;
+        Some(())
+    }
+}
+
 impl<D: Disk> AgentLoop<D> {
-    /// Runs after each event, and so at least with each round of probes.
+    /// Runs after each event.
     pub(super) fn follow_usage(&mut self) {
         let UsageWork { handle: Some(handle), problems, starts, is_connected, replies } =
             &mut self.usage

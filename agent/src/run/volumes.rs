@@ -17,8 +17,10 @@ use crate::control::session::{OutboundQueues, message};
 use crate::images::stored::blocking;
 use crate::volumes::{VolumeStore, layout::FolderInfo};
 
-/// Interval between scans, and between attempts to delete a volume.
-const SCAN_EVERY: Duration = Duration::from_secs(5);
+/// Least interval between scans, and between attempts to delete a volume.
+const SCAN_EVERY: Duration = Duration::from_millis(4_500);
+/// A scan may be this late, so that it can share the wake-up of a lease's renewal.
+const SCAN_SLACK: Duration = Duration::from_secs(1);
 /// Most names in one message.
 const NAMES_MAX: usize = 512;
 
@@ -187,6 +189,16 @@ impl VolumeSync {
             place.send(message(agent_message::Message::VolumeReport(report)));
         }
         self.stopped == (false, false)
+    }
+
+    /// When [`Self::advance`] has work to begin. Work in progress tells its own end.
+    pub(super) fn due(&self) -> Option<Instant> {
+        let scans = self.store.is_some() && self.scan.is_empty();
+        let deletes = self.store.is_some()
+            && self.deletions.is_empty()
+            && self.ordered.len() > self.deleted.len();
+        let scan_at = scans.then_some(self.scan_at + SCAN_SLACK);
+        scan_at.into_iter().chain(deletes.then_some(self.delete_at)).min()
     }
 
     /// Waits for work in the background, if there is any.

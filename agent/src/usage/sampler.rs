@@ -164,7 +164,10 @@ impl Sampler {
         }
         {
             let mut shared = lock(&self.shared);
-            shared.problems = self.detector.problems;
+            if shared.problems != self.detector.problems {
+                shared.problems = self.detector.problems;
+                shared.new_problems.notify_one();
+            }
             shared.summaries.add(sample);
         }
         if self.detector.problems != before {

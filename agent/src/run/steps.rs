@@ -1,0 +1,60 @@
+//! Begins the steps of a plan, and takes their results.
+
+use model::JobKey;
+use storage::Disk;
+
+use super::{AgentLoop, RunError};
+use crate::executor::{FinishedStep, IMAGE};
+use crate::reconcile::{ActiveStep, Step, failed};
+
+impl<D: Disk> AgentLoop<D> {
+    pub(super) fn begin(&mut self, step: Step) {
+        tracing::debug!(?step, "begin");
+        self.busy.insert(step.key().clone(), step.busy());
+        if step.busy() == ActiveStep::Starting {
+            let order = self.log.state().job(step.key()).and_then(|job| job.order.as_ref());
+            let fence = order.map(crate::agent_state::AcceptedOrder::fence).unwrap_or_default();
+            self.executor.start_validity.begun(step.key(), fence);
+        }
+        self.bump_version(step.key());
+        let drain = self.drain_time(&step);
+        self.steps.spawn(self.executor.clone().carry_out_after(drain, step));
+    }
+
+    /// Records the result of a finished step.
+    pub(super) async fn on_step_finished(&mut self, done: FinishedStep) -> Result<(), RunError> {
+        let FinishedStep { key, busy, result, placed, probe } = done;
+        if self.busy.get(&key) == Some(&busy) {
+            self.busy.remove(&key);
+        }
+        if busy == ActiveStep::Starting {
+            self.executor.start_validity.over(&key);
+            self.certificates.is_current = false;
+        }
+        if let (ActiveStep::Fetching(image), Ok(())) = (busy, &result) {
+            self.images.insert(image);
+        }
+        self.bump_version(&key);
+        self.note_probe(&key, placed, probe);
+        if busy == ActiveStep::Stopping {
+            self.volumes.job_stopped();
+            self.check_for_data(&key).await;
+        }
+        let Err(failure) = result else { return Ok(()) };
+        if busy == ActiveStep::Stopping {
+            return Ok(());
+        }
+        if busy == ActiveStep::Starting && failure.reason == IMAGE {
+            // The image may be damaged. Then it is unpacked or fetched again.
+            self.images = self.deps.images.present().await?;
+        }
+        self.keep_last_lines_of_start(placed).await;
+        let now = self.deps.driver.boottime_ms();
+        let records = failed(self.log.state(), &key, &failure, now, &self.config.tuning);
+        Ok(self.log.remember(&records).await?)
+    }
+
+    pub(super) fn bump_version(&mut self, key: &JobKey) {
+        *self.versions.entry(key.clone()).or_default() += 1;
+    }
+}
