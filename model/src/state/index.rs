@@ -8,6 +8,7 @@
 mod dirty;
 mod held;
 mod parts;
+mod unsettled;
 mod workloads;
 
 pub(crate) use dirty::DirtyRows;
@@ -55,6 +56,8 @@ pub(crate) struct Index {
     pub(crate) troubled: OrdSet<(Name, Name, Revision, JobKey)>,
     /// Jobs whose update is held, by (tenant, deployment, spec revision of the update).
     pub(crate) held: OrdSet<(Name, Name, Revision, JobKey)>,
+    /// Jobs with errors, and those that will count as running soon.
+    pub(crate) unsettled: Arc<unsettled::UnsettledJobs>,
     /// Volumes by (tenant, host).
     pub(crate) volumes_by_host: OrdMap<ScopedName, OrdSet<VolumeKey>>,
     /// Failed jobs that are retried.
@@ -91,6 +94,7 @@ impl State {
         });
         self.move_placements(&key, before.as_deref(), job.as_ref());
         self.move_held(&key, before.as_deref(), job.as_ref());
+        self.move_unsettled(&key, before.as_deref(), job.as_ref());
         let due_before = before.as_ref().and_then(|job| job.due_at);
         let due_after = job.as_ref().and_then(|job| job.due_at);
         self.move_due(&key.tenant, || DueItem::Job(JobKey::clone(&key)), due_before, due_after);

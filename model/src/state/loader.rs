@@ -227,6 +227,7 @@ impl State {
             self.index.due.insert((key.tenant.clone(), at, DueItem::Job(JobKey::clone(&key))));
         }
         self.mark(&key, Some(health), true);
+        self.move_unsettled(&key, None, Some(&*job));
         if job.held.is_some() {
             self.move_held(&key, None, Some(&job));
             self.dirty = Default::default();
