@@ -53,6 +53,7 @@ impl State {
             return RolloutProgress { is_done: !row.in_progress, ..RolloutProgress::default() };
         }
         let (mut progress, mut runs, mut is_open) = (RolloutProgress::default(), false, false);
+        let may_wait = self.has_preconditions(tenant, row);
         for (at, part) in self.deployment_clusters_of(tenant, &row.meta.name) {
             if !part.targeted || row.spec.is_stopped_on(&at.2) {
                 continue;
@@ -70,7 +71,8 @@ impl State {
             }
             runs |= is_done && proof.holds();
             is_open |= !is_done && !is_absent;
-            if !is_done && !is_absent && progress.waiting.is_empty() {
+            let may_wait = may_wait || part.queued.is_some();
+            if !is_done && !is_absent && may_wait && progress.waiting.is_empty() {
                 progress.waiting = self.obstacle_on(row, at, part).unwrap_or_default();
             }
         }
@@ -120,7 +122,8 @@ impl State {
             .then(|| jobs.find_map(|(key, job)| self.update_waits_for(key, job)))?
     }
 
-    /// The required deployment, database, task, migration or label that the update of a job waits for.
+    /// The required deployment, database, task, migration or label that the update of a job waits for. A new kind of
+    /// obstacle also belongs in `has_preconditions`.
     pub fn update_waits_for(&self, key: &JobKey, job: &Job) -> Option<String> {
         let next = expected_workload(self, key).filter(|next| *next != job.workload)?;
         if let Some(missing) = self.label_obstacle(key, &next) {

@@ -5,22 +5,16 @@
 //! time.
 
 use crate::{
-    Deployment, DeploymentState, DriverKind, DueItem, Job, JobKey, Name, State, Timestamp,
+    Deployment, DeploymentState, DriverKind, Job, JobKey, Name, State, Timestamp, Workload,
     deployment::rollup,
     job::counts::{has_rolled_back, worst_error},
-    job::first_key,
-    limits::ANTI_FLAP_MS,
-    state::deadlines,
-};
-use std::{
-    collections::BTreeMap,
-    ops::Bound::{Included, Unbounded},
+    task::database::named_databases,
 };
 
-/// Most deadlines or jobs that are read; copies beyond them are not counted.
+/// Most jobs that are searched for a drift, or for an update that waits.
 const LOOKED_AT_MAX: usize = 65_536;
 
-/// Most jobs that are searched for one without a host.
+/// Most jobs with errors that are searched for a reason.
 const SEARCHED_MAX: usize = 1_000;
 
 /// Jobs that run, but not yet for the anti-flap time.
@@ -30,13 +24,6 @@ pub struct StabilizingJobs {
     pub jobs: u64,
     /// When the last of them counts as running.
     pub until: Timestamp,
-}
-
-impl StabilizingJobs {
-    fn add(&mut self, other: Self) {
-        self.jobs += other.jobs;
-        self.until = self.until.max(other.until);
-    }
 }
 
 /// The upcoming changes of a deployment, overall or on one cluster.
@@ -57,28 +44,31 @@ pub struct UpcomingChanges {
 pub struct UpcomingByDeployment<'a> {
     state: &'a State,
     tenant: Name,
-    /// By deployment and cluster.
-    stabilizing: BTreeMap<(Name, Name), StabilizingJobs>,
 }
 
 impl State {
-    /// Reads the tenant's next deadlines once for all its deployments.
+    /// The upcoming changes of a tenant's deployments.
     pub fn upcoming(&self, tenant: &Name) -> UpcomingByDeployment<'_> {
-        let start = (tenant.clone(), Timestamp::default(), DueItem::Job(first_key()));
-        // No copy that runs now has a later deadline.
-        let end = self.globals.time.plus_ms(ANTI_FLAP_MS);
-        let soon = self.index.due.range((Included(start), Unbounded));
-        let soon = soon.take_while(|(of, at, _)| of == tenant && *at <= end).take(LOOKED_AT_MAX);
-        let mut stabilizing: BTreeMap<(Name, Name), StabilizingJobs> = BTreeMap::new();
-        for (_, _, due) in soon {
-            let DueItem::Job(key) = due else { continue };
-            let Some(job) = self.jobs.get(key) else { continue };
-            if let Some(until) = job.placements.iter().filter_map(deadlines::of_placement).max() {
-                let at = (key.deployment.clone(), key.cluster.clone());
-                stabilizing.entry(at).or_default().add(StabilizingJobs { jobs: 1, until });
-            }
-        }
-        UpcomingByDeployment { state: self, tenant: tenant.clone(), stabilizing }
+        UpcomingByDeployment { state: self, tenant: tenant.clone() }
+    }
+
+    /// Whether [`State::update_waits_for`] can find anything for a job of this deployment. It reads no job.
+    pub(crate) fn has_preconditions(&self, tenant: &Name, row: &Deployment) -> bool {
+        let name = &row.meta.name;
+        let has_any = |workload: &Workload| {
+            let labels = self.placeholders(tenant, workload);
+            !workload.process.migrations.is_empty()
+                || !workload.process.after_tasks.is_empty()
+                || named_databases(workload.env.values()).next().is_some()
+                || labels.iter().any(|label| label.default.is_none())
+        };
+        let mut common = row.specs().flat_map(|(at, ..)| self.workloads_of(tenant, name, at));
+        let first = (tenant.clone(), name.clone(), Name::first(), Name::first());
+        let of_clusters = self.index.overridden.range(first..);
+        let mut of_clusters = of_clusters.take_while(|(at, _)| at.0 == *tenant && at.1 == *name);
+        !row.links.providers.is_empty()
+            || common.any(|(_, workload)| has_any(workload.as_ref()))
+            || of_clusters.any(|(_, workload)| has_any(workload.as_ref()))
     }
 }
 
@@ -89,14 +79,7 @@ impl<'a> UpcomingByDeployment<'a> {
         let Some(row) = row.filter(|row| row.meta.deletion.is_none()) else {
             return UpcomingChanges::default();
         };
-        let mut stabilizing = StabilizingJobs::default();
-        let start = (deployment.clone(), cluster.cloned().unwrap_or_else(Name::first));
-        let own = self.stabilizing.range(start..).take_while(|((of, _), _)| of == deployment);
-        for ((_, here), some) in own {
-            if cluster.is_none_or(|cluster| cluster == here) {
-                stabilizing.add(*some);
-            }
-        }
+        let stabilizing = self.state.stabilizing(&self.tenant, deployment, cluster);
         let next_retry_at = rollup::next_retry_at(self.state, &self.tenant, deployment, cluster);
         let rolled_back = self.rolled_back(deployment, cluster);
         let trouble = match row.state {
@@ -126,12 +109,7 @@ impl<'a> UpcomingByDeployment<'a> {
             let error = worst_error(job).filter(|error| error.reason == "DRIFT")?;
             Some(format!("DRIFT on {}: {}", key.cluster, error.text))
         };
-        match cluster {
-            Some(cluster) => {
-                state.jobs_of_deployment_cluster(&self.tenant, name, cluster).find_map(found)
-            }
-            None => state.jobs_of(&self.tenant, name).take(LOOKED_AT_MAX).find_map(found),
-        }
+        state.jobs_with_errors(&self.tenant, name, cluster).take(LOOKED_AT_MAX).find_map(found)
     }
 
     fn trouble(&self, row: &Deployment, cluster: Option<&Name>) -> Option<String> {
@@ -142,13 +120,8 @@ impl<'a> UpcomingByDeployment<'a> {
                 let error = || worst_error(job).map(|error| (&error.reason, &error.text));
                 Some((key, trouble.or_else(error)?))
             };
-            let (key, (reason, text)) = match cluster {
-                Some(cluster) => {
-                    let jobs = state.jobs_of_deployment_cluster(&self.tenant, name, cluster);
-                    jobs.take(SEARCHED_MAX).find_map(found)
-                }
-                None => state.jobs_of(&self.tenant, name).take(SEARCHED_MAX).find_map(found),
-            }?;
+            let jobs = state.jobs_with_errors(&self.tenant, name, cluster);
+            let (key, (reason, text)) = jobs.take(SEARCHED_MAX).find_map(found)?;
             let (application, slot) = (&key.application, &key.slot);
             Some(format!("app {application} partition {slot}: {reason}: {text}"))
         };
@@ -164,6 +137,7 @@ impl<'a> UpcomingByDeployment<'a> {
             Some(cluster) => {
                 state.jobs_of_deployment_cluster(&self.tenant, name, cluster).find_map(found)
             }
+            None if !state.has_preconditions(&self.tenant, row) => None,
             None => state.jobs_of(&self.tenant, name).take(LOOKED_AT_MAX).find_map(found),
         }
     }
