@@ -9,4 +9,5 @@ pub(crate) mod json;
 pub(crate) mod meta;
 pub(crate) mod name;
 pub mod retry;
+pub(crate) mod small_map;
 pub(crate) mod time;

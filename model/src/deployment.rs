@@ -264,7 +264,7 @@ pub struct DeploymentCluster {
     /// Whether the cluster is a target now; if not, its jobs are being removed.
     pub targeted: bool,
     /// Number of partitions by application, as first deployed: frozen.
-    pub num_partitions: BTreeMap<Name, u32>,
+    pub num_partitions: crate::SmallMap<Name, u32>,
     /// State on this cluster.
     pub state: DeploymentState,
     /// Its partitions.

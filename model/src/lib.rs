@@ -85,6 +85,7 @@ pub use common::meta::{
 };
 pub use common::name::{BadName, Name};
 pub use common::retry;
+pub use common::small_map::SmallMap;
 pub use common::time::{Clock, Timestamp};
 pub use decide::{
     Matcher, PARAMETER_DETAIL, ParameterProblem, STEPS_DETAIL, decide, is_evictable, is_placeable,

@@ -221,7 +221,7 @@ impl StateWriter<'_> {
         let appears = targeted && !before.as_ref().is_some_and(|row| row.targeted);
         let mut row = before.unwrap_or_else(|| DeploymentCluster {
             targeted,
-            num_partitions: BTreeMap::new(),
+            num_partitions: Default::default(),
             state: DeploymentState::Unknown,
             counts: Counts::default(),
             status: Status { indicator: Indicator::InProgress, ..Status::default() },
@@ -249,7 +249,7 @@ impl StateWriter<'_> {
         let is_noted = self.context.feature_level >= LEVEL_SCALE
             && deployment.is_some_and(|deployment| deployment.in_progress);
         for (application, number) in num_partitions {
-            row.num_partitions.entry(application.clone()).or_insert(*number);
+            row.num_partitions.get_or_insert(application.clone(), *number);
         }
         let (tenant, deployment, _) = at.clone();
         self.state.put_deployment_cluster(at, Some(row));
@@ -272,7 +272,8 @@ impl StateWriter<'_> {
             part.filter(|_| stays && self.context.feature_level >= LEVEL_FROZEN_PARTITIONS)
         {
             let mut row = self.state.frozen.get(&owner).cloned().unwrap_or_default();
-            row.num_partitions.extend(part.num_partitions.clone());
+            let numbers = part.num_partitions.iter();
+            row.num_partitions.extend(numbers.map(|(name, number)| (name.clone(), *number)));
             self.state.frozen.put(owner, row);
         }
         self.state.put_deployment_cluster(at, None);

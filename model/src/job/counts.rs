@@ -1,10 +1,9 @@
 //! The health of a job, and counts of an application's jobs by health. The rollup adds them up.
 
 use crate::{
-    Job, JobError, Name, Phase, Placement, Revision, State, limits::BROKEN_ATTEMPTS,
+    Job, JobError, Name, Phase, Placement, Revision, SmallMap, State, limits::BROKEN_ATTEMPTS,
     state::deadlines::PROGRESS_DEADLINE, state::index::in_contact,
 };
-use std::collections::BTreeMap;
 
 /// The reason of a running copy that listens only on loopback at a port that a route names.
 pub const LOOPBACK: &str = "LOOPBACK";
@@ -37,13 +36,13 @@ pub(crate) struct JobCounts {
     /// Retired.
     pub(crate) retired: u64,
     /// Running, by spec revision.
-    pub(crate) running: BTreeMap<Revision, u64>,
+    pub(crate) running: SmallMap<Revision, u64>,
     /// On unreachable hosts.
     pub(crate) unknown: u64,
     /// Jobs among `unknown` with another copy on a reachable host that does not run.
     pub(crate) unknown_seen: u64,
     /// Failed, by spec revision.
-    pub(crate) failed: BTreeMap<Revision, u64>,
+    pub(crate) failed: SmallMap<Revision, u64>,
     /// Stalled.
     pub(crate) stalled: u64,
 }
@@ -55,12 +54,12 @@ impl JobCounts {
         match health {
             JobHealth::Retired => self.retired += 1,
             JobHealth::Pending | JobHealth::Retrying(..) => {}
-            JobHealth::Running(revision) => *self.running.entry(revision).or_default() += 1,
+            JobHealth::Running(revision) => *self.running.get_or_insert(revision, 0) += 1,
             JobHealth::Unknown { seen } => {
                 self.unknown += 1;
                 self.unknown_seen += u64::from(seen);
             }
-            JobHealth::Failed(revision) => *self.failed.entry(revision).or_default() += 1,
+            JobHealth::Failed(revision) => *self.failed.get_or_insert(revision, 0) += 1,
             JobHealth::Stalled(_) => self.stalled += 1,
         }
     }
@@ -83,15 +82,16 @@ impl JobCounts {
 
     /// Jobs that run at any spec revision.
     pub(crate) fn available(&self) -> u64 {
-        self.running.values().sum()
+        self.running.iter().map(|(_, jobs)| jobs).sum()
     }
 }
 
 /// Removes a job at a revision.
-fn take_one(counts: &mut BTreeMap<Revision, u64>, revision: Revision) {
-    let left = counts.remove(&revision).unwrap_or(1) - 1;
-    if left > 0 {
-        counts.insert(revision, left);
+fn take_one(counts: &mut SmallMap<Revision, u64>, revision: Revision) {
+    let jobs = counts.get_or_insert(revision, 1);
+    *jobs -= 1;
+    if *jobs == 0 {
+        counts.remove(&revision);
     }
 }
 
