@@ -39,7 +39,7 @@ pub(super) struct ProblemCause<'a> {
 
 /// The hosts of a cluster by contact.
 #[derive(Clone, Copy, Default)]
-pub(super) struct HostContacts {
+pub(crate) struct HostContacts {
     pub(super) connected: usize,
     pub(super) lost: usize,
     /// When the last of the lost ones was lost.
@@ -129,7 +129,19 @@ impl<'a> FleetView<'a> {
         }
     }
 
+    /// The contact with all clusters, for [`FleetView::contacts`].
+    pub(super) fn reach_of_all(self) -> BTreeMap<Name, HostContacts> {
+        self.clusters().map(|cluster| (cluster.meta.name.clone(), self.reach(cluster))).collect()
+    }
+
+    fn known_reach(self, cluster: &Name) -> Option<HostContacts> {
+        self.contacts?.get(cluster).copied()
+    }
+
     pub(super) fn reach(self, cluster: &'a Cluster) -> HostContacts {
+        if let Some(reach) = self.known_reach(&cluster.meta.name) {
+            return reach;
+        }
         let mut reach = HostContacts::default();
         for host in self.members(cluster) {
             match host.contact {
@@ -145,7 +157,7 @@ impl<'a> FleetView<'a> {
         reach
     }
 
-    /// The failing jobs of a deployment on a cluster. Those of a running one are not read, so a healthy fleet costs little.
+    /// The failing jobs of a deployment on a cluster. A running one has none.
     pub(super) fn failures(
         self,
         deployment: &Name,
@@ -153,7 +165,7 @@ impl<'a> FleetView<'a> {
         part: &DeploymentCluster,
     ) -> impl Iterator<Item = (&'a JobKey, &'a Job, ProblemCause<'a>)> + use<'a> {
         let jobs = (part.state != DeploymentState::Running)
-            .then(|| self.state.jobs_of_deployment_cluster(self.tenant, deployment, cluster));
+            .then(|| self.state.jobs_with_errors(self.tenant, deployment, Some(cluster)));
         jobs.into_iter()
             .flatten()
             .filter_map(move |(key, job)| Some((key, job, self.cause(key, job)?)))
@@ -167,7 +179,8 @@ impl<'a> FleetView<'a> {
         part: &DeploymentCluster,
     ) -> Health {
         let reach = || {
-            self.state.cluster(self.tenant, cluster).map(|row| self.reach(row)).unwrap_or_default()
+            let read = || self.state.cluster(self.tenant, cluster).map(|row| self.reach(row));
+            self.known_reach(cluster).or_else(read).unwrap_or_default()
         };
         self.of_part_with(reach, (deployment, cluster), part)
     }
@@ -213,15 +226,24 @@ impl<'a> FleetView<'a> {
         })
     }
 
+    /// The health of a cluster by its hosts alone.
+    fn of_members(self, cluster: &'a Cluster, reach: HostContacts) -> Health {
+        let has_problem = || self.members(cluster).any(|host| reported(host).next().is_some());
+        match (reach.connected, reach.lost) {
+            (0, 0) => Health::Idle,
+            (0, _) => Health::Lost,
+            (_, 0) if !has_problem() => Health::Healthy,
+            _ => Health::Degraded,
+        }
+    }
+
     /// The health of a cluster, and the deployment that decides it.
     fn verdict(self, cluster: &'a Cluster) -> (Health, Option<&'a Name>) {
         let (reach, name) = (self.reach(cluster), &cluster.meta.name);
+        let own = (self.of_members(cluster, reach), None);
         if reach.connected == 0 {
-            return (if reach.lost > 0 { Health::Lost } else { Health::Idle }, None);
+            return own;
         }
-        let has_problem =
-            reach.lost > 0 || self.members(cluster).any(|host| reported(host).next().is_some());
-        let own = (if has_problem { Health::Degraded } else { Health::Healthy }, None);
         let parts = self.parts_on(name).map(|(deployment, part)| {
             (self.of_part_with(|| reach, (deployment, name), part), Some(deployment))
         });
@@ -230,6 +252,30 @@ impl<'a> FleetView<'a> {
 
     pub(crate) fn of_cluster(self, cluster: &'a Cluster) -> Health {
         self.verdict(cluster).0
+    }
+
+    /// [`Self::of_cluster`] for all clusters. It reads the rows of each deployment in their order, which is several times
+    /// faster than looking them up.
+    pub(crate) fn of_clusters(self) -> Vec<(&'a Cluster, Health)> {
+        let mut worst = BTreeMap::<Name, Health>::new();
+        for row in self.state.deployments_of(self.tenant) {
+            let name = &row.meta.name;
+            let parts = self.state.deployment_clusters_of(self.tenant, name);
+            for ((.., cluster), part) in parts {
+                let health = self.of_part(name, cluster, part);
+                if !matches!(health, Health::Healthy | Health::Idle) {
+                    let known = worst.entry(cluster.clone()).or_insert(health);
+                    *known = health.min(*known);
+                }
+            }
+        }
+        let with_health = |cluster: &'a Cluster| {
+            let reach = self.reach(cluster);
+            let own = self.of_members(cluster, reach);
+            let of_parts = worst.get(&cluster.meta.name).filter(|_| reach.connected > 0);
+            (cluster, of_parts.map_or(own, |health| own.min(*health)))
+        };
+        self.clusters().map(with_health).collect()
     }
 
     /// The health of a cluster with its reason.

@@ -164,9 +164,13 @@ impl<'a> FleetView<'a> {
 
     fn of_jobs(self, row: &'a Deployment) -> Vec<ProblemGroup<'a>> {
         let (name, mut groups) = (&row.meta.name, BTreeMap::new());
-        let parts = (row.state != DeploymentState::Running)
-            .then(|| self.state.deployment_clusters_of(self.tenant, name));
-        for ((.., cluster), part) in parts.into_iter().flatten() {
+        let jobs = (row.state != DeploymentState::Running)
+            .then(|| self.state.jobs_with_errors(self.tenant, name, None));
+        let clusters: BTreeSet<&Name> =
+            jobs.into_iter().flatten().map(|(key, _)| &key.cluster).collect();
+        for cluster in clusters {
+            let at = (self.tenant.clone(), name.clone(), cluster.clone());
+            let Some(part) = self.state.deployment_clusters.get(&at) else { continue };
             // `of_labels` has the jobs that wait for a label.
             let failures = self.failures(name, cluster, part).filter(|(key, job, _)| {
                 !job.placements.is_empty()

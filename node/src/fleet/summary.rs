@@ -36,8 +36,12 @@ pub(super) fn group(name: String, selector: String, all: &[Health]) -> v1::Clust
 
 impl FleetView<'_> {
     pub(crate) fn summary(self, group_by: Option<&str>) -> v1::FleetSummary {
-        let clusters: Vec<_> =
-            self.clusters().map(|cluster| (cluster, self.of_cluster(cluster))).collect();
+        let contacts = self.reach_of_all();
+        FleetView { contacts: Some(&contacts), ..self }.summarize(group_by)
+    }
+
+    fn summarize(self, group_by: Option<&str>) -> v1::FleetSummary {
+        let clusters = self.of_clusters();
         let healthy: Vec<_> = clusters
             .iter()
             .filter(|(_, health)| *health == Health::Healthy)

@@ -212,6 +212,33 @@ fn cells(report: &v1::RolloutReport) -> Vec<(&str, bool)> {
 }
 
 #[test]
+fn indexes_and_summary_agree_with_the_single_rows() {
+    let mut fleet = Fleet::running();
+    let mut seen = std::collections::BTreeSet::new();
+    let mut compare = |fleet: &Fleet| {
+        let (view, deployment) = (fleet.view(), name("shop"));
+        let contacts = view.reach_of_all();
+        for (cluster, health) in (FleetView { contacts: Some(&contacts), ..view }).of_clusters() {
+            assert_eq!(health, view.of_cluster(cluster), "{}", cluster.meta.name);
+            seen.insert(super::word(health));
+        }
+        let failing =
+            fleet.state.jobs.iter().filter(|(key, job)| view.last_cause(key, job).is_some());
+        let indexed = fleet.state.jobs_with_errors(&fleet.tenant, &deployment, None);
+        assert!(failing.map(|(key, _)| key).eq(indexed.map(|(key, _)| key)));
+    };
+    fleet.user(shop("two"));
+    compare(&fleet);
+    for _ in 0..2 {
+        fleet.settle(|cluster| cluster.label("scanner") == Some("old"));
+        compare(&fleet);
+    }
+    fleet.lose("h04", 1_000);
+    compare(&fleet);
+    assert_eq!(Vec::from_iter(seen), ["failing", "healthy", "lost", "updating"]);
+}
+
+#[test]
 fn small_fleet_has_names_and_its_sites_have_coordinates() {
     let mut fleet = Fleet::new();
     let summary = fleet.view().summary(Some("scanner"));

@@ -197,8 +197,9 @@ impl<'a> FleetView<'a> {
                 by_key.entry(key).or_default().push(found.clone());
             }
         }
-        let healthy: Vec<_> =
-            view.clusters().filter(|cluster| view.of_cluster(cluster) == Health::Healthy).collect();
+        let clusters = view.of_clusters().into_iter();
+        let healthy = clusters.filter(|(_, health)| *health == Health::Healthy);
+        let healthy: Vec<_> = healthy.map(|(cluster, _)| cluster).collect();
         let problems = by_key.into_iter().filter_map(|(key, groups)| {
             Some((key.to_owned(), view.problem(merged(key, groups)?, &healthy)))
         });

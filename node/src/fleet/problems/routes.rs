@@ -133,6 +133,10 @@ impl<'a> FleetView<'a> {
         cluster: &Name,
         part: &DeploymentCluster,
     ) -> Option<String> {
+        if part.state == DeploymentState::Running {
+            // It is served, unless a copy reports that proxies cannot reach it.
+            self.state.jobs_with_errors(self.tenant, &route.deployment, Some(cluster)).next()?;
+        }
         let jobs = self.state.jobs_of_deployment_cluster(self.tenant, &route.deployment, cluster);
         let mut jobs =
             jobs.filter(|(key, job)| job.active && key.application == *route.application());

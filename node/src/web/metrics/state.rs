@@ -103,12 +103,12 @@ impl<'a> Scrape<'a> {
     }
 
     pub(super) fn write_clusters(self, out: &mut Series) {
-        let state = self.state;
-        let all = self.tenants().flat_map(|tenant| of_tenant(&state.clusters, tenant, None));
-        let all = all.map(|((tenant, name), row)| {
-            let health =
-                fleet::word(fleet::FleetView::new(state, tenant, self.now).of_cluster(row));
-            (format!("tenant=\"{tenant}\",cluster=\"{name}\",health=\"{health}\""), 1)
+        let all = self.tenants().flat_map(|tenant| {
+            let clusters = fleet::FleetView::new(self.state, tenant, self.now).of_clusters();
+            clusters.into_iter().map(move |(row, health)| {
+                let (name, health) = (&row.meta.name, fleet::word(health));
+                (format!("tenant=\"{tenant}\",cluster=\"{name}\",health=\"{health}\""), 1)
+            })
         });
         out.of("muster_cluster_health", "The health of each cluster, in the label health.", all);
     }
