@@ -163,6 +163,27 @@ impl State {
             && !PlantedBug::AdmitUncertified.is_planted()
     }
 
+    /// Whether a production cluster waits for the certification of a deployment's version. Clusters are read only if the
+    /// deployment has a flag.
+    pub fn waits_at_gate(&self, tenant: &Name, row: &Deployment) -> bool {
+        let is_barred =
+            |spec: &DeploymentSpec| row.flag().is_some() && self.is_barred(tenant, Some(row), spec);
+        let (holds_updates, holds_new) = (is_barred(&row.spec), is_barred(row.stable_spec()));
+        let waits = |cluster: &Cluster| match self.target(tenant, row, &cluster.meta.name) {
+            Some(part) => holds_updates && !row.spec_on(part).has_version_of(&row.spec),
+            None => holds_new,
+        };
+        let all = self.clusters.range((tenant.clone(), Name::first())..);
+        let mut own = all.take_while(|((of, _), _)| of == tenant).map(|(_, cluster)| cluster);
+        (holds_updates || holds_new)
+            && own.any(|cluster| {
+                cluster.is_production()
+                    && cluster.meta.deletion.is_none()
+                    && self.is_meant_for(tenant, Some(row), &row.spec, cluster)
+                    && waits(cluster)
+            })
+    }
+
     /// Whether the newest spec would bring another version to a production cluster.
     pub(crate) fn updates_production(
         &self,

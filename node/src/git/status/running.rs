@@ -1,6 +1,7 @@
 //! Decides whether the applied commit runs. All resources of the source count, also those that an earlier commit changed.
 //!
-//! The rollups of deployments and tasks decide. Clusters are read only for the reason of one update, and after removals.
+//! The rollups of deployments and tasks decide. Clusters are read only for the reason of one update, at the gate before
+//! production, and after removals.
 
 use api::v1::{
     self,
@@ -10,9 +11,6 @@ use model::{
     CommitResult, Deployment, DeploymentState, ManagedKey, Name, ObjectKind, RolloutPhase,
     SourceSync, State, Targets, TaskOwner, TaskState, Timestamp, limits::COMMIT_CHANGES_KEPT,
 };
-
-/// The words with which the flag of a deployment names the clusters that wait for a certification.
-const GATED: &str = "HELD for ";
 
 /// The commit that a source applied last.
 pub(super) struct AppliedCommit<'a> {
@@ -89,7 +87,7 @@ impl AppliedCommit<'_> {
             DeploymentState::InternalError => held(&format!("cannot be reconciled: {text}")),
             DeploymentState::Error if !row.status.retryable => held(&format!("has failed: {text}")),
             // The clusters that wait at the gate may not be targets yet, so the counts lack them.
-            _ if row.flag().is_some_and(|flag| flag.contains(GATED)) => updating(text),
+            _ if self.state.waits_at_gate(self.tenant, row) => updating(text),
             // A deployment may be meant for later clusters, so it holds only the commit that brings it.
             DeploymentState::NoTargetClusters
                 if row.spec.targets != Targets::Required && self.may_have_changed(key) =>

@@ -205,6 +205,30 @@ fn deleted_task_counts_while_a_host_has_it() {
 }
 
 #[test]
+fn commit_at_the_production_gate_does_not_run() {
+    let policy = |mode| {
+        let policy = model::Policy { mode, all_packages: true, ..Default::default() };
+        let spec = Box::new(ObjectSpec::Policy(policy));
+        Command::ApplyObject { tenant: name("acme"), draft: draft("production"), spec }
+    };
+    let production = |cluster: &str, members: &[&str]| {
+        let mut draft = draft(cluster);
+        draft.labels.insert("kind".to_owned(), "shop".to_owned());
+        let members = members.iter().copied().map(name).collect();
+        let spec = model::ClusterSpec { environment: Some(name("production")), members };
+        Command::ApplyCluster { tenant: name("acme"), draft, spec }
+    };
+    let mut fleet = following();
+    fleet.user(production("c01", &["h01"]));
+    fleet.user(policy(model::PolicyMode::Enforce));
+    // The version runs there already, so nothing waits.
+    assert!(fleet.state.deployment(&name("acme"), &name("shop")).unwrap().flag().is_some());
+    assert_eq!(states(&fleet), [Running]);
+    fleet.user(production("c13", &[]));
+    assert_newest(&fleet, Updating, "c13");
+}
+
+#[test]
 fn changed_source_does_not_run_its_old_commit() {
     let mut fleet = following();
     fleet.must(Caller::System, source("other"));
