@@ -103,6 +103,16 @@ impl State {
         self.index.tasks.counts.get(&(tenant.clone(), owner.clone())).cloned().unwrap_or_default()
     }
 
+    /// The deleted tasks of a tenant that still have targets.
+    pub fn deleted_tasks<'a>(&'a self, tenant: &'a Name) -> impl Iterator<Item = &'a Name> {
+        let all = self.index.tasks.counts.range((tenant.clone(), TaskOwner::Task(Name::first()))..);
+        let names = all.map_while(move |((of, owner), _)| match owner {
+            TaskOwner::Task(name) if of == tenant => Some(name),
+            _ => None,
+        });
+        names.filter(move |name| self.task(tenant, name).is_none())
+    }
+
     /// The status of a task or database.
     pub fn task_status(&self, tenant: &Name, owner: &TaskOwner) -> TaskStatus {
         use TaskState::*;

@@ -9,7 +9,8 @@ use api::v1::{
 };
 use model::{
     CommitResult, Deployment, DeploymentState, ManagedKey, Name, ObjectKind, RolloutPhase,
-    SourceSync, State, Targets, TaskOwner, TaskState, Timestamp, limits::COMMIT_CHANGES_KEPT,
+    SeenCommit, SourceSync, State, Targets, TaskOwner, TaskState, Timestamp,
+    limits::COMMIT_CHANGES_KEPT,
 };
 
 /// The commit that a source applied last.
@@ -176,16 +177,21 @@ impl AppliedCommit<'_> {
 
     /// A deleted task that a host still has. A site that is away keeps running its schedule.
     fn open_task_deletion(&self) -> Option<String> {
-        let mut changed = self.sync.commits.iter().flat_map(|seen| match &seen.result {
-            CommitResult::Applied { changed, .. } => changed.as_slice(),
-            _ => &[],
-        });
-        changed.find_map(|key| {
-            let ManagedKey::Object(ObjectKind::Task, name) = key else { return None };
+        self.state.deleted_tasks(self.tenant).find_map(|name| {
             let owner = TaskOwner::Task(name.clone());
-            let (target, _) = self.state.targets_of(self.tenant, &owner, None).next()?;
+            let (target, row) = self.state.targets_of(self.tenant, &owner, None).next()?;
+            let key = ManagedKey::Object(ObjectKind::Task, name.clone());
+            let may_have_deleted = |seen: &SeenCommit| {
+                let CommitResult::Applied { changed, revision, .. } = &seen.result else {
+                    return false;
+                };
+                // The record of a large commit has only the first changes, in key order.
+                let is_cut_off =
+                    changed.get(COMMIT_CHANGES_KEPT - 1).is_some_and(|last| *last < key);
+                changed.contains(&key) || is_cut_off && row.of.revision < *revision
+            };
             let text = format!("the deleted task {name} is still on cluster {}", target.cluster);
-            self.state.task(self.tenant, name).is_none().then_some(text)
+            self.sync.commits.iter().any(may_have_deleted).then_some(text)
         })
     }
 

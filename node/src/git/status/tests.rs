@@ -189,19 +189,39 @@ fn removals_count_until_their_jobs_are_gone() {
     assert_newest(&fleet, Updating, "is being deleted");
 }
 
-#[test]
-fn deleted_task_counts_while_a_host_has_it() {
+/// Puts these changes into the record of the first commit, and a target of a task that does not exist on a cluster.
+fn with_deleted_task(changes: Vec<ManagedKey>, created: model::Revision) -> Fleet {
     let mut fleet = following();
     commit(&mut fleet, "b", None, &[]);
     let (tenant, source) = (name("acme"), name("stores"));
     let mut sync = fleet.state.source_sync(&tenant, &source).unwrap().clone();
     let CommitResult::Applied { changed, .. } = &mut sync.commits[1].result else { unreachable!() };
-    changed.push(ManagedKey::Object(ObjectKind::Task, name("backup")));
+    *changed = changes;
     fleet.state.syncs.put((tenant.clone(), source), sync);
     assert_eq!(states(&fleet), [Running, Superseded]);
     let target = TaskKey::first(&tenant, &TaskOwner::Task(name("backup")), Some(&name("c03")));
-    fleet.state.tasks.put(target, TaskTarget::default());
-    assert_newest(&fleet, Updating, "task backup is still on cluster c03");
+    let of = model::Uid { revision: created, ordinal: 0 };
+    fleet.state.tasks.put(target, TaskTarget { of, ..Default::default() });
+    fleet.state = model::State::load(fleet.state.globals.clone(), fleet.state.rows());
+    fleet
+}
+
+#[test]
+fn deleted_task_counts_while_a_host_has_it() {
+    let (before, after) = (model::Revision(1), model::Revision(u64::MAX));
+    let task = ManagedKey::Object(ObjectKind::Task, name("backup"));
+    let hosts = |number: usize| -> Vec<ManagedKey> {
+        (0..number).map(|n| ManagedKey::Host(name(&format!("h{n:02}")))).collect()
+    };
+    let most = model::limits::COMMIT_CHANGES_KEPT;
+    for changes in [vec![task], hosts(most)] {
+        let fleet = with_deleted_task(changes, before);
+        assert_newest(&fleet, Updating, "task backup is still on cluster c03");
+    }
+    // The record is complete, or the task is newer than the commit: somebody else has deleted it.
+    for (changes, created) in [(hosts(most - 1), before), (hosts(most), after)] {
+        assert_eq!(states(&with_deleted_task(changes, created)), [Running, Superseded]);
+    }
 }
 
 #[test]
