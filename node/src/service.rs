@@ -54,6 +54,7 @@ pub(crate) mod watch;
 use crate::{
     NodeContext,
     access::AuthorizedCall,
+    artifacts::aside,
     rpc::consistency::{Consistency, ReadRequest},
     rpc::grpc_status,
     rpc::page::{Page, PageCache, PageRequest, PageStart},
@@ -66,6 +67,13 @@ use std::{
     ops::Bound::{Excluded, Included, Unbounded},
 };
 use tonic::{Response, Status};
+
+/// Hosts, clusters and jobs of a state that any read walks within a few milliseconds.
+const READ_HERE_ROWS: usize = 2_000;
+
+fn is_small(state: &State) -> bool {
+    state.hosts.len() + state.clusters.len() + state.jobs.len() <= READ_HERE_ROWS
+}
 
 /// Rows of a list in key order, as messages.
 pub(crate) type Rows<'a, M> = Box<dyn Iterator<Item = (Key, M)> + 'a>;
@@ -204,6 +212,45 @@ impl<L: Ledger> ResourceApi<L> {
         let rows = rows(start.state(), start.after())
             .map_err(|rejection| grpc_status::of_rejection(&rejection))?;
         Ok(self.pages.page(&start, rows))
+    }
+
+    /// [`ResourceApi::list`] for rows that may need a walk over a fleet, to find or to complete them.
+    pub(crate) async fn list_in_fleet<T, M: Send + 'static>(
+        &self,
+        call: &AuthorizedCall<T>,
+        wanted: PageRequest<'_>,
+        consistency: Consistency,
+        rows: impl for<'a> FnOnce(&'a State, Option<&'a Key>) -> Result<Rows<'a, M>, Rejection>
+        + Send
+        + 'static,
+    ) -> Result<Page<M>, Status> {
+        let start = Box::new(Box::pin(self.page_start(call, wanted, consistency)).await?);
+        let (small, pages) = (is_small(start.state()), self.pages.clone());
+        let work = move || -> Result<Page<M>, Status> {
+            let rows = rows(start.state(), start.after()).map_err(rejected)?;
+            Ok(pages.page(&start, rows))
+        };
+        self.walk(call, small, work).await?
+    }
+
+    /// Runs `work`, which reads a fork. Unless that is `small`, it takes another thread and a turn of the caller's party,
+    /// because this thread serves the sessions. Simulated states are small.
+    async fn walk<T, R: Send + 'static>(
+        &self,
+        call: &AuthorizedCall<T>,
+        small: bool,
+        work: impl FnOnce() -> R + Send + 'static,
+    ) -> Result<R, Status> {
+        if small {
+            return Ok(work());
+        }
+        let party = call.party(&self.context);
+        let turn = self.context.turns.views.wait(&party, 1, call.deadline).await?;
+        aside(move || {
+            let _turn = turn;
+            work()
+        })
+        .await
     }
 
     async fn page_start<T>(

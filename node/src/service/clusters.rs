@@ -46,28 +46,27 @@ impl<L: Ledger> Service for Clusters<L> {
         request: Request<v1::ListRequest>,
     ) -> Result<Response<v1::ListClustersResponse>, Status> {
         let call = self.0.context.granted_in_tenant(request).await?;
-        let (asked, now) = (&call.request, self.0.context.clock.now());
-        let consistency = asked.consistency()?;
-        let page =
-            self.0.list(&call, page_request("clusters", asked), consistency, |state, after| {
-                let now = consistency.now(state, now);
-                let tenant = tenant_of(state, &asked.tenant)?;
-                let selector = Selector::parse(&asked.selector)?;
-                let rows = of_tenant(&state.clusters, &tenant, after);
-                let rows = rows.filter(move |(_, row)| selector.matches_by(|key| row.label(key)));
-                Ok(Box::new(rows.map(move |((tenant, name), row)| {
-                    let key = Key::Cluster(tenant.clone(), name.clone());
-                    let mut cluster = convert::cluster::to_proto(tenant, row);
-                    convert::computed::add_deletion(
-                        state,
-                        &key,
-                        cluster.meta.as_ref(),
-                        &mut cluster.status,
-                    );
-                    add_health(FleetView::new(state, tenant, now), row, &mut cluster);
-                    (key, cluster)
-                })))
-            });
+        let (asked, now) = (call.request.clone(), self.0.context.clock.now());
+        let (wanted, consistency) = (page_request("clusters", &call.request), asked.consistency()?);
+        let page = self.0.list_in_fleet(&call, wanted, consistency, move |state, after| {
+            let now = consistency.now(state, now);
+            let tenant = tenant_of(state, &asked.tenant)?;
+            let selector = Selector::parse(&asked.selector)?;
+            let rows = of_tenant(&state.clusters, &tenant, after);
+            let rows = rows.filter(move |(_, row)| selector.matches_by(|key| row.label(key)));
+            Ok(Box::new(rows.map(move |((tenant, name), row)| {
+                let key = Key::Cluster(tenant.clone(), name.clone());
+                let mut cluster = convert::cluster::to_proto(tenant, row);
+                convert::computed::add_deletion(
+                    state,
+                    &key,
+                    cluster.meta.as_ref(),
+                    &mut cluster.status,
+                );
+                add_health(FleetView::new(state, tenant, now), row, &mut cluster);
+                (key, cluster)
+            })))
+        });
         let Page { rows: clusters, next: next_page_token, revision } = page.await?;
         Ok(Response::new(v1::ListClustersResponse { clusters, next_page_token, revision }))
     }

@@ -6,7 +6,8 @@ use crate::{
     rpc::consistency::ReadRequest,
     rpc::page::{Page, PageRequest},
     service::{
-        ResourceApi, Rows, WriteOptions, first_name, of_tenant, page_request, tenant_of, unknown,
+        ResourceApi, Rows, WriteOptions, first_name, is_small, of_tenant, page_request, tenant_of,
+        unknown,
     },
 };
 use api::{
@@ -34,15 +35,18 @@ impl<L: Ledger> Service for Deployments<L> {
         let Resource::Deployment(mut found) = found else {
             return Err(Status::internal("unexpected kind of resource"));
         };
-        if let Ok(Key::Deployment(tenant, name)) =
-            api::resource::parse("resource", &call.request.resource)
-        {
-            add_upcoming(&mut found.status, &state.upcoming(&tenant).of(&name, None), now);
-            found.progress = state.deployment(&tenant, &name).map(|row| {
-                convert::rollout::progress_to_proto(row, state.progress(&tenant, row, now))
-            });
-        }
-        Ok(Response::new(found))
+        let key = api::resource::parse("resource", &call.request.resource);
+        let (small, state) = (is_small(&state), Box::new(state));
+        let complete = move || {
+            if let Ok(Key::Deployment(tenant, name)) = key {
+                add_upcoming(&mut found.status, &state.upcoming(&tenant).of(&name, None), now);
+                found.progress = state.deployment(&tenant, &name).map(|row| {
+                    convert::rollout::progress_to_proto(row, state.progress(&tenant, row, now))
+                });
+            }
+            found
+        };
+        self.0.walk(&call, small, Box::new(complete)).await.map(Response::new)
     }
 
     async fn list(
@@ -50,24 +54,24 @@ impl<L: Ledger> Service for Deployments<L> {
         request: Request<v1::ListRequest>,
     ) -> Result<Response<v1::ListDeploymentsResponse>, Status> {
         let call = self.0.context.granted_in_tenant(request).await?;
-        let (asked, now) = (&call.request, self.0.context.clock.now());
-        let consistency = asked.consistency()?;
-        let page =
-            self.0.list(&call, page_request("deployments", asked), consistency, |state, after| {
-                let now = consistency.now(state, now);
-                let tenant = tenant_of(state, &asked.tenant)?;
-                let selector = Selector::parse(&asked.selector)?;
-                let rows = of_tenant(&state.deployments, &tenant, after);
-                let rows = rows.filter(move |(_, row)| selector.matches(&row.meta.labels));
-                let upcoming = state.upcoming(&tenant);
-                Ok(Box::new(rows.map(move |((tenant, name), row)| {
-                    let key = Key::Deployment(tenant.clone(), name.clone());
-                    let mut message = convert::deployment::to_proto(tenant, row);
-                    add_upcoming(&mut message.status, &upcoming.of(name, None), now);
-                    add_deletion(state, &key, message.meta.as_ref(), &mut message.status);
-                    (key, message)
-                })))
-            });
+        let (asked, now) = (call.request.clone(), self.0.context.clock.now());
+        let (wanted, consistency) =
+            (page_request("deployments", &call.request), asked.consistency()?);
+        let page = self.0.list_in_fleet(&call, wanted, consistency, move |state, after| {
+            let now = consistency.now(state, now);
+            let tenant = tenant_of(state, &asked.tenant)?;
+            let selector = Selector::parse(&asked.selector)?;
+            let rows = of_tenant(&state.deployments, &tenant, after);
+            let rows = rows.filter(move |(_, row)| selector.matches(&row.meta.labels));
+            let upcoming = state.upcoming(&tenant);
+            Ok(Box::new(rows.map(move |((tenant, name), row)| {
+                let key = Key::Deployment(tenant.clone(), name.clone());
+                let mut message = convert::deployment::to_proto(tenant, row);
+                add_upcoming(&mut message.status, &upcoming.of(name, None), now);
+                add_deletion(state, &key, message.meta.as_ref(), &mut message.status);
+                (key, message)
+            })))
+        });
         let Page { rows: deployments, next: next_page_token, revision } = page.await?;
         Ok(Response::new(v1::ListDeploymentsResponse { deployments, next_page_token, revision }))
     }
@@ -82,8 +86,9 @@ impl<L: Ledger> Service for Deployments<L> {
         let filter = format!("deployment_clusters {resource}");
         let wanted = PageRequest { size: *page_size, token: page_token, filter };
         let (consistency, now) = (call.request.consistency()?, self.0.context.clock.now());
-        let page = self.0.list(&call, wanted, consistency, |state, after| {
-            parts(state, resource, after, consistency.now(state, now))
+        let resource = resource.clone();
+        let page = self.0.list_in_fleet(&call, wanted, consistency, move |state, after| {
+            parts(state, &resource, after, consistency.now(state, now))
         });
         let Page { rows: deployment_clusters, next: next_page_token, revision } = page.await?;
         Ok(Response::new(v1::ListDeploymentClustersResponse {

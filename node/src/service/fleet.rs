@@ -1,6 +1,7 @@
 //! Summaries, short lists and rollouts. They read whole tenants, so they are computed beside the runtime.
 
 mod further_jobs;
+mod summaries;
 mod usage;
 
 use crate::{
@@ -20,12 +21,13 @@ use api::{
 };
 use consensus::Ledger;
 use futures::stream;
-use model::{Key, Rejection};
+use model::{Key, Name, Rejection};
 use std::{
     sync::{Arc, OnceLock},
     time::Duration,
 };
-use tokio::time::{Instant, sleep, timeout};
+use summaries::{Summaries, SummaryNeed};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::{Request, Response, Status};
 
 /// Shortest time between two summaries of a watch.
@@ -40,13 +42,14 @@ pub(crate) struct Fleet<L: Ledger> {
     sessions: Sessions<L>,
     schema: Arc<OnceLock<Option<Schema>>>,
     streams: Arc<WatchQuota>,
+    summaries: Arc<Summaries>,
 }
 
 impl<L: Ledger> Fleet<L> {
     pub(crate) fn new(sessions: Sessions<L>) -> Self {
         let context = sessions.context().clone();
         let streams = Arc::new(WatchQuota::new(&context.config.watch));
-        Self { context, sessions, schema: Arc::default(), streams }
+        Self { context, sessions, schema: Arc::default(), streams, summaries: Arc::default() }
     }
 
     /// Counts a stream for its caller and its tenant, for as long as it lasts.
@@ -56,7 +59,7 @@ impl<L: Ledger> Fleet<L> {
         tenant: &str,
         stream: BoxStream<'static, T>,
     ) -> Result<BoxStream<'static, T>, Status> {
-        let slot = self.streams.acquire(&call.caller, model::Name::new(tenant).ok().as_ref())?;
+        let slot = self.streams.acquire(&call.caller, Name::new(tenant).ok().as_ref())?;
         Ok(Box::pin(futures::StreamExt::inspect(stream, move |_| {
             let _held = &slot;
         })))
@@ -73,10 +76,6 @@ impl<L: Ledger> Fleet<L> {
     }
 
     /// [`Self::look`] for work that reads the journal up to a moment. One that this node has passed needs no leader.
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "the work only reads, and no simulation asks for it"
-    )]
     pub(super) async fn look_until<T: Send + 'static>(
         &self,
         tenant: &str,
@@ -95,6 +94,20 @@ impl<L: Ledger> Fleet<L> {
         }
         let tenant =
             self.context.ledger.read(|state| tenant_of(state, tenant)).map_err(rejected)?;
+        self.compute(tenant, deadline, work).await
+    }
+
+    /// Runs `work` in a turn of the tenant, on a fork from the beginning of that turn.
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the work only reads, and no simulation asks for it"
+    )]
+    async fn compute<T: Send + 'static>(
+        &self,
+        tenant: Name,
+        deadline: Instant,
+        work: impl FnOnce(FleetView<'_>, &Schema) -> Result<T, Rejection> + Send + 'static,
+    ) -> Result<T, Status> {
         let turn =
             self.context.turns.views.wait(&QuotaOwner::Tenant(tenant.clone()), 1, deadline).await?;
         let ((state, now), schema) = (self.context.fork(), self.schema.clone());
@@ -116,23 +129,52 @@ impl<L: Ledger> Fleet<L> {
             .map_err(|error| Status::internal(format!("the view could not be computed: {error}")))?
     }
 
+    /// The part of a summary that is the same for all viewers. It has every write that was acknowledged before the call.
+    /// A watch has `seen` a revision, and takes any later one.
+    async fn shared_summary(
+        &self,
+        v1::FleetSummaryRequest { tenant, group_by }: v1::FleetSummaryRequest,
+        seen: Option<u64>,
+        deadline: Instant,
+    ) -> Result<v1::FleetSummary, Status> {
+        self.context.linearize(deadline).await?;
+        let (tenant, newest, now) = self.context.ledger.read(|state| {
+            let now = state.time_at(self.context.clock.now());
+            (tenant_of(state, &tenant), state.globals.revision.0, now)
+        });
+        let tenant = tenant.map_err(rejected)?;
+        let revision = seen.map_or(newest, |seen| newest.min(seen + 1));
+        let need = SummaryNeed { group_by, revision, now };
+        let locked = timeout_at(deadline, self.summaries.of(&tenant, now).lock_owned()).await;
+        let mut shared = locked.map_err(|_| api::status::overloaded())?;
+        if let Some(summary) = shared.find(&need) {
+            return Ok(summary);
+        }
+        // The work continues if its caller leaves, and its result serves the others.
+        let computed = self.compute(tenant, deadline, move |view, _| {
+            let summary = view.summary(need.group_by.as_deref());
+            shared.keep(need.group_by, view.now, summary.clone());
+            Ok(summary)
+        });
+        computed.await
+    }
+
     async fn summary(
         &self,
         reader: &model::Caller,
         asked: v1::FleetSummaryRequest,
+        seen: Option<u64>,
         deadline: Instant,
     ) -> Result<v1::FleetSummary, Status> {
-        let v1::FleetSummaryRequest { tenant, group_by } = asked;
-        if group_by.as_ref().is_some_and(|key| !key.is_empty() && !api::selector::is_key(key)) {
+        if asked.group_by.as_ref().is_some_and(|key| !key.is_empty() && !api::selector::is_key(key))
+        {
             return Err(rejected(bad_field(
                 "group_by",
                 "group_by is not a valid label key",
                 "write a key such as region",
             )));
         }
-        let mut summary = self
-            .look(&tenant, deadline, move |view, _| Ok(view.summary(group_by.as_deref())))
-            .await?;
+        let mut summary = Box::pin(self.shared_summary(asked, seen, deadline)).await?;
         Box::pin(crate::sign_on::problems::add_to_summary(&self.context, reader, &mut summary))
             .await;
         crate::audit::add_to_summary(&self.context, reader, &mut summary);
@@ -166,7 +208,7 @@ impl<L: Ledger> Service for Fleet<L> {
         request: Request<v1::FleetSummaryRequest>,
     ) -> Result<Response<v1::FleetSummary>, Status> {
         let call = self.context.granted_in_tenant(request).await?;
-        self.summary(&call.caller, call.request, call.deadline).await.map(Response::new)
+        self.summary(&call.caller, call.request, None, call.deadline).await.map(Response::new)
     }
 
     async fn watch(
@@ -174,7 +216,7 @@ impl<L: Ledger> Service for Fleet<L> {
         request: Request<v1::FleetSummaryRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
         let call = self.context.granted_in_tenant(request).await?;
-        let first = self.summary(&call.caller, call.request.clone(), call.deadline).await?;
+        let first = self.summary(&call.caller, call.request.clone(), None, call.deadline).await?;
         let reader = call.caller.clone();
         let (fleet, asked, revision) = (self.clone(), call.request.clone(), first.revision);
         let later = stream::try_unfold((revision, PAUSE), move |(revision, pause)| {
@@ -195,7 +237,8 @@ impl<L: Ledger> Service for Fleet<L> {
                     .await
                     .ok_or_else(api::status::stopped)?;
                 let began = Instant::now();
-                let summary = fleet.summary(&reader, asked, fleet.context.longest()).await?;
+                let deadline = fleet.context.longest();
+                let summary = fleet.summary(&reader, asked, Some(revision), deadline).await?;
                 // A watch of a large fleet takes at most a fifth of a core.
                 let next = (summary.revision, (began.elapsed() * 4).clamp(PAUSE, HEARTBEAT));
                 Ok(Some((summary, next)))

@@ -93,9 +93,9 @@ impl<L: Ledger> Service for Hosts<L> {
         request: Request<v1::ListRequest>,
     ) -> Result<Response<v1::ListHostsResponse>, Status> {
         let call = self.0.context.granted_in_tenant(request).await?;
-        let asked = &call.request;
-        let consistency = asked.consistency()?;
-        let page = self.0.list(&call, page_request("hosts", asked), consistency, |state, after| {
+        let asked = call.request.clone();
+        let (wanted, consistency) = (page_request("hosts", &call.request), asked.consistency()?);
+        let page = self.0.list_in_fleet(&call, wanted, consistency, move |state, after| {
             let tenant = tenant_of(state, &asked.tenant)?;
             let selector = Selector::parse(&asked.selector)?;
             let rows = of_tenant(&state.hosts, &tenant, after);

@@ -52,10 +52,12 @@ impl<L: Ledger> Service for Jobs<L> {
                 asked.tenant, asked.deployment, asked.cluster, asked.host, asked.selector
             ),
         };
-        let page = self.0.list(&call, wanted, asked.consistency()?, |state, after| {
-            let tenant = tenant_of(state, &asked.tenant)?;
-            Ok(filter.rows(state, tenant, after))
-        });
+        let tenant = asked.tenant.clone();
+        let page =
+            self.0.list_in_fleet(&call, wanted, asked.consistency()?, move |state, after| {
+                let tenant = tenant_of(state, &tenant)?;
+                Ok(filter.rows(state, tenant, after))
+            });
         let Page { rows: jobs, next: next_page_token, revision } = page.await?;
         Ok(Response::new(v1::ListJobsResponse { jobs, next_page_token, revision }))
     }

@@ -2,6 +2,7 @@
 
 mod catalog;
 mod failures;
+mod fleets;
 mod guarantees;
 mod limits;
 mod renewal;
