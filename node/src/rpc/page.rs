@@ -13,18 +13,20 @@ use api::page::{PageCursor, ParsedPage, encode};
 use model::{Key, Name, Rejection, Revision, State, VolumeKey};
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, PoisonError, Weak},
     time::Duration,
 };
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 use tonic::Status;
 
 /// Forks by revision, for further pages. Clones share them.
 #[derive(Clone)]
 pub(crate) struct PageCache {
     config: PagesConfig,
-    forks: Arc<Mutex<BTreeMap<Revision, Fork>>>,
+    forks: Arc<Forks>,
 }
+
+type Forks = Mutex<BTreeMap<Revision, Fork>>;
 
 struct Fork {
     state: State,
@@ -131,8 +133,7 @@ impl PageCache {
     fn cached(&self, revision: Revision) -> Option<State> {
         let mut forks = self.forks.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
-        forks.retain(|_, fork| fork.until > now);
-        let fork = forks.get_mut(&revision)?;
+        let fork = forks.get_mut(&revision).filter(|fork| fork.until > now)?;
         fork.until = now + Duration::from_millis(self.config.fork_ms);
         Some(fork.state.clone())
     }
@@ -177,12 +178,29 @@ impl PageCache {
     fn cache(&self, state: State) {
         let mut forks = self.forks.lock().unwrap_or_else(PoisonError::into_inner);
         let until = Instant::now() + Duration::from_millis(self.config.fork_ms);
+        let is_first = forks.is_empty();
         forks.insert(state.globals.revision, Fork { state, until });
         while forks.len() > self.config.forks_max {
             let oldest = forks.iter().min_by_key(|(_, fork)| fork.until);
             let Some(revision) = oldest.map(|(revision, _)| *revision) else { return };
             forks.remove(&revision);
         }
+        if is_first && !forks.is_empty() {
+            tokio::spawn(forget_forks(Arc::downgrade(&self.forks)));
+        }
+    }
+}
+
+/// Drops forks when they expire, until there is none. A fork keeps every row that has changed since.
+async fn forget_forks(forks: Weak<Forks>) {
+    let sweep = |forks: Arc<Forks>| {
+        let (mut forks, now) =
+            (forks.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
+        forks.retain(|_, fork| fork.until > now);
+        forks.values().map(|fork| fork.until).min()
+    };
+    while let Some(next) = forks.upgrade().and_then(sweep) {
+        sleep_until(next).await;
     }
 }
 
@@ -279,6 +297,18 @@ mod tests {
         tokio::time::advance(Duration::from_millis(1_001)).await;
         let expired = pages.resume(&wanted(&second.next, "x"), gone).map(|_| ()).unwrap_err();
         assert_eq!(expired.code(), Code::OutOfRange);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn fork_is_dropped_although_no_further_list_comes() {
+        let pages = PageCache::new(PagesConfig { forks_max: 2, fork_ms: 1_000 });
+        for revision in 1..=2 {
+            let start = pages.first(&wanted("", "x"), state_at(revision)).unwrap();
+            pages.page(&start, list(&start));
+            assert_eq!(pages.forks.lock().unwrap().len(), 1);
+            tokio::time::sleep(Duration::from_millis(1_010)).await;
+            assert!(pages.forks.lock().unwrap().is_empty());
+        }
     }
 
     #[tokio::test(start_paused = true)]
