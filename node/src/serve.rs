@@ -284,6 +284,7 @@ impl Node {
         let sender = crate::alerts::send::network_sender(&self.context);
         tokio::spawn(crate::alerts::run(self.context.clone(), sender));
         tokio::spawn(self.follower.clone().run());
+        tokio::spawn(crate::process::memory::release_after_changes(self.context.clone()));
     }
 
     /// Opens the web port. Without it the node serves everything else, so a failure is only logged.

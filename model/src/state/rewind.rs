@@ -8,7 +8,7 @@ impl State {
     /// as it was then; `None` if it did not exist. Only the rows that `keep` accepts are in the result.
     ///
     /// All indexes are built anew, so this reads the whole state. The source of extensions and the programs for hosts
-    /// are not rows, and stay those of the present.
+    /// are not rows, and stay those of the present. Its hash leaves out the jobs, because readers do not need it.
     #[must_use]
     pub fn rewound(
         &self,
@@ -28,7 +28,7 @@ impl State {
         });
         let mut put = |(key, row): (Key, Option<Row>)| {
             if let Some(row) = row.filter(|_| keep(&key)) {
-                loader.put(key, row);
+                loader.put_unhashed(key, row);
             }
         };
         // The loader needs the rows in key order.

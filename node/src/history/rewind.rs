@@ -244,6 +244,7 @@ impl<L: Ledger> NodeContext<L> {
         while self.stop.run_until_cancelled(sleep(KEEP)).await.is_some() {
             let turns = self.turns.clone();
             if !aside(move || turns.past.sweep()).await.unwrap_or(false) {
+                drop(aside(crate::process::memory::release_free).await);
                 return;
             }
         }
