@@ -21,6 +21,10 @@ impl Backlog {
         self.waiting.extend(clusters);
     }
 
+    pub(crate) fn remove(&mut self, cluster: &Name) {
+        self.waiting.remove(cluster);
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.waiting.is_empty()
     }

@@ -73,11 +73,11 @@ impl<K: Ord + Clone, M: Message> Children<K, M> {
         self.live.remove_entry(&name)
     }
 
-    /// Removes a child that ended normally.
-    pub(crate) fn ended(&mut self, cell: &ActorCell) {
-        if let Some((name, _)) = self.take(cell) {
-            self.crashes.remove(&name);
-        }
+    /// Removes a child that ended normally, and returns its name. `None` if the child had been stopped on purpose.
+    pub(crate) fn ended(&mut self, cell: &ActorCell) -> Option<K> {
+        let (name, _) = self.take(cell)?;
+        self.crashes.remove(&name);
+        Some(name)
     }
 
     /// Records a crash and returns the child's name and restart delay. `None` if the child had been

@@ -1,5 +1,8 @@
 //! The actor of one cluster. It plans the cluster's jobs, proposes the plan and supervises the job
 //! actors.
+//!
+//! An actor without a resident's place ends after its first successful run, and its tenant starts another for the next
+//! change. It needs no timer: the tenant's actor proposes the deadlines of jobs, and passes on the sweep of the root.
 
 use crate::{
     children::Children,
@@ -12,7 +15,7 @@ use consensus::Ledger;
 use model::{JobKey, Name, State};
 use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
 use std::{collections::BTreeSet, marker::PhantomData, time::Duration};
-use tokio::task::JoinHandle;
+use tokio::{sync::OwnedSemaphorePermit, task::JoinHandle};
 
 pub(crate) struct ClusterActor<L>(pub(crate) PhantomData<L>);
 
@@ -44,6 +47,8 @@ pub(crate) struct ClusterState<L> {
     wakeups: Wakeups<JobKey>,
     job_actors: Children<JobKey, JobMessage>,
     timer: Option<JoinHandle<()>>,
+    /// Its place among the actors that stay between their runs.
+    place: Option<OwnedSemaphorePermit>,
 }
 
 impl<L: Ledger> Actor for ClusterActor<L> {
@@ -63,7 +68,8 @@ impl<L: Ledger> Actor for ClusterActor<L> {
         wakeups.add(ChangedScope::everything());
         myself.cast(ClusterMessage::Run)?;
         let job_actors = Children::new();
-        Ok(ClusterState { context, tenant, cluster, path, wakeups, job_actors, timer: None })
+        let place = context.cluster_places.clone().try_acquire_owned().ok();
+        Ok(ClusterState { context, tenant, cluster, path, wakeups, job_actors, timer: None, place })
     }
 
     async fn handle(
@@ -103,7 +109,7 @@ impl<L: Ledger> Actor for ClusterActor<L> {
                     state.crashed(&myself, key, delay, &error.to_string());
                 }
             }
-            SupervisionEvent::ActorTerminated(cell, ..) => state.job_actors.ended(&cell),
+            SupervisionEvent::ActorTerminated(cell, ..) => _ = state.job_actors.ended(&cell),
             SupervisionEvent::ActorStarted(_) | SupervisionEvent::ProcessGroupChanged(_) => {}
         }
         Ok(())
@@ -146,7 +152,12 @@ impl<L: Ledger> ClusterState<L> {
             status.last_run = report;
             status.last_error = run.error.or(status.last_error.take());
         });
-        self.sync_children(myself).await?;
+        if self.place.is_some() {
+            self.sync_children(myself).await?;
+        } else if !failed {
+            myself.stop(None);
+            return Ok(());
+        }
         let sweep = self.context.sweep(&self.path);
         let again = if failed { self.context.debounce() * 20 } else { sweep };
         self.run_after(myself, again);

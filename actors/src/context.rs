@@ -15,6 +15,9 @@ const TURNS_MAX: usize = 24;
 /// Job actors of a node. A job without one is reconciled all the same, and in a rollout to a large fleet one for each
 /// job would cost more than its planning.
 const JOB_ACTORS_MAX: usize = 256;
+/// Cluster actors of a node that stay between their runs. The others end after one run, because an idle actor with its
+/// mailboxes and its timer takes more memory than the rows of a small cluster.
+pub(crate) const RESIDENT_CLUSTERS_MAX: usize = 64;
 
 /// Shared by all actors of a tree.
 pub(crate) struct ActorContext<L> {
@@ -26,6 +29,8 @@ pub(crate) struct ActorContext<L> {
     pub(crate) turns: Arc<Semaphore>,
     /// Places for job actors.
     pub(crate) job_places: Arc<Semaphore>,
+    /// Places for cluster actors that stay.
+    pub(crate) cluster_places: Arc<Semaphore>,
 }
 
 impl<L: Clone> Clone for ActorContext<L> {
@@ -37,6 +42,7 @@ impl<L: Clone> Clone for ActorContext<L> {
             clock: self.clock.clone(),
             turns: self.turns.clone(),
             job_places: self.job_places.clone(),
+            cluster_places: self.cluster_places.clone(),
         }
     }
 }
@@ -50,7 +56,8 @@ impl<L: Ledger> ActorContext<L> {
     ) -> Self {
         let turns = Arc::new(Semaphore::new(TURNS_MAX));
         let job_places = Arc::new(Semaphore::new(JOB_ACTORS_MAX));
-        Self { ledger, config, statuses, clock, turns, job_places }
+        let cluster_places = Arc::new(Semaphore::new(RESIDENT_CLUSTERS_MAX));
+        Self { ledger, config, statuses, clock, turns, job_places, cluster_places }
     }
 
     /// Runs `make` on a fork of the state, which costs a few pointers and does not block writes. A

@@ -113,7 +113,7 @@ impl<L: Ledger> Actor for RootActor<L> {
                     state.crashed(&myself, tenant, delay, &error.to_string());
                 }
             }
-            SupervisionEvent::ActorTerminated(cell, ..) => state.tenants.ended(&cell),
+            SupervisionEvent::ActorTerminated(cell, ..) => _ = state.tenants.ended(&cell),
             SupervisionEvent::ActorStarted(_) | SupervisionEvent::ProcessGroupChanged(_) => {}
         }
         Ok(())

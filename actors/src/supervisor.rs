@@ -124,7 +124,7 @@ impl<L: Ledger> Actor for Supervisor<L> {
                     state.crashed(&myself, delay, &error.to_string());
                 }
             }
-            SupervisionEvent::ActorTerminated(cell, ..) => state.root.ended(&cell),
+            SupervisionEvent::ActorTerminated(cell, ..) => _ = state.root.ended(&cell),
             SupervisionEvent::ActorStarted(_) | SupervisionEvent::ProcessGroupChanged(_) => {}
         }
         Ok(())

@@ -14,7 +14,7 @@ use crate::{
 use consensus::Ledger;
 use model::{Command, JobKey, Name, NodeId, State, Timestamp};
 use planner::Plan;
-use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
+use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, SupervisionEvent};
 use std::{
     collections::{BTreeMap, BTreeSet},
     marker::PhantomData,
@@ -36,6 +36,8 @@ const RUN_CLUSTERS: usize = 1_024;
 /// time, so that looking takes the same small share of a core in a fleet of any size.
 const PAUSE_PER_ROW: Duration = Duration::from_micros(20);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
+/// Most cluster actors at a time. Further clusters wait until one of them ends.
+pub(crate) const CLUSTER_ACTORS_MAX: usize = 256;
 
 pub(crate) struct TenantActor<L>(pub(crate) PhantomData<L>);
 
@@ -65,6 +67,8 @@ pub(crate) struct TenantState<L> {
     wakeups: Wakeups<Name>,
     clusters: Children<Name, ClusterMessage>,
     child_wakeups: BTreeMap<Name, Wakeups<JobKey>>,
+    /// The clusters that have to run, and have no actor yet.
+    unstarted: Backlog,
     timer: Option<JoinHandle<()>>,
     backlog: Backlog,
     /// The earliest time of the next look at rollouts and operations.
@@ -95,6 +99,7 @@ impl<L: Ledger> Actor for TenantActor<L> {
             wakeups,
             clusters,
             child_wakeups,
+            unstarted: Backlog::default(),
             timer: None,
             backlog: Backlog::default(),
             look_at: Instant::now(),
@@ -141,10 +146,10 @@ impl<L: Ledger> Actor for TenantActor<L> {
                     state.crashed(&myself, cluster, delay, &error.to_string());
                 }
             }
-            SupervisionEvent::ActorTerminated(cell, ..) => state.clusters.ended(&cell),
+            SupervisionEvent::ActorTerminated(cell, ..) => state.ended(&cell),
             SupervisionEvent::ActorStarted(_) | SupervisionEvent::ProcessGroupChanged(_) => {}
         }
-        Ok(())
+        state.start_next(&myself).await
     }
 
     async fn post_stop(
@@ -269,9 +274,37 @@ impl<L: Ledger> TenantState<L> {
             if !is_there || cluster_owner(live, &self.tenant, &cluster) != me {
                 self.clusters.stop(&cluster);
                 self.child_wakeups.remove(&cluster);
+                self.unstarted.remove(&cluster);
             } else if self.clusters.get(&cluster).is_some() {
                 self.wake(&cluster);
+            } else if self.clusters.len() >= CLUSTER_ACTORS_MAX {
+                self.unstarted.add([cluster]);
             } else if !self.clusters.waits(&cluster) {
+                self.start(myself, cluster).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Forgets a cluster whose actor has ended, unless it changed after that actor began its last run.
+    fn ended(&mut self, cell: &ActorCell) {
+        let Some(cluster) = self.clusters.ended(cell) else { return };
+        let wakeups = self.child_wakeups.remove(&cluster);
+        if wakeups.is_some_and(|wakeups| !wakeups.take().is_empty()) {
+            self.unstarted.add([cluster]);
+        }
+    }
+
+    /// Gives the free places to the clusters that wait for an actor.
+    async fn start_next(
+        &mut self,
+        myself: &ActorRef<TenantMessage>,
+    ) -> Result<(), ActorProcessingErr> {
+        while self.clusters.len() < CLUSTER_ACTORS_MAX
+            && let Some(cluster) = self.unstarted.take()
+        {
+            // A crashed actor reads everything after its restart.
+            if !self.clusters.waits(&cluster) {
                 self.start(myself, cluster).await?;
             }
         }
@@ -284,7 +317,7 @@ impl<L: Ledger> TenantState<L> {
             (self.clusters.get(cluster), self.child_wakeups.get(cluster))
             && wakeups.add(own)
         {
-            // The send fails if the actor just crashed; after its restart it reads everything.
+            // The send fails if the actor just crashed or ended. Its successor reads everything.
             let _ = actor.cast(ClusterMessage::Wake);
         }
     }
@@ -294,6 +327,7 @@ impl<L: Ledger> TenantState<L> {
         myself: &ActorRef<TenantMessage>,
         cluster: Name,
     ) -> Result<(), ActorProcessingErr> {
+        self.unstarted.remove(&cluster);
         let wakeups =
             self.child_wakeups.entry(cluster.clone()).or_insert_with(Wakeups::new).clone();
         let arguments = ClusterArguments {

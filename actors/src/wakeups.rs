@@ -23,7 +23,7 @@ impl<T: Ord> ChangedScope<T> {
         Self { own: true, all: true, children: BTreeSet::new() }
     }
 
-    fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         !self.own && !self.all && self.children.is_empty()
     }
 }

@@ -1,7 +1,11 @@
 //! Changes for many clusters.
 
 use super::*;
-use crate::route::{WakeTargets, route};
+use crate::{
+    context::RESIDENT_CLUSTERS_MAX,
+    route::{WakeTargets, route},
+    tenant::CLUSTER_ACTORS_MAX,
+};
 use model::{Key, Revision};
 
 const CLUSTERS: usize = 300;
@@ -38,6 +42,29 @@ async fn jobs_of_a_fleet_are_created_by_short_commands() {
         event.unwrap().changes.iter().filter(|change| matches!(change.key, Key::Job(_))).count()
     });
     assert_eq!(changed.max(), Some(256));
+    actors.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn clusters_without_a_resident_actor_miss_no_change_and_no_deadline() {
+    const { assert!(CLUSTERS > CLUSTER_ACTORS_MAX) };
+    let fixture = fleet().await;
+    let actors = fixture.actors().await;
+    fixture.deploy_on(Targets::Selector(shops())).await;
+    let have = |reason: &str| {
+        fixture.ledger.read(|state| {
+            let troubles = state.jobs.iter().filter_map(|(_, job)| job.trouble.as_ref());
+            troubles.filter(|trouble| trouble.reason == reason).count() == 4 * CLUSTERS
+        })
+    };
+    // The clusters have no hosts, and only the actor of a cluster finds that out. No sweep comes in this time.
+    fixture.until("all clusters are planned", |_| have("UNSCHEDULABLE")).await;
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let all = actors.statuses().all();
+    let of_clusters = all.iter().filter(|actor| actor.path.split('/').count() == 4);
+    assert_eq!(of_clusters.count(), RESIDENT_CLUSTERS_MAX);
+    tokio::time::sleep(Duration::from_millis(model::limits::PROGRESS_DEADLINE_MS)).await;
+    fixture.until("all deadlines have passed", |_| have("PROGRESS_DEADLINE")).await;
     actors.stop().await;
 }
 
