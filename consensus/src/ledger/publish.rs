@@ -80,11 +80,16 @@ impl PublishedState {
         let _turn = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
         let mut next = self.read(State::clone);
         let result = writer(&mut next);
+        self.set(next);
+        result
+    }
+
+    /// Shows readers a changed fork of the state. Only the state machine may do so, as it is the only writer.
+    pub(crate) fn set(&self, next: State) {
         let mut current = self.state.write().unwrap_or_else(PoisonError::into_inner);
         let before = std::mem::replace(&mut *current, Arc::new(next));
         // Freeing the replaced rows takes time, so the lock goes first.
         drop((current, before));
-        result
     }
 
     /// Adds the events of new revisions with their encoded sizes, then announces the newest

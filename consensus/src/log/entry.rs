@@ -133,32 +133,26 @@ impl AppliedCommand {
     }
 }
 
-/// Applies the commands of an entry in order. Every ledger changes its state only through this
-/// function.
+/// Applies the commands of an entry in order.
 pub(crate) fn apply(
     state: &mut State,
     time: Timestamp,
     feature_level: u32,
     commands: Vec<QueuedCommand>,
 ) -> Vec<AppliedCommand> {
-    commands
-        .into_iter()
-        .map(|queued| {
-            let stamp = Stamp {
-                time,
-                feature_level,
-                caller: queued.caller.clone(),
-                request_id: queued.request_id.clone(),
-            };
-            let applied = state.apply(&stamp, &queued.command);
-            AppliedCommand {
-                revision: state.globals.revision,
-                time: state.globals.time,
-                queued,
-                applied,
-            }
-        })
-        .collect()
+    commands.into_iter().map(|queued| apply_command(state, time, feature_level, queued)).collect()
+}
+
+/// Applies one command of an entry. Every ledger changes its state only through this function.
+pub(crate) fn apply_command(
+    state: &mut State,
+    time: Timestamp,
+    feature_level: u32,
+    queued: QueuedCommand,
+) -> AppliedCommand {
+    let (caller, request_id) = (queued.caller.clone(), queued.request_id.clone());
+    let applied = state.apply(&Stamp { time, feature_level, caller, request_id }, &queued.command);
+    AppliedCommand { revision: state.globals.revision, time: state.globals.time, queued, applied }
 }
 
 /// The feature level that a leader writes into entries: the one in force, or 1 before any was

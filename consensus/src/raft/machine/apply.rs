@@ -1,5 +1,8 @@
 //! Applies one entry: decides its commands, stores the changed rows, and tells the readers.
 //!
+//! An entry changes one fork of the state, which readers get after its last command. A write to a fork copies a path
+//! of each tree that it touches, and the commands of the entry share these copies.
+//!
 //! One command for ten thousand clusters takes longer than an election timeout. So entries for a large state are
 //! applied on a thread of their own. For a small state the two switches of threads would cost more than the work.
 
@@ -7,7 +10,7 @@ use super::{ReplicaState, StateMachine, applied};
 use crate::{
     WatchEvent,
     log::{
-        entry::{self, AppliedCommand, LogEntry, QueuedCommand},
+        entry::{self, AppliedCommand, LogEntry},
         raft_types::{LogId, Outcomes, RaftEntry, StoredMembership},
     },
     state::position::Position,
@@ -62,12 +65,12 @@ impl StateMachine {
         let points = replica.store.failpoints();
         let LogEntry::V1 { stamp, feature_level, hash_check: _, commands } = match entry.payload {
             EntryPayload::Blank => {
-                return replica.record((id, self.membership.clone()), Vec::new());
+                return replica.record((id, self.membership.clone()), replica.fork(), Vec::new());
             }
             EntryPayload::Membership(membership) => {
                 points.reach(Failpoint::ApplyBeforeMembers);
                 self.membership = StoredMembership::new(Some(id), membership);
-                return replica.record((id, self.membership.clone()), Vec::new());
+                return replica.record((id, self.membership.clone()), replica.fork(), Vec::new());
             }
             EntryPayload::Normal(entry) => entry,
         };
@@ -76,25 +79,26 @@ impl StateMachine {
         let sizes: Vec<usize> = commands.iter().map(|blob| blob.0.len()).collect();
         replica.snapshot_trigger.add_commands(commands.len(), sizes.iter().sum());
         let at = (id, self.membership.clone());
-        let decide = move |replica: &ReplicaState, commands: Vec<QueuedCommand>| {
-            replica.published.write(|state| entry::apply(state, stamp, feature_level, commands))
-        };
         // All commands are decoded before any is applied: an unreadable entry must not change anything.
         if let Some(thread) = self.thread_for_large_state()? {
-            let work = move || replica.record(at, decide(&replica, entry::decode(&commands)?));
+            let work = move || {
+                let (commands, mut state) = (entry::decode(&commands)?, replica.fork());
+                let steps = entry::apply(&mut state, stamp, feature_level, commands);
+                replica.record(at, state, steps)
+            };
             return thread.run(work).await;
         }
         let (mut steps, mut since_turn) = (Vec::with_capacity(commands.len()), 0);
+        let mut state = replica.fork();
         for (command, bytes) in entry::decode(&commands)?.into_iter().zip(sizes) {
-            // Other tasks see a state that the log leads to, before it is announced.
             if since_turn >= TURN_BYTES {
                 since_turn = 0;
                 tokio::task::yield_now().await;
             }
             since_turn += bytes;
-            steps.extend(decide(&replica, vec![command]));
+            steps.push(entry::apply_command(&mut state, stamp, feature_level, command));
         }
-        replica.record(at, steps)
+        replica.record(at, state, steps)
     }
 
     fn thread_for_large_state(&mut self) -> Result<Option<&ApplyThread>, Fault> {
@@ -110,18 +114,22 @@ impl StateMachine {
 }
 
 impl ReplicaState {
-    /// Stores and announces the commands of an entry, which the state already has.
+    fn fork(&self) -> State {
+        self.published.read(State::clone)
+    }
+
+    /// Publishes the state after an entry, then stores and announces its commands.
     fn record(
         &self,
         (id, membership): (LogId, StoredMembership),
+        mut state: State,
         steps: Vec<AppliedCommand>,
     ) -> Result<Outcomes, Fault> {
         let points = self.store.failpoints();
-        let position = self.published.write(|state| {
-            state.globals.applied_index = id.index;
-            let (globals, hash) = (state.globals.clone(), state.hash());
-            Position { applied: Some(id), membership, globals, hash }
-        });
+        state.globals.applied_index = id.index;
+        let (globals, hash) = (state.globals.clone(), state.hash());
+        let position = Position { applied: Some(id), membership, globals, hash };
+        self.published.set(state);
         // Check before storing: a newer build must find the state from before this entry.
         self.need_feature_level(position.globals.feature_level)?;
         points.check(Failpoint::ApplyBeforeStore)?;
@@ -129,7 +137,7 @@ impl ReplicaState {
         points.reach(Failpoint::ApplyBeforePublish);
         if let Some(applied) = applied(&position) {
             let due = id.index.is_multiple_of(self.config.hash_check_entries);
-            let fork = due.then(|| self.published.read(State::clone));
+            let fork = due.then(|| self.fork());
             let rows = steps.iter().map(|step| step.applied.changes.len()).sum();
             self.detector(|detector| detector.applied(applied, rows, fork));
         }
