@@ -260,9 +260,13 @@ pub(crate) fn needs_no_fork(command: &Command) -> bool {
         command,
         Command::SyncJobs { .. }
             | Command::AssignJobs { .. }
+            | Command::ExplainJobs { .. }
+            | Command::EvictJobs { .. }
             | Command::ReportJobs { .. }
             | Command::AdvanceTime { .. }
             | Command::ConnectHost { .. }
+            | Command::ReportHost { .. }
+            | Command::CordonHost { .. }
             | Command::LoseHost { .. }
     )
 }
