@@ -268,7 +268,8 @@ impl Ledger for RaftLedger {
             }
         }
         let RunningLedger { core, queue, reads, .. } = &*self.inner;
-        let asked = forward::EncodedProposal { blob, priority, has_request_id };
+        let work = self.read(|state| state.work_of(&queued.command));
+        let asked = forward::EncodedProposal { blob, work, priority, has_request_id };
         forward::propose(core, (queue, reads), &asked, deadline).await
     }
 

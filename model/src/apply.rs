@@ -1,5 +1,7 @@
 //! `State::apply`: one command of the log, applied alike by every replica.
 
+mod work;
+
 use crate::{
     Caller, Command, Context, Event, Key, Outcome, PlantedBug, Rejection, RequestId, Row,
     RowChange, State, Table, Timestamp,

@@ -11,6 +11,8 @@
 //! - A proposal that times out in the queue never reaches the log, and its caller learns that.
 //! - A command too large for any entry has an error of its own, as retrying is useless.
 //!
+//! An entry is limited in commands, bytes and work, because reads wait until it is applied as a whole.
+//!
 //! [`ProposalQueue::hold`] stops new entries during a transfer of leadership. [`ProposalQueue::close`] rejects all
 //! pending proposals when the node stops, so that their callers know they had no effect.
 
@@ -43,6 +45,9 @@ const WAITS_MAX: u32 = 4;
 /// node a sync and a write to the store. An operator's proposal ends the wait.
 const BUSY_COMMANDS: usize = 2;
 const GATHER: Duration = Duration::from_millis(20);
+
+/// Most work in one entry, by `State::work_of`. A command with more has an entry of its own.
+pub(crate) const ENTRY_WORK_MAX: usize = 512;
 
 /// Commits entries, and supplies their timestamp and feature level.
 pub(crate) trait Committer: Send + Sync + 'static {
@@ -155,10 +160,10 @@ impl ProposalQueue {
         tokio::time::timeout_at(deadline, idle).await.is_ok()
     }
 
-    /// Queues a command and waits for its outcome.
+    /// Queues a command with the estimate of its work, and waits for its outcome.
     pub(crate) async fn propose(
         &self,
-        blob: EncodedBytes,
+        (blob, work): (EncodedBytes, usize),
         priority: Priority,
         deadline: Instant,
     ) -> Result<Outcome, Error> {
@@ -171,8 +176,15 @@ impl ProposalQueue {
             self.bytes.clone().try_acquire_many_owned(share).map_err(|_| Error::Overloaded)?;
         let (answer, outcome) = oneshot::channel();
         let (since, claim) = (Instant::now(), Claim::default());
-        let item =
-            PendingProposal { blob, since, deadline, answer, claim: claim.clone(), _bytes: permit };
+        let item = PendingProposal {
+            blob,
+            work,
+            since,
+            deadline,
+            answer,
+            claim: claim.clone(),
+            _bytes: permit,
+        };
         self.enqueue(item, priority)?;
         match tokio::time::timeout_at(deadline, outcome).await {
             Ok(Ok(outcome)) => outcome,
@@ -246,8 +258,8 @@ impl QueueWorker {
                 Some(()) = under_way.next(), if !under_way.is_empty() => {}
                 Ok(()) = state.changed() => {}
                 () = self.pending.some(gather_until), if room => {
-                    let (entry, answers) = self.gather();
-                    if (BUSY_COMMANDS..self.config.batch_commands_max).contains(&answers.len()) {
+                    let (entry, answers, is_full) = self.gather();
+                    if answers.len() >= BUSY_COMMANDS && !is_full {
                         gather_until = Instant::now() + GATHER;
                     }
                     if !answers.is_empty() {
@@ -259,17 +271,19 @@ impl QueueWorker {
         }
     }
 
-    /// Builds one entry from the pending proposals that fit.
-    fn gather(&self) -> (LogEntry, Vec<Answer>) {
+    /// Builds one entry from the pending proposals that fit. Also returns whether the entry is full.
+    fn gather(&self) -> (LogEntry, Vec<Answer>, bool) {
         let now = Instant::now();
         let longest = Duration::from_millis(self.config.queue_wait_ms) * WAITS_MAX;
-        let mut bytes = 0;
+        let (mut bytes, mut work) = (0, 0);
         let (mut commands, mut answers) = (Vec::new(), Vec::new());
         let mut items = self.pending.items();
         while commands.len() < self.config.batch_commands_max
             && let Some(item) = items.pop_front()
         {
-            if bytes > 0 && bytes + item.blob.0.len() > self.config.batch_bytes_max {
+            let fits = bytes + item.blob.0.len() <= self.config.batch_bytes_max
+                && work + item.work <= ENTRY_WORK_MAX;
+            if !fits && !commands.is_empty() {
                 items.push_front(item);
                 break;
             }
@@ -277,7 +291,7 @@ impl QueueWorker {
             if item.deadline <= now || item.answer.is_closed() {
                 continue;
             }
-            let PendingProposal { blob, since, answer, claim, .. } = item;
+            let PendingProposal { blob, work: own_work, since, answer, claim, .. } = item;
             if !claim.take() {
                 continue;
             }
@@ -286,21 +300,15 @@ impl QueueWorker {
                 continue;
             }
             bytes += blob.0.len();
+            work += own_work;
             commands.push(blob);
             answers.push(answer);
         }
         self.pending.is_urgent.fetch_and(!items.is_empty(), Ordering::SeqCst);
+        let is_full = !items.is_empty() || commands.len() == self.config.batch_commands_max;
         drop(items);
-        let stamp = self.log.stamp();
-        (
-            LogEntry::V1 {
-                stamp,
-                feature_level: self.log.feature_level(),
-                hash_check: None,
-                commands,
-            },
-            answers,
-        )
+        let (stamp, feature_level) = (self.log.stamp(), self.log.feature_level());
+        (LogEntry::V1 { stamp, feature_level, hash_check: None, commands }, answers, is_full)
     }
 
     fn commit(&self, entry: LogEntry, answers: Vec<Answer>) -> BoxFuture<'static, ()> {

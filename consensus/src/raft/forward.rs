@@ -33,6 +33,8 @@ const TRY_PER_ROW: Duration = Duration::from_micros(500);
 pub(crate) struct EncodedProposal {
     /// The encoded `QueuedCommand`.
     pub(crate) blob: EncodedBytes,
+    /// The estimate of its work.
+    pub(crate) work: usize,
     /// The priority of its caller.
     pub(crate) priority: Priority,
     /// Whether the state would recognise a repetition.
@@ -91,14 +93,15 @@ async fn wait_for_quorum(
 pub(crate) async fn propose_here(
     core: &LedgerCore,
     queue: &ProposalQueue,
-    (blob, priority): (EncodedBytes, Priority),
+    (blob, work, priority): (EncodedBytes, usize, Priority),
     deadline: Instant,
 ) -> Result<Outcome, Error> {
     if !core.has_quorum() {
         return Err(Error::NotLeader { hint: None });
     }
     core.check_not_disputed()?;
-    queue.propose(blob, priority, deadline).await.map_err(|error| core.or_missing_quorum(error))
+    let outcome = queue.propose((blob, work), priority, deadline).await;
+    outcome.map_err(|error| core.or_missing_quorum(error))
 }
 
 async fn propose_once(
@@ -110,7 +113,7 @@ async fn propose_once(
     let Some(leader) = core.leader() else { return Err(Error::NotLeader { hint: None }) };
     let blob = asked.blob.clone();
     if leader.0 == core.node_id {
-        return propose_here(core, queue, (blob, asked.priority), deadline).await;
+        return propose_here(core, queue, (blob, asked.work, asked.priority), deadline).await;
     }
     let hint = Some(leader.0);
     let request = |deadline_ms| ForwardRequest::Propose { queued: blob, deadline_ms };

@@ -51,10 +51,11 @@ pub(crate) fn heartbeats(core: &LedgerCore, since: Instant) -> BTreeMap<NodeId, 
 /// Proposes a command in the name of the system. Returns whether it has an outcome.
 pub(crate) async fn propose(core: &LedgerCore, reads: &ReadIndex, command: Command) -> bool {
     let named = format!("{command:?}");
+    let work = core.replica.published.read(|state| state.work_of(&command));
     let queued = QueuedCommand { caller: Caller::System, request_id: None, command };
     let Ok(blob) = entry::encode(&queued) else { return false };
     let deadline = core.try_until(Instant::now() + Duration::from_millis(core.config.propose_ms));
-    let asked = EncodedProposal { blob, priority: Priority::System, has_request_id: false };
+    let asked = EncodedProposal { blob, work, priority: Priority::System, has_request_id: false };
     let noted = forward::propose(core, (&core.queue, reads), &asked, deadline).await;
     match &noted {
         Ok(outcome) => {

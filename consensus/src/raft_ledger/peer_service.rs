@@ -4,8 +4,12 @@
 //! control nodes of this cluster.
 
 use crate::{
-    Method, PeerHandler, ServiceError,
-    log::{queue::Priority, raft_types::RaftTypes},
+    Error, Method, PeerHandler, ServiceError,
+    log::{
+        entry::{EncodedBytes, QueuedCommand},
+        queue::Priority,
+        raft_types::RaftTypes,
+    },
     raft::forward,
     raft_ledger::RunningLedger,
     snapshot::{IncomingSnapshot, SnapshotContent},
@@ -13,6 +17,7 @@ use crate::{
 };
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use model::Outcome;
 use openraft::{Snapshot, alias::SnapshotOf};
 use std::{sync::Arc, time::Duration};
 use storage::Failpoint;
@@ -93,21 +98,7 @@ impl PeerService {
         let until = |deadline_ms| Instant::now() + Duration::from_millis(deadline_ms);
         let answer = match request {
             ForwardRequest::Propose { queued, deadline_ms } => {
-                // A command that cannot be decoded would stop every replica, so it must not reach
-                // the log.
-                match storage::codec::decode::<crate::log::entry::QueuedCommand>(&queued.0) {
-                    Ok(command) => {
-                        let RunningLedger { core, queue, .. } = &*self.inner;
-                        let asked = (queued, Priority::of(&command.caller));
-                        let outcome =
-                            forward::propose_here(core, queue, asked, until(deadline_ms)).await;
-                        outcome.map(ForwardAnswer::Outcome)
-                    }
-                    Err(fault) => {
-                        tracing::warn!(%fault, "cannot decode a command that a peer forwarded");
-                        Err(crate::Error::Stopped)
-                    }
-                }
+                self.propose(queued, until(deadline_ms)).await.map(ForwardAnswer::Outcome)
             }
             ForwardRequest::Linearize { node, lease_ttl_ms, deadline_ms } => {
                 let asker = (node, lease_ttl_ms);
@@ -128,6 +119,22 @@ impl PeerService {
             }
         };
         answer.unwrap_or_else(ForwardAnswer::Failed)
+    }
+
+    async fn propose(&self, blob: EncodedBytes, deadline: Instant) -> Result<Outcome, Error> {
+        let RunningLedger { core, queue, .. } = &*self.inner;
+        // A command that cannot be decoded would stop every replica, so it must not reach the log.
+        let (work, priority) = match storage::codec::decode::<QueuedCommand>(&blob.0) {
+            Ok(queued) => {
+                let work = core.replica.published.read(|state| state.work_of(&queued.command));
+                (work, Priority::of(&queued.caller))
+            }
+            Err(fault) => {
+                tracing::warn!(%fault, "cannot decode a command that a peer forwarded");
+                return Err(Error::Stopped);
+            }
+        };
+        forward::propose_here(core, queue, (blob, work, priority), deadline).await
     }
 
     /// Stores a chunk in a task of its own. The task also finishes if the caller gives up, so that

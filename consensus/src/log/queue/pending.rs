@@ -27,6 +27,7 @@ impl Claim {
 
 pub(super) struct PendingProposal {
     pub(super) blob: EncodedBytes,
+    pub(super) work: usize,
     pub(super) since: Instant,
     pub(super) deadline: Instant,
     pub(super) answer: oneshot::Sender<Result<Outcome, Error>>,

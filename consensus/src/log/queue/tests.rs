@@ -53,8 +53,9 @@ fn narrow() -> LedgerConfig {
     LedgerConfig { batch_bytes_max: 1, entries_in_flight_max: 1, ..LedgerConfig::default() }
 }
 
-fn blob() -> EncodedBytes {
-    EncodedBytes(vec![0; 100])
+/// A command with little work.
+fn blob() -> (EncodedBytes, usize) {
+    (EncodedBytes(vec![0; 100]), 1)
 }
 
 fn within(ms: u64) -> Instant {
@@ -105,6 +106,19 @@ async fn entry_has_at_most_batch_commands_max_commands() {
     }
     let seen = [&log.commands, &log.most].map(|counter| counter.load(Ordering::Relaxed));
     assert_eq!(seen, [20, 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn entry_is_limited_in_work_and_the_rest_follows_without_a_pause() {
+    for (work, most) in [(1, 6), (ENTRY_WORK_MAX / 2, 2), (ENTRY_WORK_MAX * 10, 1)] {
+        let (queue, log) = queue(LedgerConfig::default(), 1);
+        let began = Instant::now();
+        let asked =
+            (0..6).map(|_| queue.propose((blob().0, work), Priority::System, within(5_000)));
+        assert!(futures::future::join_all(asked).await.iter().all(Result::is_ok));
+        assert_eq!(log.most.load(Ordering::Relaxed), most, "commands with work {work}");
+        assert!(began.elapsed() < GATHER, "{:?}", began.elapsed());
+    }
 }
 
 #[tokio::test(start_paused = true)]
