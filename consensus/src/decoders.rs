@@ -77,11 +77,14 @@ fn appended(body: &[u8]) -> Result<Bytes, Fault> {
     messages::encode(&request)
 }
 
-/// A request to the leader, which decodes the command before it accepts it.
+/// A request to the leader, which decodes each command before it accepts it.
 fn forwarded(body: &[u8]) -> Result<Bytes, Fault> {
     let request: ForwardRequest = messages::decode(body)?;
     if let ForwardRequest::Propose { queued, .. } = &request {
         entry::decode(std::slice::from_ref(queued))?;
+    }
+    if let ForwardRequest::ProposeBatch { queued, .. } = &request {
+        entry::decode(queued)?;
     }
     messages::encode(&request)
 }

@@ -60,6 +60,7 @@ pub(crate) async fn change(
                     Ok(ForwardAnswer::Failed(error)) => error,
                     Ok(
                         ForwardAnswer::Outcome(_)
+                        | ForwardAnswer::Outcomes(_)
                         | ForwardAnswer::Index { .. }
                         | ForwardAnswer::StateHashes(_)
                         | ForwardAnswer::Clocks(_),

@@ -2,6 +2,7 @@
 
 pub(crate) mod backoff;
 pub(crate) mod clocks;
+pub(crate) mod committer;
 pub(crate) mod core;
 pub(crate) mod forward;
 pub(crate) mod leader;

@@ -7,6 +7,7 @@ mod conformance;
 mod diverging;
 mod far_peers;
 mod feature_level;
+mod forwarding;
 mod leasing;
 mod life;
 mod log_suite;

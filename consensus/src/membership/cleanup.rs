@@ -99,7 +99,7 @@ impl MemberAges {
 /// Removes one member that was out of contact for `dead_node_cleanup_ms`. At least `min_voters`
 /// voters must remain, with a majority in contact.
 async fn remove_dead_member(
-    core: &LedgerCore,
+    core: &Arc<LedgerCore>,
     reads: &ReadIndex,
     (since, seen): (Instant, &MemberAges),
 ) {

@@ -6,26 +6,21 @@
 use crate::{
     CallTarget, Error, Leadership, Leases, LedgerConfig, Method, Peer, QuorumConfirmation,
     StopReason, TrafficClass, Transport, TransportError,
-    log::{
-        entry::{self, LogEntry},
-        queue::{Committer, ProposalQueue},
-        raft_types::{Outcomes, RaftTypes},
-    },
+    log::{queue::ProposalQueue, raft_types::RaftTypes},
     raft::{
         clocks::ClusterClocks,
+        forward::ForwardBatches,
         machine::{ReplicaState, StateMachine},
         stalls::StallDetector,
     },
     snapshot::transfers::SnapshotTransfers,
     transport::messages::{self, ForwardAnswer, ForwardRequest},
 };
-use futures::future::BoxFuture;
 use model::{NodeId, PlantedBug, Timestamp};
 use openraft::{
     LinearizerOption, Raft, RaftMetrics, ServerState,
     async_runtime::watch::WatchReceiver,
     errors::{ClientWriteError, ForwardToLeader, LinearizableReadError, RaftError},
-    raft::ClientWriteResponse,
 };
 use std::{sync::Arc, time::Duration};
 use tokio::{
@@ -48,6 +43,8 @@ pub(crate) struct LedgerCore {
     pub(crate) stopped: watch::Sender<Option<StopReason>>,
     /// Proposals that wait for an entry of this node.
     pub(crate) queue: ProposalQueue,
+    /// Proposals that wait for a call to the leader.
+    pub(crate) batches: ForwardBatches,
     /// Locked during a change of members or a transfer of leadership.
     pub(crate) changes: Mutex<()>,
     /// The clocks of the voters.
@@ -284,8 +281,9 @@ impl LedgerCore {
         let target = CallTarget { id, peer, lane };
         match self.transport.call(&target, method, body, deadline).await {
             Ok(bytes) => {
-                let answer = messages::decode(&bytes).map_err(|_| ForwardError::Lost)?;
-                if matches!(answer, ForwardAnswer::Outcome(_) | ForwardAnswer::Index { .. }) {
+                let answer: ForwardAnswer =
+                    messages::decode(&bytes).map_err(|_| ForwardError::Lost)?;
+                if answer.has_majority() {
                     self.note_quorum(started);
                 }
                 Ok(answer)
@@ -367,34 +365,4 @@ impl LedgerCore {
 /// The age of a time of openraft's.
 pub(crate) fn age(at: &openraft::alias::SerdeInstantOf<RaftTypes>) -> Duration {
     openraft::Instant::elapsed(&**at)
-}
-
-/// Commits the entries of the queue through openraft.
-pub(crate) struct RaftCommitter {
-    pub(crate) raft: Raft<RaftTypes, StateMachine>,
-    pub(crate) replica: Arc<ReplicaState>,
-    pub(crate) clocks: Arc<ClusterClocks>,
-}
-
-impl Committer for RaftCommitter {
-    fn commit(&self, entry: LogEntry) -> BoxFuture<'static, Result<Outcomes, Error>> {
-        let raft = self.raft.clone();
-        Box::pin(async move {
-            if raft.metrics().borrow_watched().running_state.is_err() {
-                return Err(Error::Stopped);
-            }
-            match raft.client_write(entry).await {
-                Ok(ClientWriteResponse { data, .. }) => Ok(data),
-                Err(error) => Err(write_error(error)),
-            }
-        })
-    }
-
-    fn feature_level(&self) -> u32 {
-        self.replica.published.read(entry::feature_level_in_force)
-    }
-
-    fn stamp(&self) -> Timestamp {
-        self.clocks.stamp()
-    }
 }

@@ -7,9 +7,15 @@
 //!   one.
 //! - If there was no recent contact with a majority, the leader must first confirm that a majority
 //!   follows it. So without a majority commands have no effect, and the error names no leader.
+//!
+//! Concurrent tries share calls (`batches`). Each command is still repeated by itself.
+
+mod batches;
+
+pub(crate) use batches::ForwardBatches;
 
 use crate::{
-    Error, Method,
+    Error, Method, Peer,
     log::{
         entry::EncodedBytes,
         queue::{Priority, ProposalQueue},
@@ -21,8 +27,8 @@ use crate::{
     },
     transport::messages::{ForwardAnswer, ForwardRequest},
 };
-use model::{Outcome, PlantedBug};
-use std::time::Duration;
+use model::{LEVEL_FORWARD_BATCHES, NodeId, Outcome, PlantedBug};
+use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 /// A try may take this much longer for each host and cluster. It may wait behind a command for all of them, and its
@@ -43,7 +49,7 @@ pub(crate) struct EncodedProposal {
 
 /// Puts a command into the log, whichever node leads.
 pub(crate) async fn propose(
-    core: &LedgerCore,
+    core: &Arc<LedgerCore>,
     (queue, reads): (&ProposalQueue, &ReadIndex),
     asked: &EncodedProposal,
     deadline: Instant,
@@ -105,34 +111,64 @@ pub(crate) async fn propose_here(
 }
 
 async fn propose_once(
-    core: &LedgerCore,
+    core: &Arc<LedgerCore>,
     queue: &ProposalQueue,
     asked: &EncodedProposal,
     deadline: Instant,
 ) -> Result<Outcome, Error> {
     let Some(leader) = core.leader() else { return Err(Error::NotLeader { hint: None }) };
-    let blob = asked.blob.clone();
     if leader.0 == core.node_id {
-        return propose_here(core, queue, (blob, asked.work, asked.priority), deadline).await;
+        let asked = (asked.blob.clone(), asked.work, asked.priority);
+        return propose_here(core, queue, asked, deadline).await;
     }
-    let hint = Some(leader.0);
-    let request = |deadline_ms| ForwardRequest::Propose { queued: blob, deadline_ms };
-    let rows = core.replica.published.read(|state| state.hosts.len() + state.clusters.len());
+    let (rows, level) = core
+        .replica
+        .published
+        .read(|state| (state.hosts.len() + state.clusters.len(), state.globals.feature_level));
     let longer = TRY_PER_ROW * u32::try_from(rows).unwrap_or(u32::MAX);
     let until = deadline.min(core.try_until(deadline) + longer);
-    match core.ask_leader(leader, Method::Propose, request, until).await {
-        Ok(ForwardAnswer::Outcome(outcome)) => Ok(outcome),
-        // The leader is stopping, but this node is not: it will find the next leader.
-        Ok(ForwardAnswer::Failed(Error::Stopped)) => Err(Error::NotLeader { hint: None }),
-        Ok(ForwardAnswer::Failed(error)) => Err(error),
+    let can_wait = until > Instant::now() + batches::wait_max(asked.priority);
+    if level >= LEVEL_FORWARD_BATCHES && can_wait {
+        return batches::propose(core, asked, until).await;
+    }
+    // Boxed, because the future of every proposal would otherwise be as large as that of a call.
+    let mut outcomes = Box::pin(send(core, leader, vec![asked.blob.clone()], until)).await;
+    outcomes.pop().unwrap_or(Err(Error::Unknown))
+}
+
+/// Sends commands to the leader in one call. Returns a result for each, in order.
+async fn send(
+    core: &LedgerCore,
+    leader: (NodeId, Peer),
+    commands: Vec<EncodedBytes>,
+    until: Instant,
+) -> Vec<Result<Outcome, Error>> {
+    let (hint, count) = (Some(leader.0), commands.len());
+    let request = move |deadline_ms| match <[EncodedBytes; 1]>::try_from(commands) {
+        Ok([queued]) => ForwardRequest::Propose { queued, deadline_ms },
+        Err(queued) => ForwardRequest::ProposeBatch { queued, deadline_ms },
+    };
+    let mut outcomes = match core.ask_leader(leader, Method::Propose, request, until).await {
+        Ok(ForwardAnswer::Outcome(outcome)) if count == 1 => vec![Ok(outcome)],
+        Ok(ForwardAnswer::Outcomes(outcomes)) if outcomes.len() == count => outcomes,
+        Ok(ForwardAnswer::Failed(error)) => vec![Err(error); count],
         Ok(
-            ForwardAnswer::Index { .. }
+            ForwardAnswer::Outcome(_)
+            | ForwardAnswer::Outcomes(_)
+            | ForwardAnswer::Index { .. }
             | ForwardAnswer::Changed
             | ForwardAnswer::StateHashes(_)
             | ForwardAnswer::Clocks(_),
-        ) => Err(Error::Unknown),
-        Err(ForwardError::NotSent) => Err(Error::NotLeader { hint }),
-        Err(ForwardError::Full) => Err(Error::Overloaded),
-        Err(ForwardError::Lost) => Err(Error::Unknown),
+        )
+        | Err(ForwardError::Lost) => vec![Err(Error::Unknown); count],
+        Err(ForwardError::NotSent) => vec![Err(Error::NotLeader { hint }); count],
+        Err(ForwardError::Full) => vec![Err(Error::Overloaded); count],
+    };
+    for outcome in &mut outcomes {
+        // The leader is stopping, but this node is not: it will find the next leader.
+        if matches!(outcome, Err(Error::Stopped)) {
+            *outcome = Err(Error::NotLeader { hint: None });
+        }
     }
+    outcomes
 }

@@ -12,7 +12,7 @@ use crate::{
     },
 };
 use model::{Caller, Command, Heartbeats, NodeId};
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 /// The term that this node leads, and when it first noticed that.
@@ -49,7 +49,7 @@ pub(crate) fn heartbeats(core: &LedgerCore, since: Instant) -> BTreeMap<NodeId, 
 }
 
 /// Proposes a command in the name of the system. Returns whether it has an outcome.
-pub(crate) async fn propose(core: &LedgerCore, reads: &ReadIndex, command: Command) -> bool {
+pub(crate) async fn propose(core: &Arc<LedgerCore>, reads: &ReadIndex, command: Command) -> bool {
     let named = format!("{command:?}");
     let work = core.replica.published.read(|state| state.work_of(&command));
     let queued = QueuedCommand { caller: Caller::System, request_id: None, command };

@@ -116,6 +116,7 @@ async fn round(core: &LedgerCore, deadline: Instant) -> Result<LeaderConfirmatio
                 Ok(ForwardAnswer::Failed(error)) => Err(error),
                 Ok(
                     ForwardAnswer::Outcome(_)
+                    | ForwardAnswer::Outcomes(_)
                     | ForwardAnswer::Changed
                     | ForwardAnswer::StateHashes(_)
                     | ForwardAnswer::Clocks(_),

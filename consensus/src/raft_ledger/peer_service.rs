@@ -16,7 +16,7 @@ use crate::{
     transport::messages::{self, ChunkAnswer, ForwardAnswer, ForwardRequest, SnapshotChunk},
 };
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use model::Outcome;
 use openraft::{Snapshot, alias::SnapshotOf};
 use std::{sync::Arc, time::Duration};
@@ -99,6 +99,12 @@ impl PeerService {
         let answer = match request {
             ForwardRequest::Propose { queued, deadline_ms } => {
                 self.propose(queued, until(deadline_ms)).await.map(ForwardAnswer::Outcome)
+            }
+            ForwardRequest::ProposeBatch { queued, deadline_ms } => {
+                let deadline = until(deadline_ms);
+                let outcomes =
+                    join_all(queued.into_iter().map(|blob| self.propose(blob, deadline)));
+                Ok(ForwardAnswer::Outcomes(outcomes.await))
             }
             ForwardRequest::Linearize { node, lease_ttl_ms, deadline_ms } => {
                 let asker = (node, lease_ttl_ms);

@@ -11,7 +11,9 @@ use crate::{
     membership::cleanup,
     raft::{
         clocks::ClusterClocks,
-        core::{LedgerCore, RaftCommitter},
+        committer::RaftCommitter,
+        core::LedgerCore,
+        forward::ForwardBatches,
         machine::{ReplicaState, StateMachine},
         network::RaftNetwork,
         read_index::ReadIndex,
@@ -131,8 +133,7 @@ impl RaftLedger {
             },
         )?;
         let clocks = Arc::new(ClusterClocks::new(node_id, clock, config.clock_skew_ms));
-        let raft_log =
-            RaftCommitter { raft: raft.clone(), replica: replica.clone(), clocks: clocks.clone() };
+        let raft_log = RaftCommitter::new(raft.clone(), replica.clone(), clocks.clone());
         let (queue, commits) = ProposalQueue::new(config.clone(), Arc::new(raft_log));
         let core = Arc::new(LedgerCore {
             node_id,
@@ -145,6 +146,7 @@ impl RaftLedger {
             transfers,
             stopped: watch::Sender::new(None),
             queue: queue.clone(),
+            batches: ForwardBatches::default(),
             changes: Mutex::default(),
             clocks,
             stalls: StallDetector::new(&config),

@@ -33,6 +33,9 @@ pub(crate) enum ForwardRequest {
     StateHashes { node: NodeId, hashes: Vec<StateHash> },
     /// Note a node's clock, and return those of all nodes.
     Clocks { node: NodeId, at: Timestamp },
+    /// Put several commands into the log, each by itself, and answer within `deadline_ms`. Leaders know it from
+    /// `model::LEVEL_FORWARD_BATCHES` on.
+    ProposeBatch { queued: Vec<EncodedBytes>, deadline_ms: u64 },
 }
 
 /// The leader's answer to a request.
@@ -51,6 +54,19 @@ pub(crate) enum ForwardAnswer {
     StateHashes(Vec<(NodeId, StateHash)>),
     /// The clocks of the nodes.
     Clocks(Vec<(NodeId, Timestamp)>),
+    /// The result of each command of a batch, in order.
+    Outcomes(Vec<Result<Outcome, Error>>),
+}
+
+impl ForwardAnswer {
+    /// Whether it proves that a majority followed the leader after the request was sent.
+    pub(crate) fn has_majority(&self) -> bool {
+        match self {
+            Self::Outcome(_) | Self::Index { .. } => true,
+            Self::Outcomes(outcomes) => outcomes.iter().any(Result::is_ok),
+            Self::Changed | Self::Failed(_) | Self::StateHashes(_) | Self::Clocks(_) => false,
+        }
+    }
 }
 
 /// One chunk of a snapshot.

@@ -93,6 +93,9 @@ pub const LEVEL_NPM: u32 = 15;
 /// From this level on operators forward ports of jobs and devices.
 pub(crate) const LEVEL_FORWARD: u32 = 15;
 
+/// From this level on a control node forwards several commands to the leader in one call. No decision depends on it.
+pub const LEVEL_FORWARD_BATCHES: u32 = 15;
+
 /// From this level on applications have sidecars, and application images have containers.
 pub const LEVEL_SIDECARS: u32 = 15;
 

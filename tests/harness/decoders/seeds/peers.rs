@@ -162,6 +162,11 @@ fn command(bytes: &[u8]) -> Vec<u8> {
     of(b'c', codec::encode(&(0_u32, bytes, 1_000_u64)).expect("it can be written"))
 }
 
+/// Forwarded commands with these bytes: variant, commands, deadline.
+fn batch(commands: &[&[u8]]) -> Vec<u8> {
+    of(b'c', codec::encode(&(5_u32, commands, 1_000_u64)).expect("it can be written"))
+}
+
 pub(super) fn peers() -> Vec<File> {
     let wire = RecordingTransport::default();
     block_on(talk(&wire));
@@ -171,7 +176,13 @@ pub(super) fn peers() -> Vec<File> {
     let deep: Vec<u8> = [vec![1, 0, 0], [0, 1].repeat(5_000), vec![0, 0]].concat();
     // A vote, no log id, and a huge number of entries.
     let long = [&[1, 1, 1, 1, 1, 0, 253][..], &u64::MAX.to_le_bytes()].concat();
+    // Node 7 raises the feature level, with a request id.
+    let raise: &[u8] = &[1, 1, 7, 1, 5, 9, 0x20, 1];
     files.extend(named(vec![
+        ("good-forward-request-5", batch(&[raise, raise])),
+        // One command was rejected as overloaded, and the outcome of the other is unknown.
+        ("good-forward-answer-6", of(b'C', b"\x01\x06\x02\x01\x01\x01\x03")),
+        ("bad-batch", batch(&[raise, &[9_u8][..]])),
         ("bad-deep", command(&deep)),
         ("bad-command", command(&[9])),
         ("bad-length", of(b'a', long)),

@@ -1,0 +1,59 @@
+//! Commits the entries of the proposal queue through openraft.
+
+use crate::{
+    Error,
+    log::{
+        entry::{self, LogEntry},
+        queue::Committer,
+        raft_types::{Outcomes, RaftTypes},
+    },
+    raft::{
+        clocks::ClusterClocks,
+        core::write_error,
+        machine::{ReplicaState, StateMachine},
+    },
+};
+use futures::future::BoxFuture;
+use model::Timestamp;
+use openraft::{Raft, async_runtime::watch::WatchReceiver, raft::ClientWriteResponse};
+use std::sync::Arc;
+
+/// The [`Committer`] of a replicated ledger.
+pub(crate) struct RaftCommitter {
+    raft: Raft<RaftTypes, StateMachine>,
+    replica: Arc<ReplicaState>,
+    clocks: Arc<ClusterClocks>,
+}
+
+impl RaftCommitter {
+    pub(crate) fn new(
+        raft: Raft<RaftTypes, StateMachine>,
+        replica: Arc<ReplicaState>,
+        clocks: Arc<ClusterClocks>,
+    ) -> Self {
+        Self { raft, replica, clocks }
+    }
+}
+
+impl Committer for RaftCommitter {
+    fn commit(&self, entry: LogEntry) -> BoxFuture<'static, Result<Outcomes, Error>> {
+        let raft = self.raft.clone();
+        Box::pin(async move {
+            if raft.metrics().borrow_watched().running_state.is_err() {
+                return Err(Error::Stopped);
+            }
+            match raft.client_write(entry).await {
+                Ok(ClientWriteResponse { data, .. }) => Ok(data),
+                Err(error) => Err(write_error(error)),
+            }
+        })
+    }
+
+    fn feature_level(&self) -> u32 {
+        self.replica.published.read(entry::feature_level_in_force)
+    }
+
+    fn stamp(&self) -> Timestamp {
+        self.clocks.stamp()
+    }
+}
