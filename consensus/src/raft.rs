@@ -8,5 +8,6 @@ pub(crate) mod forward;
 pub(crate) mod leader;
 pub(crate) mod machine;
 pub(crate) mod network;
+pub(crate) mod pace;
 pub(crate) mod read_index;
 pub(crate) mod stalls;

@@ -84,13 +84,19 @@ impl RaftLedger {
     /// node holds back elections.
     pub async fn hold_elections_after_stalls(self) {
         let core = &self.inner.core;
+        let mut beats = core.pace.beats();
         while !core.is_stopped() {
             // A leader gets no heartbeats, so the answers of its majority count instead.
             if let Some(at) = core.leadership.borrow().quorum_at {
                 core.stalls.note_leader(at);
             }
-            core.stalls.note_running(Instant::now());
-            tokio::time::sleep(core.stalls.interval()).await;
+            let beat = beats.borrow_and_update().newest();
+            let next = core.stalls.note_running(Instant::now(), beat);
+            tokio::select! {
+                biased;
+                _ = beats.changed() => {}
+                () = tokio::time::sleep_until(next) => {}
+            }
         }
     }
 

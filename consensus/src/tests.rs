@@ -16,5 +16,6 @@ mod over_grpc;
 mod power;
 mod reading;
 mod recovery;
+mod resting;
 pub(crate) mod test_cluster;
 mod watching;

@@ -19,13 +19,11 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::Instant;
 
 /// Runs until it is aborted, or until this node was removed.
 pub(crate) async fn run(core: Arc<LedgerCore>, reads: ReadIndex) {
-    let period = Duration::from_millis(core.config.duty_ms);
-    let mut ticks = tokio::time::interval(period);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = core.pace.duty_ticks();
     let mut removed = core.removed.subscribe();
     let mut term = OwnTerm::default();
     let mut seen = MemberAges::default();

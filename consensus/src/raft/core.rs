@@ -11,6 +11,7 @@ use crate::{
         clocks::ClusterClocks,
         forward::ForwardBatches,
         machine::{ReplicaState, StateMachine},
+        pace::Pace,
         stalls::StallDetector,
     },
     snapshot::transfers::SnapshotTransfers,
@@ -49,6 +50,7 @@ pub(crate) struct LedgerCore {
     pub(crate) changes: Mutex<()>,
     /// The clocks of the voters.
     pub(crate) clocks: Arc<ClusterClocks>,
+    pub(crate) pace: Pace,
     pub(crate) stalls: StallDetector,
     /// Whether a peer said that this node was removed.
     pub(crate) removed: watch::Sender<bool>,
@@ -203,6 +205,10 @@ impl LedgerCore {
         match answer {
             Ok(linearizer) => {
                 self.note_quorum(started);
+                // The confirmation was a heartbeat to all nodes, unless this one needed no other vote.
+                if !self.is_only_voter() {
+                    self.pace.note_sent(started);
+                }
                 Ok(Some(linearizer.read_log_id().index()))
             }
             Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward))) => {
@@ -340,13 +346,15 @@ impl LedgerCore {
     pub(crate) fn has_quorum(&self) -> bool {
         let lately = Duration::from_millis(self.config.election_max_ms) * QUORUM_ELECTIONS;
         let heard = self.leadership.borrow().quorum_at;
-        heard.is_some_and(|at| at.elapsed() <= lately) || {
-            let metrics = self.raft.metrics();
-            let metrics = metrics.borrow_watched();
-            let mut voters = metrics.membership_config.voter_ids();
-            // A single voter is its own majority.
-            voters.next() == Some(self.node_id.0) && voters.next().is_none()
-        }
+        heard.is_some_and(|at| at.elapsed() <= lately) || self.is_only_voter()
+    }
+
+    /// Whether this node is its own majority.
+    fn is_only_voter(&self) -> bool {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let mut voters = metrics.membership_config.voter_ids();
+        voters.next() == Some(self.node_id.0) && voters.next().is_none()
     }
 
     /// Replaces an error that only follows from a missing majority, such as a full queue or a

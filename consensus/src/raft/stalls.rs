@@ -3,6 +3,9 @@
 //!
 //! The node withholds its pre-vote. That is decided when the request is answered, so it does not matter which task
 //! runs first after a stall.
+//!
+//! While heartbeats arrive or leave, they show that the thread runs, and the watcher needs no wake-ups of its own. A
+//! stall that is long enough for an election outlasts its pause after a heartbeat.
 
 use crate::LedgerConfig;
 use std::{
@@ -39,17 +42,21 @@ impl StallDetector {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The pause between two calls of [`StallDetector::note_running`].
-    pub(crate) fn interval(&self) -> Duration {
+    /// The pause between two calls of [`StallDetector::note_running`] without heartbeats.
+    fn interval(&self) -> Duration {
         self.timeout / 8
     }
 
-    /// Notes that the thread runs.
-    pub(crate) fn note_running(&self, now: Instant) {
+    /// Notes that the thread runs. `beat` is the newest heartbeat. Returns the latest time for the next call.
+    pub(crate) fn note_running(&self, now: Instant, beat: Option<Instant>) -> Instant {
         let mut seen = self.seen();
         let seen =
             seen.get_or_insert(StallState { running_at: now, held_until: now, first_at: None });
         self.look(seen, now);
+        // The longer pause after a heartbeat does not count as a stall.
+        let rested = beat.map(|at| at + (self.timeout / 2 - self.interval()));
+        seen.running_at = rested.map_or(now, |rested| rested.max(now));
+        seen.running_at + self.interval()
     }
 
     /// Notes that a leader was at work at this time, perhaps this node.
@@ -68,7 +75,8 @@ impl StallDetector {
     }
 
     fn look(&self, seen: &mut StallState, now: Instant) {
-        let stall = now.duration_since(std::mem::replace(&mut seen.running_at, now));
+        let stall = now.saturating_duration_since(seen.running_at);
+        seen.running_at = seen.running_at.max(now);
         if stall > self.timeout / 2 {
             let limit = *seen.first_at.get_or_insert(now) + self.timeout * HOLDS_MAX;
             let until = now + stall.clamp(self.timeout, self.timeout * HOLD_MAX);
@@ -88,7 +96,7 @@ mod tests {
         fn new() -> Self {
             let config = LedgerConfig { election_max_ms: 200, ..LedgerConfig::default() };
             let node = Self(StallDetector::new(&config), Instant::now());
-            node.0.note_running(node.1);
+            node.0.note_running(node.1, None);
             node
         }
 
@@ -103,7 +111,7 @@ mod tests {
             let began = self.1;
             while self.0.holds(self.1) {
                 self.1 += self.0.interval();
-                self.0.note_running(self.1);
+                self.0.note_running(self.1, None);
             }
             (self.1 - began).as_millis()
         }
@@ -127,6 +135,17 @@ mod tests {
         assert!(!node.holds_after(500), "that leader worked before the stalls");
         node.0.note_leader(node.1);
         assert!(node.holds_after(500));
+    }
+
+    #[test]
+    fn watcher_pauses_after_a_heartbeat_and_still_finds_a_stall_that_allows_an_election() {
+        // The shortest silence before an election is 280 ms by default.
+        for (stall_ms, holds) in [(100, false), (175, false), (200, true), (280, true)] {
+            let mut node = Node::new();
+            let next = node.0.note_running(node.1, Some(node.1));
+            assert_eq!(next - node.1, Duration::from_millis(100));
+            assert_eq!(node.holds_after(stall_ms), holds, "after {stall_ms} ms");
+        }
     }
 
     #[test]

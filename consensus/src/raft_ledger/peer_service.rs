@@ -66,9 +66,12 @@ impl PeerService {
         let (raft, points) = (&self.inner.core.raft, self.inner.core.replica.store.failpoints());
         let answer = match method {
             Method::Append => {
+                // The answer may wait for the disk, but the lease of the leader counts from the arrival.
+                let arrived = Instant::now();
                 let answer =
                     raft.append_entries(messages::decode(&body)?).await.map_err(stopped)?;
                 if answer.is_success() {
+                    self.inner.core.pace.note_heard(arrived);
                     self.inner.core.stalls.note_leader(Instant::now());
                 }
                 messages::encode(&answer)?
@@ -83,7 +86,9 @@ impl PeerService {
             }
             Method::TransferLeader => {
                 let request = messages::decode(&body)?;
-                messages::encode(&raft.handle_transfer_leader(request).await.map_err(stopped)?)?
+                let answer = raft.handle_transfer_leader(request).await.map_err(stopped)?;
+                self.inner.core.pace.reset();
+                messages::encode(&answer)?
             }
             Method::Snapshot => messages::encode(&self.snapshot(messages::decode(&body)?).await?)?,
             Method::Propose | Method::Linearize => {

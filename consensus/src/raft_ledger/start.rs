@@ -16,6 +16,7 @@ use crate::{
         forward::ForwardBatches,
         machine::{ReplicaState, StateMachine},
         network::RaftNetwork,
+        pace::{self, Pace},
         read_index::ReadIndex,
         stalls::StallDetector,
     },
@@ -149,6 +150,7 @@ impl RaftLedger {
             batches: ForwardBatches::default(),
             changes: Mutex::default(),
             clocks,
+            pace: Pace::new(&config),
             stalls: StallDetector::new(&config),
             removed,
         });
@@ -190,9 +192,10 @@ fn ring(config: &LedgerConfig) -> RingLimits {
 }
 
 /// Spawns the background tasks.
-fn spawn_tasks(core: &Arc<LedgerCore>, reads: &ReadIndex) -> [JoinHandle<()>; 6] {
+fn spawn_tasks(core: &Arc<LedgerCore>, reads: &ReadIndex) -> [JoinHandle<()>; 7] {
     [
         tokio::spawn(core.clone().follow_metrics()),
+        tokio::spawn(pace::run(core.clone())),
         tokio::spawn(periodic_tasks::run(core.clone(), reads.clone())),
         tokio::spawn(hash_exchange::run(core.clone())),
         tokio::spawn(clock_check::run(core.clone())),

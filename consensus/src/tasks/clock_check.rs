@@ -6,7 +6,7 @@
 use crate::raft::core::LedgerCore;
 use model::NodeId;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::Instant;
 
 /// Pause after a transfer of leadership that failed: writes wait during each try.
 const PAUSE: Duration = Duration::from_secs(3);
@@ -20,8 +20,7 @@ const REMEDY: &str = "correct the clock, for example with an NTP service";
 
 /// Runs until it is aborted.
 pub(crate) async fn run(core: Arc<LedgerCore>) {
-    let mut ticks = tokio::time::interval(Duration::from_millis(core.config.duty_ms));
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = core.pace.duty_ticks();
     let (mut log, mut transfer_at) = (ClockLog::new(&core), Instant::now());
     loop {
         ticks.tick().await;

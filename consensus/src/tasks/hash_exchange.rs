@@ -14,13 +14,12 @@ use crate::{
 };
 use model::{NodeId, State};
 use std::{collections::BTreeSet, fmt::Write as _, path::PathBuf, sync::Arc, time::Duration};
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::Instant;
 
 /// Runs until it is aborted, or until this node has diverged.
 pub(crate) async fn run(core: Arc<LedgerCore>) {
     let period = Duration::from_millis(core.config.duty_ms);
-    let mut ticks = tokio::time::interval(period);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = core.pace.duty_ticks();
     let mut written = None;
     loop {
         ticks.tick().await;

@@ -7,7 +7,7 @@
 use crate::{Leadership, raft::core::LedgerCore};
 use model::NodeId;
 use std::{sync::Arc, time::Duration};
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::Instant;
 
 /// After this long without contact the majority counts as lost. Every node asks several times
 /// within it.
@@ -17,8 +17,7 @@ const PAUSE: Duration = Duration::from_secs(3);
 
 /// Runs until it is aborted.
 pub(crate) async fn run(core: Arc<LedgerCore>) {
-    let mut ticks = tokio::time::interval(Duration::from_millis(core.config.duty_ms));
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = core.pace.duty_ticks();
     let mut log = LeadershipLog::new(Instant::now());
     loop {
         ticks.tick().await;

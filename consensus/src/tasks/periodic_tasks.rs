@@ -23,13 +23,12 @@ use crate::{
 use model::{Command, NodeId, State};
 use std::{sync::Arc, time::Duration};
 use storage::Failpoint;
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::Instant;
 
 /// Runs until it is aborted.
 pub(crate) async fn run(core: Arc<LedgerCore>, reads: ReadIndex) {
     let period = Duration::from_millis(core.config.duty_ms);
-    let mut ticks = tokio::time::interval(period);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = core.pace.duty_ticks();
     let mut term = OwnTerm::default();
     loop {
         ticks.tick().await;
