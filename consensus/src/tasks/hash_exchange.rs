@@ -4,6 +4,8 @@
 //! So each node evaluates them itself, and a new leader knows them too. A diverged node writes a
 //! note with the hashes of all nodes and a file with the hash of each row, then stops. The others
 //! write the file too.
+//!
+//! While a majority agrees on all hashes, there is nothing to send, and a node asks only every few seconds.
 
 use crate::{
     Method, StopReason,
@@ -16,15 +18,18 @@ use model::{NodeId, State};
 use std::{collections::BTreeSet, fmt::Write as _, path::PathBuf, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
+/// A node without open hashes asks a leader that had none either only after this many times `duty_ms`.
+const IDLE_PERIODS: u32 = 10;
+
 /// Runs until it is aborted, or until this node has diverged.
 pub(crate) async fn run(core: Arc<LedgerCore>) {
     let period = Duration::from_millis(core.config.duty_ms);
     let mut ticks = core.pace.duty_ticks();
-    let mut written = None;
+    let (mut written, mut idle) = (None, None);
     loop {
         ticks.tick().await;
         report(&core);
-        exchange(&core, Instant::now() + period).await;
+        exchange(&core, &mut idle, period).await;
         let divergence = core.evaluate_hashes();
         write_rows(&core, &mut written).await;
         if let Some(divergence) = divergence {
@@ -78,12 +83,19 @@ fn report(core: &LedgerCore) {
     core.replica.detector(|detector| detector.report(newest, fork));
 }
 
-async fn exchange(core: &LedgerCore, deadline: Instant) {
+/// `idle` is the leader that had no open hashes, and the time at which it is asked again.
+async fn exchange(core: &LedgerCore, idle: &mut Option<(NodeId, Instant)>, period: Duration) {
     let Some(leader) = core.leader().filter(|(id, _)| *id != core.node_id) else { return };
     let (node, hashes) = (core.node_id, core.replica.detector(|detector| detector.own_hashes()));
+    let (asked, now) = (leader.0, Instant::now());
+    if hashes.is_empty() && idle.is_some_and(|(id, until)| id == asked && now < until) {
+        return;
+    }
+    *idle = None;
     let request = |_deadline_ms| ForwardRequest::StateHashes { node, hashes };
-    let answer = core.ask(leader, Method::Linearize, request, deadline).await;
+    let answer = core.ask(leader, Method::Linearize, request, now + period).await;
     let Ok(ForwardAnswer::StateHashes(all)) = answer else { return };
+    *idle = all.is_empty().then(|| (asked, now + period * IDLE_PERIODS));
     core.replica.detector(|detector| detector.merge(all));
 }
 
