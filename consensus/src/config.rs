@@ -56,8 +56,8 @@ pub struct LedgerConfig {
     pub log_hold_bytes: u64,
     /// Largest size of the commands in one entry, bytes. A larger command has an entry of its own.
     pub batch_bytes_max: usize,
-    /// Largest number of commands in one entry. The node applies an entry as a whole, and every
-    /// caller waits for that.
+    /// Largest number of commands in one entry, and in one call to the leader. The node applies an
+    /// entry as a whole, and every caller waits for that.
     pub batch_commands_max: usize,
     /// Largest accepted command, encoded, bytes.
     pub command_bytes_max: usize,
