@@ -119,7 +119,7 @@ pub enum Fault {
 impl Fault {
     /// Wraps the operating system's error for `attempted` on `path`; a full disk becomes
     /// [`Fault::Full`].
-    pub(crate) fn io(attempted: &'static str, path: &Path, source: io::Error) -> Fault {
+    pub fn io(attempted: &'static str, path: &Path, source: io::Error) -> Fault {
         let path = path.to_path_buf();
         match source.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
