@@ -14,7 +14,7 @@
 //! [`validate`] lists every violation in an image. [`pack`] makes the zip of a folder, with the
 //! same bytes for the same content. [`extract`] writes the files of a validated image. All three
 //! read and write synchronously, so async callers run them on a blocking thread.
-//! `docs/image-violations.md` explains every code.
+//! `docs/image-violations.md` explains every code. [`files`] brings a part of an image to a host.
 
 mod application;
 mod archive;
@@ -24,6 +24,7 @@ mod dependency;
 mod descriptor;
 mod executable;
 mod extract;
+pub mod files;
 mod lfs;
 mod manifest;
 mod module;

@@ -17,7 +17,10 @@ use tokio::{runtime::Handle, sync::Semaphore};
 
 use crate::{
     Digest, ImageLimits,
-    app_image::{self, ExtractError, ValidImage, ValidationError},
+    app_image::{
+        self, ExtractError, ValidImage, ValidationError,
+        files::{FileCache, FileList, ListedImage},
+    },
     container::ArchivedImage,
     store::{Store, StoreError, UploadId},
 };
@@ -111,6 +114,38 @@ impl Inspector {
             Ok(image)
         })
         .await
+    }
+
+    /// Validates an image of a store and lists its files. Returns `None` if the list would be too large.
+    ///
+    /// # Errors
+    /// Like `validate`.
+    pub async fn list<D: Disk>(
+        &self,
+        store: &Store<D>,
+        digest: &Digest,
+    ) -> Result<Option<ListedImage>, InspectError> {
+        let (file, length) = self.open(store, digest).await?;
+        let limits = self.limits.clone();
+        self.blocking(move |handle| {
+            let mut reader = BlobReader::new(handle, file, length);
+            let image = app_image::validate(&mut reader, &limits)?;
+            Ok(ListedImage::of(&mut reader, image).map_err(ValidationError::Read)?)
+        })
+        .await
+    }
+
+    /// Extracts the `needed` files of a cache to `destination`, which must not exist.
+    ///
+    /// # Errors
+    /// `Extract`. The destination does not exist then.
+    pub async fn unpack_files(
+        &self,
+        cache: FileCache,
+        (list, needed): (Arc<FileList>, Vec<usize>),
+        destination: PathBuf,
+    ) -> Result<(), InspectError> {
+        self.blocking(move |_| Ok(cache.extract(&list, &needed, &destination)?)).await
     }
 
     /// Adds the parts of the container image at `path` of a validated image to the store. No other upload may have `id`.

@@ -63,6 +63,7 @@ pub const DECODERS: &[(&str, Decoder)] = &[
     ("last-seen", disks::last_seen),
     ("id-tokens", id_tokens::id_tokens),
     ("trees", files::trees),
+    ("file-lists", images::file_lists),
 ];
 
 /// Feeds the decoder of this name.

@@ -62,12 +62,29 @@ pub fn extract<R: Read + Seek>(
     image: &ValidImage,
     destination: &Path,
 ) -> Result<(), ExtractError> {
+    let mut zip = ZipArchive::with_config(CONFIG, reader).map_err(|error| unread("", error))?;
+    let files: Vec<&File> = image.index.iter().collect();
+    write_folder(&files, destination, &mut |file: &File, place: &Path| {
+        let mut entry = zip.by_name(&file.path).map_err(|error| match error {
+            ZipError::FileNotFound => ExtractError::Changed(file.path.clone()),
+            error => unread(&file.path, error),
+        })?;
+        write_file(&mut entry, file, place)
+    })
+}
+
+/// Creates `destination` with all of the files, or not at all. `write` creates one file at its place.
+pub(super) fn write_folder(
+    files: &[&File],
+    destination: &Path,
+    write: &mut dyn FnMut(&File, &Path) -> Result<(), ExtractError>,
+) -> Result<(), ExtractError> {
     if fs::symlink_metadata(destination).is_ok() {
         return Err(ExtractError::Exists(destination.to_owned()));
     }
     let aside = aside(destination);
     remove(&aside)?;
-    let written = write_all(reader, image, &aside);
+    let written = write_all(files, &aside, write);
     if written.is_err() {
         // Report the first error. The next call removes these files if this one cannot.
         _ = remove(&aside);
@@ -113,14 +130,13 @@ fn sync_folder(folder: &Path) -> Result<(), ExtractError> {
     synced.map_err(|source| ExtractError::Write { path: folder.to_owned(), source })
 }
 
-fn write_all<R: Read + Seek>(
-    reader: R,
-    image: &ValidImage,
+fn write_all(
+    files: &[&File],
     root: &Path,
+    write: &mut dyn FnMut(&File, &Path) -> Result<(), ExtractError>,
 ) -> Result<(), ExtractError> {
-    let mut zip = ZipArchive::with_config(CONFIG, reader).map_err(|error| unread("", error))?;
     let mut folders = vec![root.to_owned()];
-    for file in &image.index {
+    for file in files {
         let place = root.join(&file.path);
         for folder in place.ancestors().skip(1).take_while(|folder| *folder != root) {
             folders.push(folder.to_owned());
@@ -132,8 +148,8 @@ fn write_all<R: Read + Seek>(
         let unwritten = |source| ExtractError::Write { path: folder.clone(), source };
         fs::create_dir(folder).map_err(unwritten)?;
     }
-    for file in &image.index {
-        write_file(&mut zip, file, &root.join(&file.path))?;
+    for &file in files {
+        write(file, &root.join(&file.path))?;
     }
     folders.iter().rev().try_for_each(|folder| sync_folder(folder))
 }
@@ -142,17 +158,13 @@ fn unread(path: &str, error: ZipError) -> ExtractError {
     ExtractError::Read { path: path.to_owned(), source: error.into() }
 }
 
-fn write_file<R: Read + Seek>(
-    zip: &mut ZipArchive<R>,
+/// Writes and syncs one file, and checks its size and digest.
+pub(super) fn write_file(
+    entry: &mut dyn Read,
     file: &File,
     place: &Path,
 ) -> Result<(), ExtractError> {
     let changed = || ExtractError::Changed(file.path.clone());
-    let mut entry = match zip.by_name(&file.path) {
-        Ok(entry) => entry,
-        Err(ZipError::FileNotFound) => return Err(changed()),
-        Err(error) => return Err(unread(&file.path, error)),
-    };
     let unwritten = |source| ExtractError::Write { path: place.to_owned(), source };
     let mode = if is_executable(&file.path) { 0o755 } else { 0o644 };
     let mut output = fs::OpenOptions::new()

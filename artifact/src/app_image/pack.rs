@@ -2,8 +2,8 @@
 //!
 //! Entries are sorted, times are fixed, modes depend on file names, and no entry is compressed. The
 //! output of a compressor depends on its version and processor, which would change the image's
-//! digest. Transfers are compressed instead. [`pack`] uses the host's file system directly: it
-//! runs in the CLI and in tests. A control node calls [`pack_files`].
+//! digest. Files are compressed on their way to a host. [`pack`] uses the host's file system
+//! directly: it runs in the CLI and in tests. A control node calls [`pack_files`].
 
 use std::{
     collections::BTreeMap,

@@ -5,6 +5,7 @@
 
 mod containers;
 mod descriptors;
+mod files;
 mod limits;
 mod packing;
 

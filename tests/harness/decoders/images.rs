@@ -2,13 +2,18 @@
 
 use artifact::{
     ImageLimits,
-    app_image::{Manifest, ValidImage, extract, pack, validate},
+    app_image::{
+        Manifest, ValidImage, extract,
+        files::{FileList, ListedImage},
+        pack, validate,
+    },
 };
 use std::{
     collections::BTreeSet,
     fs,
     io::{Cursor, Write},
-    path::{Path, PathBuf},
+    path::{Component, Path, PathBuf},
+    sync::LazyLock,
 };
 use zip::{CompressionMethod, ZipWriter, write::SimpleFileOptions};
 
@@ -45,6 +50,31 @@ pub(super) fn images(bytes: &[u8]) -> bool {
     let again = validate(zip, &limits()).expect("and is valid");
     let ValidImage { manifest, index, .. } = image;
     assert_eq!((again.manifest, again.index), (manifest, index), "and says the same");
+    true
+}
+
+/// Further entries in the JSON of a valid list of files. No path of an accepted one leaves its folder.
+pub(super) fn file_lists(bytes: &[u8]) -> bool {
+    static VALID: LazyLock<Vec<u8>> = LazyLock::new(|| {
+        let application = APPLICATION.replace("DRIVER", "exec");
+        let parts = [
+            ("application.json", application.as_bytes()),
+            ("one/package.json", br#"{"name": "one", "version": "1.0.0"}"#),
+            ("one/package.exe.x86_64", b"#!/bin/sh\n"),
+        ];
+        let zip = zipped(&parts, CompressionMethod::Stored);
+        let image = validate(Cursor::new(&zip), &limits()).expect("a valid image");
+        let listed = ListedImage::of(Cursor::new(&zip), image).expect("a zip").expect("a list");
+        let list = FileList::decode(&listed.list, &limits()).expect("a valid list");
+        serde_json::to_vec(&list).expect("a list can be written")
+    });
+    let (entries, end) = VALID.split_at(VALID.len() - "]}".len());
+    let text = [entries, b",".as_slice(), bytes, end].concat();
+    let Ok(list) = FileList::parse(&text, &limits()) else { return false };
+    for number in list.needed("x86_64") {
+        let path = Path::new(&list.files[number].file.path);
+        assert!(path.components().all(|part| matches!(part, Component::Normal(_))), "{path:?}");
+    }
     true
 }
 
