@@ -1,5 +1,6 @@
 //! Images on this host: downloaded by digest from any control node, verified, unpacked once.
 //!
+//! Of an application image the host gets only the files that it needs and lacks (`stored/files`).
 //! A download resumes where the last one stopped, from any node. An unpacked image has passed
 //! validation and has the ordered digest. The description of its modules lies beside it, so
 //! starting a job does not read the image. A container image consists of several parts, whose unpacked
@@ -12,6 +13,7 @@ pub(crate) mod layer;
 mod modules;
 mod prune;
 pub mod stored;
+mod stream;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -24,6 +26,7 @@ use model::{Digest, Name, Workload};
 
 pub use any_node::NodeError;
 pub use stored::StoredImages;
+pub use stream::DownloadStream;
 
 /// Reasons for a missing image.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -9,6 +9,7 @@
 //! Reading order: `local_store` (this node's disk), `peers` (copies on other nodes), `upload`,
 //! `finish`, `content` (what clients of the registry push), `resolve` and `describe` (images by
 //! name), `charts` (of classic repositories), `containers` (of application images),
+//! `file_lists` and `selection` (the files that a host lacks),
 //! `repair` (fetches missing content, removes unused content).
 
 mod agent_downloads;
@@ -21,6 +22,7 @@ mod describe;
 mod download;
 mod errors;
 mod export;
+mod file_lists;
 mod finish;
 mod local_store;
 pub(crate) mod npm;
@@ -31,6 +33,7 @@ mod pull;
 mod repair;
 mod resolve;
 mod run_files;
+mod selection;
 pub(crate) mod spool;
 mod upload;
 mod upstream;
@@ -94,6 +97,8 @@ struct Inner<L: Ledger, D: Disk> {
     pushes: Arc<Semaphore>,
     downloads: Arc<FairPool>,
     agent_downloads: agent_downloads::AgentDownloads,
+    file_lists: file_lists::FileLists,
+    compression: selection::CompressionBudget,
     /// Known offset of an upload on another node, while this node pushes to it.
     pushing: KeyedLocks<(model::NodeId, artifact::UploadId), u64>,
     /// One fetch per image at a time.
@@ -133,6 +138,8 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
             pushes: slots(config.pushes_max),
             downloads: FairPool::new(config.downloads_max),
             agent_downloads: agent_downloads::AgentDownloads::new(config.downloads_max),
+            file_lists: file_lists::FileLists::default(),
+            compression: selection::CompressionBudget::default(),
             pushing: KeyedLocks::default(),
             fetching: KeyedLocks::default(),
             verified: Mutex::default(),

@@ -1,4 +1,4 @@
-//! The real images: a blob store, and one folder per unpacked image.
+//! The real images: a blob store, the downloaded files of application images, and one folder per unpacked image.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -7,11 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use api::network::RpcChannel;
-use api::v1::{self, artifacts_client::ArtifactsClient};
-use artifact::app_image::Manifest;
-use artifact::{BlobCheck, InspectError, Inspector, Store, StoreError, UploadId};
-use bytes::BytesMut;
+use artifact::app_image::{Manifest, files::FileCache};
+use artifact::{BlobCheck, ImageLimits, InspectError, Inspector, Store, StoreError};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use guard::files::removed;
@@ -19,18 +16,17 @@ use guard::layout::{DESCRIPTION, LAYERS, UNPACKED};
 use guard::spec::ModuleSpec;
 use model::{Digest, Name};
 use storage::{Disk, with_causes};
-use tokio::time::timeout;
 use tonic::Status;
 
-use self::download::Download;
 use super::modules::{UnpackedImage, digest_of_file, lone_module, spec_of};
 use super::prune::prune;
-use super::{HostImages, ImageError, NodeError};
+use super::{HostImages, ImageError};
 use crate::config::AgentConfig;
 use crate::control::nodes::ControlNodePool;
 use crate::driver::guarded::CACHE;
 
 mod download;
+mod files;
 #[cfg(test)]
 mod tests;
 mod values;
@@ -43,9 +39,12 @@ pub struct StoredImages<D: Disk> {
     pub(super) disk: D,
     pub(super) store: Store<D>,
     inspector: Inspector,
+    limits: ImageLimits,
     control_nodes: Arc<ControlNodePool>,
     /// The folder of the blob store.
     pub(super) images: PathBuf,
+    /// The folder with the caches of images that came file by file.
+    files: PathBuf,
     unpacked: PathBuf,
     /// Unpacked layers of container images.
     pub(super) layers: PathBuf,
@@ -80,7 +79,9 @@ impl<D: Disk> StoredImages<D> {
             disk,
             store,
             inspector: Inspector::new(config.image_limits.clone()),
+            limits: config.image_limits.clone(),
             control_nodes,
+            files: root.join("files"),
             images: root,
             unpacked,
             layers,
@@ -122,11 +123,16 @@ impl<D: Disk> StoredImages<D> {
         if self.is_present(image).await? {
             return Ok(());
         }
-        self.ensure_blob(tenant, image).await?;
-        let description = if self.is_container(image).await? {
-            self.unpack_parts(tenant, image, self.folder(image)).await?
-        } else {
-            UnpackedImage::Application(Box::new(self.unpack(image).await?))
+        let description = match Box::pin(self.fetch_files_of(tenant, image)).await? {
+            Some(manifest) => UnpackedImage::Application(manifest),
+            None => {
+                self.ensure_blob(tenant, image).await?;
+                if self.is_container(image).await? {
+                    self.unpack_parts(tenant, image, self.folder(image)).await?
+                } else {
+                    UnpackedImage::Application(Box::new(self.unpack(image).await?))
+                }
+            }
         };
         let text = serde_json::to_vec(&description)
             .map_err(|error| ImageError::permanent(format!("image {image}: {error}")))?;
@@ -187,16 +193,21 @@ impl<D: Disk> StoredImages<D> {
         let blob = self.store.blob(&digest_in_store(digest)).await;
         match blob.map_err(|fault| disk_error(&fault))? {
             Some(_) => Ok(()),
-            None => self.download(tenant, digest).await,
+            None => self.download(tenant, digest, None).await,
         }
     }
 
-    async fn unpack(&self, image: Digest) -> Result<Manifest, ImageError> {
-        let (digest, folder) = (digest_in_store(image), self.folder(image));
-        // A folder without a description comes from an interrupted removal or unpacking.
-        let remains = folder.clone();
+    /// Returns the image's folder, which does not exist then. A folder without a description comes from an interrupted
+    /// removal or unpacking.
+    async fn cleared_folder(&self, image: Digest) -> Result<PathBuf, ImageError> {
+        let remains = self.folder(image);
         let result = blocking(move || removed(fs::remove_dir_all(&remains)));
         result.await.map_err(|error| ImageError::transient(error.to_string()))?;
+        Ok(self.folder(image))
+    }
+
+    async fn unpack(&self, image: Digest) -> Result<Manifest, ImageError> {
+        let (digest, folder) = (digest_in_store(image), self.cleared_folder(image).await?);
         let validated = self.inspector.unpack(&self.store, &digest, folder).await;
         if validated.is_err() && matches!(self.store.verify(&digest).await, Ok(BlobCheck::Bad)) {
             self.store.delete(&digest).await.map_err(|error| store_error(&error))?;
@@ -214,55 +225,6 @@ impl<D: Disk> StoredImages<D> {
             }
         })?;
         Ok(validated.manifest)
-    }
-
-    /// Asks one control node after the other. Each continues where the last one stopped.
-    async fn download(&self, tenant: &Name, image: Digest) -> Result<(), ImageError> {
-        self.control_nodes
-            .download_from_any(|calls, max| self.download_from((calls, max), tenant, image))
-            .await
-    }
-
-    async fn download_from(
-        &self,
-        (calls, size_bytes_max): (RpcChannel, u64),
-        tenant: &Name,
-        image: Digest,
-    ) -> Result<(), NodeError> {
-        let digest = digest_in_store(image);
-        let id: UploadId = hex::encode(image.0)
-            .parse()
-            .map_err(|error: artifact::UploadIdError| ImageError::permanent(error.to_string()))?;
-        let begun = self.store.uploads().into_iter().find(|upload| upload.id == id);
-        let mut download =
-            Download { images: self, id, digest, offset: None, buffer: BytesMut::new() };
-        if let Some(upload) = begun {
-            download.begin(upload.size_bytes).await?;
-            if download.offset == Some(upload.size_bytes) {
-                return Ok(download.finish().await?);
-            }
-        }
-        let asked = v1::DownloadRequest {
-            tenant: tenant.to_string(),
-            digest: image.to_string(),
-            offset: download.offset.unwrap_or(0),
-            size_bytes_max,
-        };
-        let mut client = ArtifactsClient::new(calls)
-            .max_decoding_message_size(api::limits::CHUNK_MESSAGE_BYTES_MAX);
-        let answer = timeout(self.idle, client.download(asked)).await;
-        let mut chunks = answer
-            .map_err(|_| stalled())?
-            .map_err(|s| NodeError::of_answer(image, &s))?
-            .into_inner();
-        match download.receive((image, size_bytes_max), &mut chunks).await {
-            Ok(()) => Ok(download.finish().await?),
-            Err(error) => {
-                // Over a slow link the bytes took long. The store rejects very few bytes.
-                drop(download.flush().await);
-                Err(error)
-            }
-        }
     }
 }
 
@@ -352,6 +314,9 @@ impl<D: Disk> HostImages for StoredImages<D> {
             for image in self.store.evict(&keep).await.map_err(|error| store_error(&error))? {
                 tracing::info!(%image, "removed an unused image");
             }
+            let files = self.files.clone();
+            let pruned = blocking(move || FileCache::retain(&files, &keep)).await;
+            pruned.map_err(|error| ImageError::transient(error.to_string()))?;
             self.present().await
         }
         .boxed()
@@ -381,10 +346,6 @@ pub(super) fn disk_error(fault: &storage::Fault) -> ImageError {
 
 pub(super) fn store_error(error: &StoreError) -> ImageError {
     ImageError::transient(with_causes(error))
-}
-
-fn stalled() -> ImageError {
-    ImageError::transient("the download stalled: the control node sent no data")
 }
 
 pub(super) fn rejected(image: Digest, status: &Status) -> ImageError {

@@ -18,7 +18,7 @@ const SMALL_MAX: usize = 64;
 const INVITATIONS_MAX: usize = 64;
 const INVITATION: Duration = Duration::from_millis(500);
 /// Below the time that an agent waits for an answer.
-const WAIT_MAX: Duration = Duration::from_secs(5);
+pub(super) const WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// All methods fail with RESOURCE_EXHAUSTED if no turn comes soon. The agent then tries again later.
 pub(crate) struct AgentDownloads {

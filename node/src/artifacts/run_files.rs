@@ -31,7 +31,7 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
             async move { all.content(&tenant, part, (skipped, part.size_bytes)).await }
         });
         Box::pin(parts.try_flatten().map_ok(move |data| {
-            let chunk = v1::DownloadChunk { offset, data, size_bytes };
+            let chunk = v1::DownloadChunk { offset, data, size_bytes, ..Default::default() };
             offset += chunk.data.len() as u64;
             chunk
         }))

@@ -3,6 +3,7 @@
 
 mod cluster;
 mod containers;
+mod files;
 
 use super::{Item, errors};
 use crate::testing::{agent, host, image_bytes as image, name, operator, tenant};
@@ -80,7 +81,7 @@ async fn download(
         tenant: tenant.to_owned(),
         digest: digest.to_string(),
         offset,
-        size_bytes_max: 0,
+        ..Default::default()
     };
     let mut chunks = client.download(asked).await?.into_inner();
     let mut bytes = Vec::new();

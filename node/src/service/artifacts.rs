@@ -126,12 +126,23 @@ impl<L: Ledger, D: Disk> Service for Artifacts<L, D> {
         let is_agent = matches!(call.caller, model::Caller::Agent { .. });
         let slot = if is_agent { None } else { Some(self.0.download_slot(&tenant)?) };
         let item = self.0.for_download(&tenant, digest, call.deadline).await?;
-        let size_bytes = item.size_bytes;
-        if offset > size_bytes {
-            let message = format!("the image has {size_bytes} bytes");
+        if offset > item.size_bytes {
+            let message = format!("the image has {} bytes", item.size_bytes);
             return Err(field("offset", &message, "continue after the bytes that you have"));
         }
-        let wrap = move |offset, data| v1::DownloadChunk { offset, data, size_bytes };
+        let selection = match &call.request.selection {
+            Some(asked) => Box::pin(self.0.select(&item, asked)).await?,
+            None => None,
+        };
+        let size_bytes = selection.as_ref().map_or(item.size_bytes, |found| found.size_bytes);
+        let is_selection = selection.is_some();
+        let wrap = move |offset, data| v1::DownloadChunk {
+            offset,
+            data,
+            size_bytes,
+            is_selection,
+            is_deflated: false,
+        };
         let turns = self.0.agent_downloads();
         let slot = match (slot, call.request.size_bytes_max) {
             (Some(slot), _) => Either::Left(slot),
@@ -144,7 +155,10 @@ impl<L: Ledger, D: Disk> Service for Artifacts<L, D> {
             }
         };
         let part = SentPart { offset, end: size_bytes, chunk_bytes_max: DOWNLOAD_BYTES };
-        let chunks = self.0.send(item, part, slot, wrap);
+        let chunks = match selection {
+            Some(selection) => self.0.send_selection(selection, DOWNLOAD_BYTES, slot),
+            None => self.0.send(item, part, slot, wrap),
+        };
         Ok(Response::new(self.0.context().while_granted(&call, chunks)))
     }
 }

@@ -2,8 +2,8 @@
 
 use std::io::Cursor;
 
-use api::network::AddressError;
-use artifact::app_image::pack;
+use api::network::{AddressError, RpcChannel};
+use artifact::{UploadId, app_image::pack};
 use bytes::Bytes;
 use storage::disk::real::{RealDisk, RealDiskConfig};
 

@@ -184,6 +184,10 @@ impl ThreeNodeCluster {
     }
 
     pub(super) fn client(&self, id: usize, principal: Principal) -> Client {
+        Client::new(self.channel(id, principal))
+    }
+
+    pub(super) fn channel(&self, id: usize, principal: Principal) -> Channel {
         let node = &self.nodes[id - 1];
         let context = &node.context;
         let at = (context.clock.now(), &*context.entropy);
@@ -193,7 +197,7 @@ impl ThreeNodeCluster {
         let wrap = move |io| wrap_as_peer(io, tls.clone(), None);
         let wire = GrpcConfig::default();
         let addr = &node.client_addr;
-        Client::new(api::network::channel(&Tcp::default(), addr, wrap, wire).unwrap())
+        api::network::channel(&Tcp::default(), addr, wrap, wire).unwrap()
     }
 
     /// Stops a node and closes its ports.

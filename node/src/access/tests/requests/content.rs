@@ -183,7 +183,7 @@ pub(super) async fn artifacts(
             ask!(by, artifacts_client::ArtifactsClient.finish_upload(finish))
         }
         "/muster.v1.Artifacts/Download" => {
-            let asked = v1::DownloadRequest { tenant, digest, offset: 0, size_bytes_max: 0 };
+            let asked = v1::DownloadRequest { tenant, digest, ..Default::default() };
             ask!(by, artifacts_client::ArtifactsClient.download(asked))
         }
         _ => panic!("{path} has no request in this test"),
