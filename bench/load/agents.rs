@@ -2,28 +2,29 @@
 //!
 //! The process answers each line of its input with a [`HostTotals`], and ends with its input.
 
+use super::images::{DOWNLOADED_BYTES, DiscardedImages, IMAGE_BYTES};
 use agent::{
-    AgentConfig, AgentDependencies, ControlNodePool, JoinOptions,
-    credentials::enrol::enrol,
+    AgentConfig, AgentDependencies, ControlNodePool, JoinOptions, credentials::enrol::enrol,
     driver::fake::FakeHost,
-    guard::spec::ModuleSpec,
-    images::{FakeImages, HostImages, ImageError, NodeError},
 };
 use anyhow::Result;
-use api::{Tcp, network::RpcChannel, v1};
-use futures::future::BoxFuture;
+use api::Tcp;
 use identity::{CertificateRequest, Entropy, JoinToken, Principal, SystemEntropy};
-use model::{Clock, Digest, DriverKind, HostProfile, Name, Resources};
+use model::{Clock, DriverKind, HostProfile, Name, Resources};
 use nix::sys::socket::{Shutdown, SockaddrStorage, getpeername, shutdown};
 use serde::{Deserialize, Serialize};
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 use storage::{
     Disk as _,
     disk::simulated::{SimulatedDisk, SimulatedDiskConfig},
 };
 use tokio::{
     io::{AsyncBufReadExt as _, BufReader},
-    sync::{Mutex, Semaphore},
+    sync::Semaphore,
     task::JoinSet,
     time::interval,
 };
@@ -59,6 +60,10 @@ pub(crate) struct HostTotals {
     pub(crate) leased: u64,
     /// Leases that ran out on their host so far, which ends `stop` jobs.
     pub(crate) lapses: u64,
+    /// Sizes of the fetched images as zips.
+    pub(crate) image_bytes: u64,
+    /// Bytes that were downloaded for them.
+    pub(crate) downloaded_bytes: u64,
 }
 
 pub(crate) async fn run(options: AgentOptions) -> Result<()> {
@@ -78,7 +83,12 @@ pub(crate) async fn run(options: AgentOptions) -> Result<()> {
                 if line == DISCONNECT {
                     disconnect()?;
                 }
-                let mut count = HostTotals { lapses, ..HostTotals::default() };
+                let mut count = HostTotals {
+                    lapses,
+                    image_bytes: IMAGE_BYTES.load(Ordering::Relaxed),
+                    downloaded_bytes: DOWNLOADED_BYTES.load(Ordering::Relaxed),
+                    ..HostTotals::default()
+                };
                 for (host, is_leased) in &hosts {
                     count.running += host.running().len() as u64;
                     count.starts += u64::from(host.starts() - host.stop_job_starts());
@@ -130,11 +140,7 @@ async fn machine(
         wire,
         known,
     )?);
-    let images = Arc::new(DiscardedImages {
-        control_nodes: control_nodes.clone(),
-        present: FakeImages::default(),
-        turn: Mutex::default(),
-    });
+    let images = Arc::new(DiscardedImages::new(control_nodes.clone()));
     let disk = SimulatedDisk::new(SimulatedDiskConfig { sync_us: (0, 0), ..Default::default() });
     disk.create_dir(&config.data).await?;
     let dependencies = AgentDependencies {
@@ -188,68 +194,4 @@ fn profile() -> HostProfile {
     profile.agent.feature_level = model::FEATURE_LEVEL_MAX;
     profile.agent.addresses = vec!["192.0.2.1".to_owned()];
     profile
-}
-
-/// Downloads each image once, and keeps only its digest.
-struct DiscardedImages {
-    control_nodes: Arc<ControlNodePool>,
-    present: FakeImages,
-    turn: Mutex<()>,
-}
-
-impl HostImages for DiscardedImages {
-    fn present(&self) -> BoxFuture<'_, Result<BTreeSet<Digest>, ImageError>> {
-        self.present.present()
-    }
-
-    fn fetch<'a>(
-        &'a self,
-        tenant: &'a Name,
-        image: Digest,
-    ) -> BoxFuture<'a, Result<(), ImageError>> {
-        Box::pin(async move {
-            let _turn = self.turn.lock().await;
-            if !self.present().await?.contains(&image) {
-                self.control_nodes
-                    .download_from_any(|calls, max| discard(calls, max, tenant, image))
-                    .await?;
-            }
-            self.present.fetch(tenant, image).await
-        })
-    }
-
-    fn modules(&self, image: Digest) -> BoxFuture<'_, Result<Vec<ModuleSpec>, ImageError>> {
-        self.present.modules(image)
-    }
-
-    fn retain(
-        &self,
-        in_use: BTreeSet<Digest>,
-    ) -> BoxFuture<'_, Result<BTreeSet<Digest>, ImageError>> {
-        self.present.retain(in_use)
-    }
-}
-
-async fn discard(
-    calls: RpcChannel,
-    size_bytes_max: u64,
-    tenant: &Name,
-    image: Digest,
-) -> Result<(), NodeError> {
-    let failed = |status| NodeError::of_answer(image, &status);
-    let asked = v1::DownloadRequest {
-        tenant: tenant.to_string(),
-        digest: image.to_string(),
-        offset: 0,
-        size_bytes_max,
-    };
-    let mut client = v1::artifacts_client::ArtifactsClient::new(calls)
-        .max_decoding_message_size(api::limits::CHUNK_MESSAGE_BYTES_MAX);
-    let mut chunks = client.download(asked).await.map_err(failed)?.into_inner();
-    while let Some(chunk) = chunks.message().await.map_err(failed)? {
-        if (1..chunk.size_bytes).contains(&size_bytes_max) {
-            return Err(NodeError::TooLarge);
-        }
-    }
-    Ok(())
 }

@@ -8,6 +8,7 @@
 mod agents;
 mod control;
 mod etcd;
+mod images;
 mod plot;
 mod table;
 mod trial;

@@ -25,7 +25,7 @@ pub(crate) struct TrialOptions {
     /// Deployments on each site
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
     deployments: u32,
-    /// Size of their image, in MB
+    /// Size of their image, in MB. Half of it is for another architecture
     #[arg(long, default_value_t = 0)]
     image_mb: usize,
     /// Seconds for which the fleet rests; a multiple of the 5 s between renewals. The traffic figure is right only if
@@ -140,6 +140,7 @@ impl Trial<'_> {
             self.figures.note(time, began.elapsed().as_secs_f64());
             self.figures.note(cost, (self.control.cpu_s()? - cpu_s) * 1e3 / jobs as f64);
         }
+        self.note_downloads().await?;
         self.note_reads();
         self.note_rest().await?;
         self.figures.note(Measurement::Broken, self.control.logged("session ended")? as f64);
@@ -169,6 +170,16 @@ impl Trial<'_> {
         self.figures.note(Measurement::Restart, began.elapsed().as_secs_f64());
         self.figures.note(Measurement::RestartLosses, (self.control.losses()? - losses) as f64);
         self.note_lapses(Measurement::RestartLapses, lapses).await?;
+        Ok(())
+    }
+
+    async fn note_downloads(&mut self) -> Result<()> {
+        if self.options.image_mb > 0 {
+            let count = self.workers.count().await?;
+            let (downloaded, zips) = (count.downloaded_bytes as f64, count.image_bytes as f64);
+            self.figures.note(Measurement::Downloaded, downloaded / 1e6 / f64::from(self.sites));
+            self.figures.note(Measurement::Saved, 100.0 * (1.0 - downloaded / zips));
+        }
         Ok(())
     }
 

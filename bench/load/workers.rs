@@ -64,6 +64,8 @@ impl Workers {
             sum.stop_starts += own.stop_starts;
             sum.leased += own.leased;
             sum.lapses += own.lapses;
+            sum.image_bytes += own.image_bytes;
+            sum.downloaded_bytes += own.downloaded_bytes;
         }
         Ok(sum)
     }

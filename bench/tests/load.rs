@@ -34,6 +34,7 @@ fn fleet_is_deployed_and_updated_and_survives_restarts() {
     assert_eq!(figure(&table, "jobs started again"), 0.0, "{table}");
     assert!(figure(&table, "control CPU per job for the update") > 0.0, "{table}");
     assert_eq!(figure(&table, "hosts whose usage the nodes know"), 220.0, "{table}");
+    assert_eq!(figure(&table, "zip that a site saves"), 50.0, "{table}");
     let directions = figure(&table, "from the host") + figure(&table, "to the host");
     assert!((directions - figure(&table, "traffic per host")).abs() < 0.2, "{table}");
 }
