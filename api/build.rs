@@ -50,6 +50,7 @@ fn main() -> Result<(), Failure> {
     config.enable_type_names();
     // Each session has a queue of messages that are as large as their largest kind.
     config.boxed(".muster.v1.LogRequest.search");
+    config.boxed(".muster.v1.Orders.routing_changes");
     tonic_prost_build::configure()
         .btree_map(".")
         .bytes(".")

@@ -15,6 +15,7 @@ mod notifier;
 mod quorum;
 mod reaper;
 mod renewal;
+mod route_tables;
 mod session;
 mod stop_waits;
 #[cfg(test)]
@@ -29,7 +30,7 @@ use crate::{
 };
 use api::v1;
 use consensus::Ledger;
-use model::{Digest, Host, LeaseTimes, Name, SessionStatus};
+use model::{Digest, Host, LeaseTimes, Name, Revision, SessionStatus};
 use std::{
     collections::BTreeMap,
     sync::{
@@ -83,8 +84,8 @@ struct SessionEntry {
     session: u64,
     /// Notified when the state of the host may have changed.
     wake: Arc<Notify>,
-    /// Notified when the routing table of its cluster may have changed.
-    reroute: Arc<Notify>,
+    /// The newest revision at which the routing table of its cluster may have changed.
+    reroute: watch::Sender<Revision>,
     end: watch::Sender<Option<EndReason>>,
     /// Requests for job logs and commands; `None` after the agent disconnected.
     commands: Option<mpsc::Sender<SessionCommand>>,
@@ -106,6 +107,7 @@ struct Inner<L: Ledger> {
     usage_calls: usage::UsageCalls,
     copies: duplicate_agents::DuplicateAgents,
     execs: exec::ExecCalls,
+    route_tables: route_tables::RouteTables,
 }
 
 /// The sessions of this node. Clones share them.
@@ -132,6 +134,7 @@ impl<L: Ledger> Sessions<L> {
             usage_calls: usage::UsageCalls::new(),
             copies: duplicate_agents::DuplicateAgents::default(),
             execs: exec::ExecCalls::default(),
+            route_tables: route_tables::RouteTables::default(),
             context,
         };
         let sessions = Self { inner: Arc::new(inner) };

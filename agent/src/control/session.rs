@@ -10,6 +10,7 @@
 mod bridge;
 mod pacing;
 mod progress;
+mod routes;
 mod search;
 mod stream;
 

@@ -1,5 +1,7 @@
 //! Converts routes and routing tables.
 
+pub mod changes;
+
 use super::field::{self, FieldResult};
 use crate::{reason::bad_field, v1};
 use model::{Endpoint, Name, Route, RoutingTable, Service};

@@ -110,15 +110,30 @@ impl Host {
 }
 
 impl State {
-    /// The table of a host's cluster; empty if the host is not trusted, or its agent cannot keep it.
-    pub fn routing_table(&self, tenant: &Name, host: &Name) -> RoutingTable {
+    /// The cluster whose table a host gets; `None` if the host is not trusted, or its agent cannot keep a table.
+    pub fn routed_cluster(&self, tenant: &Name, host: &Name) -> Option<&Name> {
         let row = self.host(tenant, host).filter(|row| {
             row.state != HostState::Untrusted
                 && row.agent.feature_level.min(self.globals.feature_level) >= LEVEL_ROUTES
         });
-        let Some(cluster) = row.and(self.cluster_of(tenant, host)) else {
+        row.and(self.cluster_of(tenant, host))
+    }
+
+    /// The table of a host: that of its [cluster](State::routed_cluster), with the ports on its own loopback.
+    pub fn routing_table(&self, tenant: &Name, host: &Name) -> RoutingTable {
+        let Some(cluster) = self.routed_cluster(tenant, host) else {
             return RoutingTable::default();
         };
+        self.cluster_routing_table(tenant, cluster, &mut |other| other == host)
+    }
+
+    /// The table of a cluster. `shows_loopback` is asked for each port on the loopback of a host.
+    pub fn cluster_routing_table(
+        &self,
+        tenant: &Name,
+        cluster: &Name,
+        shows_loopback: &mut dyn FnMut(&Name) -> bool,
+    ) -> RoutingTable {
         let routes =
             self.routes_on(tenant, cluster).map(|(name, route)| (name.clone(), route.clone()));
         let mut table = RoutingTable { routes: routes.collect(), applications: BTreeMap::new() };
@@ -133,7 +148,7 @@ impl State {
         let mut room = ROUTED_PORTS_MAX;
         for deployment in deployments {
             for (key, job) in self.jobs_of_deployment_cluster(tenant, deployment, cluster) {
-                for copy in self.endpoints_of(key, job, Some(host)) {
+                for copy in self.endpoints_of(key, job, shows_loopback) {
                     let Some(left) = room.checked_sub(copy.ports.len()) else { return table };
                     room = left;
                     let service = table
@@ -154,7 +169,7 @@ impl State {
         let jobs = self.jobs_of_deployment_cluster(tenant, &route.deployment, cluster);
         for (key, job) in jobs.filter(|(key, _)| key.application == *route.application()) {
             service.partitions = partitions(job);
-            service.copies.extend(self.endpoints_of(key, job, None));
+            service.copies.extend(self.endpoints_of(key, job, &mut |_| true));
         }
         service
     }
@@ -166,8 +181,13 @@ impl State {
         workloads.any(|(_, workload)| !workload.serving.ports.is_empty())
     }
 
-    /// The endpoints of a job's copies. Those on the loopback of another host than `reader` are left out.
-    fn endpoints_of(&self, key: &JobKey, job: &Job, reader: Option<&Name>) -> Vec<Endpoint> {
+    /// The endpoints of a job's copies. Ports on the loopback of a host are left out, unless `shows_loopback`.
+    fn endpoints_of(
+        &self,
+        key: &JobKey,
+        job: &Job,
+        shows_loopback: &mut dyn FnMut(&Name) -> bool,
+    ) -> Vec<Endpoint> {
         let mut all = Vec::new();
         for copy in &job.placements {
             let host = self.host(&key.tenant, &copy.host);
@@ -182,9 +202,10 @@ impl State {
             let mut by_address: BTreeMap<Option<IpAddr>, BTreeMap<Name, u16>> = BTreeMap::new();
             for (name, number) in copy.scheduled.ports.as_deref().into_iter().flatten() {
                 let bound = workload.process.bound_address(name);
-                let is_hidden = bound.is_some_and(|ip| ip.is_loopback())
-                    && reader.is_some_and(|reader| *reader != copy.host);
-                if workload.process.is_routable(name) && !is_hidden {
+                let is_loopback = bound.is_some_and(|ip| ip.is_loopback());
+                if workload.process.is_routable(name)
+                    && (!is_loopback || shows_loopback(&copy.host))
+                {
                     by_address.entry(bound).or_default().insert(name.clone(), *number);
                 }
             }

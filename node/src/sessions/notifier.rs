@@ -5,9 +5,13 @@ use consensus::{Ledger, WatchEvent};
 use model::{Job, Key, Name, ObjectKind, Row, RowChange, changes_endpoints, session_status};
 use std::{
     collections::{BTreeMap, BTreeSet},
+    iter::{from_fn, once},
     time::Duration,
 };
 use tokio::time::sleep;
+
+/// Events that are handled together, so that the hosts of a cluster are looked up once for all of them.
+const EVENTS_MAX: usize = 64;
 
 /// Wakes the sessions affected by each revision, until the node stops.
 pub(super) async fn run<L: Ledger>(sessions: Sessions<L>) {
@@ -26,7 +30,12 @@ pub(super) async fn run<L: Ledger>(sessions: Sessions<L>) {
                     event = events.next() => event,
                 };
                 match event {
-                    Some(Ok(event)) => sessions.notify(&event),
+                    Some(Ok(event)) => {
+                        // After an error the next call returns `None`.
+                        let further = from_fn(|| events.try_next()?.ok());
+                        let batch: Vec<_> = once(event).chain(further).take(EVENTS_MAX).collect();
+                        sessions.notify(&batch);
+                    }
                     // The watch lagged or the ledger stopped: start again and wake all sessions.
                     Some(Err(_)) | None => break,
                 }
@@ -42,15 +51,16 @@ pub(super) async fn run<L: Ledger>(sessions: Sessions<L>) {
 
 impl<L: Ledger> Sessions<L> {
     fn wake_all(&self) {
+        let revision = self.context().ledger.read(|state| state.globals.revision);
         for entry in self.entries().values() {
             entry.wake.notify_one();
-            entry.reroute.notify_one();
+            entry.reroute.send_replace(revision);
         }
     }
 
-    fn notify(&self, event: &WatchEvent) {
-        self.reroute(event);
-        for change in event.changes.iter() {
+    fn notify(&self, events: &[WatchEvent]) {
+        self.reroute(events);
+        for change in changes_of(events) {
             match &change.key {
                 Key::Job(key) => {
                     for row in [&change.before, &change.after] {
@@ -118,11 +128,12 @@ impl<L: Ledger> Sessions<L> {
     }
 
     /// Tells the sessions of the clusters whose routing tables may have changed.
-    fn reroute(&self, event: &WatchEvent) {
+    fn reroute(&self, events: &[WatchEvent]) {
+        let Some(last) = events.last() else { return };
         let (mut clusters, mut hosts, mut routed) =
             (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
         let (mut neighbours, mut targets) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
-        for RowChange { key, before, after } in event.changes.iter() {
+        for RowChange { key, before, after } in changes_of(events) {
             match (key, before, after) {
                 (Key::Job(key), ..) if changes_endpoints(job_of(before), job_of(after)) => {
                     clusters.insert((&key.tenant, key.cluster.clone()));
@@ -179,10 +190,9 @@ impl<L: Ledger> Sessions<L> {
             }
         });
         let entries = self.entries();
-        hosts
-            .iter()
-            .filter_map(|host| entries.get(host))
-            .for_each(|entry| entry.reroute.notify_one());
+        for entry in hosts.iter().filter_map(|host| entries.get(host)) {
+            entry.reroute.send_replace(last.revision);
+        }
     }
 
     fn wake_tenant(&self, tenant: &Name) {
@@ -214,6 +224,10 @@ impl<L: Ledger> Sessions<L> {
             end.is_some()
         });
     }
+}
+
+fn changes_of(events: &[WatchEvent]) -> impl Iterator<Item = &RowChange> {
+    events.iter().flat_map(|event| event.changes.iter())
 }
 
 fn job_of(row: &Option<Row>) -> Option<&Job> {

@@ -117,7 +117,7 @@ pub(super) struct Session<L: Ledger> {
 struct SessionChannels {
     session: u64,
     wake: Arc<Notify>,
-    reroute: Arc<Notify>,
+    reroute: watch::Receiver<Revision>,
     end: watch::Receiver<Option<EndReason>>,
     commands: mpsc::Receiver<SessionCommand>,
 }
@@ -254,8 +254,8 @@ impl<L: Ledger> Session<L> {
                     }
                     self.send_orders(false).await
                 }
-                () = channels.reroute.notified() => {
-                    self.routing.mark_outdated();
+                Ok(()) = channels.reroute.changed() => {
+                    self.routing.mark_outdated(*channels.reroute.borrow_and_update());
                     Ok(())
                 }
                 () = self.routing.due(), if !self.awaits_data => self.send_orders(false).await,
@@ -328,6 +328,10 @@ impl<L: Ledger> Session<L> {
                 self.routing.mark_written(Revision(written.revision));
                 Ok(())
             }
+            agent_message::Message::RoutesRequest(_) => {
+                self.routing.mark_lost();
+                Ok(())
+            }
             agent_message::Message::Hello(_) => Err(AgentGone),
         }
     }
@@ -340,7 +344,7 @@ impl<L: Ledger> Session<L> {
             return Ok(());
         }
         self.told.clone_from(&now);
-        self.routing.mark_outdated();
+        self.routing.mark_outdated(context.ledger.read(|state| state.globals.revision));
         self.send(control_message::Message::Peers(now)).await
     }
 

@@ -4,6 +4,7 @@ mod clock;
 mod copies;
 mod exec;
 mod fixture;
+mod fleet;
 mod forward;
 mod full_disk;
 mod last_lines;
@@ -13,6 +14,7 @@ mod metered;
 mod overload;
 mod raw_session;
 mod renewal;
+mod routes;
 mod usage;
 
 use crate::testing::{digest, name, operator};

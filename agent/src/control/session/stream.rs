@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
+use super::routes::ReceivedTable;
 use super::{HelloInfo, OutboundQueues, SessionClient, SessionEnd, SessionEvent, message};
 use crate::control::commands::CommandRunner;
 use crate::control::contact::Contact;
@@ -34,6 +35,14 @@ pub(super) struct AdmittedSession {
     inbound: Streaming<v1::ControlMessage>,
     /// Has seen the profile that Hello carried.
     hello_info: watch::Receiver<HelloInfo>,
+}
+
+impl AdmittedSession {
+    fn send_profile(&mut self) {
+        let profile = self.hello_info.borrow_and_update().profile.clone();
+        let profile = api::convert::host::profile_to_proto(&profile);
+        drop(self.out.urgent.try_send(message(agent_message::Message::Profile(profile))));
+    }
 }
 
 impl SessionClient {
@@ -77,6 +86,7 @@ impl SessionClient {
             boottime_ms: self.driver.boottime_ms(),
             incarnation: self.incarnation.clone(),
             sends_last_lines: true,
+            applies_routing_changes: true,
             protocol: PROTOCOL,
             watches_lease: !PlantedBug::StayWithFailedNode.is_planted(),
             keeps_usage: self.usage.is_some(),
@@ -102,7 +112,7 @@ impl SessionClient {
         mut session: Box<AdmittedSession>,
         addr: String,
     ) -> SessionEnd {
-        let mut commands = CommandRunner::default();
+        let (mut commands, mut table) = (CommandRunner::default(), ReceivedTable::default());
         let mut sent: VecDeque<(u64, Instant)> = VecDeque::new();
         loop {
             let give_up_at = self.lease().give_up_at();
@@ -114,7 +124,7 @@ impl SessionClient {
             tokio::select! {
                 biased;
                 heard = session.inbound.message() => {
-                    let heard = match heard {
+                    let mut heard = match heard {
                         Ok(Some(v1::ControlMessage { message: Some(heard) })) => heard,
                         Ok(Some(v1::ControlMessage { message: None })) => continue,
                         Ok(None) => return SessionEnd::Broken("the node ended the session".to_owned()),
@@ -149,6 +159,9 @@ impl SessionClient {
                         }
                         _ => {}
                     }
+                    if !table.complete(&mut heard, &session.out.urgent) {
+                        return SessionEnd::Broken("could not request the routes".to_owned());
+                    }
                     if self.events.send(SessionEvent::Received(heard)).await.is_err() {
                         return SessionEnd::Stopped;
                     }
@@ -168,9 +181,7 @@ impl SessionClient {
                     if changed.is_err() {
                         return SessionEnd::Stopped;
                     }
-                    let profile = session.hello_info.borrow_and_update().profile.clone();
-                    let profile = api::convert::host::profile_to_proto(&profile);
-                    drop(session.out.urgent.try_send(message(agent_message::Message::Profile(profile))));
+                    session.send_profile();
                 }
             }
         }

@@ -56,11 +56,12 @@ impl<L: Ledger> Session<L> {
         };
         let (end, ended) = watch::channel(None);
         let (commands, asked) = mpsc::channel(self.sessions.config().queue_messages_max.max(1));
-        let (wake, reroute) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
+        let wake = Arc::new(Notify::new());
+        let (reroute, rerouted) = watch::channel(revision);
         let entry = SessionEntry {
             session,
             wake: wake.clone(),
-            reroute: reroute.clone(),
+            reroute,
             end,
             commands: Some(commands),
             keeps_usage: self.keeps_usage,
@@ -73,7 +74,8 @@ impl<L: Ledger> Session<L> {
         }
         let (tenant, host) = &self.host;
         tracing::info!(%tenant, %host, session, "session open");
-        let channels = SessionChannels { session, wake, reroute, end: ended, commands: asked };
+        let channels =
+            SessionChannels { session, wake, reroute: rerouted, end: ended, commands: asked };
         let deadline = self.deadline();
         let caught_up = self.sessions.context().ledger.wait_for(revision, deadline).await;
         let greeted = match caught_up {
@@ -127,6 +129,7 @@ impl<L: Ledger> Session<L> {
         }
         self.last_lines_turn = hello.sends_last_lines.then(Arc::default);
         self.watches_lease = hello.watches_lease;
+        self.routing.takes_changes = hello.applies_routing_changes;
         Ok((profile, Revision(hello.newest_revision), hello.incarnation))
     }
 

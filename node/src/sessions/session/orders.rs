@@ -49,8 +49,9 @@ impl<L: Ledger> Session<L> {
         let ((delete_volumes, superseded_volumes), (marks, log_sinks)) = (volumes, sinks);
         self.sinks_sent = marks;
         let fork = (full || self.routing.is_due()).then(|| ledger.read(State::clone));
-        let table = fork.map(|state| (state.routing_table(tenant, host), state.globals.revision));
-        let routing = table.and_then(|table| self.routing.replace(table, full));
+        let tables = &self.sessions.inner.route_tables;
+        let update = fork.map(|state| self.routing.update(tables, (&state, &self.host), full));
+        let (routing, routing_changes) = update.unwrap_or_default();
         let (changed, removed) = self.difference(&orders, full);
         if full {
             self.secrets_sent.clear();
@@ -68,6 +69,7 @@ impl<L: Ledger> Session<L> {
             && !has_news
             && machine.is_none()
             && routing.is_none()
+            && routing_changes.is_none()
             && log_sinks.is_none()
             && changed.is_empty()
             && removed.is_empty()
@@ -90,6 +92,7 @@ impl<L: Ledger> Session<L> {
             superseded_volumes,
             tasks,
             routing,
+            routing_changes,
             log_sinks,
         };
         self.send(control_message::Message::Orders(orders)).await

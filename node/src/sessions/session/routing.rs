@@ -1,8 +1,16 @@
 //! Keeps track of the routing table that an agent has.
 
+use crate::sessions::{
+    HostKey,
+    route_tables::{RouteTables, TableVersion},
+};
 use api::v1;
-use model::{Revision, RoutingTable};
-use std::time::Duration;
+use model::{Revision, State};
+use std::{
+    mem::{replace, take},
+    sync::Arc,
+    time::Duration,
+};
 use tokio::time::{Instant, sleep_until};
 
 /// Each copy in a table delays the next one this long, because all hosts of a large cluster get every change.
@@ -16,22 +24,37 @@ const WRITTEN_AFTER: Duration = Duration::from_secs(3);
 /// Each host of a cluster delays the next confirmation this long, so that a cluster makes at most 50 in a second.
 const PAUSE_PER_MEMBER: Duration = Duration::from_millis(20);
 
+/// A whole table, the changes since the last one, or neither.
+type RoutingUpdate = (Option<v1::RoutingTable>, Option<Box<v1::RoutingChanges>>);
+
 /// The table last sent.
 #[derive(Default)]
 pub(super) struct SentTable {
-    table: RoutingTable,
+    /// Whether the agent can apply changes.
+    pub(super) takes_changes: bool,
+    /// The newest version that is known to equal the agent's table.
+    version: Arc<TableVersion>,
+    /// The revision in the last message.
+    sent_at: Revision,
+    /// Whether the agent has asked for the whole table.
+    is_lost: bool,
     is_outdated: bool,
+    /// The next table has to be at least this new.
+    needed: Revision,
     pause_until: Option<Instant>,
-    /// The newest revision that is known to have this table.
-    revision: Revision,
     /// The revision in its message and the time of that, until the agent has confirmed it.
     unconfirmed: Option<(Revision, Instant)>,
     confirmed_at: Option<Instant>,
 }
 
 impl SentTable {
-    pub(super) fn mark_outdated(&mut self) {
-        self.is_outdated = true;
+    /// Notes that the table may have changed at a revision.
+    pub(super) fn mark_outdated(&mut self, revision: Revision) {
+        (self.is_outdated, self.needed) = (true, self.needed.max(revision));
+    }
+
+    pub(super) fn mark_lost(&mut self) {
+        (self.is_outdated, self.is_lost) = (true, true);
     }
 
     pub(super) fn is_due(&self) -> bool {
@@ -54,10 +77,13 @@ impl SentTable {
 
     /// The revision of the agent's files, if they are certain to be as new as `wanted`. `answers`: it confirms tables.
     pub(super) fn written_since(&mut self, wanted: Revision, answers: bool) -> Option<Revision> {
-        self.is_outdated |= self.revision < wanted;
+        let revision = self.version.revision;
+        if revision < wanted {
+            self.mark_outdated(wanted);
+        }
         let is_written =
             self.unconfirmed.is_none_or(|(_, at)| !answers && at.elapsed() >= WRITTEN_AFTER);
-        (is_written && self.revision >= wanted).then_some(self.revision)
+        (is_written && revision >= wanted).then_some(revision)
     }
 
     /// Whether it is time for a confirmation, which may read the rows of all hosts of the cluster.
@@ -71,23 +97,40 @@ impl SentTable {
     }
 
     /// Takes the present table, and returns its message if the agent needs it. `full` orders without one empty it.
-    pub(super) fn replace(
+    pub(super) fn update(
         &mut self,
-        (table, revision): (RoutingTable, Revision),
+        tables: &RouteTables,
+        (state, host): (&State, &HostKey),
         full: bool,
-    ) -> Option<v1::RoutingTable> {
+    ) -> RoutingUpdate {
+        let needed =
+            if full { state.globals.revision } else { self.needed.max(self.version.revision) };
+        let base = replace(&mut self.version, tables.of_host(state, host, needed));
+        let (table, revision) = (&self.version.table, self.version.revision);
         let copies: usize = table.applications.values().map(|service| service.copies.len()).sum();
         let pause = PAUSE_PER_COPY.saturating_mul(u32::try_from(copies).unwrap_or(u32::MAX));
         self.pause_until = Some(Instant::now() + pause.clamp(PAUSE_MIN, PAUSE_MAX));
         self.is_outdated = false;
-        let is_new = if full { table != RoutingTable::default() } else { table != self.table };
-        (self.table, self.revision) = (table, revision);
-        if is_new || full {
-            self.unconfirmed = is_new.then(|| (revision, Instant::now()));
+        let whole = || v1::RoutingTable { revision: revision.0, ..table.clone() };
+        let update: RoutingUpdate = if take(&mut self.is_lost) {
+            (Some(whole()), None)
+        } else if full || base.is_empty() {
+            ((!self.version.is_empty()).then(whole), None)
+        } else {
+            match self.version.changes_since(&base) {
+                Some(mut changes) if self.takes_changes => {
+                    (changes.base_revision, changes.revision) = (self.sent_at.0, revision.0);
+                    (None, Some(Box::new(changes)))
+                }
+                Some(_) => (Some(whole()), None),
+                None => (None, None),
+            }
+        };
+        if update.0.is_some() || update.1.is_some() {
+            (self.sent_at, self.unconfirmed) = (revision, Some((revision, Instant::now())));
+        } else if full {
+            self.unconfirmed = None;
         }
-        is_new.then(|| v1::RoutingTable {
-            revision: revision.0,
-            ..api::convert::route::table_to_proto(&self.table)
-        })
+        update
     }
 }

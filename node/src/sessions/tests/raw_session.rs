@@ -38,11 +38,16 @@ impl RawSession {
 
     /// Opens a session with this first message.
     pub(super) async fn begin(fixture: &SessionFixture, hello: v1::Hello) -> Self {
+        Self::begin_as(fixture, "edge", hello).await
+    }
+
+    /// The same for another host.
+    pub(super) async fn begin_as(fixture: &SessionFixture, host: &str, hello: v1::Hello) -> Self {
         let (out, messages) = mpsc::channel(8);
         let mut session = Self {
             out,
             inbound: {
-                let channel = fixture.channel(crate::testing::agent("acme", "edge"));
+                let channel = fixture.channel(crate::testing::agent("acme", host));
                 let mut client = AgentsClient::new(channel);
                 let stream = ReceiverStream::new(messages);
                 client.session(stream).await.unwrap().into_inner()

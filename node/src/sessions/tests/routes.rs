@@ -1,0 +1,76 @@
+//! Routing tables in a cluster of several hosts.
+
+use super::{
+    fleet::{deploy, news, report_address, south},
+    *,
+};
+use api::convert::route::{changes, table_from_proto};
+use std::sync::atomic::Ordering;
+
+const HOSTS: usize = 8;
+
+/// Follows the messages as the agents do. Returns the number of copies that each was sent.
+async fn follow(sessions: &mut [RawSession], tables: &mut [v1::RoutingTable]) -> Vec<usize> {
+    let mut counts = Vec::new();
+    for (messages, table) in news(sessions).await.into_iter().zip(tables) {
+        let mut copies = 0;
+        for message in messages {
+            let control_message::Message::Orders(orders) = message else { continue };
+            if let Some(whole) = orders.routing {
+                copies += whole.applications.values().map(|own| own.copies.len()).sum::<usize>();
+                *table = whole;
+            }
+            if let Some(sent) = orders.routing_changes {
+                copies += sent.applications.values().map(|own| own.added.len()).sum::<usize>();
+                *table = changes::apply(table.clone(), *sent).unwrap();
+            }
+        }
+        counts.push(copies);
+    }
+    counts
+}
+
+fn assert_current(fixture: &SessionFixture, tables: &[v1::RoutingTable]) {
+    for (number, table) in tables.iter().enumerate() {
+        let (tenant, host) = (name("acme"), name(&format!("h{number}")));
+        let wanted = fixture.context.ledger.read(|state| state.routing_table(&tenant, &host));
+        assert_eq!(table_from_proto(table.clone()).unwrap(), wanted, "{host}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn change_is_built_once_for_a_cluster_and_sent_as_a_difference() {
+    let fixture = SessionFixture::start().await;
+    let mut sessions = south(&fixture, HOSTS).await;
+    let mut tables = vec![v1::RoutingTable::default(); HOSTS];
+    deploy(&fixture, |web| {
+        web.num_partitions = u32::try_from(HOSTS).unwrap();
+        // The same number for all puts each copy on another host.
+        web.serving.0.ports.insert(name("http"), Some(8080));
+    })
+    .await;
+    assert_eq!(follow(&mut sessions, &mut tables).await, [HOSTS; HOSTS]);
+    assert_current(&fixture, &tables);
+
+    let built = || fixture.sessions.inner.route_tables.built.load(Ordering::Relaxed);
+    for address in ["10.0.1.1", "10.0.1.2"] {
+        let before = built();
+        report_address(&fixture, "h3", address).await;
+        assert_eq!(follow(&mut sessions, &mut tables).await, [HOSTS, 1, 1, 1, 1, 1, 1, 1]);
+        assert_eq!(built() - before, 1);
+        assert_current(&fixture, &tables);
+    }
+
+    tables[2] = v1::RoutingTable::default();
+    sessions[2].say(agent_message::Message::RoutesRequest(v1::RoutesRequest {})).await;
+    assert_eq!(follow(&mut sessions, &mut tables).await, [0, 0, HOSTS, 0, 0, 0, 0, 0]);
+    assert_current(&fixture, &tables);
+
+    let (tenant, host) = (name("acme"), name("h1"));
+    let spec = model::ClusterSpec { environment: None, members: [host].into() };
+    let command = Command::ApplyCluster { tenant, draft: crate::testing::draft("south"), spec };
+    fleet::operate(&fixture, command).await;
+    follow(&mut sessions, &mut tables).await;
+    assert_eq!(tables[2].applications.len(), 0, "a host that has left keeps no routes");
+    assert_current(&fixture, &tables);
+}
