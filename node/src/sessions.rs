@@ -12,6 +12,7 @@ mod duplicate_agents;
 mod exec;
 mod logs;
 mod notifier;
+mod object_use;
 mod quorum;
 mod reaper;
 mod renewal;
@@ -86,6 +87,7 @@ struct SessionEntry {
     wake: Arc<Notify>,
     /// The newest revision at which the routing table of its cluster may have changed.
     reroute: watch::Sender<Revision>,
+    objects: Arc<object_use::ObjectUse>,
     end: watch::Sender<Option<EndReason>>,
     /// Requests for job logs and commands; `None` after the agent disconnected.
     commands: Option<mpsc::Sender<SessionCommand>>,

@@ -60,7 +60,9 @@ impl<L: Ledger> Sessions<L> {
 
     fn notify(&self, events: &[WatchEvent]) {
         self.reroute(events);
-        for change in changes_of(events) {
+        let changes: Vec<&RowChange> = changes_of(events).collect();
+        self.users_of_objects(&changes).iter().for_each(|host| self.wake(host));
+        for change in changes {
             match &change.key {
                 Key::Job(key) => {
                     for row in [&change.before, &change.after] {
@@ -99,9 +101,6 @@ impl<L: Ledger> Sessions<L> {
                     for host in hosts.into_iter().chain([key.host.clone()]) {
                         self.wake(&(key.tenant.clone(), host));
                     }
-                }
-                Key::Object(tenant, ObjectKind::Secret | ObjectKind::LogSink, _) => {
-                    self.wake_tenant(tenant)
                 }
                 Key::Cluster(tenant, _) => self.wake_for_log_sinks(tenant, change),
                 _ => {}
@@ -192,12 +191,6 @@ impl<L: Ledger> Sessions<L> {
         let entries = self.entries();
         for entry in hosts.iter().filter_map(|host| entries.get(host)) {
             entry.reroute.send_replace(last.revision);
-        }
-    }
-
-    fn wake_tenant(&self, tenant: &Name) {
-        for (_, entry) in self.entries().iter().filter(|((of, _), _)| of == tenant) {
-            entry.wake.notify_one();
         }
     }
 

@@ -19,6 +19,7 @@ mod volumes;
 use super::{
     AgentSender, EndReason, HostKey, Sessions,
     logs::{LogReaders, SessionCommand},
+    object_use::ObjectUse,
 };
 use crate::service::enrol::peers_of;
 use api::v1::{self, agent_message, control_message};
@@ -82,6 +83,7 @@ pub(super) struct Session<L: Ledger> {
     sent: BTreeMap<JobKey, (Assignment, Revision, bool)>,
     /// The secrets last sent to the agent.
     secrets_sent: BTreeMap<Name, secrets::SecretDigests>,
+    objects: Arc<ObjectUse>,
     /// The deletions of volumes last sent to the agent.
     deletions_sent: Vec<v1::VolumeDeletion>,
     /// The copies last named to the agent as left behind.
@@ -143,6 +145,7 @@ impl<L: Ledger> Session<L> {
             told: v1::Peers::default(),
             sent: BTreeMap::new(),
             secrets_sent: BTreeMap::new(),
+            objects: Arc::default(),
             deletions_sent: Vec::new(),
             superseded_sent: Vec::new(),
             awaits_data: false,

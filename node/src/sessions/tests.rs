@@ -16,6 +16,7 @@ mod raw_session;
 mod renewal;
 mod routes;
 mod usage;
+mod wakeups;
 
 use crate::testing::{digest, name, operator};
 use agent::driver::Driver;

@@ -62,6 +62,7 @@ impl<L: Ledger> Session<L> {
             session,
             wake: wake.clone(),
             reroute,
+            objects: self.objects.clone(),
             end,
             commands: Some(commands),
             keeps_usage: self.keeps_usage,

@@ -32,10 +32,12 @@ impl<L: Ledger> Session<L> {
         let (tenant, host) = &self.host;
         let ledger = &self.sessions.context().ledger;
         let now = self.sessions.context().clock.now();
+        self.objects.set(None);
         let (revision, orders, tasks, secrets, volumes, machine, sinks) = ledger.read(|state| {
             let orders = state.orders(tenant, host);
             let tasks = state.task_orders(tenant, host);
             let secrets = secrets::named_by(state, &self.host, &orders, &tasks);
+            self.objects.set(secrets::used_by(state, &self.host, &orders, &tasks));
             (
                 state.globals.revision,
                 orders,

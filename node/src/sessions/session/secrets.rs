@@ -1,12 +1,12 @@
 //! Sends the agent the secrets that its host's jobs and log sinks name.
 
 use super::{AgentGone, Session};
-use crate::sessions::HostKey;
+use crate::sessions::{HostKey, object_use::UsedObjects};
 use api::v1::{self, control_message};
 use consensus::Ledger;
 use model::{
-    DatabaseConnection, DatabaseField, Digest, LEVEL_VOLUMES, LogSink, Name, Order, Revision,
-    SealedValue, State, TaskOrder, named_secrets,
+    DatabaseConnection, DatabaseField, Digest, LEVEL_VOLUMES, LogSink, Name, ObjectKind, Order,
+    Revision, SealedValue, State, TaskOrder, named_secrets,
 };
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -94,6 +94,33 @@ pub(super) fn named_by(
     }
     found.retain(|_, (values, _)| !values.is_empty());
     found
+}
+
+/// The secrets and log sinks whose changes concern a host.
+pub(super) fn used_by(
+    state: &State,
+    (tenant, host): &HostKey,
+    orders: &[Order],
+    tasks: &[Arc<TaskOrder>],
+) -> UsedObjects {
+    let mut used = Vec::new();
+    let jobs = orders.iter().map(|order| &order.scheduled.workload);
+    for workload in jobs.chain(tasks.iter().map(|task| &task.workload)) {
+        for (name, key) in named_secrets(workload.env.values()) {
+            // Such a key names the login of a database, which may follow from other secrets.
+            if key.contains('/') {
+                return None;
+            }
+            used.push((ObjectKind::Secret, name.clone()));
+        }
+    }
+    for (meta, sink) in state.log_sinks_of_host(tenant, host) {
+        used.push((ObjectKind::LogSink, meta.name.clone()));
+        used.extend(sink.credentials.clone().map(|name| (ObjectKind::Secret, name)));
+    }
+    used.sort();
+    used.dedup();
+    Some(used)
 }
 
 impl<L: Ledger> Session<L> {
