@@ -47,9 +47,17 @@ pub(crate) enum CrashTarget {
     Job(model::JobKey),
 }
 
+/// A changed part of a tenant, as in [`WakeTargets`].
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum TenantPart {
+    Rollouts,
+    Deployments,
+    Cluster(Name),
+}
+
 pub(crate) struct RootState<L> {
     context: ActorContext<L>,
-    wakeups: Wakeups<(Name, Option<Name>)>,
+    wakeups: Wakeups<(Name, TenantPart)>,
     tenants: Children<Name, TenantMessage>,
     child_wakeups: BTreeMap<Name, Wakeups<Name>>,
     watch_reader: Option<WatchReader>,
@@ -134,7 +142,7 @@ impl<L: Ledger> RootState<L> {
     async fn run(
         &mut self,
         myself: &ActorRef<RootMessage>,
-        touched: ChangedScope<(Name, Option<Name>)>,
+        touched: ChangedScope<(Name, TenantPart)>,
     ) -> Result<(), ActorProcessingErr> {
         let fork = self.context.ledger.read(State::clone);
         let me = self.context.ledger.node_id();
@@ -170,26 +178,28 @@ impl<L: Ledger> RootState<L> {
         Ok(())
     }
 
-    fn wake(&self, tenant: &Name, touched: &ChangedScope<(Name, Option<Name>)>) {
+    fn wake(&self, tenant: &Name, touched: &ChangedScope<(Name, TenantPart)>) {
+        let mut needs_run = false;
         let more = if touched.all {
             ChangedScope::everything()
         } else {
             let mut more = ChangedScope { own: false, all: false, children: BTreeSet::new() };
-            for (_, cluster) in touched
+            for (_, part) in touched
                 .children
-                .range((tenant.clone(), None)..)
+                .range((tenant.clone(), TenantPart::Rollouts)..)
                 .take_while(|(name, _)| name == tenant)
             {
-                match cluster {
-                    Some(cluster) => drop(more.children.insert(cluster.clone())),
-                    None => more.own = true,
+                match part {
+                    TenantPart::Rollouts => needs_run = true,
+                    TenantPart::Deployments => more.own = true,
+                    TenantPart::Cluster(cluster) => drop(more.children.insert(cluster.clone())),
                 }
             }
             more
         };
         if let (Some(actor), Some(wakeups)) =
             (self.tenants.get(tenant), self.child_wakeups.get(tenant))
-            && wakeups.add(more)
+            && (wakeups.add(more) || needs_run && wakeups.request_run())
         {
             // The send fails if the actor just crashed; after its restart it reads everything.
             let _ = actor.cast(TenantMessage::Wake);
@@ -282,7 +292,7 @@ impl Drop for WatchReader {
 /// marks everything as touched, so that the actors find missed changes in the state.
 async fn read_watch<L: Ledger>(
     ledger: L,
-    wakeups: Wakeups<(Name, Option<Name>)>,
+    wakeups: Wakeups<(Name, TenantPart)>,
     root: ActorRef<RootMessage>,
 ) {
     loop {
@@ -315,14 +325,17 @@ async fn read_watch<L: Ledger>(
     }
 }
 
-fn touched(route: WakeTargets) -> ChangedScope<(Name, Option<Name>)> {
+fn touched(route: WakeTargets) -> ChangedScope<(Name, TenantPart)> {
     let mut touched = ChangedScope { own: false, all: route.ownership, children: BTreeSet::new() };
     for (tenant, below) in route.tenants {
+        if below.rollouts {
+            touched.children.insert((tenant.clone(), TenantPart::Rollouts));
+        }
         if below.own {
-            touched.children.insert((tenant.clone(), None));
+            touched.children.insert((tenant.clone(), TenantPart::Deployments));
         }
         for cluster in below.clusters {
-            touched.children.insert((tenant.clone(), Some(cluster)));
+            touched.children.insert((tenant.clone(), TenantPart::Cluster(cluster)));
         }
     }
     touched

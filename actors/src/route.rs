@@ -18,6 +18,8 @@ pub(crate) struct WakeTargets {
 pub(crate) struct TenantWakeTargets {
     /// The tenant actor must check all its deployments.
     pub(crate) own: bool,
+    /// The tenant actor must look at its windows, operations and rollouts, as it does in each run.
+    pub(crate) rollouts: bool,
     /// These cluster actors must run, and the tenant actor must check the deployments there.
     pub(crate) clusters: BTreeSet<Name>,
 }
@@ -61,12 +63,17 @@ pub(crate) fn route(state: &State, changes: &[RowChange], route: &mut WakeTarget
                 let all = state.clusters.iter().filter(|((of, _), _)| of == tenant);
                 route.tenant(tenant).clusters.extend(all.map(|((_, name), _)| name.clone()));
             }
-            // Jobs may get other proxies, and updates may have waited for it.
-            Key::Object(
-                tenant,
-                ObjectKind::Site | ObjectKind::Window | ObjectKind::Operation,
-                _,
-            ) => route.tenant(tenant).own = true,
+            // Its hosts may get other proxies, and other times for their windows.
+            Key::Object(tenant, ObjectKind::Site, site) => {
+                let hosts = state.hosts_at(tenant, site);
+                let clusters = hosts.filter_map(|host| state.cluster_of(tenant, host));
+                route.tenant(tenant).clusters.extend(clusters.cloned());
+                route.tenant(tenant).rollouts = true;
+            }
+            // No plan for jobs reads them. They act through the rows of rollouts and hosts, which wake their clusters.
+            Key::Object(tenant, ObjectKind::Window | ObjectKind::Operation, _) => {
+                route.tenant(tenant).rollouts = true;
+            }
             Key::Image(..)
             | Key::Binding(..)
             | Key::Token(_)

@@ -1,6 +1,7 @@
 //! Tests of the actor tree over an in-memory ledger: planning, ownership and recovery from crashes.
 
 mod fleet;
+mod wakeups;
 
 use crate::{
     ActorStatus, Actors, ActorsConfig,

@@ -1,0 +1,92 @@
+//! The actors that a site, a window or an operation wakes.
+
+use super::*;
+use crate::route::{TenantWakeTargets, WakeTargets, route};
+use model::{
+    FEATURE_LEVEL_MAX, HostAction, ObjectKind, ObjectSpec, Operation, Site, Window, WindowScope,
+    WindowTimes,
+};
+
+async fn at_highest_level() -> ActorFixture {
+    let fixture = ActorFixture::new();
+    fixture.acme().await;
+    let (id, level) = (NodeId(1), FEATURE_LEVEL_MAX);
+    let (peer_addr, client_addr) = ("127.0.0.1:7001".to_owned(), "127.0.0.1:8001".to_owned());
+    let node = Command::ApplyNode { id, peer_addr, client_addr, feature_level_max: level };
+    fixture.propose_as(Caller::Node(id), node).await;
+    fixture.propose_as(Caller::System, Command::RaiseFeatureLevel { level }).await;
+    let spec = ClusterSpec { environment: None, members: BTreeSet::new() };
+    fixture
+        .propose(Command::ApplyCluster { tenant: name("acme"), draft: draft("south"), spec })
+        .await;
+    fixture
+}
+
+fn object(object: &str, spec: ObjectSpec) -> Command {
+    Command::ApplyObject { tenant: name("acme"), draft: draft(object), spec: Box::new(spec) }
+}
+
+fn window() -> Command {
+    let times = WindowTimes::Repeated { cron: "0 2 * * *".to_owned(), duration_ms: 3_600_000 };
+    let time_zone = String::new();
+    object(
+        "night",
+        ObjectSpec::Window(Window { place: WindowScope::Tenant, times, time_zone, freeze: false }),
+    )
+}
+
+async fn woken_by(fixture: &ActorFixture, command: Command) -> TenantWakeTargets {
+    let mut watch = fixture.ledger.watch(*fixture.ledger.applied().borrow()).unwrap();
+    fixture.propose(command).await;
+    let (event, mut woken) = (watch.try_next().unwrap().unwrap(), WakeTargets::default());
+    fixture.ledger.read(|state| route(state, &event.changes, &mut woken));
+    woken.tenants.remove(&name("acme")).unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn site_window_and_operation_plan_only_the_clusters_of_their_hosts() {
+    let fixture = at_highest_level().await;
+    let (tenant, site) = (name("acme"), Some(name("depot")));
+    fixture.propose(Command::ApplyHost { tenant, draft: draft("h1"), site, zone: None }).await;
+    let operation = Operation {
+        action: HostAction::Reboot,
+        hosts: [name("h2")].into(),
+        selector: Default::default(),
+        parallel: 1,
+        repeat: false,
+        now: false,
+        soak_ms: Default::default(),
+        version: Default::default(),
+        delete_data: Default::default(),
+    };
+    let deletion = Command::DeleteObject {
+        tenant: name("acme"),
+        kind: ObjectKind::Window,
+        name: name("night"),
+    };
+    let cases = [
+        (object("depot", ObjectSpec::Site(Site::default())), Some("north")),
+        (object("elsewhere", ObjectSpec::Site(Site::default())), None),
+        (window(), None),
+        (deletion, None),
+        (object("reboot", ObjectSpec::Operation(operation)), Some("north")),
+    ];
+    for (command, cluster) in cases {
+        let clusters = cluster.into_iter().map(name).collect();
+        let wanted = TenantWakeTargets { own: false, rollouts: true, clusters };
+        assert_eq!(woken_by(&fixture, command).await, wanted);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn first_window_gets_its_times_without_a_sweep() {
+    let fixture = at_highest_level().await;
+    let actors = fixture.actors().await;
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    fixture.propose(window()).await;
+    let has_times = |state: &model::State| {
+        state.objects_of(&name("acme"), ObjectKind::Window).any(|row| !row.calendars.is_empty())
+    };
+    fixture.until("the window has times", |fixture| fixture.ledger.read(has_times)).await;
+    actors.stop().await;
+}
