@@ -24,6 +24,7 @@ mod children;
 mod cluster;
 mod config;
 mod context;
+mod deadlines;
 mod job;
 mod maintenance;
 pub mod ownership;

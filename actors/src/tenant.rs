@@ -6,7 +6,7 @@ use crate::{
     children::Children,
     cluster::{ClusterActor, ClusterArguments, ClusterMessage},
     context::{ActorContext, RunResult},
-    maintenance,
+    deadlines, maintenance,
     ownership::{cluster_owner, clusters_of, is_cluster, live_nodes, tenant_owner},
     status::ActorPath,
     wakeups::{ChangedScope, Wakeups},
@@ -182,7 +182,8 @@ impl<L: Ledger> TenantState<L> {
             });
             let (mut plan, clusters) = self.plan().await?;
             let now = self.context.state_time();
-            let mut commands = Vec::from_iter(planner::advance_time(&fork, &self.tenant, now));
+            let overdue = deadlines::overdue_at(&fork, now);
+            let mut commands = Vec::from_iter(planner::advance_time(&fork, &self.tenant, overdue));
             plan.report.time_due = !commands.is_empty();
             match self.look_at.saturating_duration_since(Instant::now()) {
                 Duration::ZERO => commands.extend(self.look_at_rollouts(&fork, now)),
@@ -193,7 +194,7 @@ impl<L: Ledger> TenantState<L> {
             run = self.context.propose(&self.path, commands).await;
             again = again.min(maintenance::next_look(&fork, &self.tenant).unwrap_or(again));
             if let Some(due) = fork.next_due(&self.tenant) {
-                again = again.min(self.context.until(due));
+                again = again.min(self.context.until(deadlines::proposed_at(&fork, due)));
             }
             if run.has_more || run.error.is_some() {
                 self.backlog.add(clusters);
