@@ -6,7 +6,7 @@ use std::{
 };
 use tokio::{
     sync::{Semaphore, SemaphorePermit},
-    time::{Instant, timeout_at},
+    time::{Instant, sleep_until, timeout_at},
 };
 use tonic::Status;
 
@@ -16,6 +16,12 @@ const BEGINNING_MAX: usize = 128;
 const URGENT_MAX: usize = 64;
 /// Reports that are proposed at a time.
 const REPORTS_MAX: usize = 64;
+/// A node with this many sessions proposes reports in rounds, because an entry in the log costs far more than a command.
+const ROUNDS_FROM_SESSIONS: u32 = 64;
+/// Each session adds this to the time between two rounds.
+const ROUND_PER_SESSION: Duration = Duration::from_millis(2);
+/// Well below the time for which a copy outlives its routes.
+const ROUND_MAX: Duration = Duration::from_millis(500);
 /// Losses that are proposed at a time. Each changes all deployments of its host, and so does the host's return.
 const LOSSES_MAX: usize = 16;
 /// A node is crowded while this many agents arrive or fall silent within [`CROWD_WINDOW`], and for as long afterwards.
@@ -29,6 +35,8 @@ pub(super) struct SessionLimiter {
     beginning: Semaphore,
     urgent: Semaphore,
     reports: Semaphore,
+    /// The time of the last round of reports, or of the one that reports wait for.
+    round_at: Mutex<Instant>,
     losses: Semaphore,
     crowd: Mutex<ConnectBurst>,
 }
@@ -46,6 +54,7 @@ impl SessionLimiter {
             beginning: Semaphore::new(BEGINNING_MAX),
             urgent: Semaphore::new(URGENT_MAX),
             reports: Semaphore::new(REPORTS_MAX),
+            round_at: Mutex::new(now),
             losses: Semaphore::new(LOSSES_MAX),
             crowd: Mutex::new(ConnectBurst { counted_since: now, agents: 0, until: now }),
         }
@@ -64,6 +73,26 @@ impl SessionLimiter {
         let turns = if is_urgent { &self.urgent } else { &self.beginning };
         let turn = timeout_at(deadline, turns.acquire()).await;
         turn.ok().and_then(Result::ok).ok_or_else(api::status::overloaded)
+    }
+
+    /// Waits for the next round of reports, so that those of many sessions share an entry. After a quiet time a round
+    /// begins at once.
+    pub(super) async fn next_round(&self, sessions: usize) {
+        let sessions = u32::try_from(sessions).unwrap_or(u32::MAX);
+        if sessions < ROUNDS_FROM_SESSIONS {
+            return;
+        }
+        let now = Instant::now();
+        let round_at = {
+            let mut round_at = self.round_at.lock().unwrap_or_else(PoisonError::into_inner);
+            if *round_at < now {
+                *round_at = now.max(*round_at + (ROUND_PER_SESSION * sessions).min(ROUND_MAX));
+            }
+            *round_at
+        };
+        if round_at > now {
+            sleep_until(round_at).await;
+        }
     }
 
     /// Waits for the turn of a report.
@@ -107,7 +136,7 @@ impl SessionLimiter {
 mod tests {
     use super::*;
     use futures::poll;
-    use std::pin::pin;
+    use std::{collections::BTreeSet, pin::pin};
 
     #[tokio::test(start_paused = true)]
     async fn sessions_beyond_the_limit_wait_until_their_deadline() {
@@ -141,6 +170,29 @@ mod tests {
         assert!(poll!(&mut report).is_pending());
         drop(session.await.unwrap());
         assert!(report.await.is_some() && loss.await.is_some());
+    }
+
+    /// Lets a report arrive every `gap_ms`. Returns the number of rounds, and the longest wait in ms.
+    async fn rounds(sessions: usize, gap_ms: u64) -> (usize, u128) {
+        let admission = &SessionLimiter::new();
+        let began = Instant::now() + Duration::from_secs(1);
+        let reports = (0..100).map(|number| async move {
+            let arrived = began + Duration::from_millis(gap_ms * number);
+            sleep_until(arrived).await;
+            admission.next_round(sessions).await;
+            (Instant::now(), arrived.elapsed().as_millis())
+        });
+        let (times, waits): (BTreeSet<Instant>, Vec<u128>) =
+            futures::future::join_all(reports).await.into_iter().unzip();
+        (times.len(), waits.into_iter().max().unwrap())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_frequent_reports_of_many_sessions_wait_for_each_other() {
+        assert_eq!(rounds(63, 20).await, (100, 0));
+        assert_eq!(rounds(5_000, 600).await, (100, 0));
+        assert_eq!(rounds(100, 20).await, (11, 180));
+        assert_eq!(rounds(5_000, 20).await, (5, 480));
     }
 
     #[tokio::test(start_paused = true)]

@@ -121,6 +121,8 @@ pub(super) async fn persist<L: Ledger>(
 ) -> Outcome {
     let (config, ledger) = (sessions.config(), &sessions.context().ledger);
     let timeout = Duration::from_millis(config.propose_ms);
+    let count = sessions.entries().len();
+    sessions.inner.admission.next_round(count).await;
     loop {
         let turn = sessions.inner.admission.report().await;
         let deadline = Instant::now() + timeout;
