@@ -16,6 +16,8 @@ use crate::control::session::{OutboundQueues, message};
 /// Reports of steps on the way wait this long for the result. A quick start then costs control one command. It
 /// is well below the time for which a copy outlives its routes.
 const ON_THE_WAY: Duration = Duration::from_millis(300);
+/// The same for the first start of a copy in a fleet with many hosts. No route has that copy yet.
+const FIRST_START: Duration = Duration::from_secs(5);
 
 /// The message in flight and the next due time.
 #[derive(Debug)]
@@ -25,11 +27,12 @@ pub(crate) struct Reporter {
     /// Sequence number of the message in flight, and number of its last report.
     in_flight: Option<(u64, u64)>,
     due: Option<Instant>,
+    has_many_hosts: bool,
 }
 
 impl Reporter {
     pub(crate) fn new(config: SessionConfig) -> Self {
-        Self { config, sequence: 0, in_flight: None, due: None }
+        Self { config, sequence: 0, in_flight: None, due: None, has_many_hosts: false }
     }
 
     /// Forgets the message in flight, because the session started or ended.
@@ -37,6 +40,12 @@ impl Reporter {
         self.in_flight = None;
         self.sequence = 0;
         self.due = None;
+        self.has_many_hosts = false;
+    }
+
+    /// Lets first starts wait longer for their result, until the session ends.
+    pub(crate) fn note_many_hosts(&mut self) {
+        self.has_many_hosts = true;
     }
 
     /// When to call [`Reporter::send`]; `None` if there is nothing to send.
@@ -46,8 +55,8 @@ impl Reporter {
         }
         let gather = Duration::from_millis(self.config.gather_ms);
         let due = *self.due.get_or_insert_with(|| Instant::now() + gather);
-        let has_result = memory.unsent().any(|(_, report)| !is_on_the_way(report));
-        Some(if has_result { due } else { due + ON_THE_WAY })
+        let waits = memory.unsent().map(|(_, report)| wait_for_result(report, self.has_many_hosts));
+        Some(due + waits.min().unwrap_or_default())
     }
 
     /// Sends unconfirmed reports, if they are due and no message is in flight.
@@ -86,10 +95,74 @@ impl Reporter {
     }
 }
 
+/// The time for which a report may wait for the next one of its job.
+fn wait_for_result(report: &Report, has_many_hosts: bool) -> Duration {
+    // The first order of a copy has the revision of its assignment.
+    let is_first_start = report.order.0 == report.assignment.0
+        && report.restarts == 0
+        && report.phase != Phase::Stopping;
+    if !is_on_the_way(report) {
+        Duration::ZERO
+    } else if has_many_hosts && is_first_start {
+        FIRST_START
+    } else {
+        ON_THE_WAY
+    }
+}
+
 fn is_on_the_way(report: &Report) -> bool {
     report.error.is_none()
         && matches!(
             report.phase,
             Phase::Accepted | Phase::Downloading | Phase::Starting | Phase::Stopping
         )
+}
+
+#[cfg(test)]
+mod tests {
+    use model::{Assignment, Digest, JobError, JobKey, Name, Revision, Slot};
+
+    use super::*;
+
+    #[test]
+    fn only_a_first_start_among_many_hosts_waits_long() {
+        let name = |text| Name::new(text).unwrap();
+        let first = Report {
+            key: JobKey {
+                tenant: name("acme"),
+                deployment: name("shop"),
+                cluster: name("north"),
+                application: name("web"),
+                slot: Slot::Partition(0),
+            },
+            assignment: Assignment(7),
+            order: Revision(7),
+            phase: Phase::Starting,
+            spec_revision: Revision(5),
+            image: Digest([1; 32]),
+            restarts: 0,
+            data_left_behind: false,
+            error: None,
+            still_ready: Default::default(),
+            completed: Default::default(),
+        };
+        assert_eq!(wait_for_result(&first, false), ON_THE_WAY);
+        let error = Some(JobError {
+            reason: "UNREADY".to_owned(),
+            text: String::new(),
+            retryable: true,
+            attempt: 0,
+        });
+        let cases = [
+            (Report { order: Revision(9), ..first.clone() }, ON_THE_WAY),
+            (Report { restarts: 1, ..first.clone() }, ON_THE_WAY),
+            (Report { phase: Phase::Stopping, ..first.clone() }, ON_THE_WAY),
+            (Report { phase: Phase::Running, ..first.clone() }, Duration::ZERO),
+            (Report { error, ..first.clone() }, Duration::ZERO),
+            (first, FIRST_START),
+        ];
+        for (report, wait) in cases {
+            assert_eq!(wait_for_result(&report, true), wait, "{report:?}");
+        }
+    }
 }

@@ -65,6 +65,8 @@ pub(crate) struct OutboundQueues {
 pub(crate) enum SessionEvent {
     /// A session started.
     Opened(OutboundQueues, v1::Peers),
+    /// The fleet of this session has many hosts.
+    ManyHosts,
     /// A renewal is about to be sent.
     Renewing { sequence: u64, at_boot_ms: u64 },
     /// The lease was renewed between two sessions, by a request that was sent at `at_boot_ms`.
@@ -279,6 +281,9 @@ impl Connections<'_> {
         let (peers, feature_level) = (welcome.peers.clone(), welcome.feature_level);
         let opened = SessionEvent::Opened(admitted.out.clone(), v1::Peers { peers, feature_level });
         client.events.send(opened).await.ok()?;
+        if self.crowd.has_many_hosts() {
+            client.events.send(SessionEvent::ManyHosts).await.ok()?;
+        }
         let own = welcome.peers.iter().find(|peer| peer.id == welcome.node_id);
         let addr = own.map_or(&dialled, |peer| &peer.client_addr).clone();
         self.search.note_session([dialled.clone(), addr.clone()], welcome.peers.len());

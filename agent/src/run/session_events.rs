@@ -34,6 +34,7 @@ impl<D: Disk> AgentLoop<D> {
                 self.forget_session();
                 self.logs.clear();
             }
+            SessionEvent::ManyHosts => self.reporter.note_many_hosts(),
             SessionEvent::Renewing { sequence, at_boot_ms } => {
                 self.lease.sent(sequence, at_boot_ms)
             }

@@ -7,6 +7,9 @@ use api::v1;
 /// From this length on a crowd delays handshakes.
 const LARGE: Duration = Duration::from_secs(1);
 
+/// From this length on, which is that of 200 hosts, control has many reports in a rollout.
+const MANY_HOSTS: Duration = Duration::from_millis(400);
+
 /// The size of the fleet, as of the last session.
 #[derive(Default)]
 pub(super) struct ReconnectPacing {
@@ -21,6 +24,10 @@ impl ReconnectPacing {
 
     pub(super) fn is_large(&self) -> bool {
         self.lasts >= LARGE
+    }
+
+    pub(super) fn has_many_hosts(&self) -> bool {
+        self.lasts >= MANY_HOSTS
     }
 
     /// The time for which a host lets those with `stop` jobs go first. It is less than `spare`, so that a single host
