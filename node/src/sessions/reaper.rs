@@ -32,6 +32,8 @@ pub(super) async fn run<L: Ledger>(sessions: Sessions<L>) {
     let mut seen: BTreeMap<(HostKey, u64), Instant> = BTreeMap::new();
     let mut ages = ContactAges::default();
     let mut pass_at = Instant::now();
+    // The inputs of the last pass, if it found nothing. The same inputs need no further pass.
+    let mut found_nothing_in = None;
     loop {
         tokio::select! {
             biased;
@@ -45,12 +47,20 @@ pub(super) async fn run<L: Ledger>(sessions: Sessions<L>) {
         pass_at = Instant::now() + PAUSE_PER_HOST * u32::try_from(hosts).unwrap_or(u32::MAX);
         // Only the leader needs the ages, and it counts from its election in any case.
         let is_leader = sessions.context().ledger.leadership().borrow().is_leader;
+        let tables =
+            sessions.context().ledger.read(|state| (state.hosts.hash(), state.nodes.hash()));
+        let held = sessions.entries().len();
+        let inputs = Some((tables, held, is_leader));
+        if inputs == found_nothing_in {
+            continue;
+        }
         if is_leader {
             sessions.context().ledger.read(|state| ages.update(state))
         } else {
             ages = ContactAges::default()
         }
         let stray = sessions.abandoned_contacts();
+        found_nothing_in = inputs.filter(|_| stray.is_empty());
         seen.retain(|contact, _| stray.contains_key(contact));
         let ttl = sessions.context().ledger.leases().longest_ttl();
         let others = LeaseTimes { ttl, ..sessions.times() };

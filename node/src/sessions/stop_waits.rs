@@ -22,6 +22,7 @@ pub(super) async fn run<L: Ledger>(sessions: Sessions<L>) {
     let shortest = Duration::from_millis(sessions.config().sweep_ms.max(1));
     let mut pause = shortest;
     let mut seen: BTreeMap<Loss, Instant> = BTreeMap::new();
+    let mut found_nothing_at = None;
     loop {
         tokio::select! {
             biased;
@@ -30,10 +31,12 @@ pub(super) async fn run<L: Ledger>(sessions: Sessions<L>) {
         }
         let before = std::mem::take(&mut seen);
         let is_leader = context.ledger.leadership().borrow().is_leader;
-        if !is_leader {
+        let revision = Some(context.ledger.read(|state| state.globals.revision));
+        if !is_leader || revision == found_nothing_at {
             continue;
         }
         let (hosts, waits) = context.ledger.read(|state| (state.hosts.len(), waits_in(state)));
+        found_nothing_at = revision.filter(|_| waits.is_empty());
         let mut due = Vec::new();
         for wait in waits {
             let loss = ((wait.tenant.clone(), wait.host.clone()), wait.uid, wait.session);
