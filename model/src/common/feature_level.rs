@@ -81,6 +81,9 @@ pub const LEVEL_SCALE: u32 = 14;
 /// From this level on a `stop` job may outlive its host's lease by its `stopAfter`.
 pub const LEVEL_STOP_AFTER: u32 = 15;
 
+/// From this level on the store of a control node keeps only the journal, and no rows of the state.
+pub const LEVEL_JOURNAL_STORE: u32 = 15;
+
 /// From this level on hosts report their data after a restore, and providers, migrations and databases follow their data.
 pub const LEVEL_DATA: u32 = 15;
 
