@@ -4,7 +4,7 @@
 //! |---|---|---|---|
 //! | `j` | [`KeyPrefix::Journal`] | revision, 8 bytes big-endian | journal row |
 //! | `m` | [`KeyPrefix::Meta`] | a short name | applied index, revision, checksum and the like |
-//! | `s` | [`KeyPrefix::State`] | table byte, then the row's key | row of the state |
+//! | `s` | [`KeyPrefix::State`] | table byte, then the row's key | row of the state, in format 1 only |
 //!
 //! One keyspace because a batch is atomic within one: state, applied index and journal change
 //! together or not at all. A new space takes a new byte; a byte is never given to another use.

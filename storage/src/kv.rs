@@ -7,10 +7,12 @@
 //! against this contract.
 
 mod parallel_scan;
+mod rewrite;
 pub mod simulated;
 pub mod sled;
 
 pub use parallel_scan::{InspectRow, ScanRows, parallel_scan};
+pub use rewrite::rewrite_without;
 
 use std::future::Future;
 use std::ops::ControlFlow;
@@ -108,27 +110,44 @@ pub trait KvFactory: Clone + Send + Sync + 'static {
     /// Moves the existing store away, so that the next [`KvFactory::open`] starts with an empty
     /// one. Returns the new path of the old store.
     fn set_aside(&self) -> Result<String, Fault>;
+
+    /// Opens an empty store for a copy of about `bytes` bytes of rows. The next
+    /// [`KvFactory::open`] deletes it, unless it was adopted.
+    fn open_copy(&self, bytes: u64) -> Result<Self::Kv, Fault>;
+
+    /// Replaces the store by the synced content of its copy, atomically and durably. The handles of
+    /// both must have been dropped.
+    fn adopt_copy(&self) -> Result<(), Fault>;
 }
 
-/// The format of written rows, and the newest that can be read. A release that writes rows which
-/// the one before cannot read raises it by one.
-pub const FORMAT: u32 = 1;
+/// The format of an empty store, which every release reads: it has the journal and the rows of the
+/// state.
+pub const FORMAT_WITH_STATE: u32 = 1;
+/// The format of a store that has the journal, but no valid rows of the state.
+pub const FORMAT_JOURNAL_ONLY: u32 = 2;
+/// The newest format that can be read. A release that writes a store which the one before cannot
+/// read raises it by one.
+pub const FORMAT: u32 = FORMAT_JOURNAL_ONLY;
 /// The key of a store's format. A store without it has format 1.
 const FORMAT_KEY: &[u8] = b"format";
 
 /// The format of the rows in a store.
 pub fn format_of<K: Kv>(kv: &K) -> Result<u32, Fault> {
     let found = kv.get(&KeyPrefix::Meta.key(FORMAT_KEY))?;
-    found.map_or(Ok(1), |bytes| codec::decode(&bytes))
+    found.map_or(Ok(FORMAT_WITH_STATE), |bytes| codec::decode(&bytes))
 }
 
-/// Fails for a store of a newer format; writes the format into a store without one.
+/// A batch that sets the format of a store.
+pub fn format_batch(format: u32) -> Result<Batch, Fault> {
+    let mut batch = Batch::new();
+    batch.put(KeyPrefix::Meta.key(FORMAT_KEY), codec::encode(&format)?);
+    Ok(batch)
+}
+
+/// Fails for a store of a newer format; writes the first format into a store without one.
 pub fn check_format<K: Kv>(kv: &K, place: &Path) -> Result<(), Fault> {
-    let key = KeyPrefix::Meta.key(FORMAT_KEY);
-    if kv.get(&key)?.is_none() {
-        let mut batch = Batch::new();
-        batch.put(key, codec::encode(&FORMAT)?);
-        return kv.apply(batch);
+    if kv.get(&KeyPrefix::Meta.key(FORMAT_KEY))?.is_none() {
+        return kv.apply(format_batch(FORMAT_WITH_STATE)?);
     }
     match format_of(kv).map_err(|fault| fault.with_path(place))? {
         found if found > FORMAT => Err(Fault::version("store", place, found, FORMAT)),
@@ -173,11 +192,13 @@ mod tests {
         check_format(&kv, place).unwrap();
         check_format(&kv, place).unwrap();
         assert_eq!(kv.get(b"mformat").unwrap().unwrap(), &[1, 1][..]);
-        let mut batch = Batch::new();
-        batch.put(b"mformat".to_vec(), codec::encode(&(FORMAT + 1)).unwrap());
-        kv.apply(batch).unwrap();
+        kv.apply(format_batch(FORMAT_JOURNAL_ONLY).unwrap()).unwrap();
+        check_format(&kv, place).unwrap();
+        // Earlier releases can decode these bytes, so they name the format.
+        assert_eq!(kv.get(b"mformat").unwrap().unwrap(), &[1, 2][..]);
+        kv.apply(format_batch(FORMAT + 1).unwrap()).unwrap();
         let fault = check_format(&kv, place).unwrap_err();
-        assert!(fault.to_string().starts_with("store in /data/kv has format version 2"), "{fault}");
+        assert!(fault.to_string().starts_with("store in /data/kv has format version 3"), "{fault}");
         assert!(!fault.is_corrupt());
     }
 }

@@ -49,6 +49,10 @@ struct Engine {
     /// The space whose rows cannot be read.
     damaged: Option<KeyPrefix>,
     set_aside: u64,
+    /// Batches and syncs that succeed before the disk is full.
+    writes_left: Option<u64>,
+    /// The copy that may replace this store.
+    copy: Option<SimulatedKvFactory>,
 }
 
 /// A simulated store: opens it and crashes it.
@@ -81,6 +85,8 @@ impl SimulatedKvFactory {
             wrecked: false,
             damaged: None,
             set_aside: 0,
+            writes_left: None,
+            copy: None,
         };
         SimulatedKvFactory { engine: Arc::new(Mutex::new(engine)) }
     }
@@ -90,6 +96,7 @@ impl SimulatedKvFactory {
         let mut engine = lock(&self.engine);
         let engine = &mut *engine;
         engine.life += 1;
+        engine.writes_left = None;
         let unsynced = engine.unsynced.len() as u64;
         let kept = match loss {
             CrashLoss::Nothing => return,
@@ -131,6 +138,12 @@ impl SimulatedKvFactory {
         lock(&self.engine).damaged = Some(space);
     }
 
+    /// Lets the disk be full after this many more batches and syncs, until the next crash. A copy
+    /// of the store counts its own.
+    pub fn fill_disk_after(&self, writes: u64) {
+        lock(&self.engine).writes_left = Some(writes);
+    }
+
     /// Damages the store so that it does not open until it is set aside.
     pub fn wreck(&self) {
         lock(&self.engine).wrecked = true;
@@ -146,6 +159,7 @@ impl KvFactory for SimulatedKvFactory {
 
     fn open(&self) -> Result<SimulatedKv, Fault> {
         let mut engine = lock(&self.engine);
+        engine.copy = None;
         if engine.wrecked {
             return Err(Fault::corrupt(STORE, Path::new(PLACE), 0, "torn page"));
         }
@@ -163,9 +177,36 @@ impl KvFactory for SimulatedKvFactory {
         engine.set_aside += 1;
         Ok(format!("{PLACE}.aside-{}", engine.set_aside))
     }
+
+    fn open_copy(&self, _bytes: u64) -> Result<SimulatedKv, Fault> {
+        let mut engine = lock(&self.engine);
+        let copy = SimulatedKvFactory::new(engine.config.clone());
+        lock(&copy.engine).writes_left = engine.writes_left;
+        engine.copy.insert(copy).open()
+    }
+
+    fn adopt_copy(&self) -> Result<(), Fault> {
+        let mut engine = lock(&self.engine);
+        let copy = engine.copy.take().ok_or_else(|| fault("replace", "there is no copy"))?;
+        let rows = std::mem::take(&mut lock(&copy.engine).durable);
+        engine.life += 1;
+        engine.unsynced.clear();
+        engine.live.clone_from(&rows);
+        engine.durable = rows;
+        Ok(())
+    }
 }
 
 impl Engine {
+    /// Counts a batch or a sync; fails once the disk is full.
+    fn count_write(&mut self, attempted: &'static str) -> Result<(), Fault> {
+        if self.writes_left == Some(0) {
+            return Err(Fault::Full { attempted, path: PLACE.into() });
+        }
+        self.writes_left = self.writes_left.map(|left| left - 1);
+        Ok(())
+    }
+
     fn promote(&mut self, batches: usize) {
         for batch in self.unsynced.drain(..batches) {
             change(&mut self.durable, batch);
@@ -264,6 +305,7 @@ impl Kv for SimulatedKv {
 
     fn apply(&self, batch: Batch) -> Result<(), Fault> {
         self.with("write", |engine| {
+            engine.count_write("write")?;
             change(&mut engine.live, batch.clone());
             engine.unsynced.push(batch);
             engine.applied += 1;
@@ -284,6 +326,7 @@ impl Kv for SimulatedKv {
         let kv = self.clone();
         // The sync covers the batches at the time of the call, not when its future runs.
         let begun = kv.with("sync", |engine| {
+            engine.count_write("sync")?;
             let (low, high) = engine.config.sync_us;
             let pause = if high == 0 { 0 } else { engine.rng.between(low, high) };
             Ok((engine.applied, Duration::from_micros(pause)))

@@ -5,7 +5,13 @@
 //! starts threads of its own and reads the disk on the caller's, so it never runs in a simulation.
 //! A torn store fails to open, or the damage is found later (`damage`): see
 //! [`open_or_set_aside`](crate::kv::open_or_set_aside).
+//!
+//! sled's periodic thread is off, because it syncs the file even at rest. Space is reclaimed without
+//! it: each page that a write replaces also moves one page out of a half-empty segment, and empty
+//! segments are used again. So the file has about twice the size of its rows, but it hardly shrinks:
+//! see [`rewrite_without`](crate::kv::rewrite_without).
 
+mod copy;
 mod damage;
 
 use std::collections::BTreeSet;
@@ -114,6 +120,7 @@ impl KvFactory for SledKvFactory {
     fn open(&self) -> Result<SledKv, Fault> {
         let path = &self.config.path;
         std::fs::create_dir_all(path).map_err(|source| Fault::io("create", path, source))?;
+        copy::settle(path).map_err(|source| Fault::io("finish the copy of", path, source))?;
         check(path)?;
         let until = Instant::now() + Duration::from_millis(self.config.lock_wait_ms);
         loop {
@@ -128,6 +135,17 @@ impl KvFactory for SledKvFactory {
 
     fn set_aside(&self) -> Result<String, Fault> {
         self.move_aside().map_err(|source| Fault::io("set aside", &self.config.path, source))
+    }
+
+    fn open_copy(&self, bytes: u64) -> Result<SledKv, Fault> {
+        let store = &self.config.path;
+        let path = copy::folder(store, bytes).map_err(|source| Fault::io("copy", store, source))?;
+        SledKvFactory::new(SledConfig { path, ..self.config.clone() }).open()
+    }
+
+    fn adopt_copy(&self) -> Result<(), Fault> {
+        let store = &self.config.path;
+        copy::adopt(store).map_err(|source| Fault::io("replace", store, source))
     }
 }
 
@@ -468,6 +486,32 @@ mod tests {
             assert!(opened.kv.range(b"", b"z", 9).unwrap().is_empty());
         }
         assert!(found > 0, "no damage was found while reading");
+    }
+
+    #[test]
+    fn space_of_removed_rows_is_used_again() {
+        const KEPT: u64 = 32;
+        const BATCHES: u64 = 16 * KEPT;
+        let place = tempfile::tempdir().unwrap();
+        let kv = home(&place).open().unwrap();
+        // Like a full journal: 1 MiB of rows stays, and 16 MiB pass through.
+        let key = |number: u64, part: u8| format!("{number:08} {part}");
+        for number in 0..BATCHES {
+            let mut batch = Batch::new();
+            for part in 0..8 {
+                batch.put(key(number, part), vec![part; 4 << 10]);
+                if let Some(oldest) = number.checked_sub(KEPT) {
+                    batch.remove(key(oldest, part));
+                }
+            }
+            kv.apply(batch).unwrap();
+            if number.is_multiple_of(8) {
+                kv.tree.flush().unwrap();
+            }
+        }
+        // sled writes each row about six times.
+        let bytes = std::fs::metadata(place.path().join("kv/db")).unwrap().len();
+        assert!(bytes < 16 << 20, "the file has {bytes} bytes");
     }
 
     #[tokio::test]
