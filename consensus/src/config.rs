@@ -38,10 +38,12 @@ pub struct LedgerConfig {
     /// Number of entries after which the node makes a snapshot. After a slow snapshot it first
     /// pauses for as long as that snapshot took.
     pub snapshot_every_entries: u64,
-    /// Number of commands after which the node makes a snapshot, with the same pause. After a power
-    /// cut that costs the store, the node applies the commands since the last snapshot again before
-    /// it serves.
+    /// Number of commands after which the node makes a snapshot, with the same pause. A start
+    /// applies the commands since the last snapshot again before the node serves.
     pub snapshot_every_commands: u64,
+    /// Number of changed rows after which the node makes a snapshot, with the same pause, from
+    /// feature level 15 on. It limits the time of a start after few but large commands.
+    pub snapshot_every_rows: u64,
     /// Bytes of entries after which the node makes a snapshot, without a pause.
     pub snapshot_every_bytes: u64,
     /// Entries kept in the log below the newest snapshot, so that a node can catch up after a short
@@ -153,6 +155,7 @@ impl Default for LedgerConfig {
             replication_read_bytes_max: 1 << 20,
             snapshot_every_entries: 20_000,
             snapshot_every_commands: 100_000,
+            snapshot_every_rows: 250_000,
             snapshot_every_bytes: 256 << 20,
             log_keep_entries: 10_000,
             log_keep_bytes: 128 << 20,
@@ -222,11 +225,12 @@ impl LedgerConfig {
         if self.election_min_ms >= self.election_max_ms {
             return bad("election_min_ms", "it must be below election_max_ms");
         }
-        let positive: [(&'static str, u64); 15] = [
+        let positive: [(&'static str, u64); 16] = [
             ("payload_entries_max", self.payload_entries_max),
             ("append_entries_max", self.append_entries_max),
             ("snapshot_every_entries", self.snapshot_every_entries),
             ("snapshot_every_commands", self.snapshot_every_commands),
+            ("snapshot_every_rows", self.snapshot_every_rows),
             ("batch_bytes_max", self.batch_bytes_max as u64),
             ("batch_commands_max", self.batch_commands_max as u64),
             ("command_bytes_max", self.command_bytes_max as u64),
