@@ -1,6 +1,7 @@
-//! The state on disk: its rows, its position in the log, and the journal of revisions.
+//! The state on disk: its position in the log, the journal of revisions, and the ways to load it.
 
 pub(crate) mod position;
+pub(crate) mod replay;
 pub(crate) mod row_interner;
 pub(crate) mod state_store;
 

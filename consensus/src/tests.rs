@@ -17,5 +17,6 @@ mod power;
 mod reading;
 mod recovery;
 mod resting;
+mod store_migration;
 pub(crate) mod test_cluster;
 mod watching;

@@ -76,7 +76,7 @@ pub(crate) struct ReplicaState {
     pub(crate) applied_index: watch::Sender<Option<u64>>,
     /// The log files below Raft.
     pub(crate) log: Arc<dyn LogFiles>,
-    /// Log index of the state that was in the store at the start.
+    /// Log index of the state that the start read from the store or a snapshot.
     pub(crate) restored_index: OnceLock<u64>,
     detector: Mutex<DivergenceDetector>,
     /// The reason why this replica stopped, if openraft only knows that it did.
@@ -116,6 +116,19 @@ impl ReplicaState {
         let covered = snapshot::newest_revision(&*self.snapshots).await.unwrap_or_default();
         let commands = found.globals.revision.0.saturating_sub(covered.0);
         self.snapshot_trigger.set((next.saturating_sub(first), commands, bytes));
+        if self.store.is_journal_only() {
+            self.restored_index.get_or_init(|| first.saturating_sub(1));
+        }
+    }
+
+    /// Whether a checkpoint is due because the store lacks the state: a start would take too long,
+    /// or one damaged snapshot would lose purged entries, as after a restore or a received snapshot.
+    pub(crate) fn start_needs_snapshot(&self) -> bool {
+        let is_slow = self.store.rows_to_replay() >= self.config.snapshot_every_rows;
+        let purged = self.log.status().first.checked_sub(1);
+        let has_no_spare = self.snapshots.covered_twice() < purged;
+        self.store.is_journal_only()
+            && (has_no_spare || (is_slow && !self.snapshot_trigger.rests()))
     }
 
     pub(crate) fn detector<R>(&self, f: impl FnOnce(&mut DivergenceDetector) -> R) -> R {
@@ -214,6 +227,7 @@ impl RaftStateMachine<RaftTypes> for StateMachine {
         let state = self.replica.published.read(State::clone);
         let position = self.position(&state);
         self.replica.snapshot_trigger.set((0, 0, 0));
+        self.replica.store.set_rows_to_replay(0);
         StateSnapshotBuilder { replica: self.replica.clone(), state, position }
     }
 
@@ -305,8 +319,8 @@ impl RaftSnapshotBuilder<RaftTypes> for StateSnapshotBuilder {
         // snapshot became durable first, an old end of the log could return after a crash, and
         // contradict the snapshot.
         self.replica.log.flush().await?;
-        // Raft purges the log after a snapshot. So the store must be durable first, then the
-        // snapshot.
+        // Raft purges the log after a snapshot, and a store that is behind it loses its journal. So
+        // the store must be durable first, then the snapshot.
         self.replica.store.sync().await?;
         let meta = SnapshotMeta {
             last_log_id: self.position.applied,

@@ -9,7 +9,8 @@ use crate::{
     },
     state::{
         position::Position,
-        state_store::{JournalLimits, StateStore},
+        replay,
+        state_store::{JournalLimits, StateStore, StoreContent, open_compacted},
     },
 };
 use model::State;
@@ -66,9 +67,10 @@ pub enum StartError {
     Raft(String),
 }
 
-/// Opens the store and loads its state. Sets the store aside, to be rebuilt, in three cases:
+/// Opens the store and returns the state at its position. Sets the store aside, to be rebuilt, in
+/// three cases:
 ///
-/// - It is damaged or has the wrong hash.
+/// - It is damaged, or the state at its position has another hash.
 /// - Its state had diverged.
 /// - It is ahead of both log and snapshot. That can happen, as a node may apply an entry that is
 ///   durable only on a majority of other nodes. openraft would then purge the log up to there,
@@ -85,7 +87,7 @@ pub(super) async fn open_state<D: Disk, H: KvFactory>(
     let store = |kv: &H::Kv| {
         StateStore::open(Arc::new(kv.clone()), limits).map(|store| store.at(points.clone()))
     };
-    let kv = kv::open_or_set_aside(home)?.kv;
+    let kv = open_compacted(home).await?;
     let diverged = match snapshots.divergence().await? {
         PastDivergence::None => false,
         PastDivergence::Found => true,
@@ -101,44 +103,77 @@ pub(super) async fn open_state<D: Disk, H: KvFactory>(
             .and_then(|()| store(&kv))
             .and_then(|kept| Ok((kept.load()?, kept)))
     };
-    if let Ok((Some((position, _)), _)) = &loaded {
-        // Check before the state is dropped: it may be the only evidence that the log is an old
-        // one.
-        check_vote(log, log_dir, position.applied)?;
-    }
-    let ends = [
-        log.clone().get_log_state().await.map_err(unread)?.last_log_id,
-        snapshots.current().await?.and_then(|stored| stored.meta.last_log_id),
-    ];
-    let (loaded, rebuilt) = match loaded {
-        Ok((Some((position, _)), _)) if ends.iter().all(|end| *end < position.applied) => {
-            let detail = "it is ahead of log and snapshot".to_owned();
-            (Err(Fault::Stopped { what: "state", detail }), true)
-        }
-        other => (other, diverged),
-    };
-    match loaded {
-        Ok((Some((position, state)), kept)) => Ok((kv, kept, position, state)),
+    let fault = match loaded {
         Ok((None, kept)) => {
             kept.clear().await?;
-            Ok((kv, kept, Position::default(), State::default()))
+            return Ok((kv, kept, Position::default(), State::default()));
         }
-        Err(fault) if rebuilt || fault.is_corrupt() => {
-            drop(kv);
-            points.attempt(Failpoint::StoreBeforeSetAside).await?;
-            let moved_to = home.set_aside()?;
-            points.attempt(Failpoint::StoreAfterSetAside).await?;
-            if diverged {
-                snapshots.archive_divergence().await?;
+        Ok((Some(content), kept)) => {
+            match Box::pin(resume(config, (&kept, content), (log, log_dir), snapshots)).await? {
+                Ok((position, state)) => return Ok((kv, kept, position, state)),
+                Err(detail) => Fault::Stopped { what: "state", detail },
             }
-            tracing::warn!(%fault, moved_to, "set the stored state aside, it will be rebuilt");
-            let kv = home.open()?;
-            kv::check_format(&kv, &home.place())?;
-            let kept = store(&kv)?;
-            Ok((kv, kept, Position::default(), State::default()))
         }
-        Err(fault) => Err(fault.with_path(&home.place()).into()),
+        Err(fault) if diverged || fault.is_corrupt() => fault,
+        Err(fault) => return Err(fault.with_path(&home.place()).into()),
+    };
+    drop(kv);
+    points.attempt(Failpoint::StoreBeforeSetAside).await?;
+    let moved_to = home.set_aside()?;
+    points.attempt(Failpoint::StoreAfterSetAside).await?;
+    if diverged {
+        snapshots.archive_divergence().await?;
     }
+    tracing::warn!(%fault, moved_to, "set the stored state aside, it will be rebuilt");
+    let kv = home.open()?;
+    kv::check_format(&kv, &home.place())?;
+    let kept = store(&kv)?;
+    Ok((kv, kept, Position::default(), State::default()))
+}
+
+/// The state at the position of a store, or the reason why the store does not fit log and snapshots.
+///
+/// Without rows in the store, the log is applied to the newest undamaged snapshot. That ends exactly
+/// at the stored position, so the journal has every revision already, and Raft continues with the
+/// next entry.
+async fn resume<D: Disk>(
+    config: &LedgerConfig,
+    (store, (stored, rows)): (&StateStore, StoreContent),
+    (log, log_dir): (&LogStore<D>, &Path),
+    snapshots: &SnapshotFiles<D>,
+) -> Result<Result<(Position, State), String>, StartError> {
+    let applied = stored.position.applied;
+    // Check before the store is set aside: it may be the only evidence that the log is an old one.
+    check_vote(log, log_dir, applied)?;
+    let ends = log.clone().get_log_state().await.map_err(unread)?;
+    let snapshot = snapshots.current().await?.and_then(|newest| newest.meta.last_log_id);
+    if ends.last_log_id.max(snapshot) < applied {
+        return Ok(Err("it is ahead of log and snapshot".to_owned()));
+    }
+    if let Some(state) = rows {
+        return Ok(Ok((stored.position, state)));
+    }
+    check_feature_level(config, &stored.position)?;
+    if snapshot > applied {
+        // openraft installs the snapshot, which also empties the journal.
+        return Ok(Ok(Default::default()));
+    }
+    let (mut position, mut state) = snapshots.newest_state().await?.unwrap_or_default();
+    let purged = ends.last_purged_log_id;
+    if position.applied < purged {
+        // `check_log` rejects the node. The journal stays, in case a snapshot can be brought back.
+        snapshots.ignore_before_log(purged.as_ref()).await;
+        return Ok(Ok(Default::default()));
+    }
+    let replayed = replay::up_to(log.clone(), applied, &mut position, &mut state);
+    store.set_rows_to_replay(replayed.await.map_err(unread)?);
+    if position.applied != applied {
+        return Ok(Err("the log does not lead to its position".to_owned()));
+    }
+    Ok(match stored.verify(&state) {
+        Ok(position) => Ok((position, state)),
+        Err(detail) => Err(format!("snapshot and log produce another state: {detail}")),
+    })
 }
 
 pub(super) fn unread(error: std::io::Error) -> StartError {

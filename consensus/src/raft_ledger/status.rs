@@ -19,6 +19,6 @@ pub struct LedgerStatus {
     pub snapshot_index: Option<u64>,
     /// Last entry purged from this node's log.
     pub purged_index: Option<u64>,
-    /// Last entry in the stored state when this node started. It applied the later ones again.
+    /// Last entry in the state that this node read at its start. It applied the later ones again.
     pub restored_index: Option<u64>,
 }

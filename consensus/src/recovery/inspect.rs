@@ -1,12 +1,12 @@
 //! Reports and checks the ledger of a stopped node. It never writes.
 //!
 //! It reads log, snapshots and store with the code that a start uses. Beside checksums it checks
-//! that entries are consecutive, that each snapshot has the stored hash, and that the stored state
-//! equals the result of snapshot and log.
+//! that entries are consecutive, that each snapshot has the stored hash, and that snapshot and log
+//! produce the hash at the position of the store.
 
 use crate::{
     log::{
-        entry::{self, LogEntry},
+        entry::LogEntry,
         log_store::{COMMITTED, PURGED, VOTE},
         raft_types::{LogId, RaftEntry, Vote},
     },
@@ -15,7 +15,8 @@ use crate::{
         files::{FileReader, StoredMeta},
     },
     state::{
-        position::Position,
+        position::{Position, StoredPosition},
+        replay,
         state_store::{JournalLimits, StateStore},
     },
 };
@@ -72,9 +73,9 @@ pub struct StoreReport {
     pub applied: Option<u64>,
     /// Its revision.
     pub revision: u64,
-    /// The hash of its rows.
+    /// The hash of the state.
     pub hash: u128,
-    /// Rows by table.
+    /// Rows of the state by table. If the store lacks them, those that snapshot and log produce.
     pub rows: BTreeMap<String, u64>,
     /// Oldest and newest revision in the journal.
     pub journal: Option<(u64, u64)>,
@@ -111,12 +112,7 @@ pub async fn inspect<D: Disk, K: Kv>(
     let mut kept = None;
     if let Some((kv, path)) = store {
         match load(kv, path) {
-            Ok((store, found)) => {
-                if let Some((position, state)) = &found {
-                    report.store = Some(store_report(&store, position, state)?);
-                }
-                kept = found;
-            }
+            Ok(found) => (report.store, kept) = found.unzip(),
             Err(fault) => report.findings.push(Finding::of(&fault, path, Remedy::Nothing)),
         }
     }
@@ -137,36 +133,61 @@ pub async fn inspect<D: Disk, K: Kv>(
     if disk.exists(&log_dir).await? {
         let look = LogInspection::at(disk, &log_dir).await?;
         let log = log_report(&look, &log_dir, &mut report.findings);
-        let applied = report.store.as_ref().and_then(|store| store.applied);
+        let has_rows = |store: &&StoreReport| store.format == storage::kv::FORMAT_WITH_STATE;
+        let applied = report.store.as_ref().filter(has_rows).and_then(|store| store.applied);
         if log.purged > applied.max(made) {
             let detail =
                 "neither an undamaged snapshot nor the store has the entries before its first one";
             report.findings.push(Finding::new(&log_dir, 0, detail, Remedy::Rejoin));
         }
         report.log = Some(log);
-        let hash = replay(&look, newest, kept.as_ref(), &mut report.findings).await?;
-        if let (Some(report_of), Some((_, path)), Some(hash)) = (&mut report.store, store, hash) {
-            report_of.agrees_with_log = Some(hash == report_of.hash);
-            if hash != report_of.hash {
-                let found = report_of.hash;
-                let detail =
-                    format!("its hash is {found:032x}, but snapshot and log produce {hash:032x}");
-                report.findings.push(Finding::new(path, 0, detail, Remedy::Nothing));
-            }
+        let end = kept.as_ref().and_then(|stored| stored.position.applied).map(|id| id.index);
+        let state = replayed(&look, newest, end, &mut report.findings).await?;
+        if let (Some(found), Some((_, path)), Some(stored), Some(state)) =
+            (&mut report.store, store, kept, state)
+        {
+            report.findings.extend(compare(found, path, stored, &state));
         }
     }
     Ok(report)
 }
 
-/// An open store and its state.
-type OpenedStore = (StateStore, Option<(Position, State)>);
-
-/// Opens a store after checking its format.
-fn load<K: Kv>(kv: &K, path: &Path) -> Result<OpenedStore, Fault> {
+/// Reads a store after checking its format; `None` if it has no position.
+fn load<K: Kv>(kv: &K, path: &Path) -> Result<Option<(StoreReport, StoredPosition)>, Fault> {
     storage::kv::check_format(kv, path)?;
     let store = StateStore::open(Arc::new(kv.clone()), JournalLimits::none())?;
-    let found = store.load()?;
-    Ok((store, found))
+    let Some((stored, state)) = store.load()? else { return Ok(None) };
+    let position = &stored.position;
+    let report = StoreReport {
+        applied: position.applied.map(|id| id.index),
+        format: storage::kv::format_of(kv)?,
+        revision: position.globals.revision.0,
+        hash: position.hash,
+        rows: state.as_ref().map(rows_by_table).unwrap_or_default(),
+        journal: store.journal_bounds()?,
+        journal_bytes: store.stored_journal_size()?.bytes,
+        agrees_with_log: None,
+    };
+    Ok(Some((report, stored)))
+}
+
+/// Compares a store with the state that snapshot and log produce at its position.
+fn compare(
+    store: &mut StoreReport,
+    path: &Path,
+    stored: StoredPosition,
+    state: &State,
+) -> Option<Finding> {
+    if store.format != storage::kv::FORMAT_WITH_STATE {
+        store.rows = rows_by_table(state);
+    }
+    let agrees = stored.verify(state).is_ok();
+    store.agrees_with_log = Some(agrees);
+    (!agrees).then(|| {
+        let (found, hash) = (store.hash, state.hash());
+        let detail = format!("its hash is {found:032x}, but snapshot and log produce {hash:032x}");
+        Finding::new(path, 0, detail, Remedy::Nothing)
+    })
 }
 
 /// Reads every snapshot. Returns the state of the newest undamaged one.
@@ -241,19 +262,16 @@ fn state<D: Disk, T: serde::de::DeserializeOwned>(
     }
 }
 
-/// Reads every entry of the log, and applies them to a snapshot. Returns the hash of the result at
-/// the position of the stored state, if the log reaches it.
-async fn replay<D: Disk>(
+/// Reads every entry of the log, and applies them to a snapshot. Returns the state at the log index
+/// `end`, if the log reaches it.
+async fn replayed<D: Disk>(
     look: &LogInspection<D>,
     newest: Option<(Position, State)>,
-    kept: Option<&(Position, State)>,
+    end: Option<u64>,
     findings: &mut Vec<Finding>,
-) -> Result<Option<u128>, Fault> {
-    let end = kept.and_then(|(position, _)| position.applied).map(|id| id.index);
-    let mut state = match newest {
-        Some((position, state)) => Some((position.applied.map(|id| id.index), state)),
-        None => (look.first == 0).then(|| (None, State::default())),
-    };
+) -> Result<Option<State>, Fault> {
+    let applied = |position: &Position| position.applied.map(|id| id.index);
+    let mut base = newest.or_else(|| (look.first == 0).then(Default::default));
     let mut term = 0;
     for index in look.first..look.next {
         let bytes = look.entry(index).await?;
@@ -266,29 +284,21 @@ async fn replay<D: Disk>(
                 return Ok(None);
             }
         };
-        if let Some((applied, state)) = &mut state
-            && applied.map_or(Some(0), |applied| applied.checked_add(1)) == Some(index)
+        if let Some((position, state)) = &mut base
+            && applied(position).map_or(Some(0), |applied| applied.checked_add(1)) == Some(index)
             && end.is_some_and(|end| index <= end)
         {
-            let commands = match entry.payload {
-                EntryPayload::Blank | EntryPayload::Membership(_) => Vec::new(),
-                EntryPayload::Normal(LogEntry::V1 { feature_level, .. })
-                    if feature_level > model::FEATURE_LEVEL_MAX =>
-                {
-                    // A newer release wrote the entry, with rules that this one does not know.
-                    return Ok(None);
-                }
-                EntryPayload::Normal(LogEntry::V1 { stamp, feature_level, commands, .. }) => {
-                    let commands = entry::decode(&commands)?;
-                    entry::apply(state, stamp, feature_level, commands)
-                }
-            };
-            drop(commands);
-            state.globals.applied_index = index;
-            *applied = Some(index);
+            if let EntryPayload::Normal(LogEntry::V1 { feature_level, .. }) = &entry.payload
+                && *feature_level > model::FEATURE_LEVEL_MAX
+            {
+                // A newer release wrote the entry, with rules that this one does not know.
+                return Ok(None);
+            }
+            replay::apply(entry, position, state)?;
         }
     }
-    Ok(state.filter(|(applied, _)| end.is_some() && *applied == end).map(|(_, state)| state.hash()))
+    let reached = base.filter(|(position, _)| end.is_some() && applied(position) == end);
+    Ok(reached.map(|(_, state)| state))
 }
 
 /// Decodes an entry and checks that it follows the one before it.
@@ -305,11 +315,7 @@ pub(crate) fn check(bytes: &[u8], index: u64, term: &mut u64) -> Result<RaftEntr
     Ok(entry)
 }
 
-fn store_report(
-    store: &StateStore,
-    position: &Position,
-    state: &State,
-) -> Result<StoreReport, Fault> {
+fn rows_by_table(state: &State) -> BTreeMap<String, u64> {
     let mut rows: BTreeMap<String, u64> = BTreeMap::new();
     for (key, _) in state.rows() {
         // The name of the variant, which is also the name of the table.
@@ -317,15 +323,5 @@ fn store_report(
         let table = text.split(['(', '{', ' ']).next().unwrap_or_default().to_owned();
         *rows.entry(table).or_default() += 1;
     }
-    Ok(StoreReport {
-        applied: position.applied.map(|id| id.index),
-        // A store of another format is not read.
-        format: storage::kv::FORMAT,
-        revision: position.globals.revision.0,
-        hash: position.hash,
-        rows,
-        journal: store.journal_bounds()?,
-        journal_bytes: store.stored_journal_size()?.bytes,
-        agrees_with_log: None,
-    })
+    rows
 }

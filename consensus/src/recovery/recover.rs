@@ -17,10 +17,7 @@
 
 use crate::{
     Peer,
-    log::{
-        entry::{self, LogEntry},
-        raft_types::{RaftEntry, StoredMembership},
-    },
+    log::{entry::LogEntry, raft_types::RaftEntry},
     recovery::{
         inspect::check,
         new_history::{
@@ -28,12 +25,10 @@ use crate::{
             note_removed,
         },
     },
-    snapshot::{
-        self, SnapshotStore as _,
-        files::{PastDivergence, SnapshotFiles},
-    },
+    snapshot::files::{PastDivergence, SnapshotFiles},
     state::{
         position::Position,
+        replay,
         state_store::{JournalLimits, StateStore},
     },
 };
@@ -161,14 +156,13 @@ async fn base<D: Disk, K: Kv>(
     store: Option<(K, &Path)>,
     first: u64,
 ) -> Result<(Position, State), RecoverError> {
-    let mut known = Vec::new();
-    if let Some(stored) = snapshots.current().await? {
-        known.push(snapshot::read(snapshots.reader(&stored).await?).await?);
-    }
+    let mut known = Vec::from_iter(snapshots.newest_state().await?);
     // Ignore an unreadable store: the node rebuilds it when it starts.
     known.extend(store.and_then(|(kv, path)| {
         storage::kv::check_format(&kv, path).ok()?;
-        StateStore::open(Arc::new(kv), JournalLimits::none()).ok()?.load().ok()?
+        let store = StateStore::open(Arc::new(kv), JournalLimits::none()).ok()?;
+        let (stored, rows) = store.load().ok()??;
+        Some((stored.position, rows?))
     }));
     known.push((Position::default(), State::default()));
     let next = |position: &Position| position.applied.map_or(0, |id| id.index + 1);
@@ -197,19 +191,11 @@ async fn replayed<D: Disk>(
 }
 
 fn apply(entry: RaftEntry, position: &mut Position, state: &mut State) -> Result<(), RecoverError> {
-    match entry.payload {
-        EntryPayload::Blank => {}
-        EntryPayload::Membership(membership) => {
-            position.membership = StoredMembership::new(Some(entry.log_id), membership);
-        }
-        EntryPayload::Normal(LogEntry::V1 { stamp, feature_level, commands, .. }) => {
-            need_feature_level(feature_level)?;
-            drop(entry::apply(state, stamp, feature_level, entry::decode(&commands)?));
-            need_feature_level(state.globals.feature_level)?;
-        }
+    if let EntryPayload::Normal(LogEntry::V1 { feature_level, .. }) = &entry.payload {
+        need_feature_level(*feature_level)?;
     }
-    position.applied = Some(entry.log_id);
-    Ok(())
+    replay::apply(entry, position, state)?;
+    need_feature_level(state.globals.feature_level)
 }
 
 /// All other nodes that are members or have a row in the state.

@@ -4,8 +4,9 @@ use crate::{
     log::raft_types::{LogId, SnapshotMeta},
     snapshot::{
         ByteSink, DIVERGENCE_NOTE, REBUILT_NOTE, SnapshotReader, SnapshotStore, SnapshotWriter,
-        StoredSnapshot,
+        StoredSnapshot, read_installed,
     },
+    state::position::Position,
 };
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
@@ -46,14 +47,7 @@ impl<D: Disk> SnapshotFiles<D> {
     pub(crate) async fn open(disk: D, dir: &Path) -> Result<Self, Fault> {
         let config = SnapshotConfig::new();
         let files = snapshot::Snapshots::open(disk.clone(), dir, config).await?;
-        let (newest, _) = files.newest_whole().await?;
-        let current = match newest {
-            Some(reader) => {
-                let StoredMeta::V1(meta) = codec::decode(reader.meta())?;
-                Some(StoredSnapshot { name: reader.name().clone(), meta })
-            }
-            None => None,
-        };
+        let current = newest_whole(&files).await?;
         let numbers = files.list().await?.into_iter().filter_map(|name| number(&name.id));
         let next = AtomicU64::new(numbers.max().map_or(0, |last| last + 1));
         let current = Mutex::new(current);
@@ -71,6 +65,21 @@ impl<D: Disk> SnapshotFiles<D> {
         let covered = oldest.and_then(|name| name.order.checked_sub(1));
         *self.covered_twice.lock().unwrap_or_else(PoisonError::into_inner) = covered;
         Ok(())
+    }
+
+    /// Reads the newest snapshot whose state has the right hash. Newer ones are set aside.
+    pub(crate) async fn newest_state(&self) -> Result<Option<(Position, State)>, Fault> {
+        while let Some(stored) = self.current().await? {
+            let fault = match Box::pin(read_installed(self, &stored, &stored.meta)).await {
+                Err(fault) if fault.is_corrupt() => fault,
+                read => return read.map(Some),
+            };
+            tracing::warn!(%fault, file = stored.name.file(), "set a snapshot aside");
+            self.set_aside(&stored).await?;
+            let older = newest_whole(&self.files).await?;
+            *self.current.lock().await = older;
+        }
+        Ok(None)
     }
 
     /// Ignores a snapshot that ends before the first entry of the log: no follower could continue
@@ -122,6 +131,15 @@ impl<D: Disk> SnapshotFiles<D> {
         let text = String::from_utf8_lossy(&text);
         Ok(text.lines().next().unwrap_or_default().to_owned())
     }
+}
+
+/// The newest snapshot with right checksums. Newer ones are set aside.
+async fn newest_whole<D: Disk>(
+    files: &snapshot::Snapshots<D>,
+) -> Result<Option<StoredSnapshot>, Fault> {
+    let (Some(reader), _) = files.newest_whole().await? else { return Ok(None) };
+    let StoredMeta::V1(meta) = codec::decode(reader.meta())?;
+    Ok(Some(StoredSnapshot { name: reader.name().clone(), meta }))
 }
 
 /// The number at the start of a snapshot's id.

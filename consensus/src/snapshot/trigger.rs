@@ -57,7 +57,8 @@ impl SnapshotTrigger {
         self.entries.load(Ordering::Relaxed)
     }
 
-    fn rests(&self) -> bool {
+    /// Whether the pause after the last checkpoint still lasts.
+    pub(crate) fn rests(&self) -> bool {
         let until = *self.rest_until.lock().unwrap_or_else(PoisonError::into_inner);
         until.is_some_and(|until| Instant::now() < until)
     }

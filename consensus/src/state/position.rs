@@ -72,6 +72,11 @@ impl StoredPosition {
         Self { format: 1, position }
     }
 
+    /// A position whose hash this build computed.
+    pub(crate) fn of_this_build(position: Position) -> Self {
+        Self { format: HASH_FORMAT, position }
+    }
+
     /// Checks that `state` has the stored hash, and returns its position. The error says how they
     /// differ.
     pub(crate) fn verify(self, state: &State) -> Result<Position, String> {

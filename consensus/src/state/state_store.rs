@@ -1,14 +1,18 @@
-//! The state in the [`Kv`] store: its rows, its position in the log, and the journal.
+//! The [`Kv`] store: the journal, the position of the state in the log, and below feature level 15
+//! its rows (`migration`).
 //!
-//! Each log entry is one batch of all three, so they agree after any crash. The store is only a
-//! copy: if it is missing, damaged or has the wrong hash, the node empties it and rebuilds it from
-//! snapshot and log. The journal is the history for watches, audits and reads of past revisions.
-//! After a rebuild it starts at the snapshot. `journal` has its format and limits.
+//! Each log entry is one batch, so they agree after any crash. The position tells a start how far
+//! the log is committed, and which hash the state has there. The store is only a copy: if it is
+//! missing, damaged or has the wrong hash, the node empties it and rebuilds it from snapshot and
+//! log. The journal is the history for watches, audits and reads of past revisions. After a rebuild
+//! it starts at the snapshot. `journal` has its format and limits.
 
 mod journal;
+mod migration;
 
 pub use journal::JournalRow;
 pub(crate) use journal::{JournalLimits, JournalSize};
+pub(crate) use migration::open_compacted;
 
 use crate::{
     log::entry::AppliedCommand,
@@ -20,6 +24,7 @@ use crate::{
 };
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use migration::StoreLayout;
 use model::{Globals, JobsHash, Key, PlantedBug, Row, State, StateLoader};
 use serde::{Deserialize, Serialize};
 use std::{
@@ -40,6 +45,7 @@ pub(crate) trait AnyKv: Send + Sync + 'static {
     fn apply(&self, batch: Batch) -> Result<(), Fault>;
     fn sync(&self) -> BoxFuture<'static, Result<(), Fault>>;
     fn mark_corrupt(&self, why: &Fault);
+    fn format(&self) -> Result<u32, Fault>;
 }
 
 impl<K: Kv> AnyKv for K {
@@ -65,6 +71,10 @@ impl<K: Kv> AnyKv for K {
 
     fn mark_corrupt(&self, why: &Fault) {
         Kv::mark_corrupt(self, why);
+    }
+
+    fn format(&self) -> Result<u32, Fault> {
+        kv::format_of(self)
     }
 }
 
@@ -98,6 +108,9 @@ fn state_key(key: &Key) -> Result<Vec<u8>, Fault> {
     codec::encode(key).map(|bytes| KeyPrefix::State.key(&bytes))
 }
 
+/// The position in a store, and the state there if the store has its rows.
+pub(crate) type StoreContent = (StoredPosition, Option<State>);
+
 /// The stored state of one node.
 #[derive(Clone)]
 pub(crate) struct StateStore {
@@ -105,6 +118,7 @@ pub(crate) struct StateStore {
     limits: JournalLimits,
     /// The current size of the journal.
     journal_size: Arc<Mutex<JournalSize>>,
+    layout: Arc<Mutex<StoreLayout>>,
     /// The failpoints of the disk beside the store.
     points: Failpoints,
 }
@@ -112,9 +126,13 @@ pub(crate) struct StateStore {
 impl StateStore {
     /// Opens the state in a store. If the size of the journal is not stored, it is counted.
     pub(crate) fn open(kv: Arc<dyn AnyKv>, limits: JournalLimits) -> Result<Self, Fault> {
-        let store =
-            Self { kv, limits, journal_size: Arc::default(), points: Failpoints::default() };
-        let journal_size = match store.position()? {
+        let journal_only = kv.format()? >= kv::FORMAT_JOURNAL_ONLY;
+        let (journal_size, layout, points) = Default::default();
+        let store = Self { kv, limits, journal_size, layout, points };
+        let position = store.position()?;
+        let had_state = position.is_some();
+        store.layout(|layout| *layout = StoreLayout { journal_only, had_state, rows_to_replay: 0 });
+        let journal_size = match position {
             Some((_, Some(journal_size))) => journal_size,
             Some((_, None)) => store.count_journal()?,
             None => JournalSize::default(),
@@ -142,15 +160,18 @@ impl StateStore {
         f(&mut self.journal_size.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Loads the stored state; `None` if there is no complete one. A wrong hash is a corrupt state.
-    pub(crate) fn load(&self) -> Result<Option<(Position, State)>, Fault> {
+    /// Loads the content; `None` if it is empty or incomplete. Rows with a wrong hash are corrupt.
+    pub(crate) fn load(&self) -> Result<Option<StoreContent>, Fault> {
         let Some((stored, _)) = self.position()? else { return Ok(None) };
+        if self.is_journal_only() {
+            return Ok(Some((stored, None)));
+        }
         let state = self.load_rows(stored.position.globals.clone())?;
         let position = stored.verify(&state).map_err(|detail| {
             let path = "stored state".into();
             Fault::Corrupt { what: "state", path, offset: 0, detail }
         })?;
-        Ok(Some((position, state)))
+        Ok(Some((StoredPosition::of_this_build(position), Some(state))))
     }
 
     fn load_rows(&self, globals: Globals) -> Result<State, Fault> {
@@ -206,11 +227,18 @@ impl StateStore {
         position: &Position,
         steps: &[AppliedCommand],
     ) -> Result<Vec<usize>, Fault> {
+        self.noted(self.migrate(position))?;
         self.noted(self.journal_size(|current| {
             let mut journal_size = *current;
             let mut batch = Batch::new();
-            for step in steps {
-                for change in &step.applied.changes {
+            let changes = steps.iter().flat_map(|step| &step.applied.changes);
+            if self.is_journal_only() {
+                let rows = changes.count() as u64;
+                self.layout(|layout| {
+                    layout.rows_to_replay = layout.rows_to_replay.saturating_add(rows);
+                });
+            } else {
+                for change in changes {
                     put_row(&mut batch, &change.key, change.after.as_ref())?;
                 }
             }
@@ -237,14 +265,18 @@ impl StateStore {
     /// there is no position, so the rows are not taken for a state.
     pub(crate) async fn replace(&self, position: &Position, state: &State) -> Result<(), Fault> {
         self.points.attempt(Failpoint::StoreBeforeClear).await?;
+        self.migrate(position)?;
         self.clear().await?;
+        self.set_rows_to_replay(0);
         self.points.attempt(Failpoint::StoreBeforeFill).await?;
         let mut batch = Batch::new();
-        for (key, row) in state.rows() {
-            put_row(&mut batch, &key, Some(&row))?;
-            if batch.len() >= TURN_ROWS {
-                self.kv.apply(std::mem::take(&mut batch))?;
-                tokio::task::yield_now().await;
+        if !self.is_journal_only() {
+            for (key, row) in state.rows() {
+                put_row(&mut batch, &key, Some(&row))?;
+                if batch.len() >= TURN_ROWS {
+                    self.kv.apply(std::mem::take(&mut batch))?;
+                    tokio::task::yield_now().await;
+                }
             }
         }
         put_position(&mut batch, position, JournalSize::default())?;
@@ -252,13 +284,15 @@ impl StateStore {
         self.kv.apply(batch)
     }
 
-    /// Removes state and journal, [`TURN_ROWS`] rows at a time. Other data in the store stays.
+    /// Removes state and journal, [`TURN_ROWS`] rows at a time. Other data in the store stays, and
+    /// so do the rows that a migration left for the next start.
     pub(crate) async fn clear(&self) -> Result<(), Fault> {
         let mut batch = Batch::new();
         batch.remove(KeyPrefix::Meta.key(POSITION));
         self.kv.apply(batch)?;
         self.journal_size(|current| *current = JournalSize::default());
-        for space in [KeyPrefix::State, KeyPrefix::Journal] {
+        let rows = (!self.is_journal_only()).then_some(KeyPrefix::State);
+        for space in rows.into_iter().chain([KeyPrefix::Journal]) {
             let (from, to) = space.bounds();
             loop {
                 let page = self.kv.range(&from, &to, TURN_ROWS)?;

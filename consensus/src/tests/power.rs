@@ -100,14 +100,14 @@ async fn power_cut_a_store_that_does_not_open_is_rebuilt() {
 }
 
 /// The snapshot files of a machine, oldest first.
-async fn snapshots(cluster: &TestCluster, id: NodeId) -> Vec<PathBuf> {
+pub(super) async fn snapshots(cluster: &TestCluster, id: NodeId) -> Vec<PathBuf> {
     let dir = Path::new(DIR).join("snapshots");
     let names = cluster.machines[&id].disk.list(&dir).await.unwrap();
     let finished = |name: &String| name.starts_with("snapshot-") && !name.contains('.');
     names.into_iter().filter(finished).map(|name| dir.join(name)).collect()
 }
 
-async fn flip_a_bit(cluster: &TestCluster, id: NodeId, path: &Path) {
+pub(super) async fn flip_a_bit(cluster: &TestCluster, id: NodeId, path: &Path) {
     let disk = &cluster.machines[&id].disk;
     let bytes = disk.open(path).await.unwrap().len().await.unwrap();
     disk.flip_bit(path, bytes / 2, 3).unwrap();

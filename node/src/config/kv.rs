@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The store with the materialised state.
+/// The store with the journal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct KvConfig {

@@ -327,7 +327,7 @@ impl ControlMachine {
         self.home.crash(CrashLoss::Nothing);
     }
 
-    /// Flips a bit in a row of the store. `false` if the store is empty.
+    /// Flips a bit in a row of the store. `false` if the store has no rows of the state.
     pub(super) fn damage_store(&self, place: u64) -> bool {
         self.home.flip_bit(place)
     }

@@ -7,7 +7,7 @@ use std::{
     fs,
     path::{Path, PathBuf},
 };
-use storage::{Batch, Kv, keyspace::KeyPrefix, kv::KvFactory};
+use storage::{Kv, kv::KvFactory};
 use tests::{Cluster, ClusterSettings, CommandOutput, Writers, number, until};
 
 /// A node that was killed under load, with several segments and a snapshot.
@@ -105,7 +105,7 @@ fn storage_inspect_describes_a_stopped_node_and_changes_nothing() {
         "folder format             1",
         "log format                1",
         "snapshot format           1",
-        "store format              1",
+        "store format              2",
         "rows of Tenant",
         "SEGMENT",
         "SNAPSHOT",
@@ -221,10 +221,7 @@ fn renew(bytes: &mut [u8], length: usize) {
 fn renew_store(folder: &Path) {
     let config = storage::kv::sled::SledConfig::new(folder);
     let kv = storage::kv::sled::SledKvFactory::new(config).open().unwrap();
-    let mut batch = Batch::new();
-    let newer = storage::codec::encode(&(storage::kv::FORMAT + 1)).unwrap();
-    batch.put(KeyPrefix::Meta.key(b"format"), newer);
-    kv.apply(batch).unwrap();
+    kv.apply(storage::kv::format_batch(storage::kv::FORMAT + 1).unwrap()).unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     runtime.block_on(kv.sync()).unwrap();
 }
@@ -264,7 +261,9 @@ fn data_of_a_newer_release_is_rejected_and_left_unchanged() {
         });
         let said = cluster.node_log(0);
         let said = said.lines().rev().take(20).collect::<Vec<_>>().join("\n");
-        for word in [name.as_str(), "format", "2", "up to 1", "upgrade muster"] {
+        let known = if path.ends_with("kv") { storage::kv::FORMAT } else { 1 };
+        let (found, known) = ((known + 1).to_string(), format!("up to {known}"));
+        for word in [name.as_str(), "format", found.as_str(), known.as_str(), "upgrade muster"] {
             assert!(said.contains(word), "{word} of {name}: {said}");
         }
         let after = content(&folder);

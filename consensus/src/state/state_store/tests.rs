@@ -61,7 +61,8 @@ async fn power_cut_a_large_state_is_read_back_and_a_damaged_one_rejected() {
     let store = StateStore::open(Arc::new(kv.clone()), JournalLimits::none()).unwrap();
     store.replace(&position, &state).await.unwrap();
     let (found, again) = store.load().unwrap().unwrap();
-    assert_eq!((found, again.hash()), (position, state.hash()));
+    let again = again.unwrap();
+    assert_eq!((found.position, again.hash()), (position, state.hash()));
     assert!(again.rows().eq(state.rows()));
     for number in [3, 9_999] {
         let ((key, whole), (_, other)) = (row(number), row(number - 1));

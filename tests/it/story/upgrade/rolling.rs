@@ -140,6 +140,12 @@ impl Upgrade {
         is_refused(Process::start("newcomer", &mut command, &log), &log, "", level);
         cluster.set_binary(BINARY.into());
         cluster.restart_node(last);
+        // The old program named the migrated store, and the new one starts from snapshot and log.
+        let said = cluster.node_log(last).split_off(before.len());
+        assert!(said.contains("has format version 2"), "{said}");
+        for fault in ["produce another state", "could not copy the journal"] {
+            assert!(!said.contains(fault), "{said}");
+        }
         self.write_more();
     }
 

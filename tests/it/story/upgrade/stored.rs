@@ -172,6 +172,12 @@ fn open(commit: &str, mut steps: Steps, more: impl FnOnce(&Path, &Faults, &str, 
     let mut tar = Command::new("tar");
     tar.arg("-xzf").arg(format!("{FIXTURES}/{commit}/nodes.tar.gz")).arg("-C").arg(place);
     assert!(tar.status().unwrap().success());
+    // After the migration of its store, a node depends on the replay of its old log.
+    let mut inspect = Command::new(BINARY);
+    inspect.args(["storage", "inspect", "-o", "json"]).arg(place.join("dev/node-1"));
+    let report = CommandOutput::of(&inspect.env("XDG_CONFIG_HOME", place).output().unwrap()).json();
+    assert_eq!(report["store"]["format"], 1, "{report:#}");
+    assert_eq!(report["store"]["agrees_with_log"], true, "{report:#}");
     let nodes: Vec<_> =
         (1..=3).map(|node| serve(place, &faults, &format!("dev/node-{node}"), &[])).collect();
     let server = fs::read_to_string(place.join("dev/node-1.client")).unwrap();

@@ -1,0 +1,238 @@
+//! The store that keeps only the journal: the migration to it, and starts from snapshot and log.
+
+use super::{
+    feature_level::announce,
+    power::{flip_a_bit, snapshots},
+    test_cluster::{
+        DIR, TestCluster, apply_tenant, config, has_tenant, peer, proposal, soon, tenant,
+    },
+};
+use crate::{JournalRow, Ledger, LedgerConfig, LedgerReport, StartError};
+use futures::future::join_all;
+use model::{Command, FEATURE_LEVEL_MAX, LEVEL_JOURNAL_STORE, NodeId, Revision, State};
+use std::{path::Path, time::Duration};
+use storage::{
+    Kv, Remedy,
+    disk::simulated::{CrashLoss, InjectedFault},
+    keyspace::KeyPrefix,
+    kv::{self, KvFactory},
+};
+
+const ONE: NodeId = NodeId(1);
+/// Virtual time in which a due checkpoint is finished.
+const CHECKPOINT: Duration = Duration::from_millis(100);
+
+/// A lone node whose feature level the test raises.
+async fn lone_node(level: u32, snapshot_every_rows: u64) -> TestCluster {
+    let config = LedgerConfig {
+        raise_rules: false,
+        log_keep_entries: 2,
+        duty_ms: 20,
+        snapshot_every_rows,
+        ..config()
+    };
+    let cluster = Box::pin(TestCluster::start(1, config)).await;
+    announce(&cluster, ONE, FEATURE_LEVEL_MAX).await;
+    raise(&cluster, level).await;
+    cluster
+}
+
+/// A lone node with data of the level before the migration, just restarted. Its log is purged, so a
+/// rebuilt store would lack the start of the journal.
+async fn upgraded_node(tenants: usize) -> TestCluster {
+    let mut cluster = lone_node(LEVEL_JOURNAL_STORE - 1, u64::MAX >> 1).await;
+    add_tenants(&cluster, "old", tenants).await;
+    cluster.purge(ONE).await;
+    restart(&mut cluster, CrashLoss::Nothing).await;
+    cluster
+}
+
+async fn raise(cluster: &TestCluster, level: u32) {
+    let raise = proposal(Command::RaiseFeatureLevel { level });
+    assert!(cluster.ledger(ONE).propose(raise).await.unwrap().result.is_ok());
+}
+
+async fn add_tenants(cluster: &TestCluster, prefix: &str, tenants: usize) {
+    let ledger = cluster.ledger(ONE);
+    let names: Vec<_> = (0..tenants).map(|number| format!("{prefix}-{number}")).collect();
+    join_all(names.iter().map(|name| apply_tenant(&ledger, name))).await;
+}
+
+async fn restart(cluster: &mut TestCluster, loss: CrashLoss) {
+    cluster.crash(ONE, loss).await;
+    Box::pin(cluster.boot(ONE)).await;
+    cluster.wait_for_leader().await;
+}
+
+/// The hash of a node's state, and its journal.
+fn shown(cluster: &TestCluster, id: NodeId) -> (u128, Vec<JournalRow>) {
+    let ledger = cluster.ledger(id);
+    (ledger.read(State::hash), ledger.journal(Revision(0), usize::MAX).unwrap())
+}
+
+/// The format of a stopped node's store, and its number of state rows.
+fn stored(cluster: &TestCluster, id: NodeId) -> (u32, usize) {
+    let store = cluster.machines[&id].home.open().unwrap();
+    let (from, to) = KeyPrefix::State.bounds();
+    (kv::format_of(&store).unwrap(), store.range(&from, &to, usize::MAX).unwrap().len())
+}
+
+async fn inspect(cluster: &TestCluster) -> LedgerReport {
+    let machine = &cluster.machines[&ONE];
+    let store = machine.home.open().unwrap();
+    let inspected = crate::inspect(&machine.disk, Path::new(DIR), Some((&store, Path::new("kv"))));
+    Box::pin(inspected).await.unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn older_build_takes_the_store_back_until_the_level_rises() {
+    let mut cluster = upgraded_node(5).await;
+    let (before, rows) = (shown(&cluster, ONE), cluster.ledger(ONE).read(State::rows_count));
+    cluster.crash(ONE, CrashLoss::Nothing).await;
+    assert_eq!(stored(&cluster, ONE), (1, rows));
+    cluster.config.feature_level_max = LEVEL_JOURNAL_STORE - 1;
+    cluster.boot(ONE).await;
+    assert_eq!(shown(&cluster, ONE), before);
+
+    cluster.config.feature_level_max = FEATURE_LEVEL_MAX;
+    restart(&mut cluster, CrashLoss::Nothing).await;
+    raise(&cluster, LEVEL_JOURNAL_STORE).await;
+    tokio::time::sleep(CHECKPOINT).await;
+    let status = cluster.ledger(ONE).status();
+    assert_eq!(status.snapshot_index, status.applied_index, "no start replays the old level");
+    cluster.crash(ONE, CrashLoss::Unsynced).await;
+    assert_eq!(stored(&cluster, ONE), (2, 0));
+    cluster.config.feature_level_max = LEVEL_JOURNAL_STORE - 1;
+    let refused = cluster.try_boot(ONE).await.unwrap_err();
+    assert!(matches!(refused, StartError::FeatureLevel(_)), "{refused}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_node_starts_from_its_log_with_all_that_it_had_shown() {
+    let mut cluster = lone_node(LEVEL_JOURNAL_STORE, 20).await;
+    add_tenants(&cluster, "first", 12).await;
+    tokio::time::sleep(CHECKPOINT).await;
+    assert_eq!(cluster.ledger(ONE).status().snapshot_index, None);
+    let before = shown(&cluster, ONE);
+    cluster.crash(ONE, CrashLoss::Nothing).await;
+    assert_eq!(stored(&cluster, ONE), (2, 0));
+    let store = inspect(&cluster).await.store.unwrap();
+    assert_eq!((store.format, store.agrees_with_log, store.rows["Tenant"]), (2, Some(true), 12));
+    cluster.boot(ONE).await;
+    assert_eq!(shown(&cluster, ONE), before, "before any leader is elected");
+
+    cluster.wait_for_leader().await;
+    let last = before.1.last().unwrap().revision;
+    let mut watch = cluster.ledger(ONE).watch(last).unwrap();
+    add_tenants(&cluster, "second", 12).await;
+    assert_eq!(watch.next().await.unwrap().unwrap().revision, last.next());
+    tokio::time::sleep(CHECKPOINT).await;
+    let snapshot = cluster.ledger(ONE).status().snapshot_index;
+    assert!(snapshot.is_some(), "rows that changed before and after the restart add up");
+}
+
+#[tokio::test(start_paused = true)]
+async fn power_cut_or_full_disk_at_any_write_of_the_migration_loses_nothing() {
+    use CrashLoss::{Nothing, Prefix, Subset, Torn, Unsynced};
+    // The migration, two entries and a checkpoint write four times to the store.
+    let of_store = (0..4).flat_map(|writes| [(None, writes, Nothing), (None, writes, Unsynced)]);
+    let losses = [Unsynced, Prefix, Torn, Subset, Nothing].into_iter().cycle();
+    let of_disk = (1..=20).zip(losses).map(|(steps, loss)| (Some(steps), u64::MAX, loss));
+    for (steps, writes, loss) in of_store.chain(of_disk) {
+        let case = format!("{steps:?} steps, {writes} writes, {loss:?}");
+        let mut cluster = upgraded_node(3).await;
+        let (ledger, (_, before)) = (cluster.ledger(ONE), shown(&cluster, ONE));
+        cluster.machines[&ONE].home.fill_disk_after(writes);
+        if let Some(steps) = steps {
+            cluster.machines[&ONE].disk.inject(InjectedFault::PowerOffAfter(steps));
+        }
+        let mut acknowledged = Revision(0);
+        for command in [Command::RaiseFeatureLevel { level: LEVEL_JOURNAL_STORE }, tenant("new")] {
+            let answer = tokio::time::timeout(CHECKPOINT, ledger.propose(proposal(command))).await;
+            if let Ok(Ok(outcome)) = answer {
+                acknowledged = outcome.revision;
+            }
+        }
+        tokio::time::sleep(CHECKPOINT).await;
+        restart(&mut cluster, loss).await;
+        let (_, journal) = shown(&cluster, ONE);
+        let state = cluster.ledger(ONE).read(State::clone);
+        assert!(state.globals.revision >= acknowledged && has_tenant(&state, "old-2"), "{case}");
+        assert!(journal.starts_with(&before), "{case}");
+        let revisions = journal.iter().map(|row| row.revision.0);
+        assert!(revisions.eq(1..=state.globals.revision.0), "{case}");
+        raise(&cluster, LEVEL_JOURNAL_STORE).await;
+        cluster.crash(ONE, Nothing).await;
+        assert_eq!(stored(&cluster, ONE), (2, 0), "{case}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn many_old_rows_are_dropped_by_the_first_start_that_can_copy_the_journal() {
+    let mut cluster = upgraded_node(260).await;
+    raise(&cluster, LEVEL_JOURNAL_STORE).await;
+    tokio::time::sleep(CHECKPOINT).await;
+    let before = shown(&cluster, ONE);
+    cluster.crash(ONE, CrashLoss::Unsynced).await;
+    let mut writes = 0;
+    while stored(&cluster, ONE) != (2, 0) {
+        assert!(writes < 10, "the store still has {:?}", stored(&cluster, ONE));
+        cluster.machines[&ONE].home.fill_disk_after(writes);
+        cluster.boot(ONE).await;
+        assert!(shown(&cluster, ONE) == before, "the disk was full after {writes} writes");
+        cluster.crash(ONE, CrashLoss::Unsynced).await;
+        writes += 1;
+    }
+    assert!(writes > 5, "the copy failed at each of its writes");
+    cluster.boot(ONE).await;
+    assert!(shown(&cluster, ONE) == before, "the copy is durable");
+}
+
+#[tokio::test(start_paused = true)]
+async fn damaged_newest_snapshot_costs_nothing_even_after_one_was_received() {
+    let mut cluster = upgraded_node(5).await;
+    raise(&cluster, LEVEL_JOURNAL_STORE).await;
+    tokio::time::sleep(CHECKPOINT).await;
+    let two = NodeId(2);
+    cluster.add_machine(two).await;
+    cluster.boot(two).await;
+    cluster.ledger(ONE).add_node(two, peer(two), soon()).await.unwrap();
+    add_tenants(&cluster, "new", 3).await;
+    tokio::time::sleep(CHECKPOINT * 2).await;
+    let before = [shown(&cluster, ONE), shown(&cluster, two)];
+    for id in [ONE, two] {
+        cluster.crash(id, CrashLoss::Nothing).await;
+        assert_eq!(stored(&cluster, id), (2, 0));
+    }
+    for (id, before) in [ONE, two].into_iter().zip(before) {
+        let newest = snapshots(&cluster, id).await.pop().unwrap();
+        flip_a_bit(&cluster, id, &newest).await;
+        cluster.boot(id).await;
+        assert_eq!(shown(&cluster, id), before, "node {id}, without a majority");
+        cluster.crash(id, CrashLoss::Nothing).await;
+    }
+    // The store does not replace the last snapshot.
+    for path in snapshots(&cluster, ONE).await {
+        flip_a_bit(&cluster, ONE, &path).await;
+    }
+    let refused = cluster.try_boot(ONE).await.unwrap_err();
+    assert!(matches!(refused, StartError::LogLost { .. }), "{refused}");
+    let report = inspect(&cluster).await;
+    assert!(report.findings.iter().any(|finding| finding.remedy == Remedy::Rejoin));
+    assert_eq!(report.store.unwrap().journal.map(|(oldest, _)| oldest), Some(1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn store_of_a_state_that_the_log_does_not_produce_is_rebuilt() {
+    let mut cluster = lone_node(LEVEL_JOURNAL_STORE, 1_000).await;
+    apply_tenant(&cluster.ledger(ONE), "acme").await;
+    cluster.ledger(ONE).corrupt_for_test();
+    apply_tenant(&cluster.ledger(ONE), "beta").await;
+    cluster.crash(ONE, CrashLoss::Nothing).await;
+    assert_eq!(inspect(&cluster).await.store.unwrap().agrees_with_log, Some(false));
+    cluster.boot(ONE).await;
+    let state = cluster.converge().await;
+    assert!(has_tenant(&state, "acme") && has_tenant(&state, "beta"));
+    let (_, journal) = shown(&cluster, ONE);
+    assert_eq!(journal.last().unwrap().changes.len(), 1, "the removal is not in the journal");
+}
