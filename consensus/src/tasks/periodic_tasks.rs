@@ -52,6 +52,7 @@ async fn snapshot(core: &LedgerCore) {
         return;
     }
     let due = core.replica.snapshot_trigger.is_due(&core.config) || core.transfers.needed_another();
+    let due = due || core.replica.start_needs_snapshot();
     if due && let Err(error) = core.raft.trigger().snapshot().await {
         tracing::debug!(%error, "openraft did not start a snapshot");
     }
