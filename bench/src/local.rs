@@ -57,7 +57,7 @@ pub struct LocalLedger {
 /// Durations of the parts of a start.
 #[derive(Clone, Copy, Debug)]
 pub struct StartupTimes {
-    /// Time until log, snapshots and store were read.
+    /// Time until the state was loaded, and the log applied again.
     pub open: Duration,
     /// Time until the node led and answered a linearizable read.
     pub serving: Duration,

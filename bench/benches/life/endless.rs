@@ -29,7 +29,7 @@ pub(crate) fn tell() {
         lines.push(line(&last, &again));
         eprintln!("life: {part} of {PARTS} after {:.0} s", began.elapsed().as_secs_f64());
     }
-    // A power cut may destroy the store: then the state comes from snapshot and log.
+    // A power cut may destroy the store: then the start also writes the journal again.
     std::fs::remove_dir_all(place.path().join("kv")).unwrap();
     let rebuilt = child("again", place.path());
     println!(

@@ -6,12 +6,13 @@
 //!
 //! `endless`: ten million entries, with checkpoints and purges. After each tenth the node is killed and restarted. The
 //! bench measures the restart and the disk usage. The last restart is without the store, which a power cut may destroy:
-//! after batched load it applies most entries again.
+//! it also writes the journal of the entries since the snapshot again.
 //!
 //! ```text
-//! cargo bench -p muster-bench --bench life -- quiet             6 GB of disk, some minutes
+//! cargo bench -p muster-bench --bench life -- quiet             3 GB of disk, some minutes
 //! cargo bench -p muster-bench --bench life -- endless           2 GB of disk, 20 to 30 minutes
 //! MUSTER_LIFE_JOBS=100000 cargo bench -p muster-bench --bench life -- quiet
+//! MUSTER_LIFE_MIGRATE=1 cargo bench -p muster-bench --bench life -- quiet      8 GB of disk
 //! MUSTER_LIFE_ENTRIES=1000000 cargo bench -p muster-bench --bench life -- endless
 //! MUSTER_LIFE_ENTRIES=20000 MUSTER_LIFE_COMMANDS_PER_ENTRY=256 cargo bench -p muster-bench --bench life -- endless
 //! ```
@@ -20,6 +21,9 @@
 //! wall-clock times mean little on a busy machine. By default an entry has one command; with
 //! `MUSTER_LIFE_COMMANDS_PER_ENTRY` the load is batched like that of clients. `MUSTER_LIFE_KEEP` names a folder in which
 //! the data of `quiet` stays for the next run. The bench `log_append` measures the log alone.
+//!
+//! The node runs at the newest feature level, so its store has only the journal. With `MUSTER_LIFE_MIGRATE` the level rises
+//! only after the jobs were created, and the first restart includes the copy of the journal into a smaller store.
 #![expect(clippy::print_stdout, reason = "a bench prints its results")]
 #![expect(clippy::print_stderr, reason = "a long run says that it lives")]
 #![expect(clippy::unwrap_used, reason = "a bench whose ledger fails has nothing to measure")]
@@ -29,7 +33,8 @@ mod quiet;
 mod writer;
 
 use bench::{LocalLedger, ManualClock, cpu_time, rss_bytes, rss_peak_bytes};
-use consensus::LedgerConfig;
+use consensus::{Ledger, LedgerConfig};
+use model::{Command, FEATURE_LEVEL_MAX, NodeId};
 use std::{collections::BTreeMap, path::Path, process::Stdio};
 use tokio::task::LocalSet;
 
@@ -40,11 +45,12 @@ const NOW: u64 = 1_000_000;
 const MIB: f64 = (1 << 20) as f64;
 
 /// Settings from environment variables, each with its value in test mode and its default.
-const SETTINGS: [(&str, u64, u64); 4] = [
+const SETTINGS: [(&str, u64, u64); 5] = [
     (JOBS, 200, 1_000_000),
     (ENTRIES, 2_000, 10_000_000),
     (COMMANDS_PER_ENTRY, 1, 1),
     (MILLISECONDS, 50, 10_000),
+    (MIGRATE, 0, 0),
 ];
 /// Number of idle jobs.
 const JOBS: &str = "MUSTER_LIFE_JOBS";
@@ -54,6 +60,8 @@ const ENTRIES: &str = "MUSTER_LIFE_ENTRIES";
 const COMMANDS_PER_ENTRY: &str = "MUSTER_LIFE_COMMANDS_PER_ENTRY";
 /// Duration of each latency measurement, in ms.
 const MILLISECONDS: &str = "MUSTER_LIFE_MS";
+/// 1 to create the jobs in a store of the first format.
+const MIGRATE: &str = "MUSTER_LIFE_MIGRATE";
 
 /// Measured values by name.
 type Figures = BTreeMap<String, f64>;
@@ -121,7 +129,23 @@ fn run_step(step: &str, place: &Path) {
 }
 
 async fn start(place: &Path) -> LocalLedger {
-    LocalLedger::start(place, config(), ManualClock::new(NOW)).await.unwrap()
+    let node = LocalLedger::start(place, config(), ManualClock::new(NOW)).await.unwrap();
+    raise_level(&node).await;
+    node
+}
+
+/// Puts the newest feature level in force, as a control node does after its first start.
+async fn raise_level(node: &LocalLedger) {
+    let level = FEATURE_LEVEL_MAX;
+    if node.ledger.read(|state| state.globals.feature_level) == level {
+        return;
+    }
+    let (peer_addr, client_addr) = ("127.0.0.1:1".to_owned(), "127.0.0.1:1".to_owned());
+    let row =
+        Command::ApplyNode { id: NodeId(1), peer_addr, client_addr, feature_level_max: level };
+    for command in [row, Command::RaiseFeatureLevel { level }] {
+        node.propose(command).await.unwrap().result.unwrap();
+    }
 }
 
 fn config() -> LedgerConfig {

@@ -1,15 +1,16 @@
 //! A million idle jobs.
 
 use crate::{
-    COMMANDS_PER_ENTRY, Figures, JOBS, MIB, MILLISECONDS, NOW, asked, child, figure,
-    figures_of_start, head, row, start,
+    COMMANDS_PER_ENTRY, Figures, JOBS, MIB, MIGRATE, MILLISECONDS, NOW, asked, child, figure,
+    figures_of_start, head, raise_level, row, start,
     writer::{StallMonitor, Writer},
 };
 use bench::{
-    Fleet, FleetSize, LocalLedger, ManualClock, cpu_time, on_disk, rss_bytes, rss_peak_bytes,
+    Fleet, FleetSize, LocalLedger, ManualClock, cpu_time, must_name, on_disk, rss_bytes,
+    rss_peak_bytes,
 };
 use consensus::{Ledger, LedgerConfig};
-use model::{Outcome, State};
+use model::{Command, Outcome, State, Timestamp, TokenKind};
 use std::{
     path::{Path, PathBuf},
     rc::Rc,
@@ -67,14 +68,15 @@ pub(crate) fn tell() {
     head("restart until a linearizable read is answered, s", ["by clock", "processor"]);
     for (name, of) in [("after a crash at rest", &held), ("after a crash under load", &again)] {
         row(name, [Some(of["serving_s"]), Some(of["cpu_s"])], "< 10");
-        row("until log, snapshot and store were read", [Some(of["open_s"]), None], "");
+        row("until the snapshot was read and the log applied", [Some(of["open_s"]), None], "");
         row("entries applied again", [Some(of["replayed"]), None], "");
     }
     tell_writes(&empty, &held);
-    head("on disk, MiB", ["", ""]);
+    head("on disk, MiB", ["at first", "at the end"]);
     for (part, figure) in [("log", "log_mib"), ("snapshots", "snapshots_mib"), ("store", "kv_mib")]
     {
-        row(part, [Some(held[figure]), None], "");
+        let goal = if part == "store" { "< 1200" } else { "" };
+        row(part, [filled.get(figure).copied(), Some(held[figure])], goal);
     }
 }
 
@@ -116,17 +118,21 @@ pub(crate) fn fill(runtime: Runtime, place: &Path) {
     let clock = ManualClock::new(NOW);
     let started = LocalLedger::start(place, LedgerConfig::default(), clock.clone());
     let node = runtime.block_on(started).unwrap();
-    let (runtime, ledger) = (Rc::new(runtime), node.ledger.clone());
+    if asked(MIGRATE) == 0 {
+        runtime.block_on(raise_level(&node));
+    }
+    let (runtime, node) = (Rc::new(runtime), Rc::new(node));
     let commands = Arc::new(AtomicU64::new(0));
-    let (counted, inner) = (commands.clone(), runtime.clone());
-    let taker = move |time, command| -> (State, Outcome) {
+    let (counted, inner, target) = (commands.clone(), runtime.clone(), node.clone());
+    let taker = move |time, command: Command| -> (State, Outcome) {
         clock.set(time);
         let done = counted.fetch_add(1, Ordering::Relaxed) + 1;
         if done.is_multiple_of(5_000) {
             eprintln!("life: {done} commands after {:.0} s", began.elapsed().as_secs_f64());
         }
-        let outcome = inner.block_on(node.propose(command)).unwrap();
-        (node.ledger.read(State::clone), outcome)
+        inner.block_on(join(&target, &command, time));
+        let outcome = inner.block_on(target.propose(command)).unwrap();
+        (target.ledger.read(State::clone), outcome)
     };
     let shape = shape();
     let mut fleet = Fleet::through(shape, Box::new(taker));
@@ -145,9 +151,35 @@ pub(crate) fn fill(runtime: Runtime, place: &Path) {
     drop(fleet);
     figure("rss_mib", rss_bytes().unwrap() as f64 / MIB);
     figure("rss_peak_mib", rss_peak_bytes().unwrap() as f64 / MIB);
+    runtime.block_on(raise_level(&node));
     runtime.block_on(async { sleep(Duration::from_millis(asked(MILLISECONDS))).await });
     figure("rss_rested_mib", rss_bytes().unwrap() as f64 / MIB);
-    runtime.block_on(ledger.kill());
+    figures_on_disk(place);
+    runtime.block_on(node.ledger.kill());
+}
+
+/// Lets a host join with a token, if `command` connects it.
+async fn join(node: &LocalLedger, command: &Command, now: Timestamp) {
+    let Command::ConnectHost { tenant, host, agent_key, .. } = command else { return };
+    let (id, secret_hash) = (must_name("hosts"), "0".repeat(64));
+    if !node.ledger.read(|state| state.tokens.contains(&id)) {
+        let create = Command::CreateToken {
+            id: id.clone(),
+            kind: TokenKind::Agent { tenant: tenant.clone(), rules: Default::default() },
+            secret_hash: secret_hash.clone(),
+            expires_at: now.plus_ms(3_600_000),
+            uses: model::limits::TOKEN_USES_MAX,
+        };
+        node.propose(create).await.unwrap().result.unwrap();
+    }
+    let enrol = Command::UseToken { id, secret_hash, host: Some(host.clone()), key: *agent_key };
+    node.propose(enrol).await.unwrap().result.unwrap();
+}
+
+fn figures_on_disk(place: &Path) {
+    for (name, bytes) in on_disk(place) {
+        figure(&format!("{name}_mib"), bytes as f64 / MIB);
+    }
 }
 
 /// Measures a node without jobs.
@@ -162,9 +194,7 @@ pub(crate) async fn hold(place: &Path) {
     measure(&node).await;
     figure("rss_end_mib", rss_bytes().unwrap() as f64 / MIB);
     figure("rss_end_peak_mib", rss_peak_bytes().unwrap() as f64 / MIB);
-    for (name, bytes) in on_disk(place) {
-        figure(&format!("{name}_mib"), bytes as f64 / MIB);
-    }
+    figures_on_disk(place);
 }
 
 /// Measures the latency of a single writer, without checkpoints and with one after the other.
