@@ -143,7 +143,7 @@ impl Supervisor {
         loop {
             let wake_at = self.keep_deadlines(launched);
             let Some(wake_at) = wake_at else { break };
-            let health_at = self.check_health(launched)?;
+            let health_at = self.check_health(launched);
             arm(&self.timer, wake_at.min(self.control.wake_at_ms()).min(health_at))?;
             if self.wait(launched)? {
                 break;
@@ -204,22 +204,23 @@ impl Supervisor {
     }
 
     /// Runs the health probes, and restarts the job if one asks for it. Returns when to look again.
-    fn check_health(&mut self, launched: &mut LaunchedJob) -> io::Result<u64> {
-        let Some(health) = &mut self.health else { return Ok(u64::MAX) };
+    fn check_health(&mut self, launched: &mut LaunchedJob) -> u64 {
+        let Some(health) = &mut self.health else { return u64::MAX };
         let followed = launched.job.follow_host(files::boottime_ms());
         let wake_at = followed.as_ref().copied().unwrap_or(0);
         let failed = health.advance(files::boottime_ms(), &mut *launched.job).or(followed.err());
         let (unready, wake_at) = (health.unready(), health.wake_at_ms().min(wake_at));
         if self.state.unready != unready {
             self.state.unready = unready;
-            self.publish()?;
+            // A full disk must not end the job. The agent reads readiness from the socket.
+            drop(self.publish());
         }
         if let Some(why) = failed {
             let exit = JobExit::because(ExitReason::Unhealthy, why);
             self.stop(launched, exit, self.spec.stop_grace_ms);
-            return Ok(0);
+            return 0;
         }
-        Ok(wake_at)
+        wake_at
     }
 
     /// Starts to stop the job, or moves the kill forward if a stop is in progress.

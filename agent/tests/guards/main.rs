@@ -97,6 +97,7 @@ const TESTS: &[Test] = &tests![
     wasm::undamaged_compiled_code_is_reused,
     wasm::wasm_guards_are_small,
     watch::changes_of_readiness_are_announced,
+    watch::readiness_changes_without_the_state_file,
 ];
 
 /// Timeout of each test.
