@@ -34,6 +34,9 @@ impl<D: Disk> AgentLoop<D> {
         if let (ActiveStep::Fetching(image), Ok(())) = (busy, &result) {
             self.images.insert(image);
         }
+        if placed.is_some() {
+            self.rest.watches.note_started(&key);
+        }
         self.bump_version(&key);
         self.note_probe(&key, placed, probe);
         if busy == ActiveStep::Stopping {

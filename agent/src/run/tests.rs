@@ -107,6 +107,17 @@ impl Bench {
         }
     }
 
+    /// Takes the part of a running job's guard, and lets the loop open its watch.
+    fn listens_as_guard(&mut self, key: &JobKey) -> tokio::net::UnixListener {
+        let (jobs, id) = (self.folder.path().join("jobs"), job_id(key).unwrap());
+        std::fs::create_dir_all(jobs.join(id.as_str())).unwrap();
+        let dir = std::fs::File::open(jobs.join(id.as_str())).unwrap();
+        let listener = tokio::net::UnixListener::bind(guard::control::short_path(&dir)).unwrap();
+        self.core.rest = rest::Rest::new(Some(GuardWatcher::new(jobs)));
+        self.core.follow_guards();
+        listener
+    }
+
     /// Waits for a notice of a guard, and begins the probes that follow from it.
     async fn hears_guard(&mut self) {
         self.core.rest.watches.hear().await.unwrap();
@@ -350,13 +361,7 @@ async fn loop_rests_only_while_it_knows_the_state_of_each_job() {
     bench.core.tasks.advance(FixedClock.now()).await.unwrap();
     assert!(!bench.core.is_at_rest(), "the fake driver announces nothing");
 
-    // The test takes the part of the guard.
-    let (jobs, id) = (bench.folder.path().join("jobs"), job_id(&job.key).unwrap());
-    std::fs::create_dir_all(jobs.join(id.as_str())).unwrap();
-    let dir = std::fs::File::open(jobs.join(id.as_str())).unwrap();
-    let listener = tokio::net::UnixListener::bind(guard::control::short_path(&dir)).unwrap();
-    bench.core.rest = rest::Rest::new(Some(GuardWatcher::new(jobs)));
-    bench.core.follow_guards();
+    let listener = bench.listens_as_guard(&job.key);
     let (mut socket, _) = listener.accept().await.unwrap();
     let mut request = [0_u8; 6];
     socket.read_exact(&mut request).await.unwrap();
@@ -385,10 +390,38 @@ async fn loop_rests_only_while_it_knows_the_state_of_each_job() {
     bench.core.follow_guards();
     assert!(bench.has_probed().await && bench.core.is_at_rest(), "the slow poll");
 
-    assert!(bench.host.kill_guard(&id));
+    assert!(bench.host.kill_guard(&job_id(&job.key).unwrap()));
     drop(socket);
     bench.hears_guard().await;
     assert!(bench.has_probed().await && !bench.core.found[&job.key].is_up());
+}
+
+#[tokio::test]
+async fn silence_of_an_earlier_guard_says_nothing_about_the_next_one() {
+    let mut bench = Bench::new(|_| {}).await;
+    let job = order(OnDisconnect::KeepRunning);
+    bench.opens().await;
+    bench.hears(7, &[&job]).await;
+    bench.settle().await;
+    let listener = bench.listens_as_guard(&job.key);
+    let (mut earlier, _) = listener.accept().await.unwrap();
+
+    // The driver loses the job while its watch stays open, as when its directory is deleted.
+    assert!(bench.host.kill_guard(&job_id(&job.key).unwrap()));
+    earlier.write_all(b"\n").await.unwrap();
+    bench.hears_guard().await;
+    assert!(bench.has_probed().await);
+    bench.settle().await;
+    assert_eq!(bench.host.starts(), 2);
+    bench.core.probe_jobs();
+    assert!(bench.has_probed().await && !bench.core.rest.watches.is_quiet(&job.key));
+
+    drop(earlier);
+    bench.hears_guard().await;
+    let (mut next, _) = listener.accept().await.unwrap();
+    next.write_all(b"\n").await.unwrap();
+    bench.hears_guard().await;
+    assert!(bench.has_probed().await && bench.core.rest.watches.is_quiet(&job.key));
 }
 
 #[tokio::test]

@@ -26,6 +26,8 @@ enum Watch {
     Closed,
     /// There is no connection.
     Polled,
+    /// The connection leads to an earlier guard, which outlives a job directory that was deleted.
+    Outdated,
 }
 
 /// The watches on the running jobs. A job has at most one, which ends with its guard.
@@ -70,6 +72,10 @@ impl JobWatches {
         let mut heard = vec![self.notices.join_next().await?];
         heard.extend(std::iter::from_fn(|| self.notices.try_join_next()));
         for (key, watch) in heard.into_iter().flatten() {
+            if self.jobs.get(&key) == Some(&Watch::Outdated) {
+                self.jobs.remove(&key);
+                continue;
+            }
             let Some(watch) = watch else {
                 self.jobs.insert(key, Watch::Closed);
                 continue;
@@ -88,6 +94,13 @@ impl JobWatches {
     /// Whether the known state of a job holds until its next notice.
     pub(super) fn is_quiet(&self, key: &JobKey) -> bool {
         self.jobs.get(key) == Some(&Watch::Quiet)
+    }
+
+    /// Notes that a job may have a new guard. It is polled until its watch can be replaced.
+    pub(super) fn note_started(&mut self, key: &JobKey) {
+        for open in [Watch::Opening, Watch::Changed, Watch::Asked, Watch::Quiet] {
+            self.advance(key, open, Watch::Outdated);
+        }
     }
 
     /// Notes that a probe of a job begins.
