@@ -63,9 +63,11 @@ async fn react(ledger: &MemoryLedger, clusters: usize, changes: usize) -> (Durat
     let began = cpu_time().unwrap();
     let clock = ManualClock::new(NOW);
     let actors = Actors::start(ledger.clone(), clock, ActorsConfig::new()).await.unwrap();
-    // The root, the tenant and the clusters.
-    while actors.statuses().all().iter().filter(|status| status.runs > 0).count() < clusters + 2 {
+    // Most actors of clusters end after their run, so they cannot be counted. Two statuses are those of root and tenant.
+    let (mut before, mut statuses) = (Vec::new(), actors.statuses().all());
+    while statuses.len() <= 2 || statuses != before {
         sleep(LOOK).await;
+        before = std::mem::replace(&mut statuses, actors.statuses().all());
     }
     let first = cpu_time().unwrap() - began;
     let began = cpu_time().unwrap();
