@@ -1,5 +1,6 @@
 //! Tests of the actor tree over an in-memory ledger: planning, ownership and recovery from crashes.
 
+mod endings;
 mod fleet;
 mod wakeups;
 

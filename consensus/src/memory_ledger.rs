@@ -33,6 +33,7 @@ struct Inner {
     leases: Leases,
     leader_ttl: Mutex<Duration>,
     lag: Mutex<Duration>,
+    wait_delay: Mutex<Duration>,
     failures: Mutex<Vec<Error>>,
     rows: Mutex<VecDeque<JournalRow>>,
 }
@@ -74,6 +75,7 @@ impl MemoryLedger {
             leases,
             leader_ttl,
             lag: Mutex::default(),
+            wait_delay: Mutex::default(),
             failures: Mutex::default(),
             rows: Mutex::default(),
         };
@@ -98,6 +100,11 @@ impl MemoryLedger {
     /// Delays linearizable reads, so that a test can simulate a node that is behind the log.
     pub fn set_lag(&self, lag: Duration) {
         *self.inner.lag.lock().unwrap_or_else(PoisonError::into_inner) = lag;
+    }
+
+    /// Delays further waits for a revision, so that a test can change the state while a proposer waits.
+    pub fn delay_waits(&self, delay: Duration) {
+        *self.inner.wait_delay.lock().unwrap_or_else(PoisonError::into_inner) = delay;
     }
 
     /// Lets one more of the next proposals fail without effect, so that a test can simulate an overloaded log.
@@ -183,6 +190,10 @@ impl Ledger for MemoryLedger {
     }
 
     async fn wait_for(&self, revision: Revision, deadline: Instant) -> Result<(), Error> {
+        let delay = *self.inner.wait_delay.lock().unwrap_or_else(PoisonError::into_inner);
+        if !delay.is_zero() {
+            tokio::time::sleep(delay).await;
+        }
         wait_for(self.inner.published.applied(), revision, deadline).await
     }
 
