@@ -245,7 +245,7 @@ impl<L: Ledger> ResourceApi<L> {
             return Ok(work());
         }
         let party = call.party(&self.context);
-        let turn = self.context.turns.views.wait(&party, 1, call.deadline).await?;
+        let turn = self.context.turns.lists.wait(&party, 1, call.deadline).await?;
         aside(move || {
             let _turn = turn;
             work()

@@ -30,6 +30,8 @@ pub struct WorkLimits {
     pub(crate) plans: FairSemaphore,
     /// Threads that compute views of a fleet.
     pub(crate) views: FairSemaphore,
+    /// Threads that read lists and deployments of a large fleet. These are short, and a view may wait for another node.
+    pub(crate) lists: FairSemaphore,
     /// The thread that rebuilds earlier states.
     pub(crate) rewinds: FairSemaphore,
     /// Its last results.
@@ -54,6 +56,7 @@ impl Default for WorkLimits {
         Self {
             plans: FairSemaphore::new(3, 2),
             views: FairSemaphore::new(3, 2),
+            lists: FairSemaphore::new(3, 2),
             rewinds: FairSemaphore::new(1, 1),
             past: Default::default(),
             images: FairSemaphore::new(64, 1),

@@ -36,7 +36,7 @@ async fn viewers_share_a_summary_until_somebody_writes() {
 }
 
 #[tokio::test]
-async fn list_of_a_large_fleet_has_the_same_pages() {
+async fn list_of_a_large_fleet_has_the_same_pages_and_waits_for_no_view() {
     let small = TestNode::start().await;
     small.bind("root", Scope::Cluster, Role::Admin).await;
     small.decide(tenant("acme")).await;
@@ -50,6 +50,8 @@ async fn list_of_a_large_fleet_has_the_same_pages() {
     }
     state.hosts.take_touched();
     let node = small.successor(state, false).await;
+    let (party, deadline) = (QuotaOwner::Tenant(name("acme")), node.context.longest());
+    let _views = node.context.turns.views.wait(&party, usize::MAX, deadline).await.unwrap();
     let mut client = v1::hosts_client::HostsClient::new(node.client(Some(operator("root"))));
     let mut asked =
         v1::ListRequest { tenant: "acme".to_owned(), page_size: 2, ..Default::default() };
