@@ -71,7 +71,7 @@ impl State {
             }
             runs |= is_done && proof.holds();
             is_open |= !is_done && !is_absent;
-            let may_wait = may_wait || part.queued.is_some();
+            let may_wait = may_wait || part.queued.is_some() || part.label_note.is_some();
             if !is_done && !is_absent && may_wait && progress.waiting.is_empty() {
                 progress.waiting = self.obstacle_on(row, at, part).unwrap_or_default();
             }

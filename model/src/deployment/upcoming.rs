@@ -52,15 +52,14 @@ impl State {
         UpcomingByDeployment { state: self, tenant: tenant.clone() }
     }
 
-    /// Whether [`State::update_waits_for`] can find anything for a job of this deployment. It reads no job.
+    /// Whether [`State::update_waits_for`] can find anything but a missing label for a job of this deployment. It reads no
+    /// job. Labels are missing only on clusters with a note about them.
     pub(crate) fn has_preconditions(&self, tenant: &Name, row: &Deployment) -> bool {
         let name = &row.meta.name;
         let has_any = |workload: &Workload| {
-            let labels = self.placeholders(tenant, workload);
             !workload.process.migrations.is_empty()
                 || !workload.process.after_tasks.is_empty()
                 || named_databases(workload.env.values()).next().is_some()
-                || labels.iter().any(|label| label.default.is_none())
         };
         let mut common = row.specs().flat_map(|(at, ..)| self.workloads_of(tenant, name, at));
         let first = (tenant.clone(), name.clone(), Name::first(), Name::first());
@@ -129,15 +128,22 @@ impl<'a> UpcomingByDeployment<'a> {
         worst.or_else(without_host).or_else(|| self.waiting_update(row, cluster))
     }
 
-    /// The first update that waits for a required deployment, a database, a task or a migration.
+    /// The first update that waits for a required deployment, a database, a task, a migration or a label.
     fn waiting_update(&self, row: &Deployment, cluster: Option<&Name>) -> Option<String> {
         let (state, name) = (self.state, &row.meta.name);
         let found = |(key, job): (&JobKey, &Job)| state.update_waits_for(key, job);
+        let jobs_on =
+            |cluster: &Name| state.jobs_of_deployment_cluster(&self.tenant, name, cluster);
         match cluster {
-            Some(cluster) => {
-                state.jobs_of_deployment_cluster(&self.tenant, name, cluster).find_map(found)
+            Some(cluster) => jobs_on(cluster).find_map(found),
+            None if !state.has_preconditions(&self.tenant, row) => {
+                let notes = state.label_notes(&self.tenant, name);
+                let lacking = notes.take_while(|(_, note)| !note.is_kept);
+                lacking
+                    .flat_map(|(cluster, _)| jobs_on(cluster))
+                    .take(LOOKED_AT_MAX)
+                    .find_map(found)
             }
-            None if !state.has_preconditions(&self.tenant, row) => None,
             None => state.jobs_of(&self.tenant, name).take(LOOKED_AT_MAX).find_map(found),
         }
     }

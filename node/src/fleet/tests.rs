@@ -239,6 +239,18 @@ fn indexes_and_summary_agree_with_the_single_rows() {
 }
 
 #[test]
+fn update_that_waits_for_a_label_names_it() {
+    let mut fleet = Fleet::running();
+    fleet.state.globals.feature_level = model::LEVEL_VALUES;
+    fleet.user(shop("${cluster.labels.gateway}"));
+    let (state, tenant) = (&fleet.state, &fleet.tenant);
+    let row = state.deployment(tenant, &name("shop")).unwrap();
+    let text = "cluster c01 lacks the label gateway";
+    assert_eq!(state.upcoming(tenant).of(&row.meta.name, None).trouble.as_deref(), Some(text));
+    assert_eq!(state.progress(tenant, row, fleet.now).waiting, text);
+}
+
+#[test]
 fn small_fleet_has_names_and_its_sites_have_coordinates() {
     let mut fleet = Fleet::new();
     let summary = fleet.view().summary(Some("scanner"));
