@@ -4,6 +4,7 @@
 //! `summary`, `places`, `rollout`, and `events` (changes in words).
 
 pub(crate) mod events;
+mod facts;
 mod health;
 mod list;
 mod places;
@@ -19,7 +20,6 @@ pub(crate) use problems::{Case, Causes, HiddenCase, Place, RouteFacts, notifier_
 
 use crate::service::of_tenant;
 use model::{Cluster, Host, Name, State, Timestamp};
-use std::collections::BTreeMap;
 
 /// A tenant at one moment.
 #[derive(Clone, Copy)]
@@ -31,13 +31,13 @@ pub(crate) struct FleetView<'a> {
     pub(crate) routes: Option<&'a RouteFacts>,
     /// Limits problems to these cases, so that the title and the numbers of an alert fit its notifier.
     pub(crate) only: Option<&'a problems::CaseNames>,
-    /// The contact with all clusters, for a view that would read it again for each deployment.
-    pub(crate) contacts: Option<&'a BTreeMap<Name, health::HostContacts>>,
+    /// Saves lookups in a view that reads each deployment on each cluster.
+    pub(crate) facts: Option<&'a facts::FleetFacts>,
 }
 
 impl<'a> FleetView<'a> {
     pub(crate) fn new(state: &'a State, tenant: &'a Name, now: Timestamp) -> Self {
-        Self { state, tenant, now, routes: None, only: None, contacts: None }
+        Self { state, tenant, now, routes: None, only: None, facts: None }
     }
 
     pub(crate) fn clusters(self) -> impl Iterator<Item = &'a Cluster> {

@@ -1,6 +1,6 @@
 //! The health of jobs, hosts, clusters and deployments. The order of [`Health`] is that of severity.
 
-use super::{FleetView, counted};
+use super::{FleetView, counted, facts::FleetFacts};
 use api::{job_reason::without_retry_note, v1::Health};
 use model::{
     Cluster, Component, Contact, Deployment, DeploymentCluster, DeploymentState, HeldUpdate, Host,
@@ -39,7 +39,7 @@ pub(super) struct ProblemCause<'a> {
 
 /// The hosts of a cluster by contact.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct HostContacts {
+pub(super) struct HostContacts {
     pub(super) connected: usize,
     pub(super) lost: usize,
     /// When the last of the lost ones was lost.
@@ -129,13 +129,8 @@ impl<'a> FleetView<'a> {
         }
     }
 
-    /// The contact with all clusters, for [`FleetView::contacts`].
-    pub(super) fn reach_of_all(self) -> BTreeMap<Name, HostContacts> {
-        self.clusters().map(|cluster| (cluster.meta.name.clone(), self.reach(cluster))).collect()
-    }
-
     fn known_reach(self, cluster: &Name) -> Option<HostContacts> {
-        self.contacts?.get(cluster).copied()
+        Some(self.facts?.get(cluster)?.reach)
     }
 
     pub(super) fn reach(self, cluster: &'a Cluster) -> HostContacts {
@@ -164,8 +159,10 @@ impl<'a> FleetView<'a> {
         cluster: &Name,
         part: &DeploymentCluster,
     ) -> impl Iterator<Item = (&'a JobKey, &'a Job, ProblemCause<'a>)> + use<'a> {
-        let jobs = (part.state != DeploymentState::Running)
-            .then(|| self.state.jobs_with_errors(self.tenant, deployment, Some(cluster)));
+        let known = || self.facts.and_then(|facts| facts.get(cluster));
+        let jobs = (part.state != DeploymentState::Running
+            && known().is_none_or(|own| own.has_errors))
+        .then(|| self.state.jobs_with_errors(self.tenant, deployment, Some(cluster)));
         jobs.into_iter()
             .flatten()
             .filter_map(move |(key, job)| Some((key, job, self.cause(key, job)?)))
@@ -257,25 +254,28 @@ impl<'a> FleetView<'a> {
     /// [`Self::of_cluster`] for all clusters. It reads the rows of each deployment in their order, which is several times
     /// faster than looking them up.
     pub(crate) fn of_clusters(self) -> Vec<(&'a Cluster, Health)> {
-        let mut worst = BTreeMap::<Name, Health>::new();
+        let own;
+        let facts = if let Some(facts) = self.facts {
+            facts
+        } else {
+            own = FleetFacts::of(self);
+            &own
+        };
+        let view = FleetView { facts: Some(facts), ..self };
+        let by_hosts = |cluster| view.of_members(cluster, view.reach(cluster));
+        let mut all: Vec<Health> = view.clusters().map(by_hosts).collect();
         for row in self.state.deployments_of(self.tenant) {
             let name = &row.meta.name;
-            let parts = self.state.deployment_clusters_of(self.tenant, name);
-            for ((.., cluster), part) in parts {
-                let health = self.of_part(name, cluster, part);
-                if !matches!(health, Health::Healthy | Health::Idle) {
-                    let known = worst.entry(cluster.clone()).or_insert(health);
-                    *known = health.min(*known);
+            for ((.., cluster), part) in self.state.deployment_clusters_of(self.tenant, name) {
+                let Some(position) = facts.position(cluster) else { continue };
+                let health = view.of_part(name, cluster, part);
+                // The hosts alone decide about a cluster without contact.
+                if health != Health::Idle && !matches!(all[position], Health::Idle | Health::Lost) {
+                    all[position] = all[position].min(health);
                 }
             }
         }
-        let with_health = |cluster: &'a Cluster| {
-            let reach = self.reach(cluster);
-            let own = self.of_members(cluster, reach);
-            let of_parts = worst.get(&cluster.meta.name).filter(|_| reach.connected > 0);
-            (cluster, of_parts.map_or(own, |health| own.min(*health)))
-        };
-        self.clusters().map(with_health).collect()
+        self.clusters().zip(all).collect()
     }
 
     /// The health of a cluster with its reason.

@@ -1,6 +1,6 @@
 //! Filters, sorts and counts the items of one kind.
 
-use super::{FleetView, health::tally, rows::ListItem, small};
+use super::{FleetView, facts::FleetFacts, health::tally, rows::ListItem, small};
 use crate::usage::TenantUsage;
 use api::{
     convert::usage::UsageOrder, page::ParsedPage, reason::bad_field, selector::Selector, v1,
@@ -49,6 +49,10 @@ impl<'a> FleetView<'a> {
         asked: &v1::ListFleetRequest,
         usage: Option<&TenantUsage>,
     ) -> Result<v1::ListFleetResponse, Rejection> {
+        if asked.kind == "deployments" && self.facts.is_none() {
+            let facts = FleetFacts::of(self);
+            return FleetView { facts: Some(&facts), ..self }.list_with(asked, usage);
+        }
         let SortedItems { items, counts } = self.sorted(asked, usage)?;
         let row = |item: &ListItem<'a>| v1::FleetRow {
             usage: usage.and_then(|usage| item.usage(self, usage, asked)),

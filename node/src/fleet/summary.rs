@@ -2,6 +2,7 @@
 
 use super::{
     FleetView,
+    facts::FleetFacts,
     health::{tally, word},
     list::count_labels,
     small,
@@ -36,8 +37,8 @@ pub(super) fn group(name: String, selector: String, all: &[Health]) -> v1::Clust
 
 impl FleetView<'_> {
     pub(crate) fn summary(self, group_by: Option<&str>) -> v1::FleetSummary {
-        let contacts = self.reach_of_all();
-        FleetView { contacts: Some(&contacts), ..self }.summarize(group_by)
+        let facts = FleetFacts::of(self);
+        FleetView { facts: Some(&facts), ..self }.summarize(group_by)
     }
 
     fn summarize(self, group_by: Option<&str>) -> v1::FleetSummary {

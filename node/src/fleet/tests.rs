@@ -217,8 +217,7 @@ fn indexes_and_summary_agree_with_the_single_rows() {
     let mut seen = std::collections::BTreeSet::new();
     let mut compare = |fleet: &Fleet| {
         let (view, deployment) = (fleet.view(), name("shop"));
-        let contacts = view.reach_of_all();
-        for (cluster, health) in (FleetView { contacts: Some(&contacts), ..view }).of_clusters() {
+        for (cluster, health) in view.of_clusters() {
             assert_eq!(health, view.of_cluster(cluster), "{}", cluster.meta.name);
             seen.insert(super::word(health));
         }
