@@ -107,6 +107,10 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
     }
 
     async fn derive_list(&self, digest: Digest) -> Result<Listing, Status> {
+        // A host cannot compare the list with the image's digest, and the last check of this copy may be a day old.
+        if !self.inner.local.verify(&digest).await.map_err(of_store)? {
+            return Err(Status::unavailable("this control node has a damaged copy of the image"));
+        }
         let listing = match self.inner.inspector.list(&self.inner.local.store, &digest).await {
             Ok(listed) => listed.map(Arc::new),
             // It is a container image, or was accepted under other rules.

@@ -220,3 +220,15 @@ async fn nodes_without_a_list_send_the_zip_whose_files_are_reused() {
     site.fetch(third).await;
     assert_eq!(fs::read(site.paths(third).await.1.join("film")).unwrap(), noise(3, PROGRAM_BYTES));
 }
+
+#[tokio::test]
+async fn node_does_not_list_a_copy_that_has_changed_since_its_last_check() {
+    let site = Site::start().await;
+    let image = site.push(&shop(&[("web/page", b"right")])).await;
+    let blobs = site.three.nodes[0].context.folders.blobs().join("blobs/sha256");
+    let copy = blobs.join(Digest::from_bytes(image.0).to_hex());
+    fs::remove_file(&copy).unwrap();
+    fs::write(&copy, shop(&[("web/page", b"wrong")])).unwrap();
+    site.fetch(image).await;
+    assert_eq!(fs::read(site.paths(image).await.1.join("page")).unwrap(), b"right");
+}
