@@ -93,9 +93,10 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
             return Ok(listing);
         }
         let party = QuotaOwner::Tenant(item.tenant.clone());
-        let turn = self.context().turns.images.wait(&party, 1, deadline).await?;
-        let (all, digest) = (self.clone(), item.digest);
+        let (all, digest, limit) = (self.clone(), item.digest, self.finish_limit(item));
         let deriving = self.spawn(async move {
+            // The task keeps its place behind the tenant's uploads for longer than an agent waits for an answer.
+            let turn = all.context().turns.images.wait(&party, 1, Instant::now() + limit).await?;
             let listing = all.derive_list(digest).await;
             drop((turn, own_turn));
             listing
