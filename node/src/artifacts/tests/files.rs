@@ -232,3 +232,21 @@ async fn node_does_not_list_a_copy_that_has_changed_since_its_last_check() {
     site.fetch(image).await;
     assert_eq!(fs::read(site.paths(image).await.1.join("page")).unwrap(), b"right");
 }
+
+#[tokio::test]
+async fn download_recovers_from_the_zeros_that_a_power_cut_leaves() {
+    let site = Site::start().await;
+    let image = site.push(&shop(&[])).await;
+    site.try_fetch(image, 200_000).await.0.unwrap_err();
+    let cache = site.data.path().join("images/files").join(Digest::from_bytes(image.0).to_hex());
+    for path in fs::read_dir(cache).unwrap().map(|entry| entry.unwrap().path()) {
+        if path.ends_with("list") || path.extension().is_some_and(|end| end == "part") {
+            let zeros = vec![0_u8; fs::read(&path).unwrap().len()];
+            fs::write(&path, zeros).unwrap();
+        }
+    }
+    assert!(!site.try_fetch(image, 0).await.0.unwrap_err().permanent);
+    assert_eq!(site.images.present().await.unwrap(), BTreeSet::new());
+    site.fetch(image).await;
+    site.paths(image).await;
+}
