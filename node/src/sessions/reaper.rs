@@ -11,7 +11,7 @@
 //! session.
 
 use super::{HostKey, Sessions};
-use consensus::Ledger;
+use consensus::{Leadership, Ledger};
 use futures::future::join_all;
 use model::{
     Caller, Command, Contact, Host, LeaseTimes, PlantedBug, Revision, SessionStatus, State,
@@ -46,11 +46,12 @@ pub(super) async fn run<L: Ledger>(sessions: Sessions<L>) {
         let hosts = sessions.context().ledger.read(|state| state.hosts.len());
         pass_at = Instant::now() + PAUSE_PER_HOST * u32::try_from(hosts).unwrap_or(u32::MAX);
         // Only the leader needs the ages, and it counts from its election in any case.
-        let is_leader = sessions.context().ledger.leadership().borrow().is_leader;
+        let Leadership { is_leader, term, .. } = *sessions.context().ledger.leadership().borrow();
         let tables =
             sessions.context().ledger.read(|state| (state.hosts.hash(), state.nodes.hash()));
         let held = sessions.entries().len();
-        let inputs = Some((tables, held, is_leader));
+        // A leader that steps down during a pass misses the contacts of lost nodes, and may be elected again.
+        let inputs = Some((tables, held, is_leader, term));
         if inputs == found_nothing_in {
             continue;
         }
