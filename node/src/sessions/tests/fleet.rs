@@ -11,6 +11,7 @@ pub(super) async fn operate(fixture: &SessionFixture, command: Command) {
 /// Reports that a host has a current agent, and this address.
 pub(super) async fn report_address(fixture: &SessionFixture, host: &str, address: &str) {
     let mut machine: HostProfile = profile();
+    machine.drivers.insert(model::DriverKind::Container);
     machine.agent.0.feature_level = FEATURE_LEVEL_MAX;
     machine.agent.0.addresses = vec![address.to_owned()];
     let kind = Component::LOG_FORWARDER.to_owned();

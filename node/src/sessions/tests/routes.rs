@@ -74,3 +74,32 @@ async fn change_is_built_once_for_a_cluster_and_sent_as_a_difference() {
     assert_eq!(tables[2].applications.len(), 0, "a host that has left keeps no routes");
     assert_current(&fixture, &tables);
 }
+
+#[tokio::test(start_paused = true)]
+async fn port_on_loopback_is_only_in_the_table_of_its_host() {
+    let fixture = SessionFixture::start().await;
+    let mut sessions = south(&fixture, 3).await;
+    let mut tables = vec![v1::RoutingTable::default(); 3];
+    deploy(&fixture, |web| {
+        web.driver = model::DriverKind::Container;
+        web.serving.0.ports.insert(name("http"), Some(8080));
+        web.serving.0.ports.insert(name("admin"), Some(9090));
+        let admin = model::PublishedPort { address: "127.0.0.1".to_owned(), ..Default::default() };
+        let publish = [(name("admin"), admin)].into();
+        web.process.0.group.0 = Some(name("till"));
+        web.process.0.network.0 = Some(model::Network { publish, ..Default::default() });
+    })
+    .await;
+    let mut counts = follow(&mut sessions, &mut tables).await;
+    assert_current(&fixture, &tables);
+    let own = counts.iter().position(|count| *count == 2).unwrap();
+    counts.remove(own);
+    assert_eq!(counts, [1, 1]);
+
+    let built = || fixture.sessions.inner.route_tables.built.load(Ordering::Relaxed);
+    let before = built();
+    report_address(&fixture, &format!("h{own}"), "10.0.1.1").await;
+    follow(&mut sessions, &mut tables).await;
+    assert_eq!(built() - before, 2, "one for the cluster, and one for that host");
+    assert_current(&fixture, &tables);
+}
