@@ -123,12 +123,15 @@ impl ReplicaState {
 
     /// Whether a checkpoint is due because the store lacks the state: a start would take too long,
     /// or one damaged snapshot would lose purged entries, as after a restore or a received snapshot.
+    /// The migration to such a store needs one too.
     pub(crate) fn start_needs_snapshot(&self) -> bool {
+        if !self.store.is_journal_only() {
+            return self.store.awaits_snapshot();
+        }
         let is_slow = self.store.rows_to_replay() >= self.config.snapshot_every_rows;
         let purged = self.log.status().first.checked_sub(1);
         let has_no_spare = self.snapshots.covered_twice() < purged;
-        self.store.is_journal_only()
-            && (has_no_spare || (is_slow && !self.snapshot_trigger.rests()))
+        has_no_spare || (is_slow && !self.snapshot_trigger.rests())
     }
 
     pub(crate) fn detector<R>(&self, f: impl FnOnce(&mut DivergenceDetector) -> R) -> R {
@@ -329,6 +332,7 @@ impl RaftSnapshotBuilder<RaftTypes> for StateSnapshotBuilder {
         let writer = self.replica.snapshots.create(&meta).await?;
         let stored = snapshot::write(writer, &self.position, &self.state).await?;
         self.replica.snapshots.finished(stored.clone()).await?;
+        self.replica.store.migrate_after_snapshot(&self.position).await?;
         self.replica.snapshot_trigger.rest(began.elapsed());
         points.pass(Failpoint::BuildAfter).await;
         tracing::info!(revision = %self.position.globals.revision, "created a snapshot");

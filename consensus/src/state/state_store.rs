@@ -131,7 +131,7 @@ impl StateStore {
         let store = Self { kv, limits, journal_size, layout, points };
         let position = store.position()?;
         let had_state = position.is_some();
-        store.layout(|layout| *layout = StoreLayout { journal_only, had_state, rows_to_replay: 0 });
+        store.layout(|layout| (layout.journal_only, layout.had_state) = (journal_only, had_state));
         let journal_size = match position {
             Some((_, Some(journal_size))) => journal_size,
             Some((_, None)) => store.count_journal()?,
@@ -227,18 +227,14 @@ impl StateStore {
         position: &Position,
         steps: &[AppliedCommand],
     ) -> Result<Vec<usize>, Fault> {
-        self.noted(self.migrate(position))?;
+        let rows: u64 = steps.iter().map(|step| step.applied.changes.len() as u64).sum();
+        self.layout(|layout| layout.rows_to_replay += rows);
         self.noted(self.journal_size(|current| {
+            self.migrate_before_write(position)?;
             let mut journal_size = *current;
             let mut batch = Batch::new();
-            let changes = steps.iter().flat_map(|step| &step.applied.changes);
-            if self.is_journal_only() {
-                let rows = changes.count() as u64;
-                self.layout(|layout| {
-                    layout.rows_to_replay = layout.rows_to_replay.saturating_add(rows);
-                });
-            } else {
-                for change in changes {
+            if !self.is_journal_only() {
+                for change in steps.iter().flat_map(|step| &step.applied.changes) {
                     put_row(&mut batch, &change.key, change.after.as_ref())?;
                 }
             }
@@ -261,8 +257,8 @@ impl StateStore {
         }))
     }
 
-    /// Replaces everything stored by `state`, [`TURN_ROWS`] rows at a time. After a crash half-way
-    /// there is no position, so the rows are not taken for a state.
+    /// Replaces everything stored by the `state` of a durable snapshot, [`TURN_ROWS`] rows at a time.
+    /// After a crash half-way there is no position, so the rows are not taken for a state.
     pub(crate) async fn replace(&self, position: &Position, state: &State) -> Result<(), Fault> {
         self.points.attempt(Failpoint::StoreBeforeClear).await?;
         self.migrate(position)?;

@@ -134,14 +134,18 @@ async fn new_node_starts_from_its_log_with_all_that_it_had_shown() {
 #[tokio::test(start_paused = true)]
 async fn power_cut_or_full_disk_at_any_write_of_the_migration_loses_nothing() {
     use CrashLoss::{Nothing, Prefix, Subset, Torn, Unsynced};
-    // The migration, two entries and a checkpoint write four times to the store.
-    let of_store = (0..4).flat_map(|writes| [(None, writes, Nothing), (None, writes, Unsynced)]);
+    // Two entries, a checkpoint and the migration write five times to the store.
+    let of_store = (0..6).flat_map(|writes| [(None, writes, Nothing), (None, writes, Unsynced)]);
     let losses = [Unsynced, Prefix, Torn, Subset, Nothing].into_iter().cycle();
     let of_disk = (1..=20).zip(losses).map(|(steps, loss)| (Some(steps), u64::MAX, loss));
     for (steps, writes, loss) in of_store.chain(of_disk) {
         let case = format!("{steps:?} steps, {writes} writes, {loss:?}");
         let mut cluster = upgraded_node(3).await;
         let (ledger, (_, before)) = (cluster.ledger(ONE), shown(&cluster, ONE));
+        // The rows in the store are the only good copy of the state.
+        for path in snapshots(&cluster, ONE).await {
+            flip_a_bit(&cluster, ONE, &path).await;
+        }
         cluster.machines[&ONE].home.fill_disk_after(writes);
         if let Some(steps) = steps {
             cluster.machines[&ONE].disk.inject(InjectedFault::PowerOffAfter(steps));
@@ -162,6 +166,7 @@ async fn power_cut_or_full_disk_at_any_write_of_the_migration_loses_nothing() {
         let revisions = journal.iter().map(|row| row.revision.0);
         assert!(revisions.eq(1..=state.globals.revision.0), "{case}");
         raise(&cluster, LEVEL_JOURNAL_STORE).await;
+        tokio::time::sleep(CHECKPOINT).await;
         cluster.crash(ONE, Nothing).await;
         assert_eq!(stored(&cluster, ONE), (2, 0), "{case}");
     }

@@ -1,8 +1,11 @@
 //! Migrates a store to the format without rows of the state, once its feature level is in force.
 //!
-//! Snapshot and log always contain the stored state, so the migration is one batch that sets the
-//! format. It precedes the first batch of that level. Below the level the store stays as earlier
+//! The migration is one batch that sets the format. Below the level the store stays as earlier
 //! releases wrote it, and they can take it back.
+//!
+//! Rows that the start loaded may be the only good copy of the state: the snapshots may be damaged,
+//! or the log of an earlier release may produce another state here. So they are kept up to date until
+//! a snapshot of that level is durable. A state that this run built from snapshot and log needs none.
 //!
 //! The old rows are never read again. A few, as in a new control plane, are removed with that batch.
 //! Many stay until the next start, which replaces the store by a copy without them.
@@ -27,6 +30,8 @@ pub(super) struct StoreLayout {
     pub(super) journal_only: bool,
     /// Whether an earlier run stored a state.
     pub(super) had_state: bool,
+    /// See [`StateStore::awaits_snapshot`].
+    pub(super) awaits_snapshot: bool,
     /// See [`StateStore::rows_to_replay`].
     pub(super) rows_to_replay: u64,
 }
@@ -41,8 +46,13 @@ impl StateStore {
         self.layout(|layout| layout.journal_only)
     }
 
-    /// The changes of rows since the last snapshot that the store lacks, so that a start would have
-    /// to compute them again.
+    /// Whether the migration waits for a snapshot.
+    pub(crate) fn awaits_snapshot(&self) -> bool {
+        self.layout(|layout| layout.awaits_snapshot && !layout.journal_only)
+    }
+
+    /// The changes of rows since the last snapshot. Without rows in the store, a start computes them
+    /// again.
     pub(crate) fn rows_to_replay(&self) -> u64 {
         self.layout(|layout| layout.rows_to_replay)
     }
@@ -52,27 +62,45 @@ impl StateStore {
         self.layout(|layout| layout.rows_to_replay = rows);
     }
 
-    /// Migrates the store if `position` has the feature level for it.
+    fn is_migration_due(&self, position: &Position) -> bool {
+        position.globals.feature_level >= LEVEL_JOURNAL_STORE && !self.is_journal_only()
+    }
+
+    /// Migrates the store before it gets `position`, or asks for the snapshot that must come first.
+    pub(super) fn migrate_before_write(&self, position: &Position) -> Result<(), Fault> {
+        if self.is_migration_due(position) && self.layout(|layout| layout.had_state) {
+            self.layout(|layout| layout.awaits_snapshot = true);
+            return Ok(());
+        }
+        self.migrate(position)
+    }
+
+    /// Migrates the store durably, if the durable snapshot at `position` has the feature level for it.
+    pub(crate) async fn migrate_after_snapshot(&self, position: &Position) -> Result<(), Fault> {
+        if !self.is_migration_due(position) {
+            return Ok(());
+        }
+        // With this lock no other thread is writing an entry in the old format.
+        self.noted(self.journal_size(|_| self.migrate(position)))?;
+        self.sync().await
+    }
+
+    /// Migrates the store if `position` has the feature level for it. Snapshot and log must produce
+    /// the state there.
     pub(super) fn migrate(&self, position: &Position) -> Result<(), Fault> {
-        if position.globals.feature_level < LEVEL_JOURNAL_STORE || self.is_journal_only() {
+        if !self.is_migration_due(position) {
             return Ok(());
         }
         let mut batch = kv::format_batch(FORMAT_JOURNAL_ONLY)?;
         let (from, to) = KeyPrefix::State.bounds();
         let rows = self.kv.range(&from, &to, REMOVED_ROWS_MAX + 1)?;
-        if rows.len() <= REMOVED_ROWS_MAX {
+        let is_small = rows.len() <= REMOVED_ROWS_MAX;
+        if is_small {
             rows.into_iter().for_each(|(key, _)| batch.remove(key));
-        } else {
-            tracing::info!("the store now keeps only the journal: the next start frees its space");
         }
         self.kv.apply(batch)?;
-        self.layout(|layout| {
-            layout.journal_only = true;
-            if layout.had_state {
-                // A snapshot is due, so that no start has to repeat the work of an earlier release.
-                layout.rows_to_replay = u64::MAX;
-            }
-        });
+        self.layout(|layout| layout.journal_only = true);
+        tracing::info!(shrinks_at_next_start = !is_small, "the store now keeps only the journal");
         Ok(())
     }
 }

@@ -124,6 +124,9 @@ impl Upgrade {
     fn reject_old(&mut self, old_binary: &str) {
         let level = rules(&self.cluster).0;
         let (cluster, last) = (&mut self.cluster, NODES.len() - 1);
+        until("the store is migrated", 30, || {
+            cluster.node_log(last).contains("the store now keeps only the journal")
+        });
         cluster.stop_node(last);
         cluster.set_binary(old_binary.into());
         let before = cluster.node_log(last);

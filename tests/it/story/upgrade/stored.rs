@@ -172,7 +172,7 @@ fn open(commit: &str, mut steps: Steps, more: impl FnOnce(&Path, &Faults, &str, 
     let mut tar = Command::new("tar");
     tar.arg("-xzf").arg(format!("{FIXTURES}/{commit}/nodes.tar.gz")).arg("-C").arg(place);
     assert!(tar.status().unwrap().success());
-    // After the migration of its store, a node depends on the replay of its old log.
+    // A node that loses its store or its newest snapshot depends on the replay of its old log.
     let mut inspect = Command::new(BINARY);
     inspect.args(["storage", "inspect", "-o", "json"]).arg(place.join("dev/node-1"));
     let report = CommandOutput::of(&inspect.env("XDG_CONFIG_HOME", place).output().unwrap()).json();
