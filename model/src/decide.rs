@@ -95,6 +95,7 @@ pub(crate) struct Decision<'a> {
     /// In a trial, the function that runs validators.
     pub(crate) matcher: Option<Matcher<'a>>,
     manual: source::ManualChanges,
+    flags: gate::OutdatedFlags,
 }
 
 impl<'a> Decision<'a> {
@@ -109,6 +110,7 @@ impl<'a> Decision<'a> {
             depth: 0,
             work: RefCell::default(),
             matcher: None,
+            flags: gate::OutdatedFlags::default(),
         }
     }
 
@@ -152,6 +154,7 @@ impl<'a> Decision<'a> {
         }
         let mut replies = Vec::with_capacity(commands.len());
         for (position, command) in commands.iter().enumerate() {
+            self.flags.more_follow = commands.get(position + 1).is_some_and(gate::changes_clusters);
             let reply = self.single(command);
             replies.push(
                 reply.map_err(|rejection| rejection.within(&format!("documents[{position}]")))?,

@@ -93,6 +93,9 @@ pub const LEVEL_SIGN_ON: u32 = 15;
 /// From this level on no control node fetches an unpublished version of a copied npm package again.
 pub const LEVEL_NPM: u32 = 15;
 
+/// From this level on changes to many clusters proceed in steps, and a command renews each flag of the gate once.
+pub(crate) const LEVEL_STEPS: u32 = 15;
+
 /// From this level on operators forward ports of jobs and devices.
 pub(crate) const LEVEL_FORWARD: u32 = 15;
 

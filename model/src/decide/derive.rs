@@ -19,6 +19,7 @@ impl Decision<'_> {
     pub(super) fn derive(&mut self) {
         let mut sums: BTreeMap<ScopedName, rollup::CountsDelta> = BTreeMap::new();
         for round in 0.. {
+            self.renew_flags();
             let mut dirty = std::mem::take(&mut self.state.dirty);
             for (tenant, deployment) in std::mem::take(&mut dirty.all_clusters_of) {
                 let parts = self.state.deployment_clusters_of(&tenant, &deployment);

@@ -2,8 +2,9 @@
 
 use super::Decision;
 use crate::{
-    Cluster, Deployment, DeploymentSpec, Digest, Event, LEVEL_GATE, Name, PolicyMode, Rejection,
-    RolloutPhase, RolloutStep, rejection::Code,
+    Cluster, Command, Deployment, DeploymentSpec, Digest, Event, LEVEL_GATE, Name, ObjectKind,
+    PolicyMode, Rejection, RolloutPhase, RolloutStep, common::feature_level::LEVEL_STEPS,
+    rejection::Code, state::index::ScopedName,
 };
 use std::collections::BTreeSet;
 
@@ -11,6 +12,26 @@ type CheckResult = Result<(), Rejection>;
 
 /// Most clusters that a flag names.
 const NAMED_MAX: usize = 3;
+
+/// The flags that changes of clusters have outdated.
+#[derive(Default)]
+pub(super) struct OutdatedFlags {
+    due: BTreeSet<ScopedName>,
+    /// Whether the next command of the batch changes clusters too.
+    pub(super) more_follow: bool,
+}
+
+/// Whether a command changes nothing but hosts, clusters, or the places that they inherit from.
+pub(super) fn changes_clusters(command: &Command) -> bool {
+    match command {
+        Command::ApplyHost { .. } | Command::ApplyCluster { .. } => true,
+        Command::DeleteHost { .. } | Command::DeleteCluster { .. } => true,
+        Command::ApplyObject { spec, .. } => {
+            matches!(spec.kind(), ObjectKind::Region | ObjectKind::Site)
+        }
+        _ => false,
+    }
+}
 
 impl Decision<'_> {
     /// The production clusters that a spec is meant for in a deployment, which may be a new one.
@@ -20,9 +41,7 @@ impl Decision<'_> {
         row: Option<&'a Deployment>,
         spec: &'a DeploymentSpec,
     ) -> impl Iterator<Item = &'a Cluster> {
-        let all = self.state.clusters.range((tenant.clone(), Name::first())..);
-        let own = all.take_while(move |((of, _), _)| of == tenant).map(|(_, cluster)| cluster);
-        own.filter(move |cluster| {
+        self.state.clusters_of(tenant).filter(move |cluster| {
             cluster.is_production()
                 && cluster.meta.deletion.is_none()
                 && self.state.is_meant_for(tenant, row, spec, cluster)
@@ -228,18 +247,38 @@ impl Decision<'_> {
         self.review_tasks(tenant);
     }
 
-    /// Renews the flags of the deployments that a changed cluster concerns, in one of its forms.
+    /// Renews the flags of the deployments that a changed cluster concerns, in one of its forms. Each flag reads all
+    /// clusters, so from [`LEVEL_STEPS`] on they wait for [`Self::renew_flags`]. Older logs need every intermediate flag,
+    /// because its change renews orders.
     pub(super) fn flag_on(&mut self, tenant: &Name, forms: &[Option<Cluster>]) {
-        let is_provider =
-            |row: &Deployment| self.state.users_of(tenant, &row.meta.name).next().is_some();
-        let concerned = self.state.deployments_of(tenant).filter(|row| {
-            forms.iter().flatten().any(|cluster| {
+        let waits = self.context.feature_level >= LEVEL_STEPS;
+        let is_concerned = |row: &&Deployment| {
+            let is_provider = || self.state.users_of(tenant, &row.meta.name).next().is_some();
+            let counts = |cluster: &Cluster| {
                 cluster.is_production()
-                    && (row.spec.targets.includes(&cluster.meta.name, cluster) || is_provider(row))
-            })
-        });
+                    && (row.spec.targets.includes(&cluster.meta.name, cluster) || is_provider())
+            };
+            match forms {
+                [Some(was), Some(is)] if waits && !is_provider() => counts(was) != counts(is),
+                _ => forms.iter().flatten().any(counts),
+            }
+        };
+        let concerned = self.state.deployments_of(tenant).filter(is_concerned);
         for deployment in concerned.map(|row| row.meta.name.clone()).collect::<Vec<_>>() {
-            self.flag(tenant, &deployment);
+            if waits {
+                self.flags.due.insert((tenant.clone(), deployment));
+            } else {
+                self.flag(tenant, &deployment);
+            }
+        }
+    }
+
+    /// Renews the flags that changes of clusters have outdated, unless more such changes follow.
+    pub(super) fn renew_flags(&mut self) {
+        if !self.flags.more_follow {
+            for (tenant, deployment) in std::mem::take(&mut self.flags.due) {
+                self.flag(&tenant, &deployment);
+            }
         }
     }
 
@@ -296,7 +335,7 @@ impl Decision<'_> {
             };
             let waits = |cluster: &&Cluster| {
                 let next = if on(cluster).is_some() { &row.spec } else { row.stable_spec() };
-                next.has_version_of(spec) && !runs(cluster) && is_barred
+                next.has_version_of(spec) && !runs(cluster)
             };
             let clusters = || self.production(tenant, Some(row), &row.spec);
             texts.extend(
@@ -304,7 +343,7 @@ impl Decision<'_> {
                     .map(|names| format!("{word} on {names}: {key} {why}")),
             );
             texts.extend(
-                named(clusters().filter(waits))
+                named(clusters().take_while(|_| is_barred).filter(waits))
                     .map(|names| format!("HELD for {names}: {key} {why}")),
             );
         }

@@ -2,7 +2,10 @@
 //! changes its labels or is deleted takes effect at once.
 
 use super::Decision;
-use crate::{Cluster, Deployment, Event, Name, ReplicaMode, State};
+use crate::{
+    Cluster, Deployment, DeploymentCluster, Event, Name, ReplicaMode, State, Targets,
+    state::index::DeploymentClusterKey,
+};
 use std::collections::BTreeMap;
 
 impl Decision<'_> {
@@ -23,17 +26,15 @@ impl Decision<'_> {
             .deployment_clusters_of(tenant, deployment)
             .map(|((_, _, cluster), _)| (cluster.clone(), false))
             .collect();
-        let start = (tenant.clone(), Name::first());
-        let all = self.state.clusters.range(start..).take_while(|((of, _), _)| of == tenant);
-        for ((_, name), cluster) in all {
+        for cluster in possible_targets(&self.state, tenant, row) {
             if is_target(&self.state, tenant, row, cluster) {
-                clusters.insert(name.clone(), true);
+                clusters.insert(cluster.meta.name.clone(), true);
             }
         }
         for (cluster, targeted) in clusters {
             self.set_target(tenant, deployment, &cluster, targeted);
         }
-        self.set_targetless(tenant, deployment);
+        self.set_targetless(tenant, deployment, &Name::first());
     }
 
     /// Updates the targets of all deployments for one cluster.
@@ -50,7 +51,7 @@ impl Decision<'_> {
             let targeted =
                 rows.is_some_and(|(row, here)| is_target(&self.state, tenant, row, here));
             if self.set_target(tenant, &deployment, cluster, targeted) {
-                self.set_targetless(tenant, &deployment);
+                self.set_targetless(tenant, &deployment, cluster);
             }
         }
     }
@@ -103,15 +104,48 @@ impl Decision<'_> {
         !known
     }
 
-    fn set_targetless(&mut self, tenant: &Name, deployment: &Name) {
-        let targetless =
-            !self.state.deployment_clusters_of(tenant, deployment).any(|(_, part)| part.targeted);
+    fn set_targetless(&mut self, tenant: &Name, deployment: &Name, changed: &Name) {
+        let at = (tenant.clone(), deployment.clone(), changed.clone());
+        let targetless = !has_target(&self.state, &at);
         let Some(row) = self.state.deployment(tenant, deployment) else { return };
         if row.targetless_since.is_some() != targetless {
             let (tenant, deployment) = (tenant.clone(), deployment.clone());
             self.emit(Event::DeploymentTargetless { tenant, deployment, targetless });
         }
     }
+}
+
+/// Whether a deployment has any target. The search goes both ways from one cluster, so that it stays short while a fleet
+/// leaves the deployment cluster by cluster.
+fn has_target(state: &State, from: &DeploymentClusterKey) -> bool {
+    let own = |(at, part): (&DeploymentClusterKey, &DeploymentCluster)| {
+        (at.0 == from.0 && at.1 == from.1).then_some(part.targeted)
+    };
+    let mut later = state.deployment_clusters.range(from.clone()..).map_while(own).fuse();
+    let mut earlier = state.deployment_clusters.range(..from.clone()).rev().map_while(own).fuse();
+    loop {
+        match (later.next(), earlier.next()) {
+            (Some(true), _) | (_, Some(true)) => return true,
+            (None, None) => return false,
+            _ => {}
+        }
+    }
+}
+
+/// The clusters that a deployment names, or all if it selects them or follows its users.
+fn possible_targets<'a>(
+    state: &'a State,
+    tenant: &'a Name,
+    row: &'a Deployment,
+) -> impl Iterator<Item = &'a Cluster> {
+    let is_provider = state.users_of(tenant, &row.meta.name).next().is_some();
+    let named = match &row.spec.targets {
+        Targets::Clusters(names) if !is_provider => Some(names),
+        _ => None,
+    };
+    let all = named.is_none().then(|| state.clusters_of(tenant));
+    let named = named.into_iter().flatten().filter_map(move |name| state.cluster(tenant, name));
+    named.chain(all.into_iter().flatten())
 }
 
 /// Whether a cluster is a target of a deployment.

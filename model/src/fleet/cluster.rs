@@ -1,6 +1,6 @@
 //! Clusters: sets of hosts of one tenant, the targets of deployments.
 
-use crate::{Meta, Name, Status};
+use crate::{Meta, Name, State, Status};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -49,5 +49,14 @@ impl Cluster {
             .map(|(key, value)| (key.as_str(), value.as_str()));
         own.filter(move |(key, _)| environment.is_none() || *key != "environment")
             .chain(environment)
+    }
+}
+
+impl State {
+    /// The clusters of a tenant, in order.
+    pub(crate) fn clusters_of(&self, tenant: &Name) -> impl Iterator<Item = &Cluster> + use<'_> {
+        let (all, tenant) =
+            (self.clusters.range((tenant.clone(), Name::first())..), tenant.clone());
+        all.take_while(move |((of, _), _)| *of == tenant).map(|(_, row)| row)
     }
 }

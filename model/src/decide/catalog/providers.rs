@@ -251,6 +251,9 @@ impl Decision<'_> {
             .filter(|provider| *provider != user)
         {
             let Some(row) = self.state.deployment(tenant, name) else { continue };
+            if !self.state.is_barred(tenant, Some(row), row.stable_spec()) {
+                continue;
+            }
             let was_needed = |cluster| {
                 earlier
                     .deployment(tenant, name)
