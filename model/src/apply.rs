@@ -140,7 +140,8 @@ impl State {
         };
         debug_assert!(result.is_ok() || events.is_empty(), "{command:?} needs a fork");
         let outcome = Outcome { revision, result };
-        let forgets = PlantedBug::ForgetRequest.is_planted();
+        // The node repeats a request that had to wait for steps under the same id.
+        let forgets = PlantedBug::ForgetRequest.is_planted() || outcome.waits_for_work().is_some();
         if let Some(id) = context.request_id.as_ref().filter(|_| !forgets) {
             self.requests.put(id.clone(), outcome.clone());
         }

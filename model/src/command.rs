@@ -24,10 +24,7 @@ pub enum Command {
         display_name: String,
     },
     /// Request a tenant's deletion. All its resources are deleted first.
-    DeleteTenant {
-        /// The tenant.
-        tenant: Name,
-    },
+    DeleteTenant { tenant: Name },
     /// Register a host, or change its labels, annotations, site or zone.
     ApplyHost {
         tenant: Name,
@@ -390,4 +387,12 @@ pub enum Command {
     ForwardPort(Box<crate::PortForward>),
     /// A step of a Git source.
     Source(Box<crate::SourceCommand>),
+    /// `command`, but work on more than `rows` rows is only recorded, as [`PendingWork`](crate::PendingWork).
+    InSteps {
+        rows: u32,
+        #[serde(deserialize_with = "crate::command::batch_depth::inner")]
+        command: Box<Command>,
+    },
+    /// Do about `rows` rows of a tenant's recorded work. It has no effect unless exactly `step` steps came before.
+    ContinueWork { tenant: Name, step: u32, rows: u32 },
 }

@@ -16,6 +16,7 @@ mod content;
 mod deletion;
 mod deployment;
 mod derive;
+mod flag;
 mod follow;
 mod forward;
 mod gate;
@@ -39,6 +40,7 @@ mod run;
 mod secret;
 mod serving;
 mod source;
+mod steps;
 mod sync;
 mod targets;
 mod task;
@@ -49,8 +51,8 @@ mod volume;
 use crate::{
     Command, Context, Event, Rejection, Reply, State, TokenKind, Uid, VolumeCommand,
     common::feature_level::{
-        LEVEL_EXEC, LEVEL_RELEASES, LEVEL_REPOSITORIES, LEVEL_RETRY, LEVEL_USER_REVISION,
-        LEVEL_WAVES,
+        LEVEL_EXEC, LEVEL_RELEASES, LEVEL_REPOSITORIES, LEVEL_RETRY, LEVEL_STEPS,
+        LEVEL_USER_REVISION, LEVEL_WAVES,
     },
     evolve,
     limits::ITEMS_MAX,
@@ -95,7 +97,8 @@ pub(crate) struct Decision<'a> {
     /// In a trial, the function that runs validators.
     pub(crate) matcher: Option<Matcher<'a>>,
     manual: source::ManualChanges,
-    flags: gate::OutdatedFlags,
+    flags: flag::OutdatedFlags,
+    steps: steps::StepBudget,
 }
 
 impl<'a> Decision<'a> {
@@ -110,27 +113,34 @@ impl<'a> Decision<'a> {
             depth: 0,
             work: RefCell::default(),
             matcher: None,
-            flags: gate::OutdatedFlags::default(),
+            flags: flag::OutdatedFlags::default(),
+            steps: steps::StepBudget::default(),
         }
     }
 
     /// Decides `command` and returns the fork, the events and the answer. After a rejection the events are void.
     pub(crate) fn run(mut self, command: &Command) -> (State, Vec<Event>, Decided) {
-        let reply = self.check_signed_in().and_then(|()| match command {
-            Command::Batch(commands) => self.batch(commands),
-            Command::BatchSince { since, commands } => {
-                self.check_unchanged(*since, commands).and_then(|()| self.batch(commands))
-            }
-            single => self.single(single),
-        });
+        let reply = self.check_signed_in().and_then(|()| self.in_steps(command));
         if reply.is_ok() {
             self.note_drift();
         }
         (self.state, self.events, reply)
     }
 
+    /// Decides a batch or a single command.
+    fn whole(&mut self, command: &Command) -> Decided {
+        match command {
+            Command::Batch(commands) => self.batch(commands),
+            Command::BatchSince { since, commands } => {
+                self.check_unchanged(*since, commands).and_then(|()| self.batch(commands))
+            }
+            single => self.single(single),
+        }
+    }
+
     /// Records an event and applies it to the fork.
     fn emit(&mut self, event: Event) {
+        self.prepare_steps(&event);
         if self.manual.is_watched {
             self.watch_for_drift(&event);
         }
@@ -154,7 +164,8 @@ impl<'a> Decision<'a> {
         }
         let mut replies = Vec::with_capacity(commands.len());
         for (position, command) in commands.iter().enumerate() {
-            self.flags.more_follow = commands.get(position + 1).is_some_and(gate::changes_clusters);
+            self.flags.more_follow = commands.get(position + 1).is_some_and(flag::changes_clusters);
+            self.finish_work_before(command);
             let reply = self.single(command);
             replies.push(
                 reply.map_err(|rejection| rejection.within(&format!("documents[{position}]")))?,
@@ -178,7 +189,8 @@ impl<'a> Decision<'a> {
     #[rustfmt::skip]
     fn command(&mut self, command: &Command) -> Decided {
         match command {
-            Command::Batch(_) | Command::BatchSince { .. } => Err(Code::NestedBatch.reject("a batch holds no batches")),
+            Command::Batch(_) | Command::BatchSince { .. } | Command::InSteps { .. } => Err(Code::NestedBatch.reject("a batch holds no batches")),
+            Command::ContinueWork { tenant, step, rows } => self.continue_work(tenant, *step, *rows),
             Command::ApplyTenant { draft, display_name } => self.apply_tenant(draft, display_name),
             Command::DeleteTenant { tenant } => self.delete_tenant(tenant),
             Command::ApplyHost { tenant, draft, site, zone } => self.with_urgency((tenant, draft), |decider, draft| decider.apply_host(tenant, draft, site.as_ref(), zone.as_ref())),
@@ -280,6 +292,7 @@ pub(crate) fn items_of(command: &Command) -> usize {
         Command::Batch(commands) | Command::BatchSince { commands, .. } => {
             commands.iter().map(items_of).sum()
         }
+        Command::InSteps { command, .. } => items_of(command),
         Command::SyncJobs { keys } => keys.len(),
         Command::AssignJobs { items } => items.len(),
         Command::ExplainJobs { items } => items.len(),
@@ -320,6 +333,8 @@ impl Command {
             Self::EndStopWait(_) => crate::LEVEL_STOP_AFTER,
             Self::Alert(_) => crate::ObjectKind::Notifier.level(),
             Self::Source(_) => crate::LEVEL_GIT,
+            Self::InSteps { command, .. } => command.feature_level_min().max(LEVEL_STEPS),
+            Self::ContinueWork { .. } => LEVEL_STEPS,
             Self::ExecJob { .. } => LEVEL_EXEC,
             Self::ForwardPort(_) => crate::common::feature_level::LEVEL_FORWARD,
             Self::BatchSince { commands, .. } => {

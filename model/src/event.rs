@@ -304,4 +304,6 @@ pub enum Event {
     PortForwarded { tenant: Name, host: Name, to: String, job: Option<Box<JobKey>> },
     /// The progress of a Git source changed, as `text` says.
     SyncStored { tenant: Name, source: Name, sync: Box<crate::SourceSync>, text: String },
+    /// The work that a tenant has left to later steps changed.
+    Work(Box<crate::WorkEvent>),
 }

@@ -3,6 +3,7 @@
 //! One match, a few lines per variant; longer bodies are in `evolve/<nouns>.rs`.
 
 mod access;
+mod deletion;
 mod deployment;
 mod fleet;
 mod forward;
@@ -13,10 +14,11 @@ mod people;
 mod ports;
 mod restart;
 mod rollout;
+mod steps;
 
 use crate::{
-    Contact, Content, Context, Deletion, Event, Image, Key, Meta, NodeId, Object, ObjectKind,
-    RemovedNode, State, common::feature_level::LEVEL_REMOVED_NODES, limits::REMOVED_NODES_MAX,
+    Contact, Content, Context, Event, Image, Meta, NodeId, Object, ObjectKind, RemovedNode, State,
+    common::feature_level::LEVEL_REMOVED_NODES, limits::REMOVED_NODES_MAX,
 };
 use std::sync::Arc;
 
@@ -294,6 +296,7 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
             write.state.put_binding((operator.clone(), scope.clone()), None);
         }
         Event::People(event) => write.people_changed(event),
+        Event::Work(event) => write.work_changed(event),
         Event::TokenCreated { id, uid, kind, secret_hash, expires_at, uses } => {
             write.token_created((id, *uid), kind, secret_hash, (*expires_at, *uses));
         }
@@ -343,56 +346,6 @@ impl StateWriter<'_> {
         let oldest = removed.iter().next().map(|(id, _)| *id);
         if let Some(oldest) = oldest.filter(|_| full) {
             removed.remove(&oldest);
-        }
-    }
-
-    fn deletion_requested(&mut self, key: &Key, force: bool) {
-        let requested_at = self.context.time;
-        self.change_meta(key, |meta| match &mut meta.deletion {
-            Some(deletion) => deletion.force |= force,
-            None => {
-                let (waiting_on, keep_releases) = Default::default();
-                let deletion = Deletion { requested_at, force, waiting_on, keep_releases };
-                meta.deletion = Some(Box::new(deletion));
-            }
-        });
-        if let Key::Deployment(tenant, deployment) = key {
-            self.mark_deployment_clusters(tenant, deployment);
-        }
-    }
-
-    fn keep_releases(&mut self, tenant: &crate::Name, cluster: &crate::Name) {
-        self.change_meta(&Key::Cluster(tenant.clone(), cluster.clone()), |meta| {
-            meta.deletion.iter_mut().for_each(|deletion| deletion.keep_releases.0 = true);
-        });
-    }
-
-    fn deletion_waits(&mut self, key: &Key, waiting_on: &[String]) {
-        self.change_meta(key, |meta| {
-            if let Some(deletion) = &mut meta.deletion {
-                deletion.waiting_on = waiting_on.to_vec();
-            }
-        });
-    }
-
-    /// Changes the envelope of a resource with two-phase deletion.
-    fn change_meta(&mut self, key: &Key, change: impl FnOnce(&mut Meta)) {
-        let context = self.context;
-        let change = |meta: &mut Meta| {
-            change(meta);
-            meta.touch(context);
-        };
-        match key {
-            Key::Tenant(tenant) => self.change_tenant(tenant, |row| change(&mut row.meta)),
-            Key::Host(tenant, host) => self.change_host(tenant, host, |row| change(&mut row.meta)),
-            Key::Cluster(tenant, cluster) => {
-                self.change_cluster(tenant, cluster, |row| change(&mut row.meta));
-            }
-            Key::Deployment(tenant, deployment) => {
-                self.change_deployment(tenant, deployment, |row| change(&mut row.meta));
-            }
-            // The other kinds are deleted at once.
-            _ => {}
         }
     }
 }

@@ -1,17 +1,14 @@
 //! Invariants of every state between commands. This crate's tests, the simulation and a control
 //! node's self-check all use this one list.
 
+mod statuses;
+
 use crate::{
-    ContentName, ContentValue, Counts, DeploymentState, Job, JobKey, Key, Name, OnDisconnect,
-    Phase, ReplicaMode, Scope, Slot, State, Targets, TokenKind, decide,
-    deployment::rollup,
-    deployment::workload,
-    job::counts::{JobHealth, job_health},
-    limits,
-    state::deadlines,
+    ContentName, ContentValue, Job, JobKey, Key, Name, OnDisconnect, Phase, ReplicaMode, Scope,
+    Slot, State, Targets, TokenKind, WorkCursor, decide, limits, state::deadlines,
     state::index::ScopedName,
 };
-use std::{collections::BTreeMap, fmt::Display, sync::Arc};
+use std::{fmt::Display, sync::Arc};
 
 /// A broken invariant.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,6 +29,7 @@ pub fn check(state: &State) -> Vec<Violation> {
     found.targets(state);
     found.requirements(state);
     found.deletions(state);
+    found.steps(state);
     found.capacity(state);
     for (key, job) in state.jobs.iter() {
         found.job(state, key, job);
@@ -169,6 +167,9 @@ impl Violations {
             let known = going || row.targetless_since.is_none() == any;
             self.expect(known, "targets", format!("deployment {of}/{name} has targets: {any}"));
             let Targets::Clusters(clusters) = &row.spec.targets else { continue };
+            if state.is_in_steps(of, name) {
+                continue;
+            }
             for cluster in clusters {
                 let stays = state
                     .cluster(of, cluster)
@@ -215,7 +216,7 @@ impl Violations {
                 "requirements",
                 format!("deployment {of}/{name} has a user"),
             );
-            if !is_used && row.spec.targets != Targets::Required {
+            if !is_used && row.spec.targets != Targets::Required || state.is_in_steps(of, name) {
                 continue;
             }
             for (_, cluster) in state.clusters.iter().filter(|((tenant, _), _)| tenant == of) {
@@ -253,6 +254,16 @@ impl Violations {
             let waiting_on = decide::waiting_on(state, &key);
             let right = !waiting_on.is_empty() && deletion.waiting_on == waiting_on;
             self.expect(right, "deletion", format!("{key} waits for {waiting_on:?}"));
+        }
+    }
+
+    /// Recorded work has something left to do.
+    fn steps(&mut self, state: &State) {
+        for (name, row) in state.tenants.iter() {
+            let is_open = row.pending.as_deref().is_none_or(|pending| {
+                !pending.items.is_empty() && pending.cursor != WorkCursor::End
+            });
+            self.expect(is_open, "steps", format!("the work of tenant {name}"));
         }
     }
 
@@ -334,66 +345,4 @@ impl Violations {
         let single = kept == 0 || kept == 1 && active <= 1;
         self.expect(alone && single, "exclusive", format!("job {key} has {copies} copies"));
     }
-
-    /// Counts and states equal those from a count of all jobs.
-    fn statuses(&mut self, state: &State) {
-        let mut sums: BTreeMap<ScopedName, Counts> = BTreeMap::new();
-        for (at, part) in state.deployment_clusters.iter() {
-            let counts = count(state, at);
-            let sum = sums.entry((at.0.clone(), at.1.clone())).or_default();
-            *sum = rollup::plus(*sum, counts);
-            let what = || format!("{}/{} on {}", at.0, at.1, at.2);
-            self.expect(part.counts == counts, "counts", what());
-            let summary = rollup::deployment_cluster(state, at);
-            let right = summary
-                .as_ref()
-                .is_some_and(|summary| summary.is_of(part.state, &part.counts, &part.status));
-            let told = || format!("{}: {:?}, not {summary:?}", what(), part.state);
-            self.expect(right, "status", told());
-        }
-        for (at, row) in state.deployments.iter() {
-            let counts = sums.get(at).copied().unwrap_or_default();
-            let what = || format!("deployment {}/{}", at.0, at.1);
-            self.expect(row.counts == counts, "counts", what());
-            let right = rollup::deployment(state, at, row, counts);
-            let right = right.is_of(row.state, &row.counts, &row.status);
-            self.expect(right, "status", what());
-            let done = row.state != DeploymentState::Running || !row.in_progress;
-            self.expect(done, "progress", what());
-        }
-    }
-}
-
-/// Partitions of a deployment on a cluster, counted one by one.
-fn count(state: &State, at: &(Name, Name, Name)) -> Counts {
-    let (tenant, deployment, cluster) = at;
-    let mut counts = Counts::default();
-    let (Some(row), Some(part)) =
-        (state.deployment(tenant, deployment), state.deployment_clusters.get(at))
-    else {
-        return counts;
-    };
-    if row.meta.deletion.is_some() || !part.targeted {
-        return counts;
-    }
-    if row.spec.is_stopped_on(cluster) {
-        return counts;
-    }
-    let revision = row.revision_on(part);
-    for ((.., application), workload) in state.workloads_of(tenant, deployment, revision) {
-        let total = workload::copies(state, (tenant, row), (cluster, application), workload);
-        let mut own = Counts { total, ..Counts::default() };
-        let jobs = state.jobs_of_deployment_cluster(tenant, deployment, cluster);
-        for (_, job) in jobs.filter(|(key, _)| key.application == *application) {
-            match job_health(state, tenant, job) {
-                JobHealth::Running(at) if at == revision => own.running += 1,
-                JobHealth::Unknown { .. } => own.unknown += 1,
-                JobHealth::Failed(at) if at == revision => own.failed += 1,
-                JobHealth::Running(_) | JobHealth::Failed(_) | JobHealth::Stalled(_) => {}
-                JobHealth::Retired | JobHealth::Pending | JobHealth::Retrying(..) => {}
-            }
-        }
-        counts = rollup::plus(counts, rollup::within_total(own));
-    }
-    counts
 }

@@ -33,6 +33,7 @@ mod release;
 mod route;
 mod source;
 mod state;
+mod steps;
 mod task;
 mod volume;
 
@@ -157,6 +158,7 @@ pub use state::loader::{JobsHash, StateLoader};
 pub use state::read::Order;
 pub use state::table::Table;
 pub use state::{DueItem, Globals, Key, Row, RowChange, State, Tombstone};
+pub use steps::{DeploymentWork, PartChange, PendingWork, Work, WorkCursor, WorkEvent};
 pub use task::*;
 pub use volume::binding::{bound_hosts, hosts_with_copies, sharing_jobs};
 pub use volume::marks::{

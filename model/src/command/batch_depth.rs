@@ -39,8 +39,15 @@ impl Drop for DepthGuard {
 pub(crate) fn items<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     deserializer: D,
 ) -> Result<Vec<T>, D::Error> {
+    inner(deserializer)
+}
+
+/// Reads a value one level further down.
+pub(crate) fn inner<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    deserializer: D,
+) -> Result<T, D::Error> {
     let Some(_level) = DepthGuard::enter() else {
         return Err(D::Error::custom("batches lie in batches more deeply than is read"));
     };
-    Vec::deserialize(deserializer)
+    T::deserialize(deserializer)
 }

@@ -7,14 +7,16 @@ impl Decision<'_> {
     pub(super) fn advance_time(&mut self, tenant: &Name) -> Decided {
         self.need_tenant(tenant)?;
         let due = self.state.due_by(tenant, self.context.time);
-        let due: Vec<DueItem> = due.take(ITEMS_MAX).cloned().collect();
+        let due: Vec<DueItem> = due.take(self.steps.at_most(ITEMS_MAX)).cloned().collect();
         let changed = !due.is_empty();
         for due in due {
             match due {
                 DueItem::Job(key) => self.advance_job(&key),
                 DueItem::Deployment(deployment) => {
                     let row = self.state.deployment(tenant, &deployment);
-                    let grace = row.and_then(deadlines::of_grace);
+                    // Its steps may yet find a target.
+                    let is_complete = !self.state.is_in_steps(tenant, &deployment);
+                    let grace = row.and_then(deadlines::of_grace).filter(|_| is_complete);
                     if grace.is_some_and(|at| at <= self.context.time) {
                         let tenant = tenant.clone();
                         self.emit(Event::DeploymentGraceEnded { tenant, deployment });

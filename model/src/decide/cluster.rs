@@ -43,17 +43,29 @@ impl Decision<'_> {
         before: Option<Cluster>,
     ) -> Result<(), Rejection> {
         let was_production = before.as_ref().is_some_and(Cluster::is_production);
-        let after = self.state.cluster(tenant, cluster).cloned();
-        if !was_production && after.as_ref().is_some_and(Cluster::is_production) {
+        if !was_production
+            && self.state.cluster(tenant, cluster).is_some_and(Cluster::is_production)
+        {
             self.check_runs_certified(tenant, cluster)?;
         }
+        self.follow_new_labels(tenant, cluster, before);
+        Ok(())
+    }
+
+    /// Lets the deployments follow labels that the gate has accepted.
+    pub(super) fn follow_new_labels(
+        &mut self,
+        tenant: &Name,
+        cluster: &Name,
+        before: Option<Cluster>,
+    ) {
+        let after = self.state.cluster(tenant, cluster).cloned();
         let pinned = before.as_ref().map(|before| self.pin_entries(tenant, before));
         self.retarget_cluster(tenant, cluster);
         for deployment in pinned.into_iter().flatten() {
             self.roll_out_labels(tenant, &deployment, Some(cluster));
         }
         self.flag_on(tenant, &[before, after]);
-        Ok(())
     }
 
     /// Follows a host that has left a cluster. That makes no cluster production, so nothing can be rejected.

@@ -66,12 +66,13 @@ impl Decision<'_> {
         });
         self.link_providers(tenant, name, &earlier)?;
         self.retarget_deployment(tenant, name);
+        self.retarget_for_checks(tenant, name);
         self.check_providers_certified(tenant, name, &earlier)?;
         if let Some(was) = started {
             self.start_certified(tenant, name, &was)?;
         }
         self.flag(tenant, name);
-        self.step_rollout(tenant, name);
+        self.step_new_rollout(tenant, name);
         self.check_size(tenant, name, &numbers)?;
         self.check_size_of_providers(tenant, name)?;
         // Last, so that a caller who is about to create the secrets learns of every other obstacle first.
@@ -290,7 +291,7 @@ fn resource(tenant: &Name, deployment: &Name) -> String {
 }
 
 /// Number of copies by application under this spec.
-fn numbers(spec: &DeploymentSpec, package: &Package) -> Vec<(Name, u32, ReplicaMode)> {
+pub(super) fn numbers(spec: &DeploymentSpec, package: &Package) -> Vec<(Name, u32, ReplicaMode)> {
     let profile = package.catalog.profile(spec.profile.as_ref());
     let number = |application: &crate::Application| {
         let all = [Some(&spec.overrides), profile.map(|profile| &profile.overrides)];

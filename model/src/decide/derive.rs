@@ -5,7 +5,8 @@
 
 use super::{Decision, waiting_on};
 use crate::{
-    Assignment, Contact, Counts, DeploymentState, Event, Key, Name, PlantedBug,
+    Assignment, Contact, Counts, DeploymentState, DeploymentWork, Event, Key, Name, PlantedBug,
+    Work,
     deployment::rollup,
     state::index::{DeploymentClusterKey, DirtyRows, ScopedName},
 };
@@ -20,11 +21,10 @@ impl Decision<'_> {
         let mut sums: BTreeMap<ScopedName, rollup::CountsDelta> = BTreeMap::new();
         for round in 0.. {
             self.renew_flags();
-            let mut dirty = std::mem::take(&mut self.state.dirty);
-            for (tenant, deployment) in std::mem::take(&mut dirty.all_clusters_of) {
-                let parts = self.state.deployment_clusters_of(&tenant, &deployment);
-                dirty.deployment_clusters.extend(parts.map(|(at, _)| at.clone()));
+            for (tenant, deployment) in std::mem::take(&mut self.state.dirty.all_clusters_of) {
+                self.mark_clusters_of(&tenant, &deployment);
             }
+            let dirty = std::mem::take(&mut self.state.dirty);
             if dirty.is_empty() {
                 return;
             }
@@ -58,6 +58,16 @@ impl Decision<'_> {
                 }
             }
         }
+    }
+
+    /// Has all clusters of a deployment checked: now, or in steps.
+    fn mark_clusters_of(&mut self, tenant: &Name, deployment: &Name) {
+        if !self.fits(self.state.deployment_clusters_of(tenant, deployment)) {
+            return self.defer(tenant, Work::of(deployment, DeploymentWork::Summaries));
+        }
+        let parts = self.state.deployment_clusters_of(tenant, deployment);
+        let parts: Vec<_> = parts.map(|(at, _)| at.clone()).collect();
+        self.state.dirty.deployment_clusters.extend(parts);
     }
 
     /// Lets tasks follow the rows that they depend on.
@@ -113,7 +123,7 @@ impl Decision<'_> {
             let providers: Vec<Name> =
                 row.iter().flat_map(|row| row.links.providers.values().cloned()).collect();
             self.emit(Event::DeploymentClusterRemoved { tenant, deployment, cluster });
-            return self.retarget_on(&at.0, providers, &at.2);
+            return self.retarget_providers(&at.0, providers, &at.2);
         }
         let note = self.state.due_label_note(&at).map(Box::new);
         if note != part.label_note.0 {

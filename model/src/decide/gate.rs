@@ -1,37 +1,13 @@
-//! Decisions at the gate before production: rejected changes, and flags on deployments.
+//! Decisions at the gate before production: the changes that it rejects or holds.
 
 use super::Decision;
 use crate::{
-    Cluster, Command, Deployment, DeploymentSpec, Digest, Event, LEVEL_GATE, Name, ObjectKind,
-    PolicyMode, Rejection, RolloutPhase, RolloutStep, common::feature_level::LEVEL_STEPS,
-    rejection::Code, state::index::ScopedName,
+    Cluster, Deployment, DeploymentSpec, Digest, Event, LEVEL_GATE, Name, Rejection, RolloutPhase,
+    RolloutStep, Work, rejection::Code,
 };
 use std::collections::BTreeSet;
 
 type CheckResult = Result<(), Rejection>;
-
-/// Most clusters that a flag names.
-const NAMED_MAX: usize = 3;
-
-/// The flags that changes of clusters have outdated.
-#[derive(Default)]
-pub(super) struct OutdatedFlags {
-    due: BTreeSet<ScopedName>,
-    /// Whether the next command of the batch changes clusters too.
-    pub(super) more_follow: bool,
-}
-
-/// Whether a command changes nothing but hosts, clusters, or the places that they inherit from.
-pub(super) fn changes_clusters(command: &Command) -> bool {
-    match command {
-        Command::ApplyHost { .. } | Command::ApplyCluster { .. } => true,
-        Command::DeleteHost { .. } | Command::DeleteCluster { .. } => true,
-        Command::ApplyObject { spec, .. } => {
-            matches!(spec.kind(), ObjectKind::Region | ObjectKind::Site)
-        }
-        _ => false,
-    }
-}
 
 impl Decision<'_> {
     /// The production clusters that a spec is meant for in a deployment, which may be a new one.
@@ -160,6 +136,8 @@ impl Decision<'_> {
                 .at("spec.stopped"));
         }
         let step = Box::new(RolloutStep::Begin { wave: rollout.wave.max(1), clusters });
+        // The rest of the command has to see the versions of these clusters.
+        self.at_once(tenant);
         self.emit(Event::RolloutStepped {
             tenant: tenant.clone(),
             deployment: deployment.clone(),
@@ -226,6 +204,11 @@ impl Decision<'_> {
     /// Lets held clusters and waves go on, and renews flags, after a change of certificates or rules. With a
     /// product only its deployments are looked at.
     pub(super) fn review_deployments(&mut self, tenant: &Name, product: Option<&Name>) {
+        self.after_earlier_work(tenant);
+        if self.steps.may_defer() && self.state.has_work(tenant, &Work::Labels) {
+            // The new labels were checked under the rules before.
+            self.at_once(tenant);
+        }
         let uses = |row: &&Deployment| {
             // A revocation also concerns other packages with the same images.
             let is_concerned = || {
@@ -247,115 +230,12 @@ impl Decision<'_> {
         self.review_tasks(tenant);
     }
 
-    /// Renews the flags of the deployments that a changed cluster concerns, in one of its forms. Each flag reads all
-    /// clusters, so from [`LEVEL_STEPS`] on they wait for [`Self::renew_flags`]. Older logs need every intermediate flag,
-    /// because its change renews orders.
-    pub(super) fn flag_on(&mut self, tenant: &Name, forms: &[Option<Cluster>]) {
-        let waits = self.context.feature_level >= LEVEL_STEPS;
-        let is_concerned = |row: &&Deployment| {
-            let is_provider = || self.state.users_of(tenant, &row.meta.name).next().is_some();
-            let counts = |cluster: &Cluster| {
-                cluster.is_production()
-                    && (row.spec.targets.includes(&cluster.meta.name, cluster) || is_provider())
-            };
-            match forms {
-                [Some(was), Some(is)] if waits && !is_provider() => counts(was) != counts(is),
-                _ => forms.iter().flatten().any(counts),
-            }
-        };
-        let concerned = self.state.deployments_of(tenant).filter(is_concerned);
-        for deployment in concerned.map(|row| row.meta.name.clone()).collect::<Vec<_>>() {
-            if waits {
-                self.flags.due.insert((tenant.clone(), deployment));
-            } else {
-                self.flag(tenant, &deployment);
-            }
-        }
+    /// Whether a deployment of the tenant has, or has had, a version that may not go to production.
+    pub(super) fn has_barred_version(&self, tenant: &Name) -> bool {
+        self.state.deployments_of(tenant).any(|row| {
+            let earlier = row.revisions.iter().map(|revision| &revision.spec);
+            let mut specs = row.specs().map(|(.., spec)| spec).chain(earlier);
+            specs.any(|spec| self.state.is_barred(tenant, Some(row), spec))
+        })
     }
-
-    /// Renews the flags that changes of clusters have outdated, unless more such changes follow.
-    pub(super) fn renew_flags(&mut self) {
-        if !self.flags.more_follow {
-            for (tenant, deployment) in std::mem::take(&mut self.flags.due) {
-                self.flag(&tenant, &deployment);
-            }
-        }
-    }
-
-    /// Renews the flag of a deployment.
-    pub(super) fn flag(&mut self, tenant: &Name, deployment: &Name) {
-        let Some(row) = self.state.deployment(tenant, deployment) else { return };
-        let text = self.flag_text(tenant, row);
-        if row.flag() == text.as_deref() {
-            return;
-        }
-        let was_flagged = row.flag().is_some();
-        self.emit(Event::DeploymentFlagged {
-            tenant: tenant.clone(),
-            deployment: deployment.clone(),
-            text,
-        });
-        if was_flagged && self.context.feature_level >= LEVEL_GATE {
-            self.release_orders(tenant, deployment);
-        }
-    }
-
-    /// Renews the orders that a revocation may have kept from hosts. A session looks only when a job changes.
-    fn release_orders(&mut self, tenant: &Name, deployment: &Name) {
-        let jobs = self.state.jobs_of(tenant, deployment).filter(|(key, job)| {
-            job.placements.iter().any(|copy| {
-                copy.is_unconfirmed()
-                    && copy.scheduled.revision < self.context.revision
-                    && self.state.order_in_force(key, copy) == Some(&copy.scheduled)
-            })
-        });
-        for key in jobs.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
-            self.emit(Event::JobRetried { key });
-        }
-    }
-
-    fn flag_text(&self, tenant: &Name, row: &Deployment) -> Option<String> {
-        if self.state.policy(tenant).mode == PolicyMode::Off {
-            return None;
-        }
-        let mut texts = Vec::new();
-        for (.., spec) in row.specs() {
-            let key = spec.release(tenant);
-            let why = self.state.uncertified_in(tenant, Some(row), spec);
-            let word = if why.is_some() { "UNCERTIFIED" } else { "FAILED_VALIDATION" };
-            let Some(why) = why.or_else(|| self.state.releases.get(&key)?.late_failure()) else {
-                continue;
-            };
-            let is_barred = self.state.is_barred(tenant, Some(row), spec);
-            let on = |cluster: &Cluster| {
-                self.state.target(tenant, row, &cluster.meta.name).map(|part| row.spec_on(part))
-            };
-            let runs = |cluster: &&Cluster| {
-                on(cluster).is_some_and(|installed| installed.has_version_of(spec))
-            };
-            let waits = |cluster: &&Cluster| {
-                let next = if on(cluster).is_some() { &row.spec } else { row.stable_spec() };
-                next.has_version_of(spec) && !runs(cluster)
-            };
-            let clusters = || self.production(tenant, Some(row), &row.spec);
-            texts.extend(
-                named(clusters().filter(runs))
-                    .map(|names| format!("{word} on {names}: {key} {why}")),
-            );
-            texts.extend(
-                named(clusters().take_while(|_| is_barred).filter(waits))
-                    .map(|names| format!("HELD for {names}: {key} {why}")),
-            );
-        }
-        texts.sort();
-        texts.dedup();
-        (!texts.is_empty()).then(|| texts.join("; "))
-    }
-}
-
-fn named<'a>(mut clusters: impl Iterator<Item = &'a Cluster>) -> Option<String> {
-    let names: Vec<_> =
-        clusters.by_ref().take(NAMED_MAX).map(|cluster| cluster.meta.name.as_str()).collect();
-    let more = if clusters.next().is_some() { " and more" } else { "" };
-    (!names.is_empty()).then(|| format!("{}{more}", names.join(", ")))
 }

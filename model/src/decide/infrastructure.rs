@@ -1,5 +1,6 @@
 //! Rules and effects of regions, sites and windows.
 
+mod inheritance;
 mod kubernetes;
 mod operation;
 mod programs;
@@ -100,6 +101,9 @@ impl Decision<'_> {
             }
             _ => return Ok(()),
         }
+        if !self.fits(self.state.rows_below(tenant, kind, name)) {
+            return self.inherit_in_steps(tenant, kind, name);
+        }
         let hosts: Vec<Name> = self.state.hosts_below(tenant, kind, name).cloned().collect();
         self.inherit(tenant, &hosts)
     }
@@ -182,19 +186,7 @@ impl Decision<'_> {
     pub(super) fn inherit(&mut self, tenant: &Name, hosts: &[Name]) -> CheckResult {
         let mut clusters = BTreeSet::new();
         for host in hosts.iter().filter(|_| self.context.feature_level >= LEVEL_INFRASTRUCTURE) {
-            let Some(row) = self.state.host(tenant, host) else { continue };
-            let labels = row
-                .site
-                .as_ref()
-                .map(|site| self.state.labels_below(tenant, ObjectKind::Site, site))
-                .unwrap_or_default();
-            if labels != *row.inherited {
-                self.emit(Event::HostInherits {
-                    tenant: tenant.clone(),
-                    host: host.clone(),
-                    labels,
-                });
-            }
+            self.inherit_from_site(tenant, host);
             clusters.extend(self.state.cluster_of(tenant, host).cloned());
         }
         clusters.iter().try_for_each(|cluster| self.follow_sites(tenant, cluster))

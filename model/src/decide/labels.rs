@@ -3,7 +3,7 @@
 use super::Decision;
 use crate::{
     Cluster, Deployment, DeploymentSpec, Event, LEVEL_ROLLOUTS, Name, PlantedBug, RolloutPhase,
-    RolloutStep,
+    RolloutStep, Work,
 };
 
 impl Decision<'_> {
@@ -15,10 +15,13 @@ impl Decision<'_> {
         let Some(after) = state.cluster(tenant, cluster).filter(|_| applies) else {
             return Vec::new();
         };
+        // A spec that came with the labels keeps nothing, although their steps have later revisions.
+        let pending = state.pending_work(tenant).filter(|pending| pending.has(&Work::Labels));
+        let now = pending.map_or(self.context.revision, |pending| pending.since);
         let changed = state.deployments_on(tenant, cluster).filter_map(|name| {
             let row = state.deployment(tenant, name)?;
             let part = state.target(tenant, row, cluster)?;
-            let mut pinned = row.pins_after(part, (before, after), self.context.revision);
+            let mut pinned = row.pins_after(part, (before, after), now);
             let mut jobs = state.jobs_of_deployment_cluster(tenant, name, cluster);
             if !pinned.is_empty() && !jobs.any(|(_, job)| job.active && !job.placements.is_empty())
             {
@@ -56,10 +59,13 @@ impl Decision<'_> {
     }
 
     /// Begins a rollout if one cluster, or any, keeps entries of the newest spec. It waits for the end of another
-    /// update, whose version would share its urgency and its failure.
+    /// update, whose version would share its urgency and its failure, and for the deployment's last step.
     pub(super) fn roll_out_labels(&mut self, tenant: &Name, name: &Name, only: Option<&Name>) {
         let row = self.state.deployment(tenant, name);
         let Some(row) = row.filter(|row| !row.spec.on_clusters.is_empty()) else { return };
+        if self.state.is_in_steps(tenant, name) {
+            return;
+        }
         let is_pinned = |part: &crate::DeploymentCluster| {
             part.targeted && part.pinned.contains_key(&row.workload_revision)
         };

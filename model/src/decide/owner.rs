@@ -52,7 +52,7 @@ fn owner(command: &Command) -> (Owner<'_>, &'static str) {
         }
         Command::AdvanceRollout { .. } => (Owner::Control, "rollout"),
         Command::ExplainJobs { .. } => (Owner::Control, "job.trouble"),
-        Command::AdvanceTime { .. } => (Owner::Control, "status"),
+        Command::AdvanceTime { .. } | Command::ContinueWork { .. } => (Owner::Control, "status"),
         Command::ConnectHost { .. } | Command::LoseHost { .. } => (Owner::Control, "host.contact"),
         Command::EndStopWait(_) => (Owner::Control, "host.contact"),
         Command::Alert(_) => (Owner::Control, "alerts"),
@@ -74,6 +74,7 @@ fn owner(command: &Command) -> (Owner<'_>, &'static str) {
         Command::Infrastructure(command) => infrastructure_owner(command),
         Command::Batch(_)
         | Command::BatchSince { .. }
+        | Command::InSteps { .. }
         | Command::ApplyTenant { .. }
         | Command::DeleteTenant { .. }
         | Command::ApplyHost { .. }

@@ -40,6 +40,10 @@ impl Decision<'_> {
         let Some(draft) = self.without_now(draft, LEVEL_ROLLOUTS) else {
             return apply(self, draft);
         };
+        // A deployment in steps would begin its update later, without the urgency.
+        if self.state.pending_work(tenant).is_some_and(|work| work.since == self.context.revision) {
+            self.at_once(tenant);
+        }
         let first = self.events.len();
         let reply = apply(self, &draft)?;
         for event in &self.events[first..] {
@@ -77,6 +81,12 @@ impl Decision<'_> {
         draft: &Draft,
         spec: &ObjectSpec,
     ) -> Decided {
+        // Only the labels on all clusters tell which updates are urgent, and whether they may be.
+        if matches!(spec, ObjectSpec::Region(_) | ObjectSpec::Site(_))
+            && self.without_now(draft, LEVEL_ROLLOUTS).is_some()
+        {
+            self.at_once(tenant);
+        }
         let apply = |decision: &mut Self, draft: &Draft| decision.apply_object(tenant, draft, spec);
         let reply = self.with_urgency((tenant, draft), apply)?;
         if matches!(spec, ObjectSpec::Secret(_))

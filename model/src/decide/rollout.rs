@@ -2,8 +2,8 @@
 
 use super::{Decided, Decision, check, done};
 use crate::{
-    Deployment, Event, LEVEL_ROLLOUTS, Name, Rejection, Reply, RolloutPhase, RolloutStep,
-    TaskOwner, TaskPart, TaskState, rejection::Code, rollout_step,
+    Deployment, DeploymentWork, Event, LEVEL_ROLLOUTS, Name, Rejection, Reply, RolloutPhase,
+    RolloutStep, TaskOwner, TaskPart, TaskState, Work, rejection::Code, rollout_step,
 };
 
 impl Decision<'_> {
@@ -33,6 +33,16 @@ impl Decision<'_> {
             }
         }
         changed
+    }
+
+    /// Takes the step that follows the change of a deployment, once that change has reached all its clusters.
+    pub(super) fn step_new_rollout(&mut self, tenant: &Name, deployment: &Name) {
+        if !self.state.is_in_steps(tenant, deployment) {
+            self.step_rollout(tenant, deployment);
+        } else if self.state.deployment(tenant, deployment).is_some_and(|row| row.rollout.is_some())
+        {
+            self.defer(tenant, Work::of(deployment, DeploymentWork::Rollout));
+        }
     }
 
     pub(super) fn advance_rollout(&mut self, tenant: &Name, deployment: &Name) -> Decided {

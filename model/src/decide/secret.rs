@@ -184,7 +184,7 @@ impl Decision<'_> {
                 self.emit(Event::RolloutStepped { tenant, deployment, step });
             }
             self.drop_unused_providers(&tenant, &name);
-            self.step_rollout(&tenant, &name);
+            self.step_new_rollout(&tenant, &name);
             self.flag(&tenant, &name);
         }
     }

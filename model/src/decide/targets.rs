@@ -1,22 +1,66 @@
 //! Target clusters of deployments, stored as `DeploymentCluster` rows. So a cluster that appears,
 //! changes its labels or is deleted takes effect at once.
 
-use super::Decision;
+use super::{Decision, deployment::numbers};
 use crate::{
-    Cluster, Deployment, DeploymentCluster, Event, Name, ReplicaMode, State, Targets,
-    state::index::DeploymentClusterKey,
+    Cluster, Deployment, DeploymentCluster, DeploymentWork, Event, Name, ReplicaMode, State,
+    Targets, Work, limits::JOBS_MAX, state::index::DeploymentClusterKey,
 };
 use std::collections::BTreeMap;
 
 impl Decision<'_> {
     /// Updates the targets of one deployment, and of those that it requires.
     pub(super) fn retarget_deployment(&mut self, tenant: &Name, deployment: &Name) {
+        // Providers follow the clusters of their users, so they wait if any user does.
+        let mut waits = false;
         for name in self.state.with_providers(tenant, [deployment.clone()]) {
-            self.retarget_one(tenant, &name);
+            let work = Work::of(&name, DeploymentWork::Targets);
+            waits = waits || self.state.has_work(tenant, &work) || !self.targets_fit(tenant, &name);
+            if waits {
+                self.defer(tenant, work);
+            } else {
+                self.retarget_one(tenant, &name);
+            }
             if name != *deployment {
                 self.flag(tenant, &name);
             }
         }
+    }
+
+    fn targets_fit(&self, tenant: &Name, deployment: &Name) -> bool {
+        self.state.deployment(tenant, deployment).is_none_or(|row| {
+            let parts = self.state.deployment_clusters_of(tenant, deployment).map(|_| ());
+            self.fits(parts.chain(possible_targets(&self.state, tenant, row).map(|_| ())))
+        })
+    }
+
+    /// Updates deferred targets now if a check of the applied deployment may fail: that of a provider's version, or of
+    /// the number of jobs. These checks read the targets.
+    pub(super) fn retarget_for_checks(&mut self, tenant: &Name, user: &Name) {
+        let state = &self.state;
+        let may_fail = |name: &Name| {
+            let Some(row) = state.deployment(tenant, name) else { return false };
+            let package = state.package_of(tenant, &row.spec);
+            let numbers = package.map(|package| numbers(&row.spec, package)).unwrap_or_default();
+            let each: u64 = numbers.iter().map(|(_, number, _)| u64::from(*number)).sum();
+            each.saturating_mul(state.clusters.len() as u64) > JOBS_MAX
+                || name != user && state.is_barred(tenant, Some(row), row.stable_spec())
+        };
+        let is_deferred =
+            |name: &&Name| state.has_work(tenant, &Work::of(name, DeploymentWork::Targets));
+        if state.with_providers(tenant, [user.clone()]).iter().filter(is_deferred).any(may_fail) {
+            self.at_once(tenant);
+        }
+    }
+
+    /// Follows a user that has left a cluster. Deferred targets count, because another user may be about to come.
+    pub(super) fn retarget_providers(&mut self, tenant: &Name, mut all: Vec<Name>, cluster: &Name) {
+        if let Some(pending) = self.state.pending_work(tenant).filter(|_| !all.is_empty()) {
+            all.extend(
+                pending.items.iter().chain(&pending.later).filter_map(Work::retargeted).cloned(),
+            );
+        }
+        self.retarget_on(tenant, all, cluster);
     }
 
     fn retarget_one(&mut self, tenant: &Name, deployment: &Name) {

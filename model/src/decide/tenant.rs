@@ -1,7 +1,7 @@
 //! Tenants.
 
 use super::{Decided, Decision, check, done};
-use crate::{Draft, Event, Key, Name, limits::DISPLAY_NAME_MAX, rejection::Code};
+use crate::{Draft, Event, Key, Name, Work, limits::DISPLAY_NAME_MAX, rejection::Code};
 
 impl Decision<'_> {
     pub(super) fn apply_tenant(&mut self, draft: &Draft, display_name: &str) -> Decided {
@@ -33,20 +33,24 @@ impl Decision<'_> {
         self.check_not_source(tenant)?;
         self.check_not_programs(tenant, None)?;
         let changed = self.request_deletion(Key::Tenant(tenant.clone()), false);
-        self.delete_volumes_of(tenant, None);
         let state = &self.state;
-        let within = |(of, _): &(Name, Name)| of == tenant;
-        let start = (tenant.clone(), Name::first());
-        let deployments = state.deployments.range(start.clone()..).map(|(at, _)| at);
-        let deployments = deployments.take_while(|at| within(at)).cloned();
-        let deployments = deployments.map(|(t, name)| Key::Deployment(t, name));
-        let clusters = state.clusters.range(start.clone()..).map(|(at, _)| at);
-        let clusters = clusters.take_while(|at| within(at)).cloned();
-        let clusters = clusters.map(|(t, name)| Key::Cluster(t, name));
-        let hosts = state.hosts.range(start..).map(|(at, _)| at);
-        let hosts = hosts.take_while(|at| within(at)).cloned();
-        let hosts = hosts.map(|(t, name)| Key::Host(t, name));
-        let keys: Vec<Key> = deployments.chain(clusters).chain(hosts).collect();
+        let deployments = state.deployments_of(tenant);
+        let deployments =
+            deployments.map(|row| Key::Deployment(tenant.clone(), row.meta.name.clone()));
+        let mut keys: Vec<Key> = deployments.collect();
+        let fleet = || {
+            let clusters = state.clusters_of(tenant);
+            let clusters = clusters.map(|row| Key::Cluster(tenant.clone(), row.meta.name.clone()));
+            let hosts = state.hosts.range((tenant.clone(), Name::first())..).map(|(at, _)| at);
+            let hosts = hosts.take_while(|(of, _)| of == tenant).cloned();
+            clusters.chain(hosts.map(|(t, name)| Key::Host(t, name)))
+        };
+        if self.fits(fleet()) && self.fits(state.volumes_of(tenant, None)) {
+            keys.extend(fleet());
+            self.delete_volumes_of(tenant, None);
+        } else {
+            self.defer(tenant, Work::Deletion);
+        }
         for key in keys {
             self.request_deletion(key, false);
         }

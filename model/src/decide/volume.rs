@@ -126,7 +126,7 @@ impl Decision<'_> {
         changed
     }
 
-    fn request_volume_deletion(&mut self, key: VolumeKey) {
+    pub(super) fn request_volume_deletion(&mut self, key: VolumeKey) {
         if self.state.is_current_copy(&key) {
             self.data_replaced(&key);
         }
@@ -174,7 +174,14 @@ impl Decision<'_> {
             self.emit(Event::DeploymentDeletesVolumes { tenant, deployment });
             changed = true;
         }
-        changed |= self.delete_volumes_of(tenant, Some(deployment));
+        let kept =
+            self.state.volumes_of(tenant, Some(deployment)).filter(|(_, copy)| !copy.deleting);
+        if self.fits(kept) {
+            changed |= self.delete_volumes_of(tenant, Some(deployment));
+        } else {
+            self.defer(tenant, crate::Work::of(deployment, crate::DeploymentWork::Volumes));
+            changed = true;
+        }
         done(format!("tenants/{tenant}/deployments/{deployment}"), changed)
     }
 

@@ -49,6 +49,9 @@ impl State {
         row: &Deployment,
         now: Timestamp,
     ) -> RolloutProgress<'a> {
+        if self.is_in_steps(tenant, &row.meta.name) {
+            return RolloutProgress::default();
+        }
         if row.state == DeploymentState::Running && row.restart.is_none() {
             return RolloutProgress { is_done: !row.in_progress, ..RolloutProgress::default() };
         }

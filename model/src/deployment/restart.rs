@@ -44,7 +44,9 @@ pub struct Restart {
 }
 
 /// The place of a cluster in a restart.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
 pub enum RestartPhase {
     /// Its wave has begun, but it waits for a window.
     #[default]
@@ -203,6 +205,9 @@ pub fn restart_step(
 ) -> Option<RestartStep> {
     let row = state.deployment(tenant, name)?;
     let restart = row.restart.as_deref().filter(|restart| restart.failure.is_empty())?;
+    if state.is_in_steps(tenant, name) {
+        return None;
+    }
     let step = |restart, clusters| Some(RestartStep { restart, clusters });
     let changed = |restart| step(Some(restart), Vec::new());
     let parts = state.deployment_clusters_of(tenant, name);

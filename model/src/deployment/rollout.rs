@@ -9,8 +9,8 @@ mod evidence;
 mod step;
 
 pub(super) use choice::PendingClusters;
-pub(crate) use evidence::awaited;
 pub(super) use evidence::{UpdateEvidence, is_affected, is_reachable};
+pub(crate) use evidence::{awaited, can_prove, is_proven};
 pub use step::rollout_step;
 
 use crate::{Deployment, DeploymentCluster, DeploymentSpec, Labels, Name, Revision, Timestamp};

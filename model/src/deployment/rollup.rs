@@ -4,6 +4,7 @@
 //! state is a function of the counts. Time has an effect only through rows that `AdvanceTime`
 //! wrote.
 
+mod steps;
 mod sums;
 
 pub(crate) use sums::{CountsDelta, plus, within_total};
@@ -133,6 +134,9 @@ pub(crate) fn deployment(
             all.text,
             stopped[..stopped.len().min(3)].join(", ")
         );
+    }
+    if row.meta.deletion.is_none() && state.is_in_steps(&at.0, &at.1) {
+        all = all.in_steps(row);
     }
     match row.flag().filter(|_| row.meta.deletion.is_none()) {
         Some(flag) if row.targetless_since.is_some() => Summary { text: flag.to_owned(), ..all },

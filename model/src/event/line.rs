@@ -245,6 +245,7 @@ impl fmt::Display for Event {
             Self::TokenUsed { id } => write!(f, "token {id} used"),
             Self::TokenRevoked { id } => write!(f, "token {id} revoked"),
             Self::People(event) => write!(f, "{event}"),
+            Self::Work(event) => write!(f, "{event}"),
             Self::NodeApplied { id, peer_addr, .. } => write!(f, "node {id} is at {peer_addr}"),
             Self::NodeMarked { id, alive: true } => write!(f, "node {id} is back"),
             Self::NodeMarked { id, alive: false } => write!(f, "node {id} is lost"),

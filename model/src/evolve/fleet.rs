@@ -75,6 +75,7 @@ impl StateWriter<'_> {
         let mut row = Tenant {
             meta: Meta::written(before.map(|row| &row.meta), written, self.context),
             display_name: display_name.into(),
+            pending: before.map(|row| row.pending.clone()).unwrap_or_default(),
             status: before.map(|row| row.status.clone()).unwrap_or_default(),
         };
         say_tenant(&mut row, self.context.time);

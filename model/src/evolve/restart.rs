@@ -1,25 +1,33 @@
 //! Events about restarts of running versions.
 
 use super::StateWriter;
-use crate::{JobKey, Name, RestartPhase, RestartStep, Revision, deployment::restart};
+use crate::{
+    JobKey, Name, PartChange, RestartPhase, RestartStep, Revision, deployment::restart,
+    state::index::DeploymentClusterKey,
+};
 
 impl StateWriter<'_> {
     pub(super) fn restart_stepped(&mut self, tenant: &Name, deployment: &Name, step: &RestartStep) {
         self.change_deployment(tenant, deployment, |row| {
             row.restart.0 = step.restart.clone().map(Box::new);
         });
-        let Some(restart) = &step.restart else { return };
-        for (cluster, turn) in &step.clusters {
-            let at = (tenant.clone(), deployment.clone(), cluster.clone());
-            let jobs = restart.jobs(self.state, &at).filter(|_| *turn != RestartPhase::Queued);
-            let begun: Vec<_> =
-                jobs.map(|(key, _)| (key.application.clone(), restart.id)).collect();
-            self.change_part(at, |part| {
-                let own = part.restart.get_or_insert_default();
-                (own.id, own.turn) = (restart.id, *turn);
-                own.begun.extend(begun);
-            });
-        }
+        let turns =
+            step.clusters.iter().map(|(name, turn)| (name.clone(), PartChange::Restart(*turn)));
+        self.change_parts((tenant, deployment), turns.collect());
+    }
+
+    /// Gives a cluster its turn in the deployment's restart.
+    pub(super) fn restart_reaches(&mut self, at: DeploymentClusterKey, turn: RestartPhase) {
+        let row = self.state.deployment(&at.0, &at.1);
+        let Some(restart) = row.and_then(|row| row.restart.as_deref()) else { return };
+        let id = restart.id;
+        let jobs = restart.jobs(self.state, &at).filter(|_| turn != RestartPhase::Queued);
+        let begun: Vec<_> = jobs.map(|(key, _)| (key.application.clone(), id)).collect();
+        self.change_part(at, |part| {
+            let own = part.restart.get_or_insert_default();
+            (own.id, own.turn) = (id, turn);
+            own.begun.extend(begun);
+        });
     }
 
     pub(super) fn job_restarted(&mut self, key: &JobKey, id: Revision) {

@@ -3,11 +3,16 @@
 use super::{StateWriter, deployment::workload_fields};
 use crate::{
     Added, Deployment, DeploymentCluster, DeploymentState, EarlierSpec, LEVEL_CONSOLE, Name,
-    OnFailure, Revision, Rollout, RolloutPhase, RolloutStep,
-    deployment::rollout::{BY_OPERATOR, awaited},
+    OnFailure, PartChange, Revision, Rollout, RolloutPhase, RolloutStep, State,
+    deployment::rollout::{BY_OPERATOR, awaited, can_prove, is_proven},
     state::index::DeploymentClusterKey,
 };
 use std::collections::BTreeSet;
+
+type Part<'a> = (&'a DeploymentClusterKey, &'a DeploymentCluster);
+
+/// Changes of a deployment by cluster.
+type Changes = Vec<(Name, PartChange)>;
 
 impl StateWriter<'_> {
     /// Begins the rollout of a spec with other workloads. All clusters keep their specs at first. `row` has the
@@ -18,7 +23,8 @@ impl StateWriter<'_> {
         row: &mut Deployment,
         may_return: bool,
     ) {
-        let parts = self.targeted(tenant, &before.meta.name);
+        let name = &before.meta.name;
+        let parts = targeted(self.state, tenant, name);
         let stable =
             before.rollout.as_ref().map_or(before.workload_revision, |rollout| rollout.stable);
         let is_back = may_return
@@ -48,14 +54,23 @@ impl StateWriter<'_> {
                 waiting: Added::default(),
             }));
         }
+        let (mut urgent, mut others) = (Vec::new(), Vec::new());
         for (at, part) in parts {
             let runs = if row.rollout.is_some() {
-                before.revision_on(&part)
+                before.revision_on(part)
             } else {
                 row.workload_revision
             };
-            self.set_release(at, part, (runs, None));
+            let change = PartChange::Release { runs, awaited: None, clears_wave: false };
+            if row.revision_on(part) != runs {
+                // Its row names no known spec, which would mean the new one.
+                urgent.push((at.clone(), change));
+            } else if part.queued.is_some() || *part.runs != runs {
+                others.push((at.2.clone(), change));
+            }
         }
+        urgent.into_iter().for_each(|(at, change)| self.apply_to_part(at, &change));
+        self.change_parts((tenant, name), others);
     }
 
     /// Gives the present spec a new workload revision, under which each cluster follows its labels.
@@ -73,27 +88,22 @@ impl StateWriter<'_> {
     pub(super) fn rollout_stepped(&mut self, tenant: &Name, deployment: &Name, step: &RolloutStep) {
         let Some(row) = self.state.deployment(tenant, deployment).cloned() else { return };
         let Some(mut rollout) = row.rollout.as_deref().cloned() else { return };
-        let newest = row.workload_revision;
-        let mut parts = self.targeted(tenant, deployment);
+        let mut changes = Changes::new();
         match step {
             RolloutStep::Begin { wave, clusters } => {
                 (rollout.wave, rollout.phase) = (*wave, RolloutPhase::Updating);
-                let clusters: BTreeSet<&Name> = clusters.iter().collect();
-                parts.retain(|(at, _)| clusters.contains(&at.2));
-                let awaited = awaited(self.state, &row, &parts);
                 let is_noted = self.context.feature_level >= LEVEL_CONSOLE;
                 if is_noted {
                     rollout.began.0.entry(*wave).or_insert(self.context.time);
                 }
-                for (at, mut part) in parts {
-                    part.wave.0 = if is_noted { *wave } else { 0 };
-                    let is_awaited = awaited.contains(&at.2);
-                    self.set_release(at, part, (newest, Some(is_awaited)));
-                }
+                let wave = if is_noted { *wave } else { 0 };
+                changes = begun(self.state, (tenant, &row), wave, clusters);
             }
             RolloutStep::Queue { wave, clusters } => {
                 (rollout.wave, rollout.phase) = (*wave, RolloutPhase::Updating);
-                self.queue((tenant, deployment), clusters);
+                for (cluster, wait) in clusters {
+                    changes.push((cluster.clone(), PartChange::Queue(wait.clone())));
+                }
             }
             RolloutStep::IgnoreWindows => rollout.now.0 = true,
             RolloutStep::Soak { until } => rollout.phase = RolloutPhase::Soaking(*until),
@@ -108,94 +118,94 @@ impl StateWriter<'_> {
                 rollout.phase = RolloutPhase::Paused;
                 if *row.spec.strategy.on_failure == OnFailure::Rollback {
                     rollout.phase = RolloutPhase::Held;
-                    self.hold(&row, &rollout, parts);
+                    changes = self.held((tenant, &row), &rollout);
                 }
             }
             RolloutStep::Pause => {
                 (rollout.phase, rollout.reason) = (RolloutPhase::Paused, BY_OPERATOR.into());
             }
-            RolloutStep::Resume => {
-                self.resume(&row, &mut rollout, parts);
-            }
-            RolloutStep::Finish => {
-                for (at, _) in parts.into_iter().filter(|(_, part)| !part.pinned.is_empty()) {
-                    self.change_part(at, |part| part.pinned.retain(|at, _| *at == newest));
-                }
-                self.change_deployment(tenant, deployment, |row| {
-                    row.rollout = Added::default();
-                    // The update has replaced the jobs whose restart failed.
-                    row.restart.take_if(|restart| !restart.failure.is_empty());
-                });
-                return self.mark_deployment_clusters(tenant, deployment);
-            }
+            RolloutStep::Resume => changes = resume(self.state, (tenant, &row), &mut rollout),
+            RolloutStep::Finish => return self.rollout_finished(tenant, &row),
         }
-        let waits = self
-            .state
-            .deployment_clusters_of(tenant, deployment)
-            .filter_map(|(_, part)| part.queued.as_deref());
-        rollout.waiting.0 = waits.min().map(|wait| wait.text.clone()).unwrap_or_default();
+        self.change_parts((tenant, deployment), changes);
+        rollout.waiting.0 = first_wait(self.state, tenant, deployment);
         self.change_deployment(tenant, deployment, |row| row.rollout.0 = Some(Box::new(rollout)));
         self.mark_deployment_clusters(tenant, deployment);
     }
 
+    fn rollout_finished(&mut self, tenant: &Name, row: &Deployment) {
+        let name = &row.meta.name;
+        let parts = targeted(self.state, tenant, name).into_iter();
+        let changes: Changes = parts
+            .filter(|(_, part)| !part.pinned.is_empty())
+            .map(|(at, _)| (at.2.clone(), PartChange::Unpin(row.workload_revision)))
+            .collect();
+        self.change_parts((tenant, name), changes);
+        self.change_deployment(tenant, name, |row| {
+            row.rollout = Added::default();
+            // The update has replaced the jobs whose restart failed.
+            row.restart.take_if(|restart| !restart.failure.is_empty());
+        });
+        self.mark_deployment_clusters(tenant, name);
+    }
+
     /// Returns all clusters to the proven spec. Afterwards only its wave shows that the update has reached a cluster.
-    fn hold(
-        &mut self,
-        row: &Deployment,
-        rollout: &Rollout,
-        parts: Vec<(DeploymentClusterKey, DeploymentCluster)>,
-    ) {
-        for (at, part) in parts {
-            let has_earlier_wave = self.context.feature_level >= crate::LEVEL_ROLLOUTS
-                && row.revision_on(&part) != row.workload_revision
+    fn held(&self, (tenant, row): (&Name, &Deployment), rollout: &Rollout) -> Changes {
+        let runs = rollout.stable;
+        let parts = targeted(self.state, tenant, &row.meta.name).into_iter();
+        let changes = parts.filter_map(|(at, part)| {
+            let clears_wave = self.context.feature_level >= crate::LEVEL_ROLLOUTS
+                && row.revision_on(part) != row.workload_revision
                 && (1..=rollout.wave).contains(&*part.wave);
-            self.set_release(at.clone(), part, (rollout.stable, None));
-            if has_earlier_wave {
-                self.change_part(at, |part| part.wave.0 = 0);
+            (clears_wave || part.queued.is_some() || *part.runs != runs)
+                .then(|| (at.2.clone(), PartChange::Release { runs, awaited: None, clears_wave }))
+        });
+        changes.collect()
+    }
+
+    /// Updates the wait of a rollout after steps have changed its clusters.
+    pub(super) fn note_first_wait(&mut self, tenant: &Name, deployment: &Name) {
+        let text = first_wait(self.state, tenant, deployment);
+        let row = self.state.deployment(tenant, deployment);
+        let rollout = row.and_then(|row| row.rollout.as_deref());
+        if rollout.is_some_and(|rollout| *rollout.waiting != text) {
+            self.change_deployment(tenant, deployment, |row| {
+                if let Some(rollout) = row.rollout.as_deref_mut() {
+                    rollout.waiting.0 = text;
+                }
+            });
+        }
+    }
+
+    /// Changes a deployment on one cluster. A rollout leaves it alone if it is no longer a target.
+    pub(super) fn apply_to_part(&mut self, at: DeploymentClusterKey, change: &PartChange) {
+        let Some(mut part) = self.state.deployment_clusters.get(&at).cloned() else { return };
+        match change {
+            PartChange::Restart(turn) => self.restart_reaches(at, *turn),
+            _ if !part.targeted => {}
+            PartChange::Begin { runs, wave, awaited } => {
+                let state: &State = self.state;
+                let row = state.deployment(&at.0, &at.1);
+                let proves = || row.is_some_and(|row| can_prove(state, row, (&at, &part)));
+                let is_awaited = awaited.unwrap_or_else(proves);
+                part.wave.0 = *wave;
+                self.set_release(at, part, (*runs, Some(is_awaited)));
+            }
+            PartChange::Release { runs, awaited, clears_wave } => {
+                self.set_release(at.clone(), part, (*runs, *awaited));
+                if *clears_wave {
+                    self.change_part(at, |part| part.wave.0 = 0);
+                }
+            }
+            PartChange::Queue(wait) => {
+                part.queued.0 = Some(Box::new(wait.clone()));
+                self.state.put_deployment_cluster(at, Some(part));
+            }
+            PartChange::Unpin(newest) => {
+                part.pinned.retain(|revision, _| revision >= newest);
+                self.state.put_deployment_cluster(at, Some(part));
             }
         }
-    }
-
-    fn resume(
-        &mut self,
-        row: &Deployment,
-        rollout: &mut Rollout,
-        mut parts: Vec<(DeploymentClusterKey, DeploymentCluster)>,
-    ) {
-        let newest = row.workload_revision;
-        let updated = |part: &DeploymentCluster| row.revision_on(part) == newest;
-        if rollout.phase == RolloutPhase::Held {
-            (rollout.wave, rollout.began) = Default::default();
-        }
-        rollout.phase = RolloutPhase::Updating;
-        // The operator has seen the failures that paused it.
-        let seen = std::mem::take(&mut rollout.reason) != BY_OPERATOR;
-        parts.retain(|(_, part)| seen && updated(part) && part.state == DeploymentState::Error);
-        for (at, part) in parts {
-            self.set_release(at, part, (newest, Some(false)));
-        }
-    }
-
-    fn queue(
-        &mut self,
-        (tenant, deployment): (&Name, &Name),
-        clusters: &[(Name, crate::WindowWait)],
-    ) {
-        for (cluster, wait) in clusters {
-            let at = (tenant.clone(), deployment.clone(), cluster.clone());
-            self.change_part(at, |part| part.queued.0 = Some(Box::new(wait.clone())));
-        }
-    }
-
-    /// The target clusters of a deployment.
-    fn targeted(
-        &self,
-        tenant: &Name,
-        deployment: &Name,
-    ) -> Vec<(DeploymentClusterKey, DeploymentCluster)> {
-        let parts = self.state.deployment_clusters_of(tenant, deployment);
-        let parts = parts.filter(|(_, part)| part.targeted);
-        parts.map(|(at, part)| (at.clone(), part.clone())).collect()
     }
 
     /// Sets the spec that a cluster is to run, and whether the rollout waits for it. It is no longer queued.
@@ -211,4 +221,45 @@ impl StateWriter<'_> {
             self.state.put_deployment_cluster(at, Some(part));
         }
     }
+}
+
+/// The target clusters of a deployment.
+fn targeted<'a>(state: &'a State, tenant: &Name, deployment: &Name) -> Vec<Part<'a>> {
+    state.deployment_clusters_of(tenant, deployment).filter(|(_, part)| part.targeted).collect()
+}
+
+/// Gives the clusters of a wave the update.
+fn begun(state: &State, (tenant, row): (&Name, &Deployment), wave: u32, names: &[Name]) -> Changes {
+    let names: BTreeSet<&Name> = names.iter().collect();
+    let mut parts = targeted(state, tenant, &row.meta.name);
+    parts.retain(|(at, _)| names.contains(&at.2));
+    // Once the update is proven, each cluster is judged alone, so that can wait for its step.
+    let all = (!is_proven(state, tenant, row)).then(|| awaited(state, row, &parts));
+    let changes = parts.iter().map(|(at, _)| {
+        let awaited = all.as_ref().map(|all| all.contains(&at.2));
+        (at.2.clone(), PartChange::Begin { runs: row.workload_revision, wave, awaited })
+    });
+    changes.collect()
+}
+
+fn resume(state: &State, (tenant, row): (&Name, &Deployment), rollout: &mut Rollout) -> Changes {
+    let runs = row.workload_revision;
+    if rollout.phase == RolloutPhase::Held {
+        (rollout.wave, rollout.began) = Default::default();
+    }
+    rollout.phase = RolloutPhase::Updating;
+    // The operator has seen the failures that paused it.
+    let seen = std::mem::take(&mut rollout.reason) != BY_OPERATOR;
+    let failed = targeted(state, tenant, &row.meta.name).into_iter().filter(|(_, part)| {
+        seen && row.revision_on(part) == runs && part.state == DeploymentState::Error
+    });
+    let change = PartChange::Release { runs, awaited: Some(false), clears_wave: false };
+    failed.map(|(at, _)| (at.2.clone(), change.clone())).collect()
+}
+
+/// The wait of the queued cluster that is next; empty without one.
+fn first_wait(state: &State, tenant: &Name, deployment: &Name) -> String {
+    let parts = state.deployment_clusters_of(tenant, deployment);
+    let waits = parts.filter_map(|(_, part)| part.queued.as_deref());
+    waits.min().map(|wait| wait.text.clone()).unwrap_or_default()
 }

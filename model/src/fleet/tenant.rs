@@ -1,6 +1,6 @@
 //! Tenants: the owners of all other resources.
 
-use crate::{Meta, Status};
+use crate::{Added, Meta, PendingWork, Status};
 use serde::{Deserialize, Serialize};
 
 /// A tenant.
@@ -12,4 +12,6 @@ pub struct Tenant {
     pub display_name: String,
     /// Status, with the resources that block a requested deletion.
     pub status: Status,
+    /// The work on its clusters that commands have left to later steps.
+    pub pending: Added<1546, Option<Box<PendingWork>>>,
 }

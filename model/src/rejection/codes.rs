@@ -117,6 +117,7 @@ codes! {
     UnknownObject, "UNKNOWN_OBJECT", NotFound, "correct the name, or list the resources of this kind";
     NoRollout, "NO_ROLLOUT", FailedPrecondition, "update the deployment first";
     UpdateUnfinished, "UPDATE_UNFINISHED", FailedPrecondition, "finish the update, take it back, or leave out --now";
+    WorkPending, "WORK_PENDING", Aborted, "repeat the change when the earlier one has reached all clusters";
     MigrationUnknown, "MIGRATION_UNKNOWN", FailedPrecondition, "check the data of the migration, then use `muster retry`";
     ProbeInvalid, "PROBE_INVALID", InvalidArgument, "correct the probe; docs/manifests.md has its fields";
     PortInvalid, "PORT_INVALID", InvalidArgument, "give each port a number of its own or none, and a wasm application no ports";

@@ -65,7 +65,8 @@ pub(super) fn describe(command: &Command) -> Option<Entry> {
         | Command::Batch(_) | Command::BatchSince { .. } | Command::ConnectHost { .. } | Command::LoseHost { .. }
         | Command::ReportHost { .. } | Command::SyncJobs { .. } | Command::AssignJobs { .. } | Command::ExplainJobs { .. }
         | Command::EvictJobs { .. } | Command::ReportJobs { .. } | Command::MoveJobs { .. } | Command::AdvanceTime { .. }
-        | Command::AdvanceRollout { .. } | Command::MarkNode { .. } | Command::EndStopWait(_) | Command::Alert(_) => return None,
+        | Command::AdvanceRollout { .. } | Command::MarkNode { .. } | Command::EndStopWait(_) | Command::Alert(_)
+        | Command::InSteps { .. } | Command::ContinueWork { .. } => return None,
     })
 }
 

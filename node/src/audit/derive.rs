@@ -126,7 +126,7 @@ async fn read_row<L: Ledger>(ledger: &L, event: &WatchEvent) -> Result<Option<Ve
 fn entries_of(row: &JournalRow, state: &State) -> Vec<Entry> {
     // A repeated request has the outcome of an earlier revision.
     let reply = row.outcome.result.as_ref().ok().filter(|_| row.outcome.revision == row.revision);
-    let commands: Vec<(&Command, &Reply)> = match (&row.command, reply) {
+    let commands: Vec<(&Command, &Reply)> = match (row.command.unwrapped(), reply) {
         (_, None) => return Vec::new(),
         (
             Command::Batch(commands) | Command::BatchSince { commands, .. },
@@ -278,7 +278,7 @@ fn of_token(change: &RowChange, row: &JournalRow) -> Option<Entry> {
         _ => return None,
     };
     let id = &token.meta.name;
-    if matches!(&row.command, Command::UseToken { id: used, .. } if used == id) {
+    if matches!(row.command.unwrapped(), Command::UseToken { id: used, .. } if used == id) {
         return None;
     }
     let (kind, holder) = kind_and_holder(id, &token.kind);

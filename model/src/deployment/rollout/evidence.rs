@@ -73,7 +73,7 @@ pub(crate) fn is_affected(
 }
 
 /// Whether a cluster can prove the newest spec: it changes there, and the spec before runs.
-pub(super) fn can_prove(
+pub(crate) fn can_prove(
     state: &State,
     row: &Deployment,
     part: (&DeploymentClusterKey, &DeploymentCluster),
@@ -94,28 +94,26 @@ pub(crate) fn is_reachable(state: &State, (tenant, _, cluster): &DeploymentClust
     members.into_iter().flatten().any(|host| state.host(tenant, host).is_some_and(in_contact))
 }
 
-/// The clusters of a wave whose jobs the rollout waits for. A cluster that did not run before does not hold the
-/// others up, unless nothing else has proven the update yet.
+/// Whether a cluster that the rollout has waited for runs the update.
+pub(crate) fn is_proven(state: &State, tenant: &Name, row: &Deployment) -> bool {
+    state.deployment_clusters_of(tenant, &row.meta.name).any(|part| {
+        has_update(row, part.1) && *part.1.awaited && UpdateEvidence::of(state, row, part).holds()
+    })
+}
+
+/// The clusters of a wave whose jobs the rollout waits for, while nothing has proven the update. A cluster that did
+/// not run before does not hold the others up, unless none did.
 pub(crate) fn awaited(
     state: &State,
     row: &Deployment,
-    wave: &[(DeploymentClusterKey, DeploymentCluster)],
+    wave: &[(&DeploymentClusterKey, &DeploymentCluster)],
 ) -> BTreeSet<Name> {
-    let names = |proves: &dyn Fn(&(DeploymentClusterKey, DeploymentCluster)) -> bool| {
-        let proving = wave.iter().filter(|part| proves(part));
-        proving.map(|(at, _)| at.2.clone()).collect::<BTreeSet<_>>()
-    };
-    let running = names(&|(at, part)| can_prove(state, row, (at, part)));
-    let Some((first, _)) = wave.first() else { return running };
-    let mut parts = state.deployment_clusters_of(&first.0, &first.1);
-    let is_proven = parts.any(|part| {
-        has_update(row, part.1) && *part.1.awaited && UpdateEvidence::of(state, row, part).holds()
-    });
-    if running.is_empty() && !is_proven {
-        names(&|(at, _)| is_reachable(state, at))
-    } else {
-        running
+    let running = wave.iter().filter(|part| can_prove(state, row, **part));
+    let running: BTreeSet<Name> = running.map(|(at, _)| at.2.clone()).collect();
+    if !running.is_empty() {
+        return running;
     }
+    wave.iter().filter(|(at, _)| is_reachable(state, at)).map(|(at, _)| at.2.clone()).collect()
 }
 
 pub(super) fn has_update(row: &Deployment, part: &DeploymentCluster) -> bool {

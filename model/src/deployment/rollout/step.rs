@@ -28,7 +28,7 @@ pub fn rollout_step(
         RolloutPhase::Soaking(until) => Some(until),
         RolloutPhase::Paused | RolloutPhase::Held => return None,
     };
-    if row.meta.deletion.is_some() || *row.spec.stopped {
+    if row.meta.deletion.is_some() || *row.spec.stopped || state.is_in_steps(tenant, deployment) {
         return None;
     }
     if let Some((provider, reason)) = state.failed_provider(tenant, row) {
@@ -128,8 +128,11 @@ fn next_wave(
     (updated, proven): (usize, bool),
     rest: &[Part<'_>],
 ) -> Option<RolloutStep> {
+    let begun = row.rollout.as_ref().map_or(0, |rollout| rollout.wave);
+    // The last wave takes all clusters, so it needs no evidence from any.
+    let is_last = proven && begun as usize >= row.waves().len();
     let mut proving: Vec<_> =
-        rest.iter().copied().filter(|part| can_prove(state, row, *part)).collect();
+        rest.iter().copied().filter(|part| !is_last && can_prove(state, row, *part)).collect();
     if proving.is_empty() && !proven {
         proving = rest.iter().copied().filter(|(at, _)| is_reachable(state, at)).collect();
     }
@@ -149,7 +152,6 @@ fn next_wave(
         done: updated,
         proven,
     };
-    let begun = row.rollout.as_ref().map_or(0, |rollout| rollout.wave);
     let (wave, clusters) = candidates.next_wave(state, row.waves(), begun)?;
     Some(RolloutStep::Begin { wave, clusters })
 }

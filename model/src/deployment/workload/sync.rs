@@ -35,6 +35,9 @@ pub(crate) enum SyncStep {
 
 /// The next step for a job. `SyncJobs` repeats until it is [`SyncStep::Nothing`].
 pub(crate) fn step(state: &State, key: &JobKey) -> SyncStep {
+    if state.is_in_steps(&key.tenant, &key.deployment) {
+        return SyncStep::Nothing;
+    }
     match (state.jobs.get(key), expected_workload(state, key)) {
         (None, None) => SyncStep::Nothing,
         (None, Some(_)) => SyncStep::Create,
