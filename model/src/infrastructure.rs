@@ -26,8 +26,7 @@ pub use steps::OperationCounts;
 pub use watch::{RunCheck, USUAL_SOAK_MS};
 pub use window::{Calendar, Calendars, Interval, Window, WindowScope, WindowTimes};
 
-use crate::{Host, Name, Revision, State, Uid, state::index::ScopedName};
-use imbl::OrdSet;
+use crate::{Host, Name, Revision, State, Uid, state::counted::OrdSet, state::index::ScopedName};
 use serde::{Deserialize, Serialize};
 
 /// A command about windows, restarts, or the machines themselves. Appended only.

@@ -156,6 +156,8 @@ pub use source::{
 pub use state::hash::HASH_FORMAT;
 pub use state::loader::{JobsHash, StateLoader};
 pub use state::read::Order;
+#[cfg(feature = "planted-bugs")]
+pub use state::row_count::RowCount;
 pub use state::table::Table;
 pub use state::{DueItem, Globals, Key, Row, RowChange, State, Tombstone};
 pub use steps::{DeploymentWork, PartChange, PendingWork, Work, WorkCursor, WorkEvent};

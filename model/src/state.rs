@@ -3,6 +3,7 @@
 //! Only `evolve` writes. The [`Index`] is derived from rows and rebuilt on load; it is neither stored
 //! nor hashed.
 
+pub(crate) mod counted;
 pub(crate) mod deadlines;
 pub(crate) mod hash;
 pub(crate) mod history;
@@ -10,6 +11,7 @@ pub(crate) mod index;
 pub(crate) mod loader;
 pub(crate) mod read;
 mod rewind;
+pub(crate) mod row_count;
 pub(crate) mod rows;
 pub(crate) mod table;
 

@@ -6,9 +6,8 @@ use crate::{
     decide::check::{shown, too_many},
     limits::{BINDING_CLAIMS_MAX, PROVIDER_TEXT_MAX_BYTES},
     rejection::Code,
-    state::hash::row_hash,
+    state::{counted::OrdSet, hash::row_hash},
 };
-use imbl::OrdSet;
 use serde::{Deserialize, Serialize};
 use std::{
     collections::BTreeMap,

@@ -18,9 +18,9 @@ use crate::{
     Resources, Revision, State, Timestamp, VolumeKey, Workload,
     catalog::content::BlobUse,
     job::counts::{JobCounts, JobHealth, job_health},
+    state::counted::{OrdMap, OrdSet},
     state::deadlines,
 };
-use imbl::{OrdMap, OrdSet};
 use std::sync::Arc;
 
 /// (tenant, name).

@@ -7,10 +7,10 @@
 use crate::{
     DueItem, Globals, Job, JobKey, Key, Name, Placement, Resources, Row, State, Workload,
     job::counts::{JobCounts, JobHealth, job_health_where},
+    state::counted::OrdSet,
     state::hash::row_hash,
     state::index::{ScopedName, in_contact},
 };
-use imbl::OrdSet;
 use std::{collections::BTreeMap, sync::Arc};
 
 /// The sum of the hashes of jobs. Hashing takes a large share of the loading time and needs only

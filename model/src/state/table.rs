@@ -5,7 +5,7 @@
 //! empty when rows come in order, and a job's key is eleven times as long as a pointer. Each write
 //! records the key with its old row, once per log entry, and updates the table's hash.
 
-use crate::state::hash::row_hash;
+use crate::state::{hash::row_hash, row_count};
 use imbl::OrdMap;
 use std::{collections::BTreeMap, fmt, hash::Hash, sync::Arc};
 
@@ -29,29 +29,45 @@ impl<K: Ord + Clone + fmt::Debug, V: Clone + fmt::Debug> fmt::Debug for Table<K,
     }
 }
 
+/// One step of an iterator over shared rows.
+fn visit<'a, K, V>((key, row): (&'a Arc<K>, &'a Arc<V>)) -> (&'a K, &'a Arc<V>) {
+    row_count::read();
+    (key.as_ref(), row)
+}
+
+/// One step of an iterator over rows.
+fn visit_row<'a, K, V>((key, row): (&'a Arc<K>, &'a Arc<V>)) -> (&'a K, &'a V) {
+    row_count::read();
+    (key.as_ref(), row.as_ref())
+}
+
 impl<K: Ord + Clone + Hash, V: Clone + Hash> Table<K, V> {
     /// The row at `key`.
     pub fn get(&self, key: &K) -> Option<&V> {
+        row_count::read();
         self.rows.get(key).map(Arc::as_ref)
     }
 
     /// The row at `key`, shared.
     pub fn get_arc(&self, key: &K) -> Option<&Arc<V>> {
+        row_count::read();
         self.rows.get(key)
     }
 
     /// The stored key and row, to share their memory.
     pub(crate) fn own(&self, key: &K) -> Option<(&Arc<K>, &Arc<V>)> {
+        row_count::read();
         self.rows.get_key_value(key)
     }
 
     /// All rows in key order, shared.
     pub(crate) fn iter_arc(&self) -> impl Iterator<Item = (&K, &Arc<V>)> {
-        self.rows.iter().map(|(key, row)| (key.as_ref(), row))
+        self.rows.iter().map(visit)
     }
 
     /// Whether there is a row at `key`.
     pub fn contains(&self, key: &K) -> bool {
+        row_count::read();
         self.rows.contains_key(key)
     }
 
@@ -67,7 +83,7 @@ impl<K: Ord + Clone + Hash, V: Clone + Hash> Table<K, V> {
 
     /// All rows in key order.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = (&K, &V)> {
-        self.rows.iter().map(|(key, row)| (key.as_ref(), row.as_ref()))
+        self.rows.iter().map(visit_row)
     }
 
     /// Rows within `range`, in key order.
@@ -75,7 +91,7 @@ impl<K: Ord + Clone + Hash, V: Clone + Hash> Table<K, V> {
         &self,
         range: R,
     ) -> impl DoubleEndedIterator<Item = (&K, &V)> {
-        self.rows.range::<R, K>(range).map(|(key, row)| (key.as_ref(), row.as_ref()))
+        self.rows.range::<R, K>(range).map(visit_row)
     }
 
     /// Puts a row, replacing the one before.
@@ -85,6 +101,7 @@ impl<K: Ord + Clone + Hash, V: Clone + Hash> Table<K, V> {
 
     /// Puts a shared row, replacing the one before.
     pub(crate) fn put_arc(&mut self, key: impl Into<Arc<K>>, row: Arc<V>) {
+        row_count::written();
         let key = key.into();
         self.hash = self.hash.wrapping_add(row_hash(key.as_ref(), row.as_ref()));
         // Keep the stored key: other rows share its memory.
@@ -114,6 +131,7 @@ impl<K: Ord + Clone + Hash, V: Clone + Hash> Table<K, V> {
 
     /// Removes a row and returns it.
     pub fn remove(&mut self, key: &K) -> Option<Arc<V>> {
+        row_count::written();
         let (own, before) = self.rows.remove_with_key(key)?;
         self.hash = self.hash.wrapping_sub(row_hash(key, before.as_ref()));
         self.touched.entry(own).or_insert_with(|| Some(before.clone()));

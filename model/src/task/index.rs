@@ -3,9 +3,9 @@
 use super::{Task, TaskCounts, TaskKey, TaskOrder, TaskOwner, TaskRun, TaskState, TaskTarget};
 use crate::{
     DueItem, HostState, Name, Object, ObjectKind, ObjectSpec, Revision, State, VolumeKey,
+    state::counted::{OrdMap, OrdSet},
     state::index::ScopedName,
 };
-use imbl::{OrdMap, OrdSet};
 use std::sync::Arc;
 
 /// Derived from the rows of tasks.
