@@ -196,7 +196,7 @@ impl State {
 
     /// Removes a resource of a simple kind. A notifier takes its alerts along, and a source releases its resources.
     pub(crate) fn remove_object(&mut self, at: &(Name, crate::ObjectKind, Name)) {
-        self.objects.remove(at);
+        self.put_object(at.clone(), None);
         if at.1 == crate::ObjectKind::Notifier {
             self.remove_alerts(&at.0, &at.2);
         }

@@ -8,6 +8,7 @@ mod log_sink;
 mod notifier;
 mod policy;
 mod product;
+pub(crate) mod references;
 mod registry;
 mod secret;
 

@@ -2,19 +2,18 @@
 
 mod certificate;
 mod freed_ports;
+mod index;
 mod table;
 
 pub use freed_ports::FreedPort;
+pub(crate) use index::RouteIndex;
 pub use table::{Endpoint, RoutingTable, Service, changes_endpoints, socket_address};
 
 use crate::{
-    Name, ObjectKind, ObjectSpec, Rejection, State, Value,
-    decide::check,
-    limits::{ROUTE_PATH_MAX_BYTES, ROUTES_MAX, SHARED_ROUTES_MAX},
+    Name, ObjectKind, ObjectSpec, Rejection, State, Value, limits::ROUTE_PATH_MAX_BYTES,
     rejection::Code,
 };
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
 
 /// A route. It applies on the clusters of its deployment.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -118,50 +117,16 @@ impl State {
         })
     }
 
-    /// The routes that apply on a cluster.
+    /// The routes that apply on a cluster, by name.
     pub fn routes_on<'a>(
         &'a self,
         tenant: &'a Name,
         cluster: &'a Name,
     ) -> impl Iterator<Item = (&'a Name, &'a Route)> {
-        self.routes(tenant).filter(|(_, route)| {
-            self.deployment_clusters.contains(&(
-                tenant.clone(),
-                route.deployment.clone(),
-                cluster.clone(),
-            ))
-        })
-    }
-
-    /// Rejects a second route for the same requests.
-    pub(crate) fn check_route(
-        &self,
-        tenant: &Name,
-        name: &Name,
-        route: &Route,
-    ) -> Result<(), Rejection> {
-        let others = || self.routes(tenant).filter(|(other, _)| *other != name);
-        if let Some((other, _)) =
-            others().find(|(_, other)| other.host == route.host && other.path == route.path)
-        {
-            let message = format!("route {other} already has {}{}", route.host, route.path);
-            let remedy = "choose another host or path, or delete that route".to_owned();
-            return Err(Rejection { remedy, ..Code::Exists.reject(message).at("spec.path") });
-        }
-        let all = || others().map(|(_, other)| other).chain([route]);
-        let hosts: BTreeSet<_> = all().map(|route| &route.host).collect();
-        let shared = all().filter(|route| !route.precedence().0).count() * hosts.len();
-        if shared > SHARED_ROUTES_MAX {
-            return Err(check::too_many(
-                "pairs of a host and a route without an exact host",
-                shared,
-                SHARED_ROUTES_MAX,
-            ));
-        }
-        match others().count() {
-            count @ ROUTES_MAX.. => Err(check::too_many("routes", count + 1, ROUTES_MAX)),
-            _ => Ok(()),
-        }
+        let deployments = self.deployments_on(tenant, cluster);
+        let mut all: Vec<_> = deployments.flat_map(|own| self.routes_to(tenant, own)).collect();
+        all.sort_unstable_by_key(|(name, _)| *name);
+        all.into_iter()
     }
 
     /// Why a route cannot work. It is stored anyway, because its deployment or proxy may come later.

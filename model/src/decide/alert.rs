@@ -4,7 +4,7 @@ use super::{Decided, Decision, check, check::CheckResult, done, package::in_use,
 use crate::{
     ALERT_CHANGES_MAX, ALERTS_MAX, Alert, AlertBatch, AlertChange, AlertCommand, AlertKey,
     AlertNotice, Announcement, Delivery, DeliveryFailure, DeliveryStep, Event, Name, NotifierType,
-    ObjectKind, Revision, Silence, Timestamp, rejection::Code,
+    ObjectKind, Revision, Silence, Timestamp, object::references::Reference, rejection::Code,
 };
 
 /// Most notices of one alert that wait for a receiver.
@@ -162,11 +162,8 @@ impl Decision<'_> {
 
     /// Rejects the deletion of a window that a silence names.
     pub(super) fn check_window_unused(&self, tenant: &Name, window: &Name) -> CheckResult {
-        let mut silences = self.state.silences(tenant);
-        let Some((row, _)) = silences.find(|(_, silence)| silence.window.as_ref() == Some(window))
-        else {
-            return Ok(());
-        };
+        let mut silences = self.state.referrers(tenant, Reference::Window(window.clone()));
+        let Some(row) = silences.next() else { return Ok(()) };
         let user = format!("silence {}", row.meta.name);
         Err(in_use(&format!("the window {window}"), &user).at("resource"))
     }

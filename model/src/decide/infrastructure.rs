@@ -8,7 +8,8 @@ mod programs;
 use super::{Decided, Decision, check, check::CheckResult, done, package::in_use};
 use crate::{
     Cluster, Event, InfrastructureCommand, LEVEL_INFRASTRUCTURE, Name, Object, ObjectKind,
-    ObjectSpec, RolloutStep, WindowScope, limits::REGION_DEPTH_MAX, rejection::Code,
+    ObjectSpec, RolloutStep, WindowScope, limits::REGION_DEPTH_MAX, object::references::Reference,
+    rejection::Code,
 };
 use std::collections::BTreeSet;
 
@@ -118,12 +119,11 @@ impl Decision<'_> {
         }
         let depth =
             |row: &Object| self.state.ancestry(tenant, ObjectKind::Region, &row.meta.name).count();
-        if !is_site
-            && self
-                .state
-                .objects_of(tenant, ObjectKind::Region)
-                .any(|row| depth(row) > REGION_DEPTH_MAX)
-        {
+        let has_deep_region = || {
+            let mut all = self.state.places_below(tenant, &row.meta.name).into_iter().chain([row]);
+            all.any(|own| own.spec.kind() == ObjectKind::Region && depth(own) > REGION_DEPTH_MAX)
+        };
+        if !is_site && has_deep_region() {
             let message = format!(
                 "regions nest at most {REGION_DEPTH_MAX} deep, and none lies inside itself"
             );
@@ -162,16 +162,7 @@ impl Decision<'_> {
         } else {
             WindowScope::Region(name.clone())
         };
-        let kinds = if is_site {
-            &[ObjectKind::Window][..]
-        } else {
-            &[ObjectKind::Region, ObjectKind::Site, ObjectKind::Window]
-        };
-        let uses = |row: &&Object| {
-            row.region() == Some(name)
-                || matches!(&row.spec, ObjectSpec::Window(window) if window.place == place)
-        };
-        let user = kinds.iter().flat_map(|kind| self.state.objects_of(tenant, *kind)).find(uses);
+        let user = self.state.referrers(tenant, Reference::Place(place.clone())).next();
         let user = user.map(|row| format!("{}/{}", row.spec.kind().plural(), row.meta.name));
         let host = self
             .state

@@ -93,8 +93,9 @@ impl StateWriter<'_> {
         for at in buried {
             self.state.tombstones.remove(&at);
         }
-        let objects = self.state.objects.iter().map(|(at, _)| at);
-        let owned: Vec<_> = objects.filter(|(of, ..)| of == tenant).cloned().collect();
+        let first = (tenant.clone(), crate::ObjectKind::ALL[0], Name::first());
+        let objects = self.state.objects.range(first..).map(|(at, _)| at);
+        let owned: Vec<_> = objects.take_while(|(of, ..)| of == tenant).cloned().collect();
         for at in owned {
             self.state.remove_object(&at);
         }

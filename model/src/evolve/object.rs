@@ -2,6 +2,7 @@
 
 use super::StateWriter;
 use crate::{Meta, Name, Object, ObjectKind, ObjectSpec, WrittenMeta};
+use std::sync::Arc;
 
 impl StateWriter<'_> {
     pub(super) fn object_applied(
@@ -21,8 +22,7 @@ impl StateWriter<'_> {
         }
         let calendars =
             before.filter(|_| !is_new).map(|row| row.calendars.clone()).unwrap_or_default();
-        self.state
-            .objects
-            .put(at, Object { meta, spec: spec.clone(), previous, control, calendars });
+        let row = Object { meta, spec: spec.clone(), previous, control, calendars };
+        self.state.put_object(at, Some(Arc::new(row)));
     }
 }

@@ -1,9 +1,10 @@
 //! Regions and sites, and the labels that hosts and clusters inherit from them.
 
-use super::invalid;
+use super::{WindowScope, invalid};
 use crate::{
     Cluster, Host, Labels, Name, Object, ObjectKind, ObjectSpec, PRODUCTION, Rejection, State,
     limits::{ADDRESS_MAX_BYTES, REGION_DEPTH_MAX, TEXT_MAX_BYTES},
+    object::references::Reference,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -174,6 +175,23 @@ impl State {
         all.take_while(move |(of, at, _)| of == tenant && at == site).map(|(.., host)| host)
     }
 
+    /// The sites and regions inside a region, at any depth that is allowed. So a cycle ends too.
+    pub(crate) fn places_below(&self, tenant: &Name, region: &Name) -> Vec<&Object> {
+        let (mut all, mut regions) = (Vec::new(), vec![region.clone()]);
+        for _ in 0..REGION_DEPTH_MAX {
+            for outer in std::mem::take(&mut regions) {
+                let named = self.referrers(tenant, Reference::Place(WindowScope::Region(outer)));
+                for row in named.filter(|row| row.region().is_some()) {
+                    if row.spec.kind() == ObjectKind::Region {
+                        regions.push(row.meta.name.clone());
+                    }
+                    all.push(row);
+                }
+            }
+        }
+        all
+    }
+
     /// The hosts that inherit from a site or region.
     pub fn hosts_below<'a>(
         &'a self,
@@ -181,15 +199,15 @@ impl State {
         kind: ObjectKind,
         name: &'a Name,
     ) -> impl Iterator<Item = &'a Name> {
-        let is_below = |site: &&Name| {
-            let mut regions = self.ancestry(tenant, ObjectKind::Site, site).skip(1);
-            regions.any(|region| region.meta.name == *name)
-        };
-        let all = self.objects_of(tenant, ObjectKind::Site).map(|site| &site.meta.name);
-        let sites: Vec<&Name> = match kind {
+        let mut sites: Vec<&Name> = match kind {
             ObjectKind::Site => vec![name],
-            _ => all.filter(is_below).collect(),
+            _ => {
+                let all = self.places_below(tenant, name).into_iter();
+                let sites = all.filter(|row| row.spec.kind() == ObjectKind::Site);
+                sites.map(|site| &site.meta.name).collect()
+            }
         };
+        sites.sort_unstable();
         sites.into_iter().flat_map(move |site| self.hosts_at(tenant, site))
     }
 

@@ -1,6 +1,9 @@
 //! The certificates of routes, which proxies get without a restart.
 
-use crate::{Deployment, DriverKind, LEVEL_ROLLOUTS, Name, Revision, State, Value};
+use crate::{
+    Deployment, DriverKind, LEVEL_ROLLOUTS, Name, Revision, State, Value,
+    object::references::Reference,
+};
 
 impl Value {
     /// Whether a variable is the file from which a proxy reads the certificate or the key of a route.
@@ -19,7 +22,7 @@ impl State {
         (secret, key): &(Name, String),
     ) -> bool {
         let is_routed = self.globals.feature_level >= LEVEL_ROLLOUTS
-            && self.routes(tenant).any(|(_, route)| route.tls_secret.as_ref() == Some(secret));
+            && self.referrers(tenant, Reference::Certificate(secret.clone())).next().is_some();
         if !is_routed {
             return false;
         }

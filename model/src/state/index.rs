@@ -75,6 +75,7 @@ pub(crate) struct Index {
     /// Shared, so that a fork copies one pointer.
     pub(crate) tasks: Arc<crate::task::index::TaskIndex>,
     pub(crate) hosts: Arc<crate::infrastructure::HostIndex>,
+    pub(crate) objects: Arc<crate::object::references::ObjectIndex>,
 }
 
 /// Whether a host is in contact.

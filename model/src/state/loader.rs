@@ -290,7 +290,7 @@ impl State {
             (Key::Request(at), Row::Request(row)) => self.requests.put_arc(at, row),
             (Key::RemovedNode(at), Row::RemovedNode(row)) => self.removed_nodes.put_arc(at, row),
             (Key::Frozen(a, b), Row::Frozen(row)) => self.frozen.put_arc((a, b), row),
-            (Key::Object(a, kind, b), Row::Object(row)) => self.objects.put_arc((a, kind, b), row),
+            (Key::Object(a, kind, b), Row::Object(row)) => self.put_object((a, kind, b), Some(row)),
             (Key::Content(a, b, c), Row::Content(row)) => self.put_content((a, b, c), Some(row)),
             (Key::Release(at), Row::Release(row)) => self.releases.put_arc(at, row),
             (Key::Run(at), Row::Run(row)) => self.put_run(at, Some(row)),

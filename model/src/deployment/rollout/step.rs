@@ -97,7 +97,7 @@ fn failure(state: &State, row: &Deployment, awaited: &[Part<'_>]) -> Option<Stri
     let is_new = state.globals.feature_level >= LEVEL_ROLLOUTS;
     // A restart must not fail for the way in which its copies have always listened.
     let checks_ports = is_new
-        && state.routes(tenant).any(|(_, route)| route.deployment == row.meta.name)
+        && state.routes_to(tenant, &row.meta.name).next().is_some()
         && !row.spec.runs_like(row.stable_spec());
     let unreachable = |at: &DeploymentClusterKey| {
         let mut jobs = state.jobs_of_deployment_cluster(&at.0, &at.1, &at.2);
