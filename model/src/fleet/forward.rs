@@ -6,7 +6,7 @@
 use crate::{
     Caller, Contact, Job, JobKey, Name, Obstacle, Phase, Placement, Protocol, Rejection, Revision,
     State, Timestamp, common::feature_level::LEVEL_FORWARD, limits::TEXT_MAX_BYTES,
-    rejection::Code,
+    rejection::Code, state::index::in_contact,
 };
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, net::Ipv6Addr};
@@ -141,6 +141,29 @@ impl State {
         self.host(tenant, &route.host).is_some_and(|row| row.forwards.iter().any(covers))
     }
 
+    /// The usual route, which needs no look at the further jobs: the first copy in contact that may have the port
+    /// declares it.
+    fn declared_route(
+        &self,
+        tenant: &Name,
+        jobs: &str,
+        host: Option<&Name>,
+        port: &str,
+    ) -> Option<ForwardRoute> {
+        let is_meant = |copy: &Placement| {
+            runs(copy)
+                && host.is_none_or(|host| copy.host == *host)
+                && self.host(tenant, &copy.host).is_some_and(in_contact)
+                && port_of(copy, port, true).is_some()
+        };
+        let (key, copy) = self.jobs_named(tenant, jobs).find_map(|(key, job)| {
+            Some((key, job.placements.iter().rfind(|copy| is_meant(copy))?))
+        })?;
+        let port = port_of(copy, port, false)?;
+        let (host, job) = (copy.host.clone(), Some(key.clone()));
+        Some(ForwardRoute { host, job, device: String::new(), port })
+    }
+
     fn job_route(
         &self,
         tenant: &Name,
@@ -148,7 +171,10 @@ impl State {
         host: Option<&Name>,
         port: &str,
     ) -> Result<ForwardRoute, Rejection> {
-        let selected = self.jobs_named(tenant, jobs);
+        if let Some(route) = self.declared_route(tenant, jobs, host, port) {
+            return Ok(route);
+        }
+        let selected: Vec<_> = self.jobs_named(tenant, jobs).collect();
         let Some((first, _)) = selected.first() else {
             let message = format!("there is no job of {:?}", shown(jobs));
             let remedy = "see `muster get jobs`".to_owned();
@@ -187,21 +213,25 @@ impl State {
     }
 
     /// The jobs whose names begin with these parts, in key order.
-    fn jobs_named(&self, tenant: &Name, text: &str) -> Vec<(&JobKey, &Job)> {
+    fn jobs_named<'a, 'b>(
+        &'a self,
+        tenant: &Name,
+        text: &'b str,
+    ) -> impl Iterator<Item = (&'a JobKey, &'a Job)> + use<'a, 'b> {
         let parts: Vec<&str> = text.splitn(4, '/').collect();
         let name = |at: usize| parts.get(at).map(|part| Name::new(part).ok());
-        let is_named = |(key, _): &(&JobKey, &Job)| {
+        let (everywhere, here) = match (name(0).flatten(), name(1)) {
+            (Some(deployment), None) => (Some(self.jobs_of(tenant, &deployment)), None),
+            (Some(deployment), Some(Some(cluster))) => {
+                (None, Some(self.jobs_of_deployment_cluster(tenant, &deployment, &cluster)))
+            }
+            (None, _) | (_, Some(None)) => (None, None),
+        };
+        let all = everywhere.into_iter().flatten().chain(here.into_iter().flatten());
+        all.filter(move |(key, _)| {
             parts.get(2).is_none_or(|part| key.application.as_str() == *part)
                 && parts.get(3).is_none_or(|part| key.slot.to_string() == *part)
-        };
-        match (name(0).flatten(), name(1)) {
-            (Some(deployment), None) => self.jobs_of(tenant, &deployment).collect(),
-            (Some(deployment), Some(Some(cluster))) => {
-                let jobs = self.jobs_of_deployment_cluster(tenant, &deployment, &cluster);
-                jobs.filter(is_named).collect()
-            }
-            (None, _) | (_, Some(None)) => Vec::new(),
-        }
+        })
     }
 }
 

@@ -73,11 +73,12 @@ impl State {
         tenant: &'a Name,
         operation: &'a Operation,
     ) -> impl Iterator<Item = &'a Host> {
-        let all = self
-            .hosts
-            .range((tenant.clone(), Name::first())..)
-            .take_while(move |((of, _), _)| of == tenant);
-        all.map(|(_, row)| row).filter(|row| operation.includes(row))
+        let named = operation.hosts.iter().filter_map(move |name| self.host(tenant, name));
+        let all = operation.hosts.is_empty().then(|| {
+            let all = self.hosts.range((tenant.clone(), Name::first())..);
+            all.take_while(move |((of, _), _)| of == tenant).map(|(_, row)| row)
+        });
+        named.chain(all.into_iter().flatten()).filter(move |row| operation.includes(row))
     }
 
     /// The hosts that wait, in their order, and whether a success that `counts` lets them go together.

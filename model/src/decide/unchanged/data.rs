@@ -53,9 +53,7 @@ pub(super) fn check(
         Command::DeleteObject { tenant, kind, name } => plan.same_object(tenant, *kind, name),
         Command::ApplyObject { tenant, draft, spec } => match &**spec {
             ObjectSpec::Operation(operation) => {
-                let hosts = state.hosts.range((tenant.clone(), Name::first())..);
-                let hosts = hosts.take_while(|((of, _), _)| of == tenant).map(|(_, row)| row);
-                let mut chosen = hosts.filter(|row| operation.includes(row));
+                let mut chosen = state.hosts_for(tenant, operation);
                 chosen.try_for_each(|row| plan.same("host", Some(&row.meta)))
             }
             other => plan.same_object(tenant, other.kind(), &draft.name),
