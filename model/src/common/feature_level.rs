@@ -124,5 +124,8 @@ pub const LEVEL_BOUNDS: u32 = 15;
 /// From this level on applications form groups with a private network, select hosts by labels, and may complete.
 pub const LEVEL_GROUPS: u32 = 15;
 
+/// From this level on a tenant's history of tasks has limits, and tasks get targets only when they or clusters change.
+pub(crate) const LEVEL_TASK_BOUNDS: u32 = 15;
+
 /// From this level on tenants follow Git sources.
 pub const LEVEL_GIT: u32 = 15;

@@ -90,7 +90,7 @@ impl Decision<'_> {
         let named = dirty.clusters.iter().chain(&dirty.task_clusters).cloned();
         let clusters: BTreeSet<ScopedName> = named.chain(of_hosts).chain(of_parts).collect();
         dirty.hosts.iter().for_each(|(tenant, host)| self.sync_tasks_on(tenant, host));
-        self.sync_tasks_in(&clusters);
+        self.sync_tasks_in(&clusters, &dirty.written_clusters);
         dirty.task_owners.iter().for_each(|(tenant, owner)| self.sync_task_queue(tenant, owner));
     }
 

@@ -2,8 +2,10 @@
 
 use super::{Decided, Decision, check, done};
 use crate::{
-    Caller, Contact, Event, Name, NodeId, Rejection, common::feature_level::LEVEL_REMOVED_NODES,
-    limits::ADDRESS_MAX_BYTES, rejection::Code,
+    Caller, Contact, Event, Name, NodeId, Rejection,
+    common::feature_level::{LEVEL_REMOVED_NODES, LEVEL_TASK_BOUNDS},
+    limits::ADDRESS_MAX_BYTES,
+    rejection::Code,
 };
 
 impl Decision<'_> {
@@ -119,6 +121,9 @@ impl Decision<'_> {
             None if self.state.nodes.is_empty() => "no control node is known".into(),
             None => {
                 self.emit(Event::FeatureLevelRaised { level });
+                if now < LEVEL_TASK_BOUNDS && level >= LEVEL_TASK_BOUNDS {
+                    self.sync_resumed_tasks();
+                }
                 return done("", true);
             }
         };

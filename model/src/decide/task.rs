@@ -9,11 +9,12 @@ use super::{Decided, Decision, check, check::CheckResult, done, package::in_use}
 use crate::{
     Database, DatabaseServer, DriverKind, Event, LEVEL_DATA, Name, Object, ObjectKind, ObjectSpec,
     Rejection, Task, TaskCommand, TaskControl, TaskKey, TaskOwner, TaskState,
+    common::feature_level::LEVEL_TASK_BOUNDS,
     limits::TASKS_MAX,
     rejection::Code,
     task::{
         database::named_databases,
-        desired::{missing_secret, targets_on},
+        desired::{candidates, missing_secret, targets_on},
     },
 };
 use std::sync::Arc;
@@ -205,9 +206,8 @@ impl Decision<'_> {
         if let Some(row) =
             self.state.task_owner(tenant, owner).filter(|row| is_new || sync::is_open(row))
         {
-            let clusters = self.state.clusters.range((tenant.clone(), Name::first())..);
-            let clusters = clusters.take_while(|((of, _), _)| of == tenant);
-            keys.extend(clusters.flat_map(|(_, cluster)| targets_on(tenant, owner, row, cluster)));
+            let clusters = candidates(&self.state, tenant, row);
+            keys.extend(clusters.flat_map(|cluster| targets_on(tenant, owner, row, cluster)));
         }
         keys.sort_unstable();
         keys.dedup();
@@ -302,7 +302,12 @@ impl Decision<'_> {
         let changed = self.restart_targets(tenant, owner, cluster);
         if let Some(control) = control.filter(|_| changed) {
             let by = self.context.caller.to_string();
+            let resumes = control.cancelled && self.context.feature_level >= LEVEL_TASK_BOUNDS;
             self.control(tenant, owner, TaskControl { by, cancelled: false, ..control });
+            if resumes {
+                // Clusters may have begun to match meanwhile.
+                self.sync_owner(tenant, owner, false);
+            }
         }
         done(format!("tenants/{tenant}/{owner}"), changed)
     }

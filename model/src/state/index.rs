@@ -299,6 +299,7 @@ impl State {
             self.index.cluster_of.insert((key.0.clone(), host.clone()), key.1.clone());
         }
         self.dirty.clusters.insert(key.clone());
+        self.dirty.written_clusters.insert(key.clone());
         let selectable = |row: Option<&Cluster>| {
             row.map(|row| (row.merged_labels(), row.spec.environment.clone()))
         };

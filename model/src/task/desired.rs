@@ -3,15 +3,18 @@
 mod database;
 
 use super::{
-    DatabaseSetup, Migration, Schedule, Task, TaskKey, TaskOwner, TaskPart, TaskRules,
+    Database, DatabaseSetup, Migration, Schedule, Task, TaskKey, TaskOwner, TaskPart, TaskRules,
     gate::migration_key,
 };
 use crate::{
     Added, Cluster, DriverKind, JobKey, Name, Object, ObjectSpec, OnDisconnect, Process,
-    ReplicaMode, Revision, ServiceSpec, Slot, State, Uid, Value, Workload, expected_workload,
-    job::feasible::first_not_running,
+    ReplicaMode, Revision, ServiceSpec, Slot, State, Targets, Uid, Value, Workload,
+    expected_workload, job::feasible::first_not_running,
 };
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 /// As a spec revision, it selects the newest value of each secret.
 const NEWEST: Revision = Revision(u64::MAX);
@@ -74,6 +77,49 @@ impl TaskWork {
     }
 }
 
+/// The clusters on which a task or database may have targets, in order: those that it names, or else all.
+pub(crate) fn candidates<'a>(
+    state: &'a State,
+    tenant: &'a Name,
+    row: &'a Object,
+) -> impl Iterator<Item = &'a Cluster> {
+    let named: Option<BTreeSet<&Name>> = match &row.spec {
+        ObjectSpec::Task(task) if !task.hosts.is_empty() => {
+            Some(task.hosts.iter().filter_map(|host| state.cluster_of(tenant, host)).collect())
+        }
+        ObjectSpec::Task(Task { targets: Some(Targets::Clusters(names)), .. })
+        | ObjectSpec::Database(Database { targets: Targets::Clusters(names), .. }) => {
+            Some(names.iter().collect())
+        }
+        _ => None,
+    };
+    let all = named.is_none().then(|| {
+        let all = state.clusters.range((tenant.clone(), Name::first())..);
+        all.take_while(move |((of, _), _)| of == tenant).map(|(_, cluster)| cluster)
+    });
+    let named = named.into_iter().flatten().filter_map(move |name| state.cluster(tenant, name));
+    named.chain(all.into_iter().flatten())
+}
+
+/// Whether a task or database is meant for a cluster, or for some of its hosts.
+fn is_meant_for(row: &Object, cluster: &Cluster) -> bool {
+    let includes = |targets: &Targets| targets.includes(&cluster.meta.name, cluster);
+    cluster.meta.deletion.is_none()
+        && match &row.spec {
+            ObjectSpec::Database(database) => includes(&database.targets),
+            ObjectSpec::Task(task) => task.targets.as_ref().is_none_or(includes),
+            _ => false,
+        }
+}
+
+/// The spec of a task that has a target for each host.
+fn per_host(row: &Object) -> Option<&Task> {
+    match &row.spec {
+        ObjectSpec::Task(task) if task.is_per_host() => Some(task),
+        _ => None,
+    }
+}
+
 /// The targets that a task or database has on a cluster now.
 pub(crate) fn targets_on(
     tenant: &Name,
@@ -81,28 +127,27 @@ pub(crate) fn targets_on(
     row: &Object,
     cluster: &Cluster,
 ) -> Vec<TaskKey> {
-    let (name, whole) =
-        (&cluster.meta.name, TaskKey::first(tenant, owner, Some(&cluster.meta.name)));
-    match &row.spec {
-        _ if cluster.meta.deletion.is_some() => Vec::new(),
-        ObjectSpec::Database(database) if database.targets.includes(name, cluster) => vec![whole],
-        ObjectSpec::Task(task)
-            if task.targets.as_ref().is_none_or(|targets| targets.includes(name, cluster)) =>
-        {
-            if !task.is_per_host() {
-                return vec![whole];
-            }
-            let hosts = cluster
-                .spec
-                .members
-                .iter()
-                .filter(|host| task.hosts.is_empty() || task.hosts.contains(host));
-            hosts
-                .map(|host| TaskKey { part: TaskPart::Host(host.clone()), ..whole.clone() })
-                .collect()
-        }
-        _ => Vec::new(),
+    if !is_meant_for(row, cluster) {
+        return Vec::new();
     }
+    let whole = TaskKey::first(tenant, owner, Some(&cluster.meta.name));
+    let Some(task) = per_host(row) else { return vec![whole] };
+    let members = cluster.spec.members.iter();
+    let hosts = members.filter(|host| task.hosts.is_empty() || task.hosts.contains(*host));
+    hosts.map(|host| TaskKey { part: TaskPart::Host(host.clone()), ..whole.clone() }).collect()
+}
+
+/// Whether [`targets_on`] has this part, without a look at the other hosts.
+fn has_part(row: &Object, cluster: &Cluster, part: &TaskPart) -> bool {
+    is_meant_for(row, cluster)
+        && match (per_host(row), part) {
+            (None, TaskPart::Cluster) => true,
+            (Some(task), TaskPart::Host(host)) => {
+                cluster.spec.members.contains(host)
+                    && (task.hosts.is_empty() || task.hosts.contains(host))
+            }
+            _ => false,
+        }
 }
 
 /// The migrations that a deployment needs on a cluster, each with the first job of its application.
@@ -147,8 +192,7 @@ pub(crate) fn migrations_on(
 pub(crate) fn wanted(state: &State, key: &TaskKey) -> Option<DesiredTask> {
     let Some(row) = state.task_owner(&key.tenant, &key.owner) else { return migration(state, key) };
     let cluster = state.cluster(&key.tenant, &key.cluster);
-    let matching =
-        cluster.filter(|cluster| targets_on(&key.tenant, &key.owner, row, cluster).contains(key));
+    let matching = cluster.filter(|cluster| has_part(row, cluster, &key.part));
     let work = match &row.spec {
         // The targets of a one-time task stay when labels change.
         ObjectSpec::Task(spec) if spec.schedule.is_none() || matching.is_some() => {

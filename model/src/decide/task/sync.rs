@@ -3,6 +3,7 @@
 use crate::{
     Event, LEVEL_TASKS, Name, Object, ObjectKind, ObjectSpec, Task, TaskKey, TaskOwner, TaskState,
     TaskTarget,
+    common::feature_level::LEVEL_TASK_BOUNDS,
     decide::Decision,
     limits::{MIGRATIONS_KEPT, TEMPORARY_TASKS_KEPT},
     state::index::{DeploymentClusterKey, ScopedName},
@@ -16,13 +17,21 @@ pub(super) fn is_open(row: &Object) -> bool {
 }
 
 impl Decision<'_> {
-    /// Follows changes of clusters, their hosts, their jobs or their tasks.
-    pub(in crate::decide) fn sync_tasks_in(&mut self, clusters: &BTreeSet<ScopedName>) {
+    /// Follows changes of clusters, their hosts, their jobs or their tasks. Only a cluster that is `written` can begin
+    /// to match a task.
+    pub(in crate::decide) fn sync_tasks_in(
+        &mut self,
+        clusters: &BTreeSet<ScopedName>,
+        written: &BTreeSet<ScopedName>,
+    ) {
+        let matches_all = self.context.feature_level < LEVEL_TASK_BOUNDS;
         let mut open: BTreeMap<&Name, Vec<(TaskOwner, Object)>> = BTreeMap::new();
         for at @ (tenant, cluster) in clusters {
             let live = self.state.index.tasks.live.get(at);
             let mut keys: Vec<TaskKey> = live.into_iter().flatten().cloned().collect();
-            if let Some(here) = self.state.cluster(tenant, cluster) {
+            if (matches_all || written.contains(at))
+                && let Some(here) = self.state.cluster(tenant, cluster)
+            {
                 let open = open.entry(tenant).or_insert_with(|| {
                     let all = self.state.task_owners(tenant).filter(|(_, row)| is_open(row));
                     all.map(|(owner, row)| (owner, row.clone())).collect()
@@ -32,6 +41,18 @@ impl Decision<'_> {
                 keys.extend(targets.filter(|key| !self.state.tasks.contains(key)));
             }
             keys.iter().for_each(|key| self.sync_target(key));
+        }
+    }
+
+    /// Gives resumed tasks the targets that appeared while they were cancelled. Below [`LEVEL_TASK_BOUNDS`] these come
+    /// with the next report from their clusters, which may not have arrived when that level begins.
+    pub(in crate::decide) fn sync_resumed_tasks(&mut self) {
+        let all = self.state.objects.iter().filter(|(_, row)| {
+            is_open(row) && matches!(&row.spec, ObjectSpec::Task(task) if task.include_new)
+        });
+        let all: Vec<_> = all.map(|(at, _)| at.clone()).collect();
+        for (tenant, _, name) in all {
+            self.sync_owner(&tenant, &TaskOwner::Task(name), false);
         }
     }
 

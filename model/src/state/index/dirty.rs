@@ -14,6 +14,8 @@ pub(crate) struct DirtyRows {
     pub(crate) deployment_clusters: BTreeSet<DeploymentClusterKey>,
     /// Deployments of which all clusters are to be checked. Each is listed once, however often a command asks for it.
     pub(crate) all_clusters_of: BTreeSet<ScopedName>,
+    /// Clusters whose own rows were written, so that other tasks may match them.
+    pub(crate) written_clusters: BTreeSet<ScopedName>,
     pub(crate) task_clusters: BTreeSet<ScopedName>,
     pub(crate) task_owners: BTreeSet<(Name, crate::TaskOwner)>,
 }
@@ -27,6 +29,7 @@ impl DirtyRows {
             && self.deployments.is_empty()
             && self.deployment_clusters.is_empty()
             && self.all_clusters_of.is_empty()
+            && self.written_clusters.is_empty()
             && self.task_clusters.is_empty()
             && self.task_owners.is_empty()
     }
