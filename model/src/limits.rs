@@ -255,8 +255,12 @@ pub const TASKS_MAX: usize = 2_000;
 pub const HOST_TASKS_MAX: usize = 64;
 /// Finished temporary tasks that a tenant keeps.
 pub const TEMPORARY_TASKS_KEPT: usize = 100;
+/// Targets that these tasks have together. The newest task stays, however many it has.
+pub const TEMPORARY_TARGETS_KEPT: u64 = 50_000;
 /// Runs that a target keeps.
 pub const TASK_RUNS_KEPT: usize = 10;
+/// Earlier runs of tasks and databases that a tenant keeps, beside the present run of each target.
+pub const TENANT_RUNS_KEPT: usize = 50_000;
 /// Bytes that are kept from the end of a run's output.
 pub const TASK_OUTPUT_MAX_BYTES: usize = 64 << 10;
 /// Most bytes of output that a tenant keeps.

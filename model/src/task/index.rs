@@ -22,6 +22,8 @@ pub(crate) struct TaskIndex {
     /// The runs with output of each tenant, oldest first, and the bytes of it.
     pub(crate) outputs: OrdMap<Name, OrdSet<(Revision, TaskKey, u64)>>,
     pub(crate) output_bytes: OrdMap<Name, usize>,
+    /// The runs of each tenant that no decision needs, oldest first.
+    pub(crate) spare_runs: OrdMap<Name, OrdSet<(Revision, TaskKey, u64)>>,
 }
 
 fn mark<T: Ord + Clone>(set: &mut OrdSet<T>, item: &T, holds: bool) {
@@ -99,7 +101,15 @@ impl State {
             owner => _ = self.dirty.task_owners.insert((tenant.clone(), owner.clone())),
         }
         match row {
-            Some(row) => self.tasks.put_arc(key.clone(), row),
+            Some(row) => {
+                let (was, is) = (before.map(|before| before.run), row.run);
+                self.tasks.put_arc(key.clone(), row);
+                if was != Some(is) {
+                    was.into_iter()
+                        .chain([is])
+                        .for_each(|number| self.index_run(key, number, true));
+                }
+            }
             None => {
                 self.tasks.remove(key);
                 let runs: Vec<u64> = self.task_runs_of(key).map(|(number, _)| number).collect();
@@ -109,6 +119,7 @@ impl State {
     }
 
     pub(crate) fn put_task_run(&mut self, key: &TaskKey, number: u64, run: Option<Arc<TaskRun>>) {
+        self.index_run(key, number, false);
         let (at, index) = ((key.clone(), number), Arc::make_mut(&mut self.index.tasks));
         for (run, holds) in [(self.task_runs.get(&at), false), (run.as_deref(), true)] {
             let Some(run) = run.filter(|run| !run.progress.output.is_empty()) else { continue };
@@ -127,6 +138,20 @@ impl State {
             Some(run) => self.task_runs.put_arc(at, run),
             None => drop(self.task_runs.remove(&at)),
         }
+        self.index_run(key, number, true);
+    }
+
+    /// Notes whether a run is spare: it has ended, and the state of its target is about another. Those of migrations
+    /// never are, because they show which versions have touched the data.
+    fn index_run(&mut self, key: &TaskKey, number: u64, stays: bool) {
+        let Some(run) = self.task_runs.get(&(key.clone(), number)) else { return };
+        let is_spare = stays
+            && run.progress.state.is_final()
+            && !matches!(key.owner, TaskOwner::Deployment(_))
+            && self.tasks.get(key).is_none_or(|row| row.run != number);
+        let entry = (run.revision, key.clone(), number);
+        let index = Arc::make_mut(&mut self.index.tasks);
+        mark_in(&mut index.spare_runs, key.tenant.clone(), &entry, is_spare);
     }
 
     /// A task.

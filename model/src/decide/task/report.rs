@@ -2,14 +2,20 @@
 
 use crate::{
     Event, Name, TaskKey, TaskOwner, TaskProgress, TaskReport, TaskRun, TaskState, TaskTarget,
+    common::feature_level::LEVEL_TASK_BOUNDS,
     decide::{Decided, Decision, check, done},
-    limits::{TASK_OUTPUT_MAX_BYTES, TASK_RUNS_KEPT, TENANT_OUTPUT_MAX_BYTES, TEXT_MAX_BYTES},
+    limits::{
+        TASK_OUTPUT_MAX_BYTES, TASK_RUNS_KEPT, TENANT_OUTPUT_MAX_BYTES, TENANT_RUNS_KEPT,
+        TEXT_MAX_BYTES,
+    },
     rejection::Code,
 };
 use std::sync::Arc;
 
 /// Bytes of a failed run's output in the reason of its target.
 const EXCERPT_BYTES: usize = 500;
+/// Most runs of other targets that one report removes. An earlier release may have left many more than the limit.
+const PRUNED_MAX: usize = 16;
 
 /// The end of a text, at a character's start.
 fn tail(text: &str, max: usize) -> &str {
@@ -88,7 +94,21 @@ impl Decision<'_> {
         }
         self.store_target(&key, row);
         self.sync_target(&key);
-        done(format!("tenants/{tenant}/{}", key.owner), self.events.len() > events)
+        let changed = self.events.len() > events;
+        if changed && self.context.feature_level >= LEVEL_TASK_BOUNDS {
+            self.prune_spare_runs(tenant);
+        }
+        done(format!("tenants/{tenant}/{}", key.owner), changed)
+    }
+
+    /// Keeps the history of a tenant within its bound. The oldest runs go first.
+    fn prune_spare_runs(&mut self, tenant: &Name) {
+        let Some(spare) = self.state.index.tasks.spare_runs.get(tenant) else { return };
+        let excess = spare.len().saturating_sub(TENANT_RUNS_KEPT).min(PRUNED_MAX);
+        let oldest: Vec<_> = spare.iter().take(excess).cloned().collect();
+        for (_, key, number) in oldest {
+            self.emit(Event::TaskRunRemoved { key, number });
+        }
     }
 
     /// Stores the state of a run, and changes its target to match.

@@ -5,7 +5,7 @@ use crate::{
     TaskTarget,
     common::feature_level::LEVEL_TASK_BOUNDS,
     decide::Decision,
-    limits::{MIGRATIONS_KEPT, TEMPORARY_TASKS_KEPT},
+    limits::{MIGRATIONS_KEPT, TEMPORARY_TARGETS_KEPT, TEMPORARY_TASKS_KEPT},
     state::index::{DeploymentClusterKey, ScopedName},
     task::desired::{migrations_on, targets_on},
 };
@@ -145,16 +145,27 @@ impl Decision<'_> {
             self.sync_target(&key);
         }
         if task.temporary && counts.is_finished() {
-            let finished = self.state.task_owners(tenant).filter(|(owner, row)| {
-                matches!(&row.spec, ObjectSpec::Task(task) if task.temporary)
-                    && self.state.task_counts(tenant, owner).is_finished()
-            });
-            let mut others: Vec<_> = finished
-                .filter(|(other, _)| other != owner)
-                .map(|(owner, row)| (row.meta.uid, owner))
-                .collect();
-            others.sort_unstable();
-            for (_, old) in others.into_iter().rev().skip(TEMPORARY_TASKS_KEPT - 1) {
+            self.prune_temporary_tasks(tenant, owner, counts.total());
+        }
+    }
+
+    /// Removes the oldest finished temporary tasks beyond the limits, after one with `targets` has finished.
+    fn prune_temporary_tasks(&mut self, tenant: &Name, newest: &TaskOwner, mut targets: u64) {
+        let temporary = self.state.task_owners(tenant).filter(|(owner, row)| {
+            owner != newest && matches!(&row.spec, ObjectSpec::Task(task) if task.temporary)
+        });
+        let finished = temporary.filter_map(|(owner, row)| {
+            let counts = self.state.task_counts(tenant, &owner);
+            counts.is_finished().then(|| (row.meta.uid, owner, counts.total()))
+        });
+        let mut others: Vec<_> = finished.collect();
+        others.sort_unstable();
+        let is_bounded = self.context.feature_level >= LEVEL_TASK_BOUNDS;
+        for (position, (_, old, own)) in others.into_iter().rev().enumerate() {
+            targets += own;
+            if position + 1 >= TEMPORARY_TASKS_KEPT
+                || is_bounded && targets > TEMPORARY_TARGETS_KEPT
+            {
                 self.remove_owner(tenant, ObjectKind::Task, &old);
             }
         }
