@@ -9,6 +9,11 @@
 mod catalog;
 mod content;
 mod group;
+#[cfg(feature = "planted-bugs")]
+mod growth;
+mod growth_fleet;
+#[cfg(feature = "planted-bugs")]
+mod growth_kinds;
 mod infrastructure;
 mod loops;
 mod parse;
@@ -17,6 +22,7 @@ mod release;
 mod show;
 mod source;
 mod task;
+mod task_history;
 mod verbs;
 mod volume;
 
@@ -31,6 +37,8 @@ pub(crate) struct ScriptRunner {
     pub(crate) state: State,
     pub(crate) time: Timestamp,
     batch: Option<Vec<Command>>,
+    /// While it is set, commands are collected here and not applied.
+    pub(crate) held: Option<Vec<(Caller, Command)>>,
     /// The guard of the last `fetch`.
     pub(crate) fetched: model::SourceGuard,
 }
@@ -41,6 +49,7 @@ impl ScriptRunner {
             state: State::default(),
             time: Timestamp(1_000_000_000),
             batch: None,
+            held: None,
             fetched: Default::default(),
         }
     }
@@ -52,6 +61,10 @@ impl ScriptRunner {
         request_id: Option<RequestId>,
         command: Command,
     ) -> String {
+        if let Some(held) = &mut self.held {
+            held.push((caller, command));
+            return String::new();
+        }
         if let Some(batch) = &mut self.batch {
             batch.push(command);
             return String::new();

@@ -31,10 +31,16 @@ impl ScriptWords {
         Self { verb: command.name.clone(), words, pairs }
     }
 
-    /// A line without pairs.
+    /// A line without quotes. A word that begins with `{` is JSON, and never a pair.
     pub(crate) fn of_line(line: &str) -> Self {
-        let mut words: std::collections::VecDeque<_> = line.split(' ').map(str::to_owned).collect();
-        Self { verb: words.pop_front().unwrap_or_default(), words, pairs: BTreeMap::new() }
+        let (mut words, mut pairs) = (std::collections::VecDeque::new(), BTreeMap::new());
+        for word in line.split(' ') {
+            match word.split_once('=').filter(|_| !word.starts_with('{')) {
+                Some((key, value)) => drop(pairs.insert(key.to_owned(), value.to_owned())),
+                None => words.push_back(word.to_owned()),
+            }
+        }
+        Self { verb: words.pop_front().unwrap_or_default(), words, pairs }
     }
 
     pub(crate) fn verb(&self) -> &str {

@@ -45,7 +45,11 @@ pub(crate) fn command(
     ))
 }
 
+/// `on=COLOR`, or `to=CLUSTER`.
 fn targets(words: &mut ScriptWords) -> Targets {
+    if let Some(cluster) = words.take("to") {
+        return Targets::Clusters([name(&cluster).unwrap()].into());
+    }
     Targets::Selector([("color".to_owned(), words.take("on").unwrap_or("blue".to_owned()))].into())
 }
 

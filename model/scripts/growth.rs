@@ -1,0 +1,173 @@
+//! Counts the rows that each kind of command reads and writes in a fleet of 100 clusters and in one of 1,000, and fails
+//! if a count grows faster than the change. `--nocapture` prints all counts.
+//!
+//! The counters exist only with the feature `planted-bugs`, which a build of the whole workspace has.
+
+use crate::{
+    ScriptRunner,
+    growth_fleet::{self as fleet, apply},
+    growth_kinds::{self as kinds, EXEMPT},
+    parse::ParseResult,
+};
+use model::{Caller, Command, RowCount};
+use std::{collections::BTreeSet, fmt::Write as _};
+
+/// Rows of one step. It is small, so that both fleets need several steps.
+const STEP_ROWS: u32 = 32;
+/// Accesses by which a constant count may differ between the fleets.
+const SLACK: u64 = 16;
+/// The factor by which a linear count may grow in a fleet of ten times the size.
+const LINEAR: u64 = 13;
+
+/// Each paragraph begins on a fork of the fleet. A line is a command of the golden scripts after one of these words:
+///
+/// | word | reads | writes |
+/// |---|---|---|
+/// | `one` | constant | constant |
+/// | `scan` | linear, for the reason in the comment above it | constant |
+/// | `steps` | linear, in all steps together | constant in each step |
+/// | `fleet` | linear | linear, for the reason in the comment above it |
+/// | `setup` | not counted | not counted |
+const CASES: &str = include_str!("growth.txt");
+
+fn fork(world: &ScriptRunner) -> ScriptRunner {
+    ScriptRunner { state: world.state.clone(), time: world.time, ..ScriptRunner::new() }
+}
+
+/// The accesses of a command with all its steps.
+#[derive(Clone, Copy, Default)]
+struct Cost {
+    read: u64,
+    written: u64,
+    /// The most writes of one step.
+    step: u64,
+}
+
+impl Cost {
+    /// Applies a command, and adds its accesses.
+    fn add(
+        &mut self,
+        world: &mut ScriptRunner,
+        caller: Caller,
+        command: &Command,
+    ) -> ParseResult<()> {
+        let before = RowCount::so_far();
+        let has_effect = apply(world, caller, command)?;
+        let RowCount { read, written } = RowCount::since(before);
+        self.read += read;
+        self.written += written;
+        self.step = self.step.max(written);
+        if has_effect { Ok(()) } else { Err("it has no effect".into()) }
+    }
+}
+
+/// Applies the command of a line as a node would, and notes its kinds.
+fn measure(
+    world: &mut ScriptRunner,
+    line: &str,
+    seen: &mut BTreeSet<&'static str>,
+) -> ParseResult<Cost> {
+    let (caller, command) = fleet::commands(world, line)?.pop().ok_or("it has no command")?;
+    let (mut cost, tenant) = (Cost::default(), fleet::acme());
+    let command = world.state.in_steps(command, STEP_ROWS);
+    kinds::note(&command, seen);
+    cost.add(world, caller, &command)?;
+    while let Some(step) = world.state.next_step(&tenant, STEP_ROWS) {
+        kinds::note(&step, seen);
+        cost.add(world, crate::control(), &step)?;
+    }
+    Ok(cost)
+}
+
+/// The count that grows faster than `bound` allows.
+fn excess(bound: &str, small: Cost, large: Cost) -> Option<&'static str> {
+    let grows = |small: u64, large: u64, factor: u64| large > small * factor + SLACK;
+    let (reads, writes, step) = match bound {
+        "one" => (1, 1, 1),
+        "scan" => (LINEAR, 1, 1),
+        // The clusters of a step differ, and those of the small fleet may not fill one.
+        "steps" => (LINEAR, LINEAR, 4),
+        "fleet" => (LINEAR, LINEAR, LINEAR),
+        _ => return Some("unknown bound"),
+    };
+    let counts = [
+        (grows(small.read, large.read, reads), "reads"),
+        (grows(small.written, large.written, writes), "writes"),
+        (grows(small.step, large.step, step), "writes of a step"),
+    ];
+    counts.into_iter().find_map(|(is_excess, name)| is_excess.then_some(name))
+}
+
+/// All cases and the failed ones, as rows of a table.
+#[derive(Default)]
+struct Findings {
+    all: String,
+    failed: String,
+    seen: BTreeSet<&'static str>,
+}
+
+impl Findings {
+    fn run(&mut self, worlds: &mut [ScriptRunner; 2], case: &str) -> ParseResult<()> {
+        let (bound, line) = case.split_once(' ').ok_or("it has no command")?;
+        if bound == "setup" {
+            return worlds.iter_mut().try_for_each(|world| fleet::run(world, line));
+        }
+        let small = measure(&mut worlds[0], line, &mut self.seen)?;
+        let large = measure(&mut worlds[1], line, &mut self.seen)?;
+        let excess = excess(bound, small, large);
+        let row = format!(
+            "{:>8} {:>8} {:>8} {:>8} {:>6} {:>6}  {:<16} {case:.90}\n",
+            small.read,
+            large.read,
+            small.written,
+            large.written,
+            small.step,
+            large.step,
+            excess.unwrap_or_default(),
+        );
+        self.all += &row;
+        if excess.is_some() {
+            self.failed += &row;
+        }
+        Ok(())
+    }
+}
+
+#[test]
+fn no_command_grows_faster_than_its_change() {
+    const HEAD: &str =
+        "    reads of 100/1000  writes of 100/1000   largest step  too many         case\n";
+    let fleets = [100, 1_000].map(fleet::build);
+    let mut findings = Findings::default();
+    for paragraph in CASES.split("\n\n") {
+        let mut worlds = fleets.each_ref().map(fork);
+        for case in paragraph.lines().filter(|line| !line.starts_with('#')) {
+            if let Err(error) = findings.run(&mut worlds, case) {
+                writeln!(findings.failed, "{case}: {error}").unwrap();
+            }
+        }
+    }
+    for kind in kinds::ALL {
+        if !findings.seen.contains(kind) && !EXEMPT.iter().any(|(exempt, _)| exempt == kind) {
+            writeln!(findings.failed, "{kind} has no case in growth.txt").unwrap();
+        }
+    }
+    println!("{HEAD}{}", findings.all);
+    assert!(findings.failed.is_empty(), "\n{HEAD}{}", findings.failed);
+}
+
+#[test]
+fn a_report_does_not_read_the_tasks_of_other_clusters() {
+    let mut world = fleet::build(10);
+    let reads = |world: &ScriptRunner| {
+        let lines = ["lose acme/lab1", "report acme/lab1 shop/lab/web/0 running restarts=1"];
+        lines.map(|line| measure(&mut fork(world), line, &mut BTreeSet::new()).unwrap().read)
+    };
+    let before = reads(&world);
+    for number in 0..100 {
+        fleet::run(&mut world, &format!("task acme/other{number} v1 cron=@daily to=c0001"))
+            .unwrap();
+    }
+    let after = reads(&world);
+    assert!((0..2).all(|at| after[at] <= before[at] + SLACK), "{before:?}, then {after:?}");
+}
