@@ -285,6 +285,8 @@ pub const ROUTED_PORTS_MAX: usize = 50_000;
 pub const REGION_DEPTH_MAX: usize = 5;
 /// Most runs of operations that a host keeps. The oldest that has ended goes first.
 pub const HOST_RUNS_MAX: usize = 20;
+/// Most hosts that one step of an operation changes.
+pub const OPERATION_STEPS_MAX: usize = 256;
 /// Most steps that the checks of one command take for the packages and deployments of a tenant. A step is about 1 ns.
 pub const CHECK_STEPS_MAX: u64 = 300_000_000;
 /// Most steps that the log may spend on the validators in one command of a tenant. It leaves out further values.

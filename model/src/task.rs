@@ -12,6 +12,7 @@ pub(crate) mod database;
 pub(crate) mod desired;
 pub(crate) mod gate;
 pub(crate) mod index;
+mod pass;
 pub(crate) mod place;
 pub(crate) mod spec;
 pub(crate) mod status;
@@ -20,6 +21,7 @@ pub use database::{
     Admin, Database, DatabaseConnection, DatabaseField, DatabaseServer, DatabaseSetup,
     EXIT_UNREACHABLE, PASSWORD_SEED, TlsMode,
 };
+pub use pass::TaskPass;
 pub use spec::{ConcurrencyPolicy, Migration, Schedule, Task, TaskRules};
 pub use status::{TaskCounts, TaskStatus};
 

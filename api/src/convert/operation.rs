@@ -183,6 +183,7 @@ pub(super) fn status(
             own.as_str()
         }
         _ if operation.repeat => "ACTIVE",
+        _ if state.is_operation_in_steps(tenant, &row.meta.name) => "WAITING",
         Some(HostRunState::Succeeded) => "SUCCEEDED",
         Some(HostRunState::Skipped) | None => "INCOMPLETE",
     };

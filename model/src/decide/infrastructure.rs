@@ -3,6 +3,7 @@
 mod inheritance;
 mod kubernetes;
 mod operation;
+mod pass;
 mod programs;
 
 use super::{Decided, Decision, check, check::CheckResult, done, package::in_use};

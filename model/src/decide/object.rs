@@ -15,6 +15,7 @@ impl Decision<'_> {
     ) -> Decided {
         self.need_live_tenant(tenant)?;
         let kind = spec.kind();
+        self.finish_task_steps(tenant, kind, &draft.name);
         let before = self.state.objects.get(&(tenant.clone(), kind, draft.name.clone())).cloned();
         let meta = before.as_ref().map(|row| &row.meta);
         check::envelope(self.context, meta, draft, kind.word())?;

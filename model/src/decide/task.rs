@@ -1,5 +1,6 @@
 //! Tasks and databases: the commands of operators, and the rules for changing their resources.
 
+mod pass;
 mod repeat;
 mod report;
 mod step;
@@ -7,17 +8,27 @@ mod sync;
 
 use super::{Decided, Decision, check, check::CheckResult, done, package::in_use};
 use crate::{
-    Database, DatabaseServer, DriverKind, Event, LEVEL_DATA, Name, Object, ObjectKind, ObjectSpec,
-    Rejection, Task, TaskCommand, TaskControl, TaskKey, TaskOwner, TaskState,
+    Database, DatabaseServer, DriverKind, Event, LEVEL_DATA, Name, ObjectKind, ObjectSpec,
+    Rejection, Task, TaskCommand, TaskControl, TaskKey, TaskOwner, TaskPass, TaskState, TaskTarget,
+    Work,
     common::feature_level::LEVEL_TASK_BOUNDS,
     limits::TASKS_MAX,
     rejection::Code,
-    task::{
-        database::named_databases,
-        desired::{candidates, missing_secret, targets_on},
-    },
+    task::{database::named_databases, desired::missing_secret},
 };
 use std::sync::Arc;
+
+/// Whether a retry concerns a target.
+fn needs_retry(owner: &TaskOwner, row: &TaskTarget) -> bool {
+    match owner {
+        TaskOwner::Task(_) => row.state.is_failure(),
+        TaskOwner::Database(_) => row.state.is_final(),
+        TaskOwner::Deployment(_) if row.needed_by.is_none() => {
+            row.state == TaskState::Unknown && !row.may_repeat
+        }
+        TaskOwner::Deployment(_) => row.blocks() && row.state != TaskState::Pending,
+    }
+}
 
 impl Decision<'_> {
     pub(super) fn task_command(&mut self, command: &TaskCommand) -> Decided {
@@ -187,31 +198,7 @@ impl Decision<'_> {
         }
         let Some(owner) = TaskOwner::of(kind, name) else { return Ok(()) };
         self.sync_owner(tenant, &owner, is_new);
-        let is_closed = matches!(self.state.task_owner(tenant, &owner), Some(Object { spec: ObjectSpec::Task(task), .. }) if !task.is_open());
-        if is_new && is_closed && self.state.task_counts(tenant, &owner).total() == 0 {
-            return Err(Code::NoTargets.reject("no cluster or host matches").at("spec.targets"));
-        }
-        let has_input = kind == ObjectKind::Task
-            && self.state.task(tenant, name).is_some_and(|task| *task.has_input);
-        if has_input && self.state.task_counts(tenant, &owner).total() > 1 {
-            let message = "a task with a standard input has only one target";
-            return Err(Code::TaskInvalid.reject(message).at("spec.targets"));
-        }
-        Ok(())
-    }
-
-    /// Updates all targets of an owner. A one-time task gets its targets only when it `is_new`.
-    fn sync_owner(&mut self, tenant: &Name, owner: &TaskOwner, is_new: bool) {
-        let mut keys = self.target_keys(tenant, owner, None);
-        if let Some(row) =
-            self.state.task_owner(tenant, owner).filter(|row| is_new || sync::is_open(row))
-        {
-            let clusters = candidates(&self.state, tenant, row);
-            keys.extend(clusters.flat_map(|cluster| targets_on(tenant, owner, row, cluster)));
-        }
-        keys.sort_unstable();
-        keys.dedup();
-        keys.iter().for_each(|key| self.sync_target(key));
+        self.check_number_of_targets(tenant, &owner, is_new)
     }
 
     fn target_keys(
@@ -299,7 +286,14 @@ impl Decision<'_> {
         if let Some(name) = cluster.filter(|name| self.state.cluster(tenant, name).is_none()) {
             return Err(check::unknown(Code::UnknownCluster, "cluster", name, "cluster"));
         }
-        let changed = self.restart_targets(tenant, owner, cluster);
+        let due = self.state.targets_of(tenant, owner, cluster);
+        let fits = self.fits(due.filter(|(_, row)| needs_retry(owner, row)));
+        let changed = if fits || control.is_none() || cluster.is_some() {
+            self.restart_targets(tenant, owner, cluster)
+        } else {
+            self.defer(tenant, Work::Task(owner.clone(), TaskPass::Retry));
+            true
+        };
         if let Some(control) = control.filter(|_| changed) {
             let by = self.context.caller.to_string();
             let resumes = control.cancelled && self.context.feature_level >= LEVEL_TASK_BOUNDS;
@@ -319,14 +313,10 @@ impl Decision<'_> {
         owner: &TaskOwner,
         cluster: Option<&Name>,
     ) -> bool {
-        let due = self.state.targets_of(tenant, owner, cluster).filter(|(_, row)| match owner {
-            TaskOwner::Task(_) => row.state.is_failure(),
-            TaskOwner::Database(_) => row.state.is_final(),
-            TaskOwner::Deployment(_) if row.needed_by.is_none() => {
-                row.state == TaskState::Unknown && !row.may_repeat
-            }
-            TaskOwner::Deployment(_) => row.blocks() && row.state != TaskState::Pending,
-        });
+        let due = self
+            .state
+            .targets_of(tenant, owner, cluster)
+            .filter(|(_, row)| needs_retry(owner, row));
         let due: Vec<_> = due.map(|(key, row)| (key.clone(), row.clone())).collect();
         let changed = !due.is_empty();
         for (key, mut row) in due {

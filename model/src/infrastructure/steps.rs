@@ -6,7 +6,7 @@
 use super::{HostAction, HostRun, HostRunState, Maintenance, Operation, obstacle::takes_jobs_down};
 use crate::{
     Component, Host, HostState, LEVEL_INFRASTRUCTURE, LEVEL_ROLLOUTS, Name, Object, ObjectSpec,
-    State, Timestamp, Uid, common::feature_level::LEVEL_KUBERNETES, limits::HOST_RUNS_MAX,
+    State, Timestamp, Uid, Work, common::feature_level::LEVEL_KUBERNETES, limits::HOST_RUNS_MAX,
     state::index::in_contact,
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,6 +50,11 @@ impl State {
             *counts.entry(*state).or_default() += 1;
         }
         counts
+    }
+
+    /// Whether a new operation has yet to reach some of its hosts. None begins until then.
+    pub fn is_operation_in_steps(&self, tenant: &Name, name: &Name) -> bool {
+        self.has_work(tenant, &Work::Operation(name.clone()))
     }
 
     /// The position of the run that a host forgets first. A failure stays, because it holds its operation.
@@ -144,6 +149,9 @@ impl State {
         now: Timestamp,
     ) -> Vec<(Name, HostRunState, String)> {
         let ObjectSpec::Operation(operation) = &row.spec else { return Vec::new() };
+        if self.is_operation_in_steps(tenant, &row.meta.name) {
+            return Vec::new();
+        }
         let runs = |state| self.runs_in(tenant, row.meta.uid, state);
         let step =
             |host: &Host, state, text: &str| (host.meta.name.clone(), state, text.to_owned());

@@ -49,6 +49,8 @@ pub struct TaskCounts {
     pub last_failed: u64,
     /// The schedules that hosts have, by time zone.
     pub zones: BTreeMap<String, u64>,
+    /// Whether a change of the owner has yet to reach some clusters, so that targets may be missing or outdated.
+    pub in_steps: bool,
 }
 
 impl TaskCounts {
@@ -82,7 +84,7 @@ impl TaskCounts {
 
     /// Whether all targets have ended.
     pub fn is_finished(&self) -> bool {
-        self.states.keys().all(|state| state.is_final())
+        !self.in_steps && self.states.keys().all(|state| state.is_final())
     }
 }
 
@@ -100,7 +102,9 @@ pub struct TaskStatus {
 impl State {
     /// The numbers of an owner's targets.
     pub fn task_counts(&self, tenant: &Name, owner: &TaskOwner) -> TaskCounts {
-        self.index.tasks.counts.get(&(tenant.clone(), owner.clone())).cloned().unwrap_or_default()
+        let counts = self.index.tasks.counts.get(&(tenant.clone(), owner.clone()));
+        let in_steps = self.is_task_in_steps(tenant, owner);
+        TaskCounts { in_steps, ..counts.cloned().unwrap_or_default() }
     }
 
     /// The deleted tasks of a tenant that still have targets.
@@ -125,6 +129,7 @@ impl State {
         let mut states = order.into_iter().chain([Expired, Skipped, Scheduled, Succeeded]);
         let state = states.find(|state| counts.states.contains_key(state)).unwrap_or_default();
         let state = if state == Scheduled && counts.last_failed > 0 { Failed } else { state };
+        let state = if counts.in_steps && state >= Scheduled { Waiting } else { state };
         let numbers =
             counts.states.iter().map(|(state, n)| format!("{n} {}", state.as_str().to_lowercase()));
         let mut text = numbers.collect::<Vec<_>>().join(", ");
@@ -138,6 +143,8 @@ impl State {
             .find(|(_, row)| is_example(row));
         if let Some((key, row)) = example {
             text = format!("{text}; {}: {}", key.target(), row.reason);
+        } else if counts.total() == 0 && counts.in_steps {
+            "its targets are being created".clone_into(&mut text);
         } else if counts.total() == 0 {
             "no cluster matches".clone_into(&mut text);
         }

@@ -2,9 +2,10 @@
 
 use crate::{
     Event, HostAction, HostRun, HostRunState, HostState, LEVEL_ROLLOUTS, Maintenance, Name, Object,
-    ObjectKind, ObjectSpec, Operation, PlantedBug, Rejection, Revision,
+    ObjectKind, ObjectSpec, Operation, PlantedBug, Rejection, Revision, Work,
+    common::feature_level::LEVEL_STEPS,
     decide::{Decided, Decision, check, check::CheckResult, done},
-    limits::{HOST_RUNS_MAX, TEXT_MAX_BYTES},
+    limits::{HOST_RUNS_MAX, OPERATION_STEPS_MAX, TEXT_MAX_BYTES},
     rejection::Code,
 };
 
@@ -72,21 +73,32 @@ impl Decision<'_> {
                 ..Code::UnknownHost.reject("no host that has joined matches").at("spec.selector")
             });
         }
-        hosts.iter().try_for_each(|host| self.queue_run(tenant, host, row))
+        // A removal has to reach exactly the hosts whose confirmations were checked.
+        if operation.action == HostAction::RemoveKubernetes || self.fits(hosts.iter()) {
+            return hosts.iter().try_for_each(|host| self.queue_run(tenant, host, row));
+        }
+        hosts.iter().try_for_each(|host| self.run_to_forget(tenant, host).map(drop))?;
+        self.defer(tenant, Work::Operation(row.meta.name.clone()));
+        Ok(())
     }
 
-    fn queue_run(&mut self, tenant: &Name, host: &Name, row: &Object) -> CheckResult {
+    /// The position of the run that a further one replaces on a host; `None` while the host has room.
+    fn run_to_forget(&self, tenant: &Name, host: &Name) -> Result<Option<usize>, Rejection> {
+        let row = self.need_host(tenant, host)?;
+        if row.runs.len() < HOST_RUNS_MAX {
+            return Ok(None);
+        }
+        self.state.oldest_spare_run(tenant, row).map(Some).ok_or_else(|| {
+            let what = format!("operations that wait on host {host}");
+            check::too_many(&what, row.runs.len() + 1, HOST_RUNS_MAX)
+        })
+    }
+
+    pub(super) fn queue_run(&mut self, tenant: &Name, host: &Name, row: &Object) -> CheckResult {
         let ObjectSpec::Operation(operation) = &row.spec else { return Ok(()) };
         let mut runs = self.need_host(tenant, host)?.runs.0.clone();
-        if runs.len() >= HOST_RUNS_MAX {
-            let oldest = self.state.oldest_spare_run(tenant, self.need_host(tenant, host)?);
-            runs.remove(oldest.ok_or_else(|| {
-                check::too_many(
-                    &format!("operations that wait on host {host}"),
-                    runs.len() + 1,
-                    HOST_RUNS_MAX,
-                )
-            })?);
+        if let Some(oldest) = self.run_to_forget(tenant, host)? {
+            runs.remove(oldest);
         }
         runs.push(HostRun {
             operation: row.meta.name.clone(),
@@ -104,8 +116,13 @@ impl Decision<'_> {
 
     /// Ends all its runs. An agent that has begun a command lets it finish, and begins no further one.
     fn forget_operation(&mut self, tenant: &Name, row: &Object) {
+        let defers = !self.fits(self.state.runs_in(tenant, row.meta.uid, HostRunState::Waiting));
+        if defers {
+            self.defer(tenant, Work::OperationEnd(row.meta.uid));
+        }
         let runs = [HostRunState::Waiting, HostRunState::Running]
             .into_iter()
+            .skip(usize::from(defers))
             .flat_map(|state| self.state.runs_in(tenant, row.meta.uid, state));
         for (host, state) in
             runs.map(|(host, run)| (host.meta.name.clone(), run.state)).collect::<Vec<_>>()
@@ -125,7 +142,7 @@ impl Decision<'_> {
     }
 
     /// Changes the newest run of a host that is meant. Returns whether it differed.
-    fn change_run(
+    pub(super) fn change_run(
         &mut self,
         tenant: &Name,
         host: &Name,
@@ -171,12 +188,16 @@ impl Decision<'_> {
 
     pub(super) fn advance_operation(&mut self, tenant: &Name, name: &Name) -> Decided {
         let (row, now) = (self.need_operation(tenant, name)?, self.context.time);
-        let steps = self.state.operation_steps(
+        let mut steps = self.state.operation_steps(
             tenant,
             &row,
             &Maintenance::new(&self.state, tenant, now),
             now,
         );
+        if self.context.feature_level >= LEVEL_STEPS {
+            // The rest is due at the next look.
+            steps.truncate(OPERATION_STEPS_MAX);
+        }
         for (host, state, text) in &steps {
             if *state == HostRunState::Waiting {
                 // A host with too many waiting operations must not stop the policy for all.

@@ -53,6 +53,7 @@ impl Decision<'_> {
         report: &TaskReport,
     ) -> Decided {
         self.need_trusted_host(tenant, host)?;
+        self.catch_up_tasks(tenant, host);
         let found = self.state.tasks_on(tenant, host).find_map(|(key, row)| {
             let order = row
                 .order

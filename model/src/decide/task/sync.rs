@@ -1,8 +1,8 @@
 //! Finds the targets that a change concerns, and keeps the queue and the history of each owner.
 
 use crate::{
-    Event, LEVEL_TASKS, Name, Object, ObjectKind, ObjectSpec, Task, TaskKey, TaskOwner, TaskState,
-    TaskTarget,
+    Event, LEVEL_TASKS, Name, Object, ObjectKind, ObjectSpec, Task, TaskKey, TaskOwner, TaskPass,
+    TaskState, TaskTarget, Work,
     common::feature_level::LEVEL_TASK_BOUNDS,
     decide::Decision,
     limits::{MIGRATIONS_KEPT, TEMPORARY_TARGETS_KEPT, TEMPORARY_TASKS_KEPT},
@@ -58,9 +58,16 @@ impl Decision<'_> {
 
     /// Follows a change of a tenant's releases or policy.
     pub(in crate::decide) fn review_tasks(&mut self, tenant: &Name) {
+        if !self.fits(self.live_targets(tenant)) {
+            return self.defer(tenant, Work::TaskReview);
+        }
+        let keys: Vec<TaskKey> = self.live_targets(tenant).cloned().collect();
+        keys.iter().for_each(|key| self.sync_target(key));
+    }
+
+    fn live_targets<'a>(&'a self, tenant: &'a Name) -> impl Iterator<Item = &'a TaskKey> {
         let live = self.state.index.tasks.live.range((tenant.clone(), Name::first())..);
-        let live = live.take_while(|((of, _), _)| of == tenant).flat_map(|(_, keys)| keys);
-        live.cloned().collect::<Vec<_>>().iter().for_each(|key| self.sync_target(key));
+        live.take_while(move |((of, _), _)| of == tenant).flat_map(|(_, keys)| keys)
     }
 
     /// Follows a change of a host. It may have left the cluster of its tasks.
@@ -116,6 +123,7 @@ impl Decision<'_> {
                 row.provision.as_ref().is_some_and(|provision| provision.drops)
             };
             if row.control.dropping
+                && !counts.in_steps
                 && counts.of(&[TaskState::Succeeded]) == counts.total()
                 && self.state.targets_of(tenant, owner, None).all(is_dropped)
             {
@@ -139,7 +147,11 @@ impl Decision<'_> {
         };
         let unstarted = counts.of(&[TaskState::Waiting, TaskState::Queued, TaskState::Pending]);
         if unstarted > 0 && self.is_halted(tenant, owner, task) {
-            return self.sync_owner(tenant, owner, false);
+            // The end of the steps leads here again.
+            if !counts.in_steps {
+                self.sync_owner(tenant, owner, false);
+            }
+            return;
         }
         while let Some(key) = self.next_in_queue(tenant, owner, task) {
             self.sync_target(&key);
@@ -189,7 +201,9 @@ impl Decision<'_> {
     pub(super) fn is_halted(&self, tenant: &Name, owner: &TaskOwner, task: &Task) -> bool {
         let failed =
             || self.state.task_counts(tenant, owner).of(&[TaskState::Failed, TaskState::Unknown]);
+        // The failures that a retry has not reached yet must not halt it.
         task.max_failures.is_some_and(|most| failed() > most.into())
+            && !self.state.has_work(tenant, &Work::Task(owner.clone(), TaskPass::Retry))
     }
 
     fn next_in_queue(&self, tenant: &Name, owner: &TaskOwner, task: &Task) -> Option<TaskKey> {

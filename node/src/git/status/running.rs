@@ -131,7 +131,7 @@ impl AppliedCommit<'_> {
         };
         let text =
             format!("{} {name} {words} on {targets} of {} targets", kind.word(), counts.total());
-        (targets > 0).then_some((verdict, text))
+        (targets > 0 || counts.in_steps).then_some((verdict, text))
     }
 
     /// The database, migration, label or required deployment that an update waits for. Its rollup lacks these.
