@@ -5,7 +5,7 @@ use crate::{
     Added, Application, CatalogEntry, Condition, Counts, Deployment, DeploymentCluster,
     DeploymentRevision, DeploymentSpec, DeploymentState, GenerationNote, Indicator, LEVEL_CONSOLE,
     Meta, Name, Package, ReplicaMode, State, Status, Summary, Version,
-    common::feature_level::{LEVEL_FROZEN_PARTITIONS, LEVEL_SCALE, LEVEL_WAVES},
+    common::feature_level::{LEVEL_FROZEN_PARTITIONS, LEVEL_SCALE, LEVEL_STEPS, LEVEL_WAVES},
     event::WrittenMeta,
     limits::REVISIONS_MAX,
     release::CERTIFIED,
@@ -255,7 +255,11 @@ impl StateWriter<'_> {
         self.state.put_deployment_cluster(at, Some(row));
         if appears && !is_noted {
             self.change_deployment(&tenant, &deployment, |row| row.in_progress = true);
-            self.mark_deployment_clusters(&tenant, &deployment);
+            if self.context.feature_level >= LEVEL_STEPS {
+                self.state.mark_down_parts(&tenant, &deployment);
+            } else {
+                self.mark_deployment_clusters(&tenant, &deployment);
+            }
         }
     }
 

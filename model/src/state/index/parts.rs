@@ -1,9 +1,21 @@
 //! Writes the rows of deployments on clusters, with their indexes.
 
 use super::DeploymentClusterKey;
-use crate::{DeploymentCluster, State};
+use crate::{DeploymentCluster, DeploymentState, Name, State};
+
+fn is_down(part: &DeploymentCluster) -> bool {
+    matches!(part.state, DeploymentState::Down | DeploymentState::NoTargetClusters)
+}
 
 impl State {
+    /// Marks the clusters whose summaries change when their deployment is in progress again.
+    pub(crate) fn mark_down_parts(&mut self, tenant: &Name, deployment: &Name) {
+        let all =
+            self.index.down_parts.range((tenant.clone(), deployment.clone(), Name::first())..);
+        let own = all.take_while(|(of, name, _)| of == tenant && name == deployment);
+        self.dirty.deployment_clusters.extend(own.cloned());
+    }
+
     /// Writes or removes a deployment on a cluster.
     pub(crate) fn put_deployment_cluster(
         &mut self,
@@ -26,6 +38,11 @@ impl State {
             self.index.label_notes.remove(&was);
         }
         self.index.label_notes.extend(mark(part.as_ref()));
+        if part.as_ref().is_some_and(is_down) {
+            self.index.down_parts.insert(key.clone());
+        } else if self.deployment_clusters.get(&key).is_some_and(is_down) {
+            self.index.down_parts.remove(&key);
+        }
         match part {
             Some(part) => {
                 if ran.is_none() {
