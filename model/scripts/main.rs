@@ -23,6 +23,7 @@ mod show;
 mod source;
 mod task;
 mod task_history;
+mod task_steps;
 mod verbs;
 mod volume;
 
