@@ -1,8 +1,8 @@
 //! Runs migrations and the setup of databases again: their results belong to the data that they ran on.
 
 use crate::{
-    DatabaseServer, Event, JobKey, LEVEL_DATA, Name, Slot, TaskKey, TaskOwner, TaskPart, VolumeId,
-    VolumeKey,
+    DatabaseServer, Event, JobKey, LEVEL_DATA, Name, Slot, TaskKey, TaskOwner, TaskPart,
+    TaskTarget, VolumeId, VolumeKey, Work,
     decide::{Decided, Decision, check, done},
     rejection::Code,
     task::desired::wanted,
@@ -76,18 +76,7 @@ impl Decision<'_> {
         if let Some(name) = cluster.filter(|name| self.state.cluster(tenant, name).is_none()) {
             return Err(check::unknown(Code::UnknownCluster, "cluster", name, "cluster"));
         }
-        let spec = self.state.deployment(tenant, deployment).map(|row| &row.spec);
-        let named = self.state.targets_of(tenant, &owner, cluster).filter(|(key, row)| {
-            let is_due = match wanted(&self.state, key) {
-                Some(wanted) => wanted.skip_reason.is_none(),
-                None => spec.is_some_and(|spec| spec.is_stopped_on(&key.cluster)),
-            };
-            is_due
-                && row.state.is_final()
-                && matches!(&key.part, TaskPart::Migration { name, .. } if migration.is_none_or(|migration| migration == name))
-        });
-        let named: Vec<_> = named.map(|(key, row)| (key.clone(), row.clone())).collect();
-        if named.is_empty() {
+        if self.repeatable((tenant, &owner), cluster, migration).next().is_none() {
             let message = format!("deployment {deployment} has no such migration that has ended");
             let remedy = format!("list them with `muster get migrations {deployment}`");
             return Err(crate::Rejection {
@@ -95,6 +84,44 @@ impl Decision<'_> {
                 ..Code::TaskInvalid.reject(message).at("migration")
             });
         }
+        if cluster.is_some() || self.fits(self.repeatable((tenant, &owner), None, migration)) {
+            self.repeat_on((tenant, deployment), cluster, migration);
+        } else {
+            self.defer(tenant, Work::Migrations(deployment.clone(), migration.cloned()));
+        }
+        done(format!("tenants/{tenant}/{owner}"), true)
+    }
+
+    /// The migrations of a deployment that have ended and are still needed, or those of one name among them.
+    fn repeatable<'a>(
+        &'a self,
+        (tenant, owner): (&'a Name, &'a TaskOwner),
+        cluster: Option<&'a Name>,
+        migration: Option<&'a Name>,
+    ) -> impl Iterator<Item = (&'a TaskKey, &'a TaskTarget)> {
+        let state = &self.state;
+        let spec = state.deployment(tenant, owner.name()).map(|row| &row.spec);
+        state.targets_of(tenant, owner, cluster).filter(move |(key, row)| {
+            let is_due = || match wanted(state, key) {
+                Some(wanted) => wanted.skip_reason.is_none(),
+                None => spec.is_some_and(|spec| spec.is_stopped_on(&key.cluster)),
+            };
+            row.state.is_final()
+                && matches!(&key.part, TaskPart::Migration { name, .. } if migration.is_none_or(|migration| migration == name))
+                && is_due()
+        })
+    }
+
+    /// Gives those migrations another run, on all clusters or on one.
+    pub(in crate::decide) fn repeat_on(
+        &mut self,
+        (tenant, deployment): (&Name, &Name),
+        cluster: Option<&Name>,
+        migration: Option<&Name>,
+    ) {
+        let owner = TaskOwner::Deployment(deployment.clone());
+        let named = self.repeatable((tenant, &owner), cluster, migration);
+        let named: Vec<_> = named.map(|(key, row)| (key.clone(), row.clone())).collect();
         for (key, mut row) in named {
             if row.needed_by.is_none() {
                 // It runs when the deployment is started.
@@ -105,6 +132,5 @@ impl Decision<'_> {
             self.await_run(&key, &mut row);
             self.store_target(&key, row);
         }
-        done(format!("tenants/{tenant}/{owner}"), true)
     }
 }
