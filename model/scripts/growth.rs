@@ -85,8 +85,8 @@ fn excess(bound: &str, small: Cost, large: Cost) -> Option<&'static str> {
     let (reads, writes, step) = match bound {
         "one" => (1, 1, 1),
         "scan" => (LINEAR, 1, 1),
-        // The clusters of a step differ, and those of the small fleet may not fill one.
-        "steps" => (LINEAR, LINEAR, 4),
+        // The clusters of a step differ, and those of the small fleet may not fill one, or need none.
+        "steps" => (2 * LINEAR, 2 * LINEAR, 4),
         "fleet" => (LINEAR, LINEAR, LINEAR),
         _ => return Some("unknown bound"),
     };

@@ -18,8 +18,8 @@ pub(crate) use command::SINCE_DETAIL;
 pub use event::WorkEvent;
 
 use crate::{
-    Caller, Command, Name, RestartPhase, Revision, Stamp, State, WindowWait,
-    common::feature_level::LEVEL_STEPS,
+    Caller, Command, Name, RestartPhase, Revision, Stamp, State, TaskOwner, TaskPass, Uid,
+    WindowWait, common::feature_level::LEVEL_STEPS,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -62,6 +62,16 @@ pub enum Work {
     Deployment(Name, DeploymentWork),
     /// The deletion of the tenant reaches its clusters, volumes and hosts.
     Deletion,
+    /// A change of a task or database.
+    Task(TaskOwner, TaskPass),
+    /// All unfinished tasks follow a change of releases or of the policy.
+    TaskReview,
+    /// The migrations of a deployment run again, or those of one name.
+    Migrations(Name, Option<Name>),
+    /// A new operation reaches its hosts.
+    Operation(Name),
+    /// The waiting runs of a deleted operation end.
+    OperationEnd(Uid),
 }
 
 /// Work for one deployment. Variants are appended only.

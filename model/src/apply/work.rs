@@ -14,7 +14,9 @@ impl State {
             Command::Batch(commands) | Command::BatchSince { commands, .. } => {
                 commands.iter().map(|command| self.work_of(command)).sum()
             }
-            Command::ApplyDeployment { .. }
+            Command::InSteps { command, .. } => self.work_of(command),
+            Command::ContinueWork { .. }
+            | Command::ApplyDeployment { .. }
             | Command::DeleteDeployment { .. }
             | Command::RetryDeployment { .. }
             | Command::AdvanceRollout { .. }

@@ -26,8 +26,8 @@ impl Command {
     /// they find out while they are decided.
     pub(crate) fn changed_tenant(&self) -> Option<&Name> {
         let reaches_clusters = |kind: ObjectKind| {
-            use ObjectKind::{Database, Region, Secret, Site, Task};
-            matches!(kind, Secret | Region | Site | Task | Database)
+            use ObjectKind::{Database, Operation, Region, Secret, Site, Task};
+            matches!(kind, Secret | Region | Site | Task | Database | Operation)
         };
         match self {
             Self::DeleteTenant { tenant }

@@ -48,6 +48,11 @@ impl fmt::Display for Work {
                 write!(f, "{words} of {name}")
             }
             Self::Deletion => f.write_str("delete clusters and hosts"),
+            Self::Task(owner, _) => write!(f, "update the targets of {owner}"),
+            Self::TaskReview => f.write_str("apply the gate to tasks"),
+            Self::Migrations(name, _) => write!(f, "repeat the migrations of {name}"),
+            Self::Operation(name) => write!(f, "queue operation {name}"),
+            Self::OperationEnd(_) => f.write_str("end a deleted operation"),
         }
     }
 }

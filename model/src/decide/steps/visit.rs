@@ -63,23 +63,34 @@ impl Decision<'_> {
 
     /// Does one piece of work on the clusters of a step.
     fn work_on(&mut self, tenant: &Name, work: &Work, clusters: &[Name]) {
-        for cluster in clusters {
-            match work {
-                Work::Labels => self.hand_down_labels(tenant, cluster),
-                Work::Deployment(name, DeploymentWork::Summaries) => {
+        match work {
+            Work::Labels => clusters.iter().for_each(|name| self.hand_down_labels(tenant, name)),
+            Work::Deployment(name, DeploymentWork::Summaries) => {
+                for cluster in clusters {
                     let at = (tenant.clone(), name.clone(), cluster.clone());
                     if self.state.deployment_clusters.contains(&at) {
                         self.state.dirty.deployment_clusters.insert(at);
                     }
                 }
-                Work::Deployment(name, DeploymentWork::Orders) => {
-                    self.release_orders_on(tenant, name, cluster);
-                }
-                Work::Deployment(..) => {}
-                Work::Deletion => {
+            }
+            Work::Deployment(name, DeploymentWork::Orders) => {
+                clusters.iter().for_each(|cluster| self.release_orders_on(tenant, name, cluster));
+            }
+            Work::Deployment(..) => {}
+            Work::Deletion => {
+                for cluster in clusters {
                     self.request_deletion(Key::Cluster(tenant.clone(), cluster.clone()), false);
                 }
             }
+            Work::Task(owner, pass) => self.pass_task((tenant, owner), *pass, clusters),
+            Work::TaskReview => self.review_tasks_in(tenant, clusters),
+            Work::Migrations(deployment, name) => {
+                for cluster in clusters {
+                    self.repeat_on((tenant, deployment), Some(cluster), name.as_ref());
+                }
+            }
+            Work::Operation(name) => self.queue_in(tenant, name, Some(clusters)),
+            Work::OperationEnd(uid) => self.skip_in(tenant, *uid, Some(clusters)),
         }
     }
 
@@ -105,6 +116,14 @@ impl Decision<'_> {
 
     /// Does what has waited for the end of a pass.
     fn conclude(&mut self, tenant: &Name, items: &BTreeSet<Work>) {
+        for work in items {
+            match work {
+                Work::Task(owner, pass) => self.end_task_pass((tenant, owner), *pass),
+                Work::Operation(name) => self.queue_in(tenant, name, None),
+                Work::OperationEnd(uid) => self.skip_in(tenant, *uid, None),
+                _ => {}
+            }
+        }
         for name in self.state.concerned_by(tenant, items) {
             if self.state.deployment(tenant, &name).is_none_or(|row| row.meta.deletion.is_some()) {
                 continue;
