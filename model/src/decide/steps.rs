@@ -137,8 +137,12 @@ impl Decision<'_> {
         let relabels = pending.has(&Work::Labels);
         match command {
             Command::ApplyDeployment { draft, spec, .. } => {
-                let is_same =
-                    state.deployment(tenant, &draft.name).is_some_and(|row| row.spec == **spec);
+                let row = state.deployment(tenant, &draft.name);
+                // The steps may end its deletion.
+                if row.is_some_and(|row| row.meta.deletion.is_some()) {
+                    return true;
+                }
+                let is_same = row.is_some_and(|row| row.spec == **spec);
                 let moves = pending.of_deployment(&draft.name).any(|work| {
                     !matches!(work, DeploymentWork::Summaries | DeploymentWork::Rollout)
                 });

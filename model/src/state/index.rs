@@ -335,10 +335,7 @@ impl State {
             }
         }
         if respecified {
-            let parts = self.deployment_clusters_of(&key.0, &key.1).map(|(at, _)| at.clone());
-            for part in parts.collect::<Vec<_>>() {
-                self.override_part(&part);
-            }
+            self.override_parts(&key, before.as_deref());
         }
     }
 

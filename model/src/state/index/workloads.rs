@@ -70,6 +70,29 @@ impl State {
         }
     }
 
+    /// Follows a deployment that has got or lost specs. Only the clusters that run another spec now are indexed again.
+    pub(super) fn override_parts(&mut self, key: &ScopedName, before: Option<&Deployment>) {
+        let after = self.deployments.get(key);
+        let varies = |row: &Deployment| row.specs().any(|(.., spec)| spec.varies_by_cluster());
+        if !before.is_some_and(varies) && !after.is_some_and(varies) {
+            return;
+        }
+        let both = before.zip(after);
+        let kept = both.into_iter().flat_map(|(was, is)| {
+            was.specs().filter(move |(at, _, spec)| is.spec_at(*at).1 == *spec).map(|(at, ..)| at)
+        });
+        let kept: BTreeSet<Revision> = kept.collect();
+        let moved = self.deployment_clusters_of(&key.0, &key.1).filter(|(_, part)| {
+            both.is_none_or(|(was, is)| {
+                let revision = was.revision_on(part);
+                revision != is.revision_on(part) || !kept.contains(&revision)
+            })
+        });
+        for part in moved.map(|(at, _)| at.clone()).collect::<Vec<_>>() {
+            self.override_part(&part);
+        }
+    }
+
     /// Indexes the workloads that a deployment changes on one cluster.
     pub(super) fn override_part(&mut self, part: &DeploymentClusterKey) {
         let (tenant, deployment, cluster) = part;
