@@ -21,6 +21,8 @@ pub struct ActorsConfig {
     pub proposals_max: usize,
     /// A cluster with more jobs is planned on another thread than the one that serves sessions.
     pub plan_here_jobs: usize,
+    /// Rows of hosts, clusters and deployments on clusters that one step of a change to a large fleet writes.
+    pub step_rows: u32,
 }
 
 impl ActorsConfig {
@@ -38,6 +40,7 @@ impl ActorsConfig {
             partitions_max: 1_024,
             proposals_max: 64,
             plan_here_jobs: 2_048,
+            step_rows: 256,
         }
     }
 }

@@ -32,6 +32,8 @@ pub(crate) fn route(state: &State, changes: &[RowChange], route: &mut WakeTarget
             Key::Node(_) => route.ownership = true,
             // Each report changes the counts of its deployment, and must not cost a look at all clusters.
             Key::Deployment(..) if is_only_summary(change) => {}
+            // The actor takes one step after the other by itself, and the jobs wait for the last one.
+            Key::Tenant(_) if is_only_step(change) => {}
             Key::Tenant(tenant) | Key::Deployment(tenant, _) | Key::Package(tenant, _, _) => {
                 route.tenant(tenant).own = true;
             }
@@ -44,7 +46,8 @@ pub(crate) fn route(state: &State, changes: &[RowChange], route: &mut WakeTarget
                 route.tenant(tenant).clusters.extend(clusters.cloned());
             }
             Key::DeploymentCluster(tenant, ..)
-                if route.tenant(tenant).own && only_begins(state, change) => {}
+                if (route.tenant(tenant).own || state.pending_work(tenant).is_some())
+                    && only_begins(state, change) => {}
             Key::Cluster(tenant, cluster) | Key::DeploymentCluster(tenant, _, cluster) => {
                 route.tenant(tenant).clusters.insert(cluster.clone());
             }
@@ -107,6 +110,14 @@ fn only_begins(state: &State, change: &RowChange) -> bool {
     matches!(part.state, DeploymentState::Deploying | DeploymentState::Updating)
         && jobs.all(|(_, job)| !job.placements.is_empty())
         && state.users_of(tenant, deployment).next().is_none()
+}
+
+/// Whether a tenant's recorded work has only changed, and has neither begun nor ended.
+fn is_only_step(change: &RowChange) -> bool {
+    let (Some(Row::Tenant(was)), Some(Row::Tenant(is))) = (&change.before, &change.after) else {
+        return false;
+    };
+    was.pending.is_some() && is.pending.is_some() && was.meta == is.meta
 }
 
 fn is_only_session(change: &RowChange) -> bool {

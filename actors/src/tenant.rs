@@ -189,6 +189,7 @@ impl<L: Ledger> TenantState<L> {
                 Duration::ZERO => commands.extend(self.look_at_rollouts(&fork, now)),
                 pause => again = again.min(pause),
             }
+            let mut commands = self.in_steps(&fork, commands);
             commands.extend(plan.commands);
             report = plan.report.to_string();
             run = self.context.propose(&self.path, commands).await;
@@ -201,7 +202,10 @@ impl<L: Ledger> TenantState<L> {
             }
             if run.error.is_some() {
                 again = self.context.debounce() * 20;
-            } else if run.has_more || !self.backlog.is_empty() {
+            } else if run.has_more
+                || !self.backlog.is_empty()
+                || fork.pending_work(&self.tenant).is_some()
+            {
                 again = self.context.debounce();
             }
         } else {
@@ -240,6 +244,13 @@ impl<L: Ledger> TenantState<L> {
         Ok((due.into_plan(), clusters))
     }
 
+    /// The next step of the tenant's recorded work, and then these commands, each limited to one step.
+    fn in_steps(&self, fork: &State, commands: Vec<Command>) -> Vec<Command> {
+        let rows = self.context.config.step_rows;
+        let limited = commands.into_iter().map(|command| fork.in_steps(command, rows));
+        fork.next_step(&self.tenant, rows).into_iter().chain(limited).collect()
+    }
+
     /// The next steps of windows, operations and rollouts.
     fn look_at_rollouts(&mut self, fork: &State, now: Timestamp) -> Vec<Command> {
         let rolling = fork
@@ -252,7 +263,10 @@ impl<L: Ledger> TenantState<L> {
         self.look_at =
             Instant::now() + pause.min(PAUSE_MAX).saturating_sub(self.context.debounce());
         let mut commands = maintenance::plan(fork, &self.tenant, now);
-        commands.extend(planner::advance_rollouts(fork, &self.tenant, now));
+        // Each step of a rollout adds work, for whose end the changes of operators wait.
+        if fork.pending_work(&self.tenant).is_none() {
+            commands.extend(planner::advance_rollouts(fork, &self.tenant, now));
+        }
         commands
     }
 

@@ -137,6 +137,10 @@ impl ActorFixture {
     }
 
     async fn deploy_on(&self, targets: Targets) {
+        self.propose(Self::deployment_on(targets)).await;
+    }
+
+    fn deployment_on(targets: Targets) -> Command {
         let spec = DeploymentSpec {
             package: name("shop"),
             version: "1.0".into(),
@@ -153,9 +157,7 @@ impl ActorFixture {
             parameters: Default::default(),
         };
         let tenant = name("acme");
-        let command =
-            Command::ApplyDeployment { tenant, draft: draft("shop"), spec: Box::new(spec) };
-        self.propose(command).await;
+        Command::ApplyDeployment { tenant, draft: draft("shop"), spec: Box::new(spec) }
     }
 
     /// Number of jobs with a host.

@@ -4,6 +4,8 @@
 //! and simulation run the same services over a `MemoryLedger`. It proposes and reads for a caller
 //! within a deadline; the services decide what to propose.
 
+mod steps;
+
 use crate::{
     Config, Folders, Peers,
     access::{AuthorizedCall, WorkPermit},
@@ -111,7 +113,11 @@ impl<L: Ledger> NodeContext<L> {
     ) -> Result<Outcome, Status> {
         let asked = caller.author().map(|_| Box::new((caller.clone(), command.clone())));
         let proposal = Proposal { command, caller, request_id, deadline };
-        let outcome = self.ledger.propose(proposal).await;
+        let outcome = if self.ledger.read(|state| self.needs_steps(state, &proposal.command)) {
+            Box::pin(self.propose_in_steps(proposal)).await
+        } else {
+            self.ledger.propose(proposal).await
+        };
         if let (Some(asked), Ok(outcome)) = (&asked, &outcome) {
             crate::audit::rejected(self, asked, outcome);
         }
@@ -136,15 +142,20 @@ impl<L: Ledger> NodeContext<L> {
         call: &AuthorizedCall<T>,
         command: Command,
     ) -> Result<(Outcome, Forecast), Status> {
-        let (before, context, caller) =
+        let (mut before, context, caller) =
             (self.ledger.read(State::clone), self.clone(), call.caller.clone());
         let is_small = before.jobs.len() + before.clusters.len() <= FORECAST_HERE_JOBS
             && !before.is_costly(&command);
         let make = move || {
+            let revision = before.globals.revision;
+            before.finish_work();
             let mut after = before.clone();
             let (outcome, changes) =
                 context.try_on(&mut after, caller, &command, &ValidationTime::default());
-            (outcome, planner::forecast_of(&command, [&before, &after], &changes))
+            (
+                Outcome { revision, ..outcome },
+                planner::forecast_of(&command, [&before, &after], &changes),
+            )
         };
         if is_small { Ok(make()) } else { self.plan(call, make).await.map(|(made, _)| made) }
     }

@@ -113,12 +113,14 @@ pub(super) struct Engine {
 impl Engine {
     /// Creates the engine from a state.
     pub(super) fn new(
-        state: State,
+        mut state: State,
         (planned, tenant): (Vec<PlannedAction>, Option<Name>),
         (seed, until_ms): (u64, u64),
         timings: Timings,
         traced: bool,
     ) -> Self {
+        // No actor takes steps here.
+        state.finish_work();
         let mut rng = Rng::new(seed);
         let control = ControlPlane::of(&state);
         let mut new_host =

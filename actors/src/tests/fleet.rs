@@ -68,6 +68,39 @@ async fn clusters_without_a_resident_actor_miss_no_change_and_no_deadline() {
     actors.stop().await;
 }
 
+/// The actors start after the change, as after a restart of their node.
+#[tokio::test(start_paused = true)]
+async fn actor_takes_the_steps_of_a_change_before_it_creates_jobs() {
+    let fixture = ActorFixture::new();
+    let (id, level) = (NodeId(1), model::FEATURE_LEVEL_MAX);
+    let (peer_addr, client_addr) = ("127.0.0.1:7001".to_owned(), "127.0.0.1:8001".to_owned());
+    let node = Command::ApplyNode { id, peer_addr, client_addr, feature_level_max: level };
+    fixture.acme().await;
+    fixture.propose_as(Caller::Node(id), node).await;
+    fixture.propose_as(Caller::Node(id), Command::RaiseFeatureLevel { level }).await;
+    for number in 0..5 {
+        let draft = Draft { labels: shops(), ..draft(&format!("c{number}")) };
+        let spec = ClusterSpec { environment: None, members: BTreeSet::new() };
+        fixture.propose(Command::ApplyCluster { tenant: name("acme"), draft, spec }).await;
+    }
+    let command = Box::new(ActorFixture::deployment_on(Targets::Selector(shops())));
+    fixture.propose(Command::InSteps { rows: 2, command }).await;
+    let mut watch = fixture.ledger.watch(*fixture.ledger.applied().borrow()).unwrap();
+    let config = ActorsConfig { step_rows: 2, ..ActorsConfig::new() };
+    let actors =
+        Actors::start(fixture.ledger.clone(), fixture.clock.clone(), config).await.unwrap();
+    fixture.until("all jobs exist", |fixture| jobs(fixture) == 4 * 5).await;
+    actors.stop().await;
+    let created = std::iter::from_fn(|| watch.try_next()).flat_map(|event| {
+        let event = event.unwrap();
+        let new = event.changes.iter().filter(|change| change.before.is_none());
+        new.map(|change| (event.revision, matches!(change.key, Key::Job(_)))).collect::<Vec<_>>()
+    });
+    let (of_jobs, of_parts): (Vec<_>, Vec<_>) = created.partition(|(_, is_job)| *is_job);
+    assert!(of_parts.first() < of_parts.last(), "the clusters came in several steps");
+    assert!(of_parts.last() < of_jobs.first());
+}
+
 #[tokio::test(start_paused = true)]
 async fn new_deployment_wakes_only_the_actor_of_its_tenant() {
     let fixture = fleet().await;

@@ -80,6 +80,7 @@ foreign!(
     partitions_max: usize,
     proposals_max: usize,
     plan_here_jobs: usize,
+    step_rows: u32,
 });
 
 foreign!(

@@ -143,7 +143,7 @@ impl<L: Ledger> Service for Deployments<L> {
         let (command, mut after) = (rollback::command(&before, &call.request), before.clone());
         if let Ok(command) = command.clone() {
             let (context, caller) = (self.0.context.clone(), call.caller.clone());
-            let is_costly = before.is_costly(&command);
+            let is_costly = before.is_costly(&command) || context.needs_steps(&before, &command);
             let trial = move || {
                 context.try_on(&mut after, caller, &command, &Default::default());
                 after

@@ -46,7 +46,8 @@ impl AppliedCommit<'_> {
             }
         }
         let Some((key, text)) = open.first() else {
-            let removal = self.open_deletion().or_else(|| self.open_removal());
+            let removal = self.open_steps().or_else(|| self.open_deletion());
+            let removal = removal.or_else(|| self.open_removal());
             let removal =
                 removal.or_else(|| self.open_task_deletion()).or_else(|| self.open_schedule());
             return removal.map_or((Running, String::new()), |text| (Updating, text));
@@ -143,6 +144,15 @@ impl AppliedCommit<'_> {
         let cause =
             (!is_explained).then(|| self.state.progress(self.tenant, row, self.now).waiting);
         cause.filter(|cause| !cause.is_empty())
+    }
+
+    /// The steps that a commit has left, such as those of a region's labels.
+    fn open_steps(&self) -> Option<String> {
+        let since = self.state.pending_work(self.tenant)?.since;
+        let is_own = self.sync.commits.iter().any(|seen| {
+            matches!(&seen.result, CommitResult::Applied { revision, .. } if *revision == since)
+        });
+        is_own.then(|| "its changes have not reached all clusters yet".to_owned())
     }
 
     /// A former deployment of the source whose jobs have not all stopped.
