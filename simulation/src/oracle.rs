@@ -170,7 +170,8 @@ impl ModelSimulation {
         }
         self.oracles.seen.push((hash, applied.outcome.clone()));
         self.count(applied);
-        let command = self.log.committed[index].command.clone();
+        let logged = self.log.committed[index].command.clone();
+        let command = logged.unwrapped();
         let request = self.log.committed[index].stamp.request_id.clone();
         let state = &self.nodes[node].state;
         let oracles = &mut self.oracles;
@@ -182,15 +183,15 @@ impl ModelSimulation {
             ("tombstones", tombstones::left(state, applied)),
             ("waves", waves::begin_over_healthy_ones(state, applied)),
             ("certified", certified::in_production(&mut oracles.admitted, state, applied)),
-            ("volumes", volumes::kept(&mut oracles.data_hosts, state, &command, applied)),
+            ("volumes", volumes::kept(&mut oracles.data_hosts, state, command, applied)),
             ("commits", commits::in_order(applied)),
             ("clock", clock::goes_on(oracles, state)),
-            ("fence", fence::reports_in_force(&command, applied)),
+            ("fence", fence::reports_in_force(command, applied)),
         ];
         let more = after(state, &applied.changes);
         exclusive::note_given_up(oracles, state, applied);
-        oracles.data.follow(state, &command);
-        self.follow_import(&command, applied);
+        oracles.data.follow(state, command);
+        self.follow_import(command, applied);
         for (oracle, found) in found.into_iter().chain(more) {
             self.judge(oracle, found);
         }

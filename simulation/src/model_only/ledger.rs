@@ -233,7 +233,7 @@ impl ModelSimulation {
             let outcome = node.state.clone().apply(&stamp, &proposal.command).outcome;
             self.at(self.now + 1, SimEvent::Answer { ticket, outcome: Box::new(outcome) });
         }
-        let command = Arc::new(proposal.command);
+        let command = Arc::new(self.in_steps(leader, proposal.command));
         self.log.pending.push_back(SimEntry { stamp, command, ticket });
         self.schedule_commit();
     }

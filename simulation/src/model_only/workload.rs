@@ -22,6 +22,7 @@ mod releases;
 mod restarts;
 mod restores;
 mod routes;
+mod steps;
 mod stop_after;
 mod task_runs;
 mod volumes;

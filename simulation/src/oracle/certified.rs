@@ -14,6 +14,9 @@ pub(super) fn in_production(
     applied: &ApplyResult,
 ) -> OracleResult {
     let before = std::mem::take(admitted);
+    let has_steps = applied.events.iter().any(|event| matches!(event, Event::Work(_)));
+    let has_release =
+        applied.events.iter().any(|event| matches!(event, Event::ReleaseStored { .. }));
     let is_production =
         |tenant, cluster| state.cluster(tenant, cluster).is_some_and(Cluster::is_production);
     for (at, part) in state
@@ -32,12 +35,17 @@ pub(super) fn in_production(
         else {
             continue;
         };
+        let release = state.releases.get(&key);
+        let is_certified =
+            release.is_none_or(|release| release.by_tenant == Certification::Certified);
+        if !is_certified && state.is_in_steps(&at.0, &at.1) {
+            // Its jobs wait for the last step, which is judged for all of them.
+            let known = if has_release { Some(image) } else { before.get(at) };
+            admitted.extend(known.map(|image| (at.clone(), *image)));
+            continue;
+        }
         admitted.insert(at.clone(), *image);
-        if state
-            .releases
-            .get(&key)
-            .is_none_or(|release| release.by_tenant == Certification::Certified)
-        {
+        if is_certified {
             continue;
         }
         let returned = applied.events.iter().any(|event| match event {
@@ -46,7 +54,10 @@ pub(super) fn in_production(
             }
             _ => false,
         });
-        if before.get(at) != Some(image) && !returned {
+        let is_stable = row.rollout.as_ref().is_none_or(|own| own.stable == row.revision_on(part));
+        // The steps of a return end later than its failure, and a revocation finishes the steps that began before it.
+        let has_stepped = has_steps && (is_stable && before.contains_key(at) || has_release);
+        if before.get(at) != Some(image) && !returned && !has_stepped {
             return Err(format!("production cluster {} gets {key}, which is not certified", at.2));
         }
         if !row.status.text.contains("UNCERTIFIED") {

@@ -64,6 +64,7 @@ pub(super) fn kept(
         if is_deleting(&change.after)
             && !is_deleting(&change.before)
             && !deletes(command, state, key)
+            && !was_recorded(applied, key)
         {
             return Err(format!("volume {key} on {} is deleted by {command:?}", key.host));
         }
@@ -112,6 +113,18 @@ fn deletes(command: &Command, state: &State, key: &VolumeKey) -> bool {
         }
         _ => false,
     }
+}
+
+/// Whether an earlier request has left the deletion of a volume to the steps of this entry.
+fn was_recorded(applied: &ApplyResult, key: &VolumeKey) -> bool {
+    let work = model::Work::Deployment(key.deployment.clone(), model::DeploymentWork::Volumes);
+    applied.changes.iter().any(|change| match &change.before {
+        Some(Row::Tenant(row)) if row.meta.name == key.tenant => row
+            .pending
+            .as_deref()
+            .is_some_and(|pending| pending.has(&work) || pending.has(&model::Work::Deletion)),
+        _ => false,
+    })
 }
 
 /// Checks a new order against the hosts that have the job's data.

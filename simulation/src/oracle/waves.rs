@@ -7,8 +7,15 @@ use model::{
 
 /// Checks each wave that an entry began or queued, by the jobs of the clusters that had the update before.
 pub(super) fn begin_over_healthy_ones(state: &State, applied: &ApplyResult) -> OracleResult {
-    for event in &applied.events {
+    for (position, event) in applied.events.iter().enumerate() {
         let Event::RolloutStepped { tenant, deployment, step } = event else { continue };
+        // An entry may finish the steps of one update, and then replace it.
+        let is_replaced = applied.events[position..].iter().any(|later| {
+            matches!(later, Event::DeploymentApplied { written, .. } if written.name == *deployment)
+        });
+        if is_replaced {
+            continue;
+        }
         let (wave, clusters): (_, Vec<&Name>) = match &**step {
             RolloutStep::Begin { wave, clusters } => (wave, clusters.iter().collect()),
             RolloutStep::Queue { wave, clusters } => {
@@ -20,7 +27,8 @@ pub(super) fn begin_over_healthy_ones(state: &State, applied: &ApplyResult) -> O
         let was_queued = |cluster: &Name| {
             let key = Key::DeploymentCluster(tenant.clone(), deployment.clone(), cluster.clone());
             let change = applied.changes.iter().find(|change| change.key == key);
-            let before = change.and_then(|change| change.before.as_ref());
+            // The cluster may get the wave in a later step.
+            let before = change.map_or_else(|| state.row(&key), |change| change.before.clone());
             matches!(before, Some(Row::DeploymentCluster(part)) if part.queued.is_some())
         };
         if !clusters.is_empty() && clusters.iter().copied().all(was_queued) {

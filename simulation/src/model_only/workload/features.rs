@@ -41,6 +41,7 @@ const LATER_FEATURES: &[(Feature, u64)] = &[
     (super::people::FEATURE, 1),
     (super::forwards::FEATURE, 1),
     (super::git_sources::FEATURE, 2),
+    (super::steps::FEATURE, 1),
 ];
 
 /// The random stream that chooses the seeds.
@@ -141,6 +142,11 @@ impl ModelSimulation {
                 is_on && *weight > 0
             }
         })
+    }
+
+    /// Whether this run has a feature.
+    pub(super) fn has_feature(&self, name: &str) -> bool {
+        self.features().any(|(feature, _)| feature.name == name)
     }
 
     /// The commands that come before the packages.

@@ -140,6 +140,10 @@ const SIGNS: &[Sign] = &[
     ("forwards", "a forward is recorded", |_, state| {
         state.hosts.iter().any(|(_, row)| !row.forwards.is_empty())
     }),
+    ("steps", "a change takes more than one step", |_, state| {
+        let mut all = state.tenants.iter().filter_map(|(_, row)| row.pending.as_deref());
+        all.any(|work| work.steps > 0)
+    }),
     ("stopAfter", "a wait ends", |command, _| matches!(command, Command::EndStopWait(_))),
     ("restores", "a `stop` job waits for a host that has not reported", |_, state| {
         let mut waits = state.hosts.iter().filter_map(|(at, _)| state.next_stop_wait(&at.0, &at.1));
@@ -184,7 +188,7 @@ fn check_effects(features: &[(Feature, u64)], has_them: fn(u64) -> bool) {
         let mut state = State::default();
         for (index, entry) in world.log.committed.iter().enumerate() {
             if world.log.replay(index, &mut state).result.is_ok() {
-                missing.retain(|sign| !(sign.2)(&entry.command, &state));
+                missing.retain(|sign| !(sign.2)(entry.command.unwrapped(), &state));
             }
         }
         if missing.is_empty() {
