@@ -9,6 +9,7 @@ mod generate;
 mod heal;
 mod requirements;
 mod sources;
+mod steps;
 
 use generate::{RandomInput, StampedCommand};
 use model::{

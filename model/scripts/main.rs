@@ -38,6 +38,8 @@ pub(crate) struct ScriptRunner {
     pub(crate) state: State,
     pub(crate) time: Timestamp,
     batch: Option<Vec<Command>>,
+    /// The rows of one step, after `steps`; 0: no command is wrapped.
+    step_rows: u32,
     /// While it is set, commands are collected here and not applied.
     pub(crate) held: Option<Vec<(Caller, Command)>>,
     /// The guard of the last `fetch`.
@@ -50,6 +52,7 @@ impl ScriptRunner {
             state: State::default(),
             time: Timestamp(1_000_000_000),
             batch: None,
+            step_rows: 0,
             held: None,
             fetched: Default::default(),
         }
@@ -70,6 +73,9 @@ impl ScriptRunner {
             batch.push(command);
             return String::new();
         }
+        let is_wrapped = self.step_rows > 0;
+        let command =
+            if is_wrapped { self.state.in_steps(command, self.step_rows) } else { command };
         let stamp = Stamp { time: self.time, feature_level: 1, caller, request_id };
         let ApplyResult { outcome, events, changes: _ } = self.state.apply(&stamp, &command);
         let mut out = String::new();
@@ -148,6 +154,22 @@ impl goldenscript::Runner for ScriptRunner {
             "tick" => {
                 self.time = self.time.plus_ms(parse::duration_ms(words.next()?)?);
                 Ok(String::new())
+            }
+            "steps" => {
+                self.step_rows = words.next()?.parse()?;
+                Ok(String::new())
+            }
+            // `continue acme` takes one step, and `continue acme all` all that are left.
+            "continue" => {
+                let (tenant, mut out) = (words.name()?, String::new());
+                let takes_all = words.flag("all");
+                while let Some(step) = self.state.next_step(&tenant, self.step_rows) {
+                    out += &self.apply(control(), None, step);
+                    if !takes_all {
+                        break;
+                    }
+                }
+                Ok(out)
             }
             "begin" => {
                 self.batch = Some(Vec::new());
