@@ -214,6 +214,9 @@ fn compare(state: &mut State, [what, a, b, c, d, e]: RandomInput) {
     let (first, second) = (change([what, a, b, c]), change([what >> 4, d, e, c]));
     let (rows, mode) = (1 + (what >> 8) % 3, (what >> 12) % 5);
     let first = if mode == 0 { Command::Batch(vec![first, second.clone()]) } else { first };
+    // The step of a restart waits for the clusters of an update's step, so a second change may come between them.
+    let restarts = state.deployments.iter().any(|(_, row)| row.restart.is_some());
+    let may_reorder = restarts && matches!(first, Command::AdvanceRollout { .. });
     let mut whole = state.clone();
     assert_eq!(decide(state, &wrapped(&first, rows), true), decide(&mut whole, &first, false));
     take_steps(state, rows, (what >> 16) % 3);
@@ -231,7 +234,7 @@ fn compare(state: &mut State, [what, a, b, c, d, e]: RandomInput) {
     take_steps(state, rows, 200);
     assert_eq!(state.pending_work(&name("acme")), None);
     assert_eq!(outline(state), outline(&whole), "{first:?}, then {second:?} in mode {mode}");
-    if mode != 0 && mode != 2 {
+    if mode > 2 || mode == 1 && !may_reorder {
         assert_eq!(contents(state), contents(&whole), "{first:?}, then {second:?} in mode {mode}");
     }
 }

@@ -135,18 +135,18 @@ impl Decision<'_> {
         let state = &self.state;
         let Some(pending) = state.pending_work(tenant) else { return false };
         let relabels = pending.has(&Work::Labels);
+        // The steps may end a deletion.
+        let is_deleting = |name: &Name| {
+            state.deployment(tenant, name).is_some_and(|row| row.meta.deletion.is_some())
+        };
         match command {
             Command::ApplyDeployment { draft, spec, .. } => {
                 let row = state.deployment(tenant, &draft.name);
-                // The steps may end its deletion.
-                if row.is_some_and(|row| row.meta.deletion.is_some()) {
-                    return true;
-                }
                 let is_same = row.is_some_and(|row| row.spec == **spec);
                 let moves = pending.of_deployment(&draft.name).any(|work| {
                     !matches!(work, DeploymentWork::Summaries | DeploymentWork::Rollout)
                 });
-                !is_same && (relabels || moves)
+                is_deleting(&draft.name) || !is_same && (relabels || moves)
             }
             Command::PauseRollout { deployment, .. }
             | Command::RetryDeployment { deployment, .. } => state.is_in_steps(tenant, deployment),
@@ -163,7 +163,8 @@ impl Decision<'_> {
                     && spec.kind() != ObjectKind::Secret
                     && state.object(tenant, spec.kind(), &draft.name) != Some(&**spec)
             }
-            Command::DeleteDeployment { .. } | Command::DeleteObject { .. } => false,
+            Command::DeleteDeployment { deployment, .. } => is_deleting(deployment),
+            Command::DeleteObject { .. } => false,
             _ => relabels,
         }
     }
