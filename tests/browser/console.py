@@ -6,10 +6,16 @@ import shutil
 import subprocess
 from contextlib import contextmanager
 
-from axe_playwright_python.sync_playwright import Axe
+from axe_playwright_python.base import AXE_SCRIPT
 from playwright.sync_api import expect, sync_playwright
 
 expect.set_options(timeout=60_000)
+
+# Only the findings leave the page: the details of all passed checks take longer to transfer than the audit itself.
+AUDIT = """async () => {
+  const { violations } = await axe.run({ preload: false, resultTypes: ["violations"] });
+  return violations.map(({ id, nodes }) => `${id}: ${nodes[0].html.slice(0, 200)}`);
+}"""
 
 
 def muster(*words, text=None):
@@ -81,5 +87,11 @@ class Tab:
             scrolls = "[document.documentElement, ...document.querySelectorAll('dialog[open]')].some(it => it.scrollWidth > it.clientWidth)"
             if self.page.evaluate(scrolls):
                 self.errors.append(f"{name} scrolls sideways at {width} px")
-            for finding in Axe().run(self.page, options={"preload": False}).response["violations"] if audits else []:
-                self.errors.append(f"{name}, {width} px: {finding['id']}: {finding['nodes'][0]['html'][:200]}")
+            if audits:
+                self.errors += [f"{name}, {width} px: {finding}" for finding in self.audit()]
+
+    def audit(self):
+        """The findings of axe on the present page."""
+        if not self.page.evaluate("'axe' in window"):
+            self.page.evaluate(AXE_SCRIPT)
+        return self.page.evaluate(AUDIT)
