@@ -11,7 +11,7 @@ use model::{
     FEATURE_LEVEL_MAX, InfrastructureCommand, NodeId, ObjectSpec, Override, Profile, Region,
     Requirement, Row, Site, State, Targets, Timestamp, Value,
 };
-use proptest::prelude::*;
+use proptest::{prelude::*, test_runner::RngSeed};
 
 /// Each has one host, at the site of the same name.
 const CLUSTERS: [&str; 4] = ["north", "east", "south", "west"];
@@ -252,7 +252,12 @@ fn run_jobs(state: &mut State) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 24, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: 24,
+        rng_seed: RngSeed::Fixed(1),
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn a_change_in_steps_keeps_the_invariants_and_ends_as_it_does_at_once(dice in throws(16)) {
