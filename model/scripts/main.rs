@@ -19,6 +19,7 @@ mod loops;
 mod parse;
 mod people;
 mod release;
+mod rollout_steps;
 mod show;
 mod source;
 mod task;

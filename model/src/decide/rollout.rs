@@ -22,8 +22,10 @@ impl Decision<'_> {
                 self.drop_previous_values(tenant);
                 self.drop_unused_providers(tenant, deployment);
             }
-            // Clusters may have waited for the end of the update to a certified version.
-            if self.state.deployment(tenant, deployment).is_some_and(|row| row.flag().is_some()) {
+            // Clusters may have waited for the end of the update to a certified version. No other step is worth a pass.
+            let row = self.state.deployment(tenant, deployment);
+            if row.is_some_and(|row| row.flag().is_some()) && (finishes || !self.steps.may_defer())
+            {
                 self.retarget_deployment(tenant, deployment);
             }
             self.flag(tenant, deployment);

@@ -5,8 +5,8 @@ mod visit;
 
 use super::{Decided, Decision};
 use crate::{
-    Command, DeploymentWork, Event, InfrastructureCommand, Name, ObjectKind, Revision, Work,
-    WorkEvent, rejection::Code, steps::SINCE_DETAIL,
+    Command, DeploymentState, DeploymentWork, Event, InfrastructureCommand, Name, ObjectKind,
+    Revision, RolloutStep, Work, WorkEvent, rejection::Code, steps::SINCE_DETAIL,
 };
 use std::cell::Cell;
 
@@ -97,21 +97,57 @@ impl Decision<'_> {
         }
     }
 
-    /// Puts a large deployment in steps before an event that may change all its clusters. `evolve` then records these
-    /// changes instead of making them.
+    /// Puts a large deployment in steps before an event that may change many of its clusters. `evolve` then records these
+    /// changes instead of making them. After the step of a rollout, any other deployment has all its clusters checked.
     pub(super) fn prepare_steps(&mut self, event: &Event) {
-        let Some(rows) = self.steps.rows else { return };
-        let (tenant, name) = match event {
-            Event::DeploymentApplied { tenant, written, .. } => (tenant, &written.name),
-            Event::DeploymentRelabelled { tenant, deployment }
-            | Event::RolloutStepped { tenant, deployment, .. } => (tenant, deployment),
-            Event::RestartStepped { tenant, deployment, step } if step.clusters.len() > rows => {
-                (tenant, deployment)
+        let rows = self.steps.rows;
+        let (tenant, name, step) = match event {
+            Event::DeploymentApplied { tenant, written, .. } => (tenant, &written.name, None),
+            Event::DeploymentRelabelled { tenant, deployment } => (tenant, deployment, None),
+            Event::RolloutStepped { tenant, deployment, step } => {
+                (tenant, deployment, Some(&**step))
+            }
+            Event::RestartStepped { tenant, deployment, step }
+                if rows.is_some_and(|rows| step.clusters.len() > rows) =>
+            {
+                (tenant, deployment, None)
             }
             _ => return,
         };
-        if self.state.deployment_clusters_of(tenant, name).nth(rows).is_some() {
+        let is_large = rows.is_some_and(|rows| {
+            self.state.deployment_clusters_of(tenant, name).nth(rows).is_some()
+        });
+        if is_large && !step.is_some_and(|step| self.step_fits(tenant, name, step)) {
             self.defer(tenant, Work::of(name, DeploymentWork::Summaries));
+        } else if !is_large && step.is_some() {
+            self.state.dirty.all_clusters_of.insert((tenant.clone(), name.clone()));
+        }
+    }
+
+    /// Whether the clusters that a step of a rollout may change are written now. The status of the others stays, unless
+    /// the rollout ends. A pass would hold up all jobs of the deployment, and with them the rollback of a first wave.
+    fn step_fits(&self, tenant: &Name, name: &Name, step: &RolloutStep) -> bool {
+        let parts = self.state.deployment_clusters_of(tenant, name).map(|(_, part)| part);
+        match step {
+            RolloutStep::Begin { clusters, .. } => self.fits(clusters.iter()),
+            RolloutStep::Queue { clusters, .. } => self.fits(clusters.iter()),
+            RolloutStep::Fail { .. } => {
+                let row = self.state.deployment(tenant, name);
+                let Some(rollout) = row.and_then(|row| row.rollout.as_deref()) else { return true };
+                self.fits(parts.filter(|part| {
+                    part.queued.is_some()
+                        || *part.runs != rollout.stable
+                        || (1..=rollout.wave).contains(&*part.wave)
+                }))
+            }
+            RolloutStep::Resume => {
+                self.fits(parts.filter(|part| part.state == DeploymentState::Error))
+            }
+            RolloutStep::Finish => false,
+            RolloutStep::Soak { .. }
+            | RolloutStep::Interrupt
+            | RolloutStep::Pause
+            | RolloutStep::IgnoreWindows => true,
         }
     }
 

@@ -130,7 +130,6 @@ impl StateWriter<'_> {
         self.change_parts((tenant, deployment), changes);
         rollout.waiting.0 = first_wait(self.state, tenant, deployment);
         self.change_deployment(tenant, deployment, |row| row.rollout.0 = Some(Box::new(rollout)));
-        self.mark_deployment_clusters(tenant, deployment);
     }
 
     fn rollout_finished(&mut self, tenant: &Name, row: &Deployment) {
