@@ -23,6 +23,7 @@ impl Decision<'_> {
     ) -> Decided {
         self.need_live_tenant(tenant)?;
         let name = &draft.name;
+        self.finish_wave(tenant, name);
         let before: Option<Deployment> = self.state.deployment(tenant, name).cloned();
         let meta = before.as_ref().map(|row| &row.meta);
         check::envelope(self.context, meta, draft, "deployment")?;
