@@ -40,23 +40,33 @@ impl PendingClusters<'_> {
         Some((waves.len() as u32 + 1, self.rest.iter().map(|at| at.2.clone()).collect()))
     }
 
-    fn members(&self, state: &State, wave: &Wave) -> Vec<Name> {
+    /// The most of `proving` that the wave after `begun` takes, unless more are touched.
+    pub(crate) fn most_proving(&self, waves: &[Wave], begun: u32) -> usize {
+        let mut sizes = waves.iter().skip(begun as usize).map(|wave| self.size(wave));
+        sizes.find(|size| *size > 0).unwrap_or(1)
+    }
+
+    /// The number of `proving` that a wave asks for.
+    fn size(&self, wave: &Wave) -> usize {
         match &wave.clusters {
-            WaveClusters::Count(count) => self.first(*count as usize),
+            WaveClusters::Count(count) => *count as usize,
             WaveClusters::Percent(percent) => {
                 let all = (self.done + self.rest.len()) * (*percent as usize);
-                self.first(all.div_ceil(100).saturating_sub(self.done))
+                all.div_ceil(100).saturating_sub(self.done)
             }
-            WaveClusters::Selector(labels) => {
-                let wanted = Targets::Selector(labels.clone());
-                let chosen = self.rest.iter().filter(|at| {
-                    state
-                        .cluster(&at.0, &at.2)
-                        .is_some_and(|cluster| wanted.includes(&at.2, cluster))
-                });
-                chosen.map(|at| at.2.clone()).collect()
-            }
+            WaveClusters::Selector(_) => 0,
         }
+    }
+
+    fn members(&self, state: &State, wave: &Wave) -> Vec<Name> {
+        let WaveClusters::Selector(labels) = &wave.clusters else {
+            return self.first(self.size(wave));
+        };
+        let wanted = Targets::Selector(labels.clone());
+        let chosen = self.rest.iter().filter(|at| {
+            state.cluster(&at.0, &at.2).is_some_and(|cluster| wanted.includes(&at.2, cluster))
+        });
+        chosen.map(|at| at.2.clone()).collect()
     }
 
     fn first(&self, count: usize) -> Vec<Name> {

@@ -131,27 +131,36 @@ fn next_wave(
     let begun = row.rollout.as_ref().map_or(0, |rollout| rollout.wave);
     // The last wave takes all clusters, so it needs no evidence from any.
     let is_last = proven && begun as usize >= row.waves().len();
-    let mut proving: Vec<_> =
-        rest.iter().copied().filter(|part| !is_last && can_prove(state, row, *part)).collect();
-    if proving.is_empty() && !proven {
-        proving = rest.iter().copied().filter(|(at, _)| is_reachable(state, at)).collect();
-    }
+    let mut ranked = if is_last { Vec::new() } else { rest.to_vec() };
     // A cluster that is healthy with an earlier update has something to lose, so it takes its turn.
     let is_new = state.globals.feature_level >= LEVEL_ROLLOUTS;
     let needs_repair = |part: Part<'_>| {
         is_touched(row, part.1) && !(is_new && UpdateEvidence::of(state, row, part).holds())
     };
-    proving.sort_by_cached_key(|&(at, part)| {
+    ranked.sort_by_cached_key(|&(at, part)| {
         let wait = queue.wait(&at.2).map(|wait| wait.until);
         (!needs_repair((at, part)), wait, !is_touched(row, part), &at.2)
     });
-    let candidates = PendingClusters {
-        touched: proving.iter().filter(|part| needs_repair(**part)).count(),
-        proving: proving.iter().map(|(at, _)| *at).collect(),
+    let mut candidates = PendingClusters {
+        touched: 0,
+        proving: Vec::new(),
         rest: rest.iter().map(|(at, _)| *at).collect(),
         done: updated,
         proven,
     };
+    // The evidence of a cluster is costly, so the search ends when the wave is full.
+    let most = candidates.most_proving(row.waves(), begun);
+    let best = |is_fit: &dyn Fn(Part<'_>) -> bool| {
+        let fit = ranked.iter().copied().filter(|part| is_fit(*part)).enumerate();
+        let wanted = fit.take_while(|(position, part)| *position < most || needs_repair(*part));
+        wanted.map(|(_, part)| part).collect::<Vec<_>>()
+    };
+    let mut proving = best(&|part| can_prove(state, row, part));
+    if proving.is_empty() && !proven {
+        proving = best(&|part| is_reachable(state, part.0));
+    }
+    candidates.touched = proving.iter().filter(|part| needs_repair(**part)).count();
+    candidates.proving = proving.iter().map(|(at, _)| *at).collect();
     let (wave, clusters) = candidates.next_wave(state, row.waves(), begun)?;
     Some(RolloutStep::Begin { wave, clusters })
 }
