@@ -2,6 +2,7 @@
 
 use crate::{
     Deployment, DeploymentCluster, Name, State,
+    common::feature_level::LEVEL_STEPS,
     deployment::workload,
     state::index::{DeploymentClusterKey, in_contact},
 };
@@ -40,6 +41,19 @@ impl UpdateEvidence {
         } else {
             proof
         }
+    }
+
+    /// The evidence of a cluster whose counts are current and say that all its copies run. It needs no other row. The
+    /// deployment must not be in steps.
+    pub(super) fn of_running(
+        state: &State,
+        (at, part): (&DeploymentClusterKey, &DeploymentCluster),
+    ) -> Option<Self> {
+        let (total, running) = (part.counts.total, part.counts.running);
+        let is_current = state.globals.feature_level >= LEVEL_STEPS
+            && state.dirty.all_clusters_of.is_empty()
+            && !state.dirty.deployment_clusters.contains(at);
+        (is_current && total > 0 && running == total).then_some(Self { total, running, dark: 0 })
     }
 
     /// Whether no copy on a reachable host is left to wait for.

@@ -68,7 +68,10 @@ pub fn rollout_step(
     // Those that are probably not settled come first, so that a wave under way costs one proof.
     let (busy, calm): (Vec<_>, Vec<_>) =
         awaited.into_iter().partition(|part| part.1.counts.pending > 0);
-    let proofs = busy.into_iter().chain(calm).map(|part| UpdateEvidence::of(state, row, part));
+    let proofs = busy.into_iter().chain(calm).map(|part| {
+        UpdateEvidence::of_running(state, part)
+            .unwrap_or_else(|| UpdateEvidence::of(state, row, part))
+    });
     let settled = proofs.map(|proof| (planted || proof.is_settled()).then_some(proof));
     let Some(proofs) = settled.collect::<Option<Vec<_>>>() else {
         return soaks_until.map(|_| RolloutStep::Interrupt);
@@ -100,7 +103,7 @@ fn failure(state: &State, row: &Deployment, awaited: &[Part<'_>]) -> Option<Stri
         && state.routes_to(tenant, &row.meta.name).next().is_some()
         && !row.spec.runs_like(row.stable_spec());
     let unreachable = |at: &DeploymentClusterKey| {
-        let mut jobs = state.jobs_of_deployment_cluster(&at.0, &at.1, &at.2);
+        let mut jobs = state.jobs_with_errors(&at.0, &at.1, Some(&at.2));
         jobs.find_map(|(key, job)| {
             let error = worst_error(job).filter(|error| error.reason == LOOPBACK)?;
             let before = on_one_cluster(state, at, (row, row.rollout.as_ref()?.stable));

@@ -6,7 +6,7 @@ use crate::{
 use imbl::{OrdMap, OrdSet};
 use std::sync::Arc;
 
-/// Derived from the rows of jobs. No decision reads it.
+/// Derived from the rows of jobs.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct UnsettledJobs {
     with_errors: OrdSet<Arc<JobKey>>,
