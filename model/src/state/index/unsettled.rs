@@ -1,9 +1,11 @@
 //! The index of the jobs that a status has to mention, so that no reader walks the jobs of a fleet to find them.
 
 use crate::{
-    Job, JobKey, Name, StabilizingJobs, State, Timestamp, job::first_key, state::deadlines,
+    Job, JobKey, Name, StabilizingJobs, State, Timestamp,
+    job::first_key,
+    state::counted::{OrdMap, OrdSet},
+    state::deadlines,
 };
-use imbl::{OrdMap, OrdSet};
 use std::sync::Arc;
 
 /// Derived from the rows of jobs.
@@ -72,7 +74,7 @@ impl State {
                 cluster: cluster.clone().unwrap_or_else(Name::first),
                 ..first_key()
             };
-            all.range::<_, JobKey>(start..).take_while(move |key| {
+            all.range(Arc::new(start)..).take_while(move |key| {
                 key.tenant == tenant
                     && key.deployment == deployment
                     && cluster.as_ref().is_none_or(|cluster| key.cluster == *cluster)
