@@ -58,6 +58,18 @@ fn a_host_cannot_start_a_task_whose_cancellation_is_on_its_way() {
 }
 
 #[test]
+fn a_host_cannot_start_a_task_whose_halt_is_on_its_way() {
+    let mut world = fleet::build(10);
+    run(&mut world, "task acme/all v1 failures=0");
+    begin(&mut world, "task-report acme/h0001 all failed");
+    let claim = fleet::run(&mut world, "task-report acme/h0009 all running");
+    assert!(claim.unwrap_err().to_string().contains("STALE_REPORT"));
+    finish(&mut world, |world| assert!(!counts(world).is_finished()));
+    assert_eq!(counts(&world).of(&[TaskState::Skipped]), BLUE - 1);
+    assert!(counts(&world).is_finished());
+}
+
+#[test]
 fn a_failure_that_a_retry_has_not_reached_does_not_halt_it() {
     let mut world = fleet::build(10);
     run(&mut world, "task acme/all v1 failures=0");

@@ -71,6 +71,7 @@ impl Command {
                 Self::ApplyObject { .. }
                     | Self::DeleteObject { .. }
                     | Self::Release(_)
+                    | Self::Task(_)
                     | Self::UseToken { .. }
                     | Self::AdvanceRollout { .. }
                     | Self::AdvanceTime { .. }

@@ -67,6 +67,10 @@ impl<L: Ledger> Session<L> {
             let (tenant, host) = host;
             let caller = Caller::Agent { tenant: tenant.clone(), host: host.clone() };
             let command = Command::Task(Box::new(TaskCommand::Report { tenant, host, report }));
+            // It may halt a task on all its targets, or have an earlier one removed. It never waits for other steps.
+            let context = sessions.context();
+            let rows = context.config.actors.step_rows;
+            let command = context.ledger.read(|state| state.in_steps(command, rows));
             self.proposing.spawn(async move {
                 drop(persist(&sessions, caller, command).await);
                 Some(control_message::Message::TaskReportTaken(v1::TaskReportTaken {}))
