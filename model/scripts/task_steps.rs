@@ -81,6 +81,24 @@ fn a_failure_that_a_retry_has_not_reached_does_not_halt_it() {
 }
 
 #[test]
+fn a_queue_that_cannot_start_ends_in_steps() {
+    let mut world = fleet::build(10);
+    run(&mut world, "task acme/all v1 parallel=1 deadline=1m");
+    begin(&mut world, "tasks cancel acme/all");
+    let mut cancelled = 0;
+    finish(&mut world, |world| {
+        let before = std::mem::replace(&mut cancelled, counts(world).of(&[TaskState::Cancelled]));
+        assert!(cancelled - before <= u64::from(ROWS), "one step took the whole queue");
+    });
+    assert_eq!(counts(&world).of(&[TaskState::Cancelled]), BLUE);
+    run(&mut world, "tasks retry acme/all");
+    run(&mut world, "tick 2m");
+    begin(&mut world, "advance-time acme");
+    finish(&mut world, |_| {});
+    assert_eq!(counts(&world).of(&[TaskState::Expired]), BLUE);
+}
+
+#[test]
 fn a_deleted_task_loses_its_targets_on_removed_clusters_too() {
     let mut world = fleet::build(10);
     for line in ["task acme/all v1", "work", "delete cluster acme/c0009", "work"] {

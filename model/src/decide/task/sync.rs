@@ -153,11 +153,27 @@ impl Decision<'_> {
             }
             return;
         }
-        while let Some(key) = self.next_in_queue(tenant, owner, task) {
-            self.sync_target(&key);
-        }
+        self.advance_queue(tenant, owner, task);
         if task.temporary && counts.is_finished() {
             self.prune_temporary_tasks(tenant, owner, counts.total());
+        }
+    }
+
+    /// Starts queued targets while there is room. A cancelled, expired or barred one takes no room, so a whole fleet may
+    /// leave the queue.
+    fn advance_queue(&mut self, tenant: &Name, owner: &TaskOwner, task: &Task) {
+        let update = Work::Task(owner.clone(), TaskPass::Update);
+        // These steps visit each queued target, and their end leads here again.
+        if self.state.has_work(tenant, &update) {
+            return;
+        }
+        let mut left = self.steps.at_most(usize::MAX);
+        while let Some(key) = self.next_in_queue(tenant, owner, task) {
+            if left == 0 {
+                return self.defer(tenant, update);
+            }
+            left -= 1;
+            self.sync_target(&key);
         }
     }
 
