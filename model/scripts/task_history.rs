@@ -65,11 +65,13 @@ fn a_temporary_task_goes_when_newer_ones_need_its_targets() {
         let all = world.state.objects_of(&tenant, ObjectKind::Task);
         all.map(|row| row.meta.name.to_string()).collect::<Vec<_>>().join(" ")
     };
+    finish(&mut world, "git");
+    fleet::run(&mut world, "source apply acme/stores c2 task/git").unwrap();
     finish(&mut world, "first");
-    assert_eq!(finish(&mut world, "large"), "dump first large");
+    assert_eq!(finish(&mut world, "large"), "dump first git large");
     // With the next task, `large` fills the limit.
     let ended = Arc::new(TaskTarget { state: TaskState::Succeeded, ..TaskTarget::default() });
     let keys = (2..TEMPORARY_TARGETS_KEPT).map(|n| key(task("large"), &format!("gone{n:05}")));
     add(&mut world, keys.map(|key| (Key::Task(key), Row::Task(ended.clone()))));
-    assert_eq!(finish(&mut world, "last"), "dump large last");
+    assert_eq!(finish(&mut world, "last"), "dump git large last");
 }

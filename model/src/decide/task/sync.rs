@@ -1,8 +1,8 @@
 //! Finds the targets that a change concerns, and keeps the queue and the history of each owner.
 
 use crate::{
-    Event, LEVEL_TASKS, Name, Object, ObjectKind, ObjectSpec, Task, TaskKey, TaskOwner, TaskPass,
-    TaskState, TaskTarget, Work,
+    Event, LEVEL_TASKS, ManagedKey, Name, Object, ObjectKind, ObjectSpec, Task, TaskKey, TaskOwner,
+    TaskPass, TaskState, TaskTarget, Work,
     common::feature_level::LEVEL_TASK_BOUNDS,
     decide::Decision,
     limits::{MIGRATIONS_KEPT, TEMPORARY_TARGETS_KEPT, TEMPORARY_TASKS_KEPT},
@@ -179,8 +179,15 @@ impl Decision<'_> {
 
     /// Removes the oldest finished temporary tasks beyond the limits, after one with `targets` has finished.
     fn prune_temporary_tasks(&mut self, tenant: &Name, newest: &TaskOwner, mut targets: u64) {
+        // A source would lose the result of its task, and could create it again.
+        let has_source = |owner: &TaskOwner| {
+            let key = ManagedKey::Object(ObjectKind::Task, owner.name().clone());
+            self.state.managed_by(tenant, &key).is_some()
+        };
         let temporary = self.state.task_owners(tenant).filter(|(owner, row)| {
-            owner != newest && matches!(&row.spec, ObjectSpec::Task(task) if task.temporary)
+            owner != newest
+                && matches!(&row.spec, ObjectSpec::Task(task) if task.temporary)
+                && !has_source(owner)
         });
         let finished = temporary.filter_map(|(owner, row)| {
             let counts = self.state.task_counts(tenant, &owner);
