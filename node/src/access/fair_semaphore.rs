@@ -32,6 +32,8 @@ pub struct WorkLimits {
     pub(crate) views: FairSemaphore,
     /// Threads that read lists and deployments of a large fleet. These are short, and a view may wait for another node.
     pub(crate) lists: FairSemaphore,
+    /// Calls that propose the steps of a change: one for each tenant.
+    pub(crate) steps: FairSemaphore,
     /// The thread that rebuilds earlier states.
     pub(crate) rewinds: FairSemaphore,
     /// Its last results.
@@ -57,6 +59,7 @@ impl Default for WorkLimits {
             plans: FairSemaphore::new(3, 2),
             views: FairSemaphore::new(3, 2),
             lists: FairSemaphore::new(3, 2),
+            steps: FairSemaphore::new(64, 1),
             rewinds: FairSemaphore::new(1, 1),
             past: Default::default(),
             images: FairSemaphore::new(64, 1),

@@ -4,9 +4,14 @@
 //! another node. Each step has a number, and so takes effect once.
 
 use super::NodeContext;
+use crate::access::QuotaOwner;
 use consensus::{Error, Ledger, Proposal};
-use model::{Caller, Command, Outcome, Revision, State};
+use futures::future::join_all;
+use model::{Caller, Command, Name, Outcome, Revision, State};
 use tokio::time::Instant;
+
+/// Steps that a call proposes without waiting for an answer. In a busy fleet an answer takes much longer than a step.
+const STEPS_AT_ONCE: u32 = 4;
 
 impl<L: Ledger> NodeContext<L> {
     /// Whether a command may write more rows than one step.
@@ -19,44 +24,74 @@ impl<L: Ledger> NodeContext<L> {
     pub(super) async fn propose_in_steps(&self, proposal: Proposal) -> Result<Outcome, Error> {
         let now = Instant::now();
         let until = now + proposal.deadline.saturating_duration_since(now) / 2;
-        loop {
+        let wrapped = || {
             let Proposal { command, caller, request_id, deadline } = proposal.clone();
             let (rows, command) = (self.config.actors.step_rows, Box::new(command));
-            let command = Command::InSteps { rows, command };
-            let outcome =
-                self.ledger.propose(Proposal { command, caller, request_id, deadline }).await?;
-            let Some(since) = outcome.waits_for_work() else {
-                if outcome.result.is_ok() && proposal.command.members().iter().any(is_awaited) {
-                    self.take_steps(outcome.revision, outcome.revision, until).await;
-                }
-                return Ok(outcome);
-            };
-            if !self.take_steps(since, outcome.revision, until).await {
+            Proposal { command: Command::InSteps { rows, command }, caller, request_id, deadline }
+        };
+        // The log does not remember `WORK_PENDING`, so a delayed try under the same id may still take effect.
+        let in_doubt =
+            |error: Error| if proposal.request_id.is_some() { Error::Unknown } else { error };
+        let mut outcome = self.ledger.propose(wrapped()).await?;
+        while let Some(since) = outcome.waits_for_work() {
+            let next = if self.take_steps(since, outcome.revision, until).await {
+                wrapped()
+            } else if matches!(proposal.caller, Caller::Node(_)) {
+                // An agent that joins tries again, and must not make all reads wait.
+                return Err(in_doubt(Error::Overloaded));
+            } else {
                 // A rollback or a revocation must not fail for this. Without the wrapper it finishes that work first.
-                return self.ledger.propose(proposal).await;
-            }
+                proposal.clone()
+            };
+            outcome = self.ledger.propose(next).await.map_err(in_doubt)?;
         }
+        if outcome.result.is_ok() && proposal.command.members().iter().any(is_awaited) {
+            self.take_steps(outcome.revision, outcome.revision, until).await;
+        }
+        Ok(outcome)
     }
 
     /// Takes the steps of the work that began at `since`, once this node has applied `seen`. Returns whether they have
     /// ended in time.
     async fn take_steps(&self, since: Revision, mut seen: Revision, until: Instant) -> bool {
-        let rows = self.config.actors.step_rows;
-        let next = |state: &State| {
-            let mut tenants = state.tenants.iter();
-            let (tenant, _) = tenants
-                .find(|(_, row)| row.pending.as_deref().is_some_and(|work| work.since == since))?;
-            state.next_step(tenant, rows)
-        };
+        let mut turn = None;
         while Instant::now() < until && self.ledger.wait_for(seen, until).await.is_ok() {
-            let Some(command) = self.ledger.read(next) else { return true };
-            let step =
-                Proposal { command, caller: Caller::System, request_id: None, deadline: until };
-            let Ok(outcome) = self.ledger.propose(step).await else { return false };
-            seen = outcome.revision;
+            let Some((tenant, step)) = self.ledger.read(|state| step_after(state, since)) else {
+                return true;
+            };
+            if turn.is_some() {
+                seen = self.propose_steps(&tenant, step, until).await;
+            } else {
+                // Hundreds of calls may wait, and their copies of each step would fill the log.
+                let party = QuotaOwner::Tenant(tenant);
+                turn = self.turns.steps.wait(&party, 1, until).await.ok();
+            }
         }
         false
     }
+
+    /// Proposes the steps from `first` on. Returns the revision at which to look for further ones.
+    async fn propose_steps(&self, tenant: &Name, first: u32, deadline: Instant) -> Revision {
+        let (rows, mut steps) = (self.config.actors.step_rows, Vec::new());
+        for ahead in 0..STEPS_AT_ONCE {
+            let (tenant, step) = (tenant.clone(), first.wrapping_add(ahead));
+            let command = Command::ContinueWork { tenant, step, rows };
+            let step = Proposal { command, caller: Caller::System, request_id: None, deadline };
+            steps.push(self.ledger.propose(step));
+        }
+        let outcomes = join_all(steps).await;
+        let newest = outcomes.into_iter().flatten().map(|outcome| outcome.revision).max();
+        // A full queue or an election is no reason to finish the work at once.
+        newest.unwrap_or_else(|| self.ledger.read(|state| state.globals.revision.next()))
+    }
+}
+
+/// The tenant whose work began at a revision, and the number of its next step.
+fn step_after(state: &State, since: Revision) -> Option<(Name, u32)> {
+    state.tenants.iter().find_map(|(tenant, row)| {
+        let work = row.pending.as_deref().filter(|work| work.since == since)?;
+        Some((tenant.clone(), work.steps))
+    })
 }
 
 /// A single host or cluster is complete with its command, and a fleet registers them by the thousand.
@@ -79,6 +114,7 @@ mod tests {
     };
     use consensus::Ledger;
     use model::{Caller, Command, DeploymentSpec, RequestId, Targets};
+    use tokio::time::Instant;
 
     const CLUSTERS: [&str; 5] = ["c1", "c2", "c3", "c4", "c5"];
 
@@ -88,9 +124,8 @@ mod tests {
         testing::deployment("acme", deployment, spec)
     }
 
-    /// No actor runs here.
-    #[tokio::test]
-    async fn a_call_waits_for_the_steps_before_it_and_for_its_own() {
+    /// A node with a change whose steps have not begun. No actor runs here.
+    async fn busy_node() -> TestNode {
         let mut config = Config::default();
         config.actors.step_rows = 2;
         let node = TestNode::start_with(config).await;
@@ -102,6 +137,25 @@ mod tests {
             node.decide(testing::cluster("acme", cluster)).await;
         }
         node.decide(Command::InSteps { rows: 2, command: Box::new(everywhere("first")) }).await;
+        node
+    }
+
+    #[tokio::test]
+    async fn only_an_operator_without_time_finishes_the_steps_at_once() {
+        let node = busy_node().await;
+        let (context, acme) = (&node.context, name("acme"));
+        let is_busy = || context.ledger.read(|state| state.pending_work(&acme).is_some());
+        let (of_node, root) = (Caller::Node(context.node_id), Caller::Operator(name("root")));
+        let change = || testing::cluster("acme", "c6");
+        assert!(context.decided(of_node, None, change(), Instant::now()).await.is_err());
+        assert!(is_busy());
+        context.decided(root, None, change(), Instant::now()).await.unwrap();
+        assert!(!is_busy());
+    }
+
+    #[tokio::test]
+    async fn a_call_waits_for_the_steps_before_it_and_for_its_own() {
+        let node = busy_node().await;
         let context = &node.context;
         assert_eq!(context.ledger.read(|state| state.deployment_clusters.len()), 0);
 
