@@ -154,6 +154,17 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn only_open_steps_and_the_own_fleet_count_as_work() {
+        let node = busy_node().await;
+        let step = |step| Command::ContinueWork { tenant: name("acme"), step, rows: 2 };
+        node.decide_as(Caller::System, step(0)).await;
+        let of_time = |tenant| Command::AdvanceTime { tenant: name(tenant) };
+        let commands = [step(0), step(1), step(2), of_time("acme"), of_time("small")];
+        let (state, _) = node.context.fork();
+        assert_eq!(commands.map(|command| state.work_of(&command)), [1, 3, 3, 5, 1]);
+    }
+
+    #[tokio::test]
     async fn a_call_waits_for_the_steps_before_it_and_for_its_own() {
         let node = busy_node().await;
         let context = &node.context;
