@@ -200,7 +200,32 @@ impl State {
     /// advances the fork's revision.
     pub fn finish_work(&mut self) {
         let busy = self.tenants.iter().filter(|(_, row)| row.pending.is_some());
-        for tenant in busy.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+        let busy = busy.map(|(name, _)| name.clone()).collect();
+        self.finish_work_in(busy);
+    }
+
+    /// [`State::finish_work`] for the plan of these commands. It leaves out other tenants if no command can reach them.
+    pub fn finish_work_for(&mut self, commands: &[Command]) {
+        let only_tenant = |command: &Command| match command {
+            // The next stage of subscribers may get releases.
+            Command::DeleteTenant { .. } => None,
+            Command::ApplyPackage { tenant, .. } | Command::CordonHost { tenant, .. } => {
+                Some(tenant.clone())
+            }
+            Command::ApplyObject { tenant, spec, .. } if !spec.kind().is_of_releases() => {
+                Some(tenant.clone())
+            }
+            other => other.changed_tenant().cloned(),
+        };
+        let all = commands.iter().flat_map(Command::members);
+        match all.map(only_tenant).collect::<Option<BTreeSet<Name>>>() {
+            Some(tenants) => self.finish_work_in(tenants),
+            None => self.finish_work(),
+        }
+    }
+
+    fn finish_work_in(&mut self, tenants: BTreeSet<Name>) {
+        for tenant in tenants {
             let (time, caller) = (self.globals.time, Caller::System);
             let stamp = Stamp { time, feature_level: LEVEL_STEPS, caller, request_id: None };
             while let Some(step) = self.next_step(&tenant, u32::MAX) {

@@ -148,7 +148,7 @@ impl<L: Ledger> NodeContext<L> {
             && !before.is_costly(&command);
         let make = move || {
             let revision = before.globals.revision;
-            before.finish_work();
+            before.finish_work_for(std::slice::from_ref(&command));
             let mut after = before.clone();
             let (outcome, changes) =
                 context.try_on(&mut after, caller, &command, &ValidationTime::default());

@@ -197,8 +197,8 @@ impl<L: Ledger> DryRun<L> {
 
     fn details(&mut self) -> DryRunDetails {
         // The steps of earlier changes are no effect of this one. They come last, so that the guards have real revisions.
-        self.before.finish_work();
-        self.after.finish_work();
+        self.before.finish_work_for(&self.commands);
+        self.after.finish_work_for(&self.commands);
         let warnings = self.commands.iter().filter_map(deployment_of);
         let warnings =
             warnings.flat_map(|(tenant, name)| warnings::of_deployment(&self.after, tenant, name));

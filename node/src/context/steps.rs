@@ -165,6 +165,15 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_plan_leaves_the_steps_of_another_tenant_alone() {
+        let (mut state, _) = busy_node().await.context.fork();
+        state.finish_work_for(&[testing::cluster("small", "c1")]);
+        assert_eq!(state.deployment_clusters.len(), 0);
+        state.finish_work_for(&[testing::cluster("acme", "c1")]);
+        assert_eq!(state.deployment_clusters.len(), CLUSTERS.len());
+    }
+
+    #[tokio::test]
     async fn a_call_waits_for_the_steps_before_it_and_for_its_own() {
         let node = busy_node().await;
         let context = &node.context;

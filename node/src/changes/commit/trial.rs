@@ -248,7 +248,11 @@ impl<L: Ledger> ChangeApplier<L> {
             Judge { tenant, source: &work.source, before: &before, after: &after, rows: &rows };
         let verdict = judge.verdict(data).map_err(errors::of_commit)?;
         let is_guarded = commands.iter().any(|command| can_remove([&before, &after], command));
-        let now = self.context.ledger.read(State::clone);
+        let mut now = self.context.ledger.read(State::clone);
+        if is_guarded {
+            // The judged state has the result of all steps.
+            now.finish_work_for(&commands);
+        }
         let is_taken = |at: &usize| {
             is_replaced([&before, &after], tenant, &prepared.selection.missing[*at].key)
         };
