@@ -197,12 +197,15 @@ impl<L: Ledger, D: Disk> Validations<L, D> {
 
     /// Rejects a command before any bytes are stored for it.
     fn check(&self, caller: &Caller, command: ReleaseCommand) -> Result<(), Status> {
-        self.0
-            .context()
-            .dry_run(caller.clone(), &Command::Release(command.into()))
-            .result
-            .map(drop)
-            .map_err(rejected)
+        let context = self.0.context();
+        let (command, rows) = (Command::Release(command.into()), context.config.actors.step_rows);
+        // A verdict may reach a whole fleet. It meets earlier steps only after its checks have passed.
+        let command = context.ledger.read(|state| state.in_steps(command, rows));
+        let outcome = context.dry_run(caller.clone(), &command);
+        if outcome.waits_for_work().is_some() {
+            return Ok(());
+        }
+        outcome.result.map(drop).map_err(rejected)
     }
 }
 
