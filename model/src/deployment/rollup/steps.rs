@@ -7,7 +7,9 @@ impl Summary {
     pub(super) fn in_steps(self, row: &Deployment) -> Self {
         let text = format!("a change has not reached all clusters yet; {}", self.text);
         if self.state != DeploymentState::Running || !row.in_progress {
-            return Self { text, ..self };
+            // The steps may correct the failure, so `--wait` must not take it for the result.
+            let retryable = self.retryable || self.state == DeploymentState::Error;
+            return Self { text, retryable, ..self };
         }
         let is_first = row.meta.generation <= 1;
         let state = if is_first { DeploymentState::Deploying } else { DeploymentState::Updating };
