@@ -1,7 +1,7 @@
 //! Maps changed rows to the actors that must run. Only this module knows which kind of resource
 //! concerns which actor.
 
-use model::{DeploymentState, Key, Name, ObjectKind, Row, RowChange, State};
+use model::{DeploymentState, Key, Name, ObjectKind, Row, RowChange, State, WorkCursor};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The actors that must run after a change.
@@ -112,12 +112,13 @@ fn only_begins(state: &State, change: &RowChange) -> bool {
         && state.users_of(tenant, deployment).next().is_none()
 }
 
-/// Whether a tenant's recorded work has only changed, and has neither begun nor ended.
+/// Whether a tenant's recorded work has only advanced. After each pass the jobs of its deployments may change.
 fn is_only_step(change: &RowChange) -> bool {
     let (Some(Row::Tenant(was)), Some(Row::Tenant(is))) = (&change.before, &change.after) else {
         return false;
     };
-    was.pending.is_some() && is.pending.is_some() && was.meta == is.meta
+    let is_under_way = is.pending.as_deref().is_some_and(|work| work.cursor != WorkCursor::Start);
+    was.pending.is_some() && is_under_way && was.meta == is.meta
 }
 
 fn is_only_session(change: &RowChange) -> bool {

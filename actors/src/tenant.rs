@@ -36,6 +36,8 @@ const RUN_CLUSTERS: usize = 1_024;
 /// time, so that looking takes the same small share of a core in a fleet of any size.
 const PAUSE_PER_ROW: Duration = Duration::from_micros(20);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
+/// Rollouts wait for the steps of changes at most this long, so that a busy tenant still halts a failed update.
+const HOLD_MAX: Duration = Duration::from_secs(15);
 /// Most cluster actors at a time. Further clusters wait until one of them ends.
 pub(crate) const CLUSTER_ACTORS_MAX: usize = 256;
 
@@ -73,6 +75,8 @@ pub(crate) struct TenantState<L> {
     backlog: Backlog,
     /// The earliest time of the next look at rollouts and operations.
     look_at: Instant,
+    /// The first of the last looks that all met steps.
+    held_since: Option<Instant>,
 }
 
 impl<L: Ledger> Actor for TenantActor<L> {
@@ -103,6 +107,7 @@ impl<L: Ledger> Actor for TenantActor<L> {
             timer: None,
             backlog: Backlog::default(),
             look_at: Instant::now(),
+            held_since: None,
         })
     }
 
@@ -264,7 +269,10 @@ impl<L: Ledger> TenantState<L> {
             Instant::now() + pause.min(PAUSE_MAX).saturating_sub(self.context.debounce());
         let mut commands = maintenance::plan(fork, &self.tenant, now);
         // Each step of a rollout adds work, for whose end the changes of operators wait.
-        if fork.pending_work(&self.tenant).is_none() {
+        if fork.pending_work(&self.tenant).is_none()
+            || self.held_since.get_or_insert_with(Instant::now).elapsed() >= HOLD_MAX
+        {
+            self.held_since = None;
             commands.extend(planner::advance_rollouts(fork, &self.tenant, now));
         }
         commands
