@@ -15,8 +15,6 @@ pub(super) fn in_production(
 ) -> OracleResult {
     let before = std::mem::take(admitted);
     let has_steps = applied.events.iter().any(|event| matches!(event, Event::Work(_)));
-    let has_release =
-        applied.events.iter().any(|event| matches!(event, Event::ReleaseStored { .. }));
     let is_production =
         |tenant, cluster| state.cluster(tenant, cluster).is_some_and(Cluster::is_production);
     for (at, part) in state
@@ -38,6 +36,9 @@ pub(super) fn in_production(
         let release = state.releases.get(&key);
         let is_certified =
             release.is_none_or(|release| release.by_tenant == Certification::Certified);
+        let has_release = applied.events.iter().any(
+            |event| matches!(event, Event::ReleaseStored { key: stored, .. } if *stored == key),
+        );
         if !is_certified && state.is_in_steps(&at.0, &at.1) {
             // Its jobs wait for the last step, which is judged for all of them.
             let known = if has_release { Some(image) } else { before.get(at) };

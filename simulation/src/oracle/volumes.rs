@@ -25,6 +25,7 @@ pub(super) fn kept(
     command: &Command,
     applied: &ApplyResult,
 ) -> OracleResult {
+    recorded_on_request(command, applied)?;
     if let (Command::Volume(command), Ok(_)) = (command, &applied.outcome.result)
         && let VolumeCommand::Imported(key) = &**command
         && applied.changes.iter().any(|change| change.key == Key::Volume(key.clone()))
@@ -113,6 +114,24 @@ fn deletes(command: &Command, state: &State, key: &VolumeKey) -> bool {
         }
         _ => false,
     }
+}
+
+/// Checks that only a request for it leaves the deletion of a deployment's volumes to steps.
+fn recorded_on_request(command: &Command, applied: &ApplyResult) -> OracleResult {
+    for event in &applied.events {
+        let model::Event::Work(event) = event else { continue };
+        let model::WorkEvent::Added { tenant: of, work } = &**event else { continue };
+        let model::Work::Deployment(name, model::DeploymentWork::Volumes) = work else { continue };
+        let is_asked = matches!(command, Command::Volume(own) if matches!(
+            &**own,
+            VolumeCommand::DeleteWithDeployment { tenant, deployment, .. }
+                if (tenant, deployment) == (of, name)
+        ));
+        if !is_asked {
+            return Err(format!("the volumes of {name} are to be deleted by {command:?}"));
+        }
+    }
+    Ok(())
 }
 
 /// Whether an earlier request has left the deletion of a volume to the steps of this entry.
