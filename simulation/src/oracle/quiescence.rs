@@ -6,7 +6,7 @@ use model::Command;
 /// Checks the commands that were written after convergence, each with whether it was rejected.
 pub(crate) fn kept<'a>(written: impl IntoIterator<Item = (&'a Command, bool)>) -> OracleResult {
     for (command, refused) in written {
-        let allowed = match command {
+        let allowed = match command.unwrapped() {
             // A planner whose clock is ahead of the leader's proposes this until its time has come.
             Command::AdvanceTime { .. } => true,
             // The agent of an untrusted or unknown host goes on asking for a session.
