@@ -109,16 +109,15 @@ impl RaftLedger {
         let snapshots = SnapshotFiles::open(snapshot_disk, &dir.join("snapshots")).await?;
         snapshots.ignore_before_log(purged.as_ref()).await;
         let (part, on) = ((&*config, &points), (&log_store, &*log_dir));
-        let opened = open_state(part, &kv_home, on, &snapshots);
-        let (kv, store, position, state) = Box::pin(opened).await?;
-        check_feature_level(&config, &position)?;
+        let (kv, store, at, state) = Box::pin(open_state(part, &kv_home, on, &snapshots)).await?;
+        check_feature_level(&config, &at)?;
         let snapshot = snapshots.current().await?.and_then(|stored| stored.meta.last_log_id);
-        check_log(on, purged, [position.applied, snapshot])?;
+        check_log(on, purged, [at.applied, snapshot])?;
         let published = PublishedState::new(state, ring(&config), Some(Arc::new(store.clone())));
         let files = (Arc::new(snapshots) as Arc<dyn SnapshotStore>, log_files as Arc<_>);
         let replica = ReplicaState::new((node_id, config.clone()), published, store, files);
-        replica.count_since(snapshot, &position).await;
-        let machine = StateMachine::new(replica.clone(), position);
+        replica.count_since(snapshot, &at).await;
+        let machine = StateMachine::new(replica.clone(), at);
         let (transfers, removed) = (SnapshotTransfers::default(), watch::Sender::new(false));
         let (transport, addresses) = wrap(transport, removed.clone(), points);
         let network = RaftNetwork {
@@ -134,8 +133,8 @@ impl RaftLedger {
             },
         )?;
         let clocks = Arc::new(ClusterClocks::new(node_id, clock, config.clock_skew_ms));
-        let raft_log = RaftCommitter::new(raft.clone(), replica.clone(), clocks.clone());
-        let (queue, commits) = ProposalQueue::new(config.clone(), Arc::new(raft_log));
+        let raft_log = Arc::new(RaftCommitter::new(raft.clone(), replica.clone(), clocks.clone()));
+        let (queue, commits) = ProposalQueue::new(config.clone(), raft_log);
         let core = Arc::new(LedgerCore {
             node_id,
             config: config.clone(),
@@ -156,9 +155,9 @@ impl RaftLedger {
         });
         follow_membership(&addresses, &core);
         let (reads, rounds) = ReadIndex::new(core.clone());
-        let mut tasks = vec![tokio::spawn(commits), tokio::spawn(rounds)];
-        tasks.extend(spawn_tasks(&core, &reads));
-        let inner = RunningLedger { core, queue, addresses, reads, tasks: StdMutex::new(tasks) };
+        let own = [tokio::spawn(commits), tokio::spawn(rounds)];
+        let tasks = StdMutex::new(own.into_iter().chain(spawn_tasks(&core, &reads)).collect());
+        let inner = RunningLedger { core, queue, addresses, reads, tasks };
         Ok((Self { inner: Arc::new(inner) }, kv))
     }
 }

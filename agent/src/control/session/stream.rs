@@ -116,10 +116,8 @@ impl SessionClient {
         let mut sent: VecDeque<(u64, Instant)> = VecDeque::new();
         loop {
             let give_up_at = self.lease().give_up_at();
-            let next = |(_, at): &(u64, Instant)| {
-                let has_stop_jobs = self.has_stop_jobs();
-                self.lease().next_renewal(*at, has_stop_jobs)
-            };
+            let has_stop_jobs = self.has_stop_jobs();
+            let next = |(_, at): &(u64, Instant)| self.lease().next_renewal(*at, has_stop_jobs);
             let renew_at = sent.back().map_or_else(Instant::now, next);
             tokio::select! {
                 biased;
