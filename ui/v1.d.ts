@@ -828,6 +828,8 @@ export type DownloadChunk = {
   offset: number;
   data: string;
   size_bytes: number;
+  is_selection: boolean;
+  is_deflated: boolean;
 };
 
 export type DownloadRequest = {
@@ -835,6 +837,7 @@ export type DownloadRequest = {
   digest: string;
   offset: number;
   size_bytes_max: number;
+  selection?: ImageSelection;
 };
 
 export type DownloadVolumeRequest = {
@@ -1244,6 +1247,11 @@ export type ImageContainers = {
   modules: Application[];
   main: string;
   needed: string[];
+};
+
+export type ImageSelection = {
+  files: string;
+  offset: number;
 };
 
 export type ImageWarning = {
