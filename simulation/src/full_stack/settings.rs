@@ -196,7 +196,7 @@ pub(super) fn node(settings: &FullSettings) -> node::Config {
         ..node::WatchConfig::default()
     };
     let mut actors = actors::ActorsConfig { sweep_ms: 30_000, ..actors::ActorsConfig::new() };
-    // Changes proceed in steps, as in a large fleet. No seed of `bugs.json` has this remainder.
+    // Changes proceed in steps, as in a large fleet.
     if settings.seed % 8 == 5 && settings.scenario.is_none() {
         actors.step_rows = 1;
     }

@@ -20,7 +20,8 @@ fn small() -> FullSettings {
 
 #[test]
 fn a_few_seeds_hold() {
-    for ran in run(&small(), FEW) {
+    // Seed 5 takes changes in steps.
+    for ran in run(&small(), SeedBatch { from: 2, ..FEW }) {
         let report = ran.report.unwrap();
         assert_eq!(report.broken, None, "seed {}", ran.seed);
         let figures = report.figures;

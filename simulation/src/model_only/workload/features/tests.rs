@@ -169,7 +169,9 @@ fn every_later_feature_takes_effect() {
 
 #[test]
 fn later_features_change_no_seed_that_catches_a_planted_bug() {
-    let seeds = crate::bugs::stored().unwrap().bugs.into_iter().filter_map(|bug| bug.seed);
+    let bugs = crate::bugs::stored().unwrap().bugs.into_iter();
+    let seeds =
+        bugs.filter(|bug| bug.settings.contains("--level model")).filter_map(|bug| bug.seed);
     let changed: Vec<u64> = seeds.filter(|seed| has_later_features(*seed)).collect();
     assert!(changed.is_empty(), "store other seeds than {changed:?}, or choose another stream");
 }
