@@ -119,6 +119,15 @@ impl State {
         row.and(self.cluster_of(tenant, host))
     }
 
+    /// Whether other hosts may be sending requests to the copy of a job on this host.
+    pub fn serves_other_hosts(&self, key: &JobKey, host: &Name) -> bool {
+        let cluster = self.cluster(&key.tenant, &key.cluster);
+        let mut copies = self.jobs.get(key).into_iter().flat_map(|job| &job.placements);
+        cluster.is_some_and(|row| row.spec.members.len() > 1)
+            && copies
+                .any(|copy| copy.host == *host && copy.scheduled.ports.is_some() && is_ready(copy))
+    }
+
     /// The table of a host: that of its [cluster](State::routed_cluster), with the ports on its own loopback.
     pub fn routing_table(&self, tenant: &Name, host: &Name) -> RoutingTable {
         let Some(cluster) = self.routed_cluster(tenant, host) else {

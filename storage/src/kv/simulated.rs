@@ -187,7 +187,7 @@ impl KvFactory for SimulatedKvFactory {
 
     fn adopt_copy(&self) -> Result<(), Fault> {
         let mut engine = lock(&self.engine);
-        let copy = engine.copy.take().ok_or_else(|| fault("replace", "there is no copy"))?;
+        let copy = engine.copy.take().ok_or_else(|| fault("replace", "no copy was begun"))?;
         let rows = std::mem::take(&mut lock(&copy.engine).durable);
         engine.life += 1;
         engine.unsynced.clear();

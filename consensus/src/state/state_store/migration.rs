@@ -113,7 +113,7 @@ pub(crate) async fn open_compacted<H: KvFactory>(home: &H) -> Result<H::Kv, Faul
     let Ok(Some(bytes)) = bytes_to_copy(Arc::new(kv.clone())) else { return Ok(kv) };
     tracing::info!(bytes, "copying the journal into a smaller store");
     if let Err(fault) = kv::rewrite_without(home, kv, KeyPrefix::State, bytes).await {
-        tracing::warn!(%fault, "could not copy the journal: the store keeps its size for now");
+        tracing::warn!(%fault, "could not copy the journal: the store keeps its size until the next start");
     }
     Ok(kv::open_or_set_aside(home)?.kv)
 }

@@ -6,7 +6,7 @@ use api::v1::{self, control_message};
 use consensus::{Error, Ledger, Proposal};
 use model::{
     Caller, Command, HostProfile, Outcome, PlantedBug, Rejection, Reply, Report, ReportNumber,
-    Revision, TaskCommand,
+    Revision, State, TaskCommand,
 };
 use std::time::Duration;
 use storage::Failpoint;
@@ -117,16 +117,25 @@ fn count(items: &[Report]) -> u32 {
     u32::try_from(items.len()).unwrap_or(u32::MAX)
 }
 
-/// Proposes until there is an outcome. Reports are safe to repeat.
+/// Proposes in the next round of reports, until there is an outcome.
 pub(super) async fn persist<L: Ledger>(
+    sessions: &Sessions<L>,
+    caller: Caller,
+    command: Command,
+) -> Outcome {
+    let count = sessions.entries().len();
+    sessions.inner.admission.next_round(count).await;
+    persist_now(sessions, caller, command).await
+}
+
+/// Proposes until there is an outcome. Reports are safe to repeat.
+async fn persist_now<L: Ledger>(
     sessions: &Sessions<L>,
     caller: Caller,
     command: Command,
 ) -> Outcome {
     let (config, ledger) = (sessions.config(), &sessions.context().ledger);
     let timeout = Duration::from_millis(config.propose_ms);
-    let count = sessions.entries().len();
-    sessions.inner.admission.next_round(count).await;
     loop {
         let turn = sessions.inner.admission.report().await;
         let deadline = Instant::now() + timeout;
@@ -163,8 +172,17 @@ async fn propose_reports<L: Ledger>(
     sessions.context().ledger.failpoints().pass(Failpoint::ReportsBeforePropose).await;
     let count = items.len();
     let caller = Caller::Agent { tenant: tenant.clone(), host: host.clone() };
+    // A copy that leaves its routes runs only a few seconds more, and the other hosts have to know before it stops.
+    let may_change_routes =
+        |state: &State| items.iter().any(|item| state.serves_other_hosts(&item.key, host));
+    let is_urgent = sessions.context().ledger.read(may_change_routes);
     let command = Command::ReportJobs { tenant: tenant.clone(), host: host.clone(), first, items };
-    match persist(sessions, caller, command).await.result {
+    let outcome = if is_urgent {
+        persist_now(sessions, caller, command).await
+    } else {
+        persist(sessions, caller, command).await
+    };
+    match outcome.result {
         Ok(Reply::Items(results)) => results,
         Ok(_) => vec![Ok(()); count],
         Err(rejection) => vec![Err(rejection); count],

@@ -103,3 +103,42 @@ async fn port_on_loopback_is_only_in_the_table_of_its_host() {
     assert_eq!(built() - before, 2, "one for the cluster, and one for that host");
     assert_current(&fixture, &tables);
 }
+
+#[tokio::test(start_paused = true)]
+async fn report_that_takes_a_copy_out_of_its_routes_waits_for_no_round() {
+    let fixture = SessionFixture::start().await;
+    // The number of sessions from which reports wait for each other.
+    let mut sessions = south(&fixture, 64).await;
+    deploy(&fixture, |web| drop(web.serving.0.ports.insert(name("http"), Some(8080)))).await;
+    let (host, order) = fixture.context.ledger.read(|state| {
+        let order_of = |number| state.orders(&name("acme"), &name(&format!("h{number}"))).pop();
+        (0..sessions.len()).find_map(|number| Some((number, order_of(number)?))).unwrap()
+    });
+    let mut waits = Vec::new();
+    for (sequence, phase) in (1..).zip([Phase::Starting, Phase::Running, Phase::Stopping]) {
+        let report = Report {
+            key: order.key.clone(),
+            assignment: order.assignment,
+            order: order.scheduled.revision,
+            phase,
+            spec_revision: order.scheduled.workload.spec_revision,
+            image: order.scheduled.workload.image,
+            restarts: 0,
+            data_left_behind: false,
+            still_ready: false.into(),
+            completed: false.into(),
+            error: None,
+        };
+        let items = vec![api::convert::session::report_to_proto(&report)];
+        let (session, began) = (&mut sessions[host], Instant::now());
+        session.say(agent_message::Message::Reports(v1::Reports { sequence, items })).await;
+        while !matches!(
+            session.next_message().await.unwrap(),
+            control_message::Message::ReportsTaken(_)
+        ) {}
+        assert_eq!(fixture.phase(&order.key), Some(phase));
+        waits.push(began.elapsed());
+    }
+    assert!(waits[1] > Duration::from_millis(100), "other reports wait: {waits:?}");
+    assert!(waits[2] < Duration::from_millis(50), "{waits:?}");
+}
