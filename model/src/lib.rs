@@ -160,7 +160,9 @@ pub use state::read::Order;
 pub use state::row_count::RowCount;
 pub use state::table::Table;
 pub use state::{DueItem, Globals, Key, Row, RowChange, State, Tombstone};
-pub use steps::{DeploymentWork, PartChange, PendingWork, Work, WorkCursor, WorkEvent};
+pub use steps::{
+    DeploymentWork, PartChange, PendingWork, RemainingClusters, Work, WorkCursor, WorkEvent,
+};
 pub use task::*;
 pub use volume::binding::{bound_hosts, hosts_with_copies, sharing_jobs};
 pub use volume::marks::{

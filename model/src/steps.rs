@@ -11,9 +11,11 @@
 //!   the states in between.
 //! - Such a deployment does not become `RUNNING`.
 
+mod clusters;
 mod command;
 mod event;
 
+pub use clusters::RemainingClusters;
 pub(crate) use command::SINCE_DETAIL;
 pub use event::WorkEvent;
 
@@ -82,7 +84,7 @@ pub enum DeploymentWork {
     /// Its state on each cluster is derived again.
     Summaries,
     /// A step of its rollout or restart reaches these clusters. Each step removes those that it has changed.
-    Parts(PartChange, BTreeSet<Name>),
+    Parts(PartChange, RemainingClusters),
     /// The orders that a revocation may have withheld are renewed.
     Orders,
     /// The deletion of its volumes is requested.

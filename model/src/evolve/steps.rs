@@ -33,7 +33,7 @@ impl StateWriter<'_> {
             groups.entry(change).or_default().insert(cluster);
         }
         let items = groups.into_iter().map(|(change, clusters)| {
-            Work::of(deployment, DeploymentWork::Parts(change, clusters))
+            Work::of(deployment, DeploymentWork::Parts(change, clusters.into()))
         });
         self.add_work(tenant, items.collect());
     }
@@ -55,9 +55,7 @@ impl StateWriter<'_> {
         for mut work in take(&mut pending.items) {
             if let Work::Deployment(deployment, DeploymentWork::Parts(change, clusters)) = &mut work
             {
-                while clusters.first().is_some_and(is_reached)
-                    && let Some(cluster) = clusters.pop_first()
-                {
+                for cluster in clusters.take_reached(is_reached).iter().cloned() {
                     self.apply_to_part((tenant.clone(), deployment.clone(), cluster), change);
                 }
             }
