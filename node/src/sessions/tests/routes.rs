@@ -109,7 +109,7 @@ async fn report_that_takes_a_copy_out_of_its_routes_waits_for_no_round() {
     let fixture = SessionFixture::start().await;
     // The number of sessions from which reports wait for each other.
     let mut sessions = south(&fixture, 64).await;
-    deploy(&fixture, |web| drop(web.serving.0.ports.insert(name("http"), Some(8080)))).await;
+    deploy(&fixture, |web| _ = web.serving.0.ports.insert(name("http"), Some(8080))).await;
     let (host, order) = fixture.context.ledger.read(|state| {
         let order_of = |number| state.orders(&name("acme"), &name(&format!("h{number}"))).pop();
         (0..sessions.len()).find_map(|number| Some((number, order_of(number)?))).unwrap()
@@ -130,6 +130,8 @@ async fn report_that_takes_a_copy_out_of_its_routes_waits_for_no_round() {
             error: None,
         };
         let items = vec![api::convert::session::report_to_proto(&report)];
+        // A report at the very time of a round would be a part of it.
+        tokio::time::advance(Duration::from_millis(1)).await;
         let (session, began) = (&mut sessions[host], Instant::now());
         session.say(agent_message::Message::Reports(v1::Reports { sequence, items })).await;
         while !matches!(
