@@ -167,7 +167,8 @@ impl<L: Ledger> Session<L> {
 
     /// Runs the session to its end.
     pub(super) async fn run(mut self) {
-        let mut channels = match self.begin().await {
+        // The task has the size of its largest future for as long as the session lasts, so rare ones are boxed.
+        let mut channels = match Box::pin(self.begin()).await {
             Ok(Some(channels)) => channels,
             Ok(None) => return,
             Err(status) => {
@@ -219,7 +220,7 @@ impl<L: Ledger> Session<L> {
                 | Disconnect::Stranded
                 | Disconnect::Ended(EndReason::Distrusted)
         ) {
-            self.wait_for_lease_end(&mut channels).await;
+            Box::pin(self.wait_for_lease_end(&mut channels)).await;
         } else {
             self.sessions.remove_entry(&self.host, session);
         }

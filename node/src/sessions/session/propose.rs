@@ -105,11 +105,12 @@ impl<L: Ledger> Session<L> {
     pub(super) fn report_host(&mut self, profile: HostProfile) {
         let (sessions, (tenant, host)) = (self.sessions.clone(), self.host.clone());
         self.profile = JoinSet::new();
-        self.profile.spawn(async move {
+        // The finished task stays until the next profile, and the box frees its memory before that.
+        self.profile.spawn(Box::pin(async move {
             let caller = Caller::Agent { tenant: tenant.clone(), host: host.clone() };
             let command = Command::ReportHost { tenant, host, profile: Box::new(profile) };
             drop(persist(&sessions, caller, command).await);
-        });
+        }));
     }
 }
 
