@@ -25,12 +25,7 @@ pub(crate) async fn run(core: Arc<LedgerCore>) {
         for news in log.look(Instant::now(), &seen) {
             match news {
                 LeadershipEvent::Leads { leader, term, changes } => {
-                    tracing::info!(
-                        leader = leader.0,
-                        term,
-                        changes,
-                        "a control node is the leader"
-                    );
+                    tracing::info!(leader = leader.0, term, changes, "a control node leads");
                 }
                 LeadershipEvent::Lost { silent_ms } => {
                     tracing::warn!(silent_ms, "no majority of the control nodes is in contact");
