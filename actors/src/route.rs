@@ -88,6 +88,7 @@ pub(crate) fn route(state: &State, changes: &[RowChange], route: &mut WakeTarget
             | Key::Alert(_)
             | Key::Delivery(..)
             | Key::Sync(..)
+            | Key::ClusterList(..)
             | Key::Object(..)
             | Key::Content(..)
             | Key::Release(_)

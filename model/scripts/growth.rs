@@ -9,8 +9,12 @@ use crate::{
     growth_kinds::{self as kinds, EXEMPT},
     parse::ParseResult,
 };
-use model::{Caller, Command, RowCount};
-use std::{collections::BTreeSet, fmt::Write as _};
+use model::{Caller, Command, Row, RowCount};
+use std::{
+    collections::BTreeSet,
+    fmt::Write as _,
+    hash::{Hash, Hasher},
+};
 
 /// Rows of one step. It is small, so that both fleets need several steps.
 const STEP_ROWS: u32 = 32;
@@ -34,6 +38,19 @@ fn fork(world: &ScriptRunner) -> ScriptRunner {
     ScriptRunner { state: world.state.clone(), time: world.time, ..ScriptRunner::new() }
 }
 
+/// Counts the bytes of the values that it hashes.
+struct ByteCount(u64);
+
+impl Hasher for ByteCount {
+    fn write(&mut self, bytes: &[u8]) {
+        self.0 += bytes.len() as u64;
+    }
+
+    fn finish(&self) -> u64 {
+        self.0
+    }
+}
+
 /// The accesses of a command with all its steps.
 #[derive(Clone, Copy, Default)]
 struct Cost {
@@ -41,6 +58,9 @@ struct Cost {
     written: u64,
     /// The most writes of one step.
     step: u64,
+    /// The longest row that a step writes, in units of 100 bytes. A row that grows with the fleet makes the steps
+    /// quadratic, unless it is written once, like a list of clusters.
+    length: u64,
 }
 
 impl Cost {
@@ -52,12 +72,21 @@ impl Cost {
         command: &Command,
     ) -> ParseResult<()> {
         let before = RowCount::so_far();
-        let has_effect = apply(world, caller, command)?;
+        let applied = apply(world, caller, command)?;
         let RowCount { read, written } = RowCount::since(before);
         self.read += read;
         self.written += written;
         self.step = self.step.max(written);
-        if has_effect { Ok(()) } else { Err("it has no effect".into()) }
+        for row in applied.changes.iter().filter_map(|change| change.after.as_ref()) {
+            if matches!(command, Command::ContinueWork { .. })
+                && !matches!(row, Row::ClusterList(_))
+            {
+                let mut bytes = ByteCount(0);
+                row.hash(&mut bytes);
+                self.length = self.length.max(bytes.finish() / 100);
+            }
+        }
+        if applied.events.is_empty() { Err("it has no effect".into()) } else { Ok(()) }
     }
 }
 
@@ -94,6 +123,7 @@ fn excess(bound: &str, small: Cost, large: Cost) -> Option<&'static str> {
         (grows(small.read, large.read, reads), "reads"),
         (grows(small.written, large.written, writes), "writes"),
         (grows(small.step, large.step, step), "writes of a step"),
+        (grows(small.length, large.length, 1), "bytes of a row"),
     ];
     counts.into_iter().find_map(|(is_excess, name)| is_excess.then_some(name))
 }
@@ -116,13 +146,15 @@ impl Findings {
         let large = measure(&mut worlds[1], line, &mut self.seen)?;
         let excess = excess(bound, small, large);
         let row = format!(
-            "{:>8} {:>8} {:>8} {:>8} {:>6} {:>6}  {:<16} {case:.90}\n",
+            "{:>8} {:>8} {:>8} {:>8} {:>6} {:>6} {:>6} {:>6}  {:<16} {case:.90}\n",
             small.read,
             large.read,
             small.written,
             large.written,
             small.step,
             large.step,
+            small.length,
+            large.length,
             excess.unwrap_or_default(),
         );
         self.all += &row;
@@ -135,8 +167,7 @@ impl Findings {
 
 #[test]
 fn no_command_grows_faster_than_its_change() {
-    const HEAD: &str =
-        "    reads of 100/1000  writes of 100/1000   largest step  too many         case\n";
+    const HEAD: &str = "    reads of 100/1000  writes of 100/1000   largest step   longest row  too many         case\n";
     let fleets = [100, 1_000].map(fleet::build);
     let mut findings = Findings::default();
     for paragraph in CASES.split("\n\n") {

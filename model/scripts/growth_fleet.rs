@@ -10,9 +10,9 @@ use crate::{
     verbs,
 };
 use model::{
-    AlertChange, AlertCommand, AlertContent, AlertHealth, Announcement, Caller, CatalogCommand,
-    Command, ContentName, ContentReplacement, DeliveryStep, JobAssignment, Name, ObjectKind,
-    ReleaseCommand, Reply, Repository, Stamp, TaskState, limits::ITEMS_MAX,
+    AlertChange, AlertCommand, AlertContent, AlertHealth, Announcement, ApplyResult, Caller,
+    CatalogCommand, Command, ContentName, ContentReplacement, DeliveryStep, JobAssignment, Name,
+    ObjectKind, ReleaseCommand, Reply, Repository, Stamp, TaskState, limits::ITEMS_MAX,
 };
 use std::collections::BTreeSet;
 
@@ -107,23 +107,23 @@ pub(crate) fn build(clusters: usize) -> ScriptRunner {
     world
 }
 
-/// Applies a command without the checks of invariants, which read the whole state. Returns whether it had an effect.
+/// Applies a command without the checks of invariants, which read the whole state.
 pub(crate) fn apply(
     world: &mut ScriptRunner,
     caller: Caller,
     command: &Command,
-) -> ParseResult<bool> {
+) -> ParseResult<ApplyResult> {
     let stamp = Stamp { time: world.time, feature_level: 1, caller, request_id: None };
     let applied = world.state.apply(&stamp, command);
-    let rejection = match applied.outcome.result {
-        Ok(Reply::Items(items)) => items.into_iter().find_map(Result::err),
-        other => other.err(),
+    let rejection = match &applied.outcome.result {
+        Ok(Reply::Items(items)) => items.iter().find_map(|item| item.as_ref().err()),
+        other => other.as_ref().err(),
     };
     match rejection {
         Some(rejection) => {
             Err(format!("refused [{}] {}", rejection.code, rejection.message).into())
         }
-        None => Ok(!applied.events.is_empty()),
+        None => Ok(applied),
     }
 }
 

@@ -13,7 +13,8 @@ fn run(world: &mut ScriptRunner, line: &str) {
 fn in_steps(world: &mut ScriptRunner, line: &str) -> usize {
     let (caller, command) = fleet::commands(world, line).unwrap().remove(0);
     let command = Command::InSteps { rows: ROWS, command: Box::new(command) };
-    assert!(fleet::apply(world, caller, &command).unwrap(), "{line} has no effect");
+    let events = fleet::apply(world, caller, &command).unwrap().events;
+    assert!(!events.is_empty(), "{line} has no effect");
     let mut steps = 0;
     while let Some(step) = world.state.next_step(&fleet::acme(), ROWS) {
         fleet::apply(world, control(), &step).unwrap();
@@ -54,7 +55,8 @@ fn only_large_waves_and_the_end_of_an_update_take_steps() {
     assert_eq!(progress(&world), (Some(RolloutPhase::Updating), 11));
     let advance = "advance-rollout acme/shop";
     let (caller, early) = fleet::commands(&mut world, advance).unwrap().remove(0);
-    assert!(!fleet::apply(&mut world, caller, &early).unwrap(), "the last wave does not run yet");
+    let events = fleet::apply(&mut world, caller, &early).unwrap().events;
+    assert!(events.is_empty(), "the last wave does not run yet");
 
     run(&mut world, "work");
     assert!(in_steps(&mut world, advance) > 1);

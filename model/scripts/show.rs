@@ -198,6 +198,7 @@ fn line(key: &Key, row: &Row) -> String {
         Row::Alert(row) => format!("{key}: {}, delivered {}", row.last.sequence, row.delivered),
         Row::Delivery(row) => format!("{key}: recorded at {}", row.recorded),
         Row::Sync(row) => crate::source::lines(key, row),
+        Row::ClusterList(row) => format!("{key}: {} clusters", row.len()),
         Row::Tombstone(row) => format!("{key}: up to {}", row.assignment),
         Row::Image(row) => format!("{key}: {} bytes", row.size_bytes),
         Row::Package(row) => format!("{key}: {} applications", row.applications.len()),

@@ -270,6 +270,12 @@ impl State {
         take(&mut self.deliveries, &mut changes, |(a, b)| Key::Delivery(a, b), Row::Delivery);
         take(&mut self.providers, &mut changes, Key::Provider, Row::Provider);
         take(&mut self.syncs, &mut changes, |(a, b)| Key::Sync(a, b), Row::Sync);
+        take(
+            &mut self.cluster_lists,
+            &mut changes,
+            |(a, n)| Key::ClusterList(a, n),
+            Row::ClusterList,
+        );
         changes
     }
 }

@@ -257,14 +257,22 @@ impl Violations {
         }
     }
 
-    /// Recorded work has something left to do.
+    /// Recorded work has something left to do, and the lists of clusters are exactly those that it names.
     fn steps(&mut self, state: &State) {
+        let mut named = Vec::new();
         for (name, row) in state.tenants.iter() {
             let is_open = row.pending.as_deref().is_none_or(|pending| {
                 !pending.items.is_empty() && pending.cursor != WorkCursor::End
             });
             self.expect(is_open, "steps", format!("the work of tenant {name}"));
+            let work = row.pending.iter().flat_map(|work| work.items.iter().chain(&work.later));
+            named.extend(
+                work.filter_map(crate::Work::cluster_list).map(|list| (name.clone(), list)),
+            );
         }
+        named.sort();
+        let is_exact = state.cluster_lists.iter().map(|(at, _)| at).eq(&named);
+        self.expect(is_exact, "steps", "the lists of clusters".to_owned());
     }
 
     /// Placements never exceed the capacity. If the capacity shrank below them, no job was placed

@@ -161,7 +161,7 @@ pub use state::row_count::RowCount;
 pub use state::table::Table;
 pub use state::{DueItem, Globals, Key, Row, RowChange, State, Tombstone};
 pub use steps::{
-    DeploymentWork, PartChange, PendingWork, RemainingClusters, Work, WorkCursor, WorkEvent,
+    ClusterList, DeploymentWork, PartChange, PendingWork, Work, WorkCursor, WorkEvent,
 };
 pub use task::*;
 pub use volume::binding::{bound_hosts, hosts_with_copies, sharing_jobs};

@@ -139,6 +139,9 @@ pub struct State {
     pub providers: Table<Name, crate::IdentityProvider>,
     /// The progress of Git sources, by (tenant, source).
     pub syncs: Table<(Name, Name), crate::SourceSync>,
+    /// The clusters that recorded work changes, by (tenant, number). They are apart from the tenant's row,
+    /// because each step writes that row.
+    pub cluster_lists: Table<(Name, u32), crate::ClusterList>,
     /// Indexes derived from the rows.
     pub(crate) index: Index,
     /// Written rows that the current command must still check; empty between commands.
@@ -213,6 +216,8 @@ pub enum Key {
     Provider(Name),
     /// The progress of a Git source.
     Sync(Name, Name),
+    /// The clusters of a piece of recorded work.
+    ClusterList(Name, u32),
 }
 
 /// Any row. Variants are appended only.
@@ -270,6 +275,8 @@ pub enum Row {
     Provider(Arc<crate::IdentityProvider>),
     /// The progress of a Git source.
     Sync(Arc<crate::SourceSync>),
+    /// The clusters of a piece of recorded work.
+    ClusterList(Arc<crate::ClusterList>),
 }
 
 /// The change of one row by a command.

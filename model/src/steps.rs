@@ -11,11 +11,9 @@
 //!   the states in between.
 //! - Such a deployment does not become `RUNNING`.
 
-mod clusters;
 mod command;
 mod event;
 
-pub use clusters::RemainingClusters;
 pub(crate) use command::SINCE_DETAIL;
 pub use event::WorkEvent;
 
@@ -55,6 +53,17 @@ pub enum WorkCursor {
     End,
 }
 
+impl WorkCursor {
+    /// The number of changes whose clusters come before the position.
+    pub(crate) fn passed(&self, list: &ClusterList) -> usize {
+        match self {
+            Self::Start => 0,
+            Self::Cluster(last) => list.partition_point(|(name, _)| name <= last),
+            Self::Host(_) | Self::End => list.len(),
+        }
+    }
+}
+
 /// One piece of work. A step does them in this order. Variants are appended only.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Work {
@@ -83,8 +92,13 @@ pub enum DeploymentWork {
     Targets,
     /// Its state on each cluster is derived again.
     Summaries,
-    /// A step of its rollout or restart reaches these clusters. Each step removes those that it has changed.
-    Parts(PartChange, RemainingClusters),
+    /// A step of its rollout or restart reaches its clusters.
+    Parts {
+        /// The row of [`State::cluster_lists`] with the changes. Later changes have higher numbers.
+        list: u32,
+        /// Whether clusters get an update or are queued for it.
+        is_wave: bool,
+    },
     /// The orders that a revocation may have withheld are renewed.
     Orders,
     /// The deletion of its volumes is requested.
@@ -92,6 +106,9 @@ pub enum DeploymentWork {
     /// Its new rollout takes the first step at the end of the pass.
     Rollout,
 }
+
+/// The changes of a deployment on its clusters, in the order of their names.
+pub type ClusterList = Vec<(Name, PartChange)>;
 
 /// The effect of a rollout or restart on one cluster. Variants are appended only.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -133,6 +150,15 @@ impl Work {
         if let Self::Deployment(name, _) = self { Some(name) } else { None }
     }
 
+    /// The number of its list of clusters.
+    pub(crate) fn cluster_list(&self) -> Option<u32> {
+        if let Self::Deployment(_, DeploymentWork::Parts { list, .. }) = self {
+            Some(*list)
+        } else {
+            None
+        }
+    }
+
     /// The deployment whose targets it updates.
     pub(crate) fn retargeted(&self) -> Option<&Name> {
         if let Self::Deployment(name, DeploymentWork::Targets) = self { Some(name) } else { None }
@@ -169,6 +195,12 @@ impl State {
     /// The recorded work of a tenant.
     pub fn pending_work(&self, tenant: &Name) -> Option<&PendingWork> {
         self.tenants.get(tenant)?.pending.as_deref()
+    }
+
+    /// The numbers of a tenant's lists of clusters.
+    pub(crate) fn cluster_lists_of(&self, tenant: &Name) -> impl DoubleEndedIterator<Item = u32> {
+        let rows = self.cluster_lists.range((tenant.clone(), 0)..=(tenant.clone(), u32::MAX));
+        rows.map(|((_, list), _)| *list)
     }
 
     /// Whether a tenant has this work.

@@ -162,6 +162,7 @@ pub(crate) fn tenant_of(key: &Key) -> Option<&Name> {
         | Key::Tombstone(..)
         | Key::Request(_)
         | Key::RemovedNode(_)
+        | Key::ClusterList(..)
         | Key::Frozen(..) => None,
     }
 }

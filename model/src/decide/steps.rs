@@ -6,7 +6,7 @@ mod visit;
 use super::{Decided, Decision};
 use crate::{
     Command, DeploymentState, DeploymentWork, Event, InfrastructureCommand, Name, ObjectKind,
-    PartChange, Revision, RolloutStep, Work, WorkEvent, rejection::Code, steps::SINCE_DETAIL,
+    Revision, RolloutStep, Work, WorkEvent, rejection::Code, steps::SINCE_DETAIL,
 };
 use std::cell::Cell;
 
@@ -154,12 +154,8 @@ impl Decision<'_> {
     /// Finishes a wave before its update is replaced, or its clusters would get the new spec without any wave. A
     /// deployment that follows its product can update a provider between two steps.
     pub(super) fn finish_wave(&mut self, tenant: &Name, deployment: &Name) {
-        let is_wave = |work: &DeploymentWork| {
-            matches!(
-                work,
-                DeploymentWork::Parts(PartChange::Begin { .. } | PartChange::Queue(_), _)
-            )
-        };
+        let is_wave =
+            |work: &DeploymentWork| matches!(work, DeploymentWork::Parts { is_wave: true, .. });
         let pending = self.state.pending_work(tenant);
         if pending.is_some_and(|pending| pending.of_deployment(deployment).any(is_wave)) {
             self.at_once(tenant);

@@ -29,6 +29,7 @@ impl fmt::Display for Key {
             Self::Alert(key) => write!(f, "alert {} of {}/{}", key.cause, key.tenant, key.notifier),
             Self::Delivery(tenant, notifier) => write!(f, "delivery of {tenant}/{notifier}"),
             Self::Sync(tenant, source) => write!(f, "source progress of {tenant}/{source}"),
+            Self::ClusterList(tenant, number) => write!(f, "cluster list {number} of {tenant}"),
             Self::Tenant(tenant) => write!(f, "tenant {tenant}"),
             Self::Host(tenant, host) => write!(f, "host {tenant}/{host}"),
             Self::Cluster(tenant, cluster) => write!(f, "cluster {tenant}/{cluster}"),

@@ -116,6 +116,9 @@ impl StateWriter<'_> {
         for key in tasks.cloned().collect::<Vec<_>>() {
             self.state.put_task(&key, None);
         }
+        for list in self.state.cluster_lists_of(tenant).collect::<Vec<_>>() {
+            self.state.cluster_lists.remove(&(tenant.clone(), list));
+        }
         self.state.tenants.remove(tenant);
     }
 

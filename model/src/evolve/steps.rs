@@ -2,15 +2,12 @@
 
 use super::StateWriter;
 use crate::{DeploymentWork, Name, PartChange, PendingWork, Work, WorkCursor, WorkEvent};
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    mem::take,
-};
+use std::{collections::BTreeSet, mem::take};
 
 impl StateWriter<'_> {
     pub(super) fn work_changed(&mut self, event: &WorkEvent) {
         match event {
-            WorkEvent::Added { tenant, work } => self.add_work(tenant, [work.clone()].into()),
+            WorkEvent::Added { tenant, work } => self.add_work(tenant, work.clone()),
             WorkEvent::Advanced { tenant, to } => self.work_advanced(tenant, to),
             WorkEvent::Done { tenant } => self.work_done(tenant),
         }
@@ -20,7 +17,7 @@ impl StateWriter<'_> {
     pub(super) fn change_parts(
         &mut self,
         (tenant, deployment): (&Name, &Name),
-        changes: Vec<(Name, PartChange)>,
+        mut changes: Vec<(Name, PartChange)>,
     ) {
         if changes.is_empty() || !self.state.is_in_steps(tenant, deployment) {
             for (cluster, change) in changes {
@@ -28,17 +25,18 @@ impl StateWriter<'_> {
             }
             return;
         }
-        let mut groups: BTreeMap<PartChange, BTreeSet<Name>> = BTreeMap::new();
-        for (cluster, change) in changes {
-            groups.entry(change).or_default().insert(cluster);
-        }
-        let items = groups.into_iter().map(|(change, clusters)| {
-            Work::of(deployment, DeploymentWork::Parts(change, clusters.into()))
-        });
-        self.add_work(tenant, items.collect());
+        let is_wave = changes
+            .iter()
+            .any(|(_, change)| matches!(change, PartChange::Begin { .. } | PartChange::Queue(_)));
+        // The sort is stable, so the changes of one cluster keep their order.
+        changes.sort_by(|(a, _), (b, _)| a.cmp(b));
+        let list = self.state.cluster_lists_of(tenant).next_back().map_or(0, |last| last + 1);
+        self.state.cluster_lists.put((tenant.clone(), list), changes);
+        self.add_work(tenant, Work::of(deployment, DeploymentWork::Parts { list, is_wave }));
     }
 
-    fn add_work(&mut self, tenant: &Name, items: BTreeSet<Work>) {
+    fn add_work(&mut self, tenant: &Name, work: Work) {
+        let items = BTreeSet::from([work]);
         self.mark_concerned(tenant, &items);
         let new = || PendingWork { since: self.context.revision, ..PendingWork::default() };
         let mut pending = self.state.pending_work(tenant).cloned().unwrap_or_else(new);
@@ -50,16 +48,16 @@ impl StateWriter<'_> {
 
     fn work_advanced(&mut self, tenant: &Name, to: &WorkCursor) {
         let Some(mut pending) = self.state.pending_work(tenant).cloned() else { return };
-        let is_reached =
-            |cluster: &Name| !matches!(to, WorkCursor::Cluster(last) if cluster > last);
-        for mut work in take(&mut pending.items) {
-            if let Work::Deployment(deployment, DeploymentWork::Parts(change, clusters)) = &mut work
-            {
-                for cluster in clusters.take_reached(is_reached).iter().cloned() {
-                    self.apply_to_part((tenant.clone(), deployment.clone(), cluster), change);
-                }
+        for work in &pending.items {
+            let Work::Deployment(deployment, DeploymentWork::Parts { list, .. }) = work else {
+                continue;
+            };
+            let row = self.state.cluster_lists.get_arc(&(tenant.clone(), *list));
+            let Some(changes) = row.cloned() else { continue };
+            let reached = pending.cursor.passed(&changes)..to.passed(&changes);
+            for (cluster, change) in changes.get(reached).unwrap_or_default() {
+                self.apply_to_part((tenant.clone(), deployment.clone(), cluster.clone()), change);
             }
-            pending.items.insert(work);
         }
         (pending.cursor, pending.steps) = (to.clone(), pending.steps.wrapping_add(1));
         self.store_work(tenant, Some(pending));
@@ -71,8 +69,11 @@ impl StateWriter<'_> {
         pending.cursor = WorkCursor::Start;
         self.store_work(tenant, Some(pending).filter(|next| !next.items.is_empty()));
         self.mark_concerned(tenant, &done);
+        for list in done.iter().filter_map(Work::cluster_list) {
+            self.state.cluster_lists.remove(&(tenant.clone(), list));
+        }
         let changed = done.iter().filter_map(|work| match work {
-            Work::Deployment(name, DeploymentWork::Parts(..)) => Some(name),
+            Work::Deployment(name, DeploymentWork::Parts { .. }) => Some(name),
             _ => None,
         });
         for deployment in changed.collect::<BTreeSet<_>>() {

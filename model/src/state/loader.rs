@@ -264,6 +264,7 @@ impl State {
         self.deliveries.forget_touched();
         self.providers.forget_touched();
         self.syncs.forget_touched();
+        self.cluster_lists.forget_touched();
     }
 
     fn put_row(&mut self, key: Key, row: Row) {
@@ -301,6 +302,9 @@ impl State {
             (Key::Delivery(a, b), Row::Delivery(row)) => self.deliveries.put_arc((a, b), row),
             (Key::Provider(at), Row::Provider(row)) => self.providers.put_arc(at, row),
             (Key::Sync(a, b), Row::Sync(row)) => self.syncs.put_arc((a, b), row),
+            (Key::ClusterList(a, n), Row::ClusterList(row)) => {
+                self.cluster_lists.put_arc((a, n), row)
+            }
             // Key and row are of different kinds. This is never written; if it was read, the row is
             // missing from the state and the state hash differs.
             (_key, _row) => {}

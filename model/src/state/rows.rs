@@ -61,6 +61,7 @@ impl State {
             (self.deliveries.is_empty(), self.deliveries.hash()),
             (self.providers.is_empty(), self.providers.hash()),
             (self.syncs.is_empty(), self.syncs.hash()),
+            (self.cluster_lists.is_empty(), self.cluster_lists.hash()),
         ];
         later
             .into_iter()
@@ -97,6 +98,7 @@ impl State {
             self.deliveries.len(),
             self.providers.len(),
             self.syncs.len(),
+            self.cluster_lists.len(),
         ];
         counts.iter().sum()
     }
@@ -154,6 +156,11 @@ impl State {
             .chain(each(&self.deliveries, pair(Key::Delivery), Row::Delivery))
             .chain(each(&self.providers, |name: &Name| Key::Provider(name.clone()), Row::Provider))
             .chain(each(&self.syncs, pair(Key::Sync), Row::Sync))
+            .chain(each(
+                &self.cluster_lists,
+                |(a, n)| Key::ClusterList(a.clone(), *n),
+                Row::ClusterList,
+            ))
     }
 
     /// One row.
@@ -201,6 +208,9 @@ impl State {
             Key::Delivery(a, b) => self.deliveries.get_arc(&pair(a, b)).cloned().map(Row::Delivery),
             Key::Provider(a) => self.providers.get_arc(a).cloned().map(Row::Provider),
             Key::Sync(a, b) => self.syncs.get_arc(&pair(a, b)).cloned().map(Row::Sync),
+            Key::ClusterList(a, n) => {
+                self.cluster_lists.get_arc(&(a.clone(), *n)).cloned().map(Row::ClusterList)
+            }
             Key::Content(a, b, c) => {
                 let at = (a.clone(), b.clone(), c.clone());
                 self.contents.get_arc(&at).cloned().map(Row::Content)

@@ -40,7 +40,7 @@ impl fmt::Display for Work {
                 let words = match work {
                     DeploymentWork::Targets => "update the targets",
                     DeploymentWork::Summaries => "update the status",
-                    DeploymentWork::Parts(..) => "change clusters",
+                    DeploymentWork::Parts { .. } => "change clusters",
                     DeploymentWork::Orders => "renew the orders",
                     DeploymentWork::Volumes => "delete the volumes",
                     DeploymentWork::Rollout => "begin the update",

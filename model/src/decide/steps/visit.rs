@@ -34,9 +34,9 @@ impl Decision<'_> {
     fn take_step(&mut self, tenant: &Name) {
         let Some(pending) = self.state.pending_work(tenant) else { return };
         let chunk = Chunk::next(&self.state, tenant, pending, self.steps.at_most(usize::MAX));
-        // `evolve` carries out the changes of parts, whose lists may be long.
+        // `evolve` carries out the changes of parts.
         let items = pending.items.iter().map(|work| match work {
-            Work::Deployment(name, DeploymentWork::Parts(..)) => {
+            Work::Deployment(name, DeploymentWork::Parts { .. }) => {
                 Work::of(name, DeploymentWork::Summaries)
             }
             other => other.clone(),
