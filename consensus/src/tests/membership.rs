@@ -24,7 +24,7 @@ async fn until(what: &str, mut so: impl FnMut() -> bool) {
 
 /// Nodes 1 to `nodes` with rows in the state, and the newest feature level in force.
 async fn known(nodes: u64, config: LedgerConfig) -> TestCluster {
-    let cluster = TestCluster::start(nodes, config).await;
+    let cluster = Box::pin(TestCluster::start(nodes, config)).await;
     for id in (1..=nodes).map(NodeId) {
         row(&cluster, id).await;
     }

@@ -66,7 +66,7 @@ async fn all_lose_power(seed: u64, config: LedgerConfig) {
 #[tokio::test(start_paused = true)]
 async fn power_cut_of_all_nodes_loses_no_acknowledged_write() {
     for seed in 0..20 {
-        all_lose_power(seed, config()).await;
+        Box::pin(all_lose_power(seed, config())).await;
     }
 }
 
@@ -75,7 +75,7 @@ async fn power_cut_between_snapshots_loses_no_acknowledged_write() {
     let snapshots =
         LedgerConfig { snapshot_every_entries: 10, log_keep_entries: 2, duty_ms: 20, ..config() };
     for seed in 100..115 {
-        all_lose_power(seed, snapshots.clone()).await;
+        Box::pin(all_lose_power(seed, snapshots.clone())).await;
     }
 }
 

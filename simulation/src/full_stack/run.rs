@@ -108,7 +108,7 @@ const SEEDS_WITH_SECRET: u64 = 4;
 
 /// Creates the cluster, runs the faults or the scenario, waits for convergence and runs the final checks.
 async fn run_phases(settings: &FullSettings, recorder: &Recorder) -> PointCounts {
-    let mut simulation = match FullSimulation::found(settings, recorder.clone()).await {
+    let mut simulation = match Box::pin(FullSimulation::found(settings, recorder.clone())).await {
         Ok(simulation) => simulation,
         Err(why) => {
             recorder.fail("founding", why);
@@ -123,7 +123,7 @@ async fn run_phases(settings: &FullSettings, recorder: &Recorder) -> PointCounts
         simulation.heal().await;
     }
     if !recorder.is_broken() && settings.seed.is_multiple_of(SEEDS_WITH_SECRET) {
-        simulation.keep_a_secret().await;
+        Box::pin(simulation.keep_a_secret()).await;
     }
     if !recorder.is_broken() {
         simulation.audit().await;
