@@ -60,7 +60,7 @@ pub const LEVEL_REQUEST_HASH: u32 = 10;
 pub const LEVEL_CATALOG: u32 = 11;
 
 /// The highest feature level that this build supports.
-pub const FEATURE_LEVEL_MAX: u32 = 15;
+pub const FEATURE_LEVEL_MAX: u32 = 16;
 
 /// From this level on browsers sign in, generations have notes, and clusters know their wave.
 pub const LEVEL_CONSOLE: u32 = 11;
@@ -129,3 +129,7 @@ pub(crate) const LEVEL_TASK_BOUNDS: u32 = 15;
 
 /// From this level on tenants follow Git sources.
 pub const LEVEL_GIT: u32 = 15;
+
+/// From this level on hosts return whole groups to their last good version, and the values of labels, the passwords of
+/// databases and changed schedules follow the rules of a rollout.
+pub const LEVEL_FALLBACK: u32 = 16;
