@@ -31,7 +31,7 @@ pub const ALL: &[(&str, &str)] = &[
     ("NO_SECRET", "a secret that the job names is not set"),
     ("UNSCHEDULABLE", "no host in the cluster can run the job now"),
     ("UPDATE_HELD", "the job keeps its version, because the new one cannot be placed"),
-    ("PROGRESS_DEADLINE", "the job did not reach its desired state within ten minutes"),
+    ("PROGRESS_DEADLINE", "the job did not reach its desired state within its progress deadline"),
 ];
 
 /// The meaning of a reason, in half a sentence; `None` for an unknown one.

@@ -433,6 +433,7 @@ fn strategy(words: &mut ScriptWords) -> ParseResult<Strategy> {
     let mut strategy = Strategy::new(u32::try_from(words.number("max")?.unwrap_or(1))?);
     strategy.waves.0 = waves(words)?;
     strategy.max_surge.0 = u32::try_from(words.number("surge")?.unwrap_or(0))?;
+    strategy.progress_deadline_ms.0 = words.take("deadline").map(parse::duration_ms).transpose()?;
     strategy.respect_maintenance.0 = words.flag("in-window");
     if words.take("on-failure").is_some_and(|action| action == "pause") {
         strategy.on_failure.0 = OnFailure::Pause;

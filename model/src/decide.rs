@@ -41,6 +41,7 @@ mod secret;
 mod serving;
 mod source;
 mod steps;
+mod strategy;
 mod sync;
 mod targets;
 mod task;

@@ -99,6 +99,8 @@ pub struct Strategy {
     pub respect_maintenance: Added<1309, bool>,
     /// Extra copies of a stateless application that serve on a cluster while its copies restart.
     pub max_surge: Added<1516, u32>,
+    /// See [`Strategy::progress_deadline`]; `None`: the default.
+    pub progress_deadline_ms: Added<1630, Option<u64>>,
 }
 
 impl Strategy {
@@ -110,7 +112,13 @@ impl Strategy {
             on_failure: Added::default(),
             respect_maintenance: Added::default(),
             max_surge: Added::default(),
+            progress_deadline_ms: Added::default(),
         }
+    }
+
+    /// How long a job may take until it runs as asked, in ms.
+    pub fn progress_deadline(&self) -> u64 {
+        self.progress_deadline_ms.unwrap_or(crate::limits::PROGRESS_DEADLINE_MS)
     }
 }
 

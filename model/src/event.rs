@@ -306,4 +306,6 @@ pub enum Event {
     SyncStored { tenant: Name, source: Name, sync: Box<crate::SourceSync>, text: String },
     /// The work that a tenant has left to later steps changed.
     Work(Box<crate::WorkEvent>),
+    /// A job takes over the changed progress deadline of its deployment.
+    JobDeadlineChanged { key: JobKey },
 }

@@ -195,6 +195,7 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
                 }
             });
         }
+        Event::JobDeadlineChanged { key } => write.change_job(key, |_| {}),
         Event::JobStalled { key } => write.job_stalled(key),
         Event::JobExecuted { key, host, command } => write.job_executed(key, host, command),
         Event::PortForwarded { tenant, host, to, job } => {

@@ -150,6 +150,9 @@ pub struct Job {
     pub last_exec: Added<805, Option<Box<ExecRecord>>>,
     /// An update that has no place. The job keeps its workload meanwhile.
     pub held: Added<1007, Option<Box<HeldUpdate>>>,
+    /// The strategy's progress deadline when the job last changed. With this copy, `due_at` depends on the row alone,
+    /// and a new strategy rewrites no job.
+    pub progress_deadline_ms: Added<1631, Option<u64>>,
 }
 
 impl Job {

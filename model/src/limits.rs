@@ -7,8 +7,12 @@
 pub const ANTI_FLAP_MS: u64 = 10_000;
 /// How long a new deployment without a target cluster shows DEPLOYING, in ms.
 pub const NO_TARGET_GRACE_MS: u64 = 30_000;
-/// How long a job may take until it runs its current spec, in ms; then it is an error.
+/// How long a job may take until it runs its current spec, in ms, unless its strategy says otherwise.
 pub const PROGRESS_DEADLINE_MS: u64 = 600_000;
+/// Shortest progress deadline, in ms. It includes the anti-flap time.
+pub const PROGRESS_DEADLINE_MIN_MS: u64 = ANTI_FLAP_MS + 5_000;
+/// Longest progress deadline, in ms.
+pub const PROGRESS_DEADLINE_MAX_MS: u64 = 86_400_000;
 /// How long a `replace` job waits for a lost host before it gets a second copy, in ms.
 pub const REPLACE_GRACE_MS: u64 = 60_000;
 /// Longest time by which a `stop` job may outlive its host's lease, in ms.

@@ -10,7 +10,7 @@ import { listView, loadList, loadRow, openCluster } from "../parts/list.js";
 import { authorLink } from "../parts/names.js";
 import { hasFailed, resultsView, targetParts, targetsText, targetsView } from "../parts/targets.js";
 import { UsageHistory } from "../parts/usage/history.js";
-import { author, clock, count, defused, duration, number, sourceOf, sum } from "../text.js";
+import { author, clock, count, defused, duration, number, sourceOf, span, sum } from "../text.js";
 import { more, pause, retry, rollBack } from "./deployment-actions.js";
 import { managedNotice } from "./git/managed.js";
 import { CELLS_MAX, sharedLabels } from "./overview.js";
@@ -157,6 +157,7 @@ function rollout(found, { progress, waves, problems, generations }, log, lastLin
           null,
           facts([
             ["Jobs", found.status.text],
+            ["Progress deadline", found.spec.strategy.progress_deadline_ms && span(found.spec.strategy.progress_deadline_ms)],
             ["After a failure", found.spec.strategy.on_failure === "pause" ? "The update pauses." : "The update is rolled back."],
             ["Requires", links(Object.values(found.requires))],
             ["Required by", links(found.required_by)],

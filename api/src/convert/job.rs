@@ -29,6 +29,7 @@ pub fn to_proto(key: &JobKey, job: &Job) -> v1::Job {
         data_on,
         last_exec,
         held,
+        progress_deadline_ms: _,
     } = job;
     let mut message = v1::Job {
         resource: resource::format(&Key::Job(key.clone())).unwrap_or_default(),

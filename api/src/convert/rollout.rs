@@ -30,6 +30,7 @@ pub(crate) fn strategy_to_proto(strategy: &Strategy) -> v1::Strategy {
         waves: strategy.waves.iter().map(wave).collect(),
         respect_maintenance: *strategy.respect_maintenance,
         max_surge: *strategy.max_surge,
+        progress_deadline_ms: *strategy.progress_deadline_ms,
         on_failure: match *strategy.on_failure {
             OnFailure::Rollback => v1::OnFailure::Rollback,
             OnFailure::Pause => v1::OnFailure::Pause,
@@ -68,6 +69,7 @@ pub(crate) fn strategy_from_proto(strategy: Option<v1::Strategy>) -> FieldResult
         on_failure: on_failure.into(),
         respect_maintenance: strategy.respect_maintenance.into(),
         max_surge: strategy.max_surge.into(),
+        progress_deadline_ms: strategy.progress_deadline_ms.into(),
     })
 }
 

@@ -43,6 +43,11 @@ impl Decision<'_> {
             .filter(|placement| deadlines::of_placement(placement).is_some_and(|at| at <= now))
             .map(|placement| placement.assignment)
             .collect();
+        // An operator may have given a slow update more time.
+        let stated = deadlines::of_strategy(self.state, &key.tenant, &key.deployment);
+        if *job.progress_deadline_ms != stated {
+            self.emit(Event::JobDeadlineChanged { key: key.clone() });
+        }
         for assignment in healthy {
             self.emit(Event::JobStable { key: key.clone(), assignment });
         }

@@ -1,12 +1,11 @@
 //! Deployments: create, update, delete.
 
-use super::{Decided, Decision, catalog, check, done};
+use super::{Decided, Decision, catalog, check, done, strategy::check_strategy};
 use crate::{
     Deployment, DeploymentSpec, Draft, Event, Key, Name, Override, Package, Rejection, ReplicaMode,
-    Strategy, Targets, WaveClusters,
+    Targets,
     limits::{
-        CLUSTER_OVERRIDES_MAX, JOBS_MAX, MEMBERS_MAX, OVERRIDES_MAX, SELECTOR_MAX, SOAK_MAX_MS,
-        TARGETS_MAX, WAVES_MAX,
+        CLUSTER_OVERRIDES_MAX, JOBS_MAX, MEMBERS_MAX, OVERRIDES_MAX, SELECTOR_MAX, TARGETS_MAX,
     },
     rejection::Code,
 };
@@ -365,32 +364,6 @@ fn check_cluster_overrides(spec: &DeploymentSpec, package: &Package, level: u32)
             Targets::Clusters(_) | Targets::Required => {}
             Targets::Expression(terms) => terms.check(&format!("{at}.selector"))?,
             Targets::Selector(labels) => {
-                check::labels(labels, &format!("{at}.selector"), SELECTOR_MAX)?;
-            }
-        }
-    }
-    Ok(())
-}
-
-fn check_strategy(strategy: &Strategy) -> CheckResult {
-    let field = "spec.strategy";
-    let most = u64::from(u32::MAX);
-    check::range(strategy.max_unavailable.into(), 1, most, &format!("{field}.max_unavailable"))?;
-    check::range((*strategy.max_surge).into(), 0, u16::MAX.into(), &format!("{field}.max_surge"))?;
-    if strategy.waves.len() > WAVES_MAX {
-        return Err(check::too_many(&format!("{field}.waves"), strategy.waves.len(), WAVES_MAX));
-    }
-    for (position, wave) in strategy.waves.iter().enumerate() {
-        let at = format!("{field}.waves[{position}]");
-        check::range(wave.soak_ms, 0, SOAK_MAX_MS, &format!("{at}.soak_ms"))?;
-        match &wave.clusters {
-            WaveClusters::Count(count) => {
-                check::range((*count).into(), 1, most, &format!("{at}.count"))?;
-            }
-            WaveClusters::Percent(percent) => {
-                check::range((*percent).into(), 1, 100, &format!("{at}.percent"))?;
-            }
-            WaveClusters::Selector(labels) => {
                 check::labels(labels, &format!("{at}.selector"), SELECTOR_MAX)?;
             }
         }

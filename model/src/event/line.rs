@@ -235,6 +235,7 @@ impl fmt::Display for Event {
             Self::HostProgramsSet { programs: None } => f.write_str("hosts get the program of the control node"),
             Self::RoutesConfirmed { tenant, host, released, .. } => write!(f, "host {tenant}/{host} has the present routes, and releases {} ports", released.len()),
             Self::JobRetried { key } => write!(f, "job {key} is to be tried again at once"),
+            Self::JobDeadlineChanged { key } => write!(f, "job {key} has a new progress deadline"),
             Self::JobStalled { key } => write!(f, "job {key} missed its progress deadline"),
             Self::RoleBound { operator, scope, role, more_roles, .. } => {
                 write!(f, "{operator} is {role:?}")?;

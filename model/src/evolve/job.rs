@@ -4,8 +4,12 @@ use super::StateWriter;
 use crate::{
     Added, Assignment, ChartCleanup, CurrentState, ExecRecord, Job, JobKey, JobProblem, Name,
     Phase, Placement, PortNumbers, ScheduledState, State, Uid, Workload,
-    common::feature_level::LEVEL_WAVES, deployment::restart, expected_workload, job::counts,
-    job::ports, state::deadlines::PROGRESS_DEADLINE,
+    common::feature_level::LEVEL_WAVES,
+    deployment::restart,
+    expected_workload,
+    job::counts,
+    job::ports,
+    state::deadlines::{self, PROGRESS_DEADLINE},
 };
 
 /// `JobProblem::reason` of a job that fits on no host.
@@ -25,6 +29,8 @@ impl StateWriter<'_> {
         if runs {
             job.trouble = None;
         }
+        job.progress_deadline_ms.0 =
+            deadlines::of_strategy(self.state, &key.tenant, &key.deployment);
         job.revision = self.context.revision;
         self.note_freed_ports(key, &job);
         self.state.put_job(key, Some(job));
@@ -59,6 +65,8 @@ impl StateWriter<'_> {
             data_on: None,
             last_exec: Added::default(),
             held: Added::default(),
+            progress_deadline_ms: deadlines::of_strategy(self.state, &key.tenant, &key.deployment)
+                .into(),
         };
         self.state.put_job(key, Some(job));
     }

@@ -2,7 +2,8 @@
 //! of the row, so the index of deadlines can be rebuilt.
 
 use crate::{
-    Contact, Deployment, Host, Job, Phase, Placement, PlantedBug, RolloutPhase, Timestamp,
+    Contact, Deployment, Host, Job, Name, Phase, Placement, PlantedBug, RolloutPhase, State,
+    Timestamp,
     job::counts,
     limits::{ANTI_FLAP_MS, NO_TARGET_GRACE_MS, PROGRESS_DEADLINE_MS, REPLACE_GRACE_MS},
 };
@@ -18,12 +19,18 @@ pub(crate) fn of_placement(placement: &Placement) -> Option<Timestamp> {
     waits.then(|| current.since.plus_ms(flaps_ms))
 }
 
+/// The progress deadline that a deployment states, in ms.
+pub(crate) fn of_strategy(state: &State, tenant: &Name, deployment: &Name) -> Option<u64> {
+    *state.deployment(tenant, deployment)?.spec.strategy.progress_deadline_ms
+}
+
 /// The progress deadline of an active job that neither runs its current spec nor has failed or
 /// stalled.
 pub(crate) fn of_progress(job: &Job) -> Option<Timestamp> {
     let stalled =
         counts::is_stalled(job) || counts::has_failed(job) || counts::runs_current_spec(job);
-    let limit_ms = PROGRESS_DEADLINE_MS.saturating_add(job.workload.process.chart.timeout_ms);
+    let limit_ms = job.progress_deadline_ms.unwrap_or(PROGRESS_DEADLINE_MS);
+    let limit_ms = limit_ms.saturating_add(job.workload.process.chart.timeout_ms);
     // A new job waits for its migrations.
     let migrations = job.workload.process.migrations.iter().filter(|_| job.placements.is_empty());
     let limit_ms = limit_ms + migrations.map(|migration| migration.rules.timeout_ms).sum::<u64>();

@@ -6,7 +6,7 @@ use crate::{
     decide::{Decision, check},
     job::resolve::resolved_workload,
     limits::{PROGRESS_DEADLINE_MS, TEXT_MAX_BYTES},
-    state::index::in_contact,
+    state::{deadlines, index::in_contact},
     task::{
         desired::{DesiredTask, TaskWork, wanted},
         place,
@@ -143,8 +143,12 @@ impl Decision<'_> {
             is_reachable && !wanted.is_in_line && row.needed_by == wanted.needed_by,
         );
         row.overdue = counts && (row.overdue || row.due_at.is_some_and(|at| at <= now));
+        let stated = match &key.owner {
+            TaskOwner::Deployment(name) => deadlines::of_strategy(self.state, &key.tenant, name),
+            TaskOwner::Task(_) | TaskOwner::Database(_) => None,
+        };
         row.due_at = (counts && !row.overdue)
-            .then(|| row.due_at.unwrap_or(now.plus_ms(PROGRESS_DEADLINE_MS)));
+            .then(|| row.due_at.unwrap_or(now.plus_ms(stated.unwrap_or(PROGRESS_DEADLINE_MS))));
     }
 
     /// The step of a target without an order.

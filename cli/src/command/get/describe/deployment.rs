@@ -45,6 +45,9 @@ pub(super) fn deployment_spec(deployment: &Value) -> Vec<Fact> {
             format!("{}: {}", targets_text(&change["targets"]), parts.join("; ")),
         ));
     }
+    if let Some(ms) = spec["strategy"]["progress_deadline_ms"].as_u64() {
+        facts.push(("Progress deadline", format!("{} s", ms / 1_000)));
+    }
     let waves = spec["strategy"]["waves"].as_array().into_iter().flatten();
     for wave in waves {
         let clusters = match (&wave["count"], &wave["percent"]) {
