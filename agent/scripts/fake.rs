@@ -32,6 +32,7 @@ pub struct ScriptedHost {
     pub busy: BTreeMap<JobKey, ActiveStep>,
     pub begun: Vec<Step>,
     pub images: BTreeSet<Digest>,
+    pub unusable_secrets: BTreeMap<JobKey, Failure>,
     pub data: BTreeSet<JobKey>,
     pub lease: LeaseState,
     pub now_boot_ms: u64,
@@ -50,6 +51,7 @@ impl ScriptedHost {
             busy: BTreeMap::new(),
             begun: Vec::new(),
             images: BTreeSet::new(),
+            unusable_secrets: BTreeMap::new(),
             data: BTreeSet::new(),
             lease: LeaseState::Never,
             now_boot_ms: 1_000,
@@ -81,7 +83,8 @@ impl ScriptedHost {
 
     pub fn plan(&self) -> ReconcilePlan {
         reconcile(&ReconcileInput {
-            control_level: model::LEVEL_GROUPS,
+            control_level: model::LEVEL_FALLBACK,
+            unusable_secrets: &self.unusable_secrets,
             agent_state: &self.agent_state,
             orders_received: self.orders_received,
             found: &self.found,
@@ -183,6 +186,7 @@ impl ScriptedHost {
                 started_at_boot_ms: self.now_boot_ms,
                 exit: None,
                 unready: None,
+                unhealthy: false,
                 drift: None,
                 loopback: None,
                 release: None,
@@ -347,6 +351,7 @@ pub fn order(spec: OrderSpec) -> Order {
             ports: Default::default(),
         },
         data_elsewhere: spec.elsewhere,
+        rules: Default::default(),
         deployment: spec
             .deployment
             .map(|revision| Uid { revision: Revision(revision), ordinal: 0 }),

@@ -11,6 +11,7 @@
 )]
 
 mod fake;
+mod groups;
 mod on_disk;
 mod properties;
 
@@ -67,6 +68,7 @@ impl Runner for HostScript {
                 self.orders.retain(|order| order.key != key(spec.partition));
                 let mut order = order(spec);
                 *Arc::make_mut(&mut order.scheduled.workload).process = process(&mut args)?;
+                groups::add_settings(&mut order, &mut args)?;
                 self.orders.push(order);
             }
             // drop PARTITION: control withdraws the order with the next `hear`.
@@ -134,7 +136,7 @@ impl Runner for HostScript {
             }
             // show: prints the jobs that the drivers know.
             "show" => out = self.describe_found()?,
-            other => return Err(format!("no command {other}").into()),
+            other => out = self.run_for_group(other, &mut args)?,
         }
         args.reject_next()?;
         Ok(out)
@@ -205,6 +207,10 @@ fn describe_record(record: &StateRecord) -> String {
         StateRecord::RetriesReset { key } => format!("note: {} cleared its failures", key.slot),
         StateRecord::Forgotten { key } => format!("note: {} forgotten", key.slot),
         StateRecord::Reported { report } => describe_report(report),
+        StateRecord::Update { key, update } => {
+            let stage = update.trial.map_or("none".to_owned(), |own| format!("{:?}", own.stage));
+            format!("note: {} update: {}", key.slot, stage.split(' ').next().unwrap())
+        }
         other => format!("note: {other:?}"),
     }
 }
@@ -246,13 +252,13 @@ fn describe_step(step: &Step) -> String {
         Step::FetchImage { key, image: digest } => {
             format!("fetch {} for {}", image(digest), slot(key))
         }
-        Step::Start { key, assignment, workload, deployment } => format!(
+        Step::Start { key, assignment, workload, deployment, .. } => format!(
             "start {} assignment={assignment} spec={}{}",
             slot(key),
             workload.spec_revision,
             data_of(*deployment)
         ),
-        Step::Replace { key, grace_ms, assignment, workload, deployment } => format!(
+        Step::Replace { key, grace_ms, assignment, workload, deployment, .. } => format!(
             "replace {} grace={grace_ms} assignment={assignment} spec={}{}",
             slot(key),
             workload.spec_revision,

@@ -13,6 +13,8 @@
 mod apply;
 mod fencing;
 pub mod log;
+mod update;
+mod update_file;
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, VecDeque};
@@ -23,6 +25,7 @@ use model::{Assignment, JobError, JobKey, Order, Report, Revision, ScheduledStat
 use serde::{Deserialize, Serialize};
 
 pub use fencing::{OrderCheck, OrderSet, StaleOrders};
+pub use update::{Backoff, JobUpdate, Stage, Trial};
 
 /// Limits on the size of the state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -96,6 +99,11 @@ impl AcceptedOrder {
         }
     }
 
+    /// Whether it says that this workload should run.
+    pub(crate) fn asks_for(&self, workload: &Workload) -> bool {
+        self.scheduled.active && self.scheduled.workload.runs_like(workload)
+    }
+
     /// The fence after this order.
     pub fn fence(&self) -> Fence {
         Fence { assignment: self.assignment, order: self.scheduled.revision }
@@ -157,12 +165,15 @@ pub struct SavedJob {
     pub order: Option<AcceptedOrder>,
     /// The last launch.
     pub launch: Option<Launch>,
-    /// The last workload that ran for `tuning.settle_ms`.
+    /// The last workload that ran for `tuning.settle_ms`, in an update together with its whole group.
     pub last_good: Option<Arc<Workload>>,
     /// Failures under the order in force.
     pub retry: Option<RetryState>,
     /// The last report sent for this job.
     pub reported: Option<Report>,
+    /// The state of its update. On disk it is stored apart, from [`StateRecord::Update`].
+    #[serde(skip)]
+    pub update: JobUpdate,
 }
 
 /// One change of the persisted state. Append variants only, so that older logs stay readable.
@@ -264,6 +275,13 @@ pub enum StateRecord {
         /// The deployment.
         deployment: Uid,
     },
+    /// The state of a job's update changed.
+    Update {
+        /// The job.
+        key: JobKey,
+        /// The new state.
+        update: Box<JobUpdate>,
+    },
 }
 
 impl StateRecord {
@@ -345,6 +363,7 @@ impl AgentState {
     /// was replayed.
     pub fn wake(&mut self) {
         for job in self.jobs.values_mut() {
+            job.update.earlier = Backoff::default();
             if let Some(retry) = &mut job.retry {
                 retry.next_at_boot_ms = 0;
             }

@@ -12,7 +12,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{Assignment, ChartCleanup, Digest, DriverKind, JobKey, Name, Revision, Workload};
+use model::{
+    Assignment, ChartCleanup, Digest, DriverKind, GuardTimes, JobKey, Name, Revision, Workload,
+};
 use storage::{Disk, Failpoint, with_causes};
 use tokio::sync::Semaphore;
 
@@ -145,12 +147,6 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    /// Takes values that control sent.
-    pub(crate) async fn receive_secrets(&self, sent: api::v1::HostSecrets) {
-        self.secrets.receive(sent).await;
-        self.driver.hide(&mut self.secrets.values().iter().map(|value| &value.expose()[..]));
-    }
-
     /// Carries out a step after its job has had `drain` to finish its requests.
     pub(crate) async fn carry_out_after(
         self: Arc<Self>,
@@ -178,11 +174,11 @@ impl<D: Disk> Executor<D> {
         let mut placed = None;
         let result = match &step {
             Step::FetchImage { image, .. } => self.fetch(*image).await,
-            Step::Start { assignment, workload, deployment, .. } => {
+            Step::Start { assignment, workload, deployment, times, .. } => {
                 let folder = DataFolder { key: key.clone(), deployment: *deployment };
-                self.start(&folder, (*assignment, workload), &mut placed).await
+                self.start(&folder, (*assignment, workload), *times, &mut placed).await
             }
-            Step::Replace { grace_ms, assignment, workload, deployment, .. } => {
+            Step::Replace { grace_ms, assignment, workload, deployment, times, .. } => {
                 let folder = DataFolder { key: key.clone(), deployment: *deployment };
                 let stopped = match (self.check_start(&key, workload), self.secrets(workload).await)
                 {
@@ -194,7 +190,9 @@ impl<D: Disk> Executor<D> {
                     (_, Err(error)) => Err(failure_of_driver(FailureStage::Fetch, &error)),
                 };
                 match stopped {
-                    Ok(()) => self.start(&folder, (*assignment, workload), &mut placed).await,
+                    Ok(()) => {
+                        self.start(&folder, (*assignment, workload), *times, &mut placed).await
+                    }
                     Err(failure) => Err(failure),
                 }
             }
@@ -253,6 +251,7 @@ impl<D: Disk> Executor<D> {
         &self,
         folder: &DataFolder,
         (assignment, workload): (Assignment, &Workload),
+        times: GuardTimes,
         placed: &mut Option<(Assignment, Revision)>,
     ) -> Result<(), Failure> {
         let (key, id) = (&folder.key, id_of(&folder.key)?);
@@ -261,7 +260,8 @@ impl<D: Disk> Executor<D> {
             self.check_start(key, workload)?;
             let fits = self.start_validity.fits(workload, self.config.kill_margin_ms);
             fits.map_err(|why| DriverError::transient(Cause::Lease, format!("{key} {why}")))?;
-            let spec = self.spec(folder, assignment, workload).await?;
+            let mut spec = self.spec(folder, assignment, workload).await?;
+            spec.times = times;
             let secrets = self.secrets(workload).await?;
             self.point(Failpoint::DriverBeforePrepare).await?;
             self.driver.prepare(&id, spec).await?;
@@ -373,7 +373,7 @@ fn failure_of_image(stage: FailureStage, error: ImageError) -> Failure {
     Failure { stage, reason: IMAGE.to_owned(), text: message, permanent }
 }
 
-fn failure_of_driver(stage: FailureStage, error: &DriverError) -> Failure {
+pub(crate) fn failure_of_driver(stage: FailureStage, error: &DriverError) -> Failure {
     Failure {
         stage,
         reason: error.cause().code().to_owned(),
@@ -391,6 +391,7 @@ pub(crate) fn observed_job(placed: (Assignment, Revision), state: &JobState) -> 
         started_at_boot_ms: state.started_at_boot_ms,
         exit: state.exit.clone(),
         unready: state.unready.clone(),
+        unhealthy: state.unhealthy,
         drift: state.drift.clone(),
         loopback: None,
         release: state.release.clone(),

@@ -12,9 +12,9 @@
 //!   them control may have moved the job.
 //! - A guard that runs the right assignment and program is left alone, even if an earlier agent
 //!   started it.
-//! - An update first downloads, then replaces. After `tuning.fallback_after` failures, or one
-//!   permanent failure, the last good workload runs again until the order changes. The reports say
-//!   so.
+//! - A group switches to a new version once all of it is on the disk. If that version fails, the last good one runs
+//!   again until the order changes, and the reports say so: see `update`.
+//! - A job stops after those that depend on it: see `stop_order`.
 //! - A job starts after those in its `dependsOn`, and the version before runs until then. A job whose restart policy
 //!   allows it may complete: see `start_order`.
 //! - While the disk is full nothing starts: the start would not be recorded.
@@ -22,14 +22,19 @@
 
 mod failure;
 mod job;
+mod next_step;
 mod report;
 mod start_order;
+mod stop_order;
+mod update;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use guard::state::{GuardPhase, JobExit, ReleaseState};
-use model::{Assignment, ChartCleanup, Digest, JobKey, Revision, Uid, Workload};
+use model::{
+    Assignment, ChartCleanup, Digest, GuardTimes, JobKey, OnDisconnect, Revision, Uid, Workload,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::agent_state::{AgentState, StateRecord};
@@ -50,6 +55,8 @@ pub struct ReconcileInput<'a> {
     pub busy: &'a BTreeMap<JobKey, ActiveStep>,
     /// Complete images on this host.
     pub images: &'a BTreeSet<Digest>,
+    /// Jobs whose ordered workload cannot start with the secrets on this host.
+    pub unusable_secrets: &'a BTreeMap<JobKey, Failure>,
     /// Jobs whose data directory is not empty.
     pub data: &'a BTreeSet<JobKey>,
     /// The host's lease.
@@ -60,6 +67,35 @@ pub struct ReconcileInput<'a> {
     pub control_level: u32,
     /// Times and limits.
     pub tuning: &'a Tuning,
+}
+
+impl ReconcileInput<'_> {
+    /// Whether a start or stop of the job is in progress.
+    fn is_moving(&self, key: &JobKey) -> bool {
+        matches!(self.busy.get(key), Some(ActiveStep::Starting | ActiveStep::Stopping))
+    }
+
+    fn may_be_up(&self, key: &JobKey) -> bool {
+        self.busy.get(key) == Some(&ActiveStep::Starting)
+            || self.found.get(key).is_some_and(ObservedJob::is_up)
+    }
+
+    fn has_images(&self, workload: &Workload) -> bool {
+        crate::images::needed_by(workload).all(|image| self.images.contains(&image))
+    }
+
+    /// Whether the lease allows a start now.
+    fn may_start(&self, workload: &Workload) -> bool {
+        workload.on_disconnect != OnDisconnect::Stop
+            || (self.orders_received && self.has_live_lease())
+    }
+
+    fn has_live_lease(&self) -> bool {
+        match self.lease {
+            LeaseState::Alive { until_boot_ms } => until_boot_ms > self.now_boot_ms,
+            LeaseState::Never | LeaseState::Expired => false,
+        }
+    }
 }
 
 /// Times and limits of reconciling.
@@ -97,6 +133,8 @@ pub struct ObservedJob {
     pub exit: Option<JobExit>,
     /// Why its health probes do not let it count as running, or never did before its program exited.
     pub unready: Option<String>,
+    /// Whether its readiness probe has failed after its start period.
+    pub unhealthy: bool,
     /// How its objects on a Kubernetes cluster differ from its chart.
     pub drift: Option<String>,
     /// Why proxies cannot reach a port of it that a route names.
@@ -169,6 +207,8 @@ pub enum Step {
         workload: Arc<Workload>,
         /// The deployment that owns its data.
         deployment: Option<Uid>,
+        /// The times that its guard keeps.
+        times: GuardTimes,
     },
     /// Stop the running copy, then prepare and start a new one. The image is already here.
     Replace {
@@ -182,6 +222,8 @@ pub enum Step {
         workload: Arc<Workload>,
         /// The deployment that owns the data.
         deployment: Option<Uid>,
+        /// The times that its guard keeps.
+        times: GuardTimes,
     },
     /// Stop a job.
     Stop {
@@ -255,6 +297,10 @@ impl ReconcilePlan {
     pub fn is_empty(&self) -> bool {
         self.records.is_empty() && self.steps.is_empty()
     }
+
+    fn wake_at(&mut self, at: u64) {
+        self.wake_at_boot_ms = Some(self.wake_at_boot_ms.map_or(at, |earlier| earlier.min(at)));
+    }
 }
 
 /// Plans for every job with a record or a guard.
@@ -262,8 +308,10 @@ pub fn reconcile(input: &ReconcileInput<'_>) -> ReconcilePlan {
     let mut plan = ReconcilePlan::default();
     let remembered = input.agent_state.jobs().map(|(key, _)| key);
     let keys: BTreeSet<&JobKey> = remembered.chain(input.found.keys()).collect();
-    for key in keys {
-        job::reconcile(input, key, &mut plan);
+    let parts = update::decide(input, &mut plan);
+    let endings = stop_order::Endings::of(input, &parts);
+    for key in keys.into_iter().filter(|key| parts.get(key).is_none_or(|part| !part.is_deferred)) {
+        job::reconcile(input, &parts, &endings, key, &mut plan);
     }
     plan
 }

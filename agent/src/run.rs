@@ -22,6 +22,7 @@ mod machine;
 mod networks;
 mod rest;
 mod routes;
+mod secrets;
 mod session_events;
 mod steps;
 #[cfg(test)]
@@ -53,7 +54,7 @@ use crate::executor::{Executor, FinishedStep};
 use crate::host::data_gc::DataGc;
 use crate::host::naming::DataFolder;
 use crate::reconcile::{
-    ActiveStep, LeaseState, ObservedJob, ReconcileInput, ReconcilePlan, reconcile,
+    ActiveStep, Failure, LeaseState, ObservedJob, ReconcileInput, ReconcilePlan, reconcile,
 };
 use crate::routes::HostRoutes;
 use crate::tasks::TaskRunner;
@@ -162,7 +163,10 @@ struct AgentLoop<D: Disk> {
     /// Incremented when a job's known state changes, to drop the results of older probes.
     versions: BTreeMap<JobKey, u64>,
     busy: BTreeMap<JobKey, ActiveStep>,
+    /// The downloads in progress. A restart of the earlier version takes their place in `busy`.
+    downloads: BTreeSet<(JobKey, Digest)>,
     images: BTreeSet<Digest>,
+    unusable_secrets: BTreeMap<JobKey, Failure>,
     data: BTreeSet<JobKey>,
     steps: JoinSet<FinishedStep>,
     probes: host::ProbeRounds,
@@ -218,7 +222,9 @@ impl<D: Disk> AgentLoop<D> {
             found: BTreeMap::new(),
             versions: BTreeMap::new(),
             busy: BTreeMap::new(),
+            downloads: BTreeSet::new(),
             images: BTreeSet::new(),
+            unusable_secrets: BTreeMap::new(),
             data: BTreeSet::new(),
             steps: JoinSet::new(),
             probes: Default::default(),
@@ -248,7 +254,6 @@ impl<D: Disk> AgentLoop<D> {
         let mut discover_at = Instant::now() + discover_every;
         loop {
             self.rest.has_work_left = self.has_unsettled_job();
-            self.publish_network_members().await;
             let wake_at = self.reconcile(&mut probe_at).await?;
             self.renew_certificates().await;
             self.publish_routes().await;
@@ -305,7 +310,9 @@ impl<D: Disk> AgentLoop<D> {
     /// Carries out plans until one is empty. Returns when to reconcile next, and may advance the next probe.
     async fn reconcile(&mut self, probe_at: &mut Instant) -> Result<Instant, RunError> {
         let mut wake_at = None;
+        Box::pin(self.check_secrets()).await;
         for number in 1..=PLANS_MAX {
+            self.publish_network_members().await;
             let plan = self.plan();
             wake_at = plan.wake_at_boot_ms;
             if plan.probe_soon {
@@ -344,6 +351,7 @@ impl<D: Disk> AgentLoop<D> {
             found: &self.found,
             busy: &self.busy,
             images: &self.images,
+            unusable_secrets: &self.unusable_secrets,
             data: &self.data,
             lease: self.lease.at(now_boot_ms),
             now_boot_ms,

@@ -250,6 +250,8 @@ pub struct Healthcheck {
     pub timeout: Option<i64>,
     /// Failed checks in a row after which the container is unhealthy.
     pub retries: Option<i64>,
+    /// Time from the start in which failed checks do not count.
+    pub start_period: Option<i64>,
 }
 
 impl ImageProcess {

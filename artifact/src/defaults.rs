@@ -8,7 +8,7 @@ use crate::{
 use model::{
     Application, BadName, DriverKind, ImageContainers, Name, OnDisconnect, Probe, ProbeCheck,
     Probes, ReplicaMode, Resources, ServiceSpec, StartCondition, Value,
-    limits::{PROBE_CHECKS_MAX, PROBE_SECONDS_MAX},
+    limits::{PROBE_CHECKS_MAX, PROBE_SECONDS_MAX, START_PERIOD_SECONDS_MAX},
 };
 use std::collections::BTreeMap;
 
@@ -207,6 +207,13 @@ fn readiness(process: &ImageProcess) -> Option<Probe> {
         period_seconds: within(check.interval, 1_000_000_000, 30, PROBE_SECONDS_MAX),
         timeout_seconds: within(check.timeout, 1_000_000_000, 30, PROBE_SECONDS_MAX),
         failure_threshold: within(check.retries, 1, 3, PROBE_CHECKS_MAX),
+        start_period_seconds: within(
+            check.start_period,
+            1_000_000_000,
+            0,
+            START_PERIOD_SECONDS_MAX,
+        )
+        .into(),
         ..Probe::new(ProbeCheck::Exec { command })
     })
 }

@@ -47,11 +47,14 @@ pub(crate) struct HealthProbes {
     liveness: Option<ProbeRun>,
     commands: u64,
     was_ready: bool,
+    /// With a start period: a failed check of readiness that ends at this time or later counts against the job.
+    counts_from_ms: Option<u64>,
+    counted_failures: u32,
 }
 
 impl HealthProbes {
     /// Begins to watch a job that started at this time of CLOCK_BOOTTIME.
-    pub(crate) fn new(probes: &Probes, started_at_ms: u64) -> Self {
+    pub(crate) fn new(probes: &Probes, start_period_ms: u64, started_at_ms: u64) -> Self {
         let run = |probe: &Option<Probe>| {
             let probe = probe.clone()?;
             let delay_ms = u64::from(probe.initial_delay_seconds) * 1_000;
@@ -64,7 +67,21 @@ impl HealthProbes {
             liveness: run(&probes.liveness),
             commands: 0,
             was_ready: false,
+            // Docker's first check that counts can come a whole period after the start period.
+            counts_from_ms: run(&probes.readiness).filter(|_| start_period_ms > 0).map(|run| {
+                started_at_ms.saturating_add(start_period_ms).saturating_add(run.period_ms())
+            }),
+            counted_failures: 0,
         }
+    }
+
+    /// Whether the readiness probe has failed after its start period, or after its first success.
+    pub(crate) fn is_unhealthy(&self) -> bool {
+        let has_failed = |run: &ProbeRun| {
+            matches!(run.result, Some(Err(_)))
+                && (self.was_ready || self.counted_failures >= run.probe.failure_threshold)
+        };
+        self.counts_from_ms.is_some() && self.readiness.as_ref().is_some_and(has_failed)
     }
 
     /// Why the job does not count as running; `None` if it does.
@@ -130,7 +147,17 @@ impl HealthProbes {
             };
         }
         if let Some(readiness) = &mut self.readiness {
+            let before = (readiness.last, readiness.row);
             readiness.advance(now_ms, job, &mut self.commands);
+            if before != (readiness.last, readiness.row)
+                && readiness.last == Some(false)
+                && self.counts_from_ms.is_some_and(|from| now_ms >= from)
+            {
+                self.counted_failures = self.counted_failures.saturating_add(1);
+                // The extra checks before the first success must not shorten the time that the job has.
+                self.counts_from_ms =
+                    self.counts_from_ms.map(|from| from.saturating_add(readiness.period_ms()));
+            }
             // A long period, as images have it, would delay every start by that much.
             self.was_ready |= matches!(readiness.result, Some(Ok(())));
             let is_long = readiness.probe.period_seconds > LONG_PERIOD_SECONDS;
@@ -149,9 +176,13 @@ impl HealthProbes {
 }
 
 impl ProbeRun {
+    fn period_ms(&self) -> u64 {
+        u64::from(self.probe.period_seconds) * 1_000
+    }
+
     fn advance(&mut self, now_ms: u64, job: &mut dyn RunningJob, commands: &mut u64) {
         if self.running.is_none() && now_ms >= self.next_at_ms {
-            self.next_at_ms = now_ms.saturating_add(u64::from(self.probe.period_seconds) * 1_000);
+            self.next_at_ms = now_ms.saturating_add(self.period_ms());
             let ends = now_ms.saturating_add(u64::from(self.probe.timeout_seconds) * 1_000);
             match begin(&self.probe.check, job, commands) {
                 Ok(Some(running)) => self.running = Some((running, ends)),

@@ -192,6 +192,9 @@ pub struct JobSpec {
     /// Time reserved for the kill between the end of the grace period and the lease's deadline.
     #[serde(default = "kill_margin_ms")]
     pub kill_margin_ms: u64,
+    /// The start period of its readiness probe, and its turn at the end of a lease.
+    #[serde(default)]
+    pub times: model::GuardTimes,
     /// Limits of its log files.
     #[serde(default)]
     pub logs: LogLimits,
@@ -260,7 +263,8 @@ impl JobSpec {
     /// When a `stop` job must begin to stop, so that it has ended in time. `None` for other jobs.
     pub fn lease_bound(&self, deadline_boot_ms: u64) -> Option<u64> {
         let stops = self.on_disconnect == OnDisconnect::Stop;
-        let reserve = self.stop_grace_ms.saturating_add(self.kill_margin_ms);
+        let lead_ms = Some(self.times.stop_lead_ms).filter(|ms| *ms > 0);
+        let reserve = lead_ms.unwrap_or(self.stop_grace_ms).saturating_add(self.kill_margin_ms);
         let ignores = PlantedBug::GuardIgnoresDeadline.is_planted();
         (stops && !ignores).then(|| self.ends_by(deadline_boot_ms).saturating_sub(reserve))
     }

@@ -157,6 +157,9 @@ pub struct JobState {
     /// only if they never did.
     #[serde(default)]
     pub unready: Option<String>,
+    /// Whether its readiness probe has a start period, and has failed by Docker's rule.
+    #[serde(default)]
+    pub unhealthy: bool,
     /// How its objects on a Kubernetes cluster differ from its chart.
     #[serde(default)]
     pub drift: Option<String>,
@@ -189,6 +192,7 @@ impl JobState {
             isolation: Isolation::default(),
             exit: None,
             unready: None,
+            unhealthy: false,
             drift: None,
             release: None,
         }

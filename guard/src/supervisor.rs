@@ -210,8 +210,8 @@ impl Supervisor {
         let wake_at = followed.as_ref().copied().unwrap_or(0);
         let failed = health.advance(files::boottime_ms(), &mut *launched.job).or(followed.err());
         let (unready, wake_at) = (health.unready(), health.wake_at_ms().min(wake_at));
-        if self.state.unready != unready {
-            self.state.unready = unready;
+        if self.state.unready != unready || self.state.unhealthy != health.is_unhealthy() {
+            (self.state.unready, self.state.unhealthy) = (unready, health.is_unhealthy());
             // A full disk must not end the job. The agent reads readiness from the socket.
             drop(self.publish());
         }
@@ -329,7 +329,11 @@ impl Supervisor {
             InitEvent::Started => {
                 if self.stopping.is_none() {
                     self.state.phase = GuardPhase::Running;
-                    let health = HealthProbes::new(&self.spec.probes, files::boottime_ms());
+                    let health = HealthProbes::new(
+                        &self.spec.probes,
+                        self.spec.times.start_period_ms,
+                        files::boottime_ms(),
+                    );
                     self.state.unready = health.unready();
                     self.health = Some(health);
                 }

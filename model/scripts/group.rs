@@ -68,6 +68,34 @@ pub(crate) fn needs(state: &State, words: &mut ScriptWords) -> ParseResult<Strin
     Ok(out)
 }
 
+/// `show updates acme/h1`: the orders of a host with their rules for updates.
+pub(crate) fn update_rules(state: &State, words: &mut ScriptWords) -> ParseResult<String> {
+    let (tenant, host) = words.pair()?;
+    let mut out = String::new();
+    for model::Order { key, assignment, scheduled, rules, .. } in state.orders(&tenant, &host) {
+        let verb = if scheduled.active {
+            "run"
+        } else if rules.standby {
+            "keep"
+        } else {
+            "stop"
+        };
+        write!(out, "{verb} {key} under {assignment}")?;
+        if let Some(group) = &rules.group {
+            write!(
+                out,
+                ", members {}",
+                serde_json::to_string(&(&group.members, &group.late_members))?
+            )?;
+        }
+        if rules.times.stop_lead_ms > 0 {
+            write!(out, ", stops {} ms before its lease", rules.times.stop_lead_ms)?;
+        }
+        writeln!(out)?;
+    }
+    Ok(out)
+}
+
 /// `show urls acme/h1`: the servers in the database URLs that the jobs of a host get as secrets.
 pub(crate) fn urls(state: &State, words: &mut ScriptWords) -> ParseResult<String> {
     let (tenant, host) = words.pair()?;

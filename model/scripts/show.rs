@@ -18,6 +18,7 @@ pub(crate) fn show(world: &ScriptRunner, words: &mut ScriptWords) -> ParseResult
         what @ ("labels" | "runs-of" | "admission" | "progress" | "obstacle" | "hosts-of"
         | "loss") => out = crate::infrastructure::show(state, what, words)?,
         "urls" => out = crate::group::urls(state, words)?,
+        "updates" => out = crate::group::update_rules(state, words)?,
         "needs" => out = crate::group::needs(state, words)?,
         "variables" => out = crate::catalog::variables(state, words)?,
         "summary" => out = crate::catalog::summary(state, words)?,

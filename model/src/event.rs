@@ -306,6 +306,8 @@ pub enum Event {
     SyncStored { tenant: Name, source: Name, sync: Box<crate::SourceSync>, text: String },
     /// The work that a tenant has left to later steps changed.
     Work(Box<crate::WorkEvent>),
+    /// The copy of a job that was on standby must not run again.
+    StandbyEnded { key: JobKey },
     /// A job takes over the changed progress deadline of its deployment.
     JobDeadlineChanged { key: JobKey },
 }

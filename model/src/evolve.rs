@@ -169,6 +169,7 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
         }
         Event::JobCreated { key, uid } => write.job_created(key, *uid),
         Event::JobUpdated { key, revived } => write.job_updated(key, *revived),
+        Event::StandbyEnded { key } => write.standby_ended(key),
         Event::JobRetired { key } => write.job_retired(key),
         Event::PlacementRetired { key, assignment, why: _ } => {
             let revision = write.context.revision;

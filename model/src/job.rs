@@ -7,6 +7,8 @@ pub(crate) mod feasible;
 pub(crate) mod group;
 pub(crate) mod ports;
 pub(crate) mod resolve;
+pub(crate) mod rules;
+pub(crate) mod standby;
 pub(crate) mod update;
 
 use crate::{
@@ -117,7 +119,7 @@ impl Workload {
         };
         of(self) == of(other)
             && self.env == other.env
-            && self.serving == other.serving
+            && self.serving.runs_like(&other.serving)
             && self.process.runs_like(&other.process)
     }
 }
@@ -206,6 +208,19 @@ pub struct Placement {
     pub unconfirmed: Added<1503, bool>,
     /// The last [`Restart`](crate::Restart) that has reached it, or the last request to restart its job alone.
     pub restarted: Added<1520, Revision>,
+    /// Whether an update has removed it from its group, and its host may run it until the new version is healthy.
+    pub standby: Added<1601, bool>,
+}
+
+impl Placement {
+    /// Whether its host runs the version before, because the update is not ready or has failed.
+    pub(crate) fn runs_earlier_version(&self) -> bool {
+        let is_earlier = |current: &CurrentState| {
+            current.spec_revision != self.scheduled.workload.spec_revision
+                && !matches!(current.phase, Phase::Starting | Phase::Stopping | Phase::Stopped)
+        };
+        *self.standby || self.current.as_ref().is_some_and(is_earlier)
+    }
 }
 
 /// The half of a placement that control writes.

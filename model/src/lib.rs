@@ -108,7 +108,7 @@ pub use deployment::settings::{ProcessOverride, is_template};
 pub use deployment::upcoming::{StabilizingJobs, UpcomingByDeployment, UpcomingChanges};
 pub use deployment::waves::WaveMember;
 pub use deployment::workload::{
-    expected_jobs, expected_jobs_on, expected_workload, is_synced, is_update,
+    RESTARTS_HERE, expected_jobs, expected_jobs_on, expected_workload, is_synced, is_update,
 };
 pub use deployment::{
     ClusterOverride, Counts, Deployment, DeploymentCluster, DeploymentRevision, DeploymentSpec,
@@ -131,6 +131,7 @@ pub use job::counts::LOOPBACK;
 pub use job::feasible::{Obstacle, feasible, waits_for};
 pub use job::group::{Group, Misfit};
 pub use job::resolve::interpolate;
+pub use job::rules::{GroupVersion, GuardTimes, UpdateRules};
 pub use job::update::update_obstacle;
 pub use job::{
     CurrentState, ExecRecord, HeldUpdate, Job, JobError, JobKey, JobProblem, Phase, Placement,

@@ -90,6 +90,8 @@ pub const GROUP_JOBS_MAX: u64 = 256;
 pub const NETWORK_NAMES_MAX: usize = 64;
 /// Longest time between two checks of a probe, and longest delay, in seconds.
 pub const PROBE_SECONDS_MAX: u32 = 3_600;
+/// Longest start period of a readiness probe, in seconds.
+pub const START_PERIOD_SECONDS_MAX: u32 = 86_400;
 /// Most checks in a row that a probe may need.
 pub const PROBE_CHECKS_MAX: u32 = 1_000;
 /// Most addresses of a host.

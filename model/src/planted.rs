@@ -89,6 +89,10 @@ bugs! {
     ForgetFence = "forget-fence",
     /// The agent keeps a job without an order.
     KeepDroppedOrder = "keep-dropped-order",
+    /// A job takes its new version as good although the rest of its group is not healthy.
+    ProveAlone = "prove-alone",
+    /// A fallback leaves out the applications that the update has removed.
+    ForgetRemovedMember = "forget-removed-member",
     /// The agent treats one unconfirmed report as confirmed.
     ConfirmReportUnsent = "confirm-report-unsent",
     /// The agent retries failed jobs without a pause.

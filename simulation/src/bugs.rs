@@ -78,7 +78,11 @@ mod tests {
         let of_changes = [PlantedBug::RelabelAtOnce, PlantedBug::TrustHostReport];
         let tests = include_str!("../tests/runs/breaking_changes.rs");
         assert!(of_changes.iter().all(|bug| tests.contains(&format!("PlantedBug::{bug:?}"))));
-        let mut listed = [&planted[..], &SCENARIO_BUGS, &of_node, &of_changes].concat();
+        let of_updates = [PlantedBug::ProveAlone, PlantedBug::ForgetRemovedMember];
+        let tests = include_str!("../tests/runs/bad_updates.rs");
+        assert!(of_updates.iter().all(|bug| tests.contains(&format!("PlantedBug::{bug:?}"))));
+        let mut listed =
+            [&planted[..], &SCENARIO_BUGS, &of_node, &of_changes, &of_updates].concat();
         listed.sort();
         assert_eq!(listed, PlantedBug::ALL);
         let folder = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/scenario")).unwrap();

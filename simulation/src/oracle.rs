@@ -24,6 +24,7 @@
 //! | `rollout` | an update takes down no more partitions than its strategy allows | each entry |
 //! | `waves` | an update goes to more clusters only while those that have it run | each entry |
 //! | `first_wave` | a change that breaks every job it reaches never reaches more than the first wave | each start, in runs with such a change |
+//! | `fallback` | a group that was healthy on a host runs completely again after bad updates, power cuts and lost links; a successor never overlaps | each start and after each bound, in runs with bad updates |
 //! | `certified` | nothing uncertified reaches production, and a revoked version is flagged | each entry |
 //! | `volumes` | no volume is emptied or left behind without a command that says so | each entry |
 //! | `data` | no job starts on empty or older data without a command or failover that says so, also after a restore | each start |
@@ -42,6 +43,7 @@ mod deletion;
 mod durable;
 mod evicted;
 mod exclusive;
+pub(crate) mod fallback;
 mod fence;
 pub(crate) mod first_wave;
 mod invariants;
@@ -238,6 +240,9 @@ impl ModelSimulation {
         let found =
             self.oracles.reach.as_mut().map_or(Ok(()), |reach| reach.note_start(&key.cluster));
         self.judge("first_wave", found);
+        if self.settings.bad_updates {
+            self.judge("fallback", fallback::has_taken_over(&self.hosts[host].machine, key));
+        }
     }
 
     /// Checks the records that an agent wrote.

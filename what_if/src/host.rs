@@ -305,7 +305,8 @@ impl Engine {
             }
             agent.needs_reconcile = false;
             let round = reconcile(&ReconcileInput {
-                control_level: model::LEVEL_ROUTES,
+                control_level: model::LEVEL_FALLBACK,
+                unusable_secrets: &Default::default(),
                 agent_state: &edge.memory,
                 orders_received: agent.heard,
                 found: &agent.found,

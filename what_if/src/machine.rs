@@ -35,6 +35,7 @@ pub struct SimulatedGuard {
     ends: Option<(u64, JobExit)>,
     /// How long the programs need to stop.
     stop_ms: u64,
+    is_never_ready: bool,
 }
 
 impl SimulatedGuard {
@@ -65,7 +66,8 @@ impl SimulatedGuard {
             phase: self.phase,
             started_at_boot_ms: self.started_at,
             exit: self.exit.clone(),
-            unready: None,
+            unready: self.is_never_ready.then(|| "it does not answer".to_owned()),
+            unhealthy: false,
             drift: None,
             loopback: None,
             release: None,
@@ -83,6 +85,8 @@ pub struct ProgramBehaviour {
     pub stop_ms: u64,
     /// It fails to start.
     pub cannot_start: bool,
+    /// Its readiness probe never succeeds.
+    pub is_never_ready: bool,
 }
 
 /// A machine.
@@ -215,6 +219,7 @@ impl SimulatedMachine {
             exit: None,
             ends: None,
             stop_ms: behaviour.stop_ms,
+            is_never_ready: behaviour.is_never_ready,
         };
         if let Some((after, reason)) = behaviour.ends_after {
             guard.ends_at(boot + after, JobExit::because(reason, "it ended by itself"));

@@ -33,6 +33,7 @@ impl SimulatedHost {
         let accepted = AcceptedOrder::from(order);
         let mut job = SavedJob { fence: accepted.fence(), ..SavedJob::default() };
         job.order = Some(accepted.clone());
+        job.update.rules = order.rules.clone();
         if let Some(current) = current {
             let workload = running(&order.scheduled.workload, current);
             let up = current.phase == Phase::Running;

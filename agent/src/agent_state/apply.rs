@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use model::{JobKey, OnDisconnect, PlantedBug, Report, RestartPolicy, Uid, Workload};
 
-use super::{AcceptedOrder, AgentState, Fence, Launch, SavedJob, StateRecord};
+use super::{
+    AcceptedOrder, AgentState, Fence, JobUpdate, Launch, RetryState, SavedJob, StateRecord,
+};
 
 impl StateRecord {
     /// The job that this record changes, if it changes a single one.
@@ -21,11 +23,21 @@ impl StateRecord {
             | Self::RetriesReset { key }
             | Self::Forgotten { key }
             | Self::Job { key, .. }
+            | Self::Update { key, .. }
             | Self::Tombstone { key, .. } => Some(key),
             Self::Reported { report } => Some(&report.key),
             Self::OrdersReceived { .. } | Self::Sent { .. } | Self::Unsent { .. } => None,
         }
     }
+}
+
+/// Whether a workload outlives a lease no longer than control expects of `ordered`.
+fn ends_in_time(workload: &Workload, ordered: &Workload) -> bool {
+    let limit = |workload: &Workload| match workload.on_disconnect {
+        OnDisconnect::Stop => *workload.process.stop_after_ms,
+        OnDisconnect::KeepRunning | OnDisconnect::Replace => u64::MAX,
+    };
+    limit(workload) <= limit(ordered)
 }
 
 impl SavedJob {
@@ -36,18 +48,28 @@ impl SavedJob {
             // Another deployment's workload is no fallback.
             self.last_good = None;
         }
+        if self.order.as_ref().is_none_or(|before| before.fence() != order.fence()) {
+            self.update.earlier = Default::default();
+        }
         self.order = Some(AcceptedOrder { deployment, ..order.clone() });
     }
 
     /// The last good workload, unless it would outlive a lease longer than control expects of `ordered`. A program
     /// that is never restarted has none: an earlier migration must not run in place of the one that failed.
     pub(crate) fn fallback(&self, ordered: &Workload) -> Option<&Arc<Workload>> {
-        let limit = |workload: &Workload| match workload.on_disconnect {
-            OnDisconnect::Stop => *workload.process.stop_after_ms,
-            OnDisconnect::KeepRunning | OnDisconnect::Replace => u64::MAX,
-        };
         let may_restart = *ordered.process.restart != RestartPolicy::Never;
-        self.last_good.as_ref().filter(|good| may_restart && limit(good) <= limit(ordered))
+        self.last_good.as_ref().filter(|good| may_restart && ends_in_time(good, ordered))
+    }
+
+    /// The workload of the last launch, if it may run on under this order.
+    pub(crate) fn launched_under(&self, order: &AcceptedOrder) -> Option<&Arc<Workload>> {
+        let last = self.launch.as_ref().filter(|last| last.assignment == order.assignment)?;
+        ends_in_time(&last.workload, &order.scheduled.workload).then_some(&last.workload)
+    }
+
+    /// The failures of this order.
+    pub(crate) fn retry_of(&self, order: &AcceptedOrder) -> Option<&RetryState> {
+        self.retry.as_ref().filter(|retry| retry.order == order.scheduled.revision)
     }
 
     /// Applies a record about this job. Other records change nothing here.
@@ -81,6 +103,7 @@ impl SavedJob {
             }
             StateRecord::RetriesReset { .. } => self.retry = None,
             StateRecord::Reported { report } => self.reported = Some(report.clone()),
+            StateRecord::Update { update, .. } => self.update = update.as_ref().clone(),
             StateRecord::Job { job, .. } => *self = job.as_ref().clone(),
             StateRecord::OrdersReceived { .. }
             | StateRecord::Forgotten { .. }
@@ -127,6 +150,7 @@ impl AgentState {
             | StateRecord::Ended { key }
             | StateRecord::AttemptFailed { key, .. }
             | StateRecord::BecameGood { key }
+            | StateRecord::Update { key, .. }
             | StateRecord::RetriesReset { key } => self.apply_to_job(key, record),
         }
     }
@@ -150,6 +174,9 @@ impl AgentState {
             // a record.
             let order = job.order.clone().filter(|order| order.deployment.is_some());
             records.extend(order.map(|order| order.record(key.clone())));
+            records.extend(
+                (job.update != JobUpdate::default()).then(|| job.update.clone().record(key)),
+            );
         }
         for (number, report) in &self.unsent {
             records.push(StateRecord::Unsent { number: *number, report: report.clone() });

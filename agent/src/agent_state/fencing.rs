@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::{JobKey, Order, PlantedBug, Revision};
 
-use super::{AcceptedOrder, AgentState, Fence, StateRecord};
+use super::{AcceptedOrder, AgentState, Fence, JobUpdate, StateRecord};
 
 /// Orders from control, as of one revision.
 #[derive(Clone, Debug, PartialEq)]
@@ -83,9 +83,18 @@ impl AgentState {
             // A control node that does not send the deployment leaves the known one in place.
             let accepted = AcceptedOrder { deployment: accepted.deployment.or(known), ..accepted };
             let owner_is_new = before.is_none() && accepted.deployment != known;
+            let job = self.job(&order.key);
+            let stored = job.map(|job| job.update.clone()).unwrap_or_default();
+            // A stop ends the update, so that the next start does not bring back an earlier version.
+            let trial = stored.trial.filter(|_| order.scheduled.active || order.rules.standby);
+            let update = JobUpdate { rules: order.rules.clone(), trial, ..stored };
+            let mut update = (update != stored).then(|| update.record(&order.key));
+            // The rules of a known job come first: without them an order for standby would stop it.
+            check.records.extend(update.take_if(|_| job.is_some()));
             if fence > newest || revived || owner_is_new || unfenced {
                 check.records.push(accepted.record(order.key.clone()));
             }
+            check.records.extend(update);
         }
         let gone: BTreeSet<&JobKey> = orders.gone.iter().collect();
         let dropped =

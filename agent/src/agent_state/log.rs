@@ -8,6 +8,7 @@ use storage::codec::{Versioned, decode_latest, encode};
 use storage::record_file::{RecordFile, RecordFileConfig};
 use storage::{Disk, Fault};
 
+use super::update_file::UpdateFile;
 use super::{AgentState, StateBounds, StateRecord};
 
 /// Format of a record on disk. Append versions, never change one.
@@ -53,6 +54,7 @@ impl Default for AgentStateConfig {
 /// The persisted state with its file. Everything in `state` is on disk.
 pub struct AgentStateLog<D: Disk> {
     file: RecordFile<D>,
+    updates: UpdateFile<D>,
     state: AgentState,
     config: AgentStateConfig,
     rewritten_bytes: u64,
@@ -65,15 +67,16 @@ impl<D: Disk> AgentStateLog<D> {
     /// A [`Fault`] when the disk fails or an acknowledged record is damaged.
     pub async fn open(disk: D, path: &Path, config: AgentStateConfig) -> Result<Self, Fault> {
         let bounds = RecordFileConfig { bytes_max: config.file_bytes_max };
-        let (file, values) = RecordFile::open(disk, path, bounds).await?;
+        let (file, values) = RecordFile::open(disk.clone(), path, bounds).await?;
         let mut state = AgentState::new(config.bounds);
         for value in &values {
             state.apply(&decode_latest::<Stored>(value)?);
         }
+        let updates = Box::pin(UpdateFile::open(disk, path, &mut state)).await?;
         state.wake();
         state.set_disk_full(file.is_disk_full());
         let rewritten_bytes = 0;
-        Ok(Self { file, state, config, rewritten_bytes })
+        Ok(Self { file, updates, state, config, rewritten_bytes })
     }
 
     /// Like [`AgentStateLog::open`], but renames a damaged file to `memory.damaged` and begins with
@@ -133,18 +136,24 @@ impl<D: Disk> AgentStateLog<D> {
     }
 
     async fn write(&mut self, records: &[StateRecord]) -> Result<(), Fault> {
+        Box::pin(self.updates.write(records)).await?;
         let bytes_max = self.config.rewrite_at_bytes.max(2 * self.rewritten_bytes);
         if self.state.is_disk_full() || self.file.bytes() > bytes_max {
             self.file.rewrite(encoded(&self.state.records())?).await?;
             self.rewritten_bytes = self.file.bytes();
         }
-        if records.is_empty() { Ok(()) } else { self.file.append_all(encoded(records)?).await }
+        let values = encoded(records)?;
+        if values.is_empty() { Ok(()) } else { self.file.append_all(values).await }
     }
 }
 
 fn encoded(records: &[StateRecord]) -> Result<Vec<Bytes>, Fault> {
     let stored = |record: &StateRecord| encode(&Stored::V1(record.clone())).map(Bytes::from);
-    records.iter().map(stored).collect()
+    records
+        .iter()
+        .filter(|record| !matches!(record, StateRecord::Update { .. }))
+        .map(stored)
+        .collect()
 }
 
 #[cfg(test)]

@@ -29,7 +29,8 @@ type Value = Secret<Vec<u8>>;
 
 /// A secret, as far as jobs here name its keys.
 struct CachedSecret {
-    /// By key. A previous value is under `KEY@UNTIL`: jobs get it if their spec is older than that revision.
+    /// By key. A previous value is under `KEY@UNTIL`: jobs get it if their spec is older than that revision. One
+    /// that only this host has kept is under `KEY=SPEC`, for the jobs of that spec.
     values: BTreeMap<String, Value>,
     memory_only: bool,
 }
@@ -41,7 +42,9 @@ impl CachedSecret {
             |entry: &String| entry.strip_prefix(key)?.strip_prefix('@')?.parse::<u64>().ok();
         let then =
             self.values.keys().filter_map(until).filter(|until| spec_revision.0 < *until).min();
-        then.map_or_else(|| key.to_owned(), |until| format!("{key}@{until}"))
+        let kept =
+            Some(format!("{key}={spec_revision}")).filter(|own| self.values.contains_key(own));
+        kept.or(then.map(|until| format!("{key}@{until}"))).unwrap_or_else(|| key.to_owned())
     }
 }
 
@@ -98,6 +101,24 @@ impl<D: Disk> HostSecrets<D> {
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, CachedSecret>> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Keeps the values of a good workload that `sent` is about to replace. Control drops its own previous values when a
+    /// rollout ends, which may be before this host returns.
+    pub(crate) fn keep_for(&self, good: &Workload, sent: &v1::HostSecrets) {
+        // Certificates are renewed without an update.
+        let values = good.env.iter().filter(|(name, value)| !value.is_certificate_file(name));
+        let mut all = self.lock();
+        for (name, key) in named_secrets(values.map(|(_, value)| value)) {
+            if let Some(secret) = sent.secrets.iter().find(|secret| secret.name == name.as_str())
+                && let Some(known) = all.get_mut(name.as_str())
+                && known.entry(key, good.spec_revision) == key
+                && let Some(before) = known.values.get(key).cloned()
+                && secret.values.get(key).is_some_and(|value| before.expose()[..] != value[..])
+            {
+                known.values.insert(format!("{key}={}", good.spec_revision), before);
+            }
+        }
     }
 
     /// Adds values that control sent. Others stay: the version before may still need them.

@@ -72,6 +72,7 @@ impl<D: Disk> Executor<D> {
             on_disconnect: workload.on_disconnect,
             stop_grace_ms: workload.stop_grace_ms,
             kill_margin_ms: self.config.kill_margin_ms,
+            times: Default::default(),
             logs: LogLimits {
                 file_bytes_max: self.config.log_file_bytes_max,
                 files_max: self.config.log_files_max,

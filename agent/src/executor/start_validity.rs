@@ -100,9 +100,8 @@ impl StartValidity {
     /// Cancels starts whose orders have changed.
     pub(crate) fn orders(&self, agent_state: &AgentState) {
         for (key, start) in &mut self.state().starts {
-            let order = agent_state.job(key).and_then(|job| job.order.as_ref());
-            let valid =
-                order.is_some_and(|order| order.scheduled.active && order.fence() == start.fence);
+            let order = agent_state.job(key).and_then(|job| job.running_order());
+            let valid = order.is_some_and(|order| order.fence() == start.fence);
             start.withdrawn |= !valid;
         }
     }

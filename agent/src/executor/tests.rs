@@ -65,7 +65,7 @@ impl Bench {
     fn start(&self, order: &Order) -> JoinHandle<FinishedStep> {
         let (key, workload) = (order.key.clone(), order.scheduled.workload.clone());
         let (assignment, deployment) = (order.assignment, order.deployment);
-        self.begin(Step::Start { key, assignment, workload, deployment })
+        self.begin(Step::Start { key, assignment, workload, deployment, times: Default::default() })
     }
 
     fn runs(&self, order: &Order) -> bool {
@@ -106,6 +106,7 @@ fn order(app: &str, partition: u32) -> Order {
             ports: Default::default(),
         },
         data_elsewhere: false,
+        rules: Default::default(),
         deployment: None,
     }
 }
@@ -187,7 +188,14 @@ async fn stale_replacement_does_not_stop_the_running_copy() {
     bench.start(&job).await.unwrap().result.unwrap();
     let (key, workload) = (job.key.clone(), job.scheduled.workload.clone());
     let (assignment, deployment) = (job.assignment, job.deployment);
-    let step = Step::Replace { key, grace_ms: 1_000, assignment, workload, deployment };
+    let step = Step::Replace {
+        key,
+        grace_ms: 1_000,
+        assignment,
+        workload,
+        deployment,
+        times: Default::default(),
+    };
     let replacing = bench.begin(step);
     bench.hear(&[StateRecord::Dropped { key: job.key.clone() }]);
     assert_eq!(replacing.await.unwrap().result.unwrap_err().stage, FailureStage::Withdrawn);

@@ -5,14 +5,19 @@ use model::{JobError, JobKey, RestartPolicy, ScheduledState};
 use planner::retry as backoff;
 
 use super::{ObservedJob, Tuning};
-use crate::agent_state::{AgentState, RetryState, SavedJob, StateRecord};
+use crate::agent_state::{
+    AcceptedOrder, AgentState, Backoff, JobUpdate, RetryState, SavedJob, StateRecord,
+};
 use crate::driver::Cause;
+use crate::executor::IMAGE;
 
 /// Maximum length of an error text in a report, in bytes.
 const TEXT_BYTES_MAX: usize = 1_024;
 
 /// The reason for an exit with code 0 that is no completion, because the program was never ready.
 pub(super) const EXITED_UNREADY: &str = "EXITED_UNREADY";
+
+const FALLS_BACK: &str = "the previous workload starts again";
 
 const SIGKILL: i32 = 9;
 const SIGTERM: i32 = 15;
@@ -60,12 +65,54 @@ pub fn failed(
             records.push(StateRecord::Ended { key: key.clone() });
         }
         let tried = failure.stage != FailureStage::Withdrawn;
-        if let Some(order) = job.order.as_ref().filter(|order| tried && order.scheduled.active) {
-            let retry = count(key, job, &order.scheduled, failure, (now_boot_ms, tuning));
-            records.push(StateRecord::AttemptFailed { key: key.clone(), retry });
+        if let Some(order) = job.running_order().filter(|_| tried) {
+            let is_download = failure.stage == FailureStage::Fetch && failure.reason == IMAGE;
+            let launched = job.launch.as_ref().filter(|_| !is_download).map(|last| &last.workload);
+            records.push(if order.asks_for(launched.unwrap_or(&order.scheduled.workload)) {
+                let retry = count(key, job, &order.scheduled, failure, (now_boot_ms, tuning));
+                StateRecord::AttemptFailed { key: key.clone(), retry }
+            } else {
+                earlier_failed(key, job, false, now_boot_ms)
+            });
         }
     }
     records
+}
+
+/// The record about a failure of the version that runs in place of the ordered one. Its first restart comes at once.
+pub(super) fn earlier_failed(
+    key: &JobKey,
+    job: &SavedJob,
+    was_stable: bool,
+    now_boot_ms: u64,
+) -> StateRecord {
+    let before = if was_stable { 0 } else { job.update.earlier.attempt };
+    let delay = if before == 0 { 0 } else { backoff::next_delay_ms(backoff::hash_of(key), before) };
+    let earlier = Backoff {
+        attempt: before.saturating_add(1),
+        next_at_boot_ms: now_boot_ms.saturating_add(delay),
+    };
+    JobUpdate { earlier, ..job.update.clone() }.record(key)
+}
+
+/// The retry state of the job for whose sake an update is taken back.
+pub(super) fn taken_back(
+    job: &SavedJob,
+    order: &AcceptedOrder,
+    reason: String,
+    text: &str,
+) -> RetryState {
+    let attempt = job.retry_of(order).map_or(1, |retry| retry.attempt.max(1));
+    let text = shortened(&format!("{text}; {FALLS_BACK}"));
+    RetryState {
+        order: order.scheduled.revision,
+        attempt,
+        failed_runs: attempt,
+        next_at_boot_ms: 0,
+        permanent: false,
+        fell_back: true,
+        error: JobError { reason, text, retryable: false, attempt },
+    }
 }
 
 /// The retry state after one more failure.
@@ -83,9 +130,11 @@ pub(super) fn count(
     let ran = matches!(failure.stage, FailureStage::Start | FailureStage::Run)
         && failure.reason != Cause::Secret.code();
     let failed_runs = before.map_or(0, |retry| retry.failed_runs).saturating_add(ran.into());
+    let is_added = job.last_good.is_none() && job.update.trial.is_some_and(|own| !own.was_unwell);
+    let can_return = is_added
+        || job.fallback(&order.workload).is_some_and(|good| !good.runs_like(&order.workload));
     let fell_back = before.is_some_and(|retry| retry.fell_back)
-        || (failure.permanent || failed_runs >= tuning.fallback_after)
-            && job.fallback(&order.workload).is_some_and(|good| !good.runs_like(&order.workload));
+        || (failure.permanent || failed_runs >= tuning.fallback_after) && can_return;
     let permanent = failure.permanent && !fell_back;
     // A killed guard or a reboot says nothing about the job, so it restarts at once.
     let at_once = attempt == 1 && failure.reason == reason(ExitReason::GuardLost);
@@ -97,7 +146,7 @@ pub(super) fn count(
     };
     let next = match (permanent, newly_back, delay) {
         (true, ..) => "no retry until the order changes".to_owned(),
-        (false, true, _) => "the previous workload starts again".to_owned(),
+        (false, true, _) => FALLS_BACK.to_owned(),
         (false, false, 0) => "tried again at once".to_owned(),
         (false, false, delay) => {
             format!("next attempt in {}.{} s", delay / 1_000, delay / 100 % 10)

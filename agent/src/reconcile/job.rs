@@ -5,20 +5,31 @@ use std::sync::Arc;
 use guard::state::{ExitReason, GuardPhase, ReleaseState};
 use model::{JobKey, OnDisconnect, RestartPolicy, Workload};
 
-use super::failure::{EXITED_UNREADY, count, failure_of_exit, reason, reboot, was_terminated};
+use super::failure::{
+    EXITED_UNREADY, count, earlier_failed, failure_of_exit, reason, reboot, was_terminated,
+};
 use super::report::{report, running};
 use super::start_order::has_completed;
+use super::stop_order::Endings;
+use super::update::{Part, Parts, Role};
 use super::{ActiveStep, LeaseState, ObservedJob, ReconcileInput, ReconcilePlan, Step};
 use crate::agent_state::{AcceptedOrder, Launch, RetryState, SavedJob, StateRecord};
-use crate::images::needed_by;
 
 /// Adds the records and steps of one job to `plan`.
-pub(super) fn reconcile(input: &ReconcileInput<'_>, key: &JobKey, plan: &mut ReconcilePlan) {
+pub(super) fn reconcile(
+    input: &ReconcileInput<'_>,
+    parts: &Parts<'_>,
+    endings: &Endings<'_>,
+    key: &JobKey,
+    plan: &mut ReconcilePlan,
+) {
     let Some(job) = input.agent_state.job(key) else {
         return reconcile_unknown(input, key, plan);
     };
     let mut reconciler = JobReconciler {
         input,
+        parts,
+        endings,
         key,
         job: job.clone(),
         found: input.found.get(key),
@@ -33,8 +44,10 @@ pub(super) fn reconcile(input: &ReconcileInput<'_>, key: &JobKey, plan: &mut Rec
             // The state file is older than the job, because it was lost. Control will send a newer
             // order.
         }
-        Some(order) if order.scheduled.active => reconciler.run(&order),
-        Some(order) => reconciler.stop(&order),
+        Some(order) => match reconciler.part(&order) {
+            Some(part) => reconciler.run(&order, part),
+            None => reconciler.stop(&order),
+        },
     }
 }
 
@@ -77,14 +90,28 @@ impl SavedJob {
 /// Plans for one job. `job` is its persisted state with the plan's records applied.
 pub(super) struct JobReconciler<'a> {
     pub(super) input: &'a ReconcileInput<'a>,
+    pub(super) parts: &'a Parts<'a>,
+    pub(super) endings: &'a Endings<'a>,
     pub(super) key: &'a JobKey,
     pub(super) job: SavedJob,
     pub(super) found: Option<&'a ObservedJob>,
     pub(super) busy: Option<ActiveStep>,
-    plan: &'a mut ReconcilePlan,
+    pub(super) plan: &'a mut ReconcilePlan,
 }
 
-impl JobReconciler<'_> {
+impl<'a> JobReconciler<'a> {
+    /// The decision about the job, unless it has to stop permanently. On standby it waits for a possible fallback.
+    pub(super) fn part(&self, order: &AcceptedOrder) -> Option<&'a Part> {
+        let may_return = self.job.update.trial.is_some() && self.job.last_good.is_some();
+        let is_kept =
+            |part: &&Part| order.scheduled.active || may_return || part.role != Role::Leaving;
+        self.parts.get(self.key).filter(is_kept)
+    }
+
+    pub(super) fn is_up(&self) -> bool {
+        self.found.is_some_and(ObservedJob::is_up)
+    }
+
     /// Removes a job without an order.
     fn remove(&mut self) {
         if self.is_starting_or_stopping() {
@@ -92,10 +119,7 @@ impl JobReconciler<'_> {
         }
         let key = self.key.clone();
         match self.found {
-            Some(found) if found.is_up() => {
-                let grace_ms = self.grace_ms();
-                self.step(Step::Stop { key, grace_ms });
-            }
+            Some(found) if found.is_up() => self.plan.steps.extend(self.stop_in_order()),
             Some(_) => self.step(Step::Forget { key }),
             None => self.note(StateRecord::Forgotten { key }),
         }
@@ -103,7 +127,7 @@ impl JobReconciler<'_> {
 
     /// Stops a job whose order is inactive.
     fn stop(&mut self, order: &AcceptedOrder) {
-        let up = self.found.is_some_and(ObservedJob::is_up);
+        let up = self.is_up();
         if !up
             && !self.is_starting_or_stopping()
             && self.job.launch.as_ref().is_some_and(|last| !last.ended)
@@ -118,8 +142,7 @@ impl JobReconciler<'_> {
         if self.must_end_release(order) {
             self.step(Step::EndRelease { key: self.key.clone(), ending: *order.scheduled.ending });
         } else if up {
-            let grace_ms = self.grace_ms();
-            self.step(Step::Stop { key: self.key.clone(), grace_ms });
+            self.plan.steps.extend(self.stop_in_order());
         }
     }
 
@@ -129,19 +152,25 @@ impl JobReconciler<'_> {
         release.is_some_and(|release| *release != ReleaseState::Ended(*order.scheduled.ending))
     }
 
-    /// Runs a job whose order is active.
-    fn run(&mut self, order: &AcceptedOrder) {
-        self.count_exit(order);
-        self.note_stable_run(order);
-        self.note_completion(order);
-        let up = self.found.is_some_and(ObservedJob::is_up);
-        let goal = self.goal(order);
+    /// Runs a job whose order is active, or that is on standby.
+    fn run(&mut self, order: &AcceptedOrder, part: &Part) {
+        let has_failed = |job: &SavedJob| job.retry_of(order).is_some_and(|retry| retry.fell_back);
+        let had_failed = has_failed(&self.job);
+        self.count_exit(order, part);
+        if has_failed(&self.job) != had_failed {
+            // The next plan decides for its whole group.
+            return;
+        }
+        if order.scheduled.active {
+            self.note_stable_run(order);
+            self.note_completion(order);
+        }
         let step = match () {
             () if self.is_starting_or_stopping() => None,
-            () if up && self.must_be_killed(&goal) => Some(Step::Kill { key: self.key.clone() }),
-            () if up && self.runs(order, &goal) => None,
-            () if self.has_completed(order, &goal) => None,
-            () => self.next_step(order, &goal, up),
+            () if self.is_up() && self.must_be_killed(&self.goal(order)) => {
+                Some(Step::Kill { key: self.key.clone() })
+            }
+            () => self.next_step(order, part),
         };
         // Read before the launch is recorded: nothing of the new launch runs yet.
         let running = running(self, order);
@@ -162,56 +191,8 @@ impl JobReconciler<'_> {
         }
     }
 
-    /// The next step towards running `goal`, or `None` while the job has to wait.
-    fn next_step(&mut self, order: &AcceptedOrder, goal: &Arc<Workload>, up: bool) -> Option<Step> {
-        if self.input.agent_state.is_disk_full() {
-            return None;
-        }
-        let key = self.key.clone();
-        if let Some(retry) = self.retry(order).cloned() {
-            if retry.permanent {
-                return None;
-            }
-            if retry.next_at_boot_ms > self.input.now_boot_ms {
-                self.wake_at(retry.next_at_boot_ms);
-                return None;
-            }
-        }
-        if let Some(image) = needed_by(goal).find(|image| !self.input.images.contains(image)) {
-            let fetching = self.busy == Some(ActiveStep::Fetching(image));
-            return (!fetching).then_some(Step::FetchImage { key, image });
-        }
-        let mut workload = goal.clone();
-        if self.must_wait(order, goal) {
-            workload = self.interrupted(order, goal).filter(|_| !up)?;
-            if self.must_wait(order, &workload) {
-                return None;
-            }
-        }
-        if !self.may_start(&workload) {
-            return None;
-        }
-        let (assignment, deployment) = (order.assignment, order.deployment);
-        Some(if up {
-            let grace_ms = self.grace_ms();
-            Step::Replace { key, grace_ms, assignment, workload, deployment }
-        } else {
-            Step::Start { key, assignment, workload, deployment }
-        })
-    }
-
-    /// Notes what `workload` waits for, and returns whether it does.
-    fn must_wait(&mut self, order: &AcceptedOrder, workload: &Workload) -> bool {
-        let Some(wait) = self.wait_of(order, workload) else { return false };
-        if let Some(until) = wait.until_boot_ms {
-            self.wake_at(until);
-        }
-        self.plan.probe_soon |= wait.is_short;
-        true
-    }
-
     /// Records the end of the last launch, and a failure if it was one.
-    fn count_exit(&mut self, order: &AcceptedOrder) {
+    fn count_exit(&mut self, order: &AcceptedOrder, part: &Part) {
         let Some(found) = self.found.filter(|found| found.phase == GuardPhase::Exited) else {
             return;
         };
@@ -220,6 +201,16 @@ impl JobReconciler<'_> {
             return;
         }
         let (key, policy) = (self.key.clone(), *workload.process.restart);
+        if !order.asks_for(&workload) {
+            // The end of an earlier version says nothing about the ordered one.
+            if !ended {
+                self.note(StateRecord::Ended { key });
+                if part.role == Role::Held || failure_of_exit(found, policy).is_some() {
+                    self.back_off_earlier(found);
+                }
+            }
+            return;
+        }
         let failure = if ended {
             // The agent may have seen a shutdown end the program, and taken that for its last word.
             let is_void = policy == RestartPolicy::Never
@@ -232,7 +223,7 @@ impl JobReconciler<'_> {
             is_void.then(reboot)
         } else {
             self.note(StateRecord::Ended { key: key.clone() });
-            // The final exit of an earlier version says nothing about the ordered one.
+            // The final exit under an earlier assignment says nothing about the ordered one.
             failure_of_exit(found, policy)
                 .filter(|failure| !failure.permanent || self.runs(order, &order.scheduled.workload))
         };
@@ -243,12 +234,21 @@ impl JobReconciler<'_> {
         }
     }
 
+    fn back_off_earlier(&mut self, found: &ObservedJob) {
+        let now = self.input.now_boot_ms;
+        let was_stable =
+            now.saturating_sub(found.started_at_boot_ms) >= self.input.tuning.forgive_ms;
+        self.note(earlier_failed(self.key, &self.job, was_stable, now));
+    }
+
     /// Records that the ordered program has completed, which proves it as a stable run does.
     fn note_completion(&mut self, order: &AcceptedOrder) {
         if !self.has_completed(order, &order.scheduled.workload) {
             return;
         }
-        if self.job.last_good.as_ref() != self.job.launch.as_ref().map(|last| &last.workload) {
+        if self.job.update.trial.is_none()
+            && self.job.last_good.as_ref() != self.job.launch.as_ref().map(|last| &last.workload)
+        {
             self.note(StateRecord::BecameGood { key: self.key.clone() });
         }
         if self.job.retry.is_some() {
@@ -266,12 +266,14 @@ impl JobReconciler<'_> {
         let settled_at = found.started_at_boot_ms.saturating_add(self.input.tuning.settle_ms);
         let forgiven_at = found.started_at_boot_ms.saturating_add(self.input.tuning.forgive_ms);
         // A copy under an earlier assignment may belong to another deployment. It is replaced
-        // anyway.
-        if !trusted && found.assignment == order.assignment {
+        // anyway. A job on trial becomes good together with its group.
+        let is_alone =
+            self.job.update.trial.is_none() || model::PlantedBug::ProveAlone.is_planted();
+        if !trusted && is_alone && found.assignment == order.assignment {
             if settled_at <= self.input.now_boot_ms {
                 self.note(StateRecord::BecameGood { key: self.key.clone() })
             } else {
-                self.wake_at(settled_at)
+                self.plan.wake_at(settled_at)
             }
         }
         let tried = self.job.retry.as_ref().is_some_and(|retry| !retry.fell_back);
@@ -280,12 +282,12 @@ impl JobReconciler<'_> {
             if forgiven_at <= self.input.now_boot_ms {
                 self.note(StateRecord::RetriesReset { key: self.key.clone() })
             } else {
-                self.wake_at(if settled { forgiven_at } else { settled_at })
+                self.plan.wake_at(if settled { forgiven_at } else { settled_at })
             }
         }
     }
 
-    /// The workload to run: the ordered one, or the last good one after a fallback.
+    /// The workload that reports name: the ordered one, or the last good one after a fallback.
     pub(super) fn goal(&self, order: &AcceptedOrder) -> Arc<Workload> {
         let fell_back = self.retry(order).is_some_and(|retry| retry.fell_back);
         match self.job.fallback(&order.scheduled.workload).filter(|_| fell_back) {
@@ -301,7 +303,7 @@ impl JobReconciler<'_> {
 
     /// Failures of the order in force.
     pub(super) fn retry(&self, order: &AcceptedOrder) -> Option<&RetryState> {
-        self.job.retry.as_ref().filter(|retry| retry.order == order.scheduled.revision)
+        self.job.retry_of(order)
     }
 
     /// The persisted launch that the driver's job belongs to.
@@ -312,12 +314,6 @@ impl JobReconciler<'_> {
     /// Whether a start or stop is in progress, which no other step may overlap.
     pub(super) fn is_starting_or_stopping(&self) -> bool {
         matches!(self.busy, Some(ActiveStep::Starting | ActiveStep::Stopping))
-    }
-
-    /// Whether the job may start now. See the rules in `reconcile`.
-    pub(super) fn may_start(&self, workload: &Workload) -> bool {
-        workload.on_disconnect != OnDisconnect::Stop
-            || (self.input.orders_received && self.has_live_lease())
     }
 
     /// Whether the job must not run any longer. Normally its guard has already killed it.
@@ -331,17 +327,10 @@ impl JobReconciler<'_> {
         workload.on_disconnect == OnDisconnect::Stop
             && *workload.process.stop_after_ms == 0
             && self.input.lease != LeaseState::Never
-            && !self.has_live_lease()
+            && !self.input.has_live_lease()
     }
 
-    fn has_live_lease(&self) -> bool {
-        match self.input.lease {
-            LeaseState::Alive { until_boot_ms } => until_boot_ms > self.input.now_boot_ms,
-            LeaseState::Never | LeaseState::Expired => false,
-        }
-    }
-
-    fn grace_ms(&self) -> u64 {
+    pub(super) fn grace_ms(&self) -> u64 {
         let launch = self.found.and_then(|found| self.launch_of(found));
         launch.map_or(self.input.tuning.stop_grace_ms, |launch| launch.workload.stop_grace_ms)
     }
@@ -354,10 +343,5 @@ impl JobReconciler<'_> {
 
     fn step(&mut self, step: Step) {
         self.plan.steps.push(step);
-    }
-
-    fn wake_at(&mut self, at: u64) {
-        let at = self.plan.wake_at_boot_ms.map_or(at, |earlier| earlier.min(at));
-        self.plan.wake_at_boot_ms = Some(at);
     }
 }

@@ -41,7 +41,7 @@ pub(super) fn report(
 
 fn is_ready_on_ordered_ports(reconciler: &JobReconciler<'_>, order: &AcceptedOrder) -> bool {
     let ports = &order.scheduled.workload.serving.ports;
-    order.scheduled.active
+    reconciler.part(order).is_some()
         && reconciler.input.control_level >= model::LEVEL_ROUTES
         && !ports.is_empty()
         && reconciler.found.is_some_and(|found| {
@@ -57,6 +57,7 @@ fn phase(reconciler: &JobReconciler<'_>, order: &AcceptedOrder) -> Phase {
     let up = reconciler.found.filter(|found| found.is_up());
     if !order.scheduled.active {
         return if up.is_some()
+            || reconciler.part(order).is_some()
             || reconciler.is_starting_or_stopping()
             || reconciler.must_end_release(order)
         {
@@ -115,6 +116,9 @@ pub(super) fn running(reconciler: &JobReconciler<'_>, order: &AcceptedOrder) -> 
 /// The last error, until the program has run for `tuning.settle_ms`.
 fn error(reconciler: &JobReconciler<'_>, order: &AcceptedOrder) -> Option<JobError> {
     if !order.scheduled.active {
+        if reconciler.part(order).is_some() {
+            return Some(wait("the host keeps it until the update has proved healthy".to_owned()));
+        }
         let Some(ReleaseState::NotEnded(text)) = reconciler.found?.release.clone() else {
             return None;
         };
@@ -155,16 +159,19 @@ fn error(reconciler: &JobReconciler<'_>, order: &AcceptedOrder) -> Option<JobErr
 /// Says which other job keeps the ordered workload from starting, if nothing else does.
 fn waiting(reconciler: &JobReconciler<'_>, order: &AcceptedOrder) -> Option<JobError> {
     let workload = &order.scheduled.workload;
-    let is_up = reconciler.found.is_some_and(ObservedJob::is_up);
-    let is_due = !workload.process.depends_on.is_empty()
-        && reconciler.busy.is_none()
-        && reconciler.input.images.contains(&workload.image)
-        && reconciler.may_start(workload)
-        && !reconciler.retry(order).is_some_and(|retry| retry.permanent || retry.fell_back)
-        && !(is_up && reconciler.runs(order, workload))
-        && !reconciler.has_completed(order, workload);
-    let text = is_due.then(|| reconciler.wait_of(order, workload))??.text;
-    Some(JobError { reason: "WAITING".to_owned(), text, retryable: true, attempt: 0 })
+    let input = reconciler.input;
+    let is_due = reconciler.busy.is_none()
+        && !reconciler.has_arrived(order, workload)
+        && input.has_images(workload)
+        && !input.unusable_secrets.contains_key(reconciler.key)
+        && input.may_start(workload)
+        && !reconciler.retry(order).is_some_and(|retry| retry.permanent || retry.fell_back);
+    let holdup = reconciler.part(order).filter(|_| is_due)?.holdup.clone();
+    holdup.or_else(|| Some(reconciler.wait_of(order, workload)?.text)).map(wait)
+}
+
+fn wait(text: String) -> JobError {
+    JobError { reason: "WAITING".to_owned(), text, retryable: true, attempt: 0 }
 }
 
 /// Says why a copy that runs as ordered does not count as running.

@@ -2,16 +2,15 @@
 //!
 //! Both follow from the orders and from the drivers' view of the jobs, so they need no link and no record of their own.
 
-use std::sync::Arc;
-
 use guard::state::{ExitReason, GuardPhase};
 use model::{JobKey, Name, RestartPolicy, StartCondition, Workload};
 
 use super::job::JobReconciler;
-use super::{ActiveStep, ObservedJob, ReconcileInput};
-use crate::agent_state::{AcceptedOrder, SavedJob};
+use super::update::Role;
+use super::{ObservedJob, ReconcileInput};
+use crate::agent_state::{AcceptedOrder, SavedJob, Stage};
 
-/// The longest wait for other jobs after a reboot, in ms. A site has to come up without an operator.
+/// The longest wait for other jobs after a reboot or a fallback, in ms. A site has to come up without an operator.
 const REBOOT_WAIT_MS: u64 = 60_000;
 /// The age up to which a job that others wait for is probed more often, in ms.
 const YOUNG_MS: u64 = 60_000;
@@ -38,19 +37,18 @@ pub(super) fn has_completed(job: &SavedJob, found: &ObservedJob) -> bool {
         })
 }
 
-/// Whether a job has reached a condition with the workload of its order.
+/// Whether a job has reached a condition with this workload.
 fn has_reached(
     input: &ReconcileInput<'_>,
     (key, job): (&JobKey, &SavedJob),
     order: &AcceptedOrder,
+    workload: &Workload,
     condition: StartCondition,
 ) -> bool {
-    let is_moving =
-        matches!(input.busy.get(key), Some(ActiveStep::Starting | ActiveStep::Stopping));
     let found = input.found.get(key).filter(|found| {
-        !is_moving
+        !input.is_moving(key)
             && found.rebooted_at_boot_ms.is_none()
-            && job.runs(found, order, &order.scheduled.workload)
+            && job.runs(found, order, workload)
     });
     let Some(found) = found else { return false };
     let has_failed = found.exit.as_ref().is_some_and(|exit| {
@@ -58,8 +56,8 @@ fn has_reached(
             || exit.reason == ExitReason::Completed && found.unready.is_some()
     });
     // A server that exits has not passed its probes.
-    let needs_probes = condition == StartCondition::Healthy
-        && order.scheduled.workload.serving.probes.named().next().is_some();
+    let needs_probes =
+        condition == StartCondition::Healthy && workload.serving.probes.named().next().is_some();
     has_completed(job, found) && !needs_probes
         || match condition {
             StartCondition::Started => found.phase == GuardPhase::Running || has_failed,
@@ -72,17 +70,28 @@ impl JobReconciler<'_> {
     /// Whether a crash or a reboot has ended the last launch. An orderly shutdown stops jobs without a failure.
     fn was_interrupted(&self) -> bool {
         let has_rebooted = self.found.is_some_and(|found| found.rebooted_at_boot_ms.is_some());
-        self.job.retry.as_ref().map_or(has_rebooted, |retry| !retry.permanent)
+        self.job.update.earlier.attempt > 0
+            || self.job.retry.as_ref().map_or(has_rebooted, |retry| !retry.permanent)
     }
 
     /// The wait of a workload that does not run yet.
     pub(super) fn wait_of(&self, order: &AcceptedOrder, workload: &Workload) -> Option<Wait> {
         let launch = self.job.launch.as_ref().filter(|last| last.assignment == order.assignment);
-        let is_restart = self.retry(order).is_some_and(|retry| retry.fell_back)
-            || self.was_interrupted()
-                && launch.is_some_and(|last| last.workload.runs_like(workload));
-        let until_boot_ms = if is_restart {
-            let until = self.found?.rebooted_at_boot_ms?.saturating_add(REBOOT_WAIT_MS);
+        let before = launch.map(|last| &*last.workload);
+        let is_again = before.is_some_and(|last| last.runs_like(workload));
+        let is_restart = is_again && self.was_interrupted();
+        if let Some(other) = self.endings.predecessor(self.key, workload, before, is_restart) {
+            let text = format!("waits until job {other} has ended");
+            return Some(Wait { text, until_boot_ms: None, is_short: false });
+        }
+        let restored_at = match self.job.stage() {
+            Some(Stage::Restored { since }) if since <= self.input.now_boot_ms => Some(since),
+            _ => None,
+        };
+        let is_new = !is_restart && restored_at.is_none() && order.asks_for(workload);
+        let until_boot_ms = if !is_new {
+            let rebooted_at = self.found.and_then(|found| found.rebooted_at_boot_ms);
+            let until = rebooted_at.or(restored_at)?.saturating_add(REBOOT_WAIT_MS);
             // A start before its time would be its only one.
             if *workload.process.restart == RestartPolicy::Never {
                 None
@@ -93,7 +102,7 @@ impl JobReconciler<'_> {
             None
         };
         workload.process.depends_on.iter().find_map(|(application, condition)| {
-            let is_short = self.unmet(application, *condition, workload)?;
+            let is_short = self.unmet(application, *condition, workload, is_new)?;
             let state = match condition {
                 StartCondition::Started => "has started",
                 StartCondition::Healthy => "is healthy",
@@ -105,16 +114,23 @@ impl JobReconciler<'_> {
     }
 
     /// [`Wait::is_short`], if an application's jobs have yet to reach a condition. Its orders may arrive later than the
-    /// one of `own`: control names only applications that come to this host.
-    fn unmet(&self, application: &Name, condition: StartCondition, own: &Workload) -> Option<bool> {
+    /// one of `own`: control names only applications that come to this host. A new version needs the ordered version of
+    /// those jobs, and any other the version that they are to run.
+    fn unmet(
+        &self,
+        application: &Name,
+        condition: StartCondition,
+        own: &Workload,
+        is_new: bool,
+    ) -> Option<bool> {
         let (input, key) = (self.input, self.key);
         let jobs = input.agent_state.jobs().filter(|(other, _)| {
             (&other.deployment, &other.cluster, &other.application)
                 == (&key.deployment, &key.cluster, application)
         });
         let mut jobs = jobs
-            .filter_map(|job| Some((job, job.1.order.as_ref()?)))
-            .filter(|(_, order)| order.scheduled.active)
+            .filter_map(|job| Some((job, job.1.running_order()?)))
+            .filter(|(_, order)| order.scheduled.active || !is_new)
             // An application and its sidecars wait for each other partition by partition.
             .filter(|((other, _), order)| {
                 own.process.sidecar_of.is_none()
@@ -126,26 +142,19 @@ impl JobReconciler<'_> {
             return Some(false);
         }
         let ((late, _), _) = jobs.find(|(job, order)| {
-            order.scheduled.workload.spec_revision < own.spec_revision
-                || !has_reached(input, *job, order, condition)
+            let reached =
+                |workload: &Workload| has_reached(input, *job, order, workload, condition);
+            match self.parts.get(job.0).filter(|part| !is_new && part.role != Role::Ordered) {
+                Some(part) => part.goal.as_deref().is_some_and(|goal| !reached(goal)),
+                None => {
+                    let ordered = &order.scheduled.workload;
+                    is_new && ordered.spec_revision < own.spec_revision || !reached(ordered)
+                }
+            }
         })?;
         Some(input.found.get(late).is_some_and(|found| {
             found.is_up() && input.now_boot_ms.saturating_sub(found.started_at_boot_ms) < YOUNG_MS
         }))
-    }
-
-    /// The version that has to run on while its update waits, if a crash or a reboot has ended it.
-    pub(super) fn interrupted(
-        &self,
-        order: &AcceptedOrder,
-        goal: &Workload,
-    ) -> Option<Arc<Workload>> {
-        let last = self.job.launch.as_ref().filter(|last| last.assignment == order.assignment)?;
-        let is_due = last.ended
-            && !last.workload.runs_like(goal)
-            && self.was_interrupted()
-            && self.input.images.contains(&last.workload.image);
-        is_due.then(|| last.workload.clone())
     }
 
     /// Whether `goal` has completed under the order's assignment.

@@ -102,8 +102,8 @@ impl<D: Disk> AgentLoop<D> {
     ) -> ObservedJob {
         let (found, driver) = (observed_job(placed, state), &self.deps.driver);
         // A reboot has not interrupted a job that was told to stop.
-        let order = self.log.state().job(key).and_then(|job| job.order.as_ref());
-        let is_earlier = order.is_none_or(|order| order.scheduled.active)
+        let job = self.log.state().job(key).filter(|job| job.order.is_some());
+        let is_earlier = job.is_none_or(|job| job.running_order().is_some())
             && !found.is_up()
             && state.boot_id != driver.boot_id();
         ObservedJob { rebooted_at_boot_ms: is_earlier.then(|| driver.boottime_ms()), ..found }
@@ -128,6 +128,7 @@ impl<D: Disk> AgentLoop<D> {
                     started_at_boot_ms: self.deps.driver.boottime_ms(),
                     exit: None,
                     unready: None,
+                    unhealthy: false,
                     drift: None,
                     loopback: None,
                     release: None,
@@ -306,10 +307,7 @@ impl<D: Disk> AgentLoop<D> {
         Box::pin(self.repair_forwarding()).await;
         // The images of a running job without a record are unknown, so no image may be removed.
         let strange = self.found.keys().any(|key| self.log.state().job(key).is_none());
-        if strange
-            || self.tasks.is_fetching()
-            || self.busy.values().any(|busy| matches!(busy, ActiveStep::Fetching(_)))
-        {
+        if strange || self.tasks.is_fetching() || !self.downloads.is_empty() {
             return;
         }
         let Some(upcoming) = self.machine.images() else { return };
@@ -360,10 +358,8 @@ impl<D: Disk> AgentLoop<D> {
 fn in_use(agent_state: &AgentState) -> BTreeSet<Digest> {
     let mut images = BTreeSet::new();
     for (_, job) in agent_state.jobs() {
-        let ordered = job.order.iter().map(|order| &order.scheduled.workload);
-        for workload in
-            ordered.chain(job.launch.iter().map(|launch| &launch.workload)).chain(&job.last_good)
-        {
+        images.extend(job.update.rules.group.iter().flat_map(|group| &group.late_images));
+        for workload in job.workloads() {
             images.extend(needed_by(workload).chain(workload.process.chart.stored()));
         }
     }

@@ -102,8 +102,9 @@ impl<D: Disk> AgentLoop<D> {
             step.key() == key && matches!(step, Step::Replace { .. } | Step::Stop { .. })
         };
         let settled_at = found.started_at_boot_ms.saturating_add(self.config.tuning.settle_ms);
-        (steps.iter().any(ends) && settled_at <= self.deps.driver.boottime_ms())
-            .then(|| unready.clone())
+        (steps.iter().any(ends)
+            && (found.unhealthy || settled_at <= self.deps.driver.boottime_ms()))
+        .then(|| unready.clone())
     }
 }
 

@@ -10,13 +10,11 @@ impl<D: Disk> AgentLoop<D> {
     pub(super) async fn publish_network_members(&mut self) {
         let mut members = OrderedMembers::new();
         for (key, job) in self.log.state().jobs() {
-            let Some(order) = job.order.as_ref().filter(|order| order.scheduled.active) else {
-                continue;
-            };
+            let Some(workload) = job.present_workload() else { continue };
             let found = Member::of(
                 (key.tenant.as_str(), key.deployment.as_str()),
                 (key.application.as_str(), &key.slot.to_string()),
-                &order.scheduled.workload.process,
+                &workload.process,
             );
             if let Some((network, member)) = found {
                 members.entry(network).or_default().push(member);

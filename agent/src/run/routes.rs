@@ -67,7 +67,7 @@ impl<D: Disk> AgentLoop<D> {
             self.found.iter().filter(|(key, found)| found.is_ready(self.busy.get(key).copied()));
         let copies = ready.filter_map(|(key, found)| {
             let job = self.log.state().job(key)?;
-            job.order.as_ref().filter(|order| order.scheduled.active)?;
+            job.running_order()?;
             let launch = job
                 .launch
                 .as_ref()

@@ -1,19 +1,16 @@
 //! Handles messages from control, and the start and end of sessions.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use api::v1::{self, control_message::Message};
-use model::{OnDisconnect, PlantedBug, Revision, RunningCopy, named_secrets};
+use model::{OnDisconnect, PlantedBug, Revision, RunningCopy};
 use storage::{Disk, Failpoint};
 use tokio::time::Instant;
 
-use super::forwarding::NEWEST;
 use super::{AgentLoop, RunError, SLEEP_MS_MAX};
-use crate::agent_state::{OrderSet, SavedJob, StaleOrders, StateRecord};
+use crate::agent_state::{OrderSet, StaleOrders, StateRecord};
 use crate::config::AgentConfig;
 use crate::control::session::{SessionEvent, message};
-use crate::driver::Cause;
 use crate::host::naming::DataFolder;
 
 impl<D: Disk> AgentLoop<D> {
@@ -39,11 +36,7 @@ impl<D: Disk> AgentLoop<D> {
                 self.lease.sent(sequence, at_boot_ms)
             }
             SessionEvent::Received(Message::Orders(orders)) => self.accept_orders(orders).await?,
-            SessionEvent::Received(Message::Secrets(secrets)) => {
-                self.executor.receive_secrets(secrets).await;
-                self.certificates.is_current = false;
-                self.retry_without_secret().await?;
-            }
+            SessionEvent::Received(Message::Secrets(sent)) => self.receive_secrets(sent).await?,
             SessionEvent::Received(Message::LeaseGranted(grant)) => {
                 if let Some(until) = self.lease.granted(grant.sequence, grant.ttl_ms) {
                     self.extend_lease(until, grant.ttl_ms).await;
@@ -208,34 +201,6 @@ impl<D: Disk> AgentLoop<D> {
             false
         });
         Ok(())
-    }
-
-    /// Starts the jobs at once that could not start without a secret.
-    async fn retry_without_secret(&mut self) -> Result<(), RunError> {
-        let waits = |job: &SavedJob| {
-            job.retry.as_ref().is_some_and(|retry| retry.error.reason == Cause::Secret.code())
-        };
-        let jobs = self.log.state().jobs().filter(|(_, job)| waits(job));
-        let again = jobs.map(|(key, _)| StateRecord::RetriesReset { key: key.clone() });
-        let again: Vec<_> = again.collect();
-        Ok(self.log.remember(&again).await?)
-    }
-
-    /// Forgets the secrets that no job or log sink of this host names any more.
-    async fn forget_secrets(&self) {
-        let state = self.log.state();
-        let ordered = state.jobs().filter_map(|(_, job)| Some((job.order.as_ref()?, job)));
-        let workloads = ordered.flat_map(|(order, job)| {
-            [Some(&order.scheduled.workload), job.last_good.as_ref()].into_iter().flatten()
-        });
-        let named = workloads.chain(self.tasks.workloads()).flat_map(|workload| {
-            let named = named_secrets(workload.env.values());
-            named.map(|(name, key)| (name.as_str(), key, workload.spec_revision))
-        });
-        let logins = self.forwarding.logins();
-        let mut named: BTreeSet<_> = named.collect();
-        named.extend(logins.iter().map(|(name, key)| (name.as_str(), key.as_str(), NEWEST)));
-        self.executor.secrets.retain(&named).await;
     }
 
     /// Learns what a control node says about the control plane.

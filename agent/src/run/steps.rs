@@ -11,6 +11,11 @@ impl<D: Disk> AgentLoop<D> {
     pub(super) fn begin(&mut self, step: Step) {
         tracing::debug!(?step, "begin");
         self.busy.insert(step.key().clone(), step.busy());
+        if let Step::FetchImage { key, image } = &step
+            && !self.downloads.insert((key.clone(), *image))
+        {
+            return;
+        }
         if step.busy() == ActiveStep::Starting {
             let order = self.log.state().job(step.key()).and_then(|job| job.order.as_ref());
             let fence = order.map(crate::agent_state::AcceptedOrder::fence).unwrap_or_default();
@@ -31,8 +36,9 @@ impl<D: Disk> AgentLoop<D> {
             self.executor.start_validity.over(&key);
             self.certificates.is_current = false;
         }
-        if let (ActiveStep::Fetching(image), Ok(())) = (busy, &result) {
-            self.images.insert(image);
+        if let ActiveStep::Fetching(image) = busy {
+            self.downloads.remove(&(key.clone(), image));
+            self.images.extend(result.is_ok().then_some(image));
         }
         if placed.is_some() {
             self.rest.watches.note_started(&key);

@@ -179,6 +179,7 @@ fn order(policy: OnDisconnect) -> Order {
             ports: Default::default(),
         },
         data_elsewhere: false,
+        rules: Default::default(),
         deployment: Some(uid(2)),
     }
 }

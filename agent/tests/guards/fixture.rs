@@ -93,6 +93,7 @@ impl GuardedFixture {
             on_disconnect: OnDisconnect::KeepRunning,
             stop_grace_ms: 5_000,
             kill_margin_ms: 500,
+            times: Default::default(),
             logs: LogLimits::default(),
             lease: PathBuf::new(),
             cgroup: String::new(),

@@ -156,6 +156,7 @@ pub(crate) async fn members_reach_each_other_by_name() {
         timeout_seconds: 1,
         success_threshold: 1,
         failure_threshold: 1,
+        start_period_seconds: 0.into(),
     };
     web.probes.readiness = Some(probe);
     let replica = JobSpec { slot: "partition 3".into(), ..web.clone() };

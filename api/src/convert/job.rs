@@ -198,6 +198,7 @@ fn placement_to_proto(key: &JobKey, placement: &Placement) -> v1::Placement {
         previous: _,
         unconfirmed: _,
         restarted: _,
+        standby: _,
     } = placement;
     v1::Placement {
         assignment: assignment.0,

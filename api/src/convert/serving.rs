@@ -88,6 +88,7 @@ fn probe_to_proto(probe: &Probe) -> v1::Probe {
         timeout_seconds: probe.timeout_seconds,
         success_threshold: probe.success_threshold,
         failure_threshold: probe.failure_threshold,
+        start_period_seconds: *probe.start_period_seconds,
     }
 }
 
@@ -114,6 +115,7 @@ fn probe_from_proto(probe: v1::Probe) -> FieldResult<Probe> {
         timeout_seconds: or(probe.timeout_seconds, default.timeout_seconds),
         success_threshold: or(probe.success_threshold, default.success_threshold),
         failure_threshold: or(probe.failure_threshold, default.failure_threshold),
+        start_period_seconds: probe.start_period_seconds.into(),
         ..default
     })
 }

@@ -9,7 +9,10 @@ use super::{
     rejection,
 };
 use crate::v1::{self, agent_message::Message};
-use model::{Assignment, JobKey, Order, Rejection, Report, Revision, Uid};
+use model::{
+    Assignment, GroupVersion, GuardTimes, JobKey, Order, Rejection, Report, Revision, Uid,
+    UpdateRules,
+};
 
 /// Most reports in one message.
 pub const REPORTS_MAX: usize = 4_096;
@@ -22,7 +25,52 @@ pub fn order_to_proto(order: &Order) -> v1::Order {
         scheduled: Some(scheduled_to_proto(&order.scheduled)),
         data_elsewhere: order.data_elsewhere,
         deployment_uid: order.deployment.as_ref().map(Uid::to_string).unwrap_or_default(),
+        rules: (order.rules != UpdateRules::default()).then(|| rules_to_proto(&order.rules)),
     }
+}
+
+fn rules_to_proto(rules: &UpdateRules) -> v1::UpdateRules {
+    v1::UpdateRules {
+        deadline_ms: rules.deadline_ms,
+        pauses: rules.pauses,
+        standby: rules.standby,
+        start_period_ms: rules.times.start_period_ms,
+        stop_lead_ms: rules.times.stop_lead_ms,
+        database_variables: rules.database_variables.clone(),
+        group: rules.group.as_ref().map(|group| v1::GroupVersion {
+            spec_revision: group.spec_revision.0,
+            members: group.members.iter().map(ToString::to_string).collect(),
+            late_members: group.late_members.iter().map(ToString::to_string).collect(),
+            late_images: group.late_images.iter().map(ToString::to_string).collect(),
+            by_partition: group.by_partition,
+        }),
+    }
+}
+
+fn rules_from_proto(rules: v1::UpdateRules) -> FieldResult<UpdateRules> {
+    let v1::UpdateRules { deadline_ms, pauses, standby, start_period_ms, stop_lead_ms, .. } = rules;
+    Ok(UpdateRules {
+        deadline_ms,
+        pauses,
+        standby,
+        times: GuardTimes { start_period_ms, stop_lead_ms },
+        database_variables: rules.database_variables,
+        group: rules.group.map(group_from_proto).transpose().within("group")?.map(Into::into),
+    })
+}
+
+fn group_from_proto(group: v1::GroupVersion) -> FieldResult<GroupVersion> {
+    let names = |at: &str, all: &[String]| -> FieldResult<_> {
+        all.iter().map(|text| field::name(at, text)).collect()
+    };
+    let images = group.late_images.iter().map(|text| field::digest("late_images", text));
+    Ok(GroupVersion {
+        spec_revision: Revision(group.spec_revision),
+        members: names("members", &group.members)?,
+        late_members: names("late_members", &group.late_members)?,
+        late_images: images.collect::<Result<_, _>>()?,
+        by_partition: group.by_partition,
+    })
 }
 
 /// The order of a message.
@@ -37,6 +85,7 @@ pub fn order_from_proto(order: v1::Order) -> FieldResult<Order> {
         assignment: Assignment(order.assignment),
         scheduled: scheduled_from_proto(order.scheduled)?,
         data_elsewhere: order.data_elsewhere,
+        rules: rules_from_proto(order.rules.unwrap_or_default()).within("rules")?,
     })
 }
 

@@ -336,6 +336,22 @@ pub(super) fn report() -> impl Strategy<Value = Report> {
 pub(super) fn order() -> impl Strategy<Value = Order> {
     (job_key(), any::<u64>(), scheduled(), any::<bool>(), option::of(uid())).prop_map(
         |(key, assignment, scheduled, data_elsewhere, deployment)| Order {
+            rules: model::UpdateRules {
+                deadline_ms: assignment / 2,
+                pauses: data_elsewhere,
+                standby: !scheduled.active,
+                times: model::GuardTimes { start_period_ms: assignment / 3, stop_lead_ms: 7 },
+                database_variables: scheduled.workload.env.keys().cloned().collect(),
+                group: deployment.map(|uid| {
+                    std::sync::Arc::new(model::GroupVersion {
+                        spec_revision: uid.revision,
+                        members: vec![key.application.clone()],
+                        late_members: vec![key.cluster.clone()],
+                        late_images: vec![scheduled.workload.image],
+                        by_partition: !data_elsewhere,
+                    })
+                }),
+            },
             key,
             assignment: Assignment(assignment),
             scheduled,

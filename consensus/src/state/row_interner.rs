@@ -241,6 +241,7 @@ pub(crate) mod tests {
             previous: Default::default(),
             unconfirmed: Default::default(),
             restarted: Default::default(),
+            standby: Default::default(),
             current: (!number.is_multiple_of(4)).then_some(current),
         }
     }

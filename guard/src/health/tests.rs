@@ -52,7 +52,7 @@ fn a_job_is_ready_while_its_readiness_probe_succeeds() {
     let port = ProbePort::Number(listener.local_addr().unwrap().port());
     let check = ProbeCheck::HttpGet { path: "/health".into(), port };
     let probes = Probes { readiness: Some(probe(check)), ..Probes::default() };
-    let (mut health, mut job) = (HealthProbes::new(&probes, 0), TestJob::default());
+    let (mut health, mut job) = (HealthProbes::new(&probes, 0, 0), TestJob::default());
     assert!(health.unready().unwrap().contains("has not succeeded yet"));
     let mut now = 0;
     for (status, is_ready) in [
@@ -82,7 +82,7 @@ fn liveness_begins_after_startup_and_restarts_the_job() {
         liveness: Some(command("live")),
         readiness: None,
     };
-    let (mut health, mut job) = (HealthProbes::new(&probes, 0), TestJob::default());
+    let (mut health, mut job) = (HealthProbes::new(&probes, 0, 0), TestJob::default());
     assert_eq!(health.advance(0, &mut job), None);
     assert_eq!(job.begun, [(1, vec!["start".to_owned()])], "nothing else runs before");
     health.command_ended(1, Ok(()));
@@ -95,4 +95,29 @@ fn liveness_begins_after_startup_and_restarts_the_job() {
     assert_eq!(health.advance(1_002, &mut job), None);
     let why = health.advance(2_002, &mut job).unwrap();
     assert_eq!((why.as_str(), job.ended.as_slice()), ("live: no answer within 1 s", &[3][..]));
+}
+
+/// The second at which a job turns unhealthy, if its checks pass only in these seconds.
+fn unhealthy_at(start_period_ms: u64, passes: std::ops::Range<u64>) -> Option<u64> {
+    let check = probe(ProbeCheck::Exec { command: vec!["ready".into()] });
+    let probes =
+        Probes { readiness: Some(Probe { period_seconds: 30, ..check }), ..Probes::default() };
+    let (mut health, mut job) =
+        (HealthProbes::new(&probes, start_period_ms, 0), TestJob::default());
+    (0..600).find(|second| {
+        health.advance(second * 1_000, &mut job);
+        let result = if passes.contains(second) { Ok(()) } else { Err("no".to_owned()) };
+        health.command_ended(health.commands, result);
+        health.advance(second * 1_000, &mut job);
+        health.is_unhealthy()
+    })
+}
+
+#[test]
+fn only_a_probe_with_a_start_period_turns_unhealthy() {
+    assert_eq!(unhealthy_at(0, 0..0), None);
+    assert_eq!(unhealthy_at(0, 0..1), None);
+    assert_eq!(unhealthy_at(100_000, 0..0), Some(160), "two periods after the start period");
+    assert_eq!(unhealthy_at(100_000, 150..600), None);
+    assert_eq!(unhealthy_at(100_000, 0..1), Some(60), "a success ends the start period");
 }

@@ -283,6 +283,12 @@ pub fn package(
         return Err(Code::Empty.reject("the project has no package"));
     };
     for application in &mut draft.applications {
+        // The file has to stay valid until all control nodes are upgraded.
+        if state.globals.feature_level < model::LEVEL_FALLBACK
+            && let Some(probe) = &mut application.readiness_probe
+        {
+            probe.start_period_seconds = 0;
+        }
         // In the form of a stored one, with which it is compared. The log reports what is invalid.
         if let Ok(read) = convert::package::application_from_proto(application.clone()) {
             *application = convert::package::application_to_proto(&read);

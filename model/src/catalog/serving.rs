@@ -1,6 +1,6 @@
 //! Ports, health probes and number of copies of an application.
 
-use crate::{Name, Process};
+use crate::{Added, Name, Process};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -75,6 +75,9 @@ pub struct Probe {
     pub success_threshold: u32,
     /// Failed checks in a row after which it fails.
     pub failure_threshold: u32,
+    /// Time from the start in which failed checks of a readiness probe do not fail an update; 0: they never do.
+    #[serde(default)]
+    pub start_period_seconds: Added<1602, u32>,
 }
 
 impl Probe {
@@ -87,6 +90,7 @@ impl Probe {
             timeout_seconds: 1,
             success_threshold: 1,
             failure_threshold: 3,
+            start_period_seconds: Added(0),
         }
     }
 }
@@ -140,6 +144,20 @@ pub enum ProbePort {
 }
 
 impl ServiceSpec {
+    /// The same without the start period, if it has one. Only the verdict on an update depends on that.
+    pub fn without_start_period(&self) -> Option<Self> {
+        self.probes.readiness.as_ref().filter(|probe| *probe.start_period_seconds > 0)?;
+        let mut plain = self.clone();
+        plain.probes.readiness.as_mut()?.start_period_seconds.0 = 0;
+        Some(plain)
+    }
+
+    pub(crate) fn runs_like(&self, other: &Self) -> bool {
+        self == other
+            || self.without_start_period().as_ref().unwrap_or(self)
+                == other.without_start_period().as_ref().unwrap_or(other)
+    }
+
     /// The same with the numbers of a copy's ports in place of their names. Probes ask inside the container's network.
     pub(crate) fn with_numbers(&self, numbers: &BTreeMap<Name, u16>, process: &Process) -> Self {
         let mut serving = self.clone();

@@ -75,6 +75,21 @@ fn is_mount_source(sub_path: &str) -> bool {
 }
 
 impl Process {
+    /// Whether both write to one path of the host, or within a deployment to one named volume.
+    pub fn shares_data(&self, other: &Self, in_one_deployment: bool) -> bool {
+        let is_below = |inner: &Volume, outer: &Volume| {
+            !outer.host_path.is_empty()
+                && std::path::Path::new(&inner.host_path).starts_with(&outer.host_path)
+        };
+        self.volumes.iter().filter(|own| !own.read_only).any(|own| {
+            other.volumes.iter().filter(|other| !other.read_only).any(|other| {
+                in_one_deployment && own.name.is_some() && own.name == other.name
+                    || is_below(own, other)
+                    || is_below(other, own)
+            })
+        })
+    }
+
     /// The paths of the host that it uses.
     pub fn host_paths(&self) -> impl Iterator<Item = &str> {
         let folders = self.volumes.iter().map(|volume| volume.host_path.as_str());

@@ -84,7 +84,9 @@ impl Decision<'_> {
             return Err(Code::Unfeasible.reject(message).at("host").with("obstacle", obstacle));
         }
         let phase = copy.current.as_ref().map_or(Phase::Accepted, |current| current.phase);
-        if phase != Phase::Running {
+        let runs_earlier =
+            self.context.feature_level >= crate::LEVEL_FALLBACK && copy.runs_earlier_version();
+        if phase != Phase::Running && !runs_earlier {
             let message = format!("job {key} is {} on host {host}", phase.as_str());
             return Err(Code::NotRunning.reject(message).at("job"));
         }

@@ -6,7 +6,7 @@ use crate::{
     job::ports::Sockets,
     limits::{
         ARTIFACTS_MAX, ENV_MAX_BYTES, PORTS_MAX, PROBE_CHECKS_MAX, PROBE_SECONDS_MAX,
-        PUBLISHED_PORTS_MAX,
+        PUBLISHED_PORTS_MAX, START_PERIOD_SECONDS_MAX,
     },
     rejection::Code,
 };
@@ -22,6 +22,11 @@ impl ServiceSpec {
         }
         check_ports(self, driver, process, &format!("{prefix}ports"))?;
         for (name, probe) in self.probes.named() {
+            if *probe.start_period_seconds > 0 && name != "readiness_probe" {
+                let message = "only a readiness probe has a start period; use initialDelaySeconds";
+                let field = format!("{prefix}{name}.start_period_seconds");
+                return Err(Code::ProbeInvalid.reject(message).at(field));
+            }
             check_probe(self, driver, probe, &format!("{prefix}{name}"))?;
         }
         Ok(())
@@ -68,6 +73,7 @@ fn check_probe(
         ("timeout_seconds", probe.timeout_seconds, 1, PROBE_SECONDS_MAX),
         ("success_threshold", probe.success_threshold, 1, PROBE_CHECKS_MAX),
         ("failure_threshold", probe.failure_threshold, 1, PROBE_CHECKS_MAX),
+        ("start_period_seconds", *probe.start_period_seconds, 0, START_PERIOD_SECONDS_MAX),
     ];
     for (name, number, min, max) in seconds {
         check::range(number.into(), min, max.into(), &format!("{field}.{name}"))?;

@@ -42,6 +42,7 @@ impl Decision<'_> {
                 },
                 SyncStep::Release => self.emit(Event::JobHeld { key: key.clone(), held: None }),
                 SyncStep::Retire => self.emit(Event::JobRetired { key: key.clone() }),
+                SyncStep::EndStandby => self.emit(Event::StandbyEnded { key: key.clone() }),
                 SyncStep::EndReleases => self.end_releases(key),
                 SyncStep::Prune => {
                     self.prune_job(key);

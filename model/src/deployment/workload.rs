@@ -3,7 +3,8 @@
 mod on_cluster;
 mod sync;
 
-pub(crate) use on_cluster::{RESTARTS_HERE, on_one_cluster, overridden};
+pub use on_cluster::RESTARTS_HERE;
+pub(crate) use on_cluster::{on_one_cluster, overridden};
 pub(crate) use sync::{ReplicaEnd, SyncStep, has_stopped, keeps_place, step, superfluous};
 pub use sync::{is_synced, is_update};
 

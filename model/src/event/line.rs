@@ -160,6 +160,7 @@ impl fmt::Display for Event {
             Self::JobCreated { key, .. } => write!(f, "job {key} created"),
             Self::JobUpdated { key, revived: None } => write!(f, "job {key} updated"),
             Self::JobUpdated { key, revived: Some(assignment) } => write!(f, "job {key} updated, copy {assignment} revived"),
+            Self::StandbyEnded { key } => write!(f, "job {key} is no longer on standby"),
             Self::JobRetired { key } => write!(f, "job {key} retired"),
             Self::PlacementRetired { key, assignment, why } => write!(f, "job {key} copy {assignment} retired: {}", why.as_str()),
             Self::PlacementRemoved { key, assignment, why } => write!(f, "job {key} copy {assignment} {}", why.as_str()),

@@ -9,8 +9,10 @@ use crate::{
     expected_workload,
     job::counts,
     job::ports,
+    job::standby,
     state::deadlines::{self, PROGRESS_DEADLINE},
 };
+use std::sync::Arc;
 
 /// `JobProblem::reason` of a job that fits on no host.
 const UNSCHEDULABLE: &str = "UNSCHEDULABLE";
@@ -99,6 +101,7 @@ impl StateWriter<'_> {
                         placement.previous.get_or_insert_with(|| Box::new(scheduled.clone()));
                     }
                     (scheduled.active, scheduled.ending) = (true, Added::default());
+                    placement.standby.0 = false;
                     let before = std::mem::replace(&mut scheduled.workload, workload.clone());
                     scheduled.revision = revision;
                     scheduled.ports.0 = ports;
@@ -168,15 +171,30 @@ impl StateWriter<'_> {
 
     pub(super) fn job_retired(&mut self, key: &JobKey) {
         let revision = self.context.revision;
+        let newest = self.state.jobs.get(key).and_then(|job| job.placements.last());
+        let kept = newest.filter(|copy| standby::is_due(self.state, key, copy));
+        let kept = kept.map(|copy| copy.assignment);
         self.change_job(key, |job| {
             job.active = false;
             job.held.0 = None;
             job.trouble = None;
-            for placement in &mut job.placements {
-                if placement.scheduled.active {
-                    placement.scheduled.active = false;
-                    placement.scheduled.revision = revision;
+            for placement in job.placements.iter_mut().filter(|copy| copy.scheduled.active) {
+                placement.scheduled.active = false;
+                placement.scheduled.revision = revision;
+                if kept == Some(placement.assignment) {
+                    placement.standby.0 = true;
+                    // It never runs beside its successors, and its host knows its limits.
+                    Arc::make_mut(&mut placement.scheduled.workload).limits = Default::default();
                 }
+            }
+        });
+    }
+
+    pub(super) fn standby_ended(&mut self, key: &JobKey) {
+        let revision = self.context.revision;
+        self.change_job(key, |job| {
+            for placement in job.placements.iter_mut().filter(|copy| *copy.standby) {
+                (placement.standby.0, placement.scheduled.revision) = (false, revision);
             }
         });
     }
@@ -232,6 +250,7 @@ impl StateWriter<'_> {
                 previous: Added::default(),
                 unconfirmed: Added::default(),
                 restarted: Added::default(),
+                standby: Added::default(),
             });
         });
     }

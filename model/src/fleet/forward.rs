@@ -151,7 +151,7 @@ impl State {
         port: &str,
     ) -> Option<ForwardRoute> {
         let is_meant = |copy: &Placement| {
-            runs(copy)
+            runs(self, copy)
                 && host.is_none_or(|host| copy.host == *host)
                 && self.host(tenant, &copy.host).is_some_and(in_contact)
                 && port_of(copy, port, true).is_some()
@@ -185,7 +185,7 @@ impl State {
             selected.iter().all(|(key, _)| key.application == first.application);
         let mut running: Vec<(&JobKey, &Placement)> = Vec::new();
         for &(key, job) in &selected {
-            let copies = job.placements.iter().rev().filter(|copy| runs(copy));
+            let copies = job.placements.iter().rev().filter(|copy| runs(self, copy));
             let copies = copies.filter(|copy| host.is_none_or(|host| copy.host == *host));
             running.extend(copies.map(|copy| (key, copy)));
         }
@@ -243,8 +243,9 @@ pub fn agent_cannot_forward(host: &Name) -> Rejection {
     Rejection { remedy, ..rejection.with("obstacle", Obstacle::AgentTooOld) }
 }
 
-fn runs(copy: &Placement) -> bool {
-    copy.current.as_ref().is_some_and(|now| now.phase == Phase::Running && !*now.completed)
+fn runs(state: &State, copy: &Placement) -> bool {
+    state.globals.feature_level >= crate::LEVEL_FALLBACK && copy.runs_earlier_version()
+        || copy.current.as_ref().is_some_and(|now| now.phase == Phase::Running && !*now.completed)
 }
 
 /// The declared TCP ports of a copy: name, the number at which its program listens, and the number on the host.

@@ -54,15 +54,19 @@ pub(crate) fn choose(
     }
     let row = state.host(&key.tenant, host)?;
     let others = state.jobs_on(&key.tenant, host).filter(|(other, _)| *other != key);
-    let copies = others.flat_map(|(_, job)| &job.placements).filter(|copy| copy.host == *host);
-    let mut sockets = Sockets::default();
-    for ScheduledState { ports, workload, .. } in copies.map(|copy| &copy.scheduled) {
-        for (name, number) in ports.as_deref().into_iter().flatten() {
-            sockets.insert(&workload.process, name, *number);
+    // A number that muster chooses is free for both protocols.
+    let (mut sockets, mut taken) = (Sockets::default(), BTreeSet::new());
+    for (other, job) in others {
+        for copy in job.placements.iter().filter(|copy| copy.host == *host) {
+            let ScheduledState { ports, workload, .. } = &copy.scheduled;
+            for (name, number) in ports.as_deref().into_iter().flatten() {
+                taken.insert(*number);
+                if !(*copy.standby && other.deployment == key.deployment) {
+                    sockets.insert(&workload.process, name, *number);
+                }
+            }
         }
     }
-    // A number that muster chooses is free for both protocols.
-    let mut taken: BTreeSet<u16> = sockets.0.keys().map(|(number, _)| *number).collect();
     let mut chosen = BTreeMap::new();
     for (name, number) in wanted.iter().filter_map(|(name, number)| Some((name, (*number)?))) {
         if !sockets.insert(&workload.process, name, number) {

@@ -45,7 +45,11 @@ pub(crate) fn resolved(
     let mut workload = scheduled.workload.as_ref().clone();
     // Only control reads them.
     (workload.process.0.migrations, workload.process.0.after_tasks) = Default::default();
-    workload.process.depends_on.retain(|application, _| comes_to_host(state, key, application));
+    // A job that stops needs them for the order of the stops.
+    workload
+        .process
+        .depends_on
+        .retain(|name, _| !scheduled.active || comes_to_host(state, key, name));
     for (name, value) in proxies {
         // A variable of the job replaces both spellings.
         if !scheduled.workload.env.keys().any(|own| own.eq_ignore_ascii_case(&name)) {

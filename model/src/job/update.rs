@@ -153,7 +153,7 @@ fn is_room_coming(state: &State, key: &JobKey, host: &Name) -> bool {
         };
         let before = &copy.scheduled.workload;
         match expected_workload(state, other).filter(|_| copy.scheduled.active) {
-            None => !has_stopped(copy),
+            None => !has_stopped(copy) && !*copy.standby,
             Some(next) => {
                 let frees = next.limits.cpu_millis < before.limits.cpu_millis
                     || next.limits.memory_bytes < before.limits.memory_bytes

@@ -82,7 +82,7 @@ pub fn socket_address(address: &str, port: impl std::fmt::Display) -> String {
 
 fn is_ready(copy: &Placement) -> bool {
     let current = copy.current.as_ref();
-    copy.scheduled.active
+    (copy.scheduled.active || *copy.standby)
         && current.is_some_and(|current| {
             current.phase == Phase::Running && !*current.completed || *current.still_ready
         })

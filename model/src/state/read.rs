@@ -27,6 +27,8 @@ pub struct Order {
     /// The uid of the deployment, so that a deployment created again under the same name does not
     /// get old data; `None` from older control nodes.
     pub deployment: Option<Uid>,
+    /// The rules for its updates. They can change without a new revision of the order.
+    pub rules: crate::UpdateRules,
 }
 
 /// The lowest name in order.
@@ -226,16 +228,21 @@ impl State {
         if self.host(tenant, host).filter(trusted).is_none() {
             return Vec::new();
         }
+        let mut rules = crate::job::rules::RulesReader::default();
         let order = |(key, job): (&JobKey, &Job)| {
             let placement = job.placements.iter().find(|placement| placement.host == *host)?;
             let place = (host, self.kept_for_job(key));
+            let scheduled = resolved(self, key, place, self.order_in_force(key, placement)?);
+            let mut scheduled = with_restart(scheduled, placement);
+            // The rules have it instead, so that the previous release can still read the agent's state.
+            if let Some(plain) = scheduled.workload.serving.without_start_period() {
+                std::sync::Arc::make_mut(&mut scheduled.workload).serving.0 = plain;
+            }
             Some(Order {
                 key: key.clone(),
                 assignment: placement.assignment,
-                scheduled: with_restart(
-                    resolved(self, key, place, self.order_in_force(key, placement)?),
-                    placement,
-                ),
+                scheduled,
+                rules: rules.read(self, key, placement),
                 data_elsewhere: job.data_on.as_ref().is_some_and(|other| other != host),
                 deployment: self.deployment(tenant, &key.deployment).map(|row| row.meta.uid),
             })

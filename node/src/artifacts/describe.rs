@@ -143,8 +143,17 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
             let message = format!("image {} does not run on any Linux host", reference.repository);
             errors::field("reference", &message, "name an image that is built for Linux")
         })?;
-        let application = defaults::of_container(reference, digest, &process)
+        let mut application = defaults::of_container(reference, digest, &process)
             .map_err(|bad| errors::field("reference", &bad.to_string(), "rename the repository"))?;
+        // Packages are compared with the defaults of their images, so an image of an earlier release gains none.
+        let has_start_period = self.inner.context.ledger.read(|state| {
+            let known = state.images.get(&(tenant.clone(), blob.digest));
+            state.globals.feature_level >= model::LEVEL_FALLBACK
+                && known.is_none_or(|row| row.application.serving.without_start_period().is_some())
+        });
+        if !has_start_period && let Some(plain) = application.serving.without_start_period() {
+            application.serving.0 = plain;
+        }
         // In order, as the log compares them with those of an earlier registration.
         let (blobs, architectures) =
             (blobs.into_iter().collect(), architectures.into_iter().collect());

@@ -80,7 +80,7 @@ pub(super) struct Session<L: Ledger> {
     /// Control nodes and feature level, as last sent to the agent.
     told: v1::Peers,
     /// The orders last sent to the agent.
-    sent: BTreeMap<JobKey, (Assignment, Revision, bool)>,
+    sent: BTreeMap<JobKey, (Assignment, Revision, bool, Option<Box<model::UpdateRules>>)>,
     /// The secrets last sent to the agent.
     secrets_sent: BTreeMap<Name, secrets::SecretDigests>,
     objects: Arc<ObjectUse>,

@@ -56,6 +56,9 @@ struct Arguments {
     /// nodes,links,hosts,messages,clocks,jobs,users,disks,members,points.
     #[arg(long, default_value = "all")]
     faults: String,
+    /// With `--level model`: updates a group instead of making random requests. Use it with `--faults clocks,messages`.
+    #[arg(long)]
+    bad_updates: bool,
     /// Only the faults with these numbers take effect, like `3,9,17-20`.
     #[arg(long)]
     only_faults: Option<NumberList>,
@@ -118,6 +121,9 @@ fn main() -> anyhow::Result<()> {
     if arguments.nodes == 0 || arguments.hosts == Some(0) {
         bail!("--nodes and --hosts: a simulation needs at least 1 of each");
     }
+    if arguments.bad_updates && arguments.hosts == Some(1) {
+        bail!("--bad-updates needs at least 2 hosts");
+    }
     if arguments.bugs {
         return bug_search::run(&arguments);
     }
@@ -139,6 +145,7 @@ fn main() -> anyhow::Result<()> {
         only_acts: arguments.only_acts.clone(),
         scenario: None,
         breaking_change: None,
+        bad_updates: arguments.bad_updates,
         plant: plant.map_err(anyhow::Error::msg)?,
         bug: arguments.planted()?,
         trace: arguments.trace.is_some(),

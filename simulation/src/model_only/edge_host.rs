@@ -240,7 +240,8 @@ impl ModelSimulation {
             agent.stirred = false;
             let lease = agent.lease.at(now_boot_ms);
             let round = reconcile(&ReconcileInput {
-                control_level: model::LEVEL_ROUTES,
+                control_level: model::LEVEL_FALLBACK,
+                unusable_secrets: &Default::default(),
                 agent_state: &agent.memory,
                 orders_received: agent.heard,
                 found: &agent.found,

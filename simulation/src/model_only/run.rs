@@ -61,6 +61,7 @@ fn live(settings: ModelSettings) -> ModelSimulation {
     }
     match world.settings.scenario.clone() {
         Some(scenario) => world.run_scenario(&scenario),
+        None if world.settings.bad_updates => world.run_bad_updates(),
         None => world.run_steps(world.settings.steps),
     }
     if world.violation.is_none() {
@@ -96,6 +97,7 @@ pub fn arguments(settings: &ModelSettings) -> Vec<String> {
     if let Some(bug) = settings.bug {
         add("--bug", bug.to_string());
     }
+    arguments.extend(settings.bad_updates.then(|| "--bad-updates".to_owned()));
     arguments
 }
 

@@ -46,7 +46,7 @@ pub(crate) struct Session {
     /// Number of the next report.
     next: ReportNumber,
     /// The orders that were sent; `None` before the first full set.
-    told: Option<BTreeMap<JobKey, (Assignment, Revision)>>,
+    told: Option<BTreeMap<JobKey, (Assignment, Revision, model::UpdateRules)>>,
     told_at: u64,
 }
 
@@ -257,9 +257,14 @@ impl ModelSimulation {
             .is_none_or(|connection| connection.lossy);
         let revision = replica.state.globals.revision;
         let orders = replica.state.orders(&tenant, &name);
-        let now_told: BTreeMap<JobKey, (Assignment, Revision)> = orders
+        let now_told: BTreeMap<JobKey, (Assignment, Revision, model::UpdateRules)> = orders
             .iter()
-            .map(|order| (order.key.clone(), (order.assignment, order.scheduled.revision)))
+            .map(|order| {
+                (
+                    order.key.clone(),
+                    (order.assignment, order.scheduled.revision, order.rules.clone()),
+                )
+            })
             .collect();
         let connection = session.connection;
         let message = match &session.told {

@@ -25,6 +25,8 @@ pub struct ModelSettings {
     pub scenario: Option<Arc<Scenario>>,
     /// A change that breaks every job it reaches, to make instead of random requests.
     pub breaking_change: Option<super::ChangeKind>,
+    /// Whether a group gets updates, many of them bad, instead of random requests.
+    pub bad_updates: bool,
     /// A bug to plant in the simulated environment.
     pub plant: Option<EnvironmentBug>,
     /// A bug to plant in the product.
@@ -58,6 +60,7 @@ impl ModelSettings {
             only_acts: None,
             scenario: None,
             breaking_change: None,
+            bad_updates: false,
             plant: None,
             bug: None,
             trace: false,

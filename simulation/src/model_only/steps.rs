@@ -17,6 +17,10 @@ use std::sync::Arc;
 pub(crate) const NO_IMAGE: u8 = 0xee;
 /// A job whose image ends with this byte never starts.
 pub(crate) const NO_START: u8 = 0xdd;
+/// A job whose image ends with this byte crashes soon after each start.
+pub(crate) const CRASHES: u8 = 0xcc;
+/// A job whose image ends with this byte runs, but never becomes ready.
+pub(crate) const NEVER_READY: u8 = 0xbb;
 
 impl ModelSimulation {
     /// Handles the next stage of a step.
@@ -137,7 +141,8 @@ impl ModelSimulation {
         let mut behaviour =
             ProgramBehaviour { stop_ms: self.rng.range(5, 400), ..ProgramBehaviour::default() };
         behaviour.cannot_start = workload.image.0[31] == NO_START;
-        if self.oracles.reach.is_some() {
+        behaviour.is_never_ready = workload.image.0[31] == NEVER_READY;
+        if self.oracles.reach.is_some() || workload.image.0[31] == CRASHES {
             behaviour.ends_after = Some((self.rng.range(1, 4_000), ExitReason::Crashed));
         } else if trouble {
             if self.rng.permille(150) {

@@ -280,6 +280,7 @@ fn order(state: &State) -> Order {
         assignment: copy.assignment,
         scheduled: copy.scheduled.clone(),
         data_elsewhere: true,
+        rules: Default::default(),
         deployment: None,
     }
 }

@@ -167,6 +167,7 @@ impl FakeMachine {
             isolation: isolation(),
             exit: None,
             unready: None,
+            unhealthy: false,
             drift: None,
             release: None,
         };

@@ -32,6 +32,7 @@ pub(crate) fn spec(app: &str, assignment: u64) -> JobSpec {
         on_disconnect: OnDisconnect::KeepRunning,
         stop_grace_ms: 1_000,
         kill_margin_ms: 500,
+        times: Default::default(),
         logs: LogLimits::default(),
         lease: Default::default(),
         cgroup: String::new(),

@@ -8,7 +8,10 @@ use super::{
 };
 use model::{
     DEFAULT_CAPABILITIES, FURTHER_CAPABILITIES, capability_name,
-    limits::{PARTITIONS_MAX, PROBE_CHECKS_MAX, PROBE_SECONDS_MAX, STOP_GRACE_MAX_MS},
+    limits::{
+        PARTITIONS_MAX, PROBE_CHECKS_MAX, PROBE_SECONDS_MAX, START_PERIOD_SECONDS_MAX,
+        STOP_GRACE_MAX_MS,
+    },
 };
 use serde_json::{Value, json};
 
@@ -177,12 +180,16 @@ fn add_probe(application: &mut Application<'_>) {
         let given = check.get(key).int().filter(|number| *number > 0);
         given.map_or(default, |number| number.unsigned_abs().div_ceil(unit).min(max.into()))
     };
-    let probe = json!({
+    let mut probe = json!({
         "exec": { "command": command },
         "periodSeconds": within("interval", 1_000_000_000, 30, PROBE_SECONDS_MAX),
         "timeoutSeconds": within("timeout", 1_000_000_000, 30, PROBE_SECONDS_MAX),
         "failureThreshold": within("retries", 1, 3, PROBE_CHECKS_MAX),
     });
+    if start.int().is_some() {
+        probe["startPeriodSeconds"] =
+            within("start_period", 1_000_000_000, 1, START_PERIOD_SECONDS_MAX).into();
+    }
     application.put("readinessProbe", check.get("test"), probe);
 }
 

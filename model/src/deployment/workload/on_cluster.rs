@@ -6,7 +6,7 @@ use crate::{
 };
 
 /// The variable whose change restarts the jobs of one cluster. Agents do not pass it on.
-pub(crate) const RESTARTS_HERE: &str = "MUSTER_RESTARTS_HERE";
+pub const RESTARTS_HERE: &str = "MUSTER_RESTARTS_HERE";
 
 /// The workloads of a spec on one cluster.
 pub(crate) fn on_one_cluster(

@@ -5,7 +5,7 @@ use crate::{
     Job, JobKey, Name, Placement, State,
     common::feature_level::LEVEL_VOLUMES,
     deployment::restart,
-    job::{ending, feasible, group::is_stray, update},
+    job::{ending, feasible, group::is_stray, standby, update},
     state::index::in_contact,
 };
 
@@ -24,6 +24,8 @@ pub(crate) enum SyncStep {
     Release,
     /// Make the job inactive.
     Retire,
+    /// Tell a host that its copy on standby must not run again.
+    EndStandby,
     /// Tell hosts how the Helm releases of inactive copies end.
     EndReleases,
     /// End copies: those on unsuitable hosts or beside a newer copy if the job stays active, and
@@ -43,6 +45,7 @@ pub(crate) fn step(state: &State, key: &JobKey) -> SyncStep {
         (None, Some(_)) => SyncStep::Create,
         (Some(job), None) if job.active => SyncStep::Retire,
         (Some(job), None) if job.placements.is_empty() => SyncStep::Remove,
+        (Some(job), _) if standby::must_end(state, key, job) => SyncStep::EndStandby,
         // A copy that is about to be started again keeps its release.
         (Some(job), expected)
             if (job.active || expected.is_none())
@@ -54,7 +57,9 @@ pub(crate) fn step(state: &State, key: &JobKey) -> SyncStep {
         // an update.
         (Some(job), _) if !superfluous(state, key, job).is_empty() => SyncStep::Prune,
         (Some(job), Some(workload)) if !job.active => {
-            if update::waits_for_task(state, key, job, &workload) {
+            if update::waits_for_task(state, key, job, &workload)
+                || standby::awaits_room(state, key, job)
+            {
                 SyncStep::Nothing
             } else {
                 SyncStep::Update

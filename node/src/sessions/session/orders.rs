@@ -106,11 +106,13 @@ impl<L: Ledger> Session<L> {
         orders: &[Order],
         full: bool,
     ) -> (Vec<v1::Order>, Vec<v1::OrderRemoved>) {
-        let mark =
-            |order: &Order| (order.assignment, order.scheduled.revision, order.data_elsewhere);
+        let mark = |order: &Order| {
+            let rules = (order.rules != Default::default()).then(|| Box::new(order.rules.clone()));
+            (order.assignment, order.scheduled.revision, order.data_elsewhere, rules)
+        };
         let now: BTreeMap<_, _> =
             orders.iter().map(|order| (order.key.clone(), mark(order))).collect();
-        let news = |order: &&Order| full || self.sent.get(&order.key) != Some(&mark(order));
+        let news = |order: &&Order| full || self.sent.get(&order.key) != now.get(&order.key);
         let changed =
             orders.iter().filter(news).map(api::convert::session::order_to_proto).collect();
         let forgets = full || PlantedBug::ForgetRemovals.is_planted();

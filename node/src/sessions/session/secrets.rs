@@ -44,7 +44,7 @@ pub(super) fn named_by(
         state.host(tenant, host).is_some_and(|row| row.agent.feature_level >= LEVEL_VOLUMES);
     let jobs = orders
         .iter()
-        .filter(|order| order.scheduled.active)
+        .filter(|order| order.scheduled.active || order.rules.standby)
         .map(|order| (&order.key.cluster, &order.scheduled.workload));
     let mut active: Vec<_> =
         jobs.chain(tasks.iter().map(|task| (&task.job.cluster, &task.workload))).collect();

@@ -114,7 +114,7 @@ fn packages() -> Vec<Command> {
     all.into_iter().chain([agent]).collect()
 }
 
-fn deployment(version: &str, strategy: &Strategy, restarts: u32) -> Command {
+pub(super) fn deployment(version: &str, strategy: &Strategy, restarts: u32) -> Command {
     let changes = |variable: &str, value| {
         [(
             name("web"),

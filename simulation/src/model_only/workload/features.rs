@@ -132,7 +132,9 @@ pub(super) fn connected_hosts(state: &State) -> impl Iterator<Item = (&Name, &Ho
 impl ModelSimulation {
     /// The features of this run, with their weights.
     fn features(&self) -> impl Iterator<Item = &'static (Feature, u64)> + use<> {
-        let is_on = self.settings.scenario.is_none() && is_chosen(self.settings.seed);
+        let is_on = self.settings.scenario.is_none()
+            && !self.settings.bad_updates
+            && is_chosen(self.settings.seed);
         let breaks = self.settings.breaking_change.is_some();
         let later = if has_later_features(self.settings.seed) { LATER_FEATURES } else { &[] };
         FEATURES.iter().chain(later).filter(move |(feature, weight)| {

@@ -1,0 +1,125 @@
+//! Script commands for the updates of groups.
+
+use std::error::Error;
+use std::fmt::Write;
+use std::sync::Arc;
+
+use agent::reconcile::{Failure, FailureStage, Step};
+use goldenscript::ArgumentConsumer;
+use model::{GroupVersion, Name, Order, Revision, Value, Volume};
+
+use crate::fake::key;
+use crate::{HostScript, describe_report, describe_step};
+
+/// The further arguments of `order`: `[standby=true] [volume=NAME] [path=HOST_PATH] [password=MARK]`.
+pub fn add_settings(
+    order: &mut Order,
+    args: &mut ArgumentConsumer<'_>,
+) -> Result<(), Box<dyn Error>> {
+    order.rules.standby = args.take_key("standby").is_some();
+    order.scheduled.active &= !order.rules.standby;
+    let workload = Arc::make_mut(&mut order.scheduled.workload);
+    if let Some(name) = args.take_key("volume") {
+        workload
+            .process
+            .volumes
+            .push(Volume { name: Some(Name::new(name)?).into(), ..Volume::default() });
+    }
+    if let Some(path) = args.take_key("path") {
+        workload.process.volumes.push(Volume { host_path: path.to_owned(), ..Volume::default() });
+    }
+    if let Some(mark) = args.take_key("password") {
+        let (name, key, (file, path)) =
+            (Name::new("db")?, format!("db/1/{mark}"), Default::default());
+        workload.env.insert("PASSWORD".to_owned(), Value::SecretRef { name, key, file, path });
+    }
+    Ok(())
+}
+
+impl HostScript {
+    pub fn run_for_group(
+        &mut self,
+        command: &str,
+        args: &mut ArgumentConsumer<'_>,
+    ) -> Result<String, Box<dyn Error>> {
+        let mut numbers = Vec::<u32>::new();
+        while let Some(number) = args.next_pos() {
+            numbers.push(number.parse()?);
+        }
+        let mut keys = numbers.into_iter().map(key);
+        let mut out = String::new();
+        match command {
+            // group PARTITION.. spec=N [late=PARTITION] [pauses=true]: all orders so far are of a group with these members.
+            "group" => {
+                let late = args.take_key("late").map(str::parse).transpose()?;
+                let version = Arc::new(GroupVersion {
+                    spec_revision: Revision(args.take_key("spec").ok_or("no spec")?.parse()?),
+                    members: keys.map(|key| key.application).collect(),
+                    late_members: late.map(|late| key(late).application).into_iter().collect(),
+                    late_images: late.map(|_| model::Digest([9; 32])).into_iter().collect(),
+                    by_partition: false,
+                });
+                let pauses = args.take_key("pauses").is_some();
+                for order in &mut self.orders {
+                    Arc::make_mut(&mut order.scheduled.workload).process.group.0 =
+                        Some(Name::new("stack")?);
+                    (order.rules.group, order.rules.pauses) = (Some(version.clone()), pauses);
+                }
+            }
+            // unhealthy PARTITION: its readiness probe fails after the start period.
+            "unhealthy" => {
+                let found = keys
+                    .next()
+                    .and_then(|key| self.host.found.get_mut(&key))
+                    .ok_or("no such job")?;
+                (found.unready, found.unhealthy) = (Some("answered 500".to_owned()), true);
+            }
+            // lacks-secret [PARTITION..]: the jobs whose secrets are not on the host.
+            "lacks-secret" => {
+                let (reason, text) = ("SECRET".to_owned(), "not found".to_owned());
+                let failure =
+                    Failure { stage: FailureStage::Fetch, reason, text, permanent: false };
+                self.host.unusable_secrets = keys.map(|key| (key, failure.clone())).collect();
+            }
+            // steps [downloads=hang]: like `run`, and prints only the steps, one plan in each line.
+            "steps" => out = self.describe_steps(args.take_key("downloads").is_some())?,
+            // reports: prints the last report of each job.
+            "reports" => {
+                for report in
+                    self.host.agent_state.jobs().filter_map(|(_, job)| job.reported.as_ref())
+                {
+                    writeln!(out, "{}", describe_report(report))?;
+                }
+            }
+            other => return Err(format!("no command {other}").into()),
+        }
+        Ok(out)
+    }
+
+    fn describe_steps(&mut self, downloads_hang: bool) -> Result<String, Box<dyn Error>> {
+        let mut out = String::new();
+        for _ in 0..50 {
+            let hangs = |step: &mut Step| downloads_hang && matches!(step, Step::FetchImage { .. });
+            let hanging = self.host.begun.extract_if(.., hangs).collect();
+            self.host.finish(None);
+            self.host.begun = hanging;
+            let plan = self.host.begin_plan();
+            if plan.is_empty() {
+                return Ok(if out.is_empty() { "no steps\n".to_owned() } else { out });
+            }
+            let steps: Vec<_> =
+                plan.steps.iter().map(|step| describe_step(step) + &password(step)).collect();
+            if !steps.is_empty() {
+                writeln!(out, "{}", steps.join("; "))?;
+            }
+        }
+        Err("the host does not come to rest".into())
+    }
+}
+
+fn password(step: &Step) -> String {
+    let (Step::Start { workload, .. } | Step::Replace { workload, .. }) = step else {
+        return String::new();
+    };
+    model::named_secrets(workload.env.values()).map(|(_, key)| format!(" with {key}")).collect()
+}

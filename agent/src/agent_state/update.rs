@@ -1,0 +1,105 @@
+//! The state of a job's update: control's rules for it, and how far the new version has come.
+
+use std::sync::Arc;
+
+use model::{JobKey, Phase, Revision, UpdateRules, Workload};
+use serde::{Deserialize, Serialize};
+
+use super::{AcceptedOrder, SavedJob, StateRecord};
+
+/// The state of a job's update. It has a file of its own: see `update_file`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobUpdate {
+    /// The rules that came with the order.
+    pub rules: UpdateRules,
+    /// Its part in an update that has not proved healthy yet.
+    pub trial: Option<Trial>,
+    /// The backoff of the earlier version, so that a failing download does not delay its restart.
+    pub earlier: Backoff,
+}
+
+impl JobUpdate {
+    /// The record that stores it.
+    pub fn record(self, key: &JobKey) -> StateRecord {
+        StateRecord::Update { key: key.clone(), update: Box::new(self) }
+    }
+}
+
+/// Failures in a row, and the time of the next attempt. A restart of the agent resets both.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Backoff {
+    /// The number of failures.
+    pub attempt: u32,
+    /// The earliest next attempt, in ms of `CLOCK_BOOTTIME`.
+    pub next_at_boot_ms: u64,
+}
+
+/// A job's part in an update that has not proved healthy yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Trial {
+    /// Revision of the job's order. A newer order counts as progress.
+    pub order: Revision,
+    /// Whether the job was unwell before the update, so that its health says nothing about it.
+    pub was_unwell: bool,
+    /// The stage, which all jobs of the group share.
+    pub stage: Stage,
+}
+
+/// The stage of an update. Times are in ms of `CLOCK_BOOTTIME`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Stage {
+    /// The earlier version runs until everything for the new one is here.
+    Preparing,
+    /// The new version starts or runs.
+    Switched {
+        /// The start of the deadline.
+        since: u64,
+        /// Since when all changed jobs are healthy.
+        healthy_since: Option<u64>,
+    },
+    /// A version that has not proved healthy runs while the next one is being prepared.
+    Overtaken {
+        /// The start of its deadline.
+        since: u64,
+    },
+    /// The last good version runs again.
+    Restored {
+        /// The time of the fallback.
+        since: u64,
+    },
+}
+
+impl SavedJob {
+    /// The order, if the job may run under it. That ends for a job on standby when it has been reported as stopped,
+    /// because control may then give it another host.
+    pub fn running_order(&self) -> Option<&AcceptedOrder> {
+        self.order.as_ref().filter(|order| {
+            let is_over = self.reported.as_ref().is_some_and(|report| {
+                report.phase == Phase::Stopped && report.order == order.scheduled.revision
+            });
+            order.scheduled.active || self.update.rules.standby && !is_over
+        })
+    }
+
+    /// The stage of its update, if one is under way.
+    pub fn stage(&self) -> Option<Stage> {
+        self.update.trial.map(|trial| trial.stage)
+    }
+
+    /// Its workload in the version that its group runs now.
+    pub(crate) fn present_workload(&self) -> Option<&Arc<Workload>> {
+        let scheduled = &self.running_order()?.scheduled;
+        match self.update.trial.filter(|trial| !trial.was_unwell || self.last_good.is_some()) {
+            Some(Trial { stage: Stage::Preparing | Stage::Restored { .. }, .. }) => {
+                self.last_good.as_ref()
+            }
+            _ => scheduled.active.then_some(&scheduled.workload),
+        }
+    }
+
+    /// The workloads whose images and secrets have to stay on this host.
+    pub(crate) fn workloads(&self) -> impl Iterator<Item = &Arc<Workload>> {
+        let ordered = self.order.iter().map(|order| &order.scheduled.workload);
+        ordered.chain(self.launch.iter().map(|launch| &launch.workload)).chain(&self.last_good)
+    }
+}

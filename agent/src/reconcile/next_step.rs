@@ -1,0 +1,139 @@
+//! Chooses the next step of a job that may run. Keeping a version running comes before downloading the next.
+
+use std::sync::Arc;
+
+use guard::state::ExitReason;
+use model::{RestartPolicy, Workload};
+
+use super::failure::count;
+use super::job::JobReconciler;
+use super::start_order::has_completed;
+use super::stop_order::hands_over;
+use super::update::{Part, Role};
+use super::{ActiveStep, Step};
+use crate::agent_state::{AcceptedOrder, Stage, StateRecord};
+use crate::images::needed_by;
+
+impl JobReconciler<'_> {
+    /// The next step, or `None` while the job has to wait.
+    pub(super) fn next_step(&mut self, order: &AcceptedOrder, part: &Part) -> Option<Step> {
+        if self.is_up() && (part.role == Role::Leaving || self.endings.must_stop(self.key)) {
+            return self.stop_in_order();
+        }
+        if self.input.agent_state.is_disk_full() {
+            return None;
+        }
+        let goal = part.goal.as_ref().filter(|goal| !self.has_arrived(order, goal));
+        let start = goal.and_then(|goal| match part.role {
+            // The jobs of a switch that is half done may exclude each other. A crash leads to the fallback.
+            Role::Held if matches!(self.job.stage(), Some(Stage::Overtaken { .. })) => None,
+            Role::Held if !self.is_up() && !self.is_due_again(goal) => None,
+            Role::Ordered => self.start(order, goal).or_else(|| self.resume(order, goal)),
+            _ => self.start(order, goal),
+        });
+        start.or_else(|| self.prepare(order, part))
+    }
+
+    /// Stops the job once those that depend on it have ended.
+    pub(super) fn stop_in_order(&self) -> Option<Step> {
+        let step = Step::Stop { key: self.key.clone(), grace_ms: self.grace_ms() };
+        (!self.endings.has_dependent(self.key)).then_some(step)
+    }
+
+    /// Whether this workload runs or has completed.
+    pub(super) fn has_arrived(&self, order: &AcceptedOrder, workload: &Workload) -> bool {
+        self.is_up() && self.runs(order, workload) || self.has_completed(order, workload)
+    }
+
+    fn start(&mut self, order: &AcceptedOrder, workload: &Arc<Workload>) -> Option<Step> {
+        let is_ordered = order.asks_for(workload);
+        if !self.has_backed_off(order, is_ordered)
+            || !self.input.has_images(workload)
+            || is_ordered && self.input.unusable_secrets.contains_key(self.key)
+        {
+            return None;
+        }
+        if let Some(wait) = self.wait_of(order, workload) {
+            if let Some(until) = wait.until_boot_ms {
+                self.plan.wake_at(until);
+            }
+            self.plan.probe_soon |= wait.is_short;
+            return None;
+        }
+        let (key, workload, times) =
+            (self.key.clone(), workload.clone(), self.job.update.rules.times);
+        let (assignment, deployment, grace_ms) =
+            (order.assignment, order.deployment, self.grace_ms());
+        self.input.may_start(&workload).then(|| {
+            if self.is_up() {
+                Step::Replace { key, grace_ms, assignment, workload, deployment, times }
+            } else {
+                Step::Start { key, assignment, workload, deployment, times }
+            }
+        })
+    }
+
+    /// Restarts the version before while `goal` cannot start.
+    fn resume(&mut self, order: &AcceptedOrder, goal: &Workload) -> Option<Step> {
+        let last = self.job.launched_under(order)?.clone();
+        let is_due = !self.is_up()
+            && order.asks_for(goal)
+            && !last.runs_like(goal)
+            && self.job.last_good.as_ref().is_none_or(|good| !good.runs_like(goal))
+            && self.is_due_again(&last)
+            && !hands_over(self.input, self.parts, self.key, &last, goal);
+        is_due.then(|| self.start(order, &last))?
+    }
+
+    /// Whether the last launch has ended in a way after which its restart policy starts it again.
+    fn is_due_again(&self, workload: &Workload) -> bool {
+        let may_restart = *workload.process.restart != RestartPolicy::Never;
+        let Some(found) = self.found else { return may_restart };
+        match found.exit.as_ref().map(|exit| exit.reason) {
+            Some(ExitReason::Crashed | ExitReason::Oom | ExitReason::Unhealthy) => may_restart,
+            _ if found.rebooted_at_boot_ms.is_some() => true,
+            Some(ExitReason::Completed) => may_restart && !has_completed(&self.job, found),
+            // Its guard can also get a signal from outside.
+            Some(ExitReason::Stopped) => may_restart && self.job.update.earlier.attempt > 0,
+            _ => true,
+        }
+    }
+
+    /// Whether the next attempt at the order, or at an earlier version, is due.
+    fn has_backed_off(&mut self, order: &AcceptedOrder, is_ordered: bool) -> bool {
+        let at = match self.retry(order) {
+            _ if !is_ordered => self.job.update.earlier.next_at_boot_ms,
+            Some(retry) if retry.permanent => return false,
+            Some(retry) => retry.next_at_boot_ms,
+            None => 0,
+        };
+        if at > self.input.now_boot_ms {
+            self.plan.wake_at(at);
+        }
+        at <= self.input.now_boot_ms
+    }
+
+    /// Downloads what the job and its group lack, and reports a secret that is missing.
+    fn prepare(&mut self, order: &AcceptedOrder, part: &Part) -> Option<Step> {
+        let (input, key, active) = (self.input, self.key.clone(), order.scheduled.active);
+        let has_failed = self.retry(order).is_some_and(|retry| retry.fell_back);
+        let ordered = Some(&order.scheduled.workload).filter(|_| active && !has_failed);
+        // The earlier image comes second, because control may have deleted it.
+        let due = ordered.into_iter().chain(&part.goal).filter(|own| !self.has_arrived(order, own));
+        let late = part.images.iter().copied().filter(|_| !has_failed);
+        let image = (due.flat_map(|workload| needed_by(workload)).chain(late))
+            .find(|image| !input.images.contains(image));
+        let secret = ordered.and(input.unusable_secrets.get(&key));
+        if image.is_none() && secret.is_none() || !self.has_backed_off(order, active) {
+            return None;
+        }
+        if let Some(image) = image {
+            let is_fetching = self.busy == Some(ActiveStep::Fetching(image));
+            return (!is_fetching).then_some(Step::FetchImage { key, image });
+        }
+        let at = (input.now_boot_ms, input.tuning);
+        let retry = count(&key, &self.job, &order.scheduled, secret?, at);
+        self.note(StateRecord::AttemptFailed { key, retry });
+        None
+    }
+}

@@ -1,0 +1,233 @@
+//! Decides which version each job runs. The jobs of a group switch together, and return together.
+//!
+//! An update is prepared while the earlier version runs, and then on trial until all its jobs are healthy. Only then does it
+//! become the last good version. A failure is noted in the retry state of the job that caused it, so a new order for that
+//! job begins another attempt.
+
+mod member;
+mod verdict;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use model::{Digest, GroupVersion, JobKey, LEVEL_FALLBACK, UpdateRules, Workload};
+
+use self::member::Member;
+use self::verdict::Verdict;
+use super::stop_order::conflict;
+use super::{ReconcileInput, ReconcilePlan};
+use crate::agent_state::{JobUpdate, Stage, StateRecord, Trial};
+use crate::images::needed_by;
+
+/// The version that a job runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Role {
+    /// That of its order, or its last good one if it has fallen back alone.
+    Ordered,
+    /// The one that it has. It is restarted after a crash or a reboot.
+    Held,
+    /// Its last good one.
+    Restored,
+    /// The one that it has, for as long as that runs.
+    Untouched,
+    /// None: it does not belong to the version that its group runs.
+    Leaving,
+}
+
+/// The decision about one job.
+pub(super) struct Part {
+    pub(super) role: Role,
+    /// The workload to run.
+    pub(super) goal: Option<Arc<Workload>>,
+    /// Why its group keeps it from following its order.
+    pub(super) holdup: Option<String>,
+    /// Images that it downloads for members without an order.
+    pub(super) images: Vec<Digest>,
+    /// Whether this plan changes the state of its update. Then the job waits for the next plan.
+    pub(super) is_deferred: bool,
+}
+
+/// The decisions about all jobs that may run.
+pub(super) type Parts<'a> = BTreeMap<&'a JobKey, Part>;
+
+/// Decides for all jobs, and adds the records of changed stages to `plan`.
+pub(super) fn decide<'a>(input: &'a ReconcileInput<'a>, plan: &mut ReconcilePlan) -> Parts<'a> {
+    let mut units = BTreeMap::<_, Vec<Member<'a>>>::new();
+    for (key, job) in input.agent_state.jobs() {
+        let Some(order) = job.running_order() else { continue };
+        let version = job.update.rules.group.as_ref();
+        let (group, application, slot) =
+            match order.scheduled.workload.process.group.as_ref().zip(version) {
+                Some((name, version)) => {
+                    (Some(name), None, version.by_partition.then_some(&key.slot))
+                }
+                None => (None, Some(&key.application), Some(&key.slot)),
+            };
+        let unit = units.entry((&key.deployment, &key.cluster, group, application, slot));
+        unit.or_default().push(Member { input, key, job, order });
+    }
+    let mut parts = Parts::new();
+    for members in units.into_values() {
+        let newest = members.iter().max_by_key(|member| member.order.scheduled.revision);
+        let Some(rules) = newest.map(|member| &member.job.update.rules) else { continue };
+        Unit { input, rules, members }.decide(plan, &mut parts);
+    }
+    parts
+}
+
+/// The jobs of a group on this host, or one job outside groups.
+struct Unit<'a> {
+    input: &'a ReconcileInput<'a>,
+    rules: &'a UpdateRules,
+    members: Vec<Member<'a>>,
+}
+
+impl<'a> Unit<'a> {
+    fn decide(&self, plan: &mut ReconcilePlan, parts: &mut Parts<'a>) {
+        let (records, is_on_trial) = (plan.records.len(), self.is_on_trial());
+        let replaces = |member: &Member<'_>| {
+            member.is_standby() || member.job.launch.is_some() && member.is_pending()
+        };
+        let is_updating = is_on_trial || self.members.iter().any(replaces);
+        let obstacle = is_updating.then(|| self.obstacle()).flatten();
+        let verdict = is_on_trial.then(|| self.judge(obstacle.is_none(), plan));
+        let stage = match verdict {
+            Some(Verdict::Open(stage)) => Some(stage),
+            Some(Verdict::Proved) | None => None,
+        };
+        self.note(stage, verdict == Some(Verdict::Proved), plan);
+        let is_held = match stage {
+            Some(stage) => obstacle.is_some() || !matches!(stage, Stage::Switched { .. }),
+            None => obstacle.is_some() || is_updating && !self.can_start(),
+        };
+        let holdup = match self.culprit().filter(|_| is_on_trial) {
+            Some(culprit) => {
+                let name = &culprit.key.application;
+                Some(format!("the update is taken back, because application {name} failed"))
+            }
+            None => obstacle,
+        };
+        let mut images = self.version().filter(|_| is_held).map(|own| own.late_images.clone());
+        for member in &self.members {
+            let role = self.role(member, stage, is_held);
+            let part = Part {
+                role,
+                goal: member.goal(role),
+                holdup: holdup.clone().filter(|_| role != Role::Ordered),
+                images: images
+                    .take_if(|_| member.is_current() && member.is_pending())
+                    .unwrap_or_default(),
+                is_deferred: plan.records.len() > records,
+            };
+            parts.insert(member.key, part);
+        }
+    }
+
+    fn role(&self, member: &Member<'_>, stage: Option<Stage>, is_held: bool) -> Role {
+        match stage {
+            _ if !member.takes_part() => Role::Ordered,
+            Some(Stage::Restored { .. }) => member.role_after_failure(),
+            _ if member.is_standby() && !is_held && self.displaces(member) => Role::Leaving,
+            _ if member.is_standby() => Role::Held,
+            None if member.has_fallen_back() => Role::Ordered,
+            _ if (is_held || !member.is_current()) && member.is_pending() => Role::Held,
+            _ => Role::Ordered,
+        }
+    }
+
+    /// Records a changed stage for all members.
+    fn note(&self, stage: Option<Stage>, is_proved: bool, plan: &mut ReconcilePlan) {
+        for member in self.members.iter().filter(|member| member.takes_part()) {
+            let trial = stage.map(|stage| Trial {
+                order: member.order.scheduled.revision,
+                was_unwell: member.was_unwell(),
+                stage,
+            });
+            if is_proved && member.is_healthy() {
+                plan.records.push(StateRecord::BecameGood { key: member.key.clone() });
+            }
+            if trial != member.job.update.trial {
+                let mut update = JobUpdate { trial, ..member.job.update.clone() };
+                update.rules.standby &= !is_proved;
+                plan.records.push(update.record(member.key));
+            }
+        }
+    }
+
+    fn version(&self) -> Option<&'a GroupVersion> {
+        self.rules.group.as_deref()
+    }
+
+    /// The members that have the order of the new version.
+    fn current(&self) -> impl Iterator<Item = &Member<'a>> {
+        self.members.iter().filter(|member| member.is_current())
+    }
+
+    fn has_order_of(&self, application: &model::Name) -> bool {
+        self.current().any(|member| member.key.application == *application)
+    }
+
+    /// Whether each application of the new version has an order.
+    fn is_complete(&self) -> bool {
+        self.version().is_none_or(|version| {
+            version.members.iter().chain(&version.late_members).all(|name| self.has_order_of(name))
+        })
+    }
+
+    /// Whether the orders differ from a good version to which this host can return.
+    fn is_on_trial(&self) -> bool {
+        self.input.control_level >= LEVEL_FALLBACK
+            && !self.rules.pauses
+            && self.members.iter().filter(|member| member.takes_part()).any(|member| {
+                member.is_changed() && member.fallback().is_some() || self.is_addition(member)
+            })
+    }
+
+    /// Whether an update has added this application to a good version.
+    fn is_addition(&self, member: &Member<'_>) -> bool {
+        let good =
+            || self.members.iter().filter_map(|own| Some((own, own.job.last_good.as_ref()?)));
+        member.job.last_good.is_none()
+            && member.is_current()
+            && !member.was_unwell()
+            && good().all(|(other, _)| other.key.application != member.key.application)
+            && good().any(|(_, workload)| workload.spec_revision != member.ordered().spec_revision)
+    }
+
+    /// The first thing that the new version lacks on this host.
+    fn obstacle(&self) -> Option<String> {
+        let is_missing = |image: Digest| !self.input.images.contains(&image);
+        let mut awaited = self.version().into_iter().flat_map(|version| &version.members);
+        if let Some(name) = awaited.find(|name| !self.has_order_of(name)) {
+            return Some(format!("waits until application {name} can be updated on this host"));
+        }
+        self.current().filter(|member| member.is_pending()).find_map(|member| {
+            let name = &member.key.application;
+            let mut late = self.version().into_iter().flat_map(|version| &version.late_images);
+            if needed_by(member.ordered()).any(is_missing) {
+                Some(format!("waits for the download of application {name}"))
+            } else if self.input.unusable_secrets.contains_key(member.key) {
+                Some(format!("waits for a secret of application {name}"))
+            } else {
+                late.any(|image| is_missing(*image))
+                    .then(|| "waits for the downloads of its group".to_owned())
+            }
+        })
+    }
+
+    /// Whether the disk and the lease allow starts.
+    fn can_start(&self) -> bool {
+        !self.input.agent_state.is_disk_full()
+            && self.current().all(|member| self.input.may_start(member.ordered()))
+    }
+
+    /// Whether a removed job has to stop now. Its successor may still wait for a migration, and until then it serves.
+    fn displaces(&self, removed: &Member<'_>) -> bool {
+        self.is_complete()
+            || self.current().any(|member| {
+                let collides = |workload: &Workload| conflict(workload, removed.ordered(), true);
+                let good = member.job.last_good.as_ref();
+                good.is_none_or(|good| collides(member.ordered()) && !collides(good))
+            })
+    }
+}

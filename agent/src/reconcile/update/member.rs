@@ -1,0 +1,185 @@
+//! One job of an update: how its order, its last launch and its last good workload differ.
+
+use std::sync::Arc;
+
+use model::{JobKey, PlantedBug, RESTARTS_HERE, Value, Workload};
+
+use super::Role;
+use crate::agent_state::{AcceptedOrder, RetryState, SavedJob};
+use crate::reconcile::start_order::has_completed;
+use crate::reconcile::{ObservedJob, ReconcileInput};
+
+/// A job that may run: its order is active, or it is on standby.
+pub(super) struct Member<'a> {
+    pub(super) input: &'a ReconcileInput<'a>,
+    pub(super) key: &'a JobKey,
+    pub(super) job: &'a SavedJob,
+    pub(super) order: &'a AcceptedOrder,
+}
+
+/// Whether two workloads differ by more than a restart or a new password of a database. Neither can be taken back.
+fn differ(one: &Workload, other: &Workload) -> bool {
+    let plain = |workload: &Workload| {
+        let mut plain = workload.clone();
+        plain.env.remove(RESTARTS_HERE);
+        for value in plain.env.values_mut() {
+            if let Some(login) = value.database_login() {
+                *value = Value::Literal(login.to_owned());
+            }
+        }
+        plain
+    };
+    !one.runs_like(other) && !plain(one).runs_like(&plain(other))
+}
+
+impl<'a> Member<'a> {
+    pub(super) fn ordered(&self) -> &'a Arc<Workload> {
+        &self.order.scheduled.workload
+    }
+
+    pub(super) fn fallback(&self) -> Option<&'a Arc<Workload>> {
+        self.job.fallback(self.ordered())
+    }
+
+    pub(super) fn retry(&self) -> Option<&'a RetryState> {
+        self.job.retry_of(self.order)
+    }
+
+    pub(super) fn has_fallen_back(&self) -> bool {
+        self.retry().is_some_and(|retry| retry.fell_back)
+    }
+
+    /// The driver's view of it, unless a start or stop is about to change that.
+    pub(super) fn found(&self) -> Option<&'a ObservedJob> {
+        self.input.found.get(self.key).filter(|_| !self.input.is_moving(self.key))
+    }
+
+    pub(super) fn is_standby(&self) -> bool {
+        !self.order.scheduled.active
+    }
+
+    /// Whether its order is of the version that its group should run.
+    pub(super) fn is_current(&self) -> bool {
+        let version = self.job.update.rules.group.as_ref();
+        !self.is_standby()
+            && version.is_none_or(|version| version.spec_revision == self.ordered().spec_revision)
+    }
+
+    /// Whether an update has reached it.
+    pub(super) fn takes_part(&self) -> bool {
+        self.is_current() || self.is_standby() || self.job.update.trial.is_some()
+    }
+
+    /// Whether its order changes or removes a good version.
+    pub(super) fn is_changed(&self) -> bool {
+        let good = self.job.last_good.as_ref();
+        good.is_some_and(|good| self.is_standby() || differ(good, self.ordered()))
+    }
+
+    /// Whether the version of its order is yet to be launched.
+    pub(super) fn is_pending(&self) -> bool {
+        self.job.launch.as_ref().is_none_or(|last| differ(&last.workload, self.ordered()))
+    }
+
+    /// Whether it is ready or has completed, in whichever version.
+    pub(super) fn is_well(&self) -> bool {
+        self.found().is_some_and(|found| found.is_ready(None) || has_completed(self.job, found))
+    }
+
+    /// The driver's view of it, if that is about its order.
+    pub(super) fn found_as_ordered(&self) -> Option<&'a ObservedJob> {
+        let found = self.found().filter(|_| !self.is_standby());
+        found.filter(|found| self.job.runs(found, self.order, self.ordered()))
+    }
+
+    pub(super) fn is_healthy(&self) -> bool {
+        self.is_well() && self.found_as_ordered().is_some()
+    }
+
+    /// See [`Trial::was_unwell`](crate::agent_state::Trial::was_unwell).
+    pub(super) fn was_unwell(&self) -> bool {
+        if let Some(trial) = self.job.update.trial {
+            return trial.was_unwell;
+        }
+        let keeps_failing = |retry: &RetryState| retry.failed_runs > 1 && !retry.fell_back;
+        self.job.launch.is_some()
+            && (self.job.last_good.is_none()
+                || !self.is_well()
+                || self.job.retry.as_ref().is_some_and(keeps_failing))
+    }
+
+    /// Whether its health decides on the update. Otherwise one broken service would block all updates of its site.
+    pub(super) fn counts(&self) -> bool {
+        self.is_changed() || !self.was_unwell()
+    }
+
+    pub(super) fn role_after_failure(&self) -> Role {
+        let Some(good) = &self.job.last_good else {
+            return match (self.was_unwell(), self.is_standby() || self.is_pending()) {
+                (false, _) => Role::Leaving,
+                (true, true) => Role::Held,
+                (true, false) => Role::Ordered,
+            };
+        };
+        match () {
+            () if self.is_standby() && PlantedBug::ForgetRemovedMember.is_planted() => {
+                Role::Leaving
+            }
+            () if !self.is_changed() && !self.is_pending() => Role::Ordered,
+            () if self.fallback().is_some() => Role::Restored,
+            () if self.job.launch.as_ref().is_some_and(|last| !differ(&last.workload, good)) => {
+                Role::Held
+            }
+            () => Role::Untouched,
+        }
+    }
+
+    /// The workload for a role.
+    pub(super) fn goal(&self, role: Role) -> Option<Arc<Workload>> {
+        let earlier = match role {
+            Role::Ordered => match self.fallback().filter(|_| self.has_fallen_back()) {
+                Some(good) => good,
+                None => return Some(self.ordered().clone()),
+            },
+            Role::Held => self.job.launched_under(self.order)?,
+            Role::Restored => self.fallback()?,
+            Role::Untouched | Role::Leaving => return None,
+        };
+        Some(self.with_present_logins(earlier))
+    }
+
+    /// An earlier workload with the logins that its databases accept now, as the newest orders name them.
+    fn with_present_logins(&self, earlier: &Arc<Workload>) -> Arc<Workload> {
+        let mut workload = earlier.clone();
+        for (variable, value) in &earlier.env {
+            let Some(login) = value.database_login() else { continue };
+            let group = &self.ordered().process.group;
+            let named = self.input.agent_state.jobs().filter_map(|(key, job)| {
+                let order = &job.order.as_ref()?.scheduled;
+                // Outside the group's network the server can have another address.
+                let is_near = order.active
+                    && (&key.deployment, &key.cluster) == (&self.key.deployment, &self.key.cluster)
+                    && order.workload.process.group == *group
+                    && order.workload.process.network.is_some()
+                        == earlier.process.network.is_some();
+                let mut values = order.workload.env.values().filter(|_| is_near);
+                Some((job, order, values.find(|own| own.database_login() == Some(login))?))
+            });
+            let newest = named.max_by_key(|(_, order, _)| order.revision);
+            let Some((job, order, present)) = newest.filter(|(.., own)| *own != value) else {
+                continue;
+            };
+            let env = &mut Arc::make_mut(&mut workload).env;
+            env.insert(variable.clone(), present.clone());
+            // The password may belong to another user or server.
+            for name in &job.update.rules.database_variables {
+                if let (Some(Value::Literal(own)), Some(Value::Literal(text))) =
+                    (env.get_mut(name), order.workload.env.get(name))
+                {
+                    own.clone_from(text);
+                }
+            }
+        }
+        workload
+    }
+}

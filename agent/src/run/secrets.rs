@@ -1,0 +1,78 @@
+//! Keeps the secrets that the versions on this host need, and finds those that an update lacks.
+
+use std::collections::BTreeSet;
+
+use model::{Workload, named_secrets};
+use storage::Disk;
+
+use super::forwarding::NEWEST;
+use super::{AgentLoop, RunError};
+use crate::agent_state::{SavedJob, StateRecord};
+use crate::driver::Cause;
+use crate::executor::failure_of_driver;
+use crate::reconcile::FailureStage;
+
+impl<D: Disk> AgentLoop<D> {
+    /// Takes values that control sent.
+    pub(super) async fn receive_secrets(
+        &mut self,
+        sent: api::v1::HostSecrets,
+    ) -> Result<(), RunError> {
+        let secrets = &self.executor.secrets;
+        for good in self.log.state().jobs().filter_map(|(_, job)| job.last_good.as_ref()) {
+            secrets.keep_for(good, &sent);
+        }
+        secrets.receive(sent).await;
+        self.deps.driver.hide(&mut secrets.values().iter().map(|value| &value.expose()[..]));
+        self.certificates.is_current = false;
+        self.retry_without_secret().await
+    }
+
+    /// Notes the updates that could not start, so that nothing is stopped for them.
+    pub(super) async fn check_secrets(&mut self) {
+        self.unusable_secrets.clear();
+        for (key, job) in self.log.state().jobs() {
+            let Some(order) = job.order.as_ref().filter(|order| order.scheduled.active) else {
+                continue;
+            };
+            let ordered: &Workload = &order.scheduled.workload;
+            let is_update = || match &job.launch {
+                Some(last) => !last.workload.runs_like(ordered),
+                None => ordered.process.group.is_some(),
+            };
+            if named_secrets(ordered.env.values()).next().is_some()
+                && is_update()
+                && let Err(error) = self.executor.secrets(ordered).await
+            {
+                let failure = failure_of_driver(FailureStage::Fetch, &error);
+                self.unusable_secrets.insert(key.clone(), failure);
+            }
+        }
+    }
+
+    /// Starts the jobs at once that could not start without a secret.
+    async fn retry_without_secret(&mut self) -> Result<(), RunError> {
+        let waits = |job: &SavedJob| {
+            job.retry.as_ref().is_some_and(|retry| retry.error.reason == Cause::Secret.code())
+        };
+        let jobs = self.log.state().jobs().filter(|(_, job)| waits(job));
+        let again = jobs.map(|(key, _)| StateRecord::RetriesReset { key: key.clone() });
+        let again: Vec<_> = again.collect();
+        Ok(self.log.remember(&again).await?)
+    }
+
+    /// Forgets the secrets that no job or log sink of this host names any more.
+    pub(super) async fn forget_secrets(&self) {
+        let state = self.log.state();
+        let ordered = state.jobs().filter(|(_, job)| job.order.is_some());
+        let workloads = ordered.flat_map(|(_, job)| job.workloads());
+        let named = workloads.chain(self.tasks.workloads()).flat_map(|workload| {
+            let named = named_secrets(workload.env.values());
+            named.map(|(name, key)| (name.as_str(), key, workload.spec_revision))
+        });
+        let logins = self.forwarding.logins();
+        let mut named: BTreeSet<_> = named.collect();
+        named.extend(logins.iter().map(|(name, key)| (name.as_str(), key.as_str(), NEWEST)));
+        self.executor.secrets.retain(&named).await;
+    }
+}

@@ -1,0 +1,171 @@
+//! The facts that a host needs to carry out and judge an update without contact.
+//!
+//! They are derived when an order is read. They are no part of the workload, so a change of them restarts nothing.
+
+use crate::{
+    Digest, JobKey, LEVEL_FALLBACK, Name, OnDisconnect, OnFailure, Placement, Revision, State,
+    Value, Workload, job::standby::neighbours, task::database::named_databases,
+};
+use serde::{Deserialize, Serialize};
+use std::{collections::BTreeMap, sync::Arc};
+
+/// The rules for updating one job. Most jobs outside groups have the default.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UpdateRules {
+    /// The progress deadline in ms; 0: the default.
+    pub deadline_ms: u64,
+    /// Whether a failed update stays. Then only a job that keeps crashing falls back, and it does so alone.
+    pub pauses: bool,
+    /// See [`Placement::standby`].
+    pub standby: bool,
+    /// The times that its guard keeps.
+    pub times: GuardTimes,
+    /// Its variables whose values come from a database.
+    pub database_variables: Vec<String>,
+    /// The version of its group that the cluster should run.
+    pub group: Option<Arc<GroupVersion>>,
+}
+
+/// Times that a guard gets beside the workload.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GuardTimes {
+    /// The start period of the readiness probe in ms; 0: the job never counts as unhealthy.
+    pub start_period_ms: u64,
+    /// How long before the end of its lease a `stop` job begins to stop, in ms; 0: its grace period.
+    pub stop_lead_ms: u64,
+}
+
+/// The members of a group under one spec. Their orders reach the host one by one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupVersion {
+    /// Revision of the spec.
+    pub spec_revision: Revision,
+    /// The applications whose orders the host awaits before it switches.
+    pub members: Vec<Name>,
+    /// The applications whose orders may come only after the switch, such as those with a migration.
+    pub late_members: Vec<Name>,
+    /// The images of the late members.
+    pub late_images: Vec<Digest>,
+    /// Whether each partition is a group of its own, as with sidecars.
+    pub by_partition: bool,
+}
+
+impl UpdateRules {
+    /// The progress deadline in ms.
+    pub fn deadline(&self) -> u64 {
+        match self.deadline_ms {
+            0 => crate::limits::PROGRESS_DEADLINE_MS,
+            given => given,
+        }
+    }
+}
+
+type Members = Vec<(JobKey, Arc<Workload>)>;
+
+struct GroupRules {
+    version: Arc<GroupVersion>,
+    stop_leads: BTreeMap<Name, u64>,
+}
+
+/// Reads the rules of one host's jobs, and those of each group only once.
+#[derive(Default)]
+pub(crate) struct RulesReader {
+    /// By deployment and group.
+    groups: BTreeMap<(Name, Name), GroupRules>,
+}
+
+impl RulesReader {
+    pub(crate) fn read(&mut self, state: &State, key: &JobKey, copy: &Placement) -> UpdateRules {
+        let may_run = copy.scheduled.active || *copy.standby;
+        let row = state.deployment(&key.tenant, &key.deployment);
+        let Some(row) = row.filter(|_| may_run && state.globals.feature_level >= LEVEL_FALLBACK)
+        else {
+            return UpdateRules::default();
+        };
+        let (workload, strategy) = (&copy.scheduled.workload, &row.spec.strategy);
+        let group = workload.process.group.as_ref().map(|name| {
+            &*self.groups.entry((key.deployment.clone(), name.clone())).or_insert_with(|| {
+                let mut members = neighbours(state, key);
+                members.retain(|(_, other)| other.process.group == workload.process.group);
+                let version = version_of(&members, !row.links.providers.is_empty());
+                GroupRules { version: Arc::new(version), stop_leads: stop_leads(&members) }
+            })
+        });
+        let stop_lead = group.and_then(|group| group.stop_leads.get(&key.application));
+        let readiness = workload.serving.probes.readiness.as_ref();
+        let start_period = readiness.map_or(0, |probe| *probe.start_period_seconds);
+        let is_default = strategy.progress_deadline() == UpdateRules::default().deadline();
+        UpdateRules {
+            deadline_ms: if is_default { 0 } else { strategy.progress_deadline() },
+            pauses: *strategy.on_failure == OnFailure::Pause,
+            standby: *copy.standby,
+            times: GuardTimes {
+                start_period_ms: u64::from(start_period) * 1_000,
+                stop_lead_ms: stop_lead.copied().unwrap_or(0),
+            },
+            database_variables: database_variables(state, key, workload),
+            group: group.map(|group| group.version.clone()),
+        }
+    }
+}
+
+fn database_variables(state: &State, key: &JobKey, workload: &Workload) -> Vec<String> {
+    if workload.env.values().all(|value| value.database_login().is_none()) {
+        return Vec::new();
+    }
+    let at = (key.tenant.clone(), key.deployment.clone(), key.cluster.clone());
+    let written = state.workload_on(&at, &key.application).into_iter().flat_map(|own| &own.env);
+    let named = written.filter(|(_, value)| matches!(value, Value::DatabaseRef { .. }));
+    named.map(|(variable, _)| variable.clone()).collect()
+}
+
+fn version_of(members: &Members, has_providers: bool) -> GroupVersion {
+    let Some((_, first)) = members.first() else { return GroupVersion::default() };
+    let lead = &first.process.sidecar_of;
+    let by_partition =
+        lead.is_some() && members.iter().all(|(_, other)| other.process.sidecar_of == *lead);
+    let mut version =
+        GroupVersion { spec_revision: first.spec_revision, by_partition, ..Default::default() };
+    for (key, workload) in members {
+        let process = &workload.process;
+        // Each of these can wait until another member runs its new version.
+        let is_late = by_partition
+            || has_providers
+            || !(process.migrations.is_empty() && process.after_tasks.is_empty())
+            || !process.after.is_empty()
+            || named_databases(workload.env.values()).next().is_some();
+        if is_late {
+            version.late_members.push(key.application.clone());
+            version.late_images.extend([workload.image].into_iter().chain(process.contents()));
+        } else {
+            version.members.push(key.application.clone());
+        }
+    }
+    version
+}
+
+/// [`GuardTimes::stop_lead_ms`] of the members that have an order among them. Guards end a lease without the agent, so
+/// they keep that order by the clock: they take turns in the first half of the longest grace period.
+fn stop_leads(members: &Members) -> BTreeMap<Name, u64> {
+    let mut turns: BTreeMap<&Name, u64> = BTreeMap::new();
+    for _ in members.iter().filter(|(_, own)| own.on_disconnect == OnDisconnect::Stop) {
+        for (key, workload) in members {
+            for needed in workload.process.depends_on.keys() {
+                let after = *turns.entry(&key.application).or_default() + 1;
+                turns.entry(needed).and_modify(|turn| *turn = after.max(*turn)).or_insert(after);
+            }
+        }
+    }
+    let ordered = members.iter().filter(|(key, _)| turns.contains_key(&key.application));
+    let grace = ordered.map(|(_, workload)| workload.stop_grace_ms).max().unwrap_or(0);
+    let last = turns.values().copied().max().unwrap_or(1);
+    turns.into_iter().map(|(name, turn)| (name.clone(), grace - grace / 2 * turn / last)).collect()
+}
+
+impl Value {
+    /// The database and field, if this is a password or URL of a database. They stay the same across rotations.
+    pub fn database_login(&self) -> Option<&str> {
+        let Self::SecretRef { key, .. } = self else { return None };
+        Some(key.rsplit_once('/')?.0)
+    }
+}

@@ -1,0 +1,170 @@
+//! A run in which a group gets random updates, many of them bad, while its hosts lose their links, agents and power.
+
+use super::{breaking_change::deployment, cluster_of, features::TENANT, package_of};
+use crate::{
+    model_only::{
+        network::LinkDirection,
+        settings::ModelSettings,
+        simulation::ModelSimulation,
+        steps::{CRASHES, NEVER_READY, NO_IMAGE, NO_START},
+    },
+    names::{draft, name},
+    oracle::fallback,
+};
+use model::{
+    Application, Command, Digest, DriverKind, StartCondition, Strategy, Targets, Volume, Wave,
+    WaveClusters,
+};
+
+/// The clusters, each with the host of its position.
+const STORES: [&str; 2] = ["north", "south"];
+const UPDATES: u32 = 5;
+const DEADLINE_MS: u64 = 60_000;
+/// The time in which a host has to recover: the deadline for each of two replicas, and the starts.
+const BOUND_MS: u64 = 2 * DEADLINE_MS + 40_000;
+
+impl ModelSimulation {
+    /// Runs the updates and their faults. The last version is good, so that everything can converge.
+    pub(crate) fn run_bad_updates(&mut self) {
+        let own = STORES.iter().zip(&self.hosts);
+        let own: Vec<_> =
+            own.map(|(store, host)| cluster_of(store, [host.at.1.clone()].into())).collect();
+        for command in
+            STORES.map(|store| cluster_of(store, Default::default())).into_iter().chain(own)
+        {
+            self.found_one(model::Caller::System, command);
+        }
+        self.run_for(15_000);
+        let mut good = Vec::new();
+        self.deploy_group(false, &mut good);
+        self.expect_one_of(&good);
+        for _ in 0..UPDATES {
+            for _ in 0..self.rng.range(1, 2) {
+                let is_bad = self.rng.permille(700);
+                self.deploy_group(is_bad, &mut good);
+                self.run_a_moment();
+            }
+            for _ in 0..4 {
+                self.strike_a_store();
+                self.run_a_moment();
+            }
+            self.expect_one_of(&good);
+            self.network.mend_all();
+            self.run_for(DEADLINE_MS);
+            self.expect_one_of(&good);
+        }
+        good.clear();
+        self.deploy_group(false, &mut good);
+        self.expect_one_of(&good);
+    }
+
+    fn run_for(&mut self, ms: u64) {
+        self.run_steps(ms / ModelSettings::STEP_MS);
+    }
+
+    fn run_a_moment(&mut self) {
+        let ms = self.rng.range(0, 2_500);
+        self.run_for(ms);
+    }
+
+    fn expect_one_of(&mut self, versions: &[Vec<Application>]) {
+        self.run_for(BOUND_MS);
+        for host in 0..STORES.len() {
+            self.hosts[host].machine.settle(self.now);
+            let found = fallback::runs_one_of(&self.hosts[host].machine, versions);
+            self.judge("fallback", found.map_err(|problem| format!("host {host}: {problem}")));
+        }
+    }
+
+    fn strike_a_store(&mut self) {
+        let (host, away_ms) = (self.rng.index(STORES.len()), self.rng.range(100, 5_000));
+        match self.rng.below(4) {
+            0 => self.reboot_for(host, away_ms),
+            1 => self.crash_agent(host, away_ms),
+            _ => {
+                self.trace.line(self.now, || format!("host {host} loses its link"));
+                for node in 0..self.nodes.len() {
+                    self.network.block(LinkDirection::Up(host, node));
+                    self.network.block(LinkDirection::Down(node, host));
+                }
+            }
+        }
+    }
+
+    /// Deploys a database, perhaps a service and a proxy, each under one of two names and with an old or a new image.
+    fn deploy_group(&mut self, is_bad: bool, good: &mut Vec<Vec<Application>>) {
+        let mut names = vec![["db", "postgres"], ["api", "workers"], ["web", "proxy"]];
+        if self.rng.permille(200) {
+            names.remove(1);
+        }
+        let (number, broken) = (self.users.requests.len(), self.rng.index(names.len()));
+        let (mut applications, mut commands) = (Vec::<Application>::new(), Vec::new());
+        for (position, choice) in names.iter().enumerate() {
+            let mut image = Digest([0; 32]);
+            image.0[0] = if self.rng.permille(500) { number as u8 } else { 0 };
+            if is_bad && position == broken {
+                image.0[31] = [NO_IMAGE, NO_START, CRASHES, NEVER_READY][self.rng.index(4)];
+            }
+            let own = choice[usize::from(self.rng.permille(300))];
+            let [mut registration, _] = package_of(TENANT, 1, 1);
+            if let Command::RegisterImage { digest, application, .. } = &mut registration {
+                (*digest, application.driver) = (image, DriverKind::Container);
+                application.artifacts.insert(name("main"), image);
+                applications.push(member(application, own, applications.last()));
+            }
+            commands.push(registration);
+        }
+        good.extend((!is_bad).then(|| applications.clone()));
+        let version = number.to_string();
+        commands.push(Command::ApplyPackage {
+            catalog: Default::default(),
+            tenant: name(TENANT),
+            draft: draft("till"),
+            version: version.clone(),
+            applications,
+        });
+        commands.push(on_all_stores(&version));
+        for command in commands {
+            let request = self.ask(command, true);
+            while self.violation.is_none() && self.users.requests[request].answer.is_none() {
+                self.run_steps(1);
+            }
+            if let Some(Err(why)) =
+                self.users.requests[request].answer.clone().map(|own| own.result)
+            {
+                self.fail("scenario", why.message);
+            }
+        }
+    }
+}
+
+/// An application of the group. Together they fill most of a host, so that two versions do not fit side by side.
+fn member(image: &Application, own: &str, needed: Option<&Application>) -> Application {
+    let mut application = Application { name: name(own), num_partitions: 1, ..image.clone() };
+    application.limits.cpu_millis = 390;
+    application.process.group.0 = Some(name("stack"));
+    let needed = needed.map(|other| (other.name.clone(), StartCondition::Healthy));
+    application.process.depends_on.extend(needed);
+    match own {
+        "db" | "postgres" => {
+            let (path, name) = ("/data".to_owned(), Some(name("tables")).into());
+            application.process.volumes.push(Volume { path, name, ..Volume::default() });
+        }
+        "web" | "proxy" => application.serving.ports = [(name("http"), Some(80))].into(),
+        "workers" => application.num_partitions = 2,
+        _ => {}
+    }
+    application
+}
+
+fn on_all_stores(version: &str) -> Command {
+    let mut strategy = Strategy::new(1);
+    strategy.waves.push(Wave { clusters: WaveClusters::Percent(100), soak_ms: 0 });
+    strategy.progress_deadline_ms.0 = Some(DEADLINE_MS);
+    let mut command = deployment(version, &strategy, 0);
+    if let Command::ApplyDeployment { spec, .. } = &mut command {
+        (spec.profile, spec.overrides, spec.on_clusters) = Default::default();
+        spec.targets = Targets::Clusters(STORES.map(name).into());
+    }
+    command
+}
