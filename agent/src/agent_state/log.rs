@@ -184,6 +184,22 @@ mod tests {
         assert_eq!(running, ["ticker-exec 1 of 2", "ticker-wasm 1 of 6", "ticker-wasm 4 of 6"]);
     }
 
+    /// An upgrade of the agent that fails brings back a release that knows no updates.
+    #[tokio::test]
+    async fn updates_are_stored_outside_the_state_file() {
+        let (disk, path) =
+            (SimulatedDisk::new(SimulatedDiskConfig::default()), Path::new("/memory"));
+        disk.replace_file(path, Bytes::from_static(RELEASED)).await.unwrap();
+        let open = || AgentStateLog::open(disk.clone(), path, AgentStateConfig::default());
+        let mut log = open().await.unwrap();
+        let (bytes, key) = (log.file.bytes(), log.state().jobs().next().unwrap().0.clone());
+        let mut update = crate::agent_state::JobUpdate::default();
+        update.rules.standby = true;
+        log.remember(&[update.clone().record(&key)]).await.unwrap();
+        assert_eq!(log.file.bytes(), bytes);
+        assert_eq!(open().await.unwrap().state().job(&key).unwrap().update, update);
+    }
+
     #[tokio::test]
     async fn full_disk_keeps_records_in_memory_until_there_is_room() {
         let disk = SimulatedDisk::new(SimulatedDiskConfig::default());

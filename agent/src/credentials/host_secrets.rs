@@ -105,18 +105,23 @@ impl<D: Disk> HostSecrets<D> {
 
     /// Keeps the values of a good workload that `sent` is about to replace. Control drops its own previous values when a
     /// rollout ends, which may be before this host returns.
-    pub(crate) fn keep_for(&self, good: &Workload, sent: &v1::HostSecrets) {
+    pub(crate) fn keep_for(
+        &self,
+        env: &BTreeMap<String, model::Value>,
+        spec_revision: Revision,
+        sent: &v1::HostSecrets,
+    ) {
         // Certificates are renewed without an update.
-        let values = good.env.iter().filter(|(name, value)| !value.is_certificate_file(name));
+        let values = env.iter().filter(|(name, value)| !value.is_certificate_file(name));
         let mut all = self.lock();
         for (name, key) in named_secrets(values.map(|(_, value)| value)) {
             if let Some(secret) = sent.secrets.iter().find(|secret| secret.name == name.as_str())
                 && let Some(known) = all.get_mut(name.as_str())
-                && known.entry(key, good.spec_revision) == key
+                && known.entry(key, spec_revision) == key
                 && let Some(before) = known.values.get(key).cloned()
                 && secret.values.get(key).is_some_and(|value| before.expose()[..] != value[..])
             {
-                known.values.insert(format!("{key}={}", good.spec_revision), before);
+                known.values.insert(format!("{key}={spec_revision}"), before);
             }
         }
     }
@@ -329,6 +334,23 @@ mod tests {
             Some(MARKER),
             "no job needs the other"
         );
+    }
+
+    #[tokio::test]
+    async fn good_version_keeps_a_value_that_control_has_dropped() {
+        let folder = tempfile::tempdir().unwrap();
+        let secrets = open(folder.path(), b"machine").await;
+        secrets.receive(sent("db", false)).await;
+        let (name, (file, path)) = (Name::new("db").unwrap(), Default::default());
+        let named = model::Value::SecretRef { name: name.clone(), key: "key".into(), file, path };
+        let mut changed = sent("db", false);
+        changed.secrets[0].values.insert("key".into(), "next".into());
+        secrets.keep_for(&[("PASSWORD".to_owned(), named)].into(), Revision(9), &changed);
+        secrets.receive(changed).await;
+        secrets.retain(&[("db", "key", Revision(9))].into()).await;
+        let secrets = open(folder.path(), b"machine").await;
+        assert_eq!(value(&secrets, "db", "key").await.as_deref(), Some(MARKER));
+        assert_eq!(secrets.value(&name, "key", Revision(10)).await.unwrap().expose(), b"next");
     }
 
     #[tokio::test]

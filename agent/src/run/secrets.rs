@@ -20,7 +20,7 @@ impl<D: Disk> AgentLoop<D> {
     ) -> Result<(), RunError> {
         let secrets = &self.executor.secrets;
         for good in self.log.state().jobs().filter_map(|(_, job)| job.last_good.as_ref()) {
-            secrets.keep_for(good, &sent);
+            secrets.keep_for(&good.env, good.spec_revision, &sent);
         }
         secrets.receive(sent).await;
         self.deps.driver.hide(&mut secrets.values().iter().map(|value| &value.expose()[..]));
