@@ -207,6 +207,7 @@ fn describe_record(record: &StateRecord) -> String {
         StateRecord::RetriesReset { key } => format!("note: {} cleared its failures", key.slot),
         StateRecord::Forgotten { key } => format!("note: {} forgotten", key.slot),
         StateRecord::Reported { report } => describe_report(report),
+        StateRecord::Job { key, .. } => format!("note: {} rewritten", key.slot),
         StateRecord::Update { key, update } => {
             let stage = update.trial.map_or("none".to_owned(), |own| format!("{:?}", own.stage));
             format!("note: {} update: {}", key.slot, stage.split(' ').next().unwrap())

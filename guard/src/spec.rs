@@ -260,11 +260,15 @@ impl JobSpec {
         ("MUSTER_ROUTES_DIR".to_owned(), seen)
     }
 
+    /// The time that a `stop` job has to end when its lease runs out, in ms.
+    pub fn stop_lead_ms(&self) -> u64 {
+        Some(self.times.stop_lead_ms).filter(|ms| *ms > 0).unwrap_or(self.stop_grace_ms)
+    }
+
     /// When a `stop` job must begin to stop, so that it has ended in time. `None` for other jobs.
     pub fn lease_bound(&self, deadline_boot_ms: u64) -> Option<u64> {
         let stops = self.on_disconnect == OnDisconnect::Stop;
-        let lead_ms = Some(self.times.stop_lead_ms).filter(|ms| *ms > 0);
-        let reserve = lead_ms.unwrap_or(self.stop_grace_ms).saturating_add(self.kill_margin_ms);
+        let reserve = self.stop_lead_ms().saturating_add(self.kill_margin_ms);
         let ignores = PlantedBug::GuardIgnoresDeadline.is_planted();
         (stops && !ignores).then(|| self.ends_by(deadline_boot_ms).saturating_sub(reserve))
     }

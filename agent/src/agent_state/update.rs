@@ -56,11 +56,15 @@ pub enum Stage {
         since: u64,
         /// Since when all changed jobs are healthy.
         healthy_since: Option<u64>,
+        /// Whether all its jobs have been launched.
+        is_whole: bool,
     },
     /// A version that has not proved healthy runs while the next one is being prepared.
     Overtaken {
-        /// The start of its deadline.
+        /// The start of its deadline, or if it is not whole, the time at which it was overtaken.
         since: u64,
+        /// Whether all its jobs have been launched.
+        is_whole: bool,
     },
     /// The last good version runs again.
     Restored {
@@ -79,6 +83,13 @@ impl SavedJob {
             });
             order.scheduled.active || self.update.rules.standby && !is_over
         })
+    }
+
+    /// The records that make a removed job forget what it ran. If a later order brings it back, it is an addition.
+    pub(crate) fn without_versions(&self, key: &JobKey) -> Vec<StateRecord> {
+        let job = Box::new(Self { launch: None, last_good: None, ..self.clone() });
+        let order = self.order.clone().map(|order| order.record(key.clone()));
+        [StateRecord::Job { key: key.clone(), job }].into_iter().chain(order).collect()
     }
 
     /// The stage of its update, if one is under way.

@@ -137,20 +137,35 @@ pub fn stop(data: &Path, name: &str) -> Result<LocalJob, LocalError> {
     inspect(data, &job.name)
 }
 
-/// Stops all jobs like [`stop`]. Returns the number of jobs that were running.
+/// Stops all jobs like [`stop`], each after those that depend on it. Returns the number of jobs that were running.
 ///
 /// # Errors
 /// The first failure. The other jobs are stopped anyway.
 pub fn stop_all(data: &Path) -> Result<usize, LocalError> {
     let mut first = Ok(());
     let mut count = 0;
-    for job in list(data)?.into_iter().filter(|job| job.guarded) {
+    for job in in_stop_order(list(data)?).into_iter().filter(|job| job.guarded) {
         count += 1;
         if let Err(error) = stop(data, &job.name) {
             first = first.and(Err(error));
         }
     }
     first.map(|()| count)
+}
+
+fn in_stop_order(mut jobs: Vec<LocalJob>) -> Vec<LocalJob> {
+    let needs = |own: &JobSpec, other: &JobSpec| {
+        own.deployment == other.deployment
+            && own.process.depends_on.keys().any(|name| name.as_str() == other.app)
+    };
+    let mut ordered = Vec::new();
+    while !jobs.is_empty() {
+        let is_free = |job: &LocalJob| !jobs.iter().any(|other| needs(&other.spec, &job.spec));
+        // Jobs of two versions may depend on each other.
+        let next = jobs.iter().position(is_free).unwrap_or(0);
+        ordered.push(jobs.remove(next));
+    }
+    ordered
 }
 
 /// Job names and process ids of all live guards.
@@ -183,6 +198,18 @@ fn look(dir: &Path, name: String) -> Option<LocalJob> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn dependencies_stop_last() {
+        let job = |app: &str, needed: &str| {
+            let mut spec = crate::driver::fake::tests::spec(app, 1);
+            let needed = model::Name::new(needed).unwrap();
+            spec.process.depends_on.insert(needed, model::StartCondition::Started);
+            LocalJob { name: app.to_owned(), spec, state: JobState::prepared(), guarded: true }
+        };
+        let ordered = in_stop_order(vec![job("api", "db"), job("db", "gone"), job("web", "api")]);
+        assert!(ordered.iter().map(|job| job.name.as_str()).eq(["web", "api", "db"]));
+    }
 
     #[test]
     fn foreign_folder_is_rejected_and_empty_one_accepted() {

@@ -139,6 +139,9 @@ impl<'a> JobReconciler<'a> {
         if self.is_starting_or_stopping() {
             return;
         }
+        if !up && self.job.update.rules.standby && self.job.launch.is_some() {
+            self.job.without_versions(self.key).into_iter().for_each(|record| self.note(record));
+        }
         if self.must_end_release(order) {
             self.step(Step::EndRelease { key: self.key.clone(), ending: *order.scheduled.ending });
         } else if up {
@@ -269,7 +272,9 @@ impl<'a> JobReconciler<'a> {
         // anyway. A job on trial becomes good together with its group.
         let is_alone =
             self.job.update.trial.is_none() || model::PlantedBug::ProveAlone.is_planted();
-        if !trusted && is_alone && found.assignment == order.assignment {
+        // A version that a rollback is about to replace must not become its fallback.
+        let is_wanted = self.job.last_good.is_none() || order.asks_for(&launch.workload);
+        if !trusted && is_wanted && is_alone && found.assignment == order.assignment {
             if settled_at <= self.input.now_boot_ms {
                 self.note(StateRecord::BecameGood { key: self.key.clone() })
             } else {

@@ -141,7 +141,13 @@ impl JobReconciler<'_> {
         if jobs.peek().is_none() {
             return Some(false);
         }
+        // The good version has had its one-shots, and they may fail on the data of the newer one.
+        let returns = self.job.last_good.as_ref().is_some_and(|good| good.runs_like(own))
+            && self.job.launch.as_ref().is_some_and(|last| !last.workload.runs_like(own));
         let ((late, _), _) = jobs.find(|(job, order)| {
+            if returns && *order.scheduled.workload.process.restart == RestartPolicy::Never {
+                return false;
+            }
             let reached =
                 |workload: &Workload| has_reached(input, *job, order, workload, condition);
             match self.parts.get(job.0).filter(|part| !is_new && part.role != Role::Ordered) {

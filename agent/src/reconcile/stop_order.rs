@@ -8,10 +8,16 @@ use super::ReconcileInput;
 use super::update::{Parts, Role};
 use crate::agent_state::SavedJob;
 
-/// Whether two workloads write to the same data or have the same port.
+/// Whether two workloads write to the same data or have the same port or static address.
 pub(super) fn conflict(one: &Workload, other: &Workload, in_one_deployment: bool) -> bool {
     let has_port = |port| other.serving.ports.values().any(|own| own == port);
+    let networks = one.process.network.as_ref().zip(other.process.network.as_ref());
+    let networks =
+        networks.filter(|_| in_one_deployment && one.process.group == other.process.group);
     one.process.shares_data(&other.process, in_one_deployment)
+        || networks.is_some_and(|(own, theirs)| {
+            own.addresses.iter().any(|at| theirs.addresses.contains(at))
+        })
         || one.serving.ports.values().any(|port| port.is_some() && has_port(port))
 }
 

@@ -14,7 +14,6 @@ use model::{Digest, GroupVersion, JobKey, LEVEL_FALLBACK, UpdateRules, Workload}
 
 use self::member::Member;
 use self::verdict::Verdict;
-use super::stop_order::conflict;
 use super::{ReconcileInput, ReconcilePlan};
 use crate::agent_state::{JobUpdate, Stage, StateRecord, Trial};
 use crate::images::needed_by;
@@ -97,7 +96,10 @@ impl<'a> Unit<'a> {
         };
         self.note(stage, verdict == Some(Verdict::Proved), plan);
         let is_held = match stage {
-            Some(stage) => obstacle.is_some() || !matches!(stage, Stage::Switched { .. }),
+            Some(Stage::Switched { .. }) => {
+                obstacle.is_some() || self.input.agent_state.is_disk_full()
+            }
+            Some(_) => true,
             None => obstacle.is_some() || is_updating && !self.can_start(),
         };
         let holdup = match self.culprit().filter(|_| is_on_trial) {
@@ -124,11 +126,32 @@ impl<'a> Unit<'a> {
     }
 
     fn role(&self, member: &Member<'_>, stage: Option<Stage>, is_held: bool) -> Role {
+        let is_unproved = member.job.last_good.is_none();
         match stage {
             _ if !member.takes_part() => Role::Ordered,
             Some(Stage::Restored { .. }) => member.role_after_failure(),
-            _ if member.is_standby() && !is_held && self.displaces(member) => Role::Leaving,
-            _ if member.is_standby() => Role::Held,
+            _ if member.is_standby() => {
+                let mut successors = self.members.iter().filter(|own| own.takes_over(member));
+                let leaves = if is_held {
+                    // A rollback has brought back the job that this one replaced.
+                    stage.is_none()
+                        && is_unproved
+                        && successors.any(|own| own.job.last_good.is_some())
+                } else {
+                    // It serves while its successor waits for a migration.
+                    self.is_complete() || successors.next().is_some()
+                };
+                if leaves { Role::Leaving } else { Role::Held }
+            }
+            // It was added by an update that another has superseded.
+            _ if !member.is_current() && is_unproved && !member.was_unwell() && !member.is_up() => {
+                Role::Leaving
+            }
+            Some(Stage::Overtaken { .. })
+                if self.members.iter().any(|own| member.takes_over(own)) =>
+            {
+                Role::Held
+            }
             None if member.has_fallen_back() => Role::Ordered,
             _ if (is_held || !member.is_current()) && member.is_pending() => Role::Held,
             _ => Role::Ordered,
@@ -146,9 +169,11 @@ impl<'a> Unit<'a> {
             if is_proved && member.is_healthy() {
                 plan.records.push(StateRecord::BecameGood { key: member.key.clone() });
             }
+            if is_proved && member.is_standby() {
+                plan.records.extend(member.job.without_versions(member.key));
+            }
             if trial != member.job.update.trial {
-                let mut update = JobUpdate { trial, ..member.job.update.clone() };
-                update.rules.standby &= !is_proved;
+                let update = JobUpdate { trial, ..member.job.update.clone() };
                 plan.records.push(update.record(member.key));
             }
         }
@@ -219,15 +244,5 @@ impl<'a> Unit<'a> {
     fn can_start(&self) -> bool {
         !self.input.agent_state.is_disk_full()
             && self.current().all(|member| self.input.may_start(member.ordered()))
-    }
-
-    /// Whether a removed job has to stop now. Its successor may still wait for a migration, and until then it serves.
-    fn displaces(&self, removed: &Member<'_>) -> bool {
-        self.is_complete()
-            || self.current().any(|member| {
-                let collides = |workload: &Workload| conflict(workload, removed.ordered(), true);
-                let good = member.job.last_good.as_ref();
-                good.is_none_or(|good| collides(member.ordered()) && !collides(good))
-            })
     }
 }

@@ -87,7 +87,7 @@ impl RulesReader {
             &*self.groups.entry((key.deployment.clone(), name.clone())).or_insert_with(|| {
                 let mut members = neighbours(state, key);
                 members.retain(|(_, other)| other.process.group == workload.process.group);
-                let version = version_of(&members, !row.links.providers.is_empty());
+                let version = version_of(state, &members, !row.links.providers.is_empty());
                 GroupRules { version: Arc::new(version), stop_leads: stop_leads(&members) }
             })
         });
@@ -119,22 +119,29 @@ fn database_variables(state: &State, key: &JobKey, workload: &Workload) -> Vec<S
     named.map(|(variable, _)| variable.clone()).collect()
 }
 
-fn version_of(members: &Members, has_providers: bool) -> GroupVersion {
+fn version_of(state: &State, members: &Members, has_providers: bool) -> GroupVersion {
     let Some((_, first)) = members.first() else { return GroupVersion::default() };
     let lead = &first.process.sidecar_of;
     let by_partition =
         lead.is_some() && members.iter().all(|(_, other)| other.process.sidecar_of == *lead);
     let mut version =
         GroupVersion { spec_revision: first.spec_revision, by_partition, ..Default::default() };
-    for (key, workload) in members {
+    // Each of these can wait until another member runs its new version, here or on another host.
+    let may_wait = |workload: &Workload| {
         let process = &workload.process;
-        // Each of these can wait until another member runs its new version.
-        let is_late = by_partition
+        by_partition
             || has_providers
+            || workload.serving.copies == crate::ReplicaMode::EveryHost
             || !(process.migrations.is_empty() && process.after_tasks.is_empty())
             || !process.after.is_empty()
-            || named_databases(workload.env.values()).next().is_some();
-        if is_late {
+            || named_databases(workload.env.values()).next().is_some()
+    };
+    let any_waits = members.iter().any(|(_, workload)| may_wait(workload));
+    for (key, workload) in members {
+        let process = &workload.process;
+        // A new member may need the port or the memory of one that waits.
+        let is_unplaced = || state.jobs.get(key).is_none_or(|job| job.placements.is_empty());
+        if may_wait(workload) || any_waits && is_unplaced() {
             version.late_members.push(key.application.clone());
             version.late_images.extend([workload.image].into_iter().chain(process.contents()));
         } else {

@@ -8,6 +8,7 @@
 use crate::{
     Job, JobKey, LEVEL_FALLBACK, Placement, Slot, State, Workload, expected_workload,
     job::feasible::belongs,
+    job::update::{is_room_coming, stays},
 };
 use std::sync::Arc;
 
@@ -61,13 +62,8 @@ pub(crate) fn must_end(state: &State, key: &JobKey, job: &Job) -> bool {
     })
 }
 
-/// Whether a rollback has yet to retire a job that may have the resources or ports of this job's copy on standby.
-pub(crate) fn awaits_room(state: &State, key: &JobKey, job: &Job) -> bool {
-    job.placements.iter().filter(|copy| *copy.standby).any(|copy| {
-        state.jobs_on(&key.tenant, &copy.host).any(|(other, row)| {
-            other.deployment == key.deployment
-                && row.active
-                && expected_workload(state, other).is_none()
-        })
-    })
+/// Whether a rollback has yet to take the resources or ports of this job's copy on standby from other jobs.
+pub(crate) fn awaits_room(state: &State, key: &JobKey, job: &Job, workload: &Workload) -> bool {
+    let mut copies = job.placements.iter().filter(|copy| *copy.standby);
+    copies.any(|copy| !stays(state, key, copy, workload) && is_room_coming(state, key, &copy.host))
 }

@@ -144,7 +144,7 @@ pub(crate) fn waits_for_task(state: &State, key: &JobKey, job: &Job, workload: &
 }
 
 /// Whether another job of the deployment is leaving the host, or will give up resources or ports there.
-fn is_room_coming(state: &State, key: &JobKey, host: &Name) -> bool {
+pub(super) fn is_room_coming(state: &State, key: &JobKey, host: &Name) -> bool {
     let jobs = state.jobs_on(&key.tenant, host);
     let mut others = jobs.filter(|(other, _)| other.deployment == key.deployment && *other != key);
     others.any(|(other, job)| {

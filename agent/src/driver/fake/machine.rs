@@ -94,7 +94,8 @@ impl FakeMachine {
                 let script = scripts.get(&job.spec.app);
                 let stop_ms =
                     script.map_or_else(|| JobScript::default().stop_ms, |script| script.stop_ms);
-                job.stop(bound, job.spec.stop_grace_ms, stop_ms, ExitReason::LeaseExpired);
+                let grace_ms = job.spec.stop_grace_ms.min(job.spec.stop_lead_ms());
+                job.stop(bound, grace_ms, stop_ms, ExitReason::LeaseExpired);
                 job.state.phase = GuardPhase::Stopping;
             }
             if job.ends.as_ref().is_some_and(|(at, _)| *at <= now)

@@ -7,6 +7,7 @@ use model::{JobKey, PlantedBug, RESTARTS_HERE, Value, Workload};
 use super::Role;
 use crate::agent_state::{AcceptedOrder, RetryState, SavedJob};
 use crate::reconcile::start_order::has_completed;
+use crate::reconcile::stop_order::conflict;
 use crate::reconcile::{ObservedJob, ReconcileInput};
 
 /// A job that may run: its order is active, or it is on standby.
@@ -63,6 +64,20 @@ impl<'a> Member<'a> {
         let version = self.job.update.rules.group.as_ref();
         !self.is_standby()
             && version.is_none_or(|version| version.spec_revision == self.ordered().spec_revision)
+    }
+
+    pub(super) fn is_up(&self) -> bool {
+        self.input.may_be_up(self.key)
+    }
+
+    /// Whether it gets the data or a port of a job on standby, which the two did not share in the good version.
+    pub(super) fn takes_over(&self, other: &Member<'_>) -> bool {
+        let good = self.job.last_good.as_ref().zip(other.job.last_good.as_ref());
+        other.is_standby()
+            && !self.is_standby()
+            && (self.is_current() || self.is_up())
+            && conflict(self.ordered(), other.ordered(), true)
+            && !good.is_some_and(|(own, theirs)| conflict(own, theirs, true))
     }
 
     /// Whether an update has reached it.

@@ -8,6 +8,8 @@ use crate::reconcile::ReconcilePlan;
 use crate::reconcile::failure::{failure_of_exit, reason, taken_back};
 
 const PROGRESS_DEADLINE: &str = "PROGRESS_DEADLINE";
+/// How long a switch that is half done waits for the next version, in ms.
+const HALF_SWITCHED_MS: u64 = 15_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
@@ -37,14 +39,21 @@ impl<'a> Unit<'a> {
             _ if self.input.agent_state.is_disk_full() => stage,
             Stage::Restored { .. } if has_failed => stage,
             _ if has_failed => Stage::Restored { since: now },
-            Stage::Switched { since, .. } | Stage::Overtaken { since } if !is_prepared => {
-                self.judge_overtaken(since.min(now), plan)
+            Stage::Switched { since, is_whole, .. } if !is_prepared => {
+                Stage::Overtaken { since: if is_whole { since } else { now }, is_whole }
             }
-            Stage::Switched { since, healthy_since } if !self.begins_anew(since) => {
+            Stage::Overtaken { since, is_whole } if !is_prepared => {
+                self.judge_overtaken(since.min(now), is_whole, plan)
+            }
+            Stage::Switched { since, healthy_since, .. } if !self.begins_anew(since) => {
                 return self.judge_health(since, healthy_since, plan);
             }
-            Stage::Preparing | Stage::Restored { .. } if !is_prepared || !self.can_start() => stage,
-            _ => Stage::Switched { since: now, healthy_since: None },
+            Stage::Preparing | Stage::Restored { .. }
+                if !is_prepared || !self.can_start() || self.current().next().is_none() =>
+            {
+                stage
+            }
+            _ => Stage::Switched { since: now, healthy_since: None, is_whole: false },
         })
     }
 
@@ -67,18 +76,21 @@ impl<'a> Unit<'a> {
     }
 
     /// The stage of an unproved version while the next one is being prepared, which can take days.
-    fn judge_overtaken(&self, since: u64, plan: &mut ReconcilePlan) -> Stage {
+    fn judge_overtaken(&self, since: u64, is_whole: bool, plan: &mut ReconcilePlan) -> Stage {
         let unwell = self.members.iter().filter(|member| member.counts() && !member.is_well());
-        let is_broken = unwell.filter_map(Member::found).any(|found| {
+        let unwell: Vec<_> = unwell.filter_map(Member::found).collect();
+        let is_broken = unwell.iter().any(|found| {
             // The switch itself has stopped some jobs.
             let has_failed =
                 found.exit.as_ref().is_some_and(|exit| exit.reason != ExitReason::Stopped);
             has_failed || found.unhealthy || found.rebooted_at_boot_ms.is_some()
         });
-        if is_broken || self.is_due(since.saturating_add(self.rules.deadline()), plan) {
+        let patience_ms = if is_whole { self.rules.deadline() } else { HALF_SWITCHED_MS };
+        let is_well = is_whole && !unwell.iter().any(|found| found.is_up());
+        if is_broken || !is_well && self.is_due(since.saturating_add(patience_ms), plan) {
             Stage::Restored { since: self.input.now_boot_ms }
         } else {
-            Stage::Overtaken { since }
+            Stage::Overtaken { since, is_whole }
         }
     }
 
@@ -92,10 +104,15 @@ impl<'a> Unit<'a> {
         let (changed, unchanged): (Vec<_>, Vec<_>) = (self.current().filter(|own| own.counts()))
             .partition(|member| member.is_changed() || member.job.last_good.is_none());
         let is_healthy = changed.iter().all(|member| member.is_healthy())
-            && !self.members.iter().any(|own| own.is_standby() && self.input.may_be_up(own.key));
+            && !self.members.iter().any(|own| own.is_standby() && own.is_up());
         let healthy_since = is_healthy.then(|| healthy_since.unwrap_or(now).min(now));
         let has_all_orders = self.is_complete()
             && self.members.iter().all(|member| member.is_current() || member.is_standby());
+        let is_whole = has_all_orders
+            && self.current().all(|own| {
+                own.found_as_ordered().is_some_and(|found| found.is_up() || own.is_well())
+                    || !own.counts()
+            });
         if let Some(at) = healthy_since.filter(|_| has_all_orders)
             && unchanged.iter().all(|member| member.is_healthy())
         {
@@ -103,7 +120,7 @@ impl<'a> Unit<'a> {
             if self.is_due(starts.fold(at, u64::max).saturating_add(settle_ms), plan) {
                 return Verdict::Proved;
             }
-            return Verdict::Open(Stage::Switched { since, healthy_since });
+            return Verdict::Open(Stage::Switched { since, healthy_since, is_whole });
         }
         let mut failure =
             changed.iter().find_map(|own| Some((*own, unhealthy(own)?))).or_else(|| {
@@ -116,7 +133,7 @@ impl<'a> Unit<'a> {
             failure = self.overdue(&changed, &unchanged);
         }
         let Some((member, (code, text))) = failure else {
-            return Verdict::Open(Stage::Switched { since, healthy_since });
+            return Verdict::Open(Stage::Switched { since, healthy_since, is_whole });
         };
         let retry = taken_back(member.job, member.order, code, &text);
         plan.records.push(StateRecord::AttemptFailed { key: member.key.clone(), retry });

@@ -58,7 +58,7 @@ pub(crate) fn step(state: &State, key: &JobKey) -> SyncStep {
         (Some(job), _) if !superfluous(state, key, job).is_empty() => SyncStep::Prune,
         (Some(job), Some(workload)) if !job.active => {
             if update::waits_for_task(state, key, job, &workload)
-                || standby::awaits_room(state, key, job)
+                || standby::awaits_room(state, key, job, &workload)
             {
                 SyncStep::Nothing
             } else {

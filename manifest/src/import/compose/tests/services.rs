@@ -48,6 +48,7 @@ fn services_become_applications_of_one_group() {
         "restart": "always", "ports": {}, "network": { "aliases": ["sql"] }, "limits": { "cpu": "250m", "memory": "1024MiB" },
         "volumes": [{ "path": "/scratch" }, { "path": "/var/lib/db", "name": "db-data" }],
         "readinessProbe": {
+            "startPeriodSeconds": 60,
             "exec": { "command": ["/bin/sh", "-c", "ready -q"] }, "periodSeconds": 2, "timeoutSeconds": 30, "failureThreshold": 3,
         },
     });
