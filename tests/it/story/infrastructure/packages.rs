@@ -62,7 +62,7 @@ fn debian_tree() -> Option<PathBuf> {
         .args(["--mount", "true"])
         .output()
         .is_ok_and(|done| done.status.success());
-    let remedy = "run as root, with MUSTER_DEBIAN_TREE as in .ci/run";
+    let remedy = "run as root, with the MUSTER_DEBIAN_TREE of tests/run --install";
     prerequisites::require(archive.is_file() && may_mount, remedy).then_some(archive)
 }
 
