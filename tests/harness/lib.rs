@@ -26,7 +26,7 @@ pub use faults::{DiskError, Faults};
 pub use load::{Load, LoadResult, LoadSettings, WriteAttempt};
 pub use network::Network;
 pub use operator::{OperatorClient, WriteOutcome};
-pub use ports::{free_addr, job_port_flags};
+pub use ports::{FIXTURE_PORT, free_addr, job_port_flags};
 pub use process::{CommandOutput, Process};
 pub use ticks::{Overlap, Ticks};
 pub use wait::{until, until_some};

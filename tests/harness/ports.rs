@@ -10,13 +10,15 @@ const NODE_PORTS: Range<u32> = 10_100..16_000;
 const JOB_PORTS: Range<u32> = 16_000..20_000;
 /// Ports for the jobs of one host.
 const HOST_PORTS: u32 = 20;
+/// The stack in `tests/fixtures/157b343` publishes this port, so no host gets its block.
+pub const FIXTURE_PORT: u32 = 18_080;
 
 /// An unused address. The next calls get others.
 pub fn free_addr() -> String {
     format!("127.0.0.1:{}", take(&NODE_PORTS, 1))
 }
 
-/// Flags that give an agent's jobs unused ports. The next 199 calls get others.
+/// Flags that give an agent's jobs unused ports. The next 198 calls get others.
 pub fn job_port_flags() -> [String; 2] {
     let from = take(&JOB_PORTS, HOST_PORTS);
     [("from", from), ("to", from + HOST_PORTS - 1)]
@@ -41,7 +43,8 @@ fn take(ports: &Range<u32>, count: u32) -> u32 {
     let blocks = (ports.end - ports.start) / count;
     let first = u32::from_le_bytes(position) % blocks;
     let start_of = |block: u32| ports.start + block % blocks * count;
-    let is_free = |port: u32| TcpListener::bind(format!("127.0.0.1:{port}")).is_ok();
+    let is_free =
+        |port: u32| port != FIXTURE_PORT && TcpListener::bind(format!("127.0.0.1:{port}")).is_ok();
     let found = (first..first + blocks)
         .find(|block| (start_of(*block)..start_of(*block) + count).all(is_free));
     let block = found.expect("a free port");

@@ -124,8 +124,9 @@ impl Upgrade {
     fn reject_old(&mut self, old_binary: &str) {
         let level = rules(&self.cluster).0;
         let (cluster, last) = (&mut self.cluster, NODES.len() - 1);
+        let migrates = self.old < u64::from(model::LEVEL_JOURNAL_STORE);
         until("the store is migrated", 30, || {
-            cluster.node_log(last).contains("the store now keeps only the journal")
+            !migrates || cluster.node_log(last).contains("the store now keeps only the journal")
         });
         cluster.stop_node(last);
         cluster.set_binary(old_binary.into());
@@ -145,7 +146,7 @@ impl Upgrade {
         cluster.restart_node(last);
         // The old program named the migrated store, and the new one starts from snapshot and log.
         let said = cluster.node_log(last).split_off(before.len());
-        assert!(said.contains("has format version 2"), "{said}");
+        assert!(!migrates || said.contains("has format version 2"), "{said}");
         for fault in ["produce another state", "could not copy the journal"] {
             assert!(!said.contains(fault), "{said}");
         }
@@ -223,6 +224,12 @@ fn nodes_and_agents_of_0f76ee7_are_replaced_one_by_one_under_load() {
 fn nodes_and_agents_of_4beb903_are_replaced_one_by_one_under_load() {
     let Some(old_binary) = prerequisites::old_program("4beb903") else { return };
     upgrade_from(&old_binary, Steps::begin("upgrade from 4beb903"));
+}
+
+#[test]
+fn nodes_and_agents_of_157b343_are_replaced_one_by_one_under_load() {
+    let Some(old_binary) = prerequisites::old_program("157b343") else { return };
+    upgrade_from(&old_binary, Steps::begin("upgrade from 157b343"));
 }
 
 fn upgrade_from(old_binary: &str, mut steps: Steps) -> Cluster {

@@ -10,10 +10,10 @@ use std::{
     process::Command,
     time::{SystemTime, UNIX_EPOCH},
 };
-use tests::{CommandOutput, Faults, Process, until};
+use tests::{CommandOutput, FIXTURE_PORT, Faults, Process, until};
 
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/fixtures");
-/// Noon of 2026-12-28, when the certificates and tokens of all stored data were valid. The stored
+/// Noon of 2026-12-28, when the certificates and tokens of the first three releases were valid. The stored
 /// output names the next opening of a window, which is in the following night.
 const THEN_S: u64 = 1_798_459_200;
 /// Fields that change when a cluster runs without its agents: times, contact and status. A restored
@@ -33,6 +33,21 @@ const CHANGING: [&str; 12] = [
     "counts",
 ];
 
+/// The data that a release stored.
+struct Fixture {
+    commit: &'static str,
+    /// A time at which its certificates and tokens were valid.
+    valid_at_s: u64,
+    store_format: u64,
+}
+
+impl Fixture {
+    /// The data of a release before 0.15.0.
+    fn early(commit: &'static str) -> Self {
+        Self { commit, valid_at_s: THEN_S, store_format: 1 }
+    }
+}
+
 /// Paths at which `got` differs from `want`; fields that only `got` has are new, and fine.
 fn differences(want: &Value, got: &Value, path: &str, found: &mut Vec<String>) {
     match (want, got) {
@@ -51,6 +66,8 @@ fn differences(want: &Value, got: &Value, path: &str, found: &mut Vec<String>) {
         _ if want == got => {}
         // Only an agent knows the size of a volume.
         _ if path.starts_with("volumes") && path.ends_with(".size_bytes") => {}
+        // Only `muster dev` permits the notifier's address on loopback.
+        _ if path.starts_with("notifiers") && path.ends_with(".problem") => {}
         _ => found.push(format!("{path}: {want} became {got}")),
     }
 }
@@ -110,11 +127,29 @@ fn continue_job(place: &Path, faults: &Faults, job: &str) {
     let count = place.join("dev/edge-1/data/dev").join(job).join("count");
     let number = || fs::read_to_string(&count).unwrap().trim().parse::<u64>().unwrap_or(0);
     let counted = number();
-    let mut agent = Command::new(BINARY);
-    agent.envs(faults.env(0, None)).args(["agent", "run", "--data"]).arg(place.join("dev/edge-1"));
-    let agent = Process::start("edge-1", &mut agent, &place.join("edge-1.said"));
-    let _jobs = StopJobs(place.join("dev/edge-1"), Some(agent));
+    let _jobs = start_agent(place, faults, "edge-1");
     until("an old job continues its count", 90, || number() > counted);
+}
+
+/// Each start of the stack's `db` adds its secret and its shipped file to a page in its volume, which `web` passes on.
+fn continue_stack(place: &Path, faults: &Faults) {
+    let mut copy = Command::new("sh");
+    copy.args(["-c", "cp $(command -v busybox) dev/edge-3/layers/*/bin"]).current_dir(place);
+    assert!(copy.status().unwrap().success());
+    let _jobs = start_agent(place, faults, "edge-3");
+    let mut curl = Command::new("curl");
+    curl.args(["-sm", "5", &format!("http://127.0.0.1:{FIXTURE_PORT}/")]);
+    let page = "s3same shipped-file\n".repeat(2);
+    until("the stack serves its old line and a new one", 90, || {
+        curl.output().unwrap().stdout.starts_with(page.as_bytes())
+    });
+}
+
+fn start_agent(place: &Path, faults: &Faults, host: &str) -> StopJobs {
+    let folder = place.join("dev").join(host);
+    let mut agent = Command::new(BINARY);
+    agent.envs(faults.env(0, None)).args(["agent", "run", "--data"]).arg(&folder);
+    StopJobs(folder, Some(Process::start(host, &mut agent, &place.join(format!("{host}.said")))))
 }
 
 /// Stops an agent, and then the jobs in its folder.
@@ -131,7 +166,7 @@ impl Drop for StopJobs {
 
 #[test]
 fn opens_the_folders_and_the_backup_of_7a9f804() {
-    open("7a9f804", Steps::begin("data of 7a9f804"), |_, _, _, _| {});
+    open(Fixture::early("7a9f804"), Steps::begin("data of 7a9f804"), |_, _, _, _| {});
 }
 
 #[test]
@@ -139,14 +174,18 @@ fn opens_the_folders_and_the_backup_of_0f76ee7() {
     if !prerequisites::require_programs(&["curl"]) {
         return;
     }
-    open("0f76ee7", Steps::begin("data of 0f76ee7"), |place, faults, server, steps| {
-        use_secret_and_token("0f76ee7", place, faults, server);
-        let volume = place.join("dev/edge-1/data/dev/shop/edge/web/2@70-2/volumes/data/seen");
-        let kept = fs::read(&volume).unwrap();
-        continue_job(place, faults, "ticker-exec/edge/ticker-exec/1@37-1");
-        assert_eq!(fs::read(&volume).unwrap(), kept);
-        steps.done("the secret, the API token and an agent's folder with a volume work");
-    });
+    open(
+        Fixture::early("0f76ee7"),
+        Steps::begin("data of 0f76ee7"),
+        |place, faults, server, steps| {
+            use_secret_and_token("0f76ee7", place, faults, server);
+            let volume = place.join("dev/edge-1/data/dev/shop/edge/web/2@70-2/volumes/data/seen");
+            let kept = fs::read(&volume).unwrap();
+            continue_job(place, faults, "ticker-exec/edge/ticker-exec/1@37-1");
+            assert_eq!(fs::read(&volume).unwrap(), kept);
+            steps.done("the secret, the API token and an agent's folder with a volume work");
+        },
+    );
 }
 
 #[test]
@@ -154,19 +193,37 @@ fn opens_the_folders_and_the_backup_of_4beb903() {
     if !prerequisites::require_programs(&["curl"]) {
         return;
     }
-    open("4beb903", Steps::begin("data of 4beb903"), |place, faults, server, steps| {
-        use_secret_and_token("4beb903", place, faults, server);
-        continue_job(place, faults, "ticker-exec/edge/ticker-exec/1@31-1");
-        steps.done("the secret, the API token and an agent's folder work");
+    open(
+        Fixture::early("4beb903"),
+        Steps::begin("data of 4beb903"),
+        |place, faults, server, steps| {
+            use_secret_and_token("4beb903", place, faults, server);
+            continue_job(place, faults, "ticker-exec/edge/ticker-exec/1@31-1");
+            steps.done("the secret, the API token and an agent's folder work");
+        },
+    );
+}
+
+#[test]
+fn opens_the_folders_and_the_backup_of_157b343() {
+    let fixture = Fixture { commit: "157b343", valid_at_s: THEN_S + 3 * 86_400, store_format: 2 };
+    open(fixture, Steps::begin("data of 157b343"), |place, faults, _, steps| {
+        if prerequisites::require_programs(&["curl", "busybox"])
+            && prerequisites::require(nix::unistd::geteuid().is_root(), "run as root")
+        {
+            continue_stack(place, faults);
+            steps.done("a Compose stack runs again with its network, volume, secret and file");
+        }
     });
 }
 
 /// Opens the data of a commit, and calls `more` while its control nodes run.
-fn open(commit: &str, mut steps: Steps, more: impl FnOnce(&Path, &Faults, &str, &mut Steps)) {
+fn open(fixture: Fixture, mut steps: Steps, more: impl FnOnce(&Path, &Faults, &str, &mut Steps)) {
+    let Fixture { commit, valid_at_s, store_format } = fixture;
     let Some(faults) = Faults::build(1) else { return };
     #[expect(clippy::disallowed_methods, reason = "the test sets the clock")]
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
-    faults.set_clock(0, (THEN_S as i64 - now.as_secs() as i64) * 1_000);
+    faults.set_clock(0, (valid_at_s as i64 - now.as_secs() as i64) * 1_000);
     let folder = tempfile::tempdir().unwrap();
     let place = folder.path();
     let mut tar = Command::new("tar");
@@ -176,7 +233,7 @@ fn open(commit: &str, mut steps: Steps, more: impl FnOnce(&Path, &Faults, &str, 
     let mut inspect = Command::new(BINARY);
     inspect.args(["storage", "inspect", "-o", "json"]).arg(place.join("dev/node-1"));
     let report = CommandOutput::of(&inspect.env("XDG_CONFIG_HOME", place).output().unwrap()).json();
-    assert_eq!(report["store"]["format"], 1, "{report:#}");
+    assert_eq!(report["store"]["format"], store_format, "{report:#}");
     assert_eq!(report["store"]["agrees_with_log"], true, "{report:#}");
     let nodes: Vec<_> =
         (1..=3).map(|node| serve(place, &faults, &format!("dev/node-{node}"), &[])).collect();
