@@ -16,9 +16,9 @@ use model::{
 };
 use std::collections::BTreeSet;
 
-const FIRST: &str = r#"node 1 rules=15
+const FIRST: &str = r#"node 1 rules=16
 tenant acme
-rules 15
+rules 16
 bind root everywhere admin by=system
 token join tenant=acme secret=a uses=2000
 people provider company issuer=https://login.example.com client=muster console=https://muster.example.com
@@ -29,7 +29,7 @@ region acme/west {"parent":"world"} environment=production
 region acme/east {"parent":"world"}
 host acme/lab1
 use-token join secret=a host=lab1
-connect acme/lab1 level=15 drivers=container,exec
+connect acme/lab1 level=16 drivers=container,exec
 cluster acme/lab members=lab1 color=red fleet=all"#;
 
 /// For each ten clusters, whose number replaces `%`.
@@ -46,7 +46,7 @@ alert lost/r%"#;
 const EACH_CLUSTER: &str = r#"site acme/s# {"region":"r%"}
 host acme/h# site=s#
 use-token join secret=a host=h#
-connect acme/h# level=15 drivers=container,exec
+connect acme/h# level=16 drivers=container,exec
 cluster acme/c# members=h# color=COLOR
 route acme/web# {"host":"s#.example.com","path":"/","deployment":"shop","application":"web","port":"http","strip_prefix":false}"#;
 
