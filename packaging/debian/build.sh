@@ -1,7 +1,7 @@
 #!/bin/sh
 # Writes OUT_FOLDER/muster_VERSION_ARCH.deb. PROGRAM is never run, unless it is NATIVE_PROGRAM too, which gives the
 # version, the man pages and the completions. DEB_COMPRESSION=xz makes the package smaller, and the build slower.
-# NOTICES may name a file with the licences of the crates in the program.
+# DEB_COMPRESSION=none is the fastest. NOTICES may name a file with the licences of the crates in the program.
 set -eu
 
 fail() {
@@ -17,7 +17,8 @@ export LC_ALL=C
 case ${DEB_COMPRESSION:-gzip} in
 gzip) compression=gzip level=1 ;;
 xz) compression=xz level=6 ;;
-*) fail 'DEB_COMPRESSION must be gzip or xz' ;;
+none) compression=none level=0 ;;
+*) fail 'DEB_COMPRESSION must be gzip, xz or none' ;;
 esac
 case $arch in
 amd64) machine=X86-64 ;;

@@ -14,7 +14,7 @@ pub(crate) fn build(source: &str, place: &Path) -> Option<PathBuf> {
     prerequisites::require_programs(&["cc"]).then_some(())?;
     let library = place.join("preloaded.so");
     let built = Command::new("cc")
-        .args(["-O2", "-Wall", "-Wextra", "-Werror", "-shared", "-fPIC", "-o"])
+        .args(["-Og", "-Wall", "-Wextra", "-Werror", "-shared", "-fPIC", "-o"])
         .arg(&library)
         .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join(source))
         .args(["-ldl", "-lpthread"])

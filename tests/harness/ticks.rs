@@ -1,7 +1,7 @@
 //! Checks that no two copies of a job ran at once, by files that the copies write.
 //!
 //! Each copy appends `<boottime ms> <copy> <event>` lines to one file per job, in a folder that all hosts
-//! share. The event is `start`, `tick` (every 100 ms), `stop`, or `overlap` if another copy held the job's
+//! share. The event is `start`, `tick` (every second), `stop`, or `overlap` if another copy held the job's
 //! lock. Two copies overlap if one ticks between two ticks of the other, or if one reports `overlap`, which
 //! also detects overlaps shorter than a tick.
 

@@ -30,12 +30,14 @@ pub fn until_some<T>(what: &str, seconds: u64, mut look: impl FnMut() -> Option<
     let seconds = seconds * SLACK;
     let began = std::time::Instant::now();
     loop {
+        let before = began.elapsed();
         if let Some(found) = look() {
             return found;
         }
         let waited = began.elapsed();
         assert!(waited < Duration::from_secs(seconds), "not within {seconds} s: {what}");
-        // Most looks start a process, so a long wait looks less often.
-        std::thread::sleep((waited / 8).clamp(PAUSE_MIN, PAUSE_MAX));
+        // Most looks start a process, so long waits and slow looks get longer pauses.
+        let pause = (waited / 8).max((waited - before) * 2);
+        std::thread::sleep(pause.clamp(PAUSE_MIN, PAUSE_MAX));
     }
 }

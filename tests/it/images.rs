@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// A script that records when and on which host it runs. Every 100 ms it appends `<boottime ms> <copy>
+/// A script that records when and on which host it runs. Every second it appends `<boottime ms> <copy>
 /// <event>` to `$TICKS/<deployment>-<partition>.ticks`, and it holds a lock beside that file. A copy that
 /// finds the lock held writes `overlap`.
 const TICKER: &str = r#"#!/bin/sh
@@ -22,7 +22,9 @@ trap 'note stop; exit 0' TERM
 note start
 while :; do
     note tick
-    sleep 0.1
+    # A signal interrupts `wait`, but not a program in the foreground.
+    sleep 1 9>&- &
+    wait
 done
 "#;
 

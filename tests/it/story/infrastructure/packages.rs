@@ -68,7 +68,11 @@ fn debian_tree() -> Option<PathBuf> {
 
 fn build_package(folder: &Path, arch: &str) -> PathBuf {
     let build = Path::new(env!("CARGO_MANIFEST_DIR")).join("../packaging/debian/build.sh");
-    output(build.to_str().unwrap(), &[folder.to_str().unwrap(), BINARY, arch]);
+    // The unoptimised program is large, and each machine would decompress it.
+    output(
+        "env",
+        &["DEB_COMPRESSION=none", build.to_str().unwrap(), folder.to_str().unwrap(), BINARY, arch],
+    );
     folder.join(format!("muster_{}_{arch}.deb", env!("CARGO_PKG_VERSION")))
 }
 
