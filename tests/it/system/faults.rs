@@ -4,7 +4,9 @@
 use crate::{BINARY, acme_of, system::loss};
 use serde_json::Value;
 use std::{sync::Arc, time::Duration};
-use tests::{Cluster, ClusterSettings, Faults, Ticks, number, until};
+use tests::{
+    Cluster, ClusterSettings, Faults, Load, LoadSettings, OperatorClient, Ticks, number, until,
+};
 
 /// Three nodes with injected faults, and two hosts; `None` if faults cannot be injected here.
 fn faulty(lease_ttl_ms: u64) -> Option<(Cluster, Arc<Faults>)> {
@@ -55,10 +57,16 @@ fn isolated_leader_cannot_renew_leases_and_its_hosts_reconnect() {
 }
 
 #[test]
-fn clock_jumps_lose_no_host_and_move_no_job() {
+fn slow_disks_and_clock_jumps_lose_no_host_and_move_no_job() {
     // A lease of 10 s does not end by itself on a busy machine. All clock jumps are longer.
     let Some((cluster, faults)) = faulty(10_000) else { return };
     let ticks = loss::deploy(&cluster, "shop", "stop");
+    slow_disks_cost_time_and_no_lease(&cluster, &faults);
+    clock_jumps_touch_no_job(&cluster, &faults);
+    assert_eq!(Ticks::read(&ticks).overlaps(), []);
+}
+
+fn clock_jumps_touch_no_job(cluster: &Cluster, faults: &Faults) {
     let (before, all) = ((cluster.guard_pids(0), cluster.guard_pids(1)), [0, 1, 2]);
     let runtime = crate::runtime();
     for (node, off_ms) in [(0, 240_000), (1, -240_000), (2, 120_000), (0, -120_000), (1, 0)] {
@@ -69,13 +77,9 @@ fn clock_jumps_lose_no_host_and_move_no_job() {
     }
     cluster.cli(&["tenant", "create", "later"]).ok();
     assert_eq!((cluster.guard_pids(0), cluster.guard_pids(1)), before, "no job was touched");
-    assert_eq!(Ticks::read(&ticks).overlaps(), []);
 }
 
-#[test]
-fn slow_disks_cost_time_and_no_lease() {
-    let Some((cluster, faults)) = faulty(10_000) else { return };
-    let ticks = loss::deploy(&cluster, "shop", "stop");
+fn slow_disks_cost_time_and_no_lease(cluster: &Cluster, faults: &Faults) {
     let before = || {
         (
             cluster.guard_pids(0),
@@ -87,18 +91,12 @@ fn slow_disks_cost_time_and_no_lease() {
     let (calm, began) = (before(), tokio::time::Instant::now());
     (0..3).for_each(|node| faults.slow_syncs(node, Duration::from_millis(200)));
     // Several writers, so that the logs never rest for twice the time of a lease.
-    std::thread::scope(|scope| {
-        for writer in 0..3 {
-            let cluster = &cluster;
-            scope.spawn(move || {
-                for number in (0..).take_while(|_| began.elapsed() < Duration::from_secs(20)) {
-                    cluster
-                        .cli_at(&[writer], &["tenant", "create", &format!("t{writer}-{number}")])
-                        .ok();
-                }
-            });
-        }
-    });
+    let (runtime, patience) = (crate::runtime(), Duration::from_secs(30));
+    let operator = runtime.block_on(async { OperatorClient::open(cluster) });
+    let clients = LoadSettings { writers: 3, readers: 0, patience, keep: true };
+    let load = Load::start(&runtime, (operator, "slow"), &[0, 1, 2], clients);
+    until("two leases have passed", 30, || began.elapsed() >= Duration::from_secs(20));
+    assert_eq!(load.end(&runtime, &[]).undone(), []);
     assert_eq!(before(), calm, "the same guards and sessions");
-    assert_eq!(Ticks::read(&ticks).overlaps(), []);
+    faults.mend_disks();
 }

@@ -1,10 +1,10 @@
 //! A host is lost: its `stop` partitions move and run once; its `keep_running` partitions stay.
 
-use crate::{acme, images};
+use crate::{BINARY, acme, acme_of, images, system::what_if};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 use std::{collections::BTreeMap, fs, path::PathBuf};
-use tests::{Cluster, Ticks, until, until_some};
+use tests::{Cluster, ClusterSettings, Ticks, until, until_some};
 use tokio::time::Instant;
 
 fn ticks(cluster: &Cluster) -> PathBuf {
@@ -45,8 +45,8 @@ pub(crate) fn hosts(cluster: &Cluster, deployment: &str) -> BTreeMap<u64, String
 }
 
 #[test]
-fn stop_partitions_of_a_lost_host_move_and_never_run_twice() {
-    let cluster = acme(3, 3);
+fn stop_partitions_of_a_lost_host_move_as_predicted_and_never_run_twice() {
+    let cluster = acme_of(BINARY, ClusterSettings::new(3).patient(), 3);
     let folder = deploy(&cluster, "once", "stop");
     let before = hosts(&cluster, "once");
     assert_eq!(before.len(), 4);
@@ -54,6 +54,8 @@ fn stop_partitions_of_a_lost_host_move_and_never_run_twice() {
         cluster.agents.iter().position(|agent| before.values().any(|host| *host == agent.host));
     let lost = lost.expect("some host has a partition");
     let host = cluster.agents[lost].host.clone();
+    let there = before.values().filter(|placed| **placed == host).count();
+    what_if::predicts_moves(&cluster, &host, there as u64);
     // A stopped agent can neither renew its lease nor stop its jobs. Its guards stop them.
     cluster.agents[lost].process.as_ref().unwrap().signal(Signal::SIGSTOP);
     let began = Instant::now();
@@ -64,6 +66,8 @@ fn stop_partitions_of_a_lost_host_move_and_never_run_twice() {
     let took = began.elapsed();
     println!("partitions of a lost host ran elsewhere after {took:?}");
     assert!(took.as_secs() < 20, "the lease of 6 s counts, not the default one");
+    let moves = moved.iter().filter(|(slot, host)| before.get(*slot) != Some(*host)).count();
+    assert_eq!(moves, there, "as predicted: {before:?} became {moved:?}");
     cluster.agents[lost].process.as_ref().unwrap().signal(Signal::SIGCONT);
     until("the host is back", 30, || {
         let text = cluster.cli(&["-t", "acme", "get", "host", &host, "-o", "json"]).ok();

@@ -34,9 +34,7 @@ fn tenants(cluster: &Cluster) -> Vec<String> {
     cluster.cli(&["get", "tenants", "-o", "name"]).ok().lines().map(str::to_owned).collect()
 }
 
-#[test]
-fn inspect_actors_lists_all_nodes_and_names_one_that_is_down() {
-    let mut cluster = Cluster::start(BINARY, ClusterSettings::new(3));
+fn inspect_actors_lists_all_nodes_and_names_one_that_is_down(cluster: &mut Cluster) {
     // For each node, whether it answers.
     let nodes = |cluster: &Cluster| {
         let table = cluster.cli(&["inspect", "actors", "--no-headers"]).ok();
@@ -46,12 +44,12 @@ fn inspect_actors_lists_all_nodes_and_names_one_that_is_down() {
         table.lines().map(row).collect::<BTreeMap<_, _>>()
     };
     until("every node has actors", 30, || {
-        let nodes = nodes(&cluster);
+        let nodes = nodes(cluster);
         nodes.len() == 3 && nodes.values().all(|answers| *answers)
     });
     cluster.kill_node(2);
     until("one of three does not answer", 30, || {
-        let nodes = nodes(&cluster);
+        let nodes = nodes(cluster);
         let silent = nodes.values().filter(|answers| !**answers).count();
         (nodes.len(), silent) == (3, 1)
     });
@@ -233,8 +231,8 @@ fn stopped(ticks: &Path) -> usize {
 }
 
 #[test]
-fn restarted_node_answers_linearizable_reads() {
-    let mut cluster = acme(3, 1);
+fn restarted_node_answers_linearizable_reads_and_a_dead_one_is_named() {
+    let mut cluster = Cluster::start(BINARY, ClusterSettings::new(3));
     let follower = (cluster.leader() + 1) % 3;
     for round in 0..5 {
         cluster.kill_node(follower);
@@ -249,4 +247,5 @@ fn restarted_node_answers_linearizable_reads() {
         });
         println!("a killed node is up after {up:?} and has read after {:?}", began.elapsed());
     }
+    inspect_actors_lists_all_nodes_and_names_one_that_is_down(&mut cluster);
 }

@@ -203,20 +203,20 @@ fn campaign(recording: &Recording, name: &str, wanted: usize, seed: u64) {
 }
 
 #[test]
-fn power_cut_of_a_lone_node_loses_no_acknowledged_write() {
+fn power_cut_or_flipped_bit_of_a_lone_node_loses_no_acknowledged_write() {
     let Some(recording) = record(1, (8, 60)) else { return };
     let wanted = images_wanted(42, 1);
     campaign(&recording, "lone node, fixed seed", wanted / 2, 1);
     let fresh = now_ns();
     println!("fresh seed {fresh}");
     campaign(&recording, "lone node, fresh seed", wanted - wanted / 2, fresh);
+    node_that_never_synced_is_noticed(&recording);
+    flipped_bits_are_detected_or_repaired_and_never_served(&recording);
 }
 
 /// Checks the test itself: it must detect a node that does not sync.
-#[test]
-fn power_cut_of_a_node_that_never_synced_is_noticed() {
-    let Some(recording) = record(1, (4, 30)) else { return };
-    let Recording { recorder, cluster, traces, writers, .. } = &recording;
+fn node_that_never_synced_is_noticed(recording: &Recording) {
+    let Recording { recorder, cluster, traces, writers, .. } = recording;
     let folder = cluster.nodes[0].folder.canonicalize().unwrap();
     let below = folder.strip_prefix(recorder.under()).unwrap();
     let first = writers.attempts.iter().map(|attempt| attempt.began_ns).min().unwrap();
@@ -237,10 +237,8 @@ fn power_cut_of_a_node_that_never_synced_is_noticed() {
     assert!(lost > 0 || !tally.refused.is_empty(), "nothing was noticed");
 }
 
-#[test]
-fn power_cut_flipped_bits_are_detected_or_repaired_and_never_served() {
-    let Some(recording) = record(1, (4, 60)) else { return };
-    let Recording { recorder, cluster, traces, writers, operator } = &recording;
+fn flipped_bits_are_detected_or_repaired_and_never_served(recording: &Recording) {
+    let Recording { recorder, cluster, traces, writers, operator } = recording;
     let folder = cluster.nodes[0].folder.canonicalize().unwrap();
     let below = folder.strip_prefix(recorder.under()).unwrap();
     let mut machine = DiskReplay::new(recorder.under(), &folder);
