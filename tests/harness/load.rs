@@ -25,6 +25,9 @@ const KEYS: u64 = 4;
 /// Pause after a failed call.
 const PAUSE: Duration = Duration::from_millis(5);
 
+/// Pause of a throttled client after each call.
+const THROTTLE: Duration = Duration::from_millis(250);
+
 /// Number and behaviour of the clients.
 #[derive(Clone, Copy, Debug)]
 pub struct LoadSettings {
@@ -67,6 +70,7 @@ struct LoadState {
     began: Instant,
     over: AtomicBool,
     paused: AtomicBool,
+    throttled: AtomicBool,
     tries: Mutex<Vec<WriteAttempt>>,
     reads: Mutex<Vec<Call>>,
     numbers: AtomicU64,
@@ -106,6 +110,7 @@ impl Load {
             began: Instant::now(),
             over: AtomicBool::new(false),
             paused: AtomicBool::new(false),
+            throttled: AtomicBool::new(false),
             tries: Mutex::default(),
             reads: Mutex::default(),
             numbers: AtomicU64::new(1),
@@ -129,6 +134,22 @@ impl Load {
     /// Stops or continues new writes.
     pub fn pause(&self, paused: bool) {
         self.shared.paused.store(paused, Ordering::Relaxed);
+    }
+
+    /// Slows the clients down until the next [`Self::write_more`]. At full speed they take all free processor time.
+    pub fn throttle(&self) {
+        self.shared.throttled.store(true, Ordering::Relaxed);
+    }
+
+    /// Lets the clients run at full speed, and waits for more acknowledged writes.
+    ///
+    /// # Panics
+    /// The writes do not come in time.
+    #[track_caller]
+    pub fn write_more(&self) {
+        self.shared.throttled.store(false, Ordering::Relaxed);
+        let before = self.written();
+        crate::until("writes go on", 60, || self.written() > before + 50);
     }
 
     /// Number of acknowledged writes so far.
@@ -230,6 +251,12 @@ fn micros(since: Instant, at: Instant) -> u64 {
 }
 
 impl LoadState {
+    async fn rest(&self) {
+        if self.throttled.load(Ordering::Relaxed) {
+            sleep(THROTTLE).await;
+        }
+    }
+
     async fn read(&self, node: usize, key: String) -> Result<(), String> {
         let began = micros(self.began, Instant::now());
         let done = Operation::Read(self.operator.read(node, &key).await?);
@@ -301,6 +328,7 @@ async fn write(shared: Arc<LoadState>, client: u64) {
             }
             turn += 1;
         }
+        shared.rest().await;
     }
 }
 
@@ -311,5 +339,6 @@ async fn read(shared: Arc<LoadState>, client: u64) {
         if shared.read(node, shared.key(number)).await.is_err() {
             sleep(PAUSE).await;
         }
+        shared.rest().await;
     }
 }

@@ -66,13 +66,13 @@ fn writes_go_on_when_the_leader_dies() {
     let load = Load::start(&runtime, (operator, "die"), &[0, 1, 2], PERSISTENT);
     let mut moments = Vec::new();
     for _ in 0..times {
-        let before = load.written();
-        until("writes go on", 30, || load.written() > before + 50);
+        load.write_more();
         let leader = cluster.leader();
         let settled = load.written() + 2 * WRITERS;
         moments.push(Instant::now());
         cluster.kill_node(leader);
         until("writes are acknowledged again", 30, || load.written() > settled);
+        load.throttle();
         cluster.restart_node(leader);
     }
     let told = load.end(&runtime, &[0, 1, 2]);

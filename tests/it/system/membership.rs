@@ -19,12 +19,6 @@ fn load(runtime: &Runtime, cluster: &Cluster, name: &str, nodes: &[usize]) -> Lo
     Load::start(runtime, (operator, name), nodes, CLIENTS)
 }
 
-/// Waits for more acknowledged writes.
-fn go_on(load: &Load) {
-    let before = load.written();
-    until("writes go on", 30, || load.written() > before + 50);
-}
-
 fn judge(what: &str, told: &LoadResult) {
     let (all, refused, unknown) = (told.tries.len(), told.refused().len(), told.unknown().len());
     println!("{what}: {all} writes, {refused} rejected, {unknown} unknown");
@@ -83,6 +77,7 @@ fn a_cluster_grows_and_shrinks_under_load() {
         let index = cluster.grow(&[]);
         load.call(&(0..=index).collect::<Vec<_>>());
     }
+    load.throttle();
     agree(&cluster, &[0, 1, 2, 3], 1);
     // The fifth node joins as a learner, and cannot lead before it votes.
     let fifth = cluster.grow(&["--learner"]);
@@ -91,7 +86,7 @@ fn a_cluster_grows_and_shrinks_under_load() {
     until("it is promoted", 30, || cluster.cli(&["cluster", "promote", &id]).code == 0);
     agree(&cluster, &[0, 1, 2, 3, 4], 2);
     load.call(&[0, 1, 2, 3, 4]);
-    go_on(&load);
+    load.write_more();
     let leader = cluster.leader();
     let mut left: Vec<_> = (0..5).filter(|index| *index != leader).collect();
     // The leader is removed, and another node.
@@ -99,8 +94,9 @@ fn a_cluster_grows_and_shrinks_under_load() {
     for gone in [leader, other] {
         load.call(&left);
         remove(&mut cluster, gone);
-        go_on(&load);
+        load.write_more();
     }
+    load.throttle();
     agree(&cluster, &left, 1);
     let told = load.end(&runtime, &left);
     judge("1 -> 5 -> 3", &told);
@@ -116,9 +112,10 @@ fn dead_node_is_replaced_and_cannot_return() {
     settings.env = slower.map(|(name, ms)| (format!("MUSTER_RAFT__{name}"), ms.to_owned())).into();
     let mut cluster = Cluster::start(BINARY, settings);
     let load = load(&runtime, &cluster, "replace", &[0, 1]);
-    go_on(&load);
+    load.write_more();
     let old = cluster.node_id(2);
     cluster.kill_node(2);
+    load.throttle();
     until("the leader misses it", 30, || {
         let to = cluster.cli(&["cluster", "transfer-leader", &old.to_string()]);
         assert_ne!(to.code, 0);
@@ -137,10 +134,13 @@ fn dead_node_is_replaced_and_cannot_return() {
         cluster.cli(&["cluster", "status"]).ok().contains("3 of 4 voters up, may lose 0\n")
     });
     refused(&cluster, &["cluster", "promote", "99999"], "UNKNOWN_NODE");
+    load.write_more();
     cluster.cli(&["cluster", "remove", &format!("node-{old}")]).ok();
+    load.throttle();
     agree(&cluster, &[0, 1, index], 1);
     load.call(&[0, 1, index]);
-    go_on(&load);
+    load.write_more();
+    load.throttle();
     // The machine starts again on its old disk.
     fs::rename(&kept, &folder).unwrap();
     cluster.spawn_node(2);
@@ -192,7 +192,7 @@ fn leader_transfer_under_load_fails_no_write() {
     let mut cluster = Cluster::start(BINARY, ClusterSettings::new(3).patient());
     let load = load(&runtime, &cluster, "move", &[0, 1, 2]);
     for round in 0..4 {
-        go_on(&load);
+        load.write_more();
         let from = cluster.leader();
         let to = (from + 1 + round % 2) % 3;
         let id = cluster.node_id(to).to_string();
@@ -200,7 +200,7 @@ fn leader_transfer_under_load_fails_no_write() {
         assert_eq!(asked.ok(), format!("node/{id} leads\n"));
         assert_eq!(cluster.leader(), to);
     }
-    go_on(&load);
+    load.write_more();
     let told = load.end(&runtime, &[0, 1, 2]);
     judge("4 transfers", &told);
     assert_eq!((told.refused(), told.unknown()), (vec![], vec![]));
@@ -208,13 +208,13 @@ fn leader_transfer_under_load_fails_no_write() {
     // Now the leader is stopped, as a service manager does it.
     for round in 0..3 {
         let load = self::load(&runtime, &cluster, &format!("stop-{round}"), &[0, 1, 2]);
-        go_on(&load);
+        load.write_more();
         let leader = cluster.leader();
         cluster.nodes[leader].process.as_ref().unwrap().signal(Signal::SIGTERM);
         assert_eq!(cluster.ended(leader), 0, "{}", cluster.node_log(leader));
         let others: Vec<_> = (0..3).filter(|index| *index != leader).collect();
         load.call(&others);
-        go_on(&load);
+        load.write_more();
         let told = load.end(&runtime, &others);
         judge(&format!("graceful stop {round}"), &told);
         assert_eq!(told.unknown(), []);
@@ -317,7 +317,7 @@ fn wiped_node_receives_a_snapshot_under_load() {
     }
     let mut cluster = Cluster::start(BINARY, settings);
     let load = load(&runtime, &cluster, "wiped", &[0, 1]);
-    go_on(&load);
+    load.write_more();
     until("the log begins after its first entry", 60, || {
         let ledger = cluster.inspect(0, "ledger").unwrap_or_default();
         number(&ledger["values"]["purged_index"]).is_some_and(|index| index > 0)
@@ -334,9 +334,10 @@ fn wiped_node_receives_a_snapshot_under_load() {
         cluster.node_log(index)
     );
     cluster.cli(&["cluster", "remove", &old.to_string()]).ok();
+    load.throttle();
     agree(&cluster, &[0, 1, index], 1);
     load.call(&[0, 1, index]);
-    go_on(&load);
+    load.write_more();
     let told = load.end(&runtime, &[0, 1, index]);
     judge("wiped and copied", &told);
     assert!(told.unknown().is_empty() && told.refused().is_empty(), "{told:?}");

@@ -76,8 +76,8 @@ fn guards(cluster: &Cluster) -> Vec<BTreeMap<String, i32>> {
 
 impl Upgrade {
     fn write_more(&self) {
-        let before = self.load.written();
-        until("writes continue", 60, || self.load.written() > before + 50);
+        self.load.write_more();
+        self.load.throttle();
     }
 
     fn compare_paused(&self) {
@@ -88,7 +88,8 @@ impl Upgrade {
 
     /// Starts a node again with another program.
     fn replace_node(&mut self, node: usize, binary: &str) {
-        self.write_more();
+        // Calls are under way when the node stops.
+        self.load.write_more();
         self.cluster.stop_node(node);
         self.write_more();
         self.cluster.set_binary(binary.into());
@@ -240,6 +241,7 @@ fn upgrade_from(old_binary: &str, mut steps: Steps) -> Cluster {
     let runtime = runtime();
     let operator = runtime.block_on(async { OperatorClient::open(&cluster) });
     let load = Load::start(&runtime, (operator, "upgrade"), &NODES, CLIENTS);
+    load.throttle();
     let old = rules(&cluster).1[0];
     until("the old program decides by all it knows", 60, || {
         rules(&cluster) == (old, vec![old; NODES.len()])
