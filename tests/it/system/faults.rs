@@ -5,7 +5,8 @@ use crate::{BINARY, acme_of, system::loss};
 use serde_json::Value;
 use std::{sync::Arc, time::Duration};
 use tests::{
-    Cluster, ClusterSettings, Faults, Load, LoadSettings, OperatorClient, Ticks, number, until,
+    Cluster, ClusterSettings, Faults, Load, LoadSettings, OperatorClient, Ticks, WriteOutcome,
+    number, until,
 };
 
 /// Three nodes with injected faults, and two hosts; `None` if faults cannot be injected here.
@@ -96,7 +97,12 @@ fn slow_disks_cost_time_and_no_lease(cluster: &Cluster, faults: &Faults) {
     let clients = LoadSettings { writers: 3, readers: 0, patience, keep: true };
     let load = Load::start(&runtime, (operator, "slow"), &[0, 1, 2], clients);
     until("two leases have passed", 30, || began.elapsed() >= Duration::from_secs(20));
-    assert_eq!(load.end(&runtime, &[]).undone(), []);
+    let told = load.end(&runtime, &[]);
+    assert_eq!(told.undone(), []);
+    for node in 0..3 {
+        let mut tries = told.tries.iter().filter(|attempt| attempt.node == node);
+        assert!(tries.any(|attempt| matches!(attempt.change, WriteOutcome::Done(_))), "{node}");
+    }
     assert_eq!(before(), calm, "the same guards and sessions");
     faults.mend_disks();
 }

@@ -88,10 +88,10 @@ impl Upgrade {
 
     /// Starts a node again with another program.
     fn replace_node(&mut self, node: usize, binary: &str) {
-        // Calls are under way when the node stops.
+        // Calls are under way when the node stops, and while it catches up.
         self.load.write_more();
         self.cluster.stop_node(node);
-        self.write_more();
+        self.load.write_more();
         self.cluster.set_binary(binary.into());
         self.cluster.restart_node(node);
         let level = if binary == BINARY { NEW_LEVEL } else { self.old };
