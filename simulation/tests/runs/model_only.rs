@@ -38,7 +38,7 @@ fn first_seed(plant: EnvironmentBug) -> u64 {
         EnvironmentBug::GuardIgnoresDeadline => 21,
         EnvironmentBug::LeaseWithoutQuorum => 33,
         EnvironmentBug::StaleFirstOrders => 10,
-        EnvironmentBug::EndStopWaitEarly => 64,
+        EnvironmentBug::EndStopWaitEarly => 192,
         _ => 0,
     }
 }
