@@ -62,13 +62,17 @@ fn debian_tree() -> Option<PathBuf> {
         .args(["--mount", "true"])
         .output()
         .is_ok_and(|done| done.status.success());
-    let remedy = "run as root, with MUSTER_DEBIAN_TREE as in .ci/run";
+    let remedy = "run as root, with the MUSTER_DEBIAN_TREE of tests/run --install";
     prerequisites::require(archive.is_file() && may_mount, remedy).then_some(archive)
 }
 
 fn build_package(folder: &Path, arch: &str) -> PathBuf {
     let build = Path::new(env!("CARGO_MANIFEST_DIR")).join("../packaging/debian/build.sh");
-    output(build.to_str().unwrap(), &[folder.to_str().unwrap(), BINARY, arch]);
+    // The unoptimised program is large, and each machine would decompress it.
+    output(
+        "env",
+        &["DEB_COMPRESSION=none", build.to_str().unwrap(), folder.to_str().unwrap(), BINARY, arch],
+    );
     folder.join(format!("muster_{}_{arch}.deb", env!("CARGO_PKG_VERSION")))
 }
 

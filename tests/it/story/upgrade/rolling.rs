@@ -76,8 +76,8 @@ fn guards(cluster: &Cluster) -> Vec<BTreeMap<String, i32>> {
 
 impl Upgrade {
     fn write_more(&self) {
-        let before = self.load.written();
-        until("writes continue", 60, || self.load.written() > before + 50);
+        self.load.write_more();
+        self.load.throttle();
     }
 
     fn compare_paused(&self) {
@@ -88,9 +88,10 @@ impl Upgrade {
 
     /// Starts a node again with another program.
     fn replace_node(&mut self, node: usize, binary: &str) {
-        self.write_more();
+        // Calls are under way when the node stops, and while it catches up.
+        self.load.write_more();
         self.cluster.stop_node(node);
-        self.write_more();
+        self.load.write_more();
         self.cluster.set_binary(binary.into());
         self.cluster.restart_node(node);
         let level = if binary == BINARY { NEW_LEVEL } else { self.old };
@@ -124,8 +125,9 @@ impl Upgrade {
     fn reject_old(&mut self, old_binary: &str) {
         let level = rules(&self.cluster).0;
         let (cluster, last) = (&mut self.cluster, NODES.len() - 1);
+        let migrates = self.old < u64::from(model::LEVEL_JOURNAL_STORE);
         until("the store is migrated", 30, || {
-            cluster.node_log(last).contains("the store now keeps only the journal")
+            !migrates || cluster.node_log(last).contains("the store now keeps only the journal")
         });
         cluster.stop_node(last);
         cluster.set_binary(old_binary.into());
@@ -145,7 +147,7 @@ impl Upgrade {
         cluster.restart_node(last);
         // The old program named the migrated store, and the new one starts from snapshot and log.
         let said = cluster.node_log(last).split_off(before.len());
-        assert!(said.contains("has format version 2"), "{said}");
+        assert!(!migrates || said.contains("has format version 2"), "{said}");
         for fault in ["produce another state", "could not copy the journal"] {
             assert!(!said.contains(fault), "{said}");
         }
@@ -225,6 +227,12 @@ fn nodes_and_agents_of_4beb903_are_replaced_one_by_one_under_load() {
     upgrade_from(&old_binary, Steps::begin("upgrade from 4beb903"));
 }
 
+#[test]
+fn nodes_and_agents_of_157b343_are_replaced_one_by_one_under_load() {
+    let Some(old_binary) = prerequisites::old_program("157b343") else { return };
+    upgrade_from(&old_binary, Steps::begin("upgrade from 157b343"));
+}
+
 fn upgrade_from(old_binary: &str, mut steps: Steps) -> Cluster {
     let mut settings = ClusterSettings::new(NODES.len());
     settings.env.insert("MUSTER_RAFT__HASH_CHECK_ENTRIES".into(), "16".into());
@@ -233,6 +241,7 @@ fn upgrade_from(old_binary: &str, mut steps: Steps) -> Cluster {
     let runtime = runtime();
     let operator = runtime.block_on(async { OperatorClient::open(&cluster) });
     let load = Load::start(&runtime, (operator, "upgrade"), &NODES, CLIENTS);
+    load.throttle();
     let old = rules(&cluster).1[0];
     until("the old program decides by all it knows", 60, || {
         rules(&cluster) == (old, vec![old; NODES.len()])
