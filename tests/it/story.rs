@@ -11,6 +11,7 @@ mod database;
 mod developer;
 mod docker;
 mod editor;
+mod fallback;
 mod forms;
 mod gitops;
 mod infrastructure;

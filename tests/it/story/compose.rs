@@ -15,21 +15,53 @@ use std::{
 use tests::{Cluster, ClusterSettings, CommandOutput, until, until_some};
 
 const SITES: [&str; 3] = ["east", "north", "west"];
-const PASSWORDS: [&str; 2] = ["first-horse-battery", "second-horse-battery"];
+pub(super) const PASSWORDS: [&str; 2] = ["first-horse-battery", "second-horse-battery"];
 /// The published port of the second deployment. The hosts choose those of the first.
 const SECOND_PORT: &str = "23580";
 
-struct Story {
-    cluster: Cluster,
-    steps: Steps,
-    project: PathBuf,
+pub(super) struct Story {
+    pub(super) cluster: Cluster,
+    pub(super) steps: Steps,
+    pub(super) project: PathBuf,
     /// The number of rows that each site must have.
-    readings: usize,
+    pub(super) readings: usize,
 }
 
 impl Story {
+    /// A control node with the images, and a copy of the project. `None` if a prerequisite is missing.
+    pub(super) fn begin(name: &'static str) -> Option<Self> {
+        let images = env::var_os("MUSTER_COMPOSE_IMAGES").map(PathBuf::from).unwrap_or_default();
+        let remedy =
+            "run as root, with MUSTER_COMPOSE_IMAGES as the folder of examples/compose/images.sh";
+        let is_ready = images.join("postgres").is_dir() && nix::unistd::getuid().is_root();
+        if !prerequisites::require_programs(&["skopeo", "curl", "pgrep"])
+            || !prerequisites::require(is_ready, remedy)
+        {
+            return None;
+        }
+        let mut steps = Steps::begin(name);
+        let cluster = Cluster::start(BINARY, ClusterSettings::steady(1));
+        cluster.cli(&["tenant", "create", "acme"]).ok();
+        let registry = Registry::of(&cluster);
+        for name in ["nginx", "python", "postgres", "mosquitto"] {
+            registry.push(&cluster, &images.join(name), &format!("acme/{name}:debian"));
+        }
+        let (example, project) = (
+            Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/compose"),
+            cluster.root().join("project"),
+        );
+        output("cp", &["-r", example.to_str().unwrap(), project.to_str().unwrap()]);
+        steps.done("four images of Debian's packages");
+        Some(Self { cluster, steps, project, readings: 0 })
+    }
+
+    pub(super) fn add_site(&mut self, site: &str) {
+        add_host(&mut self.cluster, site);
+        run(&self.cluster, &["cluster", "create", site, "--members", site]).ok();
+    }
+
     /// Writes `.env`, and deploys the file.
-    fn deploy(&self, variables: [&str; 3], flags: &[&str]) -> CommandOutput {
+    pub(super) fn deploy(&self, variables: [&str; 3], flags: &[&str]) -> CommandOutput {
         let [release, password, port] = variables;
         let text = format!("RELEASE={release}\nDB_PASSWORD={password}\nHTTP_PORT={port}\n");
         fs::write(self.project.join(".env"), text).unwrap();
@@ -38,17 +70,17 @@ impl Story {
     }
 
     /// The published port of the proxy on each site.
-    fn addresses(&self) -> Vec<String> {
+    pub(super) fn addresses(&self) -> Vec<String> {
         let listed = run(&self.cluster, &["get", "endpoints", "readings", "-o", "json"]).json();
         let endpoints = listed["items"].as_array().unwrap().iter();
         let addresses: Vec<_> =
             endpoints.map(|endpoint| endpoint["address"].as_str().unwrap().to_owned()).collect();
-        assert_eq!(addresses.len(), SITES.len(), "{listed}");
+        assert_eq!(addresses.len(), self.cluster.agents.len(), "{listed}");
         addresses
     }
 
     /// Checks that each site has all its rows, adds one by way of the broker, and ends a step.
-    fn has_rows(&mut self, addresses: &[String], release: &str, step: &str) {
+    pub(super) fn has_rows(&mut self, addresses: &[String], release: &str, step: &str) {
         for address in addresses {
             let expected = |count| format!("release {release}: {count} readings");
             assert_eq!(page(address), expected(self.readings), "after: {step}");
@@ -60,7 +92,7 @@ impl Story {
     }
 
     /// The jobs that have other processes than before.
-    fn restarted(&self, before: &BTreeMap<String, String>) -> Vec<String> {
+    pub(super) fn restarted(&self, before: &BTreeMap<String, String>) -> Vec<String> {
         let now = self.cluster.job_pids(0).into_iter();
         now.filter(|(job, pids)| before.get(job) != Some(pids)).map(|(job, _)| job).collect()
     }
@@ -173,7 +205,7 @@ impl Story {
 }
 
 /// The answer of a site, if it is a success.
-fn answer(address: &str) -> Option<String> {
+pub(super) fn answer(address: &str) -> Option<String> {
     let curl =
         Command::new("curl").args(["-fsm", "10", "--noproxy", "*", address]).output().unwrap();
     curl.status.success().then(|| String::from_utf8_lossy(&curl.stdout).trim().to_owned())
@@ -185,34 +217,8 @@ fn page(address: &str) -> String {
 
 #[test]
 fn stack_keeps_its_rows_on_three_sites() {
-    let images = env::var_os("MUSTER_COMPOSE_IMAGES").map(PathBuf::from).unwrap_or_default();
-    let remedy =
-        "run as root, with MUSTER_COMPOSE_IMAGES as the folder of examples/compose/images.sh";
-    let is_ready = images.join("postgres").is_dir() && nix::unistd::getuid().is_root();
-    if !prerequisites::require_programs(&["skopeo", "curl", "pgrep"])
-        || !prerequisites::require(is_ready, remedy)
-    {
-        return;
-    }
-    let mut steps = Steps::begin("compose");
-    let mut cluster = Cluster::start(BINARY, ClusterSettings::steady(1));
-    cluster.cli(&["tenant", "create", "acme"]).ok();
-    for site in SITES {
-        add_host(&mut cluster, site);
-        run(&cluster, &["cluster", "create", site, "--members", site]).ok();
-    }
-    let registry = Registry::of(&cluster);
-    for name in ["nginx", "python", "postgres", "mosquitto"] {
-        registry.push(&cluster, &images.join(name), &format!("acme/{name}:debian"));
-    }
-    let (example, project) = (
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/compose"),
-        cluster.root().join("project"),
-    );
-    output("cp", &["-r", example.to_str().unwrap(), project.to_str().unwrap()]);
-    steps.done("three sites, and four images of Debian's packages");
-
-    let mut story = Story { cluster, steps, project, readings: 0 };
+    let Some(mut story) = Story::begin("compose") else { return };
+    SITES.into_iter().for_each(|site| story.add_site(site));
     let addresses = story.first_deployment();
     story.updates(&addresses);
     story.second_is_deleted_and_deployed();
