@@ -93,7 +93,9 @@ pub use decide::{
     Matcher, PARAMETER_DETAIL, ParameterProblem, STEPS_DETAIL, decide, is_evictable, is_placeable,
     rollout_allowance,
 };
-pub use deployment::generation::{GenerationNote, NOW_ANNOTATION, REASON_ANNOTATION};
+pub use deployment::generation::{
+    GenerationEvidence, GenerationNote, NOW_ANNOTATION, REASON_ANNOTATION,
+};
 pub use deployment::labels::PinnedEntries;
 pub use deployment::progress::RolloutProgress;
 pub use deployment::remaining::RemainingJobs;

@@ -125,6 +125,7 @@ def break_update(tab):
     tab.fill("Reason", "it crashes")
     tab.sees("'--reason=it crashes'")
     tab.sees("Deployment shop keeps shop@1.0")
+    tab.sees("shop@1.0 with the settings of generation 1")
     expect(tab.page.locator("dialog .diff")).to_contain_text("INTERVAL")
     tab.check("rollback")
     tab.confirm("Roll back")

@@ -48,6 +48,9 @@ export const outcomesOf = (answer) => ("outcomes" in answer ? answer.outcomes : 
 /** @param {Answer} answer */
 const imagesOf = (answer) => ("images" in answer ? answer.images : {});
 
+/** @param {Answer[] | null} answers */
+const rollbackOf = (answers) => answers?.flatMap(outcomesOf).find((outcome) => outcome.rollback)?.rollback;
+
 /**
  * Rejects a change whose tags no longer name the images of its plan. Tags of other registries have no revision.
  * @param {Step} step
@@ -286,8 +289,10 @@ export class Plan {
     const order = waves.length > 1 ? `in waves of ${waves.map(number).join(", ")}` : total > 1 && "all at once";
     const versions = forecasts.flatMap((forecast) => forecast.versions ?? []).slice(0, ITEMS_OPEN);
     const absence = versions.length ? "A cluster is updated when one of its hosts reconnects." : "No job can start on a cluster without a host in contact.";
+    const rollback = rollbackOf(answers);
     const all = [
       this.#isBlind && ["warn", "Jobs may lose their data", "The control node is of an earlier release, and does not name them."],
+      rollback && [rollback.only_cancels ? "warn" : "busy", sentence(rollback.text)],
       ...versions.map((version) => ["busy", sentence(version.text)]),
       this.total("versions_total") > versions.length && ["busy", `and ${count(this.total("versions_total") - versions.length, "more deployment")}`],
       total > 0 && ["busy", [count(total, "cluster"), order].filter(Boolean).join(", "), some(clusters, total)],
@@ -364,10 +369,12 @@ export function propose({ title, label, method, change, name = app.tenant, destr
   const onsubmit = async (event) => {
     event.preventDefault();
     const dialog = app.dialog;
+    const rollback = rollbackOf(plan.answers);
     if (!(await plan.apply())) return;
     if (dialog) finishDraft(dialog);
     applied?.();
-    toast(done ?? `${title}: done.`);
+    const result = rollback?.only_cancels ? `${title}: only the waiting update was cancelled.` : `${title}: done.`;
+    toast(done ?? (rollback ? `${result} ${sentence(rollback.text)}` : result));
     // The user may have left it meanwhile, and opened another one.
     if (app.dialog !== dialog) return;
     closeDialog();

@@ -111,6 +111,8 @@ impl Session {
         let has = |code: &str| tried.warnings().iter().any(|warning| warning.code == code);
         let of_warning = if has("DELETES_CLAIMS") || has("UNINSTALLS") {
             Some("this uninstalls Helm releases")
+        } else if has("UPDATE_CANCELLED") {
+            Some("this cancels an update that waits")
         } else {
             has("VERSION_FAILED").then_some("this applies a version that has failed")
         };

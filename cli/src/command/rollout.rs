@@ -63,7 +63,7 @@ pub enum Verb {
 pub struct RollbackArguments {
     /// Name of the deployment
     name: String,
-    /// Generation to roll back to, as listed by `muster rollout history` [default: the last one with another version or other settings]
+    /// Generation to roll back to, as listed by `muster rollout history` [default: the last one with another version or other settings that has not failed]
     #[arg(long, value_name = "GENERATION", default_value_t = 0, hide_default_value = true)]
     to: u64,
     /// Reason, for `muster rollout history`
@@ -260,7 +260,17 @@ pub(super) async fn rollback(
     });
     let answer = call.await;
     let is_done = answer.is_ok() && !session.dry_run && !session.printer.is_structured();
-    print_outcome(session, ResourceKind::Deployment, &name, answer, "rolled back").await?;
+    let result = answer.as_ref().ok().and_then(|outcome| outcome.rollback.clone());
+    let done = match &result {
+        Some(result) if result.only_cancels => {
+            format!("kept at {}, with its waiting update cancelled", result.package)
+        }
+        _ => "rolled back".to_owned(),
+    };
+    print_outcome(session, ResourceKind::Deployment, &name, answer, &done).await?;
+    if let Some(result) = result {
+        session.printer.say(&result.text);
+    }
     if is_done {
         let now = get::read(session, ResourceKind::Deployment, &name).await?;
         session.printer.say(&after_rollback(&name, &now));

@@ -1,8 +1,12 @@
 //! The author, the reason and the result of a deployment's spec.
 
-use super::rollup::worst_error_text;
+use super::{
+    rollout::{UpdateEvidence, is_proven},
+    rollup::worst_error_text,
+};
 use crate::{
-    Deployment, DeploymentCluster, DeploymentState, LEVEL_ROLLOUTS, Name, State, Timestamp,
+    Added, Deployment, DeploymentCluster, DeploymentState, LEVEL_FALLBACK, LEVEL_ROLLOUTS, Name,
+    State, Timestamp,
 };
 use serde::{Deserialize, Serialize};
 
@@ -22,12 +26,50 @@ pub struct GenerationNote {
     pub ran_at: Option<Timestamp>,
     /// The last failure of its rollout, or the one that it had when it was replaced; may be empty.
     pub failure: String,
+    /// The evidence of its clusters when it was replaced. A fleet with one absent or broken site never sets `ran_at`.
+    pub evidence: Added<1632, GenerationEvidence>,
+}
+
+/// The evidence about a generation that has not run on all its clusters.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum GenerationEvidence {
+    /// Neither of the others is known.
+    #[default]
+    Unknown,
+    /// Its rollout was over, and it was healthy on a cluster.
+    Worked,
+    /// Its rollout was not over, and no cluster had proved it.
+    Unproven,
+}
+
+impl GenerationNote {
+    /// Whether the generation ran well, even if an attempt to roll it out failed.
+    pub fn has_worked(&self) -> bool {
+        self.ran_at.is_some() || *self.evidence == GenerationEvidence::Worked
+    }
 }
 
 /// An annotation of a draft that lets its update ignore maintenance windows. It is not stored.
 pub const NOW_ANNOTATION: &str = "muster/now";
 
 impl State {
+    /// The evidence about the present spec of a deployment.
+    pub fn generation_evidence(&self, tenant: &Name, row: &Deployment) -> GenerationEvidence {
+        if self.globals.feature_level < LEVEL_FALLBACK || row.note.ran_at.is_some() {
+            return GenerationEvidence::Unknown;
+        }
+        // The rollout of a restart, a secret or a label does not put the spec in doubt.
+        let is_rolled_out = row.spec.runs_like(row.stable_spec());
+        let mut parts = self.deployment_clusters_of(tenant, &row.meta.name);
+        if is_rolled_out && parts.any(|part| UpdateEvidence::of(self, row, part).holds()) {
+            GenerationEvidence::Worked
+        } else if !is_rolled_out && !is_proven(self, tenant, row) {
+            GenerationEvidence::Unproven
+        } else {
+            GenerationEvidence::Unknown
+        }
+    }
+
     /// The failure to note for a spec that is being replaced. Operators often take back a crashing update before its
     /// rollout has failed, and a first generation has no rollout.
     pub(crate) fn failure_when_replaced(&self, tenant: &Name, row: &Deployment) -> String {

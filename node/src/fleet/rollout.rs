@@ -148,7 +148,7 @@ fn result(note: &GenerationNote, present: Option<&Deployment>) -> &'static str {
         Some((Some(RolloutPhase::Held), _)) => "failed",
         Some((Some(RolloutPhase::Paused), _)) => "paused",
         Some((Some(_), _)) => "in progress",
-        _ if note.ran_at.is_some() => "ran",
+        _ if note.has_worked() => "ran",
         Some((None, row)) if *row.spec.stopped => "stopped",
         Some((None, row)) if row.state == model::DeploymentState::Error => "failed",
         Some((None, row)) if !row.in_progress && note.by.is_empty() => "ran",

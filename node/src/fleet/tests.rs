@@ -1,6 +1,7 @@
 //! The views of a small fleet whose agents the test plays.
 
 mod plans;
+mod rollback;
 mod usage;
 
 use super::FleetView;

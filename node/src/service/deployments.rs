@@ -4,6 +4,7 @@ use crate::changes::{required, rollback};
 use crate::{
     changes::ChangeApplier,
     rpc::consistency::ReadRequest,
+    rpc::grpc_status,
     rpc::page::{Page, PageRequest},
     service::{
         ResourceApi, Rows, WriteOptions, first_name, is_small, of_tenant, page_request, tenant_of,
@@ -141,6 +142,15 @@ impl<L: Ledger> Service for Deployments<L> {
         let v1::RollbackDeploymentRequest { validate_only, request_id, .. } = &call.request;
         let (before, _) = self.0.context.fork();
         let (command, mut after) = (rollback::command(&before, &call.request), before.clone());
+        // The first try of this request may have left no generation to return to.
+        if command.is_err()
+            && !validate_only
+            && let Some(id) = call.request_id(&self.0.context, request_id)?
+            && let Some(first) = before.answer_to(&id)
+        {
+            let answer = convert::outcome::outcome(&first).map(Response::new);
+            return answer.map_err(|rejection| grpc_status::of_decision(&rejection));
+        }
         if let Ok(command) = command.clone() {
             let (context, caller) = (self.0.context.clone(), call.caller.clone());
             let is_costly = before.is_costly(&command) || context.needs_steps(&before, &command);
@@ -158,8 +168,12 @@ impl<L: Ledger> Service for Deployments<L> {
         outcome.warnings = required::of_rollback(&before, &after, (&tenant, &name));
         outcome.warnings.extend(crate::git::drift::warning(&before, &call.request.resource));
         // A repeated request gets its first answer, and the state has its effect already.
-        if *validate_only || outcome.revision > revision {
-            outcome.warnings.extend(rollback::warning(&before, (&tenant, &name), &call.request));
+        if (*validate_only || outcome.revision > revision)
+            && let Some((result, warnings)) =
+                rollback::effect(&before, &tenant, &name, &call.request)
+        {
+            outcome.rollback = Some(result);
+            outcome.warnings.extend(warnings);
         }
         if *validate_only {
             // The target was chosen at this revision, so the guard of the plan has to begin there.

@@ -231,9 +231,19 @@ async fn rollback_applies_earlier_spec_as_new_generation() {
     let fields: Vec<_> = plan.changes.iter().map(|change| change.field.as_str()).collect();
     assert_eq!(fields, ["spec.strategy.maxUnavailable"]);
     assert_eq!(plan.forecast.unwrap().versions[0].after.as_deref(), Some("p1@1"));
-    deployments.rollback(asked.clone()).await.unwrap();
+    let done = deployments.rollback(asked.clone()).await.unwrap().into_inner();
+    assert_eq!(done.rollback.unwrap().package, "p1@1");
     let found = deployment_of(&node, "acme", "d1");
     assert_eq!((found.spec.strategy.max_unavailable, found.meta.generation), (1, 3));
+
+    // A repeated request gets its first answer, even if its target is gone.
+    let request_id = format!("{}-{:032x}", found.meta.created_at.0, 1);
+    let repeated = v1::RollbackDeploymentRequest { generation: 2, request_id, ..asked.clone() };
+    let first = deployments.rollback(repeated.clone()).await.unwrap().into_inner();
+    for _ in 0..model::limits::REVISIONS_MAX {
+        deployments.rollback(asked.clone()).await.unwrap();
+    }
+    assert_eq!(deployments.rollback(repeated).await.unwrap().into_inner().revision, first.revision);
     let unknown = v1::RollbackDeploymentRequest { generation: 99, ..asked };
     assert!(deployments.rollback(unknown).await.is_err());
 }

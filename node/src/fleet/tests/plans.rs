@@ -28,7 +28,7 @@ fn connect(fleet: &mut Fleet, number: u8) {
 }
 
 /// The running fleet at the newest feature level.
-fn newest() -> Fleet {
+pub(super) fn newest() -> Fleet {
     let mut fleet = Fleet::running();
     fleet.state.globals.feature_level = FEATURE_LEVEL_MAX;
     (1..=12).for_each(|number| connect(&mut fleet, number));
@@ -274,41 +274,6 @@ fn changes_that_a_plan_does_not_depend_on_do_not_reject_it() {
         let planned = fleet.state.globals.revision.0;
         fleet.user(change);
         assert_eq!(rejection(&mut fleet, shop("three"), planned), "CONFLICT");
-    }
-}
-
-fn suggestion(fleet: &Fleet) -> Option<u64> {
-    fleet.report().rollback_to
-}
-
-/// Rolls `shop` back by default, and returns the warning.
-fn roll_back(fleet: &mut Fleet) -> Option<String> {
-    let resource = "tenants/acme/deployments/shop".to_owned();
-    let asked = v1::RollbackDeploymentRequest { resource, ..Default::default() };
-    let warning = rollback::warning(&fleet.state, (&name("acme"), &name("shop")), &asked);
-    fleet.user(rollback::command(&fleet.state, &asked).unwrap());
-    warning.map(|warning| warning.message)
-}
-
-#[test]
-fn a_spec_that_failed_is_not_offered_and_is_named_after_any_number_of_rollbacks() {
-    // The rollout has failed, or an operator comes first while the jobs still crash.
-    for crashed in [Phase::Failed, Phase::Failing] {
-        let mut fleet = newest();
-        fleet.crashed = crashed;
-        fleet.user(shop("two"));
-        fleet.settle(|_| true);
-        assert_eq!(suggestion(&fleet), Some(1));
-        for _ in 0..2 {
-            assert_eq!(roll_back(&mut fleet), None);
-            fleet.settle(|_| false);
-            assert_eq!(suggestion(&fleet), None);
-            let warning = roll_back(&mut fleet).unwrap();
-            assert!(
-                warning.contains("shop@1 with the settings that failed in generation 2"),
-                "{warning}"
-            );
-        }
     }
 }
 

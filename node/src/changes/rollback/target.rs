@@ -1,0 +1,119 @@
+//! The generation that a rollback returns to.
+
+use api::reason::bad_field;
+use model::{
+    Deployment, DeploymentRevision, DeploymentSpec, GenerationEvidence, Name, Rejection, State,
+    limits::REVISIONS_MAX,
+};
+
+/// An earlier spec of a deployment.
+#[derive(Clone, Copy)]
+pub(super) struct RollbackTarget<'a> {
+    pub(super) generation: u64,
+    pub(super) spec: &'a DeploymentSpec,
+}
+
+impl<'a> From<&'a DeploymentRevision> for RollbackTarget<'a> {
+    fn from(revision: &'a DeploymentRevision) -> Self {
+        Self { generation: revision.generation, spec: &revision.spec }
+    }
+}
+
+/// The given generation; for 0, the default one.
+pub(super) fn choose<'a>(
+    state: &State,
+    tenant: &Name,
+    row: &'a Deployment,
+    generation: u64,
+) -> Result<RollbackTarget<'a>, Rejection> {
+    let found = match generation {
+        0 => by_default(state, tenant, row)?,
+        _ => row.revisions.iter().find(|own| own.generation == generation).map(Into::into),
+    };
+    found.ok_or_else(|| {
+        let message = "the deployment has no such earlier generation";
+        bad_field("generation", message, "choose one of the generations that the deployment lists")
+    })
+}
+
+fn by_default<'a>(
+    state: &State,
+    tenant: &Name,
+    row: &'a Deployment,
+) -> Result<Option<RollbackTarget<'a>>, Rejection> {
+    // The update that is under way or held is the one to take back.
+    if let Some(stable) = before_update(row) {
+        let older = failure_of(row, stable.spec).and_then(|_| further_back(row, stable));
+        return Ok(Some(older.unwrap_or(stable)));
+    }
+    if row.is_relabelling() && row.rollout.iter().any(|rollout| rollout.has_failed()) {
+        let message = "the failed update was caused by a change of cluster labels";
+        let remedy = "correct the labels or `onClusters`, or name a generation with --to";
+        return Err(bad_field("generation", message, remedy));
+    }
+    let others = || row.revisions.iter().filter(|own| !own.spec.runs_like(&row.spec));
+    if others().next().is_none() {
+        return Ok(row.revisions.last().map(Into::into));
+    }
+    let best = others().filter(|own| failure_of(row, &own.spec).is_none()).max_by_key(|own| {
+        // From a flagged version the way back leads to a certified one.
+        let is_certified =
+            row.flag().is_some() && state.uncertified_in(tenant, Some(row), &own.spec).is_none();
+        (is_certified, !is_unproven(own), own.generation)
+    });
+    best.map(|own| Some(own.into())).ok_or_else(|| {
+        let message = "all earlier generations with another version or other settings have failed";
+        let remedy = format!(
+            "deploy a correction, or name a generation of `muster rollout history {}` with --to",
+            row.meta.name
+        );
+        bad_field("generation", message, &remedy)
+    })
+}
+
+/// The spec that all clusters had before the unfinished update, if that update changes the version or settings.
+pub(super) fn before_update(row: &Deployment) -> Option<RollbackTarget<'_>> {
+    let (generation, spec) = row.spec_at(row.rollout.as_ref()?.stable);
+    let listed = row.revisions.iter().rfind(|own| own.spec == *spec);
+    (!spec.runs_like(&row.spec))
+        .then(|| listed.map_or(RollbackTarget { generation, spec }, Into::into))
+}
+
+/// The newest generation before `from` that has other settings, and has neither failed nor been cancelled.
+pub(super) fn further_back<'a>(
+    row: &'a Deployment,
+    from: RollbackTarget<'_>,
+) -> Option<RollbackTarget<'a>> {
+    // The rollback itself pushes the oldest generation out of a full history.
+    let mut kept = row.revisions.iter().rev().take(REVISIONS_MAX - 1);
+    let found = kept.find(|own| {
+        own.generation < from.generation
+            && !own.spec.runs_like(from.spec)
+            && !is_unproven(own)
+            && failure_of(row, &own.spec).is_none()
+    });
+    found.map(Into::into)
+}
+
+fn is_unproven(revision: &DeploymentRevision) -> bool {
+    *revision.note.evidence == GenerationEvidence::Unproven
+}
+
+/// The generation in which a spec has failed, with the failure, unless the spec has worked since. A rollback copies a
+/// spec, so all generations that run like it count.
+pub(super) fn failure_of<'a>(row: &'a Deployment, spec: &DeploymentSpec) -> Option<(u64, &'a str)> {
+    let earlier = row.revisions.iter().map(|own| (own.generation, &own.spec, &**own.note));
+    let mut all = earlier.chain([(row.meta.generation, &row.spec, &**row.note)]);
+    let (generation, _, note) = all.rfind(|(_, own, note)| {
+        (note.has_worked() || !note.failure.is_empty()) && own.runs_like(spec)
+    })?;
+    (!note.has_worked()).then_some((generation, note.failure.as_str()))
+}
+
+/// The generation to offer: the default one, unless it has failed.
+pub(crate) fn suggestion(state: &State, tenant: &Name, row: &Deployment) -> Option<u64> {
+    let usual = choose(state, tenant, row, 0).ok()?;
+    // The spec that clusters still run may be older than the history.
+    let is_listed = row.revisions.iter().any(|own| own.generation == usual.generation);
+    failure_of(row, usual.spec).is_none().then_some(if is_listed { usual.generation } else { 0 })
+}
