@@ -144,7 +144,7 @@ impl Decision<'_> {
         );
         row.overdue = counts && (row.overdue || row.due_at.is_some_and(|at| at <= now));
         let stated = match &key.owner {
-            TaskOwner::Deployment(name) => deadlines::of_strategy(self.state, &key.tenant, name),
+            TaskOwner::Deployment(name) => deadlines::of_strategy(&self.state, &key.tenant, name),
             TaskOwner::Task(_) | TaskOwner::Database(_) => None,
         };
         row.due_at = (counts && !row.overdue)
