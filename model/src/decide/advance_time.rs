@@ -44,7 +44,7 @@ impl Decision<'_> {
             .map(|placement| placement.assignment)
             .collect();
         // An operator may have given a slow update more time.
-        let stated = deadlines::of_strategy(&self.state, &key.tenant, &key.deployment);
+        let stated = deadlines::of_strategy(&self.state, key, &job.workload);
         if *job.progress_deadline_ms != stated {
             self.emit(Event::JobDeadlineChanged { key: key.clone() });
         }

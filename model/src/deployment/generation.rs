@@ -1,12 +1,12 @@
 //! The author, the reason and the result of a deployment's spec.
 
 use super::{
-    rollout::{UpdateEvidence, is_proven},
+    rollout::{UpdateEvidence, is_reachable},
     rollup::worst_error_text,
 };
 use crate::{
-    Added, Deployment, DeploymentCluster, DeploymentState, LEVEL_FALLBACK, LEVEL_ROLLOUTS, Name,
-    State, Timestamp,
+    Added, Deployment, DeploymentCluster, DeploymentSpec, DeploymentState, LEVEL_FALLBACK,
+    LEVEL_ROLLOUTS, Name, State, Timestamp, limits::BROKEN_ATTEMPTS,
 };
 use serde::{Deserialize, Serialize};
 
@@ -30,22 +30,36 @@ pub struct GenerationNote {
     pub evidence: Added<1632, GenerationEvidence>,
 }
 
-/// The evidence about a generation that has not run on all its clusters.
+/// The evidence about a generation from the majority of its clusters in contact.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum GenerationEvidence {
-    /// Neither of the others is known.
+    /// None of the others is known.
     #[default]
     Unknown,
-    /// Its rollout was over, and it was healthy on a cluster.
+    /// Its rollout was over, and it was healthy.
     Worked,
-    /// Its rollout was not over, and no cluster had proved it.
+    /// Its rollout was cancelled, or was replaced before it ran on most clusters.
     Unproven,
+    /// Its rollout was over, but its jobs kept failing.
+    Failed,
 }
 
 impl GenerationNote {
     /// Whether the generation ran well, even if an attempt to roll it out failed.
     pub fn has_worked(&self) -> bool {
-        self.ran_at.is_some() || *self.evidence == GenerationEvidence::Worked
+        match *self.evidence {
+            GenerationEvidence::Worked => true,
+            GenerationEvidence::Failed => false,
+            GenerationEvidence::Unknown | GenerationEvidence::Unproven => self.ran_at.is_some(),
+        }
+    }
+
+    /// Its failure, unless it has worked since.
+    pub fn final_failure(&self) -> Option<&str> {
+        if *self.evidence == GenerationEvidence::Failed && self.failure.is_empty() {
+            return Some("its jobs kept failing on most clusters");
+        }
+        (!self.has_worked() && !self.failure.is_empty()).then_some(self.failure.as_str())
     }
 }
 
@@ -53,18 +67,37 @@ impl GenerationNote {
 pub const NOW_ANNOTATION: &str = "muster/now";
 
 impl State {
-    /// The evidence about the present spec of a deployment.
-    pub fn generation_evidence(&self, tenant: &Name, row: &Deployment) -> GenerationEvidence {
-        if self.globals.feature_level < LEVEL_FALLBACK || row.note.ran_at.is_some() {
+    /// The evidence about the present spec of a deployment, if `next` replaces it now.
+    pub fn generation_evidence(
+        &self,
+        tenant: &Name,
+        row: &Deployment,
+        next: &DeploymentSpec,
+    ) -> GenerationEvidence {
+        let runs_everywhere = row.note.ran_at.is_some() && row.state == DeploymentState::Running;
+        if self.globals.feature_level < LEVEL_FALLBACK || runs_everywhere {
             return GenerationEvidence::Unknown;
         }
         // The rollout of a restart, a secret or a label does not put the spec in doubt.
         let is_rolled_out = row.spec.runs_like(row.stable_spec());
-        let mut parts = self.deployment_clusters_of(tenant, &row.meta.name);
-        if is_rolled_out && parts.any(|part| UpdateEvidence::of(self, row, part).holds()) {
-            GenerationEvidence::Worked
-        } else if !is_rolled_out && !is_proven(self, tenant, row) {
+        let (mut total, mut healthy, mut failing) = (0, 0, 0);
+        for (at, part) in self.deployment_clusters_of(tenant, &row.meta.name) {
+            if part.targeted && is_reachable(self, at) {
+                let has_spec = is_rolled_out || row.revision_on(part) == row.workload_revision;
+                total += 1;
+                healthy += u64::from(has_spec && UpdateEvidence::of(self, row, (at, part)).holds());
+                failing += u64::from(
+                    part.state == DeploymentState::Error || part.status.attempt >= BROKEN_ATTEMPTS,
+                );
+            }
+        }
+        let is_healthy = 2 * healthy > total;
+        if !is_rolled_out && (!is_healthy || next.runs_like(row.stable_spec())) {
             GenerationEvidence::Unproven
+        } else if is_rolled_out && is_healthy {
+            GenerationEvidence::Worked
+        } else if row.rollout.is_none() && 2 * failing > total {
+            GenerationEvidence::Failed
         } else {
             GenerationEvidence::Unknown
         }

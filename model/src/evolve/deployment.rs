@@ -131,7 +131,8 @@ impl StateWriter<'_> {
                         DeploymentSpec { restarts, restarts_of, stopped_on, ..row.spec.clone() };
                     if restarted != *spec {
                         row.note.0.failure = self.state.failure_when_replaced(tenant, before);
-                        row.note.0.evidence.0 = self.state.generation_evidence(tenant, before);
+                        row.note.0.evidence.0 =
+                            self.state.generation_evidence(tenant, before, spec);
                         row.revisions.push(DeploymentRevision {
                             generation: row.meta.generation,
                             at: self.context.time,

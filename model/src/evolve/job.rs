@@ -29,8 +29,7 @@ impl StateWriter<'_> {
         if runs {
             job.trouble = None;
         }
-        job.progress_deadline_ms.0 =
-            deadlines::of_strategy(self.state, &key.tenant, &key.deployment);
+        job.progress_deadline_ms.0 = deadlines::of_strategy(self.state, key, &job.workload);
         job.revision = self.context.revision;
         self.note_freed_ports(key, &job);
         self.state.put_job(key, Some(job));
@@ -52,6 +51,7 @@ impl StateWriter<'_> {
 
     pub(super) fn job_created(&mut self, key: &JobKey, uid: Uid) {
         let Some(workload) = expected_workload(self.state, key) else { return };
+        let progress_deadline_ms = deadlines::of_strategy(self.state, key, &workload).into();
         let job = Job {
             uid,
             revision: self.context.revision,
@@ -65,8 +65,7 @@ impl StateWriter<'_> {
             data_on: None,
             last_exec: Added::default(),
             held: Added::default(),
-            progress_deadline_ms: deadlines::of_strategy(self.state, &key.tenant, &key.deployment)
-                .into(),
+            progress_deadline_ms,
         };
         self.state.put_job(key, Some(job));
     }

@@ -2,8 +2,8 @@
 //! of the row, so the index of deadlines can be rebuilt.
 
 use crate::{
-    Contact, Deployment, Host, Job, Name, Phase, Placement, PlantedBug, RolloutPhase, State,
-    Timestamp,
+    Contact, Deployment, Host, Job, JobKey, Phase, Placement, PlantedBug, RolloutPhase, State,
+    Timestamp, Workload,
     job::counts,
     limits::{ANTI_FLAP_MS, NO_TARGET_GRACE_MS, PROGRESS_DEADLINE_MS, REPLACE_GRACE_MS},
 };
@@ -19,9 +19,10 @@ pub(crate) fn of_placement(placement: &Placement) -> Option<Timestamp> {
     waits.then(|| current.since.plus_ms(flaps_ms))
 }
 
-/// The progress deadline that a deployment states, in ms.
-pub(crate) fn of_strategy(state: &State, tenant: &Name, deployment: &Name) -> Option<u64> {
-    *state.deployment(tenant, deployment)?.spec.strategy.progress_deadline_ms
+/// The progress deadline that the spec of a workload states, in ms. That of an update does not judge the version before.
+pub(crate) fn of_strategy(state: &State, key: &JobKey, workload: &Workload) -> Option<u64> {
+    let (_, spec) = state.deployment(&key.tenant, &key.deployment)?.spec_at(workload.spec_revision);
+    *spec.strategy.progress_deadline_ms
 }
 
 /// The progress deadline of an active job that neither runs its current spec nor has failed or

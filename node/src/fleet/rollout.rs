@@ -153,7 +153,7 @@ fn result(note: &GenerationNote, present: Option<&Deployment>) -> &'static str {
         Some((None, row)) if row.state == model::DeploymentState::Error => "failed",
         Some((None, row)) if !row.in_progress && note.by.is_empty() => "ran",
         Some(_) => "in progress",
-        None if note.failure.is_empty() => "replaced",
+        None if note.final_failure().is_none() => "replaced",
         None => "failed",
     }
 }

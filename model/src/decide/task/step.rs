@@ -6,7 +6,7 @@ use crate::{
     decide::{Decision, check},
     job::resolve::resolved_workload,
     limits::{PROGRESS_DEADLINE_MS, TEXT_MAX_BYTES},
-    state::{deadlines, index::in_contact},
+    state::index::in_contact,
     task::{
         desired::{DesiredTask, TaskWork, wanted},
         place,
@@ -144,7 +144,10 @@ impl Decision<'_> {
         );
         row.overdue = counts && (row.overdue || row.due_at.is_some_and(|at| at <= now));
         let stated = match &key.owner {
-            TaskOwner::Deployment(name) => deadlines::of_strategy(&self.state, &key.tenant, name),
+            TaskOwner::Deployment(name) => self
+                .state
+                .deployment(&key.tenant, name)
+                .and_then(|row| *row.spec.strategy.progress_deadline_ms),
             TaskOwner::Task(_) | TaskOwner::Database(_) => None,
         };
         row.due_at = (counts && !row.overdue)

@@ -31,7 +31,8 @@ pub(crate) fn effect(
     } else if kept == 0 {
         format!("the clusters will run {version}")
     } else if kept == total {
-        format!("the clusters stay on {version}")
+        let hint = way_back(row, target).filter(|_| !only_cancels).map(|hint| format!("; {hint}"));
+        format!("the clusters stay on {version}{}", hint.unwrap_or_default())
     } else {
         format!("the clusters will run {version}, which is already on {kept} of {total}")
     };
@@ -76,7 +77,7 @@ fn clusters_with(
 fn failed(state: &State, tenant: &Name, row: &Deployment, spec: &DeploymentSpec) -> Option<String> {
     let (generation, failure) = failure_of(row, spec)?;
     let works_now = spec.runs_like(&row.spec)
-        && state.generation_evidence(tenant, row) == GenerationEvidence::Worked;
+        && state.generation_evidence(tenant, row, spec) == GenerationEvidence::Worked;
     let package = package_of(spec);
     (!works_now).then(|| format!("this returns to {package} with the settings that failed in generation {generation}: {failure}"))
 }
@@ -90,18 +91,17 @@ fn cancelled(row: &Deployment, target: RollbackTarget<'_>, only_cancels: bool) -
     );
     let running =
         format!("generation {} ({}) keeps running", target.generation, package_of(target.spec));
-    let remedy = match further_back(row, target) {
-        Some(older) => format!(
-            "`muster rollback {} --to {}` goes further back, to {}",
-            row.meta.name,
-            older.generation,
-            package_of(older.spec)
-        ),
-        None => "no earlier generation is known to work".to_owned(),
-    };
+    let remedy = way_back(row, target)
+        .unwrap_or_else(|| "no earlier generation is known to work".to_owned());
     if only_cancels {
         format!("this only cancels {update}, and {running}; {remedy}")
     } else {
         format!("this cancels {update}, and {running} where the update has not arrived; {remedy}")
     }
+}
+
+fn way_back(row: &Deployment, target: RollbackTarget<'_>) -> Option<String> {
+    let RollbackTarget { generation, spec } = further_back(row, target)?;
+    let (name, package) = (&row.meta.name, package_of(spec));
+    Some(format!("`muster rollback {name} --to {generation}` goes further back, to {package}"))
 }

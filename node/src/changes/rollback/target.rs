@@ -2,8 +2,8 @@
 
 use api::reason::bad_field;
 use model::{
-    Deployment, DeploymentRevision, DeploymentSpec, GenerationEvidence, Name, Rejection, State,
-    limits::REVISIONS_MAX,
+    Deployment, DeploymentRevision, DeploymentSpec, DeploymentState, GenerationEvidence, Name,
+    Rejection, State, limits::REVISIONS_MAX,
 };
 
 /// An earlier spec of a deployment.
@@ -43,7 +43,10 @@ fn by_default<'a>(
 ) -> Result<Option<RollbackTarget<'a>>, Rejection> {
     // The update that is under way or held is the one to take back.
     if let Some(stable) = before_update(row) {
-        let older = failure_of(row, stable.spec).and_then(|_| further_back(row, stable));
+        // An old failure alone must not take healthy clusters further back.
+        let fails =
+            failure_of(row, stable.spec).is_some() && fails_without_update(state, tenant, row);
+        let older = further_back(row, stable).filter(|_| fails);
         return Ok(Some(older.unwrap_or(stable)));
     }
     if row.is_relabelling() && row.rollout.iter().any(|rollout| rollout.has_failed()) {
@@ -55,14 +58,14 @@ fn by_default<'a>(
     if others().next().is_none() {
         return Ok(row.revisions.last().map(Into::into));
     }
-    let best = others().filter(|own| failure_of(row, &own.spec).is_none()).max_by_key(|own| {
+    let best = others().filter(|own| is_sound(row, own)).max_by_key(|own| {
         // From a flagged version the way back leads to a certified one.
         let is_certified =
             row.flag().is_some() && state.uncertified_in(tenant, Some(row), &own.spec).is_none();
-        (is_certified, !is_unproven(own), own.generation)
+        (is_certified, own.generation)
     });
     best.map(|own| Some(own.into())).ok_or_else(|| {
-        let message = "all earlier generations with another version or other settings have failed";
+        let message = "all earlier generations with other settings have failed or were cancelled";
         let remedy = format!(
             "deploy a correction, or name a generation of `muster rollout history {}` with --to",
             row.meta.name
@@ -87,16 +90,23 @@ pub(super) fn further_back<'a>(
     // The rollback itself pushes the oldest generation out of a full history.
     let mut kept = row.revisions.iter().rev().take(REVISIONS_MAX - 1);
     let found = kept.find(|own| {
-        own.generation < from.generation
-            && !own.spec.runs_like(from.spec)
-            && !is_unproven(own)
-            && failure_of(row, &own.spec).is_none()
+        own.generation < from.generation && !own.spec.runs_like(from.spec) && is_sound(row, own)
     });
     found.map(Into::into)
 }
 
-fn is_unproven(revision: &DeploymentRevision) -> bool {
-    *revision.note.evidence == GenerationEvidence::Unproven
+fn is_sound(row: &Deployment, revision: &DeploymentRevision) -> bool {
+    *revision.note.evidence != GenerationEvidence::Unproven
+        && failure_of(row, &revision.spec).is_none()
+}
+
+/// Whether jobs fail on most of the clusters that the update has not reached.
+fn fails_without_update(state: &State, tenant: &Name, row: &Deployment) -> bool {
+    let parts = state.deployment_clusters_of(tenant, &row.meta.name).map(|(_, part)| part);
+    let (failing, others): (Vec<_>, Vec<_>) = parts
+        .filter(|part| part.targeted && row.revision_on(part) != row.workload_revision)
+        .partition(|part| part.state == DeploymentState::Error || part.status.attempt > 0);
+    failing.len() > others.len()
 }
 
 /// The generation in which a spec has failed, with the failure, unless the spec has worked since. A rollback copies a
@@ -105,9 +115,9 @@ pub(super) fn failure_of<'a>(row: &'a Deployment, spec: &DeploymentSpec) -> Opti
     let earlier = row.revisions.iter().map(|own| (own.generation, &own.spec, &**own.note));
     let mut all = earlier.chain([(row.meta.generation, &row.spec, &**row.note)]);
     let (generation, _, note) = all.rfind(|(_, own, note)| {
-        (note.has_worked() || !note.failure.is_empty()) && own.runs_like(spec)
+        (note.has_worked() || note.final_failure().is_some()) && own.runs_like(spec)
     })?;
-    (!note.has_worked()).then_some((generation, note.failure.as_str()))
+    Some((generation, note.final_failure()?))
 }
 
 /// The generation to offer: the default one, unless it has failed.

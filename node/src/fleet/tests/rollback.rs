@@ -79,6 +79,17 @@ fn cancelling_a_paused_correction_counts_the_clusters_that_never_got_it() {
     let (result, warning) = roll_back(&mut fleet, 2);
     assert!(!result.only_cancels && result.text.ends_with("already on 3 of 12"), "{result:?}");
     assert!(warning.contains("`muster rollback shop --to 1`"), "{warning}");
+    assert_eq!(roll_back(&mut fleet, 0).0.generation, 1);
+}
+
+#[test]
+fn a_generation_that_broke_after_its_rollout_is_skipped() {
+    let mut fleet = updated();
+    fleet.crashed = Phase::Failed;
+    fleet.settle(|_| true);
+    freeze(&mut fleet);
+    fleet.user(shop("three"));
+    assert_eq!(roll_back(&mut fleet, 0).0.generation, 1);
 }
 
 #[test]
