@@ -570,7 +570,8 @@ fn node(world: &ScriptRunner, words: &mut ScriptWords) -> ParseResult<Command> {
             let app = words.take("app").unwrap_or_else(|| "web".into());
             let main = words.take("main").unwrap_or_else(|| image.to_string());
             let interpreters = model::Added(words.take("needs").into_iter().collect());
-            let parts = model::ImageParts { interpreters, ..Default::default() };
+            let placeholders = model::Added(words.take("fills").into_iter().collect());
+            let parts = model::ImageParts { interpreters, placeholders, ..Default::default() };
             let application = Box::new(application(parse::name(&app)?, &main, words)?);
             Command::RegisterImage { tenant, digest, size_bytes, application, parts: parts.into() }
         }

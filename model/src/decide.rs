@@ -99,6 +99,7 @@ pub(crate) struct Decision<'a> {
     manual: source::ManualChanges,
     flags: flag::OutdatedFlags,
     steps: steps::StepBudget,
+    earlier_values: labels::EarlierValues,
 }
 
 impl<'a> Decision<'a> {
@@ -115,6 +116,7 @@ impl<'a> Decision<'a> {
             matcher: None,
             flags: flag::OutdatedFlags::default(),
             steps: steps::StepBudget::default(),
+            earlier_values: labels::EarlierValues::default(),
         }
     }
 
@@ -141,6 +143,7 @@ impl<'a> Decision<'a> {
     /// Records an event and applies it to the fork.
     fn emit(&mut self, event: Event) {
         self.prepare_steps(&event);
+        self.note_values(&event);
         if self.manual.is_watched {
             self.watch_for_drift(&event);
         }

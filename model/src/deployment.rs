@@ -283,7 +283,7 @@ pub struct DeploymentCluster {
     pub pinned: Added<1518, crate::PinnedEntries>,
     /// Its part in restarts of the running versions.
     pub restart: Added<1519, Option<Box<crate::ClusterRestart>>>,
-    /// The values that its placeholders keep, although their labels are missing.
+    /// The values that its placeholders keep, although their labels are missing or have changed.
     pub kept_labels: Added<1574, crate::KeptLabels>,
     /// The missing labels, for its status.
     pub label_note: Added<1575, Option<Box<crate::LabelNote>>>,

@@ -282,7 +282,7 @@ pub enum Event {
     JobAdopted { key: JobKey, host: Name, assignment: Assignment },
     /// A cluster keeps other overrides of a deployment than its labels select.
     EntriesPinned { tenant: Name, deployment: Name, cluster: Name, pinned: crate::PinnedEntries },
-    /// A deployment began to roll out the overrides that changed labels select.
+    /// A deployment began to roll out the overrides or values that changed labels bring.
     DeploymentRelabelled { tenant: Name, deployment: Name },
     /// A restart of a deployment's running versions began, went on or ended.
     RestartStepped { tenant: Name, deployment: Name, step: Box<crate::RestartStep> },
@@ -306,4 +306,6 @@ pub enum Event {
     SyncStored { tenant: Name, source: Name, sync: Box<crate::SourceSync>, text: String },
     /// The work that a tenant has left to later steps changed.
     Work(Box<crate::WorkEvent>),
+    /// The placeholders of a deployment keep other values on a cluster than its labels have.
+    ValuesPinned { tenant: Name, deployment: Name, cluster: Name, pinned: crate::PinnedValues },
 }

@@ -24,6 +24,7 @@ use std::sync::Arc;
 
 pub(crate) use deployment::workload_fields;
 pub(crate) use fleet::deleting_text;
+pub(crate) use labels::{started, started_task};
 
 /// Applies an event.
 #[expect(clippy::too_many_lines, reason = "one match over all events, a few lines per variant")]
@@ -212,6 +213,10 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
         Event::EntriesPinned { tenant, deployment, cluster, pinned } => {
             let at = (tenant.clone(), deployment.clone(), cluster.clone());
             write.change_part(at, |part| part.pinned.0.clone_from(pinned));
+        }
+        Event::ValuesPinned { tenant, deployment, cluster, pinned } => {
+            let at = (tenant.clone(), deployment.clone(), cluster.clone());
+            write.change_part(at, |part| part.kept_labels.pinned.0.clone_from(pinned));
         }
         Event::DeploymentRelabelled { tenant, deployment } => {
             write.deployment_relabelled(tenant, deployment);

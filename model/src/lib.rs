@@ -141,7 +141,9 @@ pub use people::{
     Claims, IdentityProvider, PeopleBinding, PeopleEvent, PeopleSelector, Person, PersonSignIn,
     PersonUse, ProviderSpec, TokenCreator,
 };
-pub use placeholder::{KeptLabels, LabelNote, MissingLabels, label_placeholders};
+pub use placeholder::{
+    KeptLabels, LabelNote, MissingLabels, PinKey, PinnedValues, label_placeholders,
+};
 pub use planted::PlantedBug;
 pub use rejection::{Class, Outcome, Rejection, Reply};
 pub use release::*;

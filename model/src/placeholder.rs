@@ -2,10 +2,13 @@
 //!
 //! A placeholder without a default needs its label, and a job or task waits for it (`missing`). One that has run
 //! goes on without the label: it keeps the last value, which is empty if it began before [`LEVEL_VALUES`].
+//! A changed label reaches jobs only with a rollout (`pinned`).
 
 mod missing;
+mod pinned;
 
 pub use missing::{LabelNote, MissingLabels};
+pub use pinned::{PinKey, PinnedValues};
 
 use crate::{
     Cluster, DriverKind, Host, JobKey, LEVEL_VALUES, Labels, Name, State, TaskKey, TaskOwner,
@@ -70,11 +73,13 @@ impl<'a> Placeholder<'a> {
     }
 }
 
-/// The values that a deployment or task keeps on a cluster in the place of missing labels.
-///
-/// A key is [`Placeholder::label`]. If the value is for one host only, `HOST/` comes before that.
+/// The values that a deployment or task keeps on a cluster in the place of missing or changed labels.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct KeptLabels(BTreeMap<String, String>);
+pub struct KeptLabels {
+    /// A key is [`Placeholder::label`]. If the value is for one host only, `HOST/` comes before that.
+    missing: BTreeMap<String, String>,
+    pub(crate) pinned: crate::Added<1610, PinnedValues>,
+}
 
 impl KeptLabels {
     fn key(host: Option<&Name>, label: &str) -> String {
@@ -82,24 +87,24 @@ impl KeptLabels {
     }
 
     pub(crate) fn get(&self, host: Option<&Name>, label: &str) -> Option<&str> {
-        self.0.get(&Self::key(host, label)).map(String::as_str)
+        self.missing.get(&Self::key(host, label)).map(String::as_str)
     }
 
     pub(crate) fn insert(&mut self, host: Option<&Name>, label: &str, value: &str) {
-        self.0.insert(Self::key(host, label), value.to_owned());
+        self.missing.insert(Self::key(host, label), value.to_owned());
     }
 
     pub(crate) fn remove(&mut self, host: Option<&Name>, label: &str) {
-        self.0.remove(&Self::key(host, label));
+        self.missing.remove(&Self::key(host, label));
     }
 
     pub(crate) fn count(&self) -> usize {
-        self.0.len()
+        self.missing.len()
     }
 
     /// The labels of the cluster and of one host, with their values.
     pub(crate) fn on<'a>(&'a self, host: &'a Name) -> impl Iterator<Item = (&'a str, &'a str)> {
-        self.0.iter().filter_map(move |(key, value)| {
+        self.missing.iter().filter_map(move |(key, value)| {
             let own = key.strip_prefix(host.as_str()).and_then(|rest| rest.strip_prefix('/'));
             let label = own.or_else(|| key.starts_with(OF_CLUSTER).then_some(key.as_str()))?;
             Some((label, value.as_str()))

@@ -10,6 +10,7 @@
 
 pub(crate) mod database;
 pub(crate) mod desired;
+mod freeze;
 pub(crate) mod gate;
 pub(crate) mod index;
 mod pass;
@@ -21,6 +22,7 @@ pub use database::{
     Admin, Database, DatabaseConnection, DatabaseField, DatabaseServer, DatabaseSetup,
     EXIT_UNREACHABLE, PASSWORD_SEED, TlsMode,
 };
+pub use freeze::{FrozenSchedule, ScheduleChange};
 pub use pass::TaskPass;
 pub use spec::{ConcurrencyPolicy, Migration, Schedule, Task, TaskRules};
 pub use status::{TaskCounts, TaskStatus};
@@ -127,7 +129,7 @@ pub struct TaskTarget {
     pub succeeded: bool,
     /// The result of a schedule's last run.
     pub last: Option<TaskState>,
-    /// The end of the time in which it should start.
+    /// The end of the time in which it should start, or of the freeze that holds its change.
     pub due_at: Option<Timestamp>,
     /// Whether a migration has not started in that time. It still may.
     pub overdue: bool,
@@ -137,8 +139,12 @@ pub struct TaskTarget {
     pub may_repeat: bool,
     /// The settings of a database.
     pub provision: Option<Box<DatabaseSetup>>,
-    /// The values that its placeholders keep, although their labels are missing.
+    /// The values that its placeholders keep, although their labels are missing or have changed.
     pub kept_labels: crate::Added<1577, crate::KeptLabels>,
+    /// The number of the last [`ScheduleChange`] that it has seen.
+    pub change: Added<1611, u64>,
+    /// The freeze that holds a change of its schedule.
+    pub frozen: Added<1612, Option<Box<FrozenSchedule>>>,
 }
 
 /// A run with all its attempts. Its number counts from 1; in a schedule it is the planned time in ms.
@@ -232,6 +238,8 @@ pub struct TaskControl {
     pub cancelled: bool,
     /// Whether a database is being dropped.
     pub dropping: bool,
+    /// The last change of a schedule.
+    pub change: Added<1613, ScheduleChange>,
 }
 
 /// A command about tasks. Variants are appended only.

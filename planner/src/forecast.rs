@@ -336,7 +336,7 @@ fn change_of(before: &State, after: &State, key: &JobKey) -> Option<JobChange> {
                 let mut members = cluster.into_iter().flat_map(|row| &row.spec.members);
                 let has_others = members.any(|host| is_member(after, key, host));
                 Some(if has_others { JobChange::Move } else { JobChange::Stop })
-            } else if !old.runs_like(&new) && active().next().is_some()
+            } else if !after.runs_on_with(key, &old, &new) && active().next().is_some()
                 || is_displaced()
                 || last_restart(after) > last_restart(before)
             {

@@ -20,6 +20,7 @@ impl Decision<'_> {
     pub(super) fn derive(&mut self) {
         let mut sums: BTreeMap<ScopedName, rollup::CountsDelta> = BTreeMap::new();
         for round in 0.. {
+            self.pin_values();
             self.renew_flags();
             for (tenant, deployment) in std::mem::take(&mut self.state.dirty.all_clusters_of) {
                 self.mark_clusters_of(&tenant, &deployment);

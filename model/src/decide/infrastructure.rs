@@ -30,10 +30,19 @@ impl Decision<'_> {
                 let is_current = row.is_some_and(|row| {
                     (row.meta.uid, row.meta.generation) == (*window, *generation)
                 });
+                let is_freeze = row
+                    .is_some_and(|row| matches!(&row.spec, ObjectSpec::Window(own) if own.freeze));
                 if is_current {
-                    let (tenant, window, zone, calendar) =
-                        (tenant.clone(), name.clone(), zone.clone(), calendar.clone());
-                    self.emit(Event::CalendarSet { tenant, window, zone, calendar });
+                    let (window, zone, calendar) = (name.clone(), zone.clone(), calendar.clone());
+                    self.emit(Event::CalendarSet {
+                        tenant: tenant.clone(),
+                        window,
+                        zone,
+                        calendar,
+                    });
+                    if is_freeze {
+                        self.review_frozen_schedules(tenant);
+                    }
                 }
                 done("", is_current)
             }

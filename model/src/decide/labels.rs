@@ -1,12 +1,22 @@
-//! Turns a change of a cluster's labels into rollouts of the deployments whose overrides select by them.
+//! Turns a change of labels into rollouts of the deployments whose overrides select by them, or whose placeholders name them.
+
+mod values;
+
+pub(super) use values::EarlierValues;
 
 use super::Decision;
 use crate::{
-    Cluster, Deployment, DeploymentSpec, Event, LEVEL_ROLLOUTS, Name, PlantedBug, RolloutPhase,
-    RolloutStep, Work,
+    Cluster, Deployment, DeploymentSpec, Event, LEVEL_ROLLOUTS, Name, PlantedBug, Revision,
+    RolloutPhase, RolloutStep, Work,
 };
 
 impl Decision<'_> {
+    /// A spec that came with the labels has this revision and keeps nothing, although their steps have later ones.
+    fn revision_of_labels(&self, tenant: &Name) -> Revision {
+        let pending = self.state.pending_work(tenant).filter(|pending| pending.has(&Work::Labels));
+        pending.map_or(self.context.revision, |pending| pending.since)
+    }
+
     /// Keeps the running jobs of a cluster on their settings. Returns the deployments that would have changed.
     pub(super) fn pin_entries(&mut self, tenant: &Name, before: &Cluster) -> Vec<Name> {
         let (state, cluster) = (&self.state, &before.meta.name);
@@ -15,9 +25,7 @@ impl Decision<'_> {
         let Some(after) = state.cluster(tenant, cluster).filter(|_| applies) else {
             return Vec::new();
         };
-        // A spec that came with the labels keeps nothing, although their steps have later revisions.
-        let pending = state.pending_work(tenant).filter(|pending| pending.has(&Work::Labels));
-        let now = pending.map_or(self.context.revision, |pending| pending.since);
+        let now = self.revision_of_labels(tenant);
         let changed = state.deployments_on(tenant, cluster).filter_map(|name| {
             let row = state.deployment(tenant, name)?;
             let part = state.target(tenant, row, cluster)?;
@@ -55,31 +63,53 @@ impl Decision<'_> {
             let (tenant, deployment, cluster) = at.clone();
             Some(Event::EntriesPinned { tenant, deployment, cluster, pinned })
         });
-        events.collect()
+        events.chain(self.values_of_restart(tenant, row, spec)).collect()
     }
 
-    /// Begins a rollout if one cluster, or any, keeps entries of the newest spec. It waits for the end of another
+    /// Begins a rollout if one cluster, or any, keeps entries or values of the newest spec. It waits for the end of another
     /// update, whose version would share its urgency and its failure, and for the deployment's last step.
+    /// A label that corrects that update does not wait.
     pub(super) fn roll_out_labels(&mut self, tenant: &Name, name: &Name, only: Option<&Name>) {
-        let row = self.state.deployment(tenant, name);
-        let Some(row) = row.filter(|row| !row.spec.on_clusters.is_empty()) else { return };
-        if self.state.is_in_steps(tenant, name) {
+        let Some(row) = self.state.deployment(tenant, name) else { return };
+        let may_have_pins = !row.spec.on_clusters.is_empty() || self.state.uses_labels(tenant, row);
+        if !may_have_pins || self.state.is_in_steps(tenant, name) {
             return;
         }
+        let rollout = row.rollout.as_deref();
+        let waits = rollout.is_some() && !row.is_relabelling();
         let is_pinned = |part: &crate::DeploymentCluster| {
+            if waits {
+                return row.is_corrected_on(part);
+            }
             part.targeted && part.pinned.contains_key(&row.workload_revision)
+                || part.pins_values(row.workload_revision)
         };
         let is_due = match only {
             Some(cluster) => self.state.target(tenant, row, cluster).is_some_and(is_pinned),
             None => self.state.deployment_clusters_of(tenant, name).any(|part| is_pinned(part.1)),
         };
-        let rollout = row.rollout.as_deref();
-        let waits = rollout.is_some() && !row.is_relabelling();
-        if !is_due || waits || row.meta.deletion.is_some() {
+        if !is_due || row.meta.deletion.is_some() {
             return;
         }
         let is_paused = rollout
             .is_some_and(|rollout| rollout.phase == RolloutPhase::Paused && !rollout.has_failed());
+        self.relabel(tenant, name, is_paused);
+    }
+
+    /// Tries a failed update again under a new revision, if labels have changed since it began. Returns whether they have.
+    pub(super) fn retry_with_new_values(&mut self, tenant: &Name, name: &Name) -> bool {
+        let is_due = self.state.deployment(tenant, name).is_some_and(|row| {
+            let mut parts = self.state.deployment_clusters_of(tenant, name);
+            row.rollout.as_ref().is_some_and(|rollout| rollout.has_failed())
+                && parts.any(|(_, part)| part.pins_values(row.workload_revision))
+        });
+        if is_due {
+            self.relabel(tenant, name, false);
+        }
+        is_due
+    }
+
+    fn relabel(&mut self, tenant: &Name, name: &Name, is_paused: bool) {
         self.emit(Event::DeploymentRelabelled { tenant: tenant.clone(), deployment: name.clone() });
         if is_paused {
             let (tenant, step) = (tenant.clone(), Box::new(RolloutStep::Pause));

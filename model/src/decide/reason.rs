@@ -46,11 +46,20 @@ impl Decision<'_> {
         }
         let first = self.events.len();
         let reply = apply(self, &draft)?;
+        self.pin_values_urgently();
         for event in &self.events[first..] {
-            if let Event::EntriesPinned { deployment, pinned, .. } = event
-                && let Some(row) = self.state.deployment(tenant, deployment)
+            let (deployment, revisions): (_, Vec<_>) = match event {
+                Event::EntriesPinned { deployment, pinned, .. } => {
+                    (deployment, pinned.keys().collect())
+                }
+                Event::ValuesPinned { deployment, pinned, .. } => {
+                    (deployment, pinned.keys().collect())
+                }
+                _ => continue,
+            };
+            if let Some(row) = self.state.deployment(tenant, deployment)
                 && row.workload_revision != self.context.revision
-                && pinned.contains_key(&row.workload_revision)
+                && revisions.contains(&&row.workload_revision)
             {
                 return Err(other_update(deployment, "the labels would wait for its end"));
             }
@@ -89,6 +98,13 @@ impl Decision<'_> {
         }
         let apply = |decision: &mut Self, draft: &Draft| decision.apply_object(tenant, draft, spec);
         let reply = self.with_urgency((tenant, draft), apply)?;
+        if matches!(spec, ObjectSpec::Task(_))
+            && self.without_now(draft, crate::LEVEL_FALLBACK).is_some()
+            && self.hurry_schedule(tenant, &draft.name)
+            && let crate::Reply::Done { resource, .. } = reply
+        {
+            return super::done(resource, true);
+        }
         if matches!(spec, ObjectSpec::Secret(_))
             && self.without_now(draft, LEVEL_ROLLOUTS).is_some()
         {

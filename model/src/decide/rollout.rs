@@ -13,6 +13,7 @@ impl Decision<'_> {
         let changed = step.is_some();
         if let Some(step) = step.map(Box::new) {
             let finishes = *step == RolloutStep::Finish;
+            let fails = matches!(*step, RolloutStep::Fail { .. });
             self.emit(Event::RolloutStepped {
                 tenant: tenant.clone(),
                 deployment: deployment.clone(),
@@ -31,6 +32,9 @@ impl Decision<'_> {
             self.flag(tenant, deployment);
             if finishes {
                 self.follow(tenant, deployment);
+            }
+            // A label may have been corrected before its failure showed.
+            if finishes || fails && self.context.feature_level >= crate::LEVEL_FALLBACK {
                 self.roll_out_labels(tenant, deployment, None);
             }
         }
@@ -94,7 +98,7 @@ impl Decision<'_> {
         if let Some(provider) = failed.filter(|_| changed && !paused) {
             self.pause_rollout(tenant, &provider, false)?;
         }
-        if changed {
+        if changed && (paused || !self.retry_with_new_values(tenant, deployment)) {
             let step = Box::new(if paused { RolloutStep::Pause } else { RolloutStep::Resume });
             self.emit(Event::RolloutStepped {
                 tenant: tenant.clone(),

@@ -1,5 +1,6 @@
 //! Tasks and databases: the commands of operators, and the rules for changing their resources.
 
+mod freeze;
 mod pass;
 mod repeat;
 mod report;
@@ -195,6 +196,9 @@ impl Decision<'_> {
         }
         if kind == ObjectKind::Site {
             self.sync_site_time(tenant, name);
+        }
+        if matches!(kind, ObjectKind::Window | ObjectKind::Region) {
+            self.review_frozen_schedules(tenant);
         }
         let Some(owner) = TaskOwner::of(kind, name) else { return Ok(()) };
         self.sync_owner(tenant, &owner, is_new);

@@ -19,7 +19,7 @@ fn selected(spec: &DeploymentSpec, cluster: &Cluster) -> BTreeSet<u32> {
 }
 
 impl Deployment {
-    /// Whether its rollout brings nothing but the settings that changed labels select.
+    /// Whether its rollout brings nothing but the settings and values of changed labels.
     pub fn is_relabelling(&self) -> bool {
         self.rollout.is_some()
             && workload_fields(self.stable_spec(), &[]) == workload_fields(&self.spec, &[])

@@ -146,6 +146,10 @@ impl State {
         row.restart.as_ref().is_some_and(|restart| restart.failure.is_empty())
             || row.rollout.is_some() && !row.spec.runs_like(row.stable_spec())
             || row.is_relabelling()
+            || row.rollout.is_some()
+                && self
+                    .deployment_clusters_of(tenant, &row.meta.name)
+                    .any(|(_, part)| part.pins_values(row.workload_revision))
             || row.rollout.as_ref().is_some_and(|rollout| rollout.has_failed())
             || row.state != DeploymentState::Running
                 && jobs.any(|(key, job)| {

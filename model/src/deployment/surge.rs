@@ -81,7 +81,9 @@ pub(super) fn is_wanted(
             return false;
         };
         match job_health(state, &key.tenant, job) {
-            JobHealth::Running(_) if next.runs_like(&job.workload) => is_due(state, &key, job),
+            JobHealth::Running(_) if state.runs_on_with(&key, &job.workload, &next) => {
+                is_due(state, &key, job)
+            }
             JobHealth::Running(_) => !update::waits_for_others(state, &key, job, &next),
             JobHealth::Retired | JobHealth::Unknown { seen: false } => false,
             _ => serves,
@@ -100,7 +102,7 @@ pub(crate) fn holds_back(state: &State, key: &JobKey, job: &Job, next: &Workload
     };
     matches!(key.slot, Slot::Partition(number) if number < slots.start)
         && is_up(state, key, job)
-        && (!next.runs_like(&job.workload) || is_due(state, key, job))
+        && (!state.runs_on_with(key, &job.workload, next) || is_due(state, key, job))
         && slots.any(is_missing)
 }
 

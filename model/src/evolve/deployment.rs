@@ -245,6 +245,7 @@ impl StateWriter<'_> {
             row.runs.0 = stable.unwrap_or(deployment.workload_revision);
             row.awaited.0 = false;
             row.pinned.clear();
+            row.kept_labels.pinned.clear();
         }
         let is_noted = self.context.feature_level >= LEVEL_SCALE
             && deployment.is_some_and(|deployment| deployment.in_progress);

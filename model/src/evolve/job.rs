@@ -71,10 +71,12 @@ impl StateWriter<'_> {
             && self.state.releases_of(&key.tenant, None).next().is_some();
         let restart = restart::asked(self.state, key);
         let copies = self.state.jobs.get(key).map_or(&[][..], |job| &job.placements);
-        let ports: Vec<PortNumbers> = copies
+        let changes: Vec<(PortNumbers, bool)> = copies
             .iter()
             .map(|copy| {
-                port_numbers(self.state, (key, &copy.host), &workload, &copy.scheduled.ports)
+                let ports =
+                    port_numbers(self.state, (key, &copy.host), &workload, &copy.scheduled.ports);
+                (ports, self.state.runs_on_with(key, &copy.scheduled.workload, &workload))
             })
             .collect();
         self.change_job(key, |job| {
@@ -82,7 +84,7 @@ impl StateWriter<'_> {
             job.held.0 = None;
             job.trouble = None;
             job.progress_since = now;
-            for (placement, ports) in job.placements.iter_mut().zip(ports) {
+            for (placement, (ports, goes_on)) in job.placements.iter_mut().zip(changes) {
                 let scheduled = &mut placement.scheduled;
                 if scheduled.active || revived == Some(placement.assignment) {
                     if may_be_revoked
@@ -94,14 +96,13 @@ impl StateWriter<'_> {
                     let before = std::mem::replace(&mut scheduled.workload, workload.clone());
                     scheduled.revision = revision;
                     scheduled.ports.0 = ports;
-                    if let Some(id) = restart.filter(|_| !workload.runs_like(&before)) {
+                    if let Some(id) = restart.filter(|_| !goes_on) {
                         placement.restarted.0 = id;
                     }
                     let Some(current) = placement.current.as_mut().filter(|_| waves) else {
                         continue;
                     };
                     let (was, is) = (before.spec_revision, workload.spec_revision);
-                    let goes_on = workload.runs_like(&before);
                     if goes_on && current.spec_revision == was {
                         // The job runs on, and counts as updated at once.
                         current.spec_revision = is;

@@ -59,7 +59,7 @@ impl<'a> Relabelling<'a> {
 }
 
 /// The workloads that hosts have got of these jobs, or will get without a further update.
-fn started<'a>(jobs: impl Iterator<Item = &'a Job>) -> Vec<Arc<Workload>> {
+pub(crate) fn started<'a>(jobs: impl Iterator<Item = &'a Job>) -> Vec<Arc<Workload>> {
     let mut all = Vec::new();
     for job in jobs.filter(|job| job.has_had_host()) {
         let earlier = job.placements.iter().filter_map(|copy| copy.previous.as_deref());
@@ -74,7 +74,7 @@ fn started<'a>(jobs: impl Iterator<Item = &'a Job>) -> Vec<Arc<Workload>> {
 }
 
 /// The workload of a task's target that has had a host. A migration counts with the jobs of its deployment.
-fn started_task(state: &State, key: &TaskKey) -> Option<Arc<Workload>> {
+pub(crate) fn started_task(state: &State, key: &TaskKey) -> Option<Arc<Workload>> {
     let is_task = matches!(key.owner, TaskOwner::Task(_));
     state.tasks.get(key).filter(|row| is_task && row.host.is_some())?;
     Some(wanted(state, key)?.work.ok()?.workload)

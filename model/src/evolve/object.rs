@@ -20,6 +20,12 @@ impl StateWriter<'_> {
         if is_new && matches!(at.1, ObjectKind::Task | ObjectKind::Database) {
             control.by = self.context.caller.to_string();
         }
+        if let Some(ObjectSpec::Task(task)) = before.map(|row| &row.spec).filter(|was| *was != spec)
+            && self.context.feature_level >= crate::LEVEL_FALLBACK
+        {
+            control.change.number += 1;
+            control.change.before = Some(Arc::new(task.clone()));
+        }
         let calendars =
             before.filter(|_| !is_new).map(|row| row.calendars.clone()).unwrap_or_default();
         let row = Object { meta, spec: spec.clone(), previous, control, calendars };

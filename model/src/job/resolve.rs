@@ -1,13 +1,15 @@
 //! The workload as a host gets it: with the numbers of its ports, and with the values of its cluster and host.
 
 use crate::{
-    CHART_PLACEHOLDER, Cluster, DriverKind, Host, JobKey, KeptLabels, LEVEL_CHARTS, Labels, Name,
-    ScheduledState, Slot, State, TaskKey, Value, Workload, common::feature_level::LEVEL_WAVES,
-    expected_workload, placeholder::LabelSources,
+    CHART_PLACEHOLDER, Cluster, DriverKind, Host, JobKey, KeptLabels, LEVEL_CHARTS, LEVEL_FALLBACK,
+    Labels, Name, ScheduledState, Slot, State, TaskKey, Value, Workload,
+    common::feature_level::LEVEL_WAVES,
+    expected_workload,
+    placeholder::{LabelSources, Placeholder},
 };
 use std::{collections::BTreeMap, sync::Arc};
 
-/// The order with all values filled in. Changed labels take effect with the next order.
+/// The order with all values filled in. Its workload revision selects the values of labels that have changed.
 pub(crate) fn resolved(
     state: &State,
     key: &JobKey,
@@ -52,7 +54,15 @@ pub(crate) fn resolved(
             workload.env.insert(name, Value::Literal(value));
         }
     }
-    let values = label_values(state, key, (host, kept), &scheduled.workload);
+    let cluster = state.cluster(&key.tenant, &key.cluster);
+    let sources = LabelSources { cluster, host: state.host(&key.tenant, host), kept };
+    let names = state.placeholder_names(&key.tenant, &scheduled.workload, sources);
+    let kept = kept.filter(|_| gets_all_labels(state, key, &workload));
+    let mut values: BTreeMap<_, _> = kept.into_iter().flat_map(|kept| kept.on(host)).collect();
+    for placeholder in names.iter().filter_map(|name| Placeholder::parse(name)) {
+        let value = sources.value_at(workload.spec_revision, placeholder);
+        values.extend(value.map(|value| (placeholder.name, value)));
+    }
     fill_texts(state, (key, host), &values, (fills, is_chart), &mut workload);
     if let Some(numbers) = ports {
         fill_ports(&mut workload, numbers);
@@ -60,20 +70,9 @@ pub(crate) fn resolved(
     ScheduledState { workload: Arc::new(workload), ..scheduled.clone() }
 }
 
-/// The values of a workload's placeholders for labels, and all that it keeps.
-fn label_values<'a>(
-    state: &'a State,
-    key: &JobKey,
-    (host, kept): (&'a Name, Option<&'a KeptLabels>),
-    workload: &'a Workload,
-) -> BTreeMap<&'a str, &'a str> {
-    let cluster = state.cluster(&key.tenant, &key.cluster);
-    let sources = LabelSources { cluster, host: state.host(&key.tenant, host), kept };
-    let mut values: BTreeMap<_, _> = kept.into_iter().flat_map(|kept| kept.on(host)).collect();
-    for placeholder in state.placeholders(&key.tenant, workload) {
-        values.extend(sources.value(placeholder).map(|(value, _)| (placeholder.name, value)));
-    }
-    values
+/// Whether a chart gets labels that it is not known to use. Each of them can cause an upgrade of its release.
+fn gets_all_labels(state: &State, key: &JobKey, workload: &Workload) -> bool {
+    state.globals.feature_level < LEVEL_FALLBACK || state.may_use_any_label(&key.tenant, workload)
 }
 
 /// Fills the templates, and with the two flags the variables and the values of a chart. Below
@@ -108,6 +107,12 @@ fn fill_texts(
         }
     }
     if is_chart {
+        let none = &Labels::new();
+        let (of_cluster, of_host) = if gets_all_labels(state, key, workload) {
+            (of_cluster, of_host)
+        } else {
+            (none, none)
+        };
         let places = [("cluster", &key.cluster, of_cluster), ("host", host, of_host)];
         fill_chart(workload, places, values, &value_of);
     }
@@ -154,9 +159,9 @@ fn fill_chart<'a>(
         for (of, name, labels) in places {
             let labels = labels.iter().map(|(key, text)| (format!("labels.{key}"), text.clone()));
             for (field, text) in labels.chain([("name".to_owned(), name.to_string())]) {
-                workload
-                    .env
-                    .insert(format!("{CHART_PLACEHOLDER}{of}.{field}"), Value::Literal(text));
+                let name = format!("{of}.{field}");
+                let text = values.get(name.as_str()).map_or(text, |kept| (*kept).to_owned());
+                workload.env.insert(format!("{CHART_PLACEHOLDER}{name}"), Value::Literal(text));
             }
         }
     }

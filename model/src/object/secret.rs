@@ -161,18 +161,22 @@ impl State {
         own.chain(changes).chain(parameters).flat_map(BTreeMap::values).collect()
     }
 
-    /// The tasks of a tenant that may still start.
+    /// The tasks of a tenant that may still start, also in the earlier specs that freezes keep.
     pub(crate) fn open_tasks<'a>(
         &'a self,
         tenant: &'a Name,
     ) -> impl Iterator<Item = (TaskOwner, &'a Task)> {
-        self.task_owners(tenant).filter_map(|(owner, row)| match &row.spec {
+        let open = self.task_owners(tenant).filter_map(|(owner, row)| match &row.spec {
             ObjectSpec::Task(task)
                 if task.is_open() || !self.task_counts(tenant, &owner).is_finished() =>
             {
                 Some((owner, task))
             }
             _ => None,
+        });
+        open.flat_map(move |(owner, task)| {
+            let kept = self.frozen_targets(tenant, &owner).filter_map(|key| self.frozen_spec(key));
+            std::iter::once(task).chain(kept).map(move |task| (owner.clone(), task))
         })
     }
 

@@ -131,6 +131,8 @@ impl<'a> LabelCheck<'a> {
         let lacking = self.needed.iter().filter(|placeholder| {
             placeholder.is_of_host == host.is_some()
                 && sources.value(**placeholder).map(|(_, origin)| origin) == origin
+                && (is_kept
+                    || sources.value_at(self.workload.spec_revision, **placeholder).is_none())
         });
         let keys: Vec<String> = lacking.map(|placeholder| shown(placeholder.key)).collect();
         keys.first()?;

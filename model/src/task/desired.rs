@@ -193,10 +193,11 @@ pub(crate) fn wanted(state: &State, key: &TaskKey) -> Option<DesiredTask> {
     let Some(row) = state.task_owner(&key.tenant, &key.owner) else { return migration(state, key) };
     let cluster = state.cluster(&key.tenant, &key.cluster);
     let matching = cluster.filter(|cluster| has_part(row, cluster, &key.part));
+    let frozen = state.frozen_spec(key);
     let work = match &row.spec {
         // The targets of a one-time task stay when labels change.
         ObjectSpec::Task(spec) if spec.schedule.is_none() || matching.is_some() => {
-            task(state, key, spec)
+            task(state, key, frozen.unwrap_or(spec))
         }
         ObjectSpec::Database(spec) => {
             database::work(state, key, matching?, spec, row.control.dropping)
@@ -204,7 +205,7 @@ pub(crate) fn wanted(state: &State, key: &TaskKey) -> Option<DesiredTask> {
         _ => return None,
     };
     let obstacle = match &row.spec {
-        ObjectSpec::Task(spec) => state.barred_image(key, spec.image),
+        ObjectSpec::Task(spec) => state.barred_image(key, frozen.unwrap_or(spec).image),
         _ => work.as_ref().ok().and_then(|work| database::rotation_obstacle(state, key, work)),
     };
     Some(DesiredTask {

@@ -17,6 +17,8 @@ pub(crate) struct TaskIndex {
     pub(crate) by_host: OrdMap<ScopedName, OrdSet<TaskKey>>,
     pub(crate) counts: OrdMap<(Name, TaskOwner), TaskCounts>,
     pub(crate) queued: OrdSet<TaskKey>,
+    /// Schedules whose change waits for the end of a freeze.
+    pub(crate) frozen: OrdSet<TaskKey>,
     /// Migrations that keep their cluster from running its spec.
     pub(crate) blocking: OrdSet<TaskKey>,
     /// The runs with output of each tenant, oldest first, and the bytes of it.
@@ -66,6 +68,9 @@ impl TaskIndex {
             mark_in(&mut self.by_host, (tenant.clone(), host.clone()), key, holds);
         }
         mark(&mut self.queued, key, holds && row.state == TaskState::Queued);
+        if row.frozen.is_some() {
+            mark(&mut self.frozen, key, holds);
+        }
         mark(&mut self.blocking, key, holds && row.blocks());
         let owner = (tenant.clone(), key.owner.clone());
         let counts = self.counts.entry(owner.clone()).or_default();

@@ -15,7 +15,8 @@ fn pinned(state: &State, key: &TaskKey, work: &TaskWork) -> Result<Option<Name>,
     let job = &work.job;
     let own = if let TaskPart::Host(host) = &key.part { Some(host) } else { None };
     let mut hosts: BTreeSet<Name> = own.cloned().into_iter().collect();
-    if state.task(&key.tenant, key.owner.name()).is_some_and(|task| task.volumes_from.is_some())
+    let task = state.frozen_spec(key).or_else(|| state.task(&key.tenant, key.owner.name()));
+    if task.is_some_and(|task| task.volumes_from.is_some())
         && key.owner.kind() == Some(crate::ObjectKind::Task)
     {
         // A backup of a new, empty folder would look like a success.

@@ -148,6 +148,9 @@ impl State {
         } else if counts.total() == 0 {
             "no cluster matches".clone_into(&mut text);
         }
+        if let Some(wait) = self.frozen_change(tenant, owner) {
+            text = format!("{text}; {wait}");
+        }
         if self.task_owner(tenant, owner).is_some_and(|row| row.control.dropping) {
             text.insert_str(0, "dropping: ");
         }

@@ -239,8 +239,7 @@ impl<'a> FleetView<'a> {
         };
         let halted = row.rollout.as_deref().and_then(|rollout| match rollout.phase {
             RolloutPhase::Held if row.is_relabelling() => {
-                let title =
-                    format!("{name} failed with the settings selected by the changed labels");
+                let title = format!("{name} failed with the changed labels");
                 Some(found("held", Health::Failing, title, &rollout.reason))
             }
             RolloutPhase::Held => {

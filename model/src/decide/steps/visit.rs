@@ -55,6 +55,7 @@ impl Decision<'_> {
         for host in &chunk.hosts {
             items.iter().for_each(|work| self.work_on_host(tenant, work, host));
         }
+        self.pin_values();
         if chunk.to == WorkCursor::End {
             self.emit(Event::Work(Box::new(WorkEvent::Done { tenant: tenant.clone() })));
             self.conclude(tenant, &items);

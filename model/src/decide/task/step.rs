@@ -37,6 +37,10 @@ impl Decision<'_> {
             else {
                 return;
             };
+            if self.follow_freeze(key, &mut row) {
+                self.store_target(key, row);
+                continue;
+            }
             let wanted = wanted.filter(|wanted| wanted.owner_uid == row.of);
             match (row.order.clone(), &wanted) {
                 (Some(order), _) => self.follow_order(key, &mut row, &order, wanted.as_ref()),

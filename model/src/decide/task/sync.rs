@@ -77,11 +77,12 @@ impl Decision<'_> {
         keys.iter().for_each(|key| self.sync_target(key));
     }
 
-    /// Gives the schedules that follow a site's time zone its present one.
+    /// Gives the schedules that follow a site's time zone its present one. A frozen one may have left its freeze with the site.
     pub(super) fn sync_site_time(&mut self, tenant: &Name, site: &Name) {
         let follows_site = |key: &&TaskKey| {
             let schedule = self.task_of(key).and_then(|task| task.schedule.as_ref());
             schedule.is_some_and(|schedule| *schedule.site_time)
+                || self.state.index.tasks.frozen.contains(*key)
         };
         let held =
             self.state.hosts_at(tenant, site).flat_map(|host| self.state.tasks_on(tenant, host));
@@ -236,7 +237,7 @@ impl Decision<'_> {
             .then(|| next.clone())
     }
 
-    pub(super) fn store_target(&mut self, key: &TaskKey, row: TaskTarget) -> bool {
+    pub(in crate::decide) fn store_target(&mut self, key: &TaskKey, row: TaskTarget) -> bool {
         let is_new = self.state.tasks.get(key) != Some(&row);
         if is_new {
             self.emit(Event::TaskStored { key: key.clone(), target: Box::new(row) });

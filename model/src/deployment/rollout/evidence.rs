@@ -1,7 +1,7 @@
 //! The evidence that a cluster gives about an update.
 
 use crate::{
-    Deployment, DeploymentCluster, Name, State,
+    Deployment, DeploymentCluster, LEVEL_FALLBACK, Name, State,
     common::feature_level::LEVEL_STEPS,
     deployment::workload,
     state::index::{DeploymentClusterKey, in_contact},
@@ -83,7 +83,17 @@ pub(crate) fn is_affected(
         .iter()
         .all(|revision| !row.spec_at(*revision).1.varies_by_cluster());
     let workloads = |revision| workload::on_one_cluster(state, at, (row, revision));
-    plain || workloads(runs) != workloads(row.workload_revision)
+    plain && !has_same_spec(state, row, part)
+        || workloads(runs) != workloads(row.workload_revision)
+        || state.brings_values((at, part), row.workload_revision)
+}
+
+/// Whether a cluster has the programs and settings of the newest spec, so that the update may be for the labels of others.
+fn has_same_spec(state: &State, row: &Deployment, part: &DeploymentCluster) -> bool {
+    let spec = row.spec_at(row.revision_on(part)).1;
+    state.globals.feature_level >= LEVEL_FALLBACK
+        && spec.version == row.spec.version
+        && spec.runs_like(&row.spec)
 }
 
 /// Whether a cluster can prove the newest spec: it changes there, and the spec before runs.
@@ -92,8 +102,12 @@ pub(crate) fn can_prove(
     row: &Deployment,
     part: (&DeploymentClusterKey, &DeploymentCluster),
 ) -> bool {
-    is_touched(row, part.1) && is_reachable(state, part.0)
-        || UpdateEvidence::of(state, row, part).holds() && is_affected(state, row, part)
+    let holds = || UpdateEvidence::of(state, row, part).holds();
+    // A cluster that runs with its own new labels says nothing about those of the next one.
+    is_touched(row, part.1)
+        && is_reachable(state, part.0)
+        && !(has_same_spec(state, row, part.1) && holds())
+        || holds() && is_affected(state, row, part)
 }
 
 /// Whether a cluster has an earlier update that nothing has proven. It gets the newest one first, so that no
@@ -127,7 +141,31 @@ pub(crate) fn awaited(
     if !running.is_empty() {
         return running;
     }
-    wave.iter().filter(|(at, _)| is_reachable(state, at)).map(|(at, _)| at.2.clone()).collect()
+    let mut all =
+        wave.first().into_iter().flat_map(|(at, _)| state.deployment_clusters_of(&at.0, &at.1));
+    let is_selective = is_for_labels(state, row) && all.any(|part| gets_labels(state, row, part));
+    let counts = |part| {
+        if is_selective { gets_labels(state, row, part) } else { is_reachable(state, part.0) }
+    };
+    wave.iter().filter(|part| counts(**part)).map(|(at, _)| at.2.clone()).collect()
+}
+
+/// Whether only clusters whose labels have changed should prove an update, even if they do not run now.
+pub(super) fn is_for_labels(state: &State, row: &Deployment) -> bool {
+    state.globals.feature_level >= LEVEL_FALLBACK && row.is_relabelling()
+}
+
+/// Whether a cluster in contact has yet to be changed by such an update.
+pub(super) fn gets_labels(
+    state: &State,
+    row: &Deployment,
+    part: (&DeploymentClusterKey, &DeploymentCluster),
+) -> bool {
+    part.1.targeted
+        && !has_update(row, part.1)
+        && !row.spec.is_stopped_on(&part.0.2)
+        && is_reachable(state, part.0)
+        && is_affected(state, row, part)
 }
 
 pub(super) fn has_update(row: &Deployment, part: &DeploymentCluster) -> bool {

@@ -2,7 +2,9 @@
 
 use super::{
     PendingClusters, RolloutPhase, RolloutStep,
-    evidence::{UpdateEvidence, can_prove, has_update, is_reachable, is_touched},
+    evidence::{
+        UpdateEvidence, can_prove, gets_labels, has_update, is_for_labels, is_reachable, is_touched,
+    },
 };
 use crate::{
     Deployment, DeploymentCluster, DeploymentState, LEVEL_ROLLOUTS, LOOPBACK, Name, PlantedBug,
@@ -159,6 +161,9 @@ fn next_wave(
         wanted.map(|(_, part)| part).collect::<Vec<_>>()
     };
     let mut proving = best(&|part| can_prove(state, row, part));
+    if proving.is_empty() && !proven && is_for_labels(state, row) {
+        proving = best(&|part| gets_labels(state, row, part));
+    }
     if proving.is_empty() && !proven {
         proving = best(&|part| is_reachable(state, part.0));
     }

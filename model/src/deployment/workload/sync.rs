@@ -70,7 +70,7 @@ pub(crate) fn step(state: &State, key: &JobKey) -> SyncStep {
         }
         (Some(job), None) if job.held.is_some() => SyncStep::Release,
         (Some(job), expected) if restart::is_due(state, key, job) => {
-            let same = expected.filter(|next| next.runs_like(&job.workload));
+            let same = expected.filter(|next| state.runs_on_with(key, &job.workload, next));
             if same.is_some_and(|next| crate::deployment::surge::holds_back(state, key, job, &next))
             {
                 SyncStep::Nothing

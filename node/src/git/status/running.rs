@@ -114,13 +114,14 @@ impl AppliedCommit<'_> {
         self.changed.len() >= COMMIT_CHANGES_KEPT || self.changed.contains(key)
     }
 
-    /// The obstacle of a database or a one-time task. The runs of a schedule say nothing about a commit.
+    /// The obstacle of a database or a task. The runs of a schedule say nothing about a commit.
     fn of_task(&self, kind: ObjectKind, name: &Name) -> Option<Obstacle> {
         let owner = TaskOwner::of(kind, name)?;
         let is_schedule = kind == ObjectKind::Task
             && self.state.task(self.tenant, name).is_some_and(|task| task.schedule.is_some());
         if is_schedule {
-            return None;
+            let wait = self.state.frozen_change(self.tenant, &owner)?;
+            return Some((Updating, format!("task {name} on {wait}")));
         }
         let counts = self.state.task_counts(self.tenant, &owner);
         let number = |counts_state: fn(TaskState) -> bool| -> u64 {

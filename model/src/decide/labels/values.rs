@@ -1,0 +1,216 @@
+//! Pins the values of placeholders whose labels a command changes.
+//!
+//! One command may relabel many hosts, and a cluster twice. So the values are noted before each such event, and compared
+//! once afterwards.
+
+use crate::{
+    Deployment, DeploymentSpec, Event, Job, KeptLabels, LEVEL_FALLBACK, Name, PinnedValues,
+    PlantedBug, Revision, State, TaskKey, Workload,
+    decide::Decision,
+    evolve::{started, started_task},
+    placeholder::LabelSources,
+    state::index::DeploymentClusterKey,
+};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+/// The values of placeholders before the present command changed labels.
+#[derive(Default)]
+pub(in crate::decide) struct EarlierValues {
+    parts: BTreeMap<DeploymentClusterKey, PinnedValues>,
+    schedules: BTreeMap<TaskKey, PinnedValues>,
+}
+
+/// The cluster whose labels an event changes, or those of one of its hosts.
+#[derive(Clone, Copy)]
+struct Relabelled<'a> {
+    state: &'a State,
+    tenant: &'a Name,
+    cluster: &'a Name,
+    host: Option<&'a Name>,
+}
+
+impl<'a> Relabelled<'a> {
+    fn by(state: &'a State, event: &'a Event) -> Option<Self> {
+        let (tenant, cluster, host) = match event {
+            Event::ClusterInherits { tenant, cluster, .. } => (tenant, cluster, None),
+            Event::HostInherits { tenant, host, .. } => {
+                (tenant, state.cluster_of(tenant, host)?, Some(host))
+            }
+            Event::ClusterApplied { tenant, written, spec } => {
+                state.cluster(tenant, &written.name).filter(|row| {
+                    row.meta.labels != written.labels || row.spec.environment != spec.environment
+                })?;
+                (tenant, &written.name, None)
+            }
+            Event::HostApplied { tenant, written, .. } => {
+                let host = &written.name;
+                state.host(tenant, host).filter(|row| row.meta.labels != written.labels)?;
+                (tenant, state.cluster_of(tenant, host)?, Some(host))
+            }
+            _ => return None,
+        };
+        Some(Self { state, tenant, cluster, host })
+    }
+
+    /// The workloads that the jobs of a deployment have here, may get, or may return to. None before its first start.
+    fn workloads(self, at: &DeploymentClusterKey, row: &Deployment) -> Vec<Arc<Workload>> {
+        let Self { state, tenant, cluster, host } = self;
+        let jobs = || state.jobs_of_deployment_cluster(tenant, &at.1, cluster).map(|(_, job)| job);
+        if !jobs().any(Job::has_had_host) {
+            return Vec::new();
+        }
+        // A host that is away may be several specs behind.
+        let mut all = match host {
+            Some(host) => {
+                let own = state.jobs_on(tenant, host).filter(|(key, _)| key.deployment == at.1);
+                started(own.map(|(_, job)| job))
+            }
+            None => started(jobs()),
+        };
+        let of_specs = row.specs().flat_map(|(revision, ..)| state.workloads_on(at, row, revision));
+        all.extend(of_specs.map(|(_, workload)| workload));
+        all
+    }
+
+    /// Adds the present values of a workload, unless an earlier event has done so.
+    fn note(self, workload: &Workload, kept: &KeptLabels, noted: &mut PinnedValues) {
+        let Self { state, tenant, cluster, host } = self;
+        let sources = LabelSources {
+            cluster: state.cluster(tenant, cluster),
+            host: host.and_then(|host| state.host(tenant, host)),
+            kept: Some(kept),
+        };
+        let revision = workload.spec_revision;
+        for (key, value) in state.values_at(tenant, (workload, revision), sources) {
+            noted.entry(revision).or_default().entry(key).or_insert(value);
+        }
+    }
+}
+
+/// The pins that preserve the `earlier` values. The revision `newest` waits for a missing label instead, because a pin
+/// would begin a rollout that cannot end.
+fn pins_after(
+    state: &State,
+    place: (&Name, &Name),
+    kept: &KeptLabels,
+    earlier: PinnedValues,
+    newest: Option<Revision>,
+) -> PinnedValues {
+    let mut all = kept.pinned.0.clone();
+    for (revision, values) in earlier {
+        let pins = all.entry(revision).or_default();
+        for (key, was) in values {
+            match key.value(state, place, kept) {
+                Some(now) if now == was => drop(pins.remove(&key)),
+                None if Some(revision) == newest => {}
+                _ => drop(pins.insert(key, was)),
+            }
+        }
+    }
+    all.retain(|_, pins| !pins.is_empty());
+    all
+}
+
+impl Decision<'_> {
+    /// Notes the values that an event is about to change.
+    pub(in crate::decide) fn note_values(&mut self, event: &Event) {
+        if self.context.feature_level < LEVEL_FALLBACK {
+            return;
+        }
+        let Some(place) = Relabelled::by(&self.state, event) else { return };
+        if PlantedBug::RelabelAtOnce.is_planted() {
+            return;
+        }
+        let Relabelled { state, tenant, cluster, host } = place;
+        let now = self.revision_of_labels(tenant);
+        for name in state.deployments_on(tenant, cluster) {
+            let Some(row) = state.deployment(tenant, name) else { continue };
+            let Some(part) = state.target(tenant, row, cluster) else { continue };
+            let at = (tenant.clone(), name.clone(), cluster.clone());
+            let workloads = place.workloads(&at, row);
+            let noted = self.earlier_values.parts.entry(at).or_default();
+            for workload in workloads.iter().filter(|workload| workload.spec_revision != now) {
+                place.note(workload, &part.kept_labels, noted);
+            }
+        }
+        let targets = match host {
+            Some(host) => state.index.tasks.by_host.get(&(tenant.clone(), host.clone())),
+            None => state.index.tasks.live.get(&(tenant.clone(), cluster.clone())),
+        };
+        for key in targets.into_iter().flatten() {
+            if self.freeze_of_schedule(key).is_some()
+                && let Some((row, workload)) = state.tasks.get(key).zip(started_task(state, key))
+            {
+                let noted = self.earlier_values.schedules.entry(key.clone()).or_default();
+                place.note(&workload, &row.kept_labels, noted);
+            }
+        }
+    }
+
+    /// Pins the noted values that have changed, and begins the rollouts of the new ones.
+    pub(in crate::decide) fn pin_values(&mut self) {
+        let EarlierValues { parts, schedules } = std::mem::take(&mut self.earlier_values);
+        for (at, earlier) in parts.into_iter().filter(|(_, earlier)| !earlier.is_empty()) {
+            let Some(pinned) = self.new_pins(&at, earlier) else { continue };
+            let (tenant, deployment, cluster) = at.clone();
+            self.emit(Event::ValuesPinned { tenant, deployment, cluster, pinned });
+            self.roll_out_labels(&at.0, &at.1, Some(&at.2));
+        }
+        for (key, earlier) in schedules {
+            let Some(mut row) = self.state.tasks.get(&key).cloned() else { continue };
+            let place = (&key.tenant, &key.cluster);
+            row.kept_labels.pinned.0 =
+                pins_after(&self.state, place, &row.kept_labels, earlier, None);
+            self.store_target(&key, row);
+        }
+    }
+
+    /// [`Decision::pin_values`] for a change that overrides freezes: its schedules take the new values at once.
+    pub(in crate::decide) fn pin_values_urgently(&mut self) {
+        for key in std::mem::take(&mut self.earlier_values.schedules).into_keys() {
+            let Some(mut row) = self.state.tasks.get(&key).cloned() else { continue };
+            row.kept_labels.pinned.clear();
+            self.store_target(&key, row);
+        }
+        self.pin_values();
+    }
+
+    /// The pins of a deployment on a cluster, if they change. Those of revisions that no job can get are dropped then.
+    fn new_pins(&self, at: &DeploymentClusterKey, earlier: PinnedValues) -> Option<PinnedValues> {
+        let (state, (tenant, name, cluster)) = (&self.state, at);
+        let row = state.deployment(tenant, name)?;
+        let kept = &state.target(tenant, row, cluster)?.kept_labels;
+        let newest = Some(row.workload_revision);
+        let mut pinned = pins_after(state, (tenant, cluster), kept, earlier, newest);
+        (pinned != *kept.pinned).then(|| {
+            let jobs = state.jobs_of_deployment_cluster(tenant, name, cluster).map(|(_, job)| job);
+            let of_jobs = started(jobs).into_iter().map(|workload| workload.spec_revision);
+            let used: BTreeSet<_> = row.specs().map(|(at, ..)| at).chain(of_jobs).collect();
+            pinned.retain(|revision, _| used.contains(revision));
+            pinned
+        })
+    }
+
+    /// The events that keep clusters on their values in the restart `spec`.
+    pub(super) fn values_of_restart(
+        &self,
+        tenant: &Name,
+        row: &Deployment,
+        spec: &DeploymentSpec,
+    ) -> Vec<Event> {
+        let parts = self.state.deployment_clusters_of(tenant, &row.meta.name);
+        let parts = parts.filter(|(_, part)| !part.kept_labels.pinned.is_empty());
+        let events = parts.filter_map(|(at, part)| {
+            let mut known = [row.revision_on(part), row.workload_revision].into_iter();
+            let like = known.find(|revision| row.spec_at(*revision).1.runs_like(spec))?;
+            let mut pinned = part.kept_labels.pinned.0.clone();
+            pinned.insert(self.context.revision, pinned.get(&like)?.clone());
+            let (tenant, deployment, cluster) = at.clone();
+            Some(Event::ValuesPinned { tenant, deployment, cluster, pinned })
+        });
+        events.collect()
+    }
+}

@@ -1,0 +1,168 @@
+//! The values that placeholders keep after their labels have changed.
+//!
+//! A workload revision has the same values on a cluster for as long as a job may run it. New values come with a new
+//! revision, so a rollout brings them, and its rollback takes them back.
+
+use super::{KeptLabels, LabelSources, OF_CLUSTER, OF_HOST, Placeholder};
+use crate::{
+    Cluster, Deployment, DeploymentCluster, Host, JobKey, LEVEL_FALLBACK, Name, Revision,
+    RolloutPhase, State, Workload, state::index::DeploymentClusterKey,
+};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A placeholder on a cluster, or on one of its hosts.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct PinKey(String);
+
+impl PinKey {
+    fn new(host: Option<&Name>, placeholder: Placeholder<'_>) -> Self {
+        Self(KeptLabels::key(host.filter(|_| placeholder.is_of_host), placeholder.name))
+    }
+
+    /// The value that the labels give it now.
+    pub(crate) fn value<'a>(
+        &'a self,
+        state: &'a State,
+        (tenant, cluster): (&Name, &Name),
+        kept: &'a KeptLabels,
+    ) -> Option<&'a str> {
+        let on_host = self.0.split_once('/').filter(|_| !self.0.starts_with(OF_CLUSTER));
+        let host = on_host.and_then(|(host, _)| state.host(tenant, &Name::new(host).ok()?));
+        let placeholder = Placeholder::parse(on_host.map_or(&self.0, |(_, name)| name))?;
+        let cluster = state.cluster(tenant, cluster);
+        Some(LabelSources { cluster, host, kept: Some(kept) }.value(placeholder)?.0)
+    }
+}
+
+/// Values of placeholders that differ from their labels, by workload revision.
+pub type PinnedValues = BTreeMap<Revision, BTreeMap<PinKey, String>>;
+
+impl<'a> LabelSources<'a> {
+    /// The value of a placeholder under a workload revision.
+    pub(crate) fn value_at(
+        self,
+        revision: Revision,
+        placeholder: Placeholder<'a>,
+    ) -> Option<&'a str> {
+        let pins = self.kept.and_then(|kept| kept.pinned.get(&revision));
+        let host = self.host.map(|host| &host.meta.name);
+        let pinned = pins.and_then(|pins| pins.get(&PinKey::new(host, placeholder)));
+        pinned.map(String::as_str).or_else(|| Some(self.value(placeholder)?.0))
+    }
+}
+
+impl DeploymentCluster {
+    /// Whether it is a target whose labels have other values than those of a workload revision.
+    pub(crate) fn pins_values(&self, revision: Revision) -> bool {
+        self.targeted && self.kept_labels.pinned.contains_key(&revision)
+    }
+}
+
+impl Deployment {
+    /// Whether a cluster's labels have replaced a value that only the unfinished update has, before that update has
+    /// begun or after it has failed with the value.
+    pub(crate) fn is_corrected_on(&self, part: &DeploymentCluster) -> bool {
+        let pinned = &part.kept_labels.pinned;
+        let newest = pinned.get(&self.workload_revision).filter(|_| part.targeted);
+        let Some((rollout, newest)) = self.rollout.as_deref().zip(newest) else { return false };
+        let was_reached = self.revision_on(part) == self.workload_revision
+            || rollout.phase == RolloutPhase::Held && (1..=rollout.wave).contains(&*part.wave);
+        let is_due = if rollout.has_failed() { was_reached } else { rollout.began.is_empty() };
+        let proven = pinned.get(&rollout.stable);
+        is_due && newest.iter().any(|(key, own)| proven.and_then(|all| all.get(key)) != Some(own))
+    }
+}
+
+impl State {
+    /// Whether a chart has stored values that were not searched for placeholders, so that it may use any label.
+    pub(crate) fn may_use_any_label(&self, tenant: &Name, workload: &Workload) -> bool {
+        workload.process.chart.stored().any(|digest| {
+            self.images.get(&(tenant.clone(), digest)).is_none_or(|image| {
+                image.parts.placeholders.is_empty()
+                    && image.meta.uid.revision < *self.globals.typed_since
+            })
+        })
+    }
+
+    fn may_pin(&self, tenant: &Name, workload: &Workload) -> bool {
+        self.globals.feature_level >= LEVEL_FALLBACK
+            && (!self.placeholders(tenant, workload).is_empty()
+                || self.may_use_any_label(tenant, workload))
+    }
+
+    /// Whether the newest spec of a deployment has placeholders to pin outside `on_clusters`.
+    pub(crate) fn uses_labels(&self, tenant: &Name, row: &Deployment) -> bool {
+        let mut all = self.workloads_of(tenant, &row.meta.name, row.workload_revision);
+        all.any(|(_, workload)| self.may_pin(tenant, workload))
+    }
+
+    /// The names of the placeholders that a workload may fill at one place.
+    pub(crate) fn placeholder_names(
+        &self,
+        tenant: &Name,
+        workload: &Workload,
+        sources: LabelSources<'_>,
+    ) -> BTreeSet<String> {
+        let known = self.placeholders(tenant, workload).into_iter();
+        let mut names: BTreeSet<_> = known.map(|own| own.name.to_owned()).collect();
+        if self.may_use_any_label(tenant, workload) {
+            let of_cluster = sources.cluster.into_iter().flat_map(Cluster::merged_labels);
+            names.extend(of_cluster.map(|(key, _)| format!("{OF_CLUSTER}{key}")));
+            let of_host = sources.host.into_iter().flat_map(Host::merged_labels);
+            names.extend(of_host.map(|(key, _)| format!("{OF_HOST}{key}")));
+        }
+        names
+    }
+
+    /// The values that the placeholders of a workload have at one place under a workload revision.
+    pub(crate) fn values_at(
+        &self,
+        tenant: &Name,
+        (workload, revision): (&Workload, Revision),
+        sources: LabelSources<'_>,
+    ) -> BTreeMap<PinKey, String> {
+        let host = sources.host.map(|host| &host.meta.name);
+        let names = self.placeholder_names(tenant, workload, sources);
+        let all = names.iter().filter_map(|name| Placeholder::parse(name));
+        all.filter(|placeholder| host.is_some() || !placeholder.is_of_host)
+            .filter_map(|placeholder| {
+                let value = sources.value_at(revision, placeholder)?;
+                Some((PinKey::new(host, placeholder), value.to_owned()))
+            })
+            .collect()
+    }
+
+    /// Whether the placeholders of a job's workload have other values under another workload revision.
+    fn values_differ(&self, key: &JobKey, workload: &Workload, other: Revision) -> bool {
+        let tenant = &key.tenant;
+        if !self.may_pin(tenant, workload) {
+            return false;
+        }
+        let (cluster, kept) = (self.cluster(tenant, &key.cluster), self.kept_for_job(key));
+        let copies = self.jobs.get(key).into_iter().flat_map(|job| &job.placements);
+        copies.map(|copy| self.host(tenant, &copy.host)).chain([None]).any(|host| {
+            let sources = LabelSources { cluster, host, kept };
+            let values = |revision| self.values_at(tenant, (workload, revision), sources);
+            values(workload.spec_revision) != values(other)
+        })
+    }
+
+    /// Whether a job can go from one workload to the next without a restart.
+    pub fn runs_on_with(&self, key: &JobKey, before: &Workload, next: &Workload) -> bool {
+        next.runs_like(before) && !self.values_differ(key, before, next.spec_revision)
+    }
+
+    /// Whether a workload revision gives a job on a cluster other values of labels.
+    pub(crate) fn brings_values(
+        &self,
+        (at, part): (&DeploymentClusterKey, &DeploymentCluster),
+        revision: Revision,
+    ) -> bool {
+        !part.kept_labels.pinned.is_empty()
+            && self
+                .jobs_of_deployment_cluster(&at.0, &at.1, &at.2)
+                .any(|(key, job)| self.values_differ(key, &job.workload, revision))
+    }
+}
