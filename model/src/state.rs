@@ -50,6 +50,8 @@ pub struct Globals {
     pub restored_at: Added<1504, Revision>,
     /// Revision at which secret parameters got their types. Older specs give them to their charts as text.
     pub typed_since: Added<1576, Revision>,
+    /// The revision since which changed labels are pinned. A job of an earlier spec may run with values that are unknown.
+    pub pinned_since: Added<1614, Revision>,
     /// The programs that hosts get from the install script and by upgrades.
     pub host_programs: Added<1525, Option<Box<crate::HostPrograms>>>,
 }

@@ -18,7 +18,12 @@ impl Decision<'_> {
         let reply = match self.without_now(draft, crate::LEVEL_INFRASTRUCTURE) {
             None => self.apply_with_reason(tenant, draft, spec)?,
             Some(draft) => {
+                let pins = self.values_of_rollback(tenant, &draft.name, spec);
                 let reply = self.apply_with_reason(tenant, &draft, spec)?;
+                let row = self.state.deployment(tenant, &draft.name);
+                if row.is_some_and(|row| row.workload_revision == self.context.revision) {
+                    pins.into_iter().for_each(|event| self.emit(event));
+                }
                 self.update_now(tenant, &draft.name);
                 for name in self.with_new_rollout(tenant) {
                     self.update_now(tenant, &name);
@@ -45,8 +50,10 @@ impl Decision<'_> {
             self.at_once(tenant);
         }
         let first = self.events.len();
+        let urgent = self.urgent_rollouts(tenant);
         let reply = apply(self, &draft)?;
         self.pin_values_urgently();
+        self.check_only_own_values(first, &urgent)?;
         for event in &self.events[first..] {
             let (deployment, revisions): (_, Vec<_>) = match event {
                 Event::EntriesPinned { deployment, pinned, .. } => {

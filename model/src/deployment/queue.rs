@@ -33,7 +33,10 @@ impl<'a> WindowQueue<'a> {
         let at = (self.tenant.clone(), self.row.meta.name.clone(), cluster.clone());
         let part = self.state.deployment_clusters.get(&at);
         let is_unchanged = self.state.globals.feature_level >= LEVEL_ROLLOUTS
-            && part.is_some_and(|part| !is_affected(self.state, self.row, (&at, part)));
+            && part.is_some_and(|part| {
+                !is_affected(self.state, self.row, (&at, part))
+                    && !self.state.has_unknown_values(self.row, (&at, part))
+            });
         (!is_unchanged).then_some(wait)
     }
 
@@ -132,6 +135,24 @@ impl State {
         }
         images
     }
+}
+
+/// A cluster beside those `meant` that a window or freeze keeps from new values of its labels.
+pub(crate) fn kept_from_values<'a>(
+    state: &'a State,
+    (tenant, row): (&Name, &Deployment),
+    meant: &BTreeSet<&Name>,
+    now: Timestamp,
+) -> Option<&'a Name> {
+    let queue = WindowQueue::new(state, (tenant, row), false, now);
+    let mut parts = state.deployment_clusters_of(tenant, &row.meta.name);
+    let (at, _) = parts.find(|&(at, part)| {
+        part.targeted
+            && !meant.contains(&at.2)
+            && state.brings_values((at, part), row.workload_revision)
+            && queue.closed(&at.2).is_some()
+    })?;
+    Some(&at.2)
 }
 
 /// A cluster that a window or freeze keeps from an update which is more than a restart.

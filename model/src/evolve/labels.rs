@@ -114,6 +114,9 @@ impl StateWriter<'_> {
         if before < LEVEL_WAVES && level >= LEVEL_WAVES {
             globals.filled_since = revision.into();
         }
+        if before < crate::LEVEL_FALLBACK && level >= crate::LEVEL_FALLBACK {
+            globals.pinned_since = revision.into();
+        }
         if before < LEVEL_VALUES && level >= LEVEL_VALUES {
             globals.typed_since = revision.into();
             self.keep_empty_values(None);

@@ -72,7 +72,9 @@ pub(crate) fn resolved(
 
 /// Whether a chart gets labels that it is not known to use. Each of them can cause an upgrade of its release.
 fn gets_all_labels(state: &State, key: &JobKey, workload: &Workload) -> bool {
-    state.globals.feature_level < LEVEL_FALLBACK || state.may_use_any_label(&key.tenant, workload)
+    state.globals.feature_level < LEVEL_FALLBACK
+        || workload.spec_revision < *state.globals.pinned_since
+        || state.may_use_any_label(&key.tenant, workload)
 }
 
 /// Fills the templates, and with the two flags the variables and the values of a chart. Below

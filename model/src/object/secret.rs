@@ -176,7 +176,9 @@ impl State {
         });
         open.flat_map(move |(owner, task)| {
             let kept = self.frozen_targets(tenant, &owner).filter_map(|key| self.frozen_spec(key));
-            std::iter::once(task).chain(kept).map(move |task| (owner.clone(), task))
+            let mut specs: Vec<&Task> = std::iter::once(task).chain(kept).collect();
+            specs.dedup();
+            specs.into_iter().map(move |task| (owner.clone(), task))
         })
     }
 

@@ -98,6 +98,19 @@ impl State {
         all.any(|(_, workload)| self.may_pin(tenant, workload))
     }
 
+    /// Whether a cluster runs placeholders since before pins existed, so that any new order may bring other values.
+    pub(crate) fn has_unknown_values(
+        &self,
+        row: &Deployment,
+        (at, part): (&DeploymentClusterKey, &DeploymentCluster),
+    ) -> bool {
+        let runs = row.revision_on(part);
+        runs < *self.globals.pinned_since
+            && self.workloads_on(at, row, runs).iter().any(|(_, workload)| {
+                self.may_pin(&at.0, workload) || workload.process.chart.stored().next().is_some()
+            })
+    }
+
     /// The names of the placeholders that a workload may fill at one place.
     pub(crate) fn placeholder_names(
         &self,

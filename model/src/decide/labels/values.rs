@@ -5,10 +5,12 @@
 
 use crate::{
     Deployment, DeploymentSpec, Event, Job, KeptLabels, LEVEL_FALLBACK, Name, PinnedValues,
-    PlantedBug, Revision, State, TaskKey, Workload,
-    decide::Decision,
+    PlantedBug, Rejection, Revision, State, TaskKey, Workload,
+    decide::{Decision, check::CheckResult},
+    deployment::queue::kept_from_values,
     evolve::{started, started_task},
     placeholder::LabelSources,
+    rejection::Code,
     state::index::DeploymentClusterKey,
 };
 use std::{
@@ -20,6 +22,7 @@ use std::{
 #[derive(Default)]
 pub(in crate::decide) struct EarlierValues {
     parts: BTreeMap<DeploymentClusterKey, PinnedValues>,
+    /// Without their pins, so that they show which labels have changed.
     schedules: BTreeMap<TaskKey, PinnedValues>,
 }
 
@@ -145,7 +148,9 @@ impl Decision<'_> {
                 && let Some((row, workload)) = state.tasks.get(key).zip(started_task(state, key))
             {
                 let noted = self.earlier_values.schedules.entry(key.clone()).or_default();
-                place.note(&workload, &row.kept_labels, noted);
+                let mut unpinned = row.kept_labels.0.clone();
+                unpinned.pinned.clear();
+                place.note(&workload, &unpinned, noted);
             }
         }
     }
@@ -159,9 +164,12 @@ impl Decision<'_> {
             self.emit(Event::ValuesPinned { tenant, deployment, cluster, pinned });
             self.roll_out_labels(&at.0, &at.1, Some(&at.2));
         }
-        for (key, earlier) in schedules {
+        for (key, mut earlier) in schedules {
             let Some(mut row) = self.state.tasks.get(&key).cloned() else { continue };
             let place = (&key.tenant, &key.cluster);
+            for (revision, pins) in row.kept_labels.pinned.iter() {
+                earlier.entry(*revision).or_default().extend(pins.clone());
+            }
             row.kept_labels.pinned.0 =
                 pins_after(&self.state, place, &row.kept_labels, earlier, None);
             self.store_target(&key, row);
@@ -170,12 +178,63 @@ impl Decision<'_> {
 
     /// [`Decision::pin_values`] for a change that overrides freezes: its schedules take the new values at once.
     pub(in crate::decide) fn pin_values_urgently(&mut self) {
-        for key in std::mem::take(&mut self.earlier_values.schedules).into_keys() {
+        for (key, earlier) in std::mem::take(&mut self.earlier_values.schedules) {
             let Some(mut row) = self.state.tasks.get(&key).cloned() else { continue };
-            row.kept_labels.pinned.clear();
+            let (place, kept) = ((&key.tenant, &key.cluster), row.kept_labels.0.clone());
+            row.kept_labels.pinned.retain(|revision, pins| {
+                pins.retain(|pin, _| {
+                    let was = earlier.get(revision).and_then(|values| values.get(pin));
+                    was.is_none_or(|was| pin.value(&self.state, place, &kept) == Some(was.as_str()))
+                });
+                !pins.is_empty()
+            });
             self.store_target(&key, row);
         }
         self.pin_values();
+    }
+
+    /// The deployments whose updates ignore freezes.
+    pub(in crate::decide) fn urgent_rollouts(&self, tenant: &Name) -> BTreeSet<Name> {
+        let all = self.state.deployments_of(tenant);
+        all.filter(|row| row.rollout.as_ref().is_some_and(|rollout| *rollout.now))
+            .map(|row| row.meta.name.clone())
+            .collect()
+    }
+
+    /// Rejects urgent labels whose events, from `first` on, would also take the waiting values of other clusters through a freeze.
+    pub(in crate::decide) fn check_only_own_values(
+        &self,
+        first: usize,
+        urgent: &BTreeSet<Name>,
+    ) -> CheckResult {
+        let events = &self.events[first..];
+        let meant = events.iter().filter_map(|event| match event {
+            Event::ValuesPinned { cluster, .. } | Event::EntriesPinned { cluster, .. } => {
+                Some(cluster)
+            }
+            _ => None,
+        });
+        let meant: BTreeSet<&Name> = meant.collect();
+        for event in events {
+            if let Event::DeploymentRelabelled { tenant, deployment } = event
+                && !urgent.contains(deployment)
+                && let Some(row) = self.state.deployment(tenant, deployment)
+                && let Some(cluster) =
+                    kept_from_values(&self.state, (tenant, row), &meant, self.context.time)
+            {
+                let message = format!(
+                    "deployment {deployment} would also get the waiting labels of cluster {cluster}, despite a freeze or window"
+                );
+                let remedy = format!(
+                    "change those labels back, or release them with `muster rollout resume {deployment} --now`; or leave out --now"
+                );
+                return Err(Rejection {
+                    remedy,
+                    ..Code::UpdateUnfinished.reject(message).at("now")
+                });
+            }
+        }
+        Ok(())
     }
 
     /// The pins of a deployment on a cluster, if they change. Those of revisions that no job can get are dropped then.
@@ -201,11 +260,41 @@ impl Decision<'_> {
         row: &Deployment,
         spec: &DeploymentSpec,
     ) -> Vec<Event> {
+        self.carried_values(tenant, row, |runs| {
+            [runs, row.workload_revision]
+                .into_iter()
+                .find(|revision| row.spec_at(*revision).1.runs_like(spec))
+        })
+    }
+
+    /// The same for a return to an earlier generation, unless the labels have changed in the same command.
+    pub(in crate::decide) fn values_of_rollback(
+        &self,
+        tenant: &Name,
+        name: &Name,
+        spec: &DeploymentSpec,
+    ) -> Vec<Event> {
+        let row = self.state.deployment(tenant, name).filter(|row| {
+            row.workload_revision != self.context.revision
+                && row.revisions.iter().any(|earlier| earlier.spec.runs_like(spec))
+        });
+        let stable = row.and_then(|row| Some((row, row.rollout.as_ref()?.stable)));
+        stable
+            .map(|(row, stable)| self.carried_values(tenant, row, |_| Some(stable)))
+            .unwrap_or_default()
+    }
+
+    /// The events that give this command's revision the pins of another, which `source` chooses by the one that a cluster runs.
+    fn carried_values(
+        &self,
+        tenant: &Name,
+        row: &Deployment,
+        source: impl Fn(Revision) -> Option<Revision>,
+    ) -> Vec<Event> {
         let parts = self.state.deployment_clusters_of(tenant, &row.meta.name);
         let parts = parts.filter(|(_, part)| !part.kept_labels.pinned.is_empty());
         let events = parts.filter_map(|(at, part)| {
-            let mut known = [row.revision_on(part), row.workload_revision].into_iter();
-            let like = known.find(|revision| row.spec_at(*revision).1.runs_like(spec))?;
+            let like = source(row.revision_on(part))?;
             let mut pinned = part.kept_labels.pinned.0.clone();
             pinned.insert(self.context.revision, pinned.get(&like)?.clone());
             let (tenant, deployment, cluster) = at.clone();

@@ -143,7 +143,8 @@ pub(crate) fn awaited(
     }
     let mut all =
         wave.first().into_iter().flat_map(|(at, _)| state.deployment_clusters_of(&at.0, &at.1));
-    let is_selective = is_for_labels(state, row) && all.any(|part| gets_labels(state, row, part));
+    let is_selective = is_for_labels(state, row)
+        && all.any(|part| gets_labels(state, row, part) || misses_values(state, row, part));
     let counts = |part| {
         if is_selective { gets_labels(state, row, part) } else { is_reachable(state, part.0) }
     };
@@ -153,6 +154,19 @@ pub(crate) fn awaited(
 /// Whether only clusters whose labels have changed should prove an update, even if they do not run now.
 pub(super) fn is_for_labels(state: &State, row: &Deployment) -> bool {
     state.globals.feature_level >= LEVEL_FALLBACK && row.is_relabelling()
+}
+
+/// Whether a cluster is out of contact, and such an update has new values for its jobs.
+pub(super) fn misses_values(
+    state: &State,
+    row: &Deployment,
+    part: (&DeploymentClusterKey, &DeploymentCluster),
+) -> bool {
+    part.1.targeted
+        && !has_update(row, part.1)
+        && !row.spec.is_stopped_on(&part.0.2)
+        && state.brings_values(part, row.workload_revision)
+        && UpdateEvidence::of(state, row, part).is_dark()
 }
 
 /// Whether a cluster in contact has yet to be changed by such an update.

@@ -3,7 +3,8 @@
 use super::{
     PendingClusters, RolloutPhase, RolloutStep,
     evidence::{
-        UpdateEvidence, can_prove, gets_labels, has_update, is_for_labels, is_reachable, is_touched,
+        UpdateEvidence, can_prove, gets_labels, has_update, is_for_labels, is_reachable,
+        is_touched, misses_values,
     },
 };
 use crate::{
@@ -163,6 +164,10 @@ fn next_wave(
     let mut proving = best(&|part| can_prove(state, row, part));
     if proving.is_empty() && !proven && is_for_labels(state, row) {
         proving = best(&|part| gets_labels(state, row, part));
+        // Otherwise the update would end, and all of them would return to unproven values.
+        if proving.is_empty() && rest.iter().any(|part| misses_values(state, row, *part)) {
+            return None;
+        }
     }
     if proving.is_empty() && !proven {
         proving = best(&|part| is_reachable(state, part.0));
