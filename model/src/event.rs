@@ -282,7 +282,7 @@ pub enum Event {
     JobAdopted { key: JobKey, host: Name, assignment: Assignment },
     /// A cluster keeps other overrides of a deployment than its labels select.
     EntriesPinned { tenant: Name, deployment: Name, cluster: Name, pinned: crate::PinnedEntries },
-    /// A deployment began to roll out the overrides that changed labels select.
+    /// A deployment began to roll out the overrides or values that changed labels bring.
     DeploymentRelabelled { tenant: Name, deployment: Name },
     /// A restart of a deployment's running versions began, went on or ended.
     RestartStepped { tenant: Name, deployment: Name, step: Box<crate::RestartStep> },
@@ -310,4 +310,6 @@ pub enum Event {
     StandbyEnded { key: JobKey },
     /// A job takes over the changed progress deadline of its deployment.
     JobDeadlineChanged { key: JobKey },
+    /// The placeholders of a deployment keep other values on a cluster than its labels have.
+    ValuesPinned { tenant: Name, deployment: Name, cluster: Name, pinned: crate::PinnedValues },
 }

@@ -18,7 +18,12 @@ impl Decision<'_> {
         let reply = match self.without_now(draft, crate::LEVEL_INFRASTRUCTURE) {
             None => self.apply_with_reason(tenant, draft, spec)?,
             Some(draft) => {
+                let pins = self.values_of_rollback(tenant, &draft.name, spec);
                 let reply = self.apply_with_reason(tenant, &draft, spec)?;
+                let row = self.state.deployment(tenant, &draft.name);
+                if row.is_some_and(|row| row.workload_revision == self.context.revision) {
+                    pins.into_iter().for_each(|event| self.emit(event));
+                }
                 self.update_now(tenant, &draft.name);
                 for name in self.with_new_rollout(tenant) {
                     self.update_now(tenant, &name);
@@ -45,12 +50,23 @@ impl Decision<'_> {
             self.at_once(tenant);
         }
         let first = self.events.len();
+        let urgent = self.urgent_rollouts(tenant);
         let reply = apply(self, &draft)?;
+        self.pin_values_urgently();
+        self.check_only_own_values(first, &urgent)?;
         for event in &self.events[first..] {
-            if let Event::EntriesPinned { deployment, pinned, .. } = event
-                && let Some(row) = self.state.deployment(tenant, deployment)
+            let (deployment, revisions): (_, Vec<_>) = match event {
+                Event::EntriesPinned { deployment, pinned, .. } => {
+                    (deployment, pinned.keys().collect())
+                }
+                Event::ValuesPinned { deployment, pinned, .. } => {
+                    (deployment, pinned.keys().collect())
+                }
+                _ => continue,
+            };
+            if let Some(row) = self.state.deployment(tenant, deployment)
                 && row.workload_revision != self.context.revision
-                && pinned.contains_key(&row.workload_revision)
+                && revisions.contains(&&row.workload_revision)
             {
                 return Err(other_update(deployment, "the labels would wait for its end"));
             }
@@ -89,6 +105,13 @@ impl Decision<'_> {
         }
         let apply = |decision: &mut Self, draft: &Draft| decision.apply_object(tenant, draft, spec);
         let reply = self.with_urgency((tenant, draft), apply)?;
+        if matches!(spec, ObjectSpec::Task(_))
+            && self.without_now(draft, crate::LEVEL_FALLBACK).is_some()
+            && self.hurry_schedule(tenant, &draft.name)
+            && let crate::Reply::Done { resource, .. } = reply
+        {
+            return super::done(resource, true);
+        }
         if matches!(spec, ObjectSpec::Secret(_))
             && self.without_now(draft, LEVEL_ROLLOUTS).is_some()
         {

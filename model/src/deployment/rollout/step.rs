@@ -2,7 +2,10 @@
 
 use super::{
     PendingClusters, RolloutPhase, RolloutStep,
-    evidence::{UpdateEvidence, can_prove, has_update, is_reachable, is_touched},
+    evidence::{
+        UpdateEvidence, can_prove, gets_labels, has_update, is_for_labels, is_reachable,
+        is_touched, misses_values,
+    },
 };
 use crate::{
     Deployment, DeploymentCluster, DeploymentState, LEVEL_ROLLOUTS, LOOPBACK, Name, PlantedBug,
@@ -159,6 +162,13 @@ fn next_wave(
         wanted.map(|(_, part)| part).collect::<Vec<_>>()
     };
     let mut proving = best(&|part| can_prove(state, row, part));
+    if proving.is_empty() && !proven && is_for_labels(state, row) {
+        proving = best(&|part| gets_labels(state, row, part));
+        // Otherwise the update would end, and all of them would return to unproven values.
+        if proving.is_empty() && rest.iter().any(|part| misses_values(state, row, *part)) {
+            return None;
+        }
+    }
     if proving.is_empty() && !proven {
         proving = best(&|part| is_reachable(state, part.0));
     }
