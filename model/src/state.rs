@@ -69,6 +69,7 @@ impl Default for Globals {
             extension_source: Added::default(),
             restored_at: Added::default(),
             typed_since: Added::default(),
+            pinned_since: Added::default(),
             host_programs: Added::default(),
         }
     }

@@ -24,6 +24,7 @@ impl State {
             clock_behind_ms: Default::default(),
             filled_since: if_passed(*self.globals.filled_since).into(),
             typed_since: if_passed(*self.globals.typed_since).into(),
+            pinned_since: if_passed(*self.globals.pinned_since).into(),
             ..self.globals.clone()
         });
         let mut put = |(key, row): (Key, Option<Row>)| {
@@ -44,7 +45,7 @@ impl State {
         loader.finish()
     }
 
-    /// The state records only when [`LEVEL_VALUES`] came into force. On either side of that, the level is taken to be
+    /// The state records when [`LEVEL_VALUES`] came into force. On either side of that, the level is taken to be
     /// the highest one that all control nodes knew, to which a leader raises it by default.
     fn feature_level_at(&self, revision: Revision, earlier: &BTreeMap<Key, Option<Row>>) -> u32 {
         let kept = self.nodes.iter().filter(|(id, _)| !earlier.contains_key(&Key::Node(**id)));

@@ -20,6 +20,7 @@ impl State {
             globals.clock_behind_ms,
             globals.filled_since,
             globals.typed_since,
+            globals.pinned_since,
         );
         row_hash(&globals, &(self.rows_hash(), self.requests.hash()))
     }
