@@ -17,7 +17,14 @@ use std::collections::BTreeMap;
 type Applied = BTreeMap<Name, (Labels, DeploymentSpec)>;
 
 fn fields(row: &Deployment) -> (Labels, DeploymentSpec) {
-    (row.meta.labels.clone(), DeploymentSpec { restarts: Default::default(), ..row.spec.clone() })
+    (
+        row.meta.labels.clone(),
+        DeploymentSpec {
+            restarts: Default::default(),
+            restarts_of: Default::default(),
+            ..row.spec.clone()
+        },
+    )
 }
 
 /// The result of a fetch that began in `state`. Later fetches have commits with higher ids.

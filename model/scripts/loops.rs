@@ -193,3 +193,15 @@ pub(crate) fn settle(world: &mut ScriptRunner, words: &mut ScriptWords) -> Parse
     };
     Ok(out.lines().filter(is_shown).map(|line| format!("{line}\n")).collect())
 }
+
+/// `restarts acme`: settles an update of two waves, and shows the jobs whose agents have to restart them.
+pub(crate) fn restarts(world: &mut ScriptRunner, words: &mut ScriptWords) -> ParseResult<String> {
+    let (before, line) = (world.state.clone(), format!("settle {}", words.name()?));
+    for _ in 0..3 {
+        settle(world, &mut ScriptWords::of_line(&line))?;
+    }
+    let changed = world.state.jobs.iter().filter(|(key, job)| {
+        before.jobs.get(key).is_some_and(|was| !was.workload.runs_like(&job.workload))
+    });
+    Ok(changed.map(|(key, _)| format!("{key} restarts\n")).collect())
+}

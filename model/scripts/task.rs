@@ -101,14 +101,17 @@ fn task(words: &mut ScriptWords) -> ParseResult<Task> {
     })
 }
 
-/// `database acme/NAME schema=app`, in the application `pg` of the deployment `pg`.
+/// `database acme/NAME schema=app`, in the application `pg` of the deployment `pg`, or at `address=HOST`.
 fn database(words: &mut ScriptWords) -> ParseResult<Database> {
     Ok(Database {
         targets: targets(words),
-        server: DatabaseServer::Application {
-            deployment: name("pg")?,
-            application: name(&words.take("app").unwrap_or("pg".into()))?,
-            port: None,
+        server: match words.take("address") {
+            Some(host) => DatabaseServer::Address { host, port: 5432 },
+            None => DatabaseServer::Application {
+                deployment: name("pg")?,
+                application: name(&words.take("app").unwrap_or("pg".into()))?,
+                port: None,
+            },
         },
         tls: Default::default(),
         ca: String::new(),
@@ -117,7 +120,7 @@ fn database(words: &mut ScriptWords) -> ParseResult<Database> {
         schema: words.take("schema").unwrap_or("app".into()),
         owner: "owner".into(),
         user: "user_${cluster.name}".into(),
-        passwords: None,
+        passwords: words.take("passwords").map(|text| name(&text)).transpose()?,
         extensions: Vec::from_iter(words.take("extension")).into(),
     })
 }
@@ -188,6 +191,34 @@ pub(crate) fn variables(
             (variable.to_owned(), Value::DatabaseRef { name: name.clone(), field })
         })
     }))
+}
+
+/// `databases acme`: their targets, and the deployments that wait for their changes.
+pub(crate) fn databases(world: &ScriptRunner, words: &mut ScriptWords) -> ParseResult<String> {
+    let (state, tenant, mut out) = (&world.state, words.name()?, String::new());
+    for (key, row) in state.tasks.iter() {
+        let values = row.provision.as_ref().and_then(|setup| setup.ready.as_ref()).map(|ready| {
+            format!(
+                " with {} at {}",
+                String::from_utf8_lossy(&ready.logins[1].2.sealed),
+                ready.host
+            )
+        });
+        out += format!(
+            "{}{}: {} {}",
+            key.target(),
+            values.unwrap_or_default(),
+            row.state.as_str(),
+            row.reason
+        )
+        .trim_end();
+        out += "\n";
+    }
+    for row in state.deployments_of(&tenant) {
+        let waiting = state.progress(&tenant, row, world.time).waiting;
+        out.extend((!waiting.is_empty()).then(|| format!("{} waits: {waiting}\n", row.meta.name)));
+    }
+    Ok(out)
 }
 
 pub(crate) fn line(key: &Key, row: &TaskTarget) -> String {

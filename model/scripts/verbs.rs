@@ -21,6 +21,8 @@ pub(crate) fn run(world: &mut ScriptRunner, words: &mut ScriptWords) -> ParseRes
     let (usual, command) = match words.verb() {
         "run" => return loops::agent(world, words),
         "settle" => return loops::settle(world, words),
+        "databases" => return crate::task::databases(world, words),
+        "restarts" => return loops::restarts(world, words),
         "place" => return loops::place(world, words),
         "release" => crate::release::command(world, words)?,
         "fetch" => return crate::source::fetch(world, words),
@@ -32,6 +34,7 @@ pub(crate) fn run(world: &mut ScriptRunner, words: &mut ScriptWords) -> ParseRes
         "task" | "database" | "tasks" | "task-report" => crate::task::command(world, words)?,
         "calendar" | "operate" | "retry-operation" | "update-now" | "host-report" | "restart"
         | "confirm-routes" | "programs" => crate::infrastructure::command(world, words)?,
+        "return" => (operator(), return_to(world, words)?),
         "waited" => (control(), stop_wait(world, words)?),
         "restore" => {
             world.state.begin_history(Revision(words.next()?.parse()?));
@@ -152,6 +155,15 @@ fn person(words: &mut ScriptWords) -> ParseResult<Command> {
         verb if ObjectKind::ALL.iter().any(|kind| kind.word() == verb) => object(words)?,
         verb => return Err(format!("unknown verb {verb}").into()),
     })
+}
+
+/// `return acme/shop`: applies the spec before the present one, as a rollback does.
+fn return_to(world: &ScriptRunner, words: &mut ScriptWords) -> ParseResult<Command> {
+    let (tenant, name) = words.pair()?;
+    let row = world.state.deployment(&tenant, &name).ok_or("no such deployment")?;
+    let earlier = row.revisions.last().ok_or("no earlier spec")?.spec.clone();
+    let spec = Box::new(row.with_present_restarts(earlier));
+    Ok(Command::ApplyDeployment { tenant, draft: draft(name, words)?, spec })
 }
 
 fn host(words: &mut ScriptWords) -> ParseResult<Command> {
@@ -440,7 +452,7 @@ fn strategy(words: &mut ScriptWords) -> ParseResult<Strategy> {
     Ok(strategy)
 }
 
-/// `on=north site-env=NAME site-profile=gpu site-params="A=1"`.
+/// `on=north site-env=NAME site-secret=NAME site-profile=gpu site-params="A=1"`.
 fn site(words: &mut ScriptWords) -> ParseResult<Option<ClusterOverride>> {
     let clusters = match (words.take("on"), words.take("on-color")) {
         (Some(cluster), _) => Targets::Clusters([parse::name(&cluster)?].into()),
@@ -448,7 +460,12 @@ fn site(words: &mut ScriptWords) -> ParseResult<Option<ClusterOverride>> {
         _ => return Ok(None),
     };
     let env = words.take("site-env").map(|variable| (variable, Value::Literal("site".into())));
-    let changes = Override { env: env.into_iter().collect(), ..Override::default() };
+    let secret =
+        words.take("site-secret").map(|text| parse::name(&text)).transpose()?.map(|name| {
+            let (key, (file, path)) = ("site".to_owned(), Default::default());
+            ("SITE".to_owned(), Value::SecretRef { name, key, file, path })
+        });
+    let changes = Override { env: env.into_iter().chain(secret).collect(), ..Override::default() };
     Ok(Some(ClusterOverride {
         clusters,
         overrides: [(parse::name("web")?, changes)].into(),

@@ -306,4 +306,6 @@ pub enum Event {
     SyncStored { tenant: Name, source: Name, sync: Box<crate::SourceSync>, text: String },
     /// The work that a tenant has left to later steps changed.
     Work(Box<crate::WorkEvent>),
+    /// The change of a database has passed its first wave, or no longer waits for windows.
+    DatabaseStepped { tenant: Name, database: Name, rollout: crate::DatabaseRollout },
 }

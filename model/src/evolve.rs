@@ -253,6 +253,9 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
             write.state.put_task_run(key, *number, Some(run.clone().into()))
         }
         Event::TaskRunRemoved { key, number } => write.state.put_task_run(key, *number, None),
+        Event::DatabaseStepped { tenant, database, rollout } => {
+            write.database_stepped(tenant, database, rollout.clone())
+        }
         Event::TaskControlled { tenant, owner, control } => {
             let Some(mut row) = write.state.task_owner(tenant, owner).cloned() else { return };
             row.control.0.clone_from(control);

@@ -17,6 +17,9 @@ pub(crate) mod place;
 pub(crate) mod spec;
 pub(crate) mod status;
 
+pub use database::change::{
+    ChangePhase, ChangeProof, DatabaseChange, DatabaseRollout, SettingsHash, SetupOrigin, WaveRank,
+};
 pub use database::{
     Admin, Database, DatabaseConnection, DatabaseField, DatabaseServer, DatabaseSetup,
     EXIT_UNREACHABLE, PASSWORD_SEED, TlsMode,
@@ -137,6 +140,8 @@ pub struct TaskTarget {
     pub may_repeat: bool,
     /// The settings of a database.
     pub provision: Option<Box<DatabaseSetup>>,
+    /// The new passwords or settings of a database, until its jobs run with them.
+    pub database_change: Added<1621, Option<Box<DatabaseChange>>>,
     /// The values that its placeholders keep, although their labels are missing.
     pub kept_labels: crate::Added<1577, crate::KeptLabels>,
 }
@@ -232,6 +237,8 @@ pub struct TaskControl {
     pub cancelled: bool,
     /// Whether a database is being dropped.
     pub dropping: bool,
+    /// The changes of a database that may go on.
+    pub rollout: Added<1622, DatabaseRollout>,
 }
 
 /// A command about tasks. Variants are appended only.

@@ -114,7 +114,7 @@ function header({ meta, spec: { database: own }, status }) {
   const proposing = (options, method, words) => () =>
     propose({ method: METHOD, name, change: () => ({ calls: [step(method, { resource })], command: muster(...words) }), ...options });
   const rotate = proposing(
-    { title: `Rotate the passwords of ${name}`, label: "Rotate", text: "The jobs of each cluster restart once its server has the new passwords." },
+    { title: `Rotate the passwords of ${name}`, label: "Rotate", text: "The jobs that use them restart, on one cluster first. A freeze holds this." },
     "Databases/RotatePasswords",
     ["database", "rotate", name],
   );

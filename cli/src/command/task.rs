@@ -1,9 +1,12 @@
 //! Tasks, migrations and databases: `muster cancel`, `retry task`, `database`, and their part in `get`, `describe` and
 //! `logs`.
 
+mod database;
 mod run;
 mod show;
 
+pub use database::DatabaseVerb;
+pub(super) use database::database;
 pub(super) use run::{Arguments as RunArguments, run};
 pub(super) use show::{describe, logs, migrations};
 
@@ -32,25 +35,13 @@ pub struct CancelArguments {
     name: Option<String>,
 }
 
-/// The verbs of `muster database`.
-#[derive(Debug, clap::Subcommand)]
-pub enum DatabaseVerb {
-    /// Replace the generated passwords; the jobs of each cluster restart once its server has them
-    #[command(after_help = "Examples:\n  \
-        muster database rotate shop")]
-    Rotate {
-        /// Name of the database
-        name: String,
-    },
-}
-
 /// A call that changes a task or database.
 #[derive(Clone, Copy)]
 pub(super) enum TaskAction {
     Cancel,
     Retry,
     Drop,
-    Rotate,
+    Rotate { now: bool },
 }
 
 pub(super) async fn cancel(session: &Session, arguments: &CancelArguments) -> Result<(), Failure> {
@@ -70,13 +61,6 @@ pub(super) async fn cancel(session: &Session, arguments: &CancelArguments) -> Re
     act(session, TaskAction::Cancel, kind, name, None).await
 }
 
-pub(super) async fn database(
-    session: &Session,
-    DatabaseVerb::Rotate { name }: DatabaseVerb,
-) -> Result<(), Failure> {
-    act(session, TaskAction::Rotate, DATABASE, &name, None).await
-}
-
 /// Makes the call, and prints its outcome.
 pub(super) async fn act(
     session: &Session,
@@ -90,7 +74,7 @@ pub(super) async fn act(
     let done = match action {
         TaskAction::Cancel => "cancelled",
         TaskAction::Retry => "retried",
-        TaskAction::Rotate => "rotated",
+        TaskAction::Rotate { .. } => "rotation requested",
         TaskAction::Drop => {
             // A rejection comes before the question.
             let tried = send(session, action, &resource, None, (true, 0)).await?;
@@ -131,11 +115,14 @@ async fn send(
         validate_only,
         request_id: request_id()?,
         at_revision,
+        now: matches!(action, TaskAction::Rotate { now: true }),
     };
     match action {
         TaskAction::Cancel => session.client.change(rpc::tasks::Cancel, request).await,
         TaskAction::Retry => session.client.change(rpc::tasks::Retry, request).await,
         TaskAction::Drop => session.client.change(rpc::databases::Drop, request).await,
-        TaskAction::Rotate => session.client.change(rpc::databases::RotatePasswords, request).await,
+        TaskAction::Rotate { .. } => {
+            session.client.change(rpc::databases::RotatePasswords, request).await
+        }
     }
 }

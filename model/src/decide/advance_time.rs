@@ -25,7 +25,7 @@ impl Decision<'_> {
                         self.step_restart(tenant, &deployment);
                     }
                 }
-                DueItem::Task(key) => self.sync_target(&key),
+                DueItem::Task(key) => self.advance_target(&key),
                 DueItem::Host(host) => {
                     self.emit(Event::HostGraceEnded { tenant: tenant.clone(), host });
                 }

@@ -35,6 +35,9 @@ impl Decision<'_> {
                         (tenant.clone(), name.clone(), zone.clone(), calendar.clone());
                     self.emit(Event::CalendarSet { tenant, window, zone, calendar });
                 }
+                if is_current {
+                    self.review_database_changes(tenant);
+                }
                 done("", is_current)
             }
             InfrastructureCommand::UpdateNow { tenant, deployment } => {

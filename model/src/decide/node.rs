@@ -121,6 +121,9 @@ impl Decision<'_> {
             None if self.state.nodes.is_empty() => "no control node is known".into(),
             None => {
                 self.emit(Event::FeatureLevelRaised { level });
+                if now < crate::LEVEL_FALLBACK && level >= crate::LEVEL_FALLBACK {
+                    self.note_setup_origins();
+                }
                 if now < LEVEL_TASK_BOUNDS && level >= LEVEL_TASK_BOUNDS {
                     self.sync_resumed_tasks();
                 }

@@ -75,6 +75,11 @@ impl Decision<'_> {
         {
             return Err(in_use(&format!("the secret {name}"), user).at("resource"));
         }
+        if kind == ObjectKind::Secret
+            && let Some(user) = self.state.database_leaving(tenant, name)
+        {
+            return Err(in_use(&format!("the secret {name}"), &user.to_string()).at("resource"));
+        }
         if kind == ObjectKind::Database {
             self.check_database_unused(tenant, name)?;
         }

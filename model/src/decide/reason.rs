@@ -57,6 +57,9 @@ impl Decision<'_> {
         }
         let new = self.with_new_rollout(tenant);
         self.hurry_restarts(tenant, &new)?;
+        if self.events.len() > first {
+            self.hurry_database_labels(tenant);
+        }
         Ok(reply)
     }
 
@@ -94,6 +97,12 @@ impl Decision<'_> {
         {
             let users = self.users_of_previous_values(tenant, &draft.name);
             self.hurry_restarts(tenant, &users)?;
+        }
+        if self.without_now(draft, crate::LEVEL_FALLBACK).is_some()
+            && self.hurry_databases(tenant, spec.kind(), &draft.name)?
+            && let crate::Reply::Done { resource, .. } = reply
+        {
+            return super::done(resource, true);
         }
         Ok(reply)
     }

@@ -1,10 +1,13 @@
 //! A changed secret restarts the jobs that have its values by a rollout, and a value in use stays.
 
+mod restarts;
+
 use super::{Decision, package::in_use};
 use crate::{
     Deployment, DeploymentSpec, Event, LogSink, Meta, Name, ObjectKind, PreviousValue, Rejection,
     Revision, RolloutPhase, RolloutStep, Secret, WrittenMeta, common::feature_level::LEVEL_VOLUMES,
 };
+use restarts::SecretRestart;
 use std::collections::BTreeSet;
 
 /// Secrets and their keys.
@@ -159,11 +162,17 @@ impl Decision<'_> {
         let live = self.state.deployments_of(tenant).filter(|row| row.meta.deletion.is_none());
         let due =
             live.filter_map(|row| Some((row.clone(), self.spec_to_restart(tenant, row, new)?)));
-        for (row, mut spec) in due.collect::<Vec<_>>() {
-            // A number that no job has had: after a return to an earlier spec, one of them may have a higher one.
-            let earlier = row.revisions.iter().map(|revision| *revision.spec.restarts);
-            let known = row.specs().map(|(.., spec)| *spec.restarts).chain(earlier);
-            spec.restarts.0 = known.max().unwrap_or_default().saturating_add(1);
+        for (row, (revision, mut spec)) in due.collect::<Vec<_>>() {
+            if self.context.feature_level >= crate::LEVEL_FALLBACK {
+                let restart = SecretRestart { state: &self.state, tenant, row: &row, revision };
+                if !restart.count_in(&mut spec, &(&new.changed | &new.added)) {
+                    continue;
+                }
+            } else {
+                let earlier = row.revisions.iter().map(|revision| *revision.spec.restarts);
+                let known = row.specs().map(|(.., spec)| *spec.restarts).chain(earlier);
+                spec.restarts.0 = known.max().unwrap_or_default().saturating_add(1);
+            }
             let is_paused =
                 row.rollout.as_ref().is_some_and(|rollout| rollout.phase == RolloutPhase::Paused);
             let pins = self.pins_of_restart(tenant, &row, &spec);
@@ -189,14 +198,14 @@ impl Decision<'_> {
         }
     }
 
-    /// The spec whose jobs have to restart. If an update is held, the spec before it serves, and comes first.
+    /// The spec whose jobs have to restart, with its revision. If an update is held, the spec before it serves, and comes first.
     /// An update may have failed because a value was missing: then it is tried again.
     fn spec_to_restart(
         &self,
         tenant: &Name,
         row: &Deployment,
         new: &NewValues,
-    ) -> Option<DeploymentSpec> {
+    ) -> Option<(Revision, DeploymentSpec)> {
         let has = |revision: Revision, values: &Values| {
             let used = self.state.secrets_at(tenant, row, revision);
             let mut used = used.intersection(values);
@@ -205,7 +214,9 @@ impl Decision<'_> {
         let held = row.rollout.as_deref().filter(|rollout| rollout.phase == RolloutPhase::Held);
         let Some(rollout) = held else {
             let mut specs = row.specs();
-            return specs.any(|(at, ..)| has(at, &new.changed)).then(|| row.spec.clone());
+            return specs
+                .any(|(at, ..)| has(at, &new.changed))
+                .then(|| (row.workload_revision, row.spec.clone()));
         };
         if has(rollout.stable, &new.changed) {
             let DeploymentSpec { targets, strategy, stopped, follows_certified, .. } =
@@ -213,16 +224,19 @@ impl Decision<'_> {
             let serving = row.spec_at(rollout.stable).1.clone();
             let is_new = self.context.feature_level >= crate::LEVEL_ROLLOUTS;
             let stopped_on = if is_new { &row.spec } else { &serving }.stopped_on.clone();
-            return Some(DeploymentSpec {
-                stopped_on,
-                targets,
-                strategy,
-                stopped,
-                follows_certified,
-                ..serving
-            });
+            return Some((
+                rollout.stable,
+                DeploymentSpec {
+                    stopped_on,
+                    targets,
+                    strategy,
+                    stopped,
+                    follows_certified,
+                    ..serving
+                },
+            ));
         }
         let newest = row.workload_revision;
-        (has(newest, &new.changed) || has(newest, &new.added)).then(|| row.spec.clone())
+        (has(newest, &new.changed) || has(newest, &new.added)).then(|| (newest, row.spec.clone()))
     }
 }

@@ -1,5 +1,6 @@
 //! Tasks and databases: the commands of operators, and the rules for changing their resources.
 
+mod database;
 mod pass;
 mod repeat;
 mod report;
@@ -22,7 +23,9 @@ use std::sync::Arc;
 fn needs_retry(owner: &TaskOwner, row: &TaskTarget) -> bool {
     match owner {
         TaskOwner::Task(_) => row.state.is_failure(),
-        TaskOwner::Database(_) => row.state.is_final(),
+        TaskOwner::Database(_) => {
+            row.state.is_final() || row.database_change.is_some() && row.order.is_none()
+        }
         TaskOwner::Deployment(_) if row.needed_by.is_none() => {
             row.state == TaskState::Unknown && !row.may_repeat
         }
@@ -179,6 +182,9 @@ impl Decision<'_> {
         name: &Name,
         is_new: bool,
     ) -> CheckResult {
+        if matches!(kind, ObjectKind::Window | ObjectKind::Site | ObjectKind::Region) {
+            self.review_database_changes(tenant);
+        }
         if kind == ObjectKind::Secret {
             let users = self.state.task_owners(tenant).filter(|(owner, row)| match &row.spec {
                 ObjectSpec::Database(database) => {
@@ -320,6 +326,15 @@ impl Decision<'_> {
         let due: Vec<_> = due.map(|(key, row)| (key.clone(), row.clone())).collect();
         let changed = !due.is_empty();
         for (key, mut row) in due {
+            // The operator has seen the failing jobs, so another cluster may prove the change.
+            let has_failed = row.state == TaskState::Failed;
+            row.database_change.take_if(|change| {
+                has_failed && matches!(change.phase, crate::ChangePhase::Restarting(_))
+            });
+            if row.waiting_change().is_some() {
+                // The change keeps waiting, and the setup runs with the present settings.
+                row = row.with_outdated_setup().unwrap_or(row);
+            }
             if matches!(owner, TaskOwner::Deployment(_)) && row.needed_by.is_none() {
                 row.may_repeat = true;
             } else {

@@ -49,6 +49,19 @@ impl State {
         row: &Deployment,
         now: Timestamp,
     ) -> RolloutProgress<'a> {
+        let own = self.progress_of_spec(tenant, row, now);
+        match own.is_done.then(|| self.open_database_change(tenant, row)).flatten() {
+            Some(waiting) => RolloutProgress { is_done: false, waiting, ..own },
+            None => own,
+        }
+    }
+
+    fn progress_of_spec<'a>(
+        &'a self,
+        tenant: &Name,
+        row: &Deployment,
+        now: Timestamp,
+    ) -> RolloutProgress<'a> {
         if self.is_in_steps(tenant, &row.meta.name) {
             return RolloutProgress::default();
         }

@@ -82,7 +82,9 @@ impl<'a> UpcomingByDeployment<'a> {
         let next_retry_at = rollup::next_retry_at(self.state, &self.tenant, deployment, cluster);
         let rolled_back = self.rolled_back(deployment, cluster);
         let trouble = match row.state {
-            DeploymentState::Running => self.drift(row, cluster),
+            DeploymentState::Running => self.drift(row, cluster).or_else(|| {
+                cluster.is_none().then(|| self.state.open_database_change(&self.tenant, row))?
+            }),
             _ => self.trouble(row, cluster),
         };
         UpcomingChanges { next_retry_at, stabilizing, rolled_back, trouble }

@@ -207,6 +207,8 @@ impl fmt::Display for Event {
             Self::TaskRemoved { key } => write!(f, "{key} removed"),
             Self::TaskRunStored { key, number, run } => write!(f, "run {number} of {key}: {}", run.progress.state.as_str()),
             Self::TaskRunRemoved { key, number } => write!(f, "run {number} of {key} forgotten"),
+            Self::DatabaseStepped { tenant, database, rollout } if Some(rollout.urgent.max(rollout.urgent_labels)) > rollout.proofs.first().and_then(|proof| proof.change.first) => write!(f, "rollout of database {tenant}/{database} goes on without waiting for windows"),
+            Self::DatabaseStepped { tenant, database, .. } => write!(f, "rollout of database {tenant}/{database} has passed its first wave"),
             Self::TaskControlled { owner, control, .. } if control.dropping => write!(f, "{owner} is being dropped"),
             Self::TaskControlled { owner, control, .. } => write!(f, "{owner} {}", if control.cancelled { "cancelled" } else { "retried" }),
             Self::HostInherits { tenant, host, labels } => write!(f, "host {tenant}/{host} inherits {}", inherited(labels)),

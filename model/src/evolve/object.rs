@@ -1,10 +1,23 @@
 //! Events about resources of simple kinds.
 
 use super::StateWriter;
-use crate::{Meta, Name, Object, ObjectKind, ObjectSpec, WrittenMeta};
+use crate::{DatabaseRollout, Meta, Name, Object, ObjectKind, ObjectSpec, WrittenMeta};
 use std::sync::Arc;
 
 impl StateWriter<'_> {
+    pub(super) fn database_stepped(
+        &mut self,
+        tenant: &Name,
+        name: &Name,
+        rollout: DatabaseRollout,
+    ) {
+        let at = (tenant.clone(), ObjectKind::Database, name.clone());
+        let Some(mut row) = self.state.objects.get(&at).cloned() else { return };
+        row.control.rollout.0 = rollout;
+        row.meta.touch(self.context);
+        self.state.objects.put(at, row);
+    }
+
     pub(super) fn object_applied(
         &mut self,
         tenant: &Name,

@@ -66,6 +66,7 @@ impl Command {
     /// Whether its work may grow with the fleet.
     fn may_reach_fleet(&self) -> bool {
         self.changed_tenant().is_some()
+            || matches!(self, Self::Infrastructure(own) if matches!(**own, InfrastructureCommand::SetCalendar { .. }))
             || matches!(
                 self,
                 Self::ApplyObject { .. }

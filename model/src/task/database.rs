@@ -1,5 +1,6 @@
 //! Databases: their fields, their settings on one cluster, and the variables that refer to them.
 
+pub(crate) mod change;
 pub(super) mod inside;
 
 use super::{TaskKey, TaskOwner, spec::invalid};
@@ -133,6 +134,8 @@ pub struct DatabaseConnection {
     pub secret: Name,
     /// For the owner and the user: role, key in the secret, and the value that it had.
     pub logins: [(String, String, SealedValue); 2],
+    /// The rest of the settings that it was made from.
+    pub origin: Added<1620, Option<Box<change::SetupOrigin>>>,
 }
 
 /// The setup of a database on one cluster.

@@ -1,6 +1,6 @@
 //! Derives what a target should run from its owner; pure functions.
 
-mod database;
+pub(crate) mod database;
 
 use super::{
     Database, DatabaseSetup, Migration, Schedule, Task, TaskKey, TaskOwner, TaskPart, TaskRules,
@@ -199,7 +199,8 @@ pub(crate) fn wanted(state: &State, key: &TaskKey) -> Option<DesiredTask> {
             task(state, key, spec)
         }
         ObjectSpec::Database(spec) => {
-            database::work(state, key, matching?, spec, row.control.dropping)
+            let (cluster, drops) = (matching?, row.control.dropping);
+            database::SetupTarget { state, key, cluster, spec, drops }.newest_work()
         }
         _ => return None,
     };
@@ -336,6 +337,9 @@ fn servers(state: &State, job: &JobKey) -> Result<Vec<(String, u16)>, String> {
             TaskKey::first(&job.tenant, &TaskOwner::Database(name.clone()), Some(&job.cluster));
         if state.tasks.get(&key).is_some_and(|row| row.order.is_some() && !row.state.is_final()) {
             return Err(format!("the setup of database {name} has to end first"));
+        }
+        if state.holds_migrations(&key, job) {
+            return Err(format!("database {name} has to get its new settings first"));
         }
         all.extend(provision.ready.iter().map(|server| (server.host.clone(), server.port)));
     }

@@ -1,5 +1,6 @@
 //! The index of tasks, the functions that write their rows, and queries.
 
+use super::database::change::ChangeTurn;
 use super::{Task, TaskCounts, TaskKey, TaskOrder, TaskOwner, TaskRun, TaskState, TaskTarget};
 use crate::{
     DueItem, HostState, Name, Object, ObjectKind, ObjectSpec, Revision, State, VolumeKey,
@@ -17,6 +18,8 @@ pub(crate) struct TaskIndex {
     pub(crate) by_host: OrdMap<ScopedName, OrdSet<TaskKey>>,
     pub(crate) counts: OrdMap<(Name, TaskOwner), TaskCounts>,
     pub(crate) queued: OrdSet<TaskKey>,
+    /// The targets of each database that have an unfinished change.
+    pub(crate) changing: OrdMap<(Name, TaskOwner), OrdSet<(ChangeTurn, TaskKey)>>,
     /// Migrations that keep their cluster from running its spec.
     pub(crate) blocking: OrdSet<TaskKey>,
     /// The runs with output of each tenant, oldest first, and the bytes of it.
@@ -68,6 +71,9 @@ impl TaskIndex {
         mark(&mut self.queued, key, holds && row.state == TaskState::Queued);
         mark(&mut self.blocking, key, holds && row.blocks());
         let owner = (tenant.clone(), key.owner.clone());
+        if let Some(turn) = row.change_turn() {
+            mark_in(&mut self.changing, owner.clone(), &(turn, key.clone()), holds);
+        }
         let counts = self.counts.entry(owner.clone()).or_default();
         counts.count(row, holds);
         if counts.total() == 0 {

@@ -65,6 +65,7 @@ pub(crate) fn command(
         annotations: found.meta.annotations.clone(),
         if_revision: asked.if_revision.map(Revision),
     };
+    let wanted = found.with_present_restarts(wanted);
     let stopped_on = found.spec.stopped_on.clone();
     let spec = Box::new(DeploymentSpec { follows_certified, stopped_on, ..wanted });
     let mut command = Command::ApplyDeployment { tenant, draft, spec };

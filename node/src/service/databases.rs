@@ -98,8 +98,11 @@ impl<L: Ledger> Service for Databases<L> {
                 format!("change them with `muster secret set {given}`"),
             )));
         }
-        let command =
+        let mut command =
             new_seed(context, &state, &tenant, &database.secret(&name).ok_or_else(missing)?)?;
+        if call.request.now {
+            api::convert::command::add_now(&mut command, &state);
+        }
         self.0
             .changed(&call, Ok(command), WriteOptions { validate_only: *validate_only, request_id })
             .await

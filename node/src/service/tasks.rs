@@ -131,7 +131,14 @@ impl<L: Ledger> Service for Tasks<L> {
             self.find(&call, &call.request.resource, call.request.cluster.as_deref()).await?;
         let mut groups: BTreeMap<_, Vec<String>> = BTreeMap::new();
         for (key, row) in found.targets() {
-            let result = match newest_run(&found.state, key, row).map(|run| &run.progress) {
+            // A database's change is not done with its setup: its jobs have to run too.
+            let is_settled = |run: &&model::TaskRun| {
+                row.database_change.is_none() || run.progress.state == row.state
+            };
+            let result = match newest_run(&found.state, key, row)
+                .filter(is_settled)
+                .map(|run| &run.progress)
+            {
                 Some(run) => {
                     (run.state, run.exit_code, &*run.message, &*run.output, run.output_cut)
                 }

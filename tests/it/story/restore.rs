@@ -235,7 +235,7 @@ fn every_row_survives_a_restore() {
     assert_eq!(column(&cluster, "s1", "version from runs"), "1");
     steps.done("the database of one site moves to another host, and no migration runs again");
 
-    muster(&cluster, "database rotate shop");
+    muster(&cluster, "database rotate shop --wait=5m");
     apply(&cluster, &SERVICE.replace("VERSION", "2")).ok();
     muster(&cluster, "status shop --wait=5m");
     ["s1", "s2"].iter().for_each(|site| order(&cluster, site, 3));

@@ -45,7 +45,7 @@ impl Decision<'_> {
     /// Whether a target is that of a database whose server keeps its data in a volume.
     fn is_stored_in(&self, key: &TaskKey, volume: &VolumeKey) -> bool {
         let TaskOwner::Database(name) = &key.owner else { return false };
-        match self.state.database(&key.tenant, name).map(|database| &database.server) {
+        match self.state.present_server((&key.tenant, &key.cluster, name)) {
             Some(DatabaseServer::Application { deployment, application, .. }) => {
                 *deployment == volume.deployment && self.keeps_data_in(application, volume)
             }

@@ -37,7 +37,8 @@ impl Decision<'_> {
             else {
                 return;
             };
-            let wanted = wanted.filter(|wanted| wanted.owner_uid == row.of);
+            let mut wanted = wanted.filter(|wanted| wanted.owner_uid == row.of);
+            self.hold_change(key, &mut row, wanted.as_mut());
             match (row.order.clone(), &wanted) {
                 (Some(order), _) => self.follow_order(key, &mut row, &order, wanted.as_ref()),
                 (None, Some(wanted)) => self.find_host(key, &mut row, wanted),
@@ -47,6 +48,7 @@ impl Decision<'_> {
                     continue;
                 }
             }
+            self.watch_change(key, &mut row);
             row.needed_by = wanted.and_then(|wanted| wanted.needed_by);
             if !self.store_target(key, row) {
                 return;

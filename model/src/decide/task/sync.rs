@@ -119,6 +119,7 @@ impl Decision<'_> {
         let Some(row) = self.state.task_owner(tenant, owner).cloned() else { return };
         let counts = self.state.task_counts(tenant, owner);
         let ObjectSpec::Task(task) = &row.spec else {
+            self.begin_first_wave(tenant, owner);
             let is_dropped = |(_, row): (_, &TaskTarget)| {
                 row.provision.as_ref().is_some_and(|provision| provision.drops)
             };

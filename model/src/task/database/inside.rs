@@ -26,15 +26,25 @@ fn target(server: &Workload, port: &Name) -> Option<u16> {
 type Place<'a> = (&'a Name, &'a Name, &'a Name);
 
 impl State {
+    /// The server of a database on a cluster. The spec may name another one, which has not reached the cluster.
+    pub(crate) fn present_server(
+        &self,
+        (tenant, cluster, database): Place<'_>,
+    ) -> Option<&DatabaseServer> {
+        let ready =
+            self.provision(tenant, cluster, database).and_then(|setup| setup.ready.as_ref());
+        let origin = ready.and_then(|ready| ready.origin.as_deref());
+        Some(origin.map_or(&self.database(tenant, database)?.server, |origin| &origin.server))
+    }
+
     /// The connection for the server's own private network, with the deployment and group of that network.
     pub(super) fn by_server_name(
         &self,
         (tenant, cluster, database): Place<'_>,
         outside: &DatabaseConnection,
     ) -> Option<((&Name, &Name), DatabaseConnection)> {
-        let DatabaseServer::Application { deployment, application, port } =
-            &self.database(tenant, database)?.server
-        else {
+        let server = self.present_server((tenant, cluster, database))?;
+        let DatabaseServer::Application { deployment, application, port } = server else {
             return None;
         };
         let at = (tenant.clone(), deployment.clone(), cluster.clone());

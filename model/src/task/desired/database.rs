@@ -2,16 +2,16 @@
 
 use super::{TaskWork, plain_workload};
 use crate::{
-    Cluster, DriverKind, LEVEL_DATA, LEVEL_VALUES, Name, Phase, State, Uid, Value,
-    expected_workload, interpolate,
+    Cluster, DriverKind, Job, LEVEL_DATA, LEVEL_FALLBACK, LEVEL_VALUES, Name, Phase, State, Uid,
+    Value, expected_workload, interpolate,
     job::update::waits_for_task,
     placeholder::Placeholder,
     retry::stable_hash,
     state::index::in_contact,
     task::{
         Database, DatabaseConnection, DatabaseField, DatabaseServer, DatabaseSetup, OWN_PROGRAM,
-        PASSWORD_SEED, TaskKey, TaskRules,
-        database::{EXTENSIONS, inside::server_port},
+        PASSWORD_SEED, SetupOrigin, TaskKey, TaskRules, TaskTarget,
+        database::{EXTENSIONS, change::ClusterSettings, inside::server_port},
     },
 };
 use std::{collections::BTreeMap, sync::Arc};
@@ -21,6 +21,17 @@ const DATABASE_RULES: TaskRules = TaskRules { timeout_ms: 300_000, retries: 0, i
 /// Address and port of a server. If it is an application, also its host and the uid of its job.
 type Server = (String, u16, Option<(Name, Uid)>);
 
+/// The job of a server that is an application.
+pub(crate) fn server_job<'a>(
+    state: &'a State,
+    key: &'a TaskKey,
+    server: &'a DatabaseServer,
+) -> Option<&'a Job> {
+    let DatabaseServer::Application { deployment, application, .. } = server else { return None };
+    let mut all = state.jobs_of_deployment_cluster(&key.tenant, deployment, &key.cluster);
+    all.find(|(job, _)| job.application == *application).map(|(_, job)| job)
+}
+
 fn server(
     state: &State,
     key: &TaskKey,
@@ -29,14 +40,13 @@ fn server(
 ) -> Result<Server, String> {
     let (deployment, application, port) = match server {
         DatabaseServer::Address { host, port } => {
-            return Ok((on(state, cluster, host)?, *port, None));
+            return Ok((host.clone(), *port, None));
         }
         DatabaseServer::Application { deployment, application, port } => {
             (deployment, application, port)
         }
     };
-    let mut jobs = state.jobs_of_deployment_cluster(&key.tenant, deployment, &key.cluster);
-    let job = jobs.find(|(job, _)| job.application == *application).map(|(_, job)| job);
+    let job = server_job(state, key, server);
     let copy = job.and_then(|job| job.placements.iter().rfind(|copy| copy.scheduled.active));
     let copy = copy.filter(|copy| {
         copy.current.as_ref().is_some_and(|current| current.phase == Phase::Running)
@@ -93,7 +103,7 @@ fn on(state: &State, cluster: &Cluster, text: &str) -> Result<String, String> {
 }
 
 fn ready<'a>(state: &'a State, key: &TaskKey) -> Option<&'a DatabaseConnection> {
-    state.tasks.get(key)?.provision.as_ref()?.ready.as_ref()
+    state.tasks.get(key)?.ready()
 }
 
 /// Database, schema, owner and user on a cluster. Once they exist, other labels do not rename them.
@@ -154,31 +164,100 @@ pub(super) fn rotation_obstacle(state: &State, key: &TaskKey, work: &TaskWork) -
     Some(format!("the new passwords wait for the update of deployment {}", job.deployment))
 }
 
-pub(super) fn work(
-    state: &State,
-    key: &TaskKey,
-    cluster: &Cluster,
-    spec: &Database,
-    drops: bool,
+/// A database on one of its clusters.
+pub(crate) struct SetupTarget<'a> {
+    pub(super) state: &'a State,
+    pub(super) key: &'a TaskKey,
+    pub(super) cluster: &'a Cluster,
+    pub(super) spec: &'a Database,
+    pub(crate) drops: bool,
+}
+
+impl<'a> SetupTarget<'a> {
+    pub(crate) fn of(state: &'a State, key: &'a TaskKey) -> Option<Self> {
+        let drops = state.task_owner(&key.tenant, &key.owner)?.control.dropping;
+        let spec = state.database(&key.tenant, key.owner.name())?;
+        Some(Self { state, key, cluster: state.cluster(&key.tenant, &key.cluster)?, spec, drops })
+    }
+
+    fn value(&self, secret: &Name, key: &str) -> Result<&'a crate::SealedValue, String> {
+        let value = self.state.secret(&self.key.tenant, secret).and_then(|row| row.values.get(key));
+        value.ok_or_else(|| format!("secret {secret} has no value {key}"))
+    }
+
+    /// The newest settings.
+    pub(crate) fn settings(&self) -> Result<ClusterSettings, String> {
+        let Self { state, key, cluster, spec, .. } = *self;
+        let secret = spec.secret(key.owner.name()).ok_or("its name is too long")?;
+        let login = |role: String, word: &str| {
+            let shared = if spec.passwords.is_some() { word } else { PASSWORD_SEED };
+            let own = format!("{}.{word}", key.cluster);
+            let key = if self.value(&secret, &own).is_ok() { own } else { shared.to_owned() };
+            self.value(&secret, &key).map(|value| (role, key, value.clone()))
+        };
+        let [.., owner, user] = names(state, key, cluster, spec)?;
+        let logins = [login(owner, "owner")?, login(user, "user")?];
+        let mut server = spec.server.clone();
+        if let DatabaseServer::Address { host, .. } = &mut server {
+            *host = on(state, cluster, host)?;
+        }
+        Ok(ClusterSettings {
+            server,
+            admin: spec.admin.clone(),
+            tls: spec.tls,
+            extensions: spec.extensions.0.clone(),
+            secret,
+            logins,
+        })
+    }
+
+    pub(super) fn newest_work(&self) -> Result<TaskWork, String> {
+        work(self, self.settings())
+    }
+
+    /// The work with the settings that the cluster's jobs have.
+    pub(crate) fn present_work(&self) -> Result<TaskWork, String> {
+        let mut present = ready(self.state, self.key).and_then(DatabaseConnection::settings);
+        // Another admin belongs to the newest server.
+        if let Some((present, newest)) = present.as_mut().zip(self.settings().ok())
+            && present.server == newest.server
+        {
+            present.admin = newest.admin;
+        }
+        work(self, present.map_or_else(|| self.settings(), Ok))
+    }
+
+    /// Whether the server of those settings has moved, or may have lost them. No wave or freeze holds that setup.
+    pub(crate) fn needs_repair(&self, row: &TaskTarget) -> bool {
+        let Some(ready) = row.ready() else { return false };
+        let Some(origin) = ready.origin.as_deref() else { return false };
+        server(self.state, self.key, self.cluster, &origin.server).is_ok_and(|(host, port, job)| {
+            (&host, port, job.map(|(_, uid)| uid)) != (&ready.host, ready.port, origin.job)
+                || row.provision.as_ref().is_some_and(|setup| *setup.outdated)
+        })
+    }
+}
+
+fn work(
+    target: &SetupTarget<'_>,
+    settings: Result<ClusterSettings, String>,
 ) -> Result<TaskWork, String> {
-    let (tenant, name, admin) = (&key.tenant, key.owner.name(), &spec.admin);
-    let value = |secret: &Name, key: &str| state.secret(tenant, secret)?.values.get(key);
-    let missing = |secret: &Name, key: &str| format!("secret {secret} has no value {key}");
-    let admin_value =
-        value(&admin.secret, &admin.key).ok_or_else(|| missing(&admin.secret, &admin.key))?;
-    let secret = spec.secret(name).ok_or("its name is too long")?;
-    let login = |role: &str, word: &str| {
-        let shared = if spec.passwords.is_some() { word } else { PASSWORD_SEED };
-        let keys = [format!("{}.{word}", key.cluster), shared.to_owned()];
-        let found = keys
-            .into_iter()
-            .find_map(|key| Some((role.to_owned(), value(&secret, &key)?.clone(), key)));
-        found.map(|(role, value, key)| (role, key, value)).ok_or_else(|| missing(&secret, shared))
+    let SetupTarget { state, key, cluster, spec, drops } = *target;
+    let (tenant, name) = (&key.tenant, key.owner.name());
+    let admin = settings.as_ref().map_or(&spec.admin, |own| &own.admin).clone();
+    let admin_value = target.value(&admin.secret, &admin.key)?;
+    let ClusterSettings { server: place, tls, extensions, secret, logins, .. } = settings?;
+    let [database, schema, ..] = names(state, key, cluster, spec)?;
+    let (host, port, job) = server(state, key, cluster, &place)?;
+    let uid = job.as_ref().map(|(_, uid)| *uid);
+    let origin = SetupOrigin {
+        server: place,
+        job: uid,
+        admin: admin.clone(),
+        extensions: extensions.clone(),
     };
-    let [database, schema, owner, user] = names(state, key, cluster, spec)?;
-    let logins = [login(&owner, "owner")?, login(&user, "user")?];
-    let (host, port, job) = server(state, key, cluster, &spec.server)?;
-    let asked = DatabaseConnection { host, port, tls: spec.tls, database, schema, secret, logins };
+    let origin = (state.globals.feature_level >= LEVEL_FALLBACK).then(|| Box::new(origin)).into();
+    let asked = DatabaseConnection { host, port, tls, database, schema, secret, logins, origin };
 
     use DatabaseField::{Host, Owner, OwnerPassword, Password, Port, User};
     let fields = [
@@ -194,7 +273,7 @@ pub(super) fn work(
     let texts = [
         ("ACTION", if drops { "drop" } else { "create" }.to_owned()),
         ("MARK", format!("muster: {tenant}/{name} on {}", key.cluster)),
-        ("TLS", spec.tls.as_str().to_owned()),
+        ("TLS", tls.as_str().to_owned()),
         ("CA", spec.ca.clone()),
         ("ADMIN", on(state, cluster, &admin.user)?),
     ];
@@ -211,18 +290,17 @@ pub(super) fn work(
     let level_of = |host| Some(state.host(tenant, host)?.agent.feature_level);
     let is_current = |host| level_of(host).is_none_or(|level| !(1..LEVEL_DATA).contains(&level));
     // Also without extensions: the setup runs again once all agents give the owner its further rights.
-    if !spec.extensions.is_empty()
+    if !extensions.is_empty()
         || state.globals.feature_level >= LEVEL_DATA && cluster.spec.members.iter().all(is_current)
     {
-        env.insert(EXTENSIONS.to_owned(), Value::Literal(spec.extensions.join(",")));
+        env.insert(EXTENSIONS.to_owned(), Value::Literal(extensions.join(",")));
     }
     let values = env.values().map(|value| match value {
         Value::Literal(text) | Value::SecretRef { key: text, .. } => text.as_str(),
         Value::DatabaseRef { .. } => "",
     });
     // A server that was deployed again may be empty.
-    let (admin, server) =
-        (admin_value.digest.to_string(), job.as_ref().map(|(_, uid)| uid.to_string()));
+    let (admin, server) = (admin_value.digest.to_string(), uid.map(|uid| uid.to_string()));
     let inputs = stable_hash(values.chain([&*admin]).chain(server.as_deref()));
     let workload = Arc::new(plain_workload(DriverKind::Exec, OWN_PROGRAM, env));
     let provision =

@@ -3,12 +3,13 @@
 use super::{
     features::{Feature, TENANT, apply_object},
     providers::PROVIDER,
-    task_runs::{carry_out, unfinished},
+    task_runs::{self, carry_out},
 };
 use crate::{model_only::simulation::ModelSimulation, names::name, rng::Rng};
 use model::{
-    Admin, Command, Database, DatabaseField, DatabaseServer, DeploymentSpec, Digest, ObjectSpec,
-    PASSWORD_SEED, SealedValue, Secret, State, Targets, TaskCommand, TaskOwner, Timestamp, Value,
+    Admin, ChangePhase, Command, Database, DatabaseField, DatabaseServer, DeploymentSpec, Digest,
+    ObjectSpec, PASSWORD_SEED, SealedValue, Secret, State, Targets, TaskCommand, TaskOwner,
+    Timestamp, Value,
 };
 
 pub(super) const FEATURE: Feature =
@@ -75,6 +76,19 @@ fn request(rng: &mut Rng, state: &State, _: Timestamp) -> Option<Command> {
         _ => TaskCommand::Retry { tenant, owner: TaskOwner::Database(own), cluster: None },
     };
     Some(Command::Task(Box::new(command)))
+}
+
+/// The jobs of a cluster may still be watched, and no cluster waits for a first wave that does not exist.
+fn unfinished(state: &State, now: Timestamp) -> Option<String> {
+    let changes =
+        || state.tasks.iter().filter_map(|(key, row)| Some((key, row.database_change.as_deref()?)));
+    let open = changes().find(|(_, change)| match change.phase {
+        ChangePhase::Restarting(since) => since.is_some(),
+        ChangePhase::Queued(_) => changes().all(|(_, other)| other.first.is_none()),
+        _ => false,
+    });
+    open.map(|(key, change)| format!("the change of {key} is {:?}", change.phase))
+        .or_else(|| task_runs::unfinished(state, now))
 }
 
 fn work(world: &mut ModelSimulation, node: usize, host: usize) {

@@ -1,0 +1,118 @@
+//! Finds the applications that a changed secret restarts, and counts their restart in the spec.
+
+use super::Values;
+use crate::{
+    ClusterOverride, Deployment, DeploymentSpec, Name, Revision, State, Value, Workload,
+    deployment::workload::overridden, named_secrets,
+};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Most counts in a spec. Beyond it, an application restarts on all clusters.
+const COUNTS_MAX: usize = 1_000;
+
+/// A cluster or `*`, and an application.
+type Scope<'a> = (&'a str, &'a str);
+
+/// The restart of one of a deployment's specs.
+pub(super) struct SecretRestart<'a> {
+    pub(super) state: &'a State,
+    pub(super) tenant: &'a Name,
+    pub(super) row: &'a Deployment,
+    /// The workload revision of that spec.
+    pub(super) revision: Revision,
+}
+
+fn names_any(env: &BTreeMap<String, Value>, values: &Values) -> bool {
+    named_secrets(env.values()).any(|(name, key)| values.contains(&(name.clone(), key.to_owned())))
+}
+
+fn uses_any(workload: &Workload, values: &Values) -> bool {
+    let mut migrations = workload.process.migrations.iter();
+    names_any(&workload.env, values) || migrations.any(|own| names_any(&own.env, values))
+}
+
+impl<'a> SecretRestart<'a> {
+    /// Counts the restart in `spec`. Returns false if the spec has none of the `new` values.
+    pub(super) fn count_in(&self, spec: &mut DeploymentSpec, new: &Values) -> bool {
+        let Self { state, tenant, row, revision } = *self;
+        let mut values = state.secrets_at(tenant, row, revision);
+        // The new revision also gets the values whose own restart was rolled back.
+        values.retain(|value| {
+            let mut previous = state.previous_values(tenant, &value.0).iter();
+            (new.contains(value) || previous.any(|old| old.key == value.1 && revision < old.until))
+                && !state.renews_in_place((tenant, row), revision, value)
+        });
+        if values.is_empty() {
+            return false;
+        }
+        let mut scopes = self.scopes(&values);
+        if spec.restarts_of.len() + scopes.len() > COUNTS_MAX {
+            scopes = scopes.into_iter().map(|(_, application)| ("*", application)).collect();
+        }
+        let all: BTreeSet<Scope<'_>> =
+            self.workloads().map(|(name, _)| ("*", name.as_str())).collect();
+        if scopes.is_empty() || scopes == all {
+            let step = all.into_iter().map(|scope| self.step(spec, scope)).max().unwrap_or(1);
+            spec.restarts.0 = spec.restarts.saturating_add(step);
+            return true;
+        }
+        for scope @ (cluster, application) in scopes {
+            let count =
+                spec.restarts_in(cluster, application).saturating_add(self.step(spec, scope));
+            spec.restarts_of.insert(format!("{cluster}/{application}"), count);
+        }
+        true
+    }
+
+    /// The distance to a number that no job has had: after a return to an earlier spec, one may have a higher one.
+    fn step(&self, spec: &DeploymentSpec, (cluster, application): Scope<'_>) -> u32 {
+        let number = |spec: &DeploymentSpec| {
+            let shared =
+                if cluster == "*" { *spec.restarts } else { spec.restarts_in(cluster, "*") };
+            shared.saturating_add(spec.restarts_in(cluster, application))
+        };
+        let earlier = self.row.revisions.iter().map(|revision| &revision.spec);
+        let highest = self.row.specs().map(|(.., spec)| spec).chain(earlier).map(number).max();
+        highest.unwrap_or(0).saturating_sub(number(spec)).saturating_add(1)
+    }
+
+    fn workloads(&self) -> impl Iterator<Item = (&'a Name, &'a Workload)> {
+        let all = self.state.workloads_of(self.tenant, &self.row.meta.name, self.revision);
+        all.map(|((.., application), workload)| (application, &**workload))
+    }
+
+    fn scopes(&self, values: &Values) -> BTreeSet<Scope<'a>> {
+        let Self { state, tenant, row, revision } = *self;
+        let (users, others): (Vec<_>, Vec<_>) =
+            self.workloads().partition(|(_, own)| uses_any(own, values));
+        let mut scopes: BTreeSet<_> =
+            users.into_iter().map(|(name, _)| ("*", name.as_str())).collect();
+        let entries = &row.spec_at(revision).1.on_clusters;
+        if entries.is_empty() || others.is_empty() {
+            return scopes;
+        }
+        // Clusters with the same entries have the same users.
+        let mut known: BTreeMap<Vec<*const ClusterOverride>, Vec<&Name>> = BTreeMap::new();
+        for ((.., name), _) in state.deployment_clusters_of(tenant, &row.meta.name) {
+            let Some(cluster) = state.cluster(tenant, name) else { continue };
+            let own = state.entries_on((tenant, row), revision, cluster);
+            let users = known
+                .entry(own.into_iter().map(std::ptr::from_ref).collect())
+                .or_insert_with(|| {
+                    let users = others.iter().filter(|(application, workload)| {
+                        let here = overridden(state, (tenant, row), cluster, application, workload);
+                        here.is_some_and(|here| uses_any(&here, values))
+                    });
+                    users.map(|(application, _)| *application).collect()
+                });
+            scopes.extend(users.iter().map(|application| (name.as_str(), application.as_str())));
+        }
+        if scopes.is_empty() {
+            // A cluster that matches later needs a revision with the new value.
+            let all = entries.iter().flat_map(|entry| &entry.overrides);
+            let named = all.filter(|(_, changes)| names_any(&changes.env, values));
+            scopes.extend(named.map(|(application, _)| ("*", application.as_str())));
+        }
+        scopes
+    }
+}
