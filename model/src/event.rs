@@ -312,4 +312,6 @@ pub enum Event {
     JobDeadlineChanged { key: JobKey },
     /// The placeholders of a deployment keep other values on a cluster than its labels have.
     ValuesPinned { tenant: Name, deployment: Name, cluster: Name, pinned: crate::PinnedValues },
+    /// The change of a database has passed its first wave, or no longer waits for windows.
+    DatabaseStepped { tenant: Name, database: Name, rollout: crate::DatabaseRollout },
 }

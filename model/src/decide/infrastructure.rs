@@ -44,6 +44,9 @@ impl Decision<'_> {
                         self.review_frozen_schedules(tenant);
                     }
                 }
+                if is_current {
+                    self.review_database_changes(tenant);
+                }
                 done("", is_current)
             }
             InfrastructureCommand::UpdateNow { tenant, deployment } => {
