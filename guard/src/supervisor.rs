@@ -329,13 +329,9 @@ impl Supervisor {
             InitEvent::Started => {
                 if self.stopping.is_none() {
                     self.state.phase = GuardPhase::Running;
-                    let health = HealthProbes::new(
-                        &self.spec.probes,
-                        self.spec.times.start_period_ms,
-                        files::boottime_ms(),
-                    );
-                    self.state.unready = health.unready();
-                    self.health = Some(health);
+                    let (probes, period_ms) = (&self.spec.probes, self.spec.times.start_period_ms);
+                    let health = HealthProbes::new(probes, period_ms, files::boottime_ms());
+                    self.state.unready = self.health.insert(health).unready();
                 }
                 self.state.pids = launched.job.pids();
                 self.publish()?;

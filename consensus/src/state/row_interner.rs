@@ -149,7 +149,16 @@ impl RowInterner {
         let workload = self.workload(reader)?;
         let (revision, ports, ending, current, previous, unconfirmed, restarted) = reader.read()?;
         let scheduled = ScheduledState { active, workload, revision, ports, ending };
-        Ok(Placement { assignment, host, scheduled, current, previous, unconfirmed, restarted })
+        Ok(Placement {
+            assignment,
+            host,
+            scheduled,
+            current,
+            previous,
+            unconfirmed,
+            restarted,
+            standby: reader.read()?,
+        })
     }
 
     fn host(&mut self, reader: &mut Reader<'_>) -> Result<Name, Fault> {
