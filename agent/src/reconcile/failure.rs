@@ -1,7 +1,7 @@
 //! Counts failures, schedules retries and decides on the fallback.
 
 use guard::state::{ExitReason, JobExit};
-use model::{JobError, JobKey, RestartPolicy, ScheduledState};
+use model::{JobError, JobKey, RESTARTS_HERE, RestartPolicy, ScheduledState};
 use planner::retry as backoff;
 
 use super::{ObservedJob, Tuning};
@@ -131,8 +131,12 @@ pub(super) fn count(
         && failure.reason != Cause::Secret.code();
     let failed_runs = before.map_or(0, |retry| retry.failed_runs).saturating_add(ran.into());
     let is_added = job.last_good.is_none() && job.update.trial.is_some_and(|own| !own.was_unwell);
+    // A restart that fails has to halt its waves. A new password of a database leaves nothing to return to.
     let can_return = is_added
-        || job.fallback(&order.workload).is_some_and(|good| !good.runs_like(&order.workload));
+        || job.fallback(&order.workload).is_some_and(|good| {
+            super::update::differ(good, &order.workload)
+                || good.env.get(RESTARTS_HERE) != order.workload.env.get(RESTARTS_HERE)
+        });
     let fell_back = before.is_some_and(|retry| retry.fell_back)
         || (failure.permanent || failed_runs >= tuning.fallback_after) && can_return;
     let permanent = failure.permanent && !fell_back;

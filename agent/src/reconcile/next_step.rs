@@ -87,6 +87,10 @@ impl JobReconciler<'_> {
 
     /// Whether the last launch has ended in a way after which its restart policy starts it again.
     fn is_due_again(&self, workload: &Workload) -> bool {
+        if self.job.last_good.is_none() && self.job.retry.as_ref().is_some_and(|own| own.permanent)
+        {
+            return false;
+        }
         let may_restart = *workload.process.restart != RestartPolicy::Never;
         let Some(found) = self.found else { return may_restart };
         match found.exit.as_ref().map(|exit| exit.reason) {

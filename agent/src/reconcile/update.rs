@@ -13,7 +13,9 @@ use std::sync::Arc;
 use model::{Digest, GroupVersion, JobKey, LEVEL_FALLBACK, UpdateRules, Workload};
 
 use self::member::Member;
+pub(super) use self::member::differ;
 use self::verdict::Verdict;
+use super::stop_order::conflict;
 use super::{ReconcileInput, ReconcilePlan};
 use crate::agent_state::{JobUpdate, Stage, StateRecord, Trial};
 use crate::images::needed_by;
@@ -132,6 +134,14 @@ impl<'a> Unit<'a> {
             Some(Stage::Restored { .. }) => member.role_after_failure(),
             _ if member.is_standby() => {
                 let mut successors = self.members.iter().filter(|own| own.takes_over(member));
+                // Its successor may have been renamed again.
+                let has_replaced = |own: &Member<'_>| {
+                    own.is_standby()
+                        && own.job.last_good.is_none()
+                        && own.job.launch.is_some()
+                        && !own.was_unwell()
+                        && conflict(own.ordered(), member.ordered(), true)
+                };
                 let leaves = if is_held {
                     // A rollback has brought back the job that this one replaced.
                     stage.is_none()
@@ -139,7 +149,9 @@ impl<'a> Unit<'a> {
                         && successors.any(|own| own.job.last_good.is_some())
                 } else {
                     // It serves while its successor waits for a migration.
-                    self.is_complete() || successors.next().is_some()
+                    self.is_complete()
+                        || successors.next().is_some()
+                        || !is_unproved && self.members.iter().any(has_replaced)
                 };
                 if leaves { Role::Leaving } else { Role::Held }
             }

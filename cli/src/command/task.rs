@@ -5,7 +5,7 @@ mod database;
 mod run;
 mod show;
 
-pub use database::DatabaseVerb;
+pub(super) use database::DatabaseVerb;
 pub(super) use database::database;
 pub(super) use run::{Arguments as RunArguments, run};
 pub(super) use show::{describe, logs, migrations};

@@ -94,9 +94,11 @@ impl RulesReader {
         let stop_lead = group.and_then(|group| group.stop_leads.get(&key.application));
         let readiness = workload.serving.probes.readiness.as_ref();
         let start_period = readiness.map_or(0, |probe| *probe.start_period_seconds);
-        let is_default = strategy.progress_deadline() == UpdateRules::default().deadline();
+        let revision = group.map_or(workload.spec_revision, |group| group.version.spec_revision);
+        let deadline = row.spec_at(revision).1.strategy.progress_deadline();
+        let is_default = deadline == UpdateRules::default().deadline();
         UpdateRules {
-            deadline_ms: if is_default { 0 } else { strategy.progress_deadline() },
+            deadline_ms: if is_default { 0 } else { deadline },
             pauses: *strategy.on_failure == OnFailure::Pause,
             standby: *copy.standby,
             times: GuardTimes {

@@ -65,5 +65,14 @@ pub(crate) fn must_end(state: &State, key: &JobKey, job: &Job) -> bool {
 /// Whether a rollback has yet to take the resources or ports of this job's copy on standby from other jobs.
 pub(crate) fn awaits_room(state: &State, key: &JobKey, job: &Job, workload: &Workload) -> bool {
     let mut copies = job.placements.iter().filter(|copy| *copy.standby);
-    copies.any(|copy| !stays(state, key, copy, workload) && is_room_coming(state, key, &copy.host))
+    copies.any(|copy| {
+        // Its successor has to get the order to stop first, or both would run.
+        let is_successor = |(other, row): (&JobKey, &Job)| {
+            other.deployment == key.deployment
+                && row.active
+                && expected_workload(state, other).is_none()
+        };
+        state.jobs_on(&key.tenant, &copy.host).any(is_successor)
+            || !stays(state, key, copy, workload) && is_room_coming(state, key, &copy.host)
+    })
 }

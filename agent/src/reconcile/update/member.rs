@@ -19,10 +19,15 @@ pub(super) struct Member<'a> {
 }
 
 /// Whether two workloads differ by more than a restart or a new password of a database. Neither can be taken back.
-fn differ(one: &Workload, other: &Workload) -> bool {
+pub(in crate::reconcile) fn differ(one: &Workload, other: &Workload) -> bool {
     let plain = |workload: &Workload| {
         let mut plain = workload.clone();
-        plain.env.remove(RESTARTS_HERE);
+        // The number before the dot belongs to the spec, and rises with a changed secret.
+        if let Some(Value::Literal(mark)) = plain.env.remove(RESTARTS_HERE)
+            && let Some(count) = mark.split('.').next().filter(|count| *count != "0")
+        {
+            plain.env.insert(RESTARTS_HERE.to_owned(), Value::Literal(count.to_owned()));
+        }
         for value in plain.env.values_mut() {
             if let Some(login) = value.database_login() {
                 *value = Value::Literal(login.to_owned());
