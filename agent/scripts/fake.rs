@@ -186,7 +186,7 @@ impl ScriptedHost {
                 started_at_boot_ms: self.now_boot_ms,
                 exit: None,
                 unready: None,
-                unhealthy: false,
+                checks: Default::default(),
                 drift: None,
                 loopback: None,
                 release: None,

@@ -6,12 +6,13 @@ use std::sync::Arc;
 
 use agent::reconcile::{Failure, FailureStage, Step};
 use goldenscript::ArgumentConsumer;
+use guard::state::Checks;
 use model::{GroupVersion, Name, Order, Revision, Value, Volume};
 
 use crate::fake::key;
 use crate::{HostScript, describe_report, describe_step};
 
-/// The further arguments of `order`: `[standby=true] [volume=NAME] [path=HOST_PATH] [password=MARK]`.
+/// The further arguments of `order`: `[standby=true] [volume=NAME] [path=HOST_PATH] [password=MARK] [interval=SECONDS]`.
 pub fn add_settings(
     order: &mut Order,
     args: &mut ArgumentConsumer<'_>,
@@ -27,6 +28,12 @@ pub fn add_settings(
     }
     if let Some(path) = args.take_key("path") {
         workload.process.volumes.push(Volume { host_path: path.to_owned(), ..Volume::default() });
+    }
+    if let Some(seconds) = args.take_key("interval") {
+        let probe = model::Probe::new(model::ProbeCheck::Exec { command: Vec::new() });
+        workload.serving.probes.readiness =
+            Some(model::Probe { period_seconds: seconds.parse()?, ..probe });
+        order.rules.times.start_period_ms = 1_000;
     }
     if let Some(mark) = args.take_key("password") {
         let (name, key, (file, path)) =
@@ -72,7 +79,13 @@ impl HostScript {
                     .next()
                     .and_then(|key| self.host.found.get_mut(&key))
                     .ok_or("no such job")?;
-                (found.unready, found.unhealthy) = (Some("answered 500".to_owned()), true);
+                (found.unready, found.checks) =
+                    (Some("answered 500".to_owned()), Checks::Unhealthy);
+            }
+            // failing PARTITION: its last check has failed, and it has retries left.
+            "failing" => {
+                let found = keys.next().and_then(|key| self.host.found.get_mut(&key));
+                found.ok_or("no such job")?.checks = Checks::Failing;
             }
             // lacks-secret [PARTITION..]: the jobs whose secrets are not on the host.
             "lacks-secret" => {

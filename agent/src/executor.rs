@@ -391,7 +391,7 @@ pub(crate) fn observed_job(placed: (Assignment, Revision), state: &JobState) -> 
         started_at_boot_ms: state.started_at_boot_ms,
         exit: state.exit.clone(),
         unready: state.unready.clone(),
-        unhealthy: state.unhealthy,
+        checks: state.checks,
         drift: state.drift.clone(),
         loopback: None,
         release: state.release.clone(),

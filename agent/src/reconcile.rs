@@ -31,7 +31,7 @@ mod update;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use guard::state::{GuardPhase, JobExit, ReleaseState};
+use guard::state::{Checks, GuardPhase, JobExit, ReleaseState};
 use model::{
     Assignment, ChartCleanup, Digest, GuardTimes, JobKey, OnDisconnect, Revision, Uid, Workload,
 };
@@ -133,8 +133,8 @@ pub struct ObservedJob {
     pub exit: Option<JobExit>,
     /// Why its health probes do not let it count as running, or never did before its program exited.
     pub unready: Option<String>,
-    /// Whether its readiness probe has failed after its start period.
-    pub unhealthy: bool,
+    /// The recent checks of its readiness probe, if that has a start period.
+    pub checks: Checks,
     /// How its objects on a Kubernetes cluster differ from its chart.
     pub drift: Option<String>,
     /// Why proxies cannot reach a port of it that a route names.
@@ -151,6 +151,11 @@ impl ObservedJob {
         self.phase == GuardPhase::Running
             && self.unready.is_none()
             && !matches!(busy, Some(ActiveStep::Starting | ActiveStep::Stopping))
+    }
+
+    /// Whether its readiness probe has failed after its start period.
+    pub fn is_unhealthy(&self) -> bool {
+        self.checks == Checks::Unhealthy
     }
 
     /// Whether any process of the job may still run.

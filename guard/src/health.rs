@@ -11,6 +11,7 @@ use std::time::Duration;
 use model::{Probe, ProbeCheck, ProbePort, Probes};
 
 use crate::running_job::RunningJob;
+use crate::state::Checks;
 
 /// Longest time to connect. A program on this host accepts at once, or has too many clients.
 const CONNECT_MAX: Duration = Duration::from_millis(50);
@@ -75,13 +76,17 @@ impl HealthProbes {
         }
     }
 
-    /// Whether the readiness probe has failed after its start period, or after its first success.
-    pub(crate) fn is_unhealthy(&self) -> bool {
-        let has_failed = |run: &ProbeRun| {
-            matches!(run.result, Some(Err(_)))
-                && (self.was_ready || self.counted_failures >= run.probe.failure_threshold)
+    /// A job is unhealthy if its readiness probe has failed after its start period, or after its first success.
+    pub(crate) fn checks(&self) -> Checks {
+        let Some(run) = self.counts_from_ms.and(self.readiness.as_ref()) else {
+            return Checks::Passing;
         };
-        self.counts_from_ms.is_some() && self.readiness.as_ref().is_some_and(has_failed)
+        let counts = self.was_ready || self.counted_failures >= run.probe.failure_threshold;
+        match run.result {
+            Some(Err(_)) if counts => Checks::Unhealthy,
+            _ if run.last == Some(false) => Checks::Failing,
+            _ => Checks::Passing,
+        }
     }
 
     /// Why the job does not count as running; `None` if it does.

@@ -157,15 +157,27 @@ pub struct JobState {
     /// only if they never did.
     #[serde(default)]
     pub unready: Option<String>,
-    /// Whether its readiness probe has a start period, and has failed by Docker's rule.
+    /// The recent checks of its readiness probe, if that has a start period.
     #[serde(default)]
-    pub unhealthy: bool,
+    pub checks: Checks,
     /// How its objects on a Kubernetes cluster differ from its chart.
     #[serde(default)]
     pub drift: Option<String>,
     /// Its Helm release; `None` if it is no chart.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub release: Option<ReleaseState>,
+}
+
+/// The recent checks of a readiness probe that has a start period.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Checks {
+    /// The last one has passed, or there was none.
+    #[default]
+    Passing,
+    /// The last one has failed, but the job has time or retries left.
+    Failing,
+    /// The job is unhealthy by Docker's rule.
+    Unhealthy,
 }
 
 /// The Helm release of a job. It may exist while the job does not run.
@@ -192,7 +204,7 @@ impl JobState {
             isolation: Isolation::default(),
             exit: None,
             unready: None,
-            unhealthy: false,
+            checks: Default::default(),
             drift: None,
             release: None,
         }

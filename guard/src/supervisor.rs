@@ -210,8 +210,8 @@ impl Supervisor {
         let wake_at = followed.as_ref().copied().unwrap_or(0);
         let failed = health.advance(files::boottime_ms(), &mut *launched.job).or(followed.err());
         let (unready, wake_at) = (health.unready(), health.wake_at_ms().min(wake_at));
-        if self.state.unready != unready || self.state.unhealthy != health.is_unhealthy() {
-            (self.state.unready, self.state.unhealthy) = (unready, health.is_unhealthy());
+        if self.state.unready != unready || self.state.checks != health.checks() {
+            (self.state.unready, self.state.checks) = (unready, health.checks());
             // A full disk must not end the job. The agent reads readiness from the socket.
             drop(self.publish());
         }

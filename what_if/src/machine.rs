@@ -67,7 +67,7 @@ impl SimulatedGuard {
             started_at_boot_ms: self.started_at,
             exit: self.exit.clone(),
             unready: self.is_never_ready.then(|| "it does not answer".to_owned()),
-            unhealthy: false,
+            checks: Default::default(),
             drift: None,
             loopback: None,
             release: None,

@@ -85,8 +85,13 @@ impl AgentState {
             let owner_is_new = before.is_none() && accepted.deployment != known;
             let job = self.job(&order.key);
             let stored = job.map(|job| job.update.clone()).unwrap_or_default();
-            // A stop ends the update, so that the next start does not bring back an earlier version.
-            let trial = stored.trial.filter(|_| order.scheduled.active || order.rules.standby);
+            // A stop ends a fallback, so that the next start does not bring back an earlier version.
+            let mut trial = stored.trial;
+            if let Some(trial) =
+                trial.as_mut().filter(|_| !order.scheduled.active && !order.rules.standby)
+            {
+                trial.stage = super::Stage::Preparing;
+            }
             let update = JobUpdate { rules: order.rules.clone(), trial, ..stored };
             let mut update = (update != stored).then(|| update.record(&order.key));
             // The rules of a known job come first: without them an order for standby would stop it.

@@ -79,7 +79,7 @@ fn phase(reconciler: &JobReconciler<'_>, order: &AcceptedOrder) -> Phase {
         (Some(ActiveStep::Starting), _) => Phase::Starting,
         (busy, Some(found)) if reconciler.runs(order, &goal) => match (found.phase, busy) {
             // Control counts a copy as running once its health probes allow it.
-            (GuardPhase::Running, _) if found.unready.is_none() => Phase::Running,
+            (GuardPhase::Running, _) if unready(reconciler, order).is_none() => Phase::Running,
             (GuardPhase::Stopping, _) => Phase::Stopping,
             _ => Phase::Starting,
         },
@@ -177,7 +177,10 @@ fn wait(text: String) -> JobError {
 /// Says why a copy that runs as ordered does not count as running.
 fn unready(reconciler: &JobReconciler<'_>, order: &AcceptedOrder) -> Option<JobError> {
     let found = reconciler.found.filter(|found| found.phase == GuardPhase::Running)?;
-    let text = found.unready.clone()?;
+    let text = found.unready.clone().or_else(|| {
+        let name = reconciler.part(order)?.awaits_check.as_ref()?;
+        Some(format!("application {name} has yet to pass its health check beside this version"))
+    })?;
     let asked = reconciler.runs(order, &order.scheduled.workload);
     let error = JobError { reason: "UNREADY".to_owned(), text, retryable: true, attempt: 0 };
     asked.then_some(error)

@@ -42,6 +42,8 @@ pub(super) struct Part {
     pub(super) goal: Option<Arc<Workload>>,
     /// Why its group keeps it from following its order.
     pub(super) holdup: Option<String>,
+    /// The application whose health check has to pass before the new version of this job counts as running.
+    pub(super) awaits_check: Option<model::Name>,
     /// Images that it downloads for members without an order.
     pub(super) images: Vec<Digest>,
     /// Whether this plan changes the state of its update. Then the job waits for the next plan.
@@ -111,6 +113,13 @@ impl<'a> Unit<'a> {
             }
             None => obstacle,
         };
+        let unconfirmed = match stage {
+            // Control waits for a stable run before it trusts a report.
+            Some(Stage::Switched { healthy_since: Some(at), is_whole: true, .. }) => {
+                self.unconfirmed(at, model::limits::ANTI_FLAP_MS / 2, plan)
+            }
+            _ => None,
+        };
         let mut images = self.version().filter(|_| is_held).map(|own| own.late_images.clone());
         for member in &self.members {
             let role = self.role(member, stage, is_held);
@@ -121,6 +130,9 @@ impl<'a> Unit<'a> {
                 images: images
                     .take_if(|_| member.is_current() && member.is_pending())
                     .unwrap_or_default(),
+                awaits_check: unconfirmed
+                    .filter(|_| member.is_changed() || member.job.last_good.is_none())
+                    .map(|own| own.key.application.clone()),
                 is_deferred: plan.records.len() > records,
             };
             parts.insert(member.key, part);
@@ -130,6 +142,13 @@ impl<'a> Unit<'a> {
     fn role(&self, member: &Member<'_>, stage: Option<Stage>, is_held: bool) -> Role {
         let is_unproved = member.job.last_good.is_none();
         match stage {
+            // Its first order has come after the update was taken back.
+            _ if !member.takes_part()
+                && member.job.launch.is_none()
+                && self.members.iter().any(Member::is_standby) =>
+            {
+                Role::Held
+            }
             _ if !member.takes_part() => Role::Ordered,
             Some(Stage::Restored { .. }) => member.role_after_failure(),
             _ if member.is_standby() => {

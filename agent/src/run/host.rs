@@ -128,7 +128,7 @@ impl<D: Disk> AgentLoop<D> {
                     started_at_boot_ms: self.deps.driver.boottime_ms(),
                     exit: None,
                     unready: None,
-                    unhealthy: false,
+                    checks: Default::default(),
                     drift: None,
                     loopback: None,
                     release: None,

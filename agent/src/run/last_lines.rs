@@ -103,7 +103,7 @@ impl<D: Disk> AgentLoop<D> {
         };
         let settled_at = found.started_at_boot_ms.saturating_add(self.config.tuning.settle_ms);
         (steps.iter().any(ends)
-            && (found.unhealthy || settled_at <= self.deps.driver.boottime_ms()))
+            && (found.is_unhealthy() || settled_at <= self.deps.driver.boottime_ms()))
         .then(|| unready.clone())
     }
 }

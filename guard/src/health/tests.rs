@@ -109,7 +109,7 @@ fn unhealthy_at(start_period_ms: u64, passes: std::ops::Range<u64>) -> Option<u6
         let result = if passes.contains(second) { Ok(()) } else { Err("no".to_owned()) };
         health.command_ended(health.commands, result);
         health.advance(second * 1_000, &mut job);
-        health.is_unhealthy()
+        health.checks() == Checks::Unhealthy
     })
 }
 

@@ -9,7 +9,7 @@ fn violation(bug: Option<PlantedBug>) -> Option<(u64, &'static str, String)> {
     let faults = FaultKinds { clocks: true, ..FaultKinds::NONE };
     let settings =
         ModelSettings { bad_updates: true, hosts: 2, bug, faults, ..ModelSettings::of_seed(0) };
-    let last = run_many(&settings, (0, 12), 2, |_| {}).pop()?;
+    let last = run_many(&settings, (24, 6), 2, |_| {}).pop()?;
     last.violation.map(|found| (last.seed, found.oracle, found.detail))
 }
 

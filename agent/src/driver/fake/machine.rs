@@ -168,7 +168,7 @@ impl FakeMachine {
             isolation: isolation(),
             exit: None,
             unready: None,
-            unhealthy: false,
+            checks: Default::default(),
             drift: None,
             release: None,
         };

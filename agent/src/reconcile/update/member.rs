@@ -87,7 +87,10 @@ impl<'a> Member<'a> {
 
     /// Whether an update has reached it.
     pub(super) fn takes_part(&self) -> bool {
-        self.is_current() || self.is_standby() || self.job.update.trial.is_some()
+        self.is_current()
+            || self.is_standby()
+            || self.job.update.trial.is_some()
+            || self.is_changed() && self.is_pending() && self.is_up()
     }
 
     /// Whether its order changes or removes a good version.

@@ -1,6 +1,6 @@
 //! Judges an update on trial: it proves healthy, fails, or stays open.
 
-use guard::state::ExitReason;
+use guard::state::{Checks, ExitReason};
 
 use super::{Member, Unit};
 use crate::agent_state::{Stage, StateRecord};
@@ -10,6 +10,8 @@ use crate::reconcile::failure::{failure_of_exit, reason, taken_back};
 const PROGRESS_DEADLINE: &str = "PROGRESS_DEADLINE";
 /// How long a switch that is half done waits for the next version, in ms.
 const HALF_SWITCHED_MS: u64 = 15_000;
+/// The longest wait for the answer to a health check of an unchanged job.
+const CHECK_SECONDS_MAX: u32 = 5;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
@@ -83,7 +85,7 @@ impl<'a> Unit<'a> {
             // The switch itself has stopped some jobs.
             let has_failed =
                 found.exit.as_ref().is_some_and(|exit| exit.reason != ExitReason::Stopped);
-            has_failed || found.unhealthy || found.rebooted_at_boot_ms.is_some()
+            has_failed || found.is_unhealthy() || found.rebooted_at_boot_ms.is_some()
         });
         let patience_ms = if is_whole { self.rules.deadline() } else { HALF_SWITCHED_MS };
         let is_well = is_whole && !unwell.iter().any(|found| found.is_up());
@@ -117,7 +119,9 @@ impl<'a> Unit<'a> {
             && unchanged.iter().all(|member| member.is_healthy())
         {
             let starts = unchanged.iter().filter_map(|own| Some(own.found()?.started_at_boot_ms));
-            if self.is_due(starts.fold(at, u64::max).saturating_add(settle_ms), plan) {
+            if self.unconfirmed(at, 0, plan).is_none()
+                && self.is_due(starts.fold(at, u64::max).saturating_add(settle_ms), plan)
+            {
                 return Verdict::Proved;
             }
             return Verdict::Open(Stage::Switched { since, healthy_since, is_whole });
@@ -138,6 +142,30 @@ impl<'a> Unit<'a> {
         let retry = taken_back(member.job, member.order, code, &text);
         plan.records.push(StateRecord::AttemptFailed { key: member.key.clone(), retry });
         Verdict::Open(Stage::Restored { since: now })
+    }
+
+    /// An unchanged member that has yet to pass a health check beside the changed ones, and will not within `ahead_ms`.
+    /// It counts as ready while it has retries left, so it would otherwise fail only after the update has succeeded.
+    pub(super) fn unconfirmed(
+        &self,
+        healthy_since: u64,
+        ahead_ms: u64,
+        plan: &mut ReconcilePlan,
+    ) -> Option<&Member<'a>> {
+        self.current().find(|member| {
+            let probe = member.ordered().serving.probes.readiness.as_ref();
+            let probe = probe.filter(|_| member.job.update.rules.times.start_period_ms > 0);
+            let Some((probe, found)) = probe.zip(member.found()) else { return false };
+            let seconds = probe.period_seconds + probe.timeout_seconds.min(CHECK_SECONDS_MAX);
+            // Half of the deadline is left for the download and the start.
+            let check_ms = (u64::from(seconds) * 1_000).min(self.rules.deadline() / 2);
+            let checked_at = healthy_since.saturating_add(check_ms.saturating_sub(ahead_ms));
+            member.counts()
+                && member.job.last_good.is_some()
+                && !member.is_changed()
+                && found.is_up()
+                && (found.checks != Checks::Passing || !self.is_due(checked_at, plan))
+        })
     }
 
     /// The failure of an unchanged job. It counts only once the changed ones are healthy, because it may need them.
@@ -188,6 +216,6 @@ impl<'a> Unit<'a> {
 }
 
 fn unhealthy(member: &Member<'_>) -> Option<Complaint> {
-    let found = member.found_as_ordered().filter(|found| found.unhealthy && found.is_up())?;
+    let found = member.found_as_ordered().filter(|found| found.is_unhealthy() && found.is_up())?;
     Some((reason(ExitReason::Unhealthy).to_owned(), found.unready.clone()?))
 }

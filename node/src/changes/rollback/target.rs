@@ -54,6 +54,13 @@ fn by_default<'a>(
         let remedy = "correct the labels or `onClusters`, or name a generation with --to";
         return Err(bad_field("generation", message, remedy));
     }
+    // An older version would get the same secret.
+    let is_held = row.rollout.iter().any(|rollout| rollout.phase == model::RolloutPhase::Held);
+    if is_held && !fails_without_update(state, tenant, row) {
+        let message = "the failed update was a restart or a changed secret, and the clusters have returned to what they ran before";
+        let remedy = "correct the secret, or name a generation with --to";
+        return Err(bad_field("generation", message, remedy));
+    }
     let others = || row.revisions.iter().filter(|own| !own.spec.runs_like(&row.spec));
     if others().next().is_none() {
         return Ok(row.revisions.last().map(Into::into));

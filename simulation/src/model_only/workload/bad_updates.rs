@@ -19,6 +19,9 @@ use model::{
 /// The clusters, each with the host of its position.
 const STORES: [&str; 2] = ["north", "south"];
 const UPDATES: u32 = 5;
+const IMAGES: u8 = 12;
+/// The last bytes of a good image and of the bad ones.
+const KINDS: [u8; 5] = [0, NO_IMAGE, NO_START, CRASHES, NEVER_READY];
 const DEADLINE_MS: u64 = 60_000;
 /// The time in which a host has to recover: the deadline for each of two replicas, and the starts.
 const BOUND_MS: u64 = 2 * DEADLINE_MS + 40_000;
@@ -32,6 +35,14 @@ impl ModelSimulation {
         for command in
             STORES.map(|store| cluster_of(store, Default::default())).into_iter().chain(own)
         {
+            self.found_one(model::Caller::System, command);
+        }
+        for (number, kind) in (0..IMAGES).flat_map(|number| KINDS.map(|kind| (number, kind))) {
+            let (digest, application) = image(number, kind);
+            let (tenant, application, parts) =
+                (name(TENANT), Box::new(application), Default::default());
+            let command =
+                Command::RegisterImage { tenant, digest, size_bytes: 1, application, parts };
             self.found_one(model::Caller::System, command);
         }
         self.run_for(15_000);
@@ -100,19 +111,11 @@ impl ModelSimulation {
         let (number, broken) = (self.users.requests.len(), self.rng.index(names.len()));
         let (mut applications, mut commands) = (Vec::<Application>::new(), Vec::new());
         for (position, choice) in names.iter().enumerate() {
-            let mut image = Digest([0; 32]);
-            image.0[0] = if self.rng.permille(500) { number as u8 } else { 0 };
-            if is_bad && position == broken {
-                image.0[31] = [NO_IMAGE, NO_START, CRASHES, NEVER_READY][self.rng.index(4)];
-            }
+            let number =
+                if self.rng.permille(500) { self.rng.index(IMAGES.into()) as u8 } else { 0 };
+            let kind = if is_bad && position == broken { 1 + self.rng.index(4) } else { 0 };
             let own = choice[usize::from(self.rng.permille(300))];
-            let [mut registration, _] = package_of(TENANT, 1, 1);
-            if let Command::RegisterImage { digest, application, .. } = &mut registration {
-                (*digest, application.driver) = (image, DriverKind::Container);
-                application.artifacts.insert(name("main"), image);
-                applications.push(member(application, own, applications.last()));
-            }
-            commands.push(registration);
+            applications.push(member(&image(number, KINDS[kind]).1, own, applications.last()));
         }
         good.extend((!is_bad).then(|| applications.clone()));
         let version = number.to_string();
@@ -136,6 +139,16 @@ impl ModelSimulation {
             }
         }
     }
+}
+
+fn image(number: u8, kind: u8) -> (Digest, Application) {
+    let mut digest = Digest([1; 32]);
+    (digest.0[0], digest.0[31]) = (number, kind);
+    let [Command::RegisterImage { application, .. }, _] = package_of(TENANT, 1, 1) else {
+        unreachable!("a package begins with its image")
+    };
+    let artifacts = [(name("main"), digest)].into();
+    (digest, Application { driver: DriverKind::Container, artifacts, ..*application })
 }
 
 /// An application of the group. Together they fill most of a host, so that two versions do not fit side by side.
