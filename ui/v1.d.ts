@@ -1982,6 +1982,7 @@ export type Outcome = {
   forecast?: Forecast;
   changes: FieldChange[];
   warnings: Warning[];
+  rollback?: RollbackResult;
 };
 
 export type Overlap = "skip" | "replace" | "allow";
@@ -2182,6 +2183,7 @@ export type Probe = {
   timeout_seconds: number;
   success_threshold: number;
   failure_threshold: number;
+  start_period_seconds: number;
 };
 
 export type Problem = {
@@ -2594,6 +2596,13 @@ export type RollbackDeploymentRequest = {
   reason: string;
 };
 
+export type RollbackResult = {
+  generation: number;
+  package: string;
+  only_cancels: boolean;
+  text: string;
+};
+
 export type Rollout = {
   phase?: RolloutPhase;
   wave: number;
@@ -2891,6 +2900,7 @@ export type Strategy = {
   on_failure?: OnFailure;
   respect_maintenance: boolean;
   max_surge: number;
+  progress_deadline_ms?: number;
 };
 
 export type SubmitReleaseRequest = {
@@ -2947,6 +2957,7 @@ export type TaskRequest = {
   validate_only: boolean;
   request_id: string;
   at_revision: number;
+  now: boolean;
 };
 
 export type TaskResult = {
