@@ -112,7 +112,7 @@ pub(crate) enum SnapshotContent {
 enum SnapshotHeader {
     /// Before the hash format was stored.
     V1 {
-        position: Position,
+        position: Box<Position>,
         rows: u64,
     },
     V2 {
@@ -126,7 +126,7 @@ impl SnapshotHeader {
     fn open(self) -> Result<(StoredPosition, u64), Fault> {
         Ok(match self {
             SnapshotHeader::V1 { position, rows } => {
-                (StoredPosition::without_format(position), rows)
+                (StoredPosition::without_format(*position), rows)
             }
             SnapshotHeader::V2 { position, rows } => (position.open()?, rows),
         })
@@ -169,7 +169,7 @@ pub(crate) async fn put<S: ByteSink + ?Sized>(
     let header = if WRITES_HASH_FORMAT {
         SnapshotHeader::V2 { position: VersionedPosition::new(position)?, rows }
     } else {
-        SnapshotHeader::V1 { position: position.clone(), rows }
+        SnapshotHeader::V1 { position: Box::new(position.clone()), rows }
     };
     writer.write(piece(&header)?).await?;
     let mut page = Vec::new();

@@ -59,7 +59,8 @@ pub(super) async fn until_level(cluster: &TestCluster, wanted: u32) {
 
 /// Three nodes of the older build that have announced their level.
 async fn three(config: LedgerConfig) -> TestCluster {
-    let cluster = TestCluster::start(3, LedgerConfig { feature_level_max: OLD, ..config }).await;
+    let cluster =
+        Box::pin(TestCluster::start(3, LedgerConfig { feature_level_max: OLD, ..config })).await;
     for id in cluster.running() {
         announce(&cluster, id, OLD).await;
     }

@@ -24,9 +24,7 @@ use super::{
 use crate::service::enrol::peers_of;
 use api::v1::{self, agent_message, control_message};
 use consensus::Ledger;
-use model::{
-    Assignment, Digest, JobKey, Name, Report, ReportNumber, Revision, TaskOrder, TaskReport,
-};
+use model::{Digest, JobKey, Name, Report, ReportNumber, Revision, TaskOrder, TaskReport};
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::Arc,
@@ -80,7 +78,7 @@ pub(super) struct Session<L: Ledger> {
     /// Control nodes and feature level, as last sent to the agent.
     told: v1::Peers,
     /// The orders last sent to the agent.
-    sent: BTreeMap<JobKey, (Assignment, Revision, bool, Option<Box<model::UpdateRules>>)>,
+    sent: BTreeMap<JobKey, orders::OrderMark>,
     /// The secrets last sent to the agent.
     secrets_sent: BTreeMap<Name, secrets::SecretDigests>,
     objects: Arc<ObjectUse>,

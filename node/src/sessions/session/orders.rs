@@ -4,14 +4,17 @@ use super::{AgentGone, Session, log_sinks, secrets, volumes};
 use api::v1::{self, control_message};
 use consensus::Ledger;
 use model::{
-    HostRun, HostState, Maintenance, Name, ObjectKind, ObjectSpec, Order, PlantedBug, State,
-    Timestamp,
+    Assignment, HostRun, HostState, Maintenance, Name, ObjectKind, ObjectSpec, Order, PlantedBug,
+    Revision, State, Timestamp, UpdateRules,
 };
 use std::collections::BTreeMap;
 use storage::Failpoint;
 
 /// An operation that reaches its host within this time begins, also if its window has closed meanwhile.
 const PROMPT_MS: u64 = 60_000;
+
+/// The parts of an order whose change the agent has to get. Default rules are left out.
+pub(super) type OrderMark = (Assignment, Revision, bool, Option<Box<UpdateRules>>);
 
 impl<L: Ledger> Session<L> {
     /// Sends all orders (`full`), or only those that changed since the last message.
