@@ -296,7 +296,7 @@ pub(crate) mod tests {
             data_on: number.is_multiple_of(3).then(|| name("edge-4")),
             last_exec: number.is_multiple_of(4).then(|| Box::new(command)).into(),
             held: number.is_multiple_of(6).then(|| Box::new(held)).into(),
-            progress_deadline_ms: number.is_multiple_of(5).then_some(30_000).into(),
+            progress_deadline_ms: number.is_multiple_of(7).then_some(30_000).into(),
         };
         (Key::Job(key), Row::Job(Arc::new(job)))
     }

@@ -144,8 +144,10 @@ impl Decision<'_> {
             None => state.index.tasks.live.get(&(tenant.clone(), cluster.clone())),
         };
         for key in targets.into_iter().flatten() {
-            if self.freeze_of_schedule(key).is_some()
-                && let Some((row, workload)) = state.tasks.get(key).zip(started_task(state, key))
+            // The search for a freeze reads all windows, so it comes last.
+            if let Some((row, workload)) = state.tasks.get(key).zip(started_task(state, key))
+                && !state.placeholders(tenant, &workload).is_empty()
+                && self.freeze_of_schedule(key).is_some()
             {
                 let noted = self.earlier_values.schedules.entry(key.clone()).or_default();
                 let mut unpinned = row.kept_labels.0.clone();
