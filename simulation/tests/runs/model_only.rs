@@ -37,8 +37,8 @@ fn first_seed(plant: EnvironmentBug) -> u64 {
     match plant {
         EnvironmentBug::GuardIgnoresDeadline => 21,
         EnvironmentBug::LeaseWithoutQuorum => 33,
-        EnvironmentBug::StaleFirstOrders => 10,
-        EnvironmentBug::EndStopWaitEarly => 192,
+        EnvironmentBug::StaleFirstOrders => 29,
+        EnvironmentBug::EndStopWaitEarly => 235,
         _ => 0,
     }
 }
