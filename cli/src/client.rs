@@ -38,6 +38,8 @@ pub(crate) const TRY_TIMEOUT: Duration = Duration::from_secs(3);
 /// The same for a change that a node tries on its state first. For thousands of clusters that takes seconds, and the
 /// next node would begin anew.
 const COMPUTED_TRY_TIMEOUT: Duration = Duration::from_secs(10);
+/// No round begins with less time. A try that the deadline cuts off would turn a clear answer into an unknown outcome.
+const LAST_TRY_MIN: Duration = Duration::from_secs(1);
 /// Bytes per second at which a busy node checks a file and copies it to the others.
 const READ_RATE_MIN: u64 = 1 << 20;
 
@@ -184,9 +186,11 @@ impl Client {
                 Duration::ZERO
             };
             let all_unsupported = round_over && try_result == TryResult::Unsupported;
+            let needed =
+                if pause.is_zero() { pause } else { pause + LAST_TRY_MIN.min(timeout / 3) };
             if !try_result.may_repeat(effect)
                 || all_unsupported
-                || Instant::now() + pause >= deadline
+                || Instant::now() + needed >= deadline
             {
                 let rejected = try_result == TryResult::Rejected;
                 let answered = rejected && ClientError::from(status.clone()).answers_all_tries;

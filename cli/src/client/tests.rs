@@ -277,19 +277,19 @@ async fn deadline_returns_last_answer_or_unknown_outcome() {
     let many = |status: fn() -> Status| (0..64).map(move |_| ScriptedAnswer::Say(status));
     let node = ScriptedServer::new(many(no_leader));
     let failure =
-        apply(&client(&[node.serve().await], 600), CallKind::Idempotent).await.unwrap_err();
+        apply(&client(&[node.serve().await], 2_400), CallKind::Idempotent).await.unwrap_err();
     assert_eq!(failure.reason, NO_LEADER);
     assert!(!failure.remedy.is_empty() && failure.metadata.contains_key("tries"));
     let node = ScriptedServer::new(many(api::status::overloaded));
     let failure =
-        apply(&client(&[node.serve().await], 600), CallKind::Idempotent).await.unwrap_err();
+        apply(&client(&[node.serve().await], 2_400), CallKind::Idempotent).await.unwrap_err();
     assert_eq!(failure.reason, OVERLOADED);
     assert!(node.ids().len() < 12, "it pauses: {}", node.ids().len());
 
     let lost = ScriptedAnswer::Say(|| Status::unknown("it broke"));
     let node = ScriptedServer::new(std::iter::once(lost).chain(many(no_leader)));
     let failure =
-        apply(&client(&[node.serve().await], 600), CallKind::Idempotent).await.unwrap_err();
+        apply(&client(&[node.serve().await], 2_400), CallKind::Idempotent).await.unwrap_err();
     assert_eq!(failure.reason, UNKNOWN_OUTCOME);
     assert!(failure.metadata["last_answer"].starts_with(NO_LEADER), "{failure:?}");
 }
