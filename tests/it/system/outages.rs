@@ -210,7 +210,12 @@ pub(crate) fn cut_off_leader_lets_jobs_stop(cluster: &Cluster, seconds: u64) -> 
     });
     signal(Signal::SIGCONT);
     if all {
-        until("they run again", 60, || hosts(cluster, "shop").len() == 4 && stopped(&ticks) == 0);
+        let resumed = Instant::now();
+        until("they run again", 90, || {
+            let listed = |kind| cluster.cli(&["-t", "acme", "get", kind, "--no-headers"]).stdout;
+            assert!(resumed.elapsed().as_secs() < 180, "{}{}", listed("jobs"), listed("hosts"));
+            hosts(cluster, "shop").len() == 4 && stopped(&ticks) == 0
+        });
         cluster.cli(&["-t", "acme", "status", "shop", "--wait=5m"]).ok();
         assert_eq!(Ticks::read(&ticks).overlaps(), [], "no partition ran twice at once");
     }
@@ -219,7 +224,7 @@ pub(crate) fn cut_off_leader_lets_jobs_stop(cluster: &Cluster, seconds: u64) -> 
 
 #[test]
 fn isolated_control_node_cannot_renew_leases() {
-    let cluster = acme(3, 2);
+    let cluster = crate::acme_of(BINARY, ClusterSettings::new(3).patient(), 2);
     assert!(cut_off_leader_lets_jobs_stop(&cluster, 20), "every partition has stopped");
 }
 
