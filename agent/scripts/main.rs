@@ -124,8 +124,8 @@ impl Runner for HostScript {
                 self.host.lease = LeaseState::Alive { until_boot_ms: self.host.now_boot_ms + ms };
             }
             "tick" => self.host.tick(args.next_pos().ok_or("no time")?.parse()?),
-            // disk full|free: whether the agent can write its state file.
-            "disk" => self.host.agent_state.set_disk_full(args.next_pos() == Some("full")),
+            // disk free|reserve|full: the agent has room, has only its reserve, or cannot write its state.
+            "disk" => self.set_disk(args.next_pos()),
             "disconnect" => self.host.orders_received = false,
             "restart" => self.host.restart(),
             "reboot" => self.host.reboot(),
@@ -144,6 +144,11 @@ impl Runner for HostScript {
 }
 
 impl HostScript {
+    fn set_disk(&mut self, word: Option<&str>) {
+        self.host.agent_state.set_disk_full(word == Some("full"));
+        self.host.agent_state.set_on_reserve(word == Some("reserve"));
+    }
+
     fn describe_found(&self) -> Result<String, Box<dyn Error>> {
         let mut out = String::new();
         for (key, found) in &self.host.found {

@@ -309,6 +309,7 @@ pub struct AgentState {
     reports: u64,
     bounds: StateBounds,
     disk_full: bool,
+    on_reserve: bool,
 }
 
 impl AgentState {
@@ -357,6 +358,16 @@ impl AgentState {
     /// Records whether the disk had room for the newest records.
     pub fn set_disk_full(&mut self, disk_full: bool) {
         self.disk_full = disk_full;
+    }
+
+    /// Whether the disk has only the room that the agent's reserve gives. Jobs restart and fall back, but updates wait.
+    pub fn is_on_reserve(&self) -> bool {
+        self.on_reserve
+    }
+
+    /// Sets [`Self::is_on_reserve`].
+    pub fn set_on_reserve(&mut self, on_reserve: bool) {
+        self.on_reserve = on_reserve;
     }
 
     /// Resets retry times, because `CLOCK_BOOTTIME` may have restarted. Called once, after the log

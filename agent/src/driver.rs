@@ -282,6 +282,11 @@ pub trait Driver: Send + Sync + 'static {
         None
     }
 
+    /// The space that is set aside for a full disk; `None` if this driver's jobs use no disk.
+    fn reserve(&self) -> Option<Arc<crate::host::reserve::DiskReserve>> {
+        None
+    }
+
     /// Succeeds if a PostgreSQL server accepts connections from this driver's jobs now.
     fn check_server<'a>(&'a self, _host: &'a str, _port: u16) -> BoxFuture<'a, io::Result<()>> {
         Box::pin(std::future::ready(Ok(())))

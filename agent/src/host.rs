@@ -6,3 +6,4 @@ pub mod discover;
 pub(crate) mod interpreters;
 pub mod local;
 pub mod naming;
+pub mod reserve;

@@ -17,7 +17,7 @@
 //! - A job stops after those that depend on it: see `stop_order`.
 //! - A job starts after those in its `dependsOn`, and the version before runs until then. A job whose restart policy
 //!   allows it may complete: see `start_order`.
-//! - While the disk is full nothing starts: the start would not be recorded.
+//! - On a full disk updates wait. Once the reserve is used up nothing starts, because the start would not be recorded.
 //! - A permanent failure waits for a new order. Other failures are retried with backoff.
 
 mod failure;

@@ -16,6 +16,7 @@
 mod certificates;
 mod dependencies;
 mod forwarding;
+mod full_disk;
 mod host;
 mod last_lines;
 mod machine;
@@ -91,12 +92,13 @@ pub(crate) async fn run_with_notices<D: Disk>(
     usage: Option<crate::usage::UsageHandle>,
     until: impl Future<Output = ()>,
 ) -> Result<(), RunError> {
-    let log = AgentStateLog::open_or_replace(
+    let mut log = AgentStateLog::open_or_replace(
         deps.disk.clone(),
         &config.agent_state_path(),
         config.agent_state.clone(),
     )
     .await?;
+    log.reserve = deps.driver.reserve().inspect(|reserve| reserve.refill());
     deps.disk.failpoints().pass(Failpoint::AgentBeforeRecover).await;
     let control_level = session_events::control_level(&deps.disk, &config).await;
     let profile = (deps.profile)().known_at(control_level);
@@ -296,8 +298,7 @@ impl<D: Disk> AgentLoop<D> {
             if now >= probe_at {
                 probe_at = now + probe_every;
                 self.probe_jobs();
-                // Saves the state if the disk was full.
-                self.log.remember(&[]).await?;
+                self.look_for_room().await?;
             }
             if now >= discover_at {
                 discover_at = now + discover_every;
@@ -343,6 +344,7 @@ impl<D: Disk> AgentLoop<D> {
     }
 
     fn plan(&mut self) -> ReconcilePlan {
+        self.log.follow_reserve();
         let now_boot_ms = self.deps.driver.boottime_ms();
         reconcile(&ReconcileInput {
             control_level: self.control_level,

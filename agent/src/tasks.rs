@@ -31,6 +31,7 @@ use self::attempt::TaskAttempt;
 use self::journal::{AttemptOutcome, TaskJournal};
 use crate::control::session::{OutboundQueues, message};
 use crate::executor::Executor;
+use crate::host::reserve::Need;
 use crate::reconcile::Failure;
 
 /// Time for which the log of an attempt stays, for a reader that follows it.
@@ -192,7 +193,11 @@ impl<D: Disk> TaskRunner<D> {
                 Ok(()) => self.saved = self.journal.clone(),
                 Err(Fault::Full { .. }) => {
                     self.journal = unstarted.unwrap_or_else(|| self.journal.clone());
-                    return Ok(Some(Instant::now() + AGAIN));
+                    let reserve = self.executor.driver.reserve();
+                    let has_room = reserve.is_some_and(|reserve| reserve.release(Need::State));
+                    return Ok(Some(
+                        Instant::now() + if has_room { Duration::ZERO } else { AGAIN },
+                    ));
                 }
                 Err(fault) => return Err(fault),
             }

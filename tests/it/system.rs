@@ -7,6 +7,7 @@ mod doctor;
 mod failover;
 mod faults;
 mod first_steps;
+pub(crate) mod full_disk;
 mod isolation;
 mod jepsen;
 mod logs;

@@ -1,6 +1,7 @@
 //! The state file: synced records, rewritten when the file has grown.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -10,6 +11,7 @@ use storage::{Disk, Fault};
 
 use super::update_file::UpdateFile;
 use super::{AgentState, StateBounds, StateRecord};
+use crate::host::reserve::{DiskReserve, Need};
 
 /// Format of a record on disk. Append versions, never change one.
 #[derive(Serialize, Deserialize)]
@@ -58,6 +60,8 @@ pub struct AgentStateLog<D: Disk> {
     state: AgentState,
     config: AgentStateConfig,
     rewritten_bytes: u64,
+    /// Makes room when a write finds the disk full.
+    pub(crate) reserve: Option<Arc<DiskReserve>>,
 }
 
 impl<D: Disk> AgentStateLog<D> {
@@ -76,7 +80,7 @@ impl<D: Disk> AgentStateLog<D> {
         state.wake();
         state.set_disk_full(file.is_disk_full());
         let rewritten_bytes = 0;
-        Ok(Self { file, updates, state, config, rewritten_bytes })
+        Ok(Self { file, updates, state, config, rewritten_bytes, reserve: None })
     }
 
     /// Like [`AgentStateLog::open`], but renames a damaged file to `memory.damaged` and begins with
@@ -117,7 +121,13 @@ impl<D: Disk> AgentStateLog<D> {
         if records.is_empty() && !was_full {
             return Ok(());
         }
-        let is_full = match self.write(records).await {
+        let mut written = self.write(records, was_full).await;
+        if matches!(written, Err(Fault::Full { .. }))
+            && self.reserve.as_ref().is_some_and(|reserve| reserve.release(Need::State))
+        {
+            written = self.write(records, true).await;
+        }
+        let is_full = match written {
             Err(Fault::Full { .. }) => true,
             written => written.map(|()| false)?,
         };
@@ -135,10 +145,15 @@ impl<D: Disk> AgentStateLog<D> {
         Ok(())
     }
 
-    async fn write(&mut self, records: &[StateRecord]) -> Result<(), Fault> {
+    /// Updates [`AgentState::is_on_reserve`].
+    pub(crate) fn follow_reserve(&mut self) {
+        self.state.set_on_reserve(self.reserve.as_ref().is_some_and(|own| own.is_in_use()));
+    }
+
+    async fn write(&mut self, records: &[StateRecord], has_gap: bool) -> Result<(), Fault> {
         Box::pin(self.updates.write(records)).await?;
         let bytes_max = self.config.rewrite_at_bytes.max(2 * self.rewritten_bytes);
-        if self.state.is_disk_full() || self.file.bytes() > bytes_max {
+        if has_gap || self.file.bytes() > bytes_max {
             self.file.rewrite(encoded(&self.state.records())?).await?;
             self.rewritten_bytes = self.file.bytes();
         }

@@ -4,7 +4,7 @@
 //! `lease.json` (the host's lease, which all guards read). The driver keeps no job state in memory. It asks the
 //! guard or reads its files, so it can be dropped and opened again at any time.
 
-use std::fs::{self, DirBuilder};
+use std::fs::DirBuilder;
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
@@ -14,21 +14,17 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use guard::cgroup::Cgroups;
-use guard::control::GuardRequest;
-use guard::files::{self, LeaseFile, removed};
-use guard::layout::ContainerFolder;
+use guard::files::{self, LeaseFile};
 use guard::{logs, network, replace_secrets};
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
-use tokio::time::Instant;
 
 use crate::driver::{
-    Capability, Cause, CommandSpec, Containment, Driver, DriverError, DriverKind, GuardPhase,
-    Isolation, JobCommand, JobId, JobSpec, JobState, LogChunk, LogPosition, LogStream,
-    RecoveredJob, SecretVariable, Winsize,
+    Capability, Cause, CommandSpec, Containment, Driver, DriverError, DriverKind, Isolation,
+    JobCommand, JobId, JobSpec, JobState, LogChunk, LogPosition, LogStream, RecoveredJob,
+    SecretVariable, Winsize,
 };
+use crate::host::reserve::{DiskReserve, Need};
 use crate::routes::RouteFolder;
 use crate::volumes::VolumeStore;
 
@@ -45,6 +41,7 @@ mod former;
 mod host_access;
 mod launch;
 mod probe;
+mod stop;
 mod watch;
 
 /// Runs jobs under guard processes.
@@ -59,6 +56,7 @@ pub struct GuardedDriver {
     /// Tasks that wait for this process's guards, so that none becomes a zombie.
     reapers: Mutex<JoinSet<()>>,
     volumes: Arc<VolumeStore>,
+    reserve: Arc<DiskReserve>,
 }
 
 /// Folder of compiled modules inside the agent's.
@@ -77,6 +75,9 @@ impl GuardedDriver {
         for dir in [config.jobs(), config.cache()] {
             blocking("create the driver's directories", move || private_dir(&dir)).await?;
         }
+        let reserve = Arc::new(DiskReserve::new(&config.root));
+        // The trial of containers writes files.
+        reserve.release(Need::Start);
         let mut exec_isolation = detect_isolation(&config).await?;
         let containers = detect_containers(&config).await;
         exec_isolation.shortfalls.extend(containers.as_ref().err().cloned());
@@ -101,63 +102,13 @@ impl GuardedDriver {
             lease: Arc::default(),
             reapers: Mutex::default(),
             volumes: Arc::new(VolumeStore::new(config.root.clone())),
+            reserve,
             config,
         })
     }
 
     fn dir(&self, job: &JobId) -> PathBuf {
         self.config.jobs().join(job.as_str())
-    }
-
-    async fn end(&self, job: &JobId, grace_ms: u64) -> Result<JobState, DriverError> {
-        let state = self.state(job).await;
-        if let Ok(state) = &state
-            && matches!(state.phase, GuardPhase::Prepared | GuardPhase::Exited)
-        {
-            return Ok(state.clone());
-        }
-        if matches!(&state, Err(error) if error.cause() != Cause::Guard) {
-            return state;
-        }
-        let patience_ms = grace_ms.saturating_add(self.config.stop_extra_ms_max);
-        let begun = Instant::now();
-        let asked = self.ask(job, GuardRequest::Stop { grace_ms }, patience_ms).await;
-        if asked.is_err() && begun.elapsed() >= Duration::from_millis(patience_ms) {
-            self.kill_guard(job).await?;
-        }
-        self.wait_until_down(job).await?;
-        self.state(job).await
-    }
-
-    /// Kills a guard that does not answer. It holds its lock, so it is alive and the process id in
-    /// its state is correct.
-    async fn kill_guard(&self, job: &JobId) -> Result<(), DriverError> {
-        let path = self.dir(job).join(files::STATE);
-        let state: JobState =
-            blocking("read the guard's state", move || files::read_json(&path)).await?;
-        tracing::warn!(%job, guard = state.guard_pid, "killing a guard that does not answer");
-        if let Ok(pid) = i32::try_from(state.guard_pid)
-            && pid > 1
-            && self.is_guarded(job).await?
-        {
-            // Fails if the guard has just ended.
-            let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
-        }
-        Ok(())
-    }
-
-    async fn forget(&self, job: &JobId) -> Result<(), DriverError> {
-        if self.is_up(job).await? {
-            return Err(running(job));
-        }
-        let (dir, config, name) = (self.dir(job), self.config.clone(), job.clone());
-        blocking(format!("remove the files of {job}"), move || {
-            Cgroups::detect().remove(&config.cgroup_parent_of(&dir), name.as_str());
-            ContainerFolder::of(&dir).remove()?;
-            former::keep_logs(&config.root, &name, &dir);
-            removed(fs::remove_dir_all(&dir))
-        })
-        .await
     }
 }
 
@@ -305,6 +256,10 @@ impl Driver for GuardedDriver {
 
     fn volumes(&self) -> Option<Arc<VolumeStore>> {
         Some(self.volumes.clone())
+    }
+
+    fn reserve(&self) -> Option<Arc<DiskReserve>> {
+        Some(self.reserve.clone())
     }
 
     fn check_server<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, std::io::Result<()>> {

@@ -160,6 +160,10 @@ impl Driver for WithCharts {
         self.guards.volumes()
     }
 
+    fn reserve(&self) -> Option<Arc<crate::host::reserve::DiskReserve>> {
+        self.guards.reserve()
+    }
+
     fn check_server<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<()>> {
         self.guards.check_server(host, port)
     }

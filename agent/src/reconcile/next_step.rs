@@ -132,8 +132,9 @@ impl JobReconciler<'_> {
             return None;
         }
         if let Some(image) = image {
-            let is_fetching = self.busy == Some(ActiveStep::Fetching(image));
-            return (!is_fetching).then_some(Step::FetchImage { key, image });
+            let waits =
+                self.busy == Some(ActiveStep::Fetching(image)) || input.agent_state.is_on_reserve();
+            return (!waits).then_some(Step::FetchImage { key, image });
         }
         let at = (input.now_boot_ms, input.tuning);
         let retry = count(&key, &self.job, &order.scheduled, secret?, at);

@@ -113,10 +113,14 @@ impl<'a> Unit<'a> {
             }
             None => obstacle,
         };
+        let only_removes = !self.current().any(Member::is_new);
         let unconfirmed = match stage {
             // Control waits for a stable run before it trusts a report.
             Some(Stage::Switched { healthy_since: Some(at), is_whole: true, .. }) => {
                 self.unconfirmed(at, model::limits::ANTI_FLAP_MS / 2, plan)
+            }
+            Some(Stage::Switched { .. }) if only_removes => {
+                self.unconfirmed(self.input.now_boot_ms, 0, plan)
             }
             _ => None,
         };
@@ -131,7 +135,7 @@ impl<'a> Unit<'a> {
                     .take_if(|_| member.is_current() && member.is_pending())
                     .unwrap_or_default(),
                 awaits_check: unconfirmed
-                    .filter(|_| member.is_changed() || member.job.last_good.is_none())
+                    .filter(|own| member.is_new() || only_removes && own.key == member.key)
                     .map(|own| own.key.application.clone()),
                 is_deferred: plan.records.len() > records,
             };
@@ -145,7 +149,7 @@ impl<'a> Unit<'a> {
             // Its first order has come after the update was taken back.
             _ if !member.takes_part()
                 && member.job.launch.is_none()
-                && self.members.iter().any(Member::is_standby) =>
+                && (self.members.iter().any(Member::is_standby) || self.is_beyond_good(member)) =>
             {
                 Role::Held
             }
@@ -241,12 +245,14 @@ impl<'a> Unit<'a> {
 
     /// Whether an update has added this application to a good version.
     fn is_addition(&self, member: &Member<'_>) -> bool {
+        member.is_current() && !member.was_unwell() && self.is_beyond_good(member)
+    }
+
+    /// Whether this host has a good version without this application.
+    fn is_beyond_good(&self, member: &Member<'_>) -> bool {
         let good =
             || self.members.iter().filter_map(|own| Some((own, own.job.last_good.as_ref()?)));
-        member.job.last_good.is_none()
-            && member.is_current()
-            && !member.was_unwell()
-            && good().all(|(other, _)| other.key.application != member.key.application)
+        good().all(|(other, _)| other.key.application != member.key.application)
             && good().any(|(_, workload)| workload.spec_revision != member.ordered().spec_revision)
     }
 
@@ -260,7 +266,9 @@ impl<'a> Unit<'a> {
         self.current().filter(|member| member.is_pending()).find_map(|member| {
             let name = &member.key.application;
             let mut late = self.version().into_iter().flat_map(|version| &version.late_images);
-            if needed_by(member.ordered()).any(is_missing) {
+            if self.input.agent_state.is_on_reserve() && self.is_on_trial() {
+                Some("waits for free space on the disk".to_owned())
+            } else if needed_by(member.ordered()).any(is_missing) {
                 Some(format!("waits for the download of application {name}"))
             } else if self.input.unusable_secrets.contains_key(member.key) {
                 Some(format!("waits for a secret of application {name}"))

@@ -10,17 +10,14 @@ use tokio::time::sleep;
 
 use super::watches::JobWatches;
 use super::{AgentLoop, RECOVERIES_MAX, RunError};
-use crate::agent_state::{AgentState, StateRecord};
+use crate::agent_state::AgentState;
 use crate::driver::{GuardPhase, JobState};
 use crate::executor::{ProbeResult, observed_job};
 use crate::host::data_gc;
 use crate::host::naming::{self, DataFolder};
 use crate::host_agent::add_component;
 use crate::images::needed_by;
-use crate::reconcile::{ActiveStep, ObservedJob, Step};
-
-/// Shown in the status of the host.
-const DISK_FULL: &str = "the disk is full";
+use crate::reconcile::{ActiveStep, ObservedJob};
 
 /// The answers of one round of probes, each with the version of its job when it was asked.
 type Probes = Vec<(JobKey, u64, ProbeResult)>;
@@ -243,43 +240,10 @@ impl<D: Disk> AgentLoop<D> {
         }
     }
 
-    /// Leaves out starts and downloads if the disk had no room for the records of this plan.
-    pub(super) async fn without_unsaved_starts(
-        &mut self,
-        steps: Vec<Step>,
-    ) -> Result<Vec<Step>, RunError> {
-        if !self.log.state().is_disk_full() {
-            return Ok(steps);
-        }
-        let (stops, starts): (Vec<_>, Vec<_>) =
-            steps.into_iter().partition(|step| step.busy() == ActiveStep::Stopping);
-        let starts = starts.iter().filter(|step| step.busy() == ActiveStep::Starting);
-        let ended = starts.map(|step| StateRecord::Ended { key: step.key().clone() });
-        self.log.remember(&ended.collect::<Vec<_>>()).await?;
-        Ok(stops)
-    }
-
-    /// Tells control when the disk becomes full, and when it has room again.
-    pub(super) fn report_full_disk(&self) {
-        let is_problem = |component: &Component| {
-            component.kind == Component::PROBLEM && component.name == DISK_FULL
-        };
-        let told = self.hello.borrow().profile.facts.components.iter().any(is_problem);
-        if told != self.log.state().is_disk_full() {
-            self.refresh_profile();
-        }
-    }
-
     /// Reads the hardware again.
     pub(super) fn refresh_profile(&self) {
         let mut profile = (self.deps.profile)().known_at(self.control_level);
-        if self.log.state().is_disk_full() {
-            let detail = format!(
-                "free up space in {}; no job starts until then",
-                self.config.data.display()
-            );
-            add_component(&mut profile.facts, Component::PROBLEM, DISK_FULL, &detail);
-        }
+        self.add_disk_problem(&mut profile.facts);
         for (name, detail) in self.usage.problems.texts(&self.config.data) {
             add_component(&mut profile.facts, Component::PROBLEM, name, &detail);
         }

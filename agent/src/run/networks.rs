@@ -27,7 +27,10 @@ impl<D: Disk> AgentLoop<D> {
             Ok(()) => self.network_members = Some(members),
             // The next turn retries it. Running containers have their names anyway.
             Err(error) => {
-                tracing::warn!(%error, "could not write the members of the private networks");
+                if !self.lacks_room() {
+                    let error = storage::with_causes(&error);
+                    tracing::warn!(%error, "could not write the members of the private networks");
+                }
                 self.rest.has_work_left = true;
             }
         }

@@ -97,7 +97,7 @@ impl<D: Disk> AgentLoop<D> {
         self.rest.clock_changes.is_some()
             && !self.rest.has_work_left
             && !self.rest.awaits_listeners
-            && !self.log.state().is_disk_full()
+            && !self.lacks_room()
             && !self.out.as_ref().is_some_and(has_unsent)
             && self.certificates.is_current
             && self.machine.is_idle()

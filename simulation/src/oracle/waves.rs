@@ -51,9 +51,12 @@ pub(super) fn begin_over_healthy_ones(state: &State, applied: &ApplyResult) -> O
     Ok(())
 }
 
-/// Whether a job runs the update, or is on a host out of contact.
+/// Whether a job runs the update, is removed by it, or is on a host out of contact.
 fn runs(state: &State, key: &JobKey, revision: Revision) -> bool {
     let Some(job) = state.jobs.get(key) else { return true };
+    if model::expected_workload(state, key).is_none() {
+        return true;
+    }
     job.placements.iter().any(|copy| {
         let host = state.host(&key.tenant, &copy.host);
         let lost = host.is_none_or(|host| !matches!(host.contact, Contact::Connected { .. }));

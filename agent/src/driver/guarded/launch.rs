@@ -16,6 +16,7 @@ use guard::logs::{self, LogStream};
 use guard::network::HostPort;
 use guard::spec::OnDisconnect;
 use identity::Secret;
+use nix::errno::Errno;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::Command;
 use tokio::time::{sleep, timeout};
@@ -27,6 +28,7 @@ use crate::driver::{
     SecretVariable,
 };
 use crate::host::naming::DataFolder;
+use crate::host::reserve::Need;
 use crate::volumes::layout::JobFolders;
 
 /// Number of further checks of a published port that is taken.
@@ -49,14 +51,20 @@ impl GuardedDriver {
                 module.compiled = Some(self.compile(&module.path).await?);
             }
         }
-        let (volumes, marked) = (self.volumes.clone(), spec.clone());
-        blocking(format!("mark the volumes of {job}"), move || volumes.mark_start(&marked)).await?;
-        match self.spec(job).await {
+        let earlier = self.spec(job).await.map(Box::new);
+        // A job keeps the control group in which an earlier release has started it.
+        let is_same = earlier.as_ref().is_ok_and(|earlier| {
+            **earlier == JobSpec { cgroup: earlier.cgroup.clone(), ..spec.clone() }
+        });
+        let (reserve, volumes, marked) = (self.reserve.clone(), self.volumes.clone(), spec.clone());
+        blocking(format!("mark the volumes of {job}"), move || {
+            reserve.release(if is_same { Need::Restart } else { Need::Start });
+            volumes.mark_start(&marked)
+        })
+        .await?;
+        match earlier {
             Err(error) if error.cause() != Cause::Unknown => return Err(error),
-            // A job keeps the control group in which an earlier release has started it.
-            Ok(earlier)
-                if earlier == (JobSpec { cgroup: earlier.cgroup.clone(), ..spec.clone() }) =>
-            {
+            Ok(_) if is_same => {
                 if matches!(self.is_up(job).await, Ok(false)) {
                     self.end_lines(job, &spec).await;
                 }
@@ -219,6 +227,9 @@ impl GuardedDriver {
         let Some(exit) = &state.exit else { return Ok(state) };
         let message = format!("{job}: {}", exit.message);
         match exit.reason {
+            ExitReason::StartFailed if names_shortage(&message) => {
+                Err(DriverError::transient(Cause::Guard, message))
+            }
             ExitReason::StartFailed => Err(DriverError::permanent(Cause::Program, message)),
             ExitReason::LeaseExpired => Err(DriverError::transient(Cause::Lease, message)),
             ExitReason::GuardLost => {
@@ -278,6 +289,14 @@ impl GuardedDriver {
     }
 }
 
+/// Whether a start has failed for a lack of space, memory, processes or descriptors. Guards pass on only an error's text.
+fn names_shortage(message: &str) -> bool {
+    [Errno::ENOSPC, Errno::EDQUOT, Errno::ENOMEM, Errno::EAGAIN, Errno::EMFILE, Errno::ENFILE]
+        .into_iter()
+        .flat_map(|errno| [errno.to_string(), io::Error::from(errno).to_string()])
+        .any(|text| message.contains(&text))
+}
+
 /// Fails if another program has one of these ports.
 fn check_ports(ports: &[u16]) -> Result<(), DriverError> {
     for port in ports {
@@ -331,5 +350,17 @@ fn remove_files(spec: &JobSpec, earlier: &BTreeSet<String>) {
         let folder = ImageRoot::open(&spec.data_dir).and_then(|root| root.find(Path::new(folder)));
         // The job may have removed it.
         drop(folder.and_then(|folder| fs::remove_file(folder.path().join(name))));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::names_shortage;
+
+    #[test]
+    fn a_shortage_is_told_from_a_broken_program() {
+        assert!(names_shortage("cannot start the job: No space left on device (os error 28)"));
+        assert!(names_shortage("cannot mount the root: ENOMEM: Out of memory"));
+        assert!(!names_shortage("cannot start main: No such file or directory (os error 2)"));
     }
 }

@@ -99,6 +99,11 @@ impl<'a> Member<'a> {
         good.is_some_and(|good| self.is_standby() || differ(good, self.ordered()))
     }
 
+    /// Whether the version of its order has yet to prove healthy on this host.
+    pub(super) fn is_new(&self) -> bool {
+        self.is_changed() || self.job.last_good.is_none()
+    }
+
     /// Whether the version of its order is yet to be launched.
     pub(super) fn is_pending(&self) -> bool {
         self.job.launch.as_ref().is_none_or(|last| differ(&last.workload, self.ordered()))

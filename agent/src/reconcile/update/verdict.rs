@@ -103,8 +103,8 @@ impl<'a> Unit<'a> {
         plan: &mut ReconcilePlan,
     ) -> Verdict {
         let (now, settle_ms) = (self.input.now_boot_ms, self.input.tuning.settle_ms);
-        let (changed, unchanged): (Vec<_>, Vec<_>) = (self.current().filter(|own| own.counts()))
-            .partition(|member| member.is_changed() || member.job.last_good.is_none());
+        let (changed, unchanged): (Vec<_>, Vec<_>) =
+            (self.current().filter(|own| own.counts())).partition(|member| member.is_new());
         let is_healthy = changed.iter().all(|member| member.is_healthy())
             && !self.members.iter().any(|own| own.is_standby() && own.is_up());
         let healthy_since = is_healthy.then(|| healthy_since.unwrap_or(now).min(now));

@@ -7,16 +7,10 @@ use super::{
 use crate::{
     BINARY,
     story::{Steps, containers::output, web::run},
+    system::full_disk::{add_agent_on_small_disk, require_mounts},
 };
 use serde_json::Value;
-use std::{
-    fs::{self, Permissions},
-    io::ErrorKind,
-    net::TcpListener,
-    os::unix::fs::PermissionsExt,
-    path::PathBuf,
-    process::Command,
-};
+use std::{fs, io::ErrorKind, net::TcpListener, path::PathBuf};
 use tests::{Cluster, free_addr, number, until, until_some};
 
 const HOST: &str = "till-7";
@@ -32,30 +26,13 @@ struct SmallDisk {
 impl SmallDisk {
     /// Starts the agent of [`HOST`] on such a disk.
     fn with_agent(cluster: &mut Cluster) -> Self {
-        let token = cluster.token(&["--kind", "agent", "--tenant", "acme"]);
-        // The harness runs `PROGRAM agent run --data FOLDER ..`.
-        let mount = r#"mount -t tmpfs -o size=64m,mode=700 small "$4" && exec "$0" "$@""#;
-        let wrapper = cluster.root().join("on-small-disk");
-        fs::write(
-            &wrapper,
-            format!("#!/bin/sh\nexec unshare --mount sh -c '{mount}' '{BINARY}' \"$@\"\n"),
-        )
-        .unwrap();
-        fs::set_permissions(&wrapper, Permissions::from_mode(0o755)).unwrap();
         // The threshold is high, because the machine's root file system counts too.
         let full = [
             "--set=problems.disk_full_percent=97",
             "--set=problems.disk_full_margin_percent=1",
             "--set=problems.disk_full_for_ms=1000",
         ];
-        let usual = cluster.set_binary(wrapper);
-        cluster.launch_agent(
-            ("acme", HOST),
-            (&token, HOST),
-            &[&AGENT_FLAGS[..], &full[..]].concat(),
-        );
-        cluster.set_binary(usual);
-        until("the host is in contact", 60, || cluster.contacts("acme", &[0]).len() == 1);
+        add_agent_on_small_disk(cluster, HOST, &[&AGENT_FLAGS[..], &full[..]].concat());
         let agent = &cluster.agents[0];
         let agent_pid = agent.process.as_ref().unwrap().pid();
         Self { agent_pid, folder: agent.folder.to_str().unwrap().to_owned() }
@@ -125,10 +102,7 @@ fn check_forbidden(cluster: &Cluster, listener: &TcpListener) {
 
 #[test]
 fn full_disk_is_named_in_one_mail() {
-    let may_mount = Command::new("unshare").args(["--mount", "true"]).output();
-    if !prerequisites::require(may_mount.is_ok_and(|done| done.status.success()), "run as root")
-        || !require_python(MODULES)
-    {
+    if !require_mounts() || !require_python(MODULES) {
         return;
     }
     let (mut steps, relay) = (Steps::begin("observe"), free_addr());

@@ -1,0 +1,68 @@
+//! Stops a job, and removes its files.
+
+use std::fs;
+use std::time::Duration;
+
+use guard::cgroup::Cgroups;
+use guard::control::GuardRequest;
+use guard::files::{self, removed};
+use guard::layout::ContainerFolder;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use tokio::time::Instant;
+
+use super::{GuardedDriver, blocking, former, running};
+use crate::driver::{Cause, DriverError, GuardPhase, JobId, JobState};
+
+impl GuardedDriver {
+    pub(super) async fn end(&self, job: &JobId, grace_ms: u64) -> Result<JobState, DriverError> {
+        let state = self.state(job).await;
+        if let Ok(state) = &state
+            && matches!(state.phase, GuardPhase::Prepared | GuardPhase::Exited)
+        {
+            return Ok(state.clone());
+        }
+        if matches!(&state, Err(error) if error.cause() != Cause::Guard) {
+            return state;
+        }
+        let patience_ms = grace_ms.saturating_add(self.config.stop_extra_ms_max);
+        let begun = Instant::now();
+        let asked = self.ask(job, GuardRequest::Stop { grace_ms }, patience_ms).await;
+        if asked.is_err() && begun.elapsed() >= Duration::from_millis(patience_ms) {
+            self.kill_guard(job).await?;
+        }
+        self.wait_until_down(job).await?;
+        self.state(job).await
+    }
+
+    /// Kills a guard that does not answer. It holds its lock, so it is alive and the process id in
+    /// its state is correct.
+    async fn kill_guard(&self, job: &JobId) -> Result<(), DriverError> {
+        let path = self.dir(job).join(files::STATE);
+        let state: JobState =
+            blocking("read the guard's state", move || files::read_json(&path)).await?;
+        tracing::warn!(%job, guard = state.guard_pid, "killing a guard that does not answer");
+        if let Ok(pid) = i32::try_from(state.guard_pid)
+            && pid > 1
+            && self.is_guarded(job).await?
+        {
+            // Fails if the guard has just ended.
+            let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
+        }
+        Ok(())
+    }
+
+    pub(super) async fn forget(&self, job: &JobId) -> Result<(), DriverError> {
+        if self.is_up(job).await? {
+            return Err(running(job));
+        }
+        let (dir, config, name) = (self.dir(job), self.config.clone(), job.clone());
+        blocking(format!("remove the files of {job}"), move || {
+            Cgroups::detect().remove(&config.cgroup_parent_of(&dir), name.as_str());
+            ContainerFolder::of(&dir).remove()?;
+            former::keep_logs(&config.root, &name, &dir);
+            removed(fs::remove_dir_all(&dir))
+        })
+        .await
+    }
+}

@@ -1,0 +1,121 @@
+//! Disk space that the agent sets aside, so that it can record, fall back and run a task on a full disk.
+//!
+//! It is given up in small parts, because the job that has filled the disk may take each of them at once.
+
+use std::fs::File;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
+
+use rustix::fs::{FallocateFlags, fallocate, fstatvfs};
+
+const BYTES_MAX: u64 = 32 << 20;
+/// The reserve takes at most this fraction of a small file system.
+const DISK_DIVISOR: u64 = 32;
+
+/// What space is needed for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Need {
+    /// Another start of the same program. It may be the one that fills the disk, so it leaves half of the reserve.
+    Restart,
+    /// The start of another version, or of a task.
+    Start,
+    /// The agent's state, after a write has failed.
+    State,
+}
+
+impl Need {
+    /// The bytes that it gets from a reserve of this size, and those that it has to leave.
+    fn share(self, size: u64) -> (u64, u64) {
+        match self {
+            Self::Restart => (size / 16, size / 2),
+            Self::Start => (size / 16, size / 8),
+            Self::State => (size / 256, 0),
+        }
+    }
+}
+
+/// The file `reserve` in the agent's folder.
+#[derive(Debug)]
+pub struct DiskReserve {
+    path: PathBuf,
+    is_in_use: Mutex<bool>,
+}
+
+/// The open file, with sizes in bytes.
+struct Space {
+    file: File,
+    held: u64,
+    wanted: u64,
+    available: u64,
+}
+
+impl Space {
+    /// Whether this process can write that much. Root may use blocks that do not count as available.
+    fn has_room(&self, bytes: u64) -> io::Result<bool> {
+        if self.available >= bytes {
+            return Ok(true);
+        }
+        let fits = fallocate(&self.file, FallocateFlags::empty(), self.held, bytes).is_ok();
+        self.file.set_len(self.held)?;
+        Ok(fits)
+    }
+}
+
+impl DiskReserve {
+    pub(crate) fn new(folder: &Path) -> Self {
+        Self { path: folder.join("reserve"), is_in_use: Mutex::new(false) }
+    }
+
+    /// Whether the disk has no more room than the reserve has given.
+    pub(crate) fn is_in_use(&self) -> bool {
+        *self.is_in_use.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Gives up a part if the disk is full. Returns whether it did.
+    pub(crate) fn release(&self, need: Need) -> bool {
+        self.change(|space, is_in_use| {
+            let (part, floor) = need.share(space.wanted);
+            if space.held == 0 || need != Need::State && space.has_room(part / 2)? {
+                return Ok(false);
+            }
+            if !std::mem::replace(is_in_use, true) {
+                tracing::warn!("the disk is full: the agent uses its reserve, and updates wait");
+            }
+            let left = space.held.saturating_sub(part).max(floor).min(space.held);
+            space.file.set_len(left)?;
+            // A journaling file system hands out freed blocks only after its next commit.
+            space.file.sync_all()?;
+            Ok(left < space.held)
+        })
+    }
+
+    /// Notices that the disk has room again, and takes back what exceeds the size of the reserve.
+    pub(crate) fn refill(&self) {
+        self.change(|space, is_in_use| {
+            *is_in_use &= space.available < space.wanted / 4;
+            let spare = space.available.saturating_sub(space.wanted);
+            let more = space.wanted.saturating_sub(space.held).min(spare);
+            if more > 0
+                && fallocate(&space.file, FallocateFlags::empty(), space.held, more).is_err()
+            {
+                space.file.set_len(space.held)?;
+            }
+            Ok(())
+        });
+    }
+
+    /// Opens the file each time, so that a person who deletes it gets its space.
+    fn change<T: Default>(&self, work: impl FnOnce(Space, &mut bool) -> io::Result<T>) -> T {
+        let mut is_in_use = self.is_in_use.lock().unwrap_or_else(PoisonError::into_inner);
+        let opened = File::options().write(true).create(true).truncate(false).open(&self.path);
+        let done = opened.and_then(|file| {
+            let (disk, held) = (fstatvfs(&file)?, file.metadata()?.len());
+            let wanted = BYTES_MAX.min(disk.f_blocks.saturating_mul(disk.f_frsize) / DISK_DIVISOR);
+            let available = disk.f_bavail.saturating_mul(disk.f_frsize);
+            work(Space { file, held, wanted, available }, &mut is_in_use)
+        });
+        done.inspect_err(|error| tracing::debug!(%error, "could not change the disk reserve"))
+            .unwrap_or_default()
+    }
+}
