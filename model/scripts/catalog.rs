@@ -132,3 +132,17 @@ pub(crate) fn summary(state: &model::State, words: &mut ScriptWords) -> ParseRes
     let row = state.deployment(&tenant, &deployment).ok_or("no such deployment")?;
     Ok(format!("{}: {}\n", row.state.as_str(), row.status.text))
 }
+
+/// The history of a deployment.
+pub(crate) fn generations(state: &model::State, words: &mut ScriptWords) -> ParseResult<String> {
+    let (tenant, deployment) = words.pair()?;
+    let row = state.deployment(&tenant, &deployment).ok_or("no such deployment")?;
+    let lines = row.generations().into_iter().map(|(number, spec, note)| {
+        let (version, worked) = (&spec.version, note.has_worked());
+        format!(
+            "{number}: version {version}, worked: {worked}, {:?}, {:?}\n",
+            note.reason, note.failure
+        )
+    });
+    Ok(lines.collect::<Vec<_>>().concat())
+}

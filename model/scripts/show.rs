@@ -22,6 +22,7 @@ pub(crate) fn show(world: &ScriptRunner, words: &mut ScriptWords) -> ParseResult
         "needs" => out = crate::group::needs(state, words)?,
         "variables" => out = crate::catalog::variables(state, words)?,
         "summary" => out = crate::catalog::summary(state, words)?,
+        "generations" => out = crate::catalog::generations(state, words)?,
         "routing" => out = routing(state, words)?,
         "sinks" => out = log_sinks(state, words)?,
         "sign-ins" => out = crate::people::show(state, world.time)?,

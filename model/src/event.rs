@@ -312,6 +312,8 @@ pub enum Event {
     JobDeadlineChanged { key: JobKey },
     /// The placeholders of a deployment keep other values on a cluster than its labels have.
     ValuesPinned { tenant: Name, deployment: Name, cluster: Name, pinned: crate::PinnedValues },
+    /// The values of a cluster's labels with which an update of a deployment has failed.
+    ValuesFailed { tenant: Name, deployment: Name, cluster: Name, failed: crate::FailedValues },
     /// The change of a database has passed its first wave, or no longer waits for windows.
     DatabaseStepped { tenant: Name, database: Name, rollout: crate::DatabaseRollout },
 }

@@ -220,6 +220,10 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
             let at = (tenant.clone(), deployment.clone(), cluster.clone());
             write.change_part(at, |part| part.kept_labels.pinned.0.clone_from(pinned));
         }
+        Event::ValuesFailed { tenant, deployment, cluster, failed } => {
+            let at = (tenant.clone(), deployment.clone(), cluster.clone());
+            write.change_part(at, |part| part.kept_labels.failed.0.clone_from(failed));
+        }
         Event::DeploymentRelabelled { tenant, deployment } => {
             write.deployment_relabelled(tenant, deployment);
         }

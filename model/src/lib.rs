@@ -94,7 +94,7 @@ pub use decide::{
     rollout_allowance,
 };
 pub use deployment::generation::{
-    GenerationEvidence, GenerationNote, NOW_ANNOTATION, REASON_ANNOTATION,
+    FailedChange, GenerationEvidence, GenerationNote, NOW_ANNOTATION, REASON_ANNOTATION,
 };
 pub use deployment::labels::PinnedEntries;
 pub use deployment::progress::RolloutProgress;
@@ -145,7 +145,7 @@ pub use people::{
     PersonUse, ProviderSpec, TokenCreator,
 };
 pub use placeholder::{
-    KeptLabels, LabelNote, MissingLabels, PinKey, PinnedValues, label_placeholders,
+    FailedValues, KeptLabels, LabelNote, MissingLabels, PinKey, PinnedValues, label_placeholders,
 };
 pub use planted::PlantedBug;
 pub use rejection::{Class, Outcome, Rejection, Reply};

@@ -8,7 +8,7 @@ mod missing;
 mod pinned;
 
 pub use missing::{LabelNote, MissingLabels};
-pub use pinned::{PinKey, PinnedValues};
+pub use pinned::{FailedValues, PinKey, PinnedValues};
 
 use crate::{
     Cluster, DriverKind, Host, JobKey, LEVEL_VALUES, Labels, Name, State, TaskKey, TaskOwner,
@@ -79,6 +79,7 @@ pub struct KeptLabels {
     /// A key is [`Placeholder::label`]. If the value is for one host only, `HOST/` comes before that.
     missing: BTreeMap<String, String>,
     pub(crate) pinned: crate::Added<1610, PinnedValues>,
+    pub(crate) failed: crate::Added<1640, FailedValues>,
 }
 
 impl KeptLabels {

@@ -13,7 +13,7 @@ mod contents;
 mod deploy;
 mod dry_run;
 mod images;
-mod labels;
+pub(crate) mod labels;
 mod lookup;
 mod manifests;
 pub(crate) mod people;

@@ -151,7 +151,8 @@ pub fn to_proto(rollout: &Rollout) -> v1::Rollout {
 
 /// The message of a generation's note; `None` for an empty one.
 pub fn note_to_proto(note: &GenerationNote) -> Option<v1::GenerationNote> {
-    let GenerationNote { by, at, reason, ran_at, failure, evidence: _ } = note.clone();
+    let GenerationNote { by, at, reason, ran_at, failure, evidence: _, failed_change: _ } =
+        note.clone();
     let (at, ran_at) = (Some(field::time(at)), ran_at.map(field::time));
     (!by.is_empty()).then_some(v1::GenerationNote { by, at, reason, ran_at, failure })
 }

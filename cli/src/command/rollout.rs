@@ -1,12 +1,14 @@
 //! `muster rollout` and `muster rollback`: updates that go over the clusters of a deployment.
 
+mod history;
+
 use crate::{
     client::request_id,
-    command::{Session, fleet, get, print_outcome, status},
+    command::{Session, get, print_outcome, status},
     failure::Failure,
     pages::all_pages,
     parse,
-    render::{self, Column, age, column, number, time_left, word},
+    render::{self, Column, column, number, time_left, word},
     resource_kind::ResourceKind,
 };
 use api::{rpc, v1};
@@ -97,7 +99,7 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<ExitCode, Failu
         Verb::Status { name, wait: None } => show(session, &name).await?,
         Verb::Pause { name } => pause(session, &name, true, false).await?,
         Verb::Resume { name, now } => pause(session, &name, false, now).await?,
-        Verb::History { name } => history(session, &name).await?,
+        Verb::History { name } => history::run(session, &name).await?,
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -207,7 +209,7 @@ fn details(deployment: &Value) -> Vec<String> {
     let restart = (progress["restarting"] == true)
         .then(|| "the running versions are being restarted".to_owned());
     let phase = &deployment["rollout"]["phase"];
-    let has_failed = deployment["note"]["failure"].as_str().is_some_and(|text| !text.is_empty());
+    let has_failed = deployment["rollout"]["reason"] != "by an operator";
     let last_lines = (phase == "HELD" || phase == "PAUSED" && has_failed).then(|| {
         let name = word(&deployment["meta"]["name"]);
         format!("`muster logs {name} --previous` shows the last lines of the jobs that failed")
@@ -278,92 +280,6 @@ pub(super) async fn rollback(
     Ok(())
 }
 
-const HISTORY: &[Column] = &[
-    column("GENERATION", |row| word(&row["generation"])),
-    column("PACKAGE", |row| {
-        format!("{}@{}", word(&row["spec"]["package"]), word(&row["spec"]["version"]))
-    }),
-    column("SINCE", |row| age(&row["since"])),
-    column("NOTE", |row| word(&row["note"])),
-    column("BY", |row| {
-        let by = word(&row["by"]);
-        by.strip_prefix("operator:").or(by.strip_prefix("person:")).unwrap_or(&by).to_owned()
-    }),
-    column("RESULT", |row| word(&row["result"])),
-    column("DETAIL", |row| {
-        let change = |change: &Value| {
-            format!(
-                "{}: {} -> {}",
-                word(&change["field"]),
-                word(&change["before"]),
-                word(&change["after"])
-            )
-        };
-        let reason =
-            row["reason"].as_str().filter(|text| !text.is_empty()).map(|text| format!("{text:?}"));
-        reason
-            .into_iter()
-            .chain(row["changes"].as_array().into_iter().flatten().map(change))
-            .collect::<Vec<_>>()
-            .join("; ")
-    }),
-];
-
-async fn history(session: &Session, name: &str) -> Result<(), Failure> {
-    let found = get::read(session, ResourceKind::Deployment, name).await?;
-    let (mut rows, reported) = (
-        generations(&found),
-        fleet::generations(session, &word(&found["meta"]["resource"])).await?,
-    );
-    for row in &mut rows {
-        let Some(own) = reported
-            .as_array()
-            .into_iter()
-            .flatten()
-            .find(|report| report["generation"] == row["generation"])
-        else {
-            continue;
-        };
-        for (field, value) in [
-            ("by", &own["note"]["by"]),
-            ("reason", &own["note"]["reason"]),
-            ("result", &own["result"]),
-            ("changes", &own["changes"]),
-        ] {
-            row[field] = value.clone();
-        }
-    }
-    if session.printer.is_structured() {
-        return session.printer.document(&json!({ "items": rows }));
-    }
-    session.printer.table(HISTORY, &rows)
-}
-
-/// All known generations of a deployment, the newest last. One is replaced when the next begins.
-fn generations(deployment: &Value) -> Vec<Value> {
-    let replaced = deployment["revisions"].as_array().cloned().unwrap_or_default();
-    let first = match replaced.first() {
-        // Older ones are no longer kept, so the begin of this one is unknown.
-        Some(first) if number(&first["generation"]) > 1 => Value::Null,
-        _ => deployment["meta"]["created_at"].clone(),
-    };
-    let begins: Vec<_> = std::iter::once(first)
-        .chain(replaced.iter().map(|earlier| earlier["at"].clone()))
-        .collect();
-    let current = json!({
-        "generation": deployment["meta"]["generation"], "spec": deployment["spec"],
-    });
-    let held = deployment["rollout"]["phase"] == "HELD";
-    let all = replaced.into_iter().chain([current]).zip(begins);
-    let mut rows: Vec<_> = all
-        .map(|(generation, since)| json!({ "generation": generation["generation"], "spec": generation["spec"], "since": since }))
-        .collect();
-    if let Some(last) = rows.last_mut() {
-        last["note"] = if held { "held".into() } else { "current".into() };
-    }
-    rows
-}
-
 /// Prints the ports of jobs with their addresses.
 pub(super) async fn endpoints(session: &Session, jobs: &[Value]) -> Result<(), Failure> {
     let rows: Vec<Value> = jobs.iter().flat_map(endpoints_of).collect();
@@ -418,23 +334,5 @@ mod tests {
         assert!(details(&deployment)[0].starts_with("`muster logs shop --previous` shows"));
         deployment["rollout"] = json!({ "phase": "UPDATING", "wave": 2 });
         assert_eq!(summary(&deployment), "generation 3 (shop@1.2) is in progress, in wave 2");
-    }
-
-    #[test]
-    fn each_generation_begins_when_it_replaces_the_one_before() {
-        let spec = |version: &str| json!({ "package": "shop", "version": version });
-        let deployment = json!({
-            "meta": { "generation": "3", "created_at": "T1" }, "spec": spec("1.2"),
-            "revisions": [
-                { "generation": "1", "at": "T2", "spec": spec("1.0") },
-                { "generation": "2", "at": "T3", "spec": spec("1.1") },
-            ],
-        });
-        let rows = generations(&deployment);
-        let shown: Vec<_> =
-            rows.iter().map(|row| (word(&row["generation"]), word(&row["since"]))).collect();
-        let expected = [("1", "T1"), ("2", "T2"), ("3", "T3")];
-        assert_eq!(shown, expected.map(|(number, since)| (number.to_owned(), since.to_owned())));
-        assert_eq!(rows[2]["note"], "current");
     }
 }

@@ -31,7 +31,9 @@ impl Decision<'_> {
             self.with_work(tenant, |work| (work.passed, work.unmatched) = (passed, 0));
             // The person whose command led here does not choose this version.
             let is_watched = std::mem::replace(&mut self.manual.is_watched, false);
-            let applied = self.apply_deployment(tenant, &draft, &spec);
+            let applied = self.with_working_values((tenant, &draft.name), |decision| {
+                decision.apply_deployment(tenant, &draft, &spec)
+            });
             self.manual.is_watched = is_watched;
             self.with_work(tenant, |work| work.passed.clear());
             // No trial precedes a change that the log makes itself.

@@ -1,7 +1,10 @@
 //! Turns a change of labels into rollouts of the deployments whose overrides select by them, or whose placeholders name them.
 
+mod failed;
+mod urgent;
 mod values;
 
+pub(super) use urgent::Labelled;
 pub(super) use values::EarlierValues;
 
 use super::Decision;
@@ -81,8 +84,7 @@ impl Decision<'_> {
             if waits {
                 return row.is_corrected_on(part);
             }
-            part.targeted && part.pinned.contains_key(&row.workload_revision)
-                || part.pins_values(row.workload_revision)
+            part.awaits_labels(row.workload_revision)
         };
         let is_due = match only {
             Some(cluster) => self.state.target(tenant, row, cluster).is_some_and(is_pinned),
@@ -93,24 +95,28 @@ impl Decision<'_> {
         }
         let is_paused = rollout
             .is_some_and(|rollout| rollout.phase == RolloutPhase::Paused && !rollout.has_failed());
-        self.relabel(tenant, name, is_paused);
+        let pins = self.working_values(tenant, name);
+        self.relabel(tenant, name, pins, is_paused);
     }
 
-    /// Tries a failed update again under a new revision, if labels have changed since it began. Returns whether they have.
+    /// Tries the present labels under a new revision, if a failed or finished update has other values. Returns whether it has.
     pub(super) fn retry_with_new_values(&mut self, tenant: &Name, name: &Name) -> bool {
         let is_due = self.state.deployment(tenant, name).is_some_and(|row| {
             let mut parts = self.state.deployment_clusters_of(tenant, name);
-            row.rollout.as_ref().is_some_and(|rollout| rollout.has_failed())
-                && parts.any(|(_, part)| part.pins_values(row.workload_revision))
+            row.rollout.as_ref().is_none_or(|rollout| rollout.has_failed())
+                && parts.any(|(_, part)| {
+                    part.targeted && part.kept_labels.pinned.contains_key(&row.workload_revision)
+                })
         });
         if is_due {
-            self.relabel(tenant, name, false);
+            self.relabel(tenant, name, Vec::new(), false);
         }
         is_due
     }
 
-    fn relabel(&mut self, tenant: &Name, name: &Name, is_paused: bool) {
+    fn relabel(&mut self, tenant: &Name, name: &Name, pins: Vec<Event>, is_paused: bool) {
         self.emit(Event::DeploymentRelabelled { tenant: tenant.clone(), deployment: name.clone() });
+        pins.into_iter().for_each(|event| self.emit(event));
         if is_paused {
             let (tenant, step) = (tenant.clone(), Box::new(RolloutStep::Pause));
             self.emit(Event::RolloutStepped { tenant, deployment: name.clone(), step });

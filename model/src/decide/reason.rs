@@ -1,6 +1,6 @@
 //! The reason for a change of a deployment, and the urgency of any change.
 
-use super::{Decided, Decision, check};
+use super::{Decided, Decision, check, labels::Labelled};
 use crate::{
     DeploymentSpec, Draft, Event, LEVEL_CONSOLE, LEVEL_ROLLOUTS, NOW_ANNOTATION, Name, ObjectSpec,
     REASON_ANNOTATION, Rejection, deployment::queue::kept_back, limits::REASON_MAX_BYTES,
@@ -16,10 +16,10 @@ impl Decision<'_> {
         spec: &DeploymentSpec,
     ) -> Decided {
         let reply = match self.without_now(draft, crate::LEVEL_INFRASTRUCTURE) {
-            None => self.apply_with_reason(tenant, draft, spec)?,
+            None => self.apply_with_values((tenant, draft), spec, false)?,
             Some(draft) => {
                 let pins = self.values_of_rollback(tenant, &draft.name, spec);
-                let reply = self.apply_with_reason(tenant, &draft, spec)?;
+                let reply = self.apply_with_values((tenant, &draft), spec, true)?;
                 let row = self.state.deployment(tenant, &draft.name);
                 if row.is_some_and(|row| row.workload_revision == self.context.revision) {
                     pins.into_iter().for_each(|event| self.emit(event));
@@ -36,10 +36,28 @@ impl Decision<'_> {
         Ok(reply)
     }
 
+    /// Only a new version or new settings try failed values of labels again. A rollback is an urgent earlier spec.
+    fn apply_with_values(
+        &mut self,
+        (tenant, draft): (&Name, &Draft),
+        spec: &DeploymentSpec,
+        is_urgent: bool,
+    ) -> Decided {
+        let keeps = self.state.deployment(tenant, &draft.name).is_some_and(|row| {
+            let mut earlier = row.revisions.iter();
+            row.spec != *spec
+                && (row.spec.runs_like(spec)
+                    || is_urgent && earlier.any(|own| own.spec.runs_like(spec)))
+        });
+        let apply = |decision: &mut Self| decision.apply_with_reason(tenant, draft, spec);
+        if keeps { self.with_working_values((tenant, &draft.name), apply) } else { apply(self) }
+    }
+
     /// Applies another resource. With that annotation, the updates that it causes do not wait for windows.
     pub(super) fn with_urgency(
         &mut self,
         (tenant, draft): (&Name, &Draft),
+        labelled: Labelled,
         apply: impl FnOnce(&mut Self, &Draft) -> Decided,
     ) -> Decided {
         let Some(draft) = self.without_now(draft, LEVEL_ROLLOUTS) else {
@@ -53,20 +71,27 @@ impl Decision<'_> {
         let urgent = self.urgent_rollouts(tenant);
         let reply = apply(self, &draft)?;
         self.pin_values_urgently();
-        self.check_only_own_values(first, &urgent)?;
+        let reached = labelled.clusters(&self.state, tenant, &draft.name);
+        self.check_only_own_values(first, &urgent, &reached)?;
         for event in &self.events[first..] {
-            let (deployment, revisions): (_, Vec<_>) = match event {
-                Event::EntriesPinned { deployment, pinned, .. } => {
-                    (deployment, pinned.keys().collect())
+            let (deployment, cluster, entries) = match event {
+                Event::EntriesPinned { deployment, cluster, pinned, .. } => {
+                    (deployment, cluster, Some(pinned))
                 }
-                Event::ValuesPinned { deployment, pinned, .. } => {
-                    (deployment, pinned.keys().collect())
-                }
+                Event::ValuesPinned { deployment, cluster, .. }
+                | Event::ValuesFailed { deployment, cluster, .. } => (deployment, cluster, None),
                 _ => continue,
+            };
+            let waits = |row: &crate::Deployment| match entries {
+                Some(pinned) => pinned.contains_key(&row.workload_revision),
+                None => self
+                    .state
+                    .target(tenant, row, cluster)
+                    .is_some_and(|part| part.pins_values(row.workload_revision)),
             };
             if let Some(row) = self.state.deployment(tenant, deployment)
                 && row.workload_revision != self.context.revision
-                && revisions.contains(&&row.workload_revision)
+                && waits(row)
             {
                 return Err(other_update(deployment, "the labels would wait for its end"));
             }
@@ -76,11 +101,22 @@ impl Decision<'_> {
         if self.events.len() > first {
             self.hurry_database_labels(tenant);
         }
+        if self.context.feature_level >= crate::LEVEL_FALLBACK
+            && let crate::Reply::Done { resource, changed: false, .. } = &reply
+        {
+            let before = self.events.len();
+            self.release_labels(tenant, &reached)?;
+            return super::done(resource.clone(), self.events.len() > before);
+        }
         Ok(reply)
     }
 
     /// Lets rollouts ignore windows, unless one would bring a cluster an update that a window or freeze keeps from it.
-    fn hurry_restarts(&mut self, tenant: &Name, deployments: &[Name]) -> check::CheckResult {
+    pub(super) fn hurry_restarts(
+        &mut self,
+        tenant: &Name,
+        deployments: &[Name],
+    ) -> check::CheckResult {
         for name in deployments {
             let row = self.state.deployment(tenant, name);
             let now = self.context.time;
@@ -107,7 +143,7 @@ impl Decision<'_> {
             self.at_once(tenant);
         }
         let apply = |decision: &mut Self, draft: &Draft| decision.apply_object(tenant, draft, spec);
-        let reply = self.with_urgency((tenant, draft), apply)?;
+        let reply = self.with_urgency((tenant, draft), Labelled::Object(spec.kind()), apply)?;
         if matches!(spec, ObjectSpec::Task(_))
             && self.without_now(draft, crate::LEVEL_FALLBACK).is_some()
             && self.hurry_schedule(tenant, &draft.name)
@@ -182,7 +218,7 @@ impl Decision<'_> {
     }
 }
 
-fn other_update(deployment: &Name, effect: &str) -> Rejection {
+pub(super) fn other_update(deployment: &Name, effect: &str) -> Rejection {
     let message = format!("deployment {deployment} has an unfinished update, and {effect}");
     let remedy = format!(
         "take it back with `muster rollback {deployment}`, or finish it with `muster rollout resume {deployment} --now`; or leave out --now"

@@ -19,6 +19,9 @@ impl Decision<'_> {
                 deployment: deployment.clone(),
                 step,
             });
+            if fails && self.context.feature_level >= crate::LEVEL_FALLBACK {
+                self.note_failed_values(tenant, deployment);
+            }
             if finishes {
                 self.drop_previous_values(tenant);
                 self.drop_unused_providers(tenant, deployment);
@@ -75,6 +78,9 @@ impl Decision<'_> {
             self.check_outcomes_known(tenant, row)?;
         }
         let Some(rollout) = row.rollout.as_ref() else {
+            if retries && self.retry_with_new_values(tenant, deployment) {
+                return done(resource(tenant, deployment), true);
+            }
             // A site that was away gets its update after the rollout has ended.
             if retries
                 && let reply @ Reply::Done { changed: true, .. } =

@@ -28,6 +28,67 @@ pub struct GenerationNote {
     pub failure: String,
     /// The evidence of its clusters when it was replaced. A fleet with one absent or broken site never sets `ran_at`.
     pub evidence: Added<1632, GenerationEvidence>,
+    /// The last failed rollout that left its version and settings as they were.
+    pub failed_change: Added<1641, Option<FailedChange>>,
+}
+
+/// A generation that only brought labels, a secret or a restart, and failed.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct FailedChange {
+    pub(crate) generation: u64,
+    /// The generation that ran before, if it shares the note.
+    before: Option<u64>,
+    is_of_labels: bool,
+    at: Timestamp,
+    failure: String,
+}
+
+impl FailedChange {
+    fn note(&self) -> GenerationNote {
+        let reason =
+            if self.is_of_labels { "changed labels" } else { "a changed secret or a restart" };
+        GenerationNote {
+            by: crate::Caller::System.to_string(),
+            at: self.at,
+            reason: reason.to_owned(),
+            failure: self.failure.clone(),
+            ..GenerationNote::default()
+        }
+    }
+}
+
+impl Deployment {
+    /// The record of its rollout's failure, unless the spec may be the cause.
+    pub(crate) fn failed_change(&self, failure: &str, at: Timestamp) -> Option<FailedChange> {
+        let (before, stable) = self.spec_at(self.rollout.as_ref()?.stable);
+        let is_of_labels = self.is_relabelling();
+        let restarts =
+            stable.restarts != self.spec.restarts || stable.restarts_of != self.spec.restarts_of;
+        let shares_note = self.revisions.last().is_none_or(|last| last.generation < before);
+        (is_of_labels || restarts && stable.runs_like(&self.spec)).then(|| FailedChange {
+            generation: self.meta.generation,
+            before: shares_note.then_some(before),
+            is_of_labels,
+            at,
+            failure: failure.to_owned(),
+        })
+    }
+
+    /// Its history, the oldest generation first. A [`FailedChange`] has an entry beside that of its spec.
+    pub fn generations(&self) -> Vec<(u64, &DeploymentSpec, GenerationNote)> {
+        let earlier = self.revisions.iter().map(|own| (own.generation, &own.spec, &**own.note));
+        let mut all = std::collections::BTreeMap::new();
+        for (number, spec, note) in
+            earlier.chain([(self.meta.generation, &self.spec, &**self.note)])
+        {
+            all.insert(number, (spec, note.clone()));
+            if let Some(change) = &note.failed_change.0 {
+                all.extend(change.before.map(|before| (before, (spec, note.clone()))));
+                all.insert(change.generation, (spec, change.note()));
+            }
+        }
+        all.into_iter().map(|(number, (spec, note))| (number, spec, note)).collect()
+    }
 }
 
 /// The evidence about a generation from the majority of its clusters in contact.
@@ -45,6 +106,12 @@ pub enum GenerationEvidence {
 }
 
 impl GenerationNote {
+    /// The number under which the history keeps a spec whose last generation is `last`.
+    pub(crate) fn number_of_spec(&self, last: u64) -> u64 {
+        let failed = self.failed_change.as_ref().filter(|change| change.generation == last);
+        failed.and_then(|change| change.before).unwrap_or(last)
+    }
+
     /// Whether the generation ran well, even if an attempt to roll it out failed.
     pub fn has_worked(&self) -> bool {
         match *self.evidence {

@@ -106,6 +106,22 @@ impl<'a> WindowQueue<'a> {
 }
 
 impl State {
+    /// The freeze or window that keeps the changed labels of a cluster from the jobs of a deployment.
+    pub fn wait_of_labels(
+        &self,
+        (tenant, row): (&Name, &Deployment),
+        cluster: &Name,
+        now: Timestamp,
+    ) -> Option<WindowWait> {
+        let rollout = row.rollout.as_deref().filter(|rollout| !rollout.has_failed())?;
+        let part = self.target(tenant, row, cluster)?;
+        let at = (tenant.clone(), row.meta.name.clone(), cluster.clone());
+        let (runs, newest) = (row.revision_on(part), row.workload_revision);
+        let is_due = runs != newest
+            && (part.pinned.contains_key(&runs) || self.brings_values((&at, part), newest));
+        is_due.then(|| WindowQueue::new(self, (tenant, row), *rollout.now, now).wait(cluster))?
+    }
+
     /// The images that a host's jobs get with updates that wait for a window, so that it can download them before.
     pub fn upcoming_images(&self, tenant: &Name, host: &Name) -> BTreeSet<Digest> {
         let Some(cluster) = self.cluster_of(tenant, host) else { return BTreeSet::new() };

@@ -226,6 +226,7 @@ impl fmt::Display for Event {
             Self::LabelsNoted { tenant, deployment, cluster, note: None } => write!(f, "deployment {tenant}/{deployment} on {cluster} misses no label"),
             Self::ValuesPinned { tenant, deployment, cluster, pinned } if pinned.is_empty() => write!(f, "deployment {tenant}/{deployment} has the values of the labels of {cluster}"),
             Self::ValuesPinned { tenant, deployment, cluster, .. } => write!(f, "deployment {tenant}/{deployment} keeps its values on {cluster}"),
+            Self::ValuesFailed { tenant, deployment, cluster, failed } => write!(f, "failed label values of deployment {tenant}/{deployment} on {cluster}: {}", failed.len()),
             Self::DeploymentRelabelled { tenant, deployment } => write!(f, "deployment {tenant}/{deployment} is updated for changed labels"),
             Self::RestartStepped { tenant, deployment, step } => write!(f, "restart of {tenant}/{deployment} {step}"),
             Self::AlertStored { key, alert: None } => write!(f, "alert {} of {}/{} removed", key.cause, key.tenant, key.notifier),

@@ -134,7 +134,7 @@ impl StateWriter<'_> {
                         row.note.0.evidence.0 =
                             self.state.generation_evidence(tenant, before, spec);
                         row.revisions.push(DeploymentRevision {
-                            generation: row.meta.generation,
+                            generation: row.note.number_of_spec(row.meta.generation),
                             at: self.context.time,
                             spec: row.spec,
                             note: Added(std::mem::replace(&mut row.note.0, note)),
@@ -248,6 +248,7 @@ impl StateWriter<'_> {
             row.awaited.0 = false;
             row.pinned.clear();
             row.kept_labels.pinned.clear();
+            row.kept_labels.failed.clear();
         }
         let is_noted = self.context.feature_level >= LEVEL_SCALE
             && deployment.is_some_and(|deployment| deployment.in_progress);

@@ -111,8 +111,12 @@ impl StateWriter<'_> {
             RolloutStep::Fail { reason } => {
                 rollout.reason.clone_from(reason);
                 if !row.note.by.is_empty() {
-                    self.change_deployment(tenant, deployment, |row| {
-                        row.note.0.failure.clone_from(reason)
+                    let change = row
+                        .failed_change(reason, self.context.time)
+                        .filter(|_| self.context.feature_level >= crate::LEVEL_FALLBACK);
+                    self.change_deployment(tenant, deployment, |row| match change {
+                        Some(change) => row.note.0.failed_change.0 = Some(change),
+                        None => row.note.0.failure.clone_from(reason),
                     });
                 }
                 rollout.phase = RolloutPhase::Paused;
@@ -142,6 +146,7 @@ impl StateWriter<'_> {
         self.change_parts((tenant, name), changes);
         self.change_deployment(tenant, name, |row| {
             row.rollout = Added::default();
+            row.note.0.failed_change.take_if(|change| change.generation == row.meta.generation);
             // The update has replaced the jobs whose restart failed.
             row.restart.take_if(|restart| !restart.failure.is_empty());
         });

@@ -58,7 +58,7 @@ impl fmt::Display for MissingLabels {
     }
 }
 
-/// The sentence about missing labels in the status of a deployment on a cluster.
+/// The sentence about missing or failed labels in the status of a deployment on a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct LabelNote {
     /// Whether earlier values stand for all of them, so that nothing waits.
@@ -317,7 +317,17 @@ impl State {
         let (tenant, deployment, cluster) = at;
         let (row, part) = (self.deployment(tenant, deployment)?, self.deployment_clusters.get(at)?);
         let all = self.missing_labels((tenant, row), cluster, row.revision_on(part));
-        let (application, missing) = all.into_iter().min_by_key(|(_, missing)| missing.is_kept)?;
+        let first = all.into_iter().min_by_key(|(_, missing)| missing.is_kept);
+        if first.as_ref().is_none_or(|(_, missing)| missing.is_kept)
+            && let Some((key, _)) = self.working_values(row, (at, part)).pop_first()
+        {
+            let label = shown(Placeholder::parse(key.name())?.key);
+            let text = format!(
+                "the value of label {label} failed and is not in use on cluster {cluster}: change it, or try it again with `muster rollout resume {deployment}`"
+            );
+            return Some(LabelNote { is_kept: true, text });
+        }
+        let (application, missing) = first?;
         let text = if missing.is_kept {
             format!("{missing}, so app {application} keeps what it had")
         } else {

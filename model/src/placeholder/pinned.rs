@@ -21,6 +21,15 @@ impl PinKey {
         Self(KeptLabels::key(host.filter(|_| placeholder.is_of_host), placeholder.name))
     }
 
+    fn on_host(&self) -> Option<(&str, &str)> {
+        self.0.split_once('/').filter(|_| !self.0.starts_with(OF_CLUSTER))
+    }
+
+    /// The text of its placeholder.
+    pub(crate) fn name(&self) -> &str {
+        self.on_host().map_or(&self.0, |(_, name)| name)
+    }
+
     /// The value that the labels give it now.
     pub(crate) fn value<'a>(
         &'a self,
@@ -28,9 +37,8 @@ impl PinKey {
         (tenant, cluster): (&Name, &Name),
         kept: &'a KeptLabels,
     ) -> Option<&'a str> {
-        let on_host = self.0.split_once('/').filter(|_| !self.0.starts_with(OF_CLUSTER));
-        let host = on_host.and_then(|(host, _)| state.host(tenant, &Name::new(host).ok()?));
-        let placeholder = Placeholder::parse(on_host.map_or(&self.0, |(_, name)| name))?;
+        let host = self.on_host().and_then(|(host, _)| state.host(tenant, &Name::new(host).ok()?));
+        let placeholder = Placeholder::parse(self.name())?;
         let cluster = state.cluster(tenant, cluster);
         Some(LabelSources { cluster, host, kept: Some(kept) }.value(placeholder)?.0)
     }
@@ -38,6 +46,18 @@ impl PinKey {
 
 /// Values of placeholders that differ from their labels, by workload revision.
 pub type PinnedValues = BTreeMap<Revision, BTreeMap<PinKey, String>>;
+
+/// Values of placeholders whose rollout has failed and was rolled back.
+pub type FailedValues = BTreeMap<PinKey, String>;
+
+impl KeptLabels {
+    /// The failed values that the labels still have.
+    pub(crate) fn still_failed(&self, state: &State, at: &DeploymentClusterKey) -> FailedValues {
+        let mut failed = self.failed.0.clone();
+        failed.retain(|key, value| key.value(state, (&at.0, &at.2), self) == Some(value.as_str()));
+        failed
+    }
+}
 
 impl<'a> LabelSources<'a> {
     /// The value of a placeholder under a workload revision.
@@ -54,9 +74,15 @@ impl<'a> LabelSources<'a> {
 }
 
 impl DeploymentCluster {
-    /// Whether it is a target whose labels have other values than those of a workload revision.
+    /// Whether it is a target whose labels have other values than those of a workload revision, beside failed ones.
     pub(crate) fn pins_values(&self, revision: Revision) -> bool {
-        self.targeted && self.kept_labels.pinned.contains_key(&revision)
+        let mut pins = self.kept_labels.pinned.get(&revision).into_iter().flatten();
+        self.targeted && pins.any(|(key, _)| !self.kept_labels.failed.contains_key(key))
+    }
+
+    /// The same for values or for entries of `on_clusters`.
+    pub(crate) fn awaits_labels(&self, revision: Revision) -> bool {
+        self.targeted && self.pinned.contains_key(&revision) || self.pins_values(revision)
     }
 }
 
@@ -76,6 +102,19 @@ impl Deployment {
 }
 
 impl State {
+    /// The values that stand for failed ones on a cluster. None while an operator tries those again.
+    pub(crate) fn working_values(
+        &self,
+        row: &Deployment,
+        (at, part): (&DeploymentClusterKey, &DeploymentCluster),
+    ) -> BTreeMap<PinKey, String> {
+        let held = row.rollout.as_deref().filter(|rollout| rollout.phase == RolloutPhase::Held);
+        let revision = held.map_or(row.workload_revision, |rollout| rollout.stable);
+        let pins = part.kept_labels.pinned.get(&revision).filter(|_| part.targeted);
+        let failed = part.kept_labels.still_failed(self, at).into_keys();
+        failed.filter_map(|key| pins?.get(&key).map(|value| (key, value.clone()))).collect()
+    }
+
     /// Whether a chart has stored values that were not searched for placeholders, so that it may use any label.
     pub(crate) fn may_use_any_label(&self, tenant: &Name, workload: &Workload) -> bool {
         workload.process.chart.stored().any(|digest| {

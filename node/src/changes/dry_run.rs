@@ -231,6 +231,7 @@ impl<L: Ledger> DryRun<L> {
                 .into_iter()
                 .chain(warnings)
                 .chain(labels::warnings(&self.after, &self.commands))
+                .chain(labels::waits(&self.after, &self.commands))
                 .chain(of_clusters)
                 .chain(of_charts)
                 .chain(commands().filter_map(|command| people::of_change(&self.before, command)))

@@ -1,4 +1,4 @@
-//! Warnings about the labels that placeholders need, and that clusters or hosts lack after a change.
+//! Warnings about the labels that placeholders need, and that clusters or hosts lack after a change or have to wait for.
 
 use api::v1;
 use model::{Command, Deployment, MissingLabels, Name, ObjectKind, ObjectSpec, State, TaskOwner};
@@ -123,6 +123,39 @@ pub(super) fn warnings(state: &State, commands: &[Command]) -> Vec<v1::Warning> 
     let mut all: Vec<_> = findings.0.into_iter().collect();
     all.sort_by_key(|(_, finding)| finding.first.is_kept);
     all.into_iter().take(WARNINGS_MAX).map(|((user, ..), finding)| finding.warning(&user)).collect()
+}
+
+/// One warning for each deployment that a freeze or window keeps from the labels of these commands.
+pub(crate) fn waits(state: &State, commands: &[Command]) -> Vec<v1::Warning> {
+    let patient = commands.iter().filter(|command| match command {
+        Command::ApplyCluster { draft, .. }
+        | Command::ApplyHost { draft, .. }
+        | Command::ApplyObject { draft, .. } => {
+            !draft.annotations.contains_key(model::NOW_ANNOTATION)
+        }
+        _ => false,
+    });
+    let clusters: BTreeSet<_> = patient.flat_map(|command| relabelled(state, command)).collect();
+    let mut found: BTreeMap<(&Name, &Name), v1::Warning> = BTreeMap::new();
+    for (tenant, cluster) in clusters {
+        for name in state.deployments_on(tenant, cluster) {
+            let row =
+                state.deployment(tenant, name).filter(|_| !found.contains_key(&(tenant, name)));
+            let wait = row
+                .and_then(|row| state.wait_of_labels((tenant, row), cluster, state.globals.time));
+            let Some(wait) = wait else { continue };
+            let message = format!(
+                "deployment {name} does not get the labels of cluster {cluster} yet: it is {}; to override that, repeat the command with --now",
+                wait.text
+            );
+            let resource = format!("tenants/{tenant}/deployments/{name}");
+            found.insert(
+                (tenant, name),
+                v1::Warning { resource, code: "LABEL_WAITS".to_owned(), message },
+            );
+        }
+    }
+    found.into_values().take(WARNINGS_MAX).collect()
 }
 
 /// A deployment and all that it requires.

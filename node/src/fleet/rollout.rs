@@ -91,14 +91,10 @@ impl<'a> FleetView<'a> {
     }
 
     fn generations(self, schema: &Schema, row: &Deployment) -> Vec<v1::Generation> {
-        let earlier = row
-            .revisions
-            .iter()
-            .map(|earlier| (earlier.generation, &earlier.spec, &**earlier.note));
-        let all: Vec<_> = earlier.chain([(row.meta.generation, &row.spec, &**row.note)]).collect();
+        let all = row.generations();
         let generation = |(position, (number, spec, note)): (
             usize,
-            &(u64, &model::DeploymentSpec, &GenerationNote),
+            &(u64, &model::DeploymentSpec, GenerationNote),
         )| {
             let before = position.checked_sub(1).map(|before| all[before].1);
             let changes = before.map(|before| {

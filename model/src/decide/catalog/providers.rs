@@ -137,7 +137,9 @@ impl Decision<'_> {
             return Err(Code::RequirementUnmet.reject(message).at("spec.package"));
         }
         self.depth += 1;
-        let applied = self.apply_deployment(tenant, &draft, &spec);
+        let applied = self.with_working_values((tenant, &draft.name), |decision| {
+            decision.apply_deployment(tenant, &draft, &spec)
+        });
         self.depth -= 1;
         applied
             .map(drop)

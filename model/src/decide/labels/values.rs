@@ -5,12 +5,10 @@
 
 use crate::{
     Deployment, DeploymentSpec, Event, Job, KeptLabels, LEVEL_FALLBACK, Name, PinnedValues,
-    PlantedBug, Rejection, Revision, State, TaskKey, Workload,
-    decide::{Decision, check::CheckResult},
-    deployment::queue::kept_from_values,
+    PlantedBug, Revision, State, TaskKey, Workload,
+    decide::Decision,
     evolve::{started, started_task},
     placeholder::LabelSources,
-    rejection::Code,
     state::index::DeploymentClusterKey,
 };
 use std::{
@@ -160,10 +158,14 @@ impl Decision<'_> {
     /// Pins the noted values that have changed, and begins the rollouts of the new ones.
     pub(in crate::decide) fn pin_values(&mut self) {
         let EarlierValues { parts, schedules } = std::mem::take(&mut self.earlier_values);
-        for (at, earlier) in parts.into_iter().filter(|(_, earlier)| !earlier.is_empty()) {
-            let Some(pinned) = self.new_pins(&at, earlier) else { continue };
-            let (tenant, deployment, cluster) = at.clone();
-            self.emit(Event::ValuesPinned { tenant, deployment, cluster, pinned });
+        for (at, earlier) in parts {
+            let is_corrected = self.forget_failed_values(&at);
+            if let Some(pinned) = self.new_pins(&at, earlier) {
+                let (tenant, deployment, cluster) = at.clone();
+                self.emit(Event::ValuesPinned { tenant, deployment, cluster, pinned });
+            } else if !is_corrected {
+                continue;
+            }
             self.roll_out_labels(&at.0, &at.1, Some(&at.2));
         }
         for (key, mut earlier) in schedules {
@@ -195,64 +197,28 @@ impl Decision<'_> {
         self.pin_values();
     }
 
-    /// The deployments whose updates ignore freezes.
-    pub(in crate::decide) fn urgent_rollouts(&self, tenant: &Name) -> BTreeSet<Name> {
-        let all = self.state.deployments_of(tenant);
-        all.filter(|row| row.rollout.as_ref().is_some_and(|rollout| *rollout.now))
-            .map(|row| row.meta.name.clone())
-            .collect()
-    }
-
-    /// Rejects urgent labels whose events, from `first` on, would also take the waiting values of other clusters through a freeze.
-    pub(in crate::decide) fn check_only_own_values(
-        &self,
-        first: usize,
-        urgent: &BTreeSet<Name>,
-    ) -> CheckResult {
-        let events = &self.events[first..];
-        let meant = events.iter().filter_map(|event| match event {
-            Event::ValuesPinned { cluster, .. } | Event::EntriesPinned { cluster, .. } => {
-                Some(cluster)
-            }
-            _ => None,
-        });
-        let meant: BTreeSet<&Name> = meant.collect();
-        for event in events {
-            if let Event::DeploymentRelabelled { tenant, deployment } = event
-                && !urgent.contains(deployment)
-                && let Some(row) = self.state.deployment(tenant, deployment)
-                && let Some(cluster) =
-                    kept_from_values(&self.state, (tenant, row), &meant, self.context.time)
-            {
-                let message = format!(
-                    "deployment {deployment} would also get the waiting labels of cluster {cluster}, despite a freeze or window"
-                );
-                let remedy = format!(
-                    "change those labels back, or release them with `muster rollout resume {deployment} --now`; or leave out --now"
-                );
-                return Err(Rejection {
-                    remedy,
-                    ..Code::UpdateUnfinished.reject(message).at("now")
-                });
-            }
-        }
-        Ok(())
-    }
-
     /// The pins of a deployment on a cluster, if they change. Those of revisions that no job can get are dropped then.
     fn new_pins(&self, at: &DeploymentClusterKey, earlier: PinnedValues) -> Option<PinnedValues> {
         let (state, (tenant, name, cluster)) = (&self.state, at);
         let row = state.deployment(tenant, name)?;
         let kept = &state.target(tenant, row, cluster)?.kept_labels;
         let newest = Some(row.workload_revision);
-        let mut pinned = pins_after(state, (tenant, cluster), kept, earlier, newest);
-        (pinned != *kept.pinned).then(|| {
-            let jobs = state.jobs_of_deployment_cluster(tenant, name, cluster).map(|(_, job)| job);
-            let of_jobs = started(jobs).into_iter().map(|workload| workload.spec_revision);
-            let used: BTreeSet<_> = row.specs().map(|(at, ..)| at).chain(of_jobs).collect();
-            pinned.retain(|revision, _| used.contains(revision));
-            pinned
-        })
+        let pinned = pins_after(state, (tenant, cluster), kept, earlier, newest);
+        (pinned != *kept.pinned).then(|| self.used_pins(at, row, pinned))
+    }
+
+    /// The pins of the revisions that a job can get.
+    pub(super) fn used_pins(
+        &self,
+        at: &DeploymentClusterKey,
+        row: &Deployment,
+        mut pinned: PinnedValues,
+    ) -> PinnedValues {
+        let jobs = self.state.jobs_of_deployment_cluster(&at.0, &at.1, &at.2).map(|(_, job)| job);
+        let of_jobs = started(jobs).into_iter().map(|workload| workload.spec_revision);
+        let used: BTreeSet<_> = row.specs().map(|(at, ..)| at).chain(of_jobs).collect();
+        pinned.retain(|revision, _| used.contains(revision));
+        pinned
     }
 
     /// The events that keep clusters on their values in the restart `spec`.

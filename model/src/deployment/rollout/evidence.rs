@@ -162,9 +162,7 @@ pub(super) fn misses_values(
     row: &Deployment,
     part: (&DeploymentClusterKey, &DeploymentCluster),
 ) -> bool {
-    part.1.targeted
-        && !has_update(row, part.1)
-        && !row.spec.is_stopped_on(&part.0.2)
+    awaits_update(row, part)
         && state.brings_values(part, row.workload_revision)
         && UpdateEvidence::of(state, row, part).is_dark()
 }
@@ -175,11 +173,14 @@ pub(super) fn gets_labels(
     row: &Deployment,
     part: (&DeploymentClusterKey, &DeploymentCluster),
 ) -> bool {
-    part.1.targeted
-        && !has_update(row, part.1)
-        && !row.spec.is_stopped_on(&part.0.2)
-        && is_reachable(state, part.0)
-        && is_affected(state, row, part)
+    awaits_update(row, part) && is_reachable(state, part.0) && is_affected(state, row, part)
+}
+
+fn awaits_update(
+    row: &Deployment,
+    (at, part): (&DeploymentClusterKey, &DeploymentCluster),
+) -> bool {
+    part.targeted && !has_update(row, part) && !row.spec.is_stopped_on(&at.2)
 }
 
 pub(super) fn has_update(row: &Deployment, part: &DeploymentCluster) -> bool {

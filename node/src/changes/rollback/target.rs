@@ -28,7 +28,12 @@ pub(super) fn choose<'a>(
 ) -> Result<RollbackTarget<'a>, Rejection> {
     let found = match generation {
         0 => by_default(state, tenant, row)?,
-        _ => row.revisions.iter().find(|own| own.generation == generation).map(Into::into),
+        _ if generation == row.meta.generation => None,
+        _ => row
+            .generations()
+            .into_iter()
+            .find(|own| own.0 == generation)
+            .map(|(generation, spec, _)| RollbackTarget { generation, spec }),
     };
     found.ok_or_else(|| {
         let message = "the deployment has no such earlier generation";

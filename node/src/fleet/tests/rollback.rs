@@ -2,7 +2,7 @@
 
 use super::{Fleet, plans::newest, shop};
 use crate::{
-    changes::rollback,
+    changes::{labels, rollback},
     testing::{draft, name},
 };
 use api::v1;
@@ -131,4 +131,40 @@ fn settings_that_worked_after_a_failure_count_although_a_site_is_absent() {
     finish(&mut fleet);
     let (result, warning) = roll_back(&mut fleet, 0);
     assert_eq!((result.generation, warning.as_str()), (2, ""));
+}
+
+#[test]
+fn a_held_restart_neither_blames_its_version_nor_leads_to_an_older_one() {
+    let mut fleet = updated();
+    let mut restart = shop("two");
+    let Command::ApplyDeployment { spec, .. } = &mut restart else { unreachable!() };
+    spec.restarts.0 = 1;
+    fleet.user(restart);
+    fleet.crashed = Phase::Failed;
+    fleet.settle(|_| true);
+    fleet.settle(|_| false);
+    let rejection = rollback::command(&fleet.state, &request(0)).unwrap_err();
+    assert!(rejection.message.contains("a restart or a changed secret"), "{rejection:?}");
+    assert!(rollback::command(&fleet.state, &request(2)).is_ok());
+    assert_eq!(roll_back(&mut fleet, 1).0.generation, 1);
+    let results: Vec<_> = fleet.report().generations.into_iter().map(|own| own.result).collect();
+    assert_eq!(results, ["in progress", "failed", "ran", "ran"]);
+}
+
+#[test]
+fn a_label_that_waits_names_the_freeze() {
+    let mut fleet = newest();
+    fleet.user(shop("${cluster.labels.scanner}"));
+    finish(&mut fleet);
+    freeze(&mut fleet);
+    let (tenant, mut draft) = (name("acme"), draft("c01"));
+    let cluster = fleet.state.cluster(&tenant, &draft.name).unwrap().clone();
+    draft.labels = cluster.meta.labels;
+    draft.labels.insert("scanner".to_owned(), "other".to_owned());
+    let mut commands = [Command::ApplyCluster { tenant, draft, spec: cluster.spec }];
+    fleet.user(commands[0].clone());
+    let warnings = labels::waits(&fleet.state, &commands);
+    assert!(warnings[0].message.contains("sale"), "{warnings:?}");
+    api::convert::command::add_now(&mut commands[0], &fleet.state);
+    assert!(labels::waits(&fleet.state, &commands).is_empty());
 }
