@@ -12,6 +12,8 @@ use rustix::fs::{FallocateFlags, fallocate, fstatvfs};
 const BYTES_MAX: u64 = 32 << 20;
 /// The reserve takes at most this fraction of a small file system.
 const DISK_DIVISOR: u64 = 32;
+/// ext4 counts this much as free, and gives it to nobody.
+const UNUSABLE_BYTES: u64 = 16 << 20;
 
 /// What space is needed for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,13 +50,15 @@ struct Space {
     held: u64,
     wanted: u64,
     available: u64,
+    /// Includes the blocks that only root may use, if this process is root.
+    free: u64,
 }
 
 impl Space {
-    /// Whether this process can write that much. Root may use blocks that do not count as available.
+    /// Whether this process can write that much.
     fn has_room(&self, bytes: u64) -> io::Result<bool> {
-        if self.available >= bytes {
-            return Ok(true);
+        if self.available >= bytes || self.free < bytes + UNUSABLE_BYTES {
+            return Ok(self.available >= bytes);
         }
         let fits = fallocate(&self.file, FallocateFlags::empty(), self.held, bytes).is_ok();
         self.file.set_len(self.held)?;
@@ -76,10 +80,12 @@ impl DiskReserve {
     pub(crate) fn release(&self, need: Need) -> bool {
         self.change(|space, is_in_use| {
             let (part, floor) = need.share(space.wanted);
-            if space.held == 0 || need != Need::State && space.has_room(part / 2)? {
+            let enough = if need == Need::State { space.wanted / 4 } else { part / 2 };
+            if space.held == 0 || space.available >= enough {
                 return Ok(false);
             }
-            if !std::mem::replace(is_in_use, true) {
+            // A job that does not run as root needs its part even while the agent has room.
+            if !space.has_room(enough)? && !std::mem::replace(is_in_use, true) {
                 tracing::warn!("the disk is full: the agent uses its reserve, and updates wait");
             }
             let left = space.held.saturating_sub(part).max(floor).min(space.held);
@@ -93,7 +99,7 @@ impl DiskReserve {
     /// Notices that the disk has room again, and takes back what exceeds the size of the reserve.
     pub(crate) fn refill(&self) {
         self.change(|space, is_in_use| {
-            *is_in_use &= space.available < space.wanted / 4;
+            *is_in_use = *is_in_use && !space.has_room(space.wanted / 4)?;
             let spare = space.available.saturating_sub(space.wanted);
             let more = space.wanted.saturating_sub(space.held).min(spare);
             if more > 0
@@ -113,7 +119,9 @@ impl DiskReserve {
             let (disk, held) = (fstatvfs(&file)?, file.metadata()?.len());
             let wanted = BYTES_MAX.min(disk.f_blocks.saturating_mul(disk.f_frsize) / DISK_DIVISOR);
             let available = disk.f_bavail.saturating_mul(disk.f_frsize);
-            work(Space { file, held, wanted, available }, &mut is_in_use)
+            let free = if nix::unistd::geteuid().is_root() { disk.f_bfree } else { disk.f_bavail };
+            let free = free.saturating_mul(disk.f_frsize);
+            work(Space { file, held, wanted, available, free }, &mut is_in_use)
         });
         done.inspect_err(|error| tracing::debug!(%error, "could not change the disk reserve"))
             .unwrap_or_default()

@@ -162,7 +162,7 @@ fn waiting(reconciler: &JobReconciler<'_>, order: &AcceptedOrder) -> Option<JobE
     let input = reconciler.input;
     let is_due = reconciler.busy.is_none()
         && !reconciler.has_arrived(order, workload)
-        && input.has_images(workload)
+        && (input.has_images(workload) || input.agent_state.is_on_reserve())
         && !input.unusable_secrets.contains_key(reconciler.key)
         && input.may_start(workload)
         && !reconciler.retry(order).is_some_and(|retry| retry.permanent || retry.fell_back);

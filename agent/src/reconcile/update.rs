@@ -10,7 +10,7 @@ mod verdict;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::{Digest, GroupVersion, JobKey, LEVEL_FALLBACK, UpdateRules, Workload};
+use model::{Digest, GroupVersion, JobKey, LEVEL_FALLBACK, Revision, UpdateRules, Workload};
 
 use self::member::Member;
 pub(super) use self::member::differ;
@@ -113,7 +113,7 @@ impl<'a> Unit<'a> {
             }
             None => obstacle,
         };
-        let only_removes = !self.current().any(Member::is_new);
+        let only_removes = self.is_complete() && !self.current().any(Member::is_new);
         let unconfirmed = match stage {
             // Control waits for a stable run before it trusts a report.
             Some(Stage::Switched { healthy_since: Some(at), is_whole: true, .. }) => {
@@ -149,7 +149,9 @@ impl<'a> Unit<'a> {
             // Its first order has come after the update was taken back.
             _ if !member.takes_part()
                 && member.job.launch.is_none()
-                && (self.members.iter().any(Member::is_standby) || self.is_beyond_good(member)) =>
+                && (self.members.iter().any(Member::is_standby)
+                    || self
+                        .is_good_without(member, |good| good < member.ordered().spec_revision)) =>
             {
                 Role::Held
             }
@@ -245,15 +247,18 @@ impl<'a> Unit<'a> {
 
     /// Whether an update has added this application to a good version.
     fn is_addition(&self, member: &Member<'_>) -> bool {
-        member.is_current() && !member.was_unwell() && self.is_beyond_good(member)
+        let ordered = member.ordered().spec_revision;
+        member.is_current()
+            && !member.was_unwell()
+            && self.is_good_without(member, |good| good != ordered)
     }
 
-    /// Whether this host has a good version without this application.
-    fn is_beyond_good(&self, member: &Member<'_>) -> bool {
+    /// Whether this host has a good version with such a revision that lacks this application.
+    fn is_good_without(&self, member: &Member<'_>, fits: impl Fn(Revision) -> bool) -> bool {
         let good =
             || self.members.iter().filter_map(|own| Some((own, own.job.last_good.as_ref()?)));
         good().all(|(other, _)| other.key.application != member.key.application)
-            && good().any(|(_, workload)| workload.spec_revision != member.ordered().spec_revision)
+            && good().any(|(_, workload)| fits(workload.spec_revision))
     }
 
     /// The first thing that the new version lacks on this host.
@@ -266,7 +271,7 @@ impl<'a> Unit<'a> {
         self.current().filter(|member| member.is_pending()).find_map(|member| {
             let name = &member.key.application;
             let mut late = self.version().into_iter().flat_map(|version| &version.late_images);
-            if self.input.agent_state.is_on_reserve() && self.is_on_trial() {
+            if self.awaits_room() {
                 Some("waits for free space on the disk".to_owned())
             } else if needed_by(member.ordered()).any(is_missing) {
                 Some(format!("waits for the download of application {name}"))
@@ -277,6 +282,15 @@ impl<'a> Unit<'a> {
                     .then(|| "waits for the downloads of its group".to_owned())
             }
         })
+    }
+
+    /// Whether a full disk puts off the switch. One that has begun goes on, so that it can fail.
+    fn awaits_room(&self) -> bool {
+        let has_switched =
+            |own: &Member<'_>| matches!(own.job.stage(), Some(Stage::Switched { .. }));
+        self.input.agent_state.is_on_reserve()
+            && !self.members.iter().any(has_switched)
+            && self.is_on_trial()
     }
 
     /// Whether the disk and the lease allow starts.
