@@ -131,12 +131,18 @@ fn log_sinks(state: &model::State, words: &mut ScriptWords) -> ParseResult<Strin
 fn secret_values(state: &model::State, words: &mut ScriptWords) -> ParseResult<String> {
     let mut out = String::new();
     let (tenant, host) = words.pair()?;
-    for order in state.orders(&tenant, &host) {
-        let workload = &order.scheduled.workload;
+    let jobs = state
+        .orders(&tenant, &host)
+        .into_iter()
+        .map(|order| (order.key.to_string(), order.scheduled.workload.clone()));
+    let tasks = state
+        .tasks_on(&tenant, &host)
+        .filter_map(|(key, row)| Some((key.target(), row.order.as_ref()?.workload.clone())));
+    for (key, workload) in jobs.chain(tasks) {
         for secret in model::named_secrets(workload.env.values()) {
             let value =
                 state.secret_value(&tenant, secret, workload.spec_revision).ok_or("no value")?;
-            writeln!(out, "{}: {}", order.key, String::from_utf8_lossy(&value.sealed))?;
+            writeln!(out, "{key}: {}", String::from_utf8_lossy(&value.sealed))?;
         }
     }
     Ok(out)

@@ -76,10 +76,11 @@ fn task(words: &mut ScriptWords) -> ParseResult<Task> {
         suspended: false,
         site_time: site_time.into(),
     };
+    let hosts = words.take("hosts");
     Ok(Task {
         image: parse::digest(&words.next()?),
-        targets: Some(targets(words)),
-        hosts: Default::default(),
+        targets: hosts.is_none().then(|| targets(words)),
+        hosts: hosts.iter().flat_map(|all| all.split(',')).map(name).collect::<Result<_, _>>()?,
         every_host: words.flag("every-host"),
         include_new: words.flag("include-new"),
         env: variables(words)?
@@ -154,17 +155,20 @@ fn report(
     Ok((caller, Command::Task(Box::new(TaskCommand::Report { tenant, host, report }))))
 }
 
-/// `migrations=schema,seed` and `after-task=NAME` of an application.
+/// `migrations=schema,seed`, `migration-key=KEY` of the secret `keys`, and `after-task=NAME` of an application.
 pub(crate) fn add_to(process: &mut Process, words: &mut ScriptWords) -> ParseResult<()> {
     let rules = rules(words);
+    let (secret, (file, path)) = (name("keys")?, Default::default());
+    let value =
+        words.take("migration-key").map(|key| Value::SecretRef { name: secret, key, file, path });
     for own in
         words.take("migrations").unwrap_or_default().split(',').filter(|name| !name.is_empty())
     {
-        let (command, env) = Default::default();
+        let env = value.iter().map(|value| ("SECRET".to_owned(), value.clone())).collect();
         process.migrations.push(Migration {
             name: name(own)?,
             image: None,
-            command,
+            command: Vec::new(),
             args: vec![own.into()],
             env,
             rules,
@@ -193,7 +197,7 @@ pub(crate) fn variables(
     }))
 }
 
-/// `databases acme`: their targets, and the deployments that wait for their changes.
+/// `databases acme status=NAME`: their targets, and the deployments that wait for their changes.
 pub(crate) fn databases(world: &ScriptRunner, words: &mut ScriptWords) -> ParseResult<String> {
     let (state, tenant, mut out) = (&world.state, words.name()?, String::new());
     for (key, row) in state.tasks.iter() {
@@ -213,6 +217,10 @@ pub(crate) fn databases(world: &ScriptRunner, words: &mut ScriptWords) -> ParseR
         )
         .trim_end();
         out += "\n";
+    }
+    if let Some(own) = words.take("status") {
+        let status = state.task_status(&tenant, &TaskOwner::Database(name(&own)?));
+        out += &format!("{}: {}\n", status.state.as_str(), status.text);
     }
     for row in state.deployments_of(&tenant) {
         let waiting = state.progress(&tenant, row, world.time).waiting;

@@ -5,7 +5,8 @@ mod restarts;
 use super::{Decision, package::in_use};
 use crate::{
     Deployment, DeploymentSpec, Event, LogSink, Meta, Name, ObjectKind, PreviousValue, Rejection,
-    Revision, RolloutPhase, RolloutStep, Secret, WrittenMeta, common::feature_level::LEVEL_VOLUMES,
+    Revision, RolloutPhase, RolloutStep, Secret, TaskKey, TaskOwner, WrittenMeta,
+    common::feature_level::LEVEL_VOLUMES, named_secrets, task::desired::wanted,
 };
 use restarts::SecretRestart;
 use std::collections::BTreeSet;
@@ -77,7 +78,7 @@ impl Decision<'_> {
             for (revision, ..) in row.specs() {
                 let used = self.state.secrets_at(tenant, row, revision);
                 let own = used.iter().filter(|value| {
-                    value.0 == *name && !self.state.renews_in_place((tenant, row), revision, value)
+                    value.0 == *name && self.state.needs_restart((tenant, row), revision, value)
                 });
                 for (_, key) in own {
                     needed
@@ -196,6 +197,35 @@ impl Decision<'_> {
             self.step_new_rollout(&tenant, &name);
             self.flag(&tenant, &name);
         }
+        if self.context.feature_level >= crate::LEVEL_FALLBACK {
+            self.retry_migrations_with(tenant, &new.changed);
+        }
+    }
+
+    /// Tries the failed migrations again that get one of these values without a rollout.
+    fn retry_migrations_with(&mut self, tenant: &Name, values: &Values) {
+        let state = &self.state;
+        let gets_any = |key: &TaskKey| {
+            let row = state.deployment(tenant, key.owner.name())?;
+            let workload = wanted(state, key)?.work.ok()?.workload;
+            let mut used = named_secrets(workload.env.values())
+                .map(|(name, key)| (name.clone(), key.to_owned()));
+            Some(used.any(|value| {
+                values.contains(&value)
+                    && state.is_only_for_migrations((tenant, row), workload.spec_revision, &value)
+            }))
+        };
+        let first = TaskKey::first(tenant, &TaskOwner::Deployment(Name::first()), None);
+        let blocking =
+            state.index.tasks.blocking.range(first..).take_while(|key| key.tenant == *tenant);
+        let due = blocking.filter(|key| gets_any(key) == Some(true));
+        for key in due.cloned().collect::<Vec<_>>() {
+            let Some(mut row) = self.state.tasks.get(&key).cloned() else { continue };
+            // The step then treats it like one that a new spec asks for.
+            row.needed_by = None;
+            self.store_target(&key, row);
+            self.sync_target(&key);
+        }
     }
 
     /// The spec whose jobs have to restart, with its revision. If an update is held, the spec before it serves, and comes first.
@@ -209,7 +239,7 @@ impl Decision<'_> {
         let has = |revision: Revision, values: &Values| {
             let used = self.state.secrets_at(tenant, row, revision);
             let mut used = used.intersection(values);
-            used.any(|value| !self.state.renews_in_place((tenant, row), revision, value))
+            used.any(|value| self.state.needs_restart((tenant, row), revision, value))
         };
         let held = row.rollout.as_deref().filter(|rollout| rollout.phase == RolloutPhase::Held);
         let Some(rollout) = held else {

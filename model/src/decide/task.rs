@@ -333,7 +333,8 @@ impl Decision<'_> {
             // The operator has seen the failing jobs, so another cluster may prove the change.
             let has_failed = row.state == TaskState::Failed;
             row.database_change.take_if(|change| {
-                has_failed && matches!(change.phase, crate::ChangePhase::Restarting(_))
+                change.failure.is_some()
+                    || has_failed && matches!(change.phase, crate::ChangePhase::Restarting(_))
             });
             if row.waiting_change().is_some() {
                 // The change keeps waiting, and the setup runs with the present settings.

@@ -131,6 +131,24 @@ impl State {
         named_secrets(env).map(|(name, key)| (name.clone(), key.to_owned())).collect()
     }
 
+    /// Whether no job of a deployment gets a value at a workload revision. Like tasks, its migrations need no rollout.
+    pub(crate) fn is_only_for_migrations(
+        &self,
+        (tenant, row): (&Name, &Deployment),
+        revision: Revision,
+        (secret, key): &(Name, String),
+    ) -> bool {
+        let is_meant = |named: &(&Name, &str)| *named == (secret, key.as_str());
+        let workloads = self.workloads_of(tenant, &row.meta.name, revision);
+        let migrations = workloads.flat_map(|(_, workload)| workload.process.migrations.iter());
+        let uses =
+            named_secrets(migrations.flat_map(|own| own.env.values())).filter(is_meant).count();
+        self.globals.feature_level >= crate::LEVEL_FALLBACK
+            && uses > 0
+            && uses
+                == named_secrets(self.variables_at(tenant, row, revision)).filter(is_meant).count()
+    }
+
     /// The values of all variables and parameters of a deployment at a workload revision.
     pub(crate) fn variables_at<'a>(
         &'a self,

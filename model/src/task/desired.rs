@@ -138,16 +138,11 @@ pub(crate) fn targets_on(
 }
 
 /// Whether [`targets_on`] has this part, without a look at the other hosts.
-fn has_part(row: &Object, cluster: &Cluster, part: &TaskPart) -> bool {
-    is_meant_for(row, cluster)
-        && match (per_host(row), part) {
-            (None, TaskPart::Cluster) => true,
-            (Some(task), TaskPart::Host(host)) => {
-                cluster.spec.members.contains(host)
-                    && (task.hosts.is_empty() || task.hosts.contains(host))
-            }
-            _ => false,
-        }
+fn has_part(task: &Task, cluster: &Cluster, part: &TaskPart) -> bool {
+    cluster.meta.deletion.is_none()
+        && task.targets.as_ref().is_none_or(|own| own.includes(&cluster.meta.name, cluster))
+        && task.has_part(part)
+        && !matches!(part, TaskPart::Host(host) if !cluster.spec.members.contains(host))
 }
 
 /// The migrations that a deployment needs on a cluster, each with the first job of its application.
@@ -192,15 +187,19 @@ pub(crate) fn migrations_on(
 pub(crate) fn wanted(state: &State, key: &TaskKey) -> Option<DesiredTask> {
     let Some(row) = state.task_owner(&key.tenant, &key.owner) else { return migration(state, key) };
     let cluster = state.cluster(&key.tenant, &key.cluster);
-    let matching = cluster.filter(|cluster| has_part(row, cluster, &key.part));
+    let is_in = |spec: &Task| cluster.is_some_and(|cluster| has_part(spec, cluster, &key.part));
     let frozen = state.frozen_spec(key);
     let work = match &row.spec {
         // The targets of a one-time task stay when labels change.
-        ObjectSpec::Task(spec) if spec.schedule.is_none() || matching.is_some() => {
+        ObjectSpec::Task(spec) if spec.schedule.is_none() || is_in(frozen.unwrap_or(spec)) => {
             task(state, key, frozen.unwrap_or(spec))
         }
+        ObjectSpec::Task(spec) if is_in(spec) => {
+            Err(state.tasks.get(key)?.frozen.as_ref()?.text.clone())
+        }
         ObjectSpec::Database(spec) => {
-            let (cluster, drops) = (matching?, row.control.dropping);
+            let cluster = cluster.filter(|cluster| is_meant_for(row, cluster))?;
+            let drops = row.control.dropping;
             database::SetupTarget { state, key, cluster, spec, drops }.newest_work()
         }
         _ => return None,

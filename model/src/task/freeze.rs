@@ -2,7 +2,7 @@
 //!
 //! A target keeps the earlier spec, and not its order, so that it can still move and follow its databases.
 
-use super::{Schedule, Task, TaskKey, TaskOwner};
+use super::{Schedule, Task, TaskKey, TaskOwner, TaskPart};
 use crate::{Name, State};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -19,20 +19,30 @@ pub struct ScheduleChange {
 /// The state of a target whose change waits for the end of a freeze.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct FrozenSchedule {
-    /// The spec that it keeps; `None` if only labels have changed.
+    /// The spec that it keeps; `None` if only labels have changed. A target that this spec lacks does not start.
     pub spec: Option<Arc<Task>>,
     /// The reason, in one line.
     pub text: String,
 }
 
 impl Task {
+    /// Whether `hosts` and `every_host` ask for this part of a cluster.
+    pub(crate) fn has_part(&self, part: &TaskPart) -> bool {
+        match part {
+            TaskPart::Cluster => !self.is_per_host(),
+            TaskPart::Host(_) if self.hosts.is_empty() => self.every_host,
+            TaskPart::Host(host) => self.hosts.contains(host),
+            TaskPart::Migration { .. } => false,
+        }
+    }
+
     /// This spec with the fields of a newer one that no freeze holds: like a deployment, it starts and stops at once.
     pub(crate) fn with_reach_of(&self, newer: &Self) -> Self {
         let suspended = newer.schedule.as_ref().is_some_and(|schedule| schedule.suspended);
+        // Without `targets`, the hosts decide the clusters.
+        let targets = self.targets.as_ref().map(|own| newer.targets.as_ref().unwrap_or(own));
         Self {
-            targets: newer.targets.clone(),
-            hosts: newer.hosts.clone(),
-            every_host: newer.every_host,
+            targets: targets.cloned(),
             schedule: self.schedule.clone().map(|own| Schedule { suspended, ..own }),
             ..self.clone()
         }
@@ -43,6 +53,14 @@ impl State {
     /// The spec that a freeze keeps a target on.
     pub(crate) fn frozen_spec(&self, key: &TaskKey) -> Option<&Task> {
         self.tasks.get(key)?.frozen.as_ref()?.spec.as_deref()
+    }
+
+    /// The spec that a freeze keeps any target of the same owner and cluster on.
+    pub(crate) fn frozen_spec_beside(&self, key: &TaskKey) -> Option<&Arc<Task>> {
+        let TaskKey { tenant, owner, cluster, .. } = key;
+        let all = self.index.tasks.frozen.range(TaskKey::first(tenant, owner, Some(cluster))..);
+        all.take_while(|at| (&at.tenant, &at.owner, &at.cluster) == (tenant, owner, cluster))
+            .find_map(|at| self.tasks.get(at)?.frozen.as_ref()?.spec.as_ref())
     }
 
     /// The targets of an owner whose change waits for the end of a freeze.

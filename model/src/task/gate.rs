@@ -54,7 +54,10 @@ impl State {
         };
         let has_succeeded = |task: &Name| {
             let owner = TaskOwner::Task(task.clone());
-            let mut rows = self.targets_of(tenant, &owner, cluster).peekable();
+            let rows = self.targets_of(tenant, &owner, cluster);
+            // A target that a freeze keeps from starting does not count.
+            let mut rows =
+                rows.filter(|(_, row)| row.host.is_some() || row.frozen.is_none()).peekable();
             rows.peek().is_some() && rows.all(|(_, row)| row.succeeded)
         };
         let task = workload

@@ -143,12 +143,18 @@ impl State {
             .find(|(_, row)| is_example(row));
         if let Some((key, row)) = example {
             text = format!("{text}; {}: {}", key.target(), row.reason);
+            if state.is_failure() && row.database_change.is_some() {
+                let name = owner.name();
+                text = format!(
+                    "{text}; apply a correction, or remove the cause and run `muster retry database {name}`"
+                );
+            }
         } else if counts.total() == 0 && counts.in_steps {
             "its targets are being created".clone_into(&mut text);
         } else if counts.total() == 0 {
             "no cluster matches".clone_into(&mut text);
         }
-        if let Some(wait) = self.frozen_change(tenant, owner) {
+        if let Some(wait) = self.frozen_change(tenant, owner).filter(|wait| !text.ends_with(wait)) {
             text = format!("{text}; {wait}");
         }
         if self.task_owner(tenant, owner).is_some_and(|row| row.control.dropping) {

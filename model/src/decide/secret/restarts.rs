@@ -2,8 +2,8 @@
 
 use super::Values;
 use crate::{
-    ClusterOverride, Deployment, DeploymentSpec, Name, Revision, State, Value, Workload,
-    deployment::workload::overridden, named_secrets,
+    ClusterOverride, Deployment, DeploymentSpec, Name, Revision, RolloutPhase, State, Value,
+    Workload, deployment::workload::overridden, named_secrets,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,12 +26,32 @@ fn names_any(env: &BTreeMap<String, Value>, values: &Values) -> bool {
     named_secrets(env.values()).any(|(name, key)| values.contains(&(name.clone(), key.to_owned())))
 }
 
-fn uses_any(workload: &Workload, values: &Values) -> bool {
-    let mut migrations = workload.process.migrations.iter();
-    names_any(&workload.env, values) || migrations.any(|own| names_any(&own.env, values))
+/// Whether this is the revision of a failed update. It may have failed for the value of a migration.
+fn is_held(row: &Deployment, revision: Revision) -> bool {
+    revision == row.workload_revision
+        && row.rollout.as_ref().is_some_and(|rollout| rollout.phase == RolloutPhase::Held)
+}
+
+impl State {
+    /// Whether a spec gets the change of one of its values only by a rollout.
+    pub(super) fn needs_restart(
+        &self,
+        of @ (_, row): (&Name, &Deployment),
+        revision: Revision,
+        value: &(Name, String),
+    ) -> bool {
+        !self.renews_in_place(of, revision, value)
+            && (is_held(row, revision) || !self.is_only_for_migrations(of, revision, value))
+    }
 }
 
 impl<'a> SecretRestart<'a> {
+    fn uses_any(&self, workload: &Workload, values: &Values) -> bool {
+        let mut migrations = workload.process.migrations.iter();
+        names_any(&workload.env, values)
+            || is_held(self.row, self.revision) && migrations.any(|own| names_any(&own.env, values))
+    }
+
     /// Counts the restart in `spec`. Returns false if the spec has none of the `new` values.
     pub(super) fn count_in(&self, spec: &mut DeploymentSpec, new: &Values) -> bool {
         let Self { state, tenant, row, revision } = *self;
@@ -40,7 +60,7 @@ impl<'a> SecretRestart<'a> {
         values.retain(|value| {
             let mut previous = state.previous_values(tenant, &value.0).iter();
             (new.contains(value) || previous.any(|old| old.key == value.1 && revision < old.until))
-                && !state.renews_in_place((tenant, row), revision, value)
+                && state.needs_restart((tenant, row), revision, value)
         });
         if values.is_empty() {
             return false;
@@ -84,7 +104,7 @@ impl<'a> SecretRestart<'a> {
     fn scopes(&self, values: &Values) -> BTreeSet<Scope<'a>> {
         let Self { state, tenant, row, revision } = *self;
         let (users, others): (Vec<_>, Vec<_>) =
-            self.workloads().partition(|(_, own)| uses_any(own, values));
+            self.workloads().partition(|(_, own)| self.uses_any(own, values));
         let mut scopes: BTreeSet<_> =
             users.into_iter().map(|(name, _)| ("*", name.as_str())).collect();
         let entries = &row.spec_at(revision).1.on_clusters;
@@ -101,7 +121,7 @@ impl<'a> SecretRestart<'a> {
                 .or_insert_with(|| {
                     let users = others.iter().filter(|(application, workload)| {
                         let here = overridden(state, (tenant, row), cluster, application, workload);
-                        here.is_some_and(|here| uses_any(&here, values))
+                        here.is_some_and(|here| self.uses_any(&here, values))
                     });
                     users.map(|(application, _)| *application).collect()
                 });

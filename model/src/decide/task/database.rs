@@ -4,8 +4,9 @@ mod cluster;
 mod users;
 
 use crate::{
-    ChangePhase, ChangeProof, DatabaseRollout, DatabaseServer, Event, LEVEL_FALLBACK, Name,
-    ObjectKind, ObjectSpec, Rejection, SetupOrigin, TaskKey, TaskOwner, TaskState,
+    ChangePhase, ChangeProof, DatabaseChange, DatabaseRollout, DatabaseServer, Event,
+    LEVEL_FALLBACK, Name, ObjectKind, ObjectSpec, Rejection, SetupOrigin, TaskKey, TaskOwner,
+    TaskState,
     decide::{Decision, check::CheckResult},
     rejection::Code,
     task::{database::change::ChangeTurn, desired::database::server_job},
@@ -77,7 +78,7 @@ impl Decision<'_> {
         debug_assert!(matches!(change.phase, ChangePhase::Restarting(Some(_))));
         let mut rollout = self.database_rollout(&key.tenant, &key.owner);
         if change.first.is_some() {
-            let mut change = *change;
+            let mut change = DatabaseChange { before: None, ..*change };
             let broken = std::mem::take(&mut change.broken);
             let has_jobs = !DatabaseUsers::of(&self.state, key).without(&broken).is_empty();
             rollout.proofs.insert(0, ChangeProof { change, has_jobs });

@@ -1,7 +1,7 @@
 //! Keeps the targets of a changed schedule as they are until their freeze ends.
 
 use crate::{
-    FrozenSchedule, LEVEL_FALLBACK, Maintenance, Name, ScheduleChange, TaskKey, TaskOwner,
+    FrozenSchedule, LEVEL_FALLBACK, Maintenance, Name, ScheduleChange, Task, TaskKey, TaskOwner,
     TaskState, TaskTarget, WindowWait, decide::Decision,
 };
 use std::sync::Arc;
@@ -14,6 +14,20 @@ impl Decision<'_> {
         Maintenance::new(&self.state, &key.tenant, self.context.time).of_cluster(cluster, false)
     }
 
+    /// The earlier spec that the cluster of a new target has, if its hosts leave that target out.
+    fn spec_without(&self, key: &TaskKey) -> Option<Arc<Task>> {
+        let owner = self.state.task_owner(&key.tenant, &key.owner)?;
+        let cluster = self.state.cluster(&key.tenant, &key.cluster)?;
+        let is_changing = owner.meta.spec_revision >= self.command_revision(&key.tenant);
+        let replaced = owner.control.change.before.as_ref().filter(|_| is_changing);
+        let mut all = self.state.frozen_spec_beside(key).into_iter().chain(replaced);
+        all.find(|spec| {
+            !spec.has_part(&key.part)
+                && spec.targets.as_ref().is_none_or(|own| own.includes(&key.cluster, cluster))
+        })
+        .cloned()
+    }
+
     /// Holds or releases the change of a target. Returns whether its work has to be derived again.
     pub(super) fn follow_freeze(&self, key: &TaskKey, row: &mut TaskTarget) -> bool {
         if self.context.feature_level < LEVEL_FALLBACK || !matches!(key.owner, TaskOwner::Task(_)) {
@@ -23,8 +37,12 @@ impl Decision<'_> {
         let change = owner.filter(|own| own.meta.uid == row.of).map(|own| &own.control.change);
         let (before, had_pins) = (row.frozen.take(), !row.kept_labels.pinned.is_empty());
         let mut spec = before.as_ref().and_then(|frozen| frozen.spec.clone());
-        // A first installation does not wait.
-        let mut may_wait = change.is_some() && row.host.is_some();
+        if !self.state.tasks.contains(key) {
+            spec = self.spec_without(key);
+        }
+        // A first installation does not wait, unless a change of the hosts brings it.
+        let is_added = spec.as_ref().is_some_and(|spec| !spec.has_part(&key.part));
+        let mut may_wait = change.is_some() && (row.host.is_some() || is_added);
         if let Some(change) = change.filter(|change| change.number != *row.change) {
             row.change.0 = change.number;
             may_wait &= change.before.is_some();

@@ -2,7 +2,7 @@
 
 use super::sync::is_open;
 use crate::{
-    Name, ObjectKind, TaskKey, TaskOwner, TaskPass, Work,
+    Name, ObjectKind, Revision, TaskKey, TaskOwner, TaskPass, Work,
     decide::{Decision, check::CheckResult},
     rejection::Code,
     task::desired::{candidates, targets_on},
@@ -18,6 +18,11 @@ impl Decision<'_> {
         }
         let keys: BTreeSet<TaskKey> = self.due_keys(tenant, owner, is_new).collect();
         keys.iter().for_each(|key| self.sync_target(key));
+    }
+
+    /// The revision of the command that is carried out. Its steps have later ones.
+    pub(super) fn command_revision(&self, tenant: &Name) -> Revision {
+        self.state.pending_work(tenant).map_or(self.context.revision, |work| work.since)
     }
 
     /// The targets that an owner has, and then those that it should have.

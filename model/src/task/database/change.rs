@@ -95,6 +95,8 @@ pub enum ChangePhase {
     SettingUp,
     /// The server has it. With the time since which all jobs run with it.
     Restarting(Option<Timestamp>),
+    /// Its jobs have failed on the new server, and no setup runs.
+    TakenBack,
 }
 
 /// A change that a cluster has not finished.
@@ -104,6 +106,12 @@ pub struct DatabaseChange {
     pub settings: SettingsHash,
     /// Revision of the command that made it.
     pub since: Revision,
+    /// Revision of the command that made its part beyond passwords.
+    pub server_since: Revision,
+    /// The last connection that has worked.
+    pub before: Option<Box<DatabaseConnection>>,
+    /// The failure for which the cluster returns to the server of that connection.
+    pub failure: Option<String>,
     /// Whether it changes more than passwords.
     pub changes_server: bool,
     /// Whether it ignores windows and freezes.
@@ -194,19 +202,20 @@ impl TaskTarget {
 
 impl State {
     /// Whether the migrations of a job wait for another server or extension, which their version may need. New passwords
-    /// wait for migrations instead.
+    /// alone wait for migrations instead.
     pub(crate) fn holds_migrations(&self, target: &TaskKey, job: &JobKey) -> bool {
         let row = self.tasks.get(target);
-        let Some((change, ready)) = row.and_then(|row| row.waiting_change().zip(row.ready_hash()))
+        let Some((change, ready)) =
+            row.and_then(|row| row.database_change.as_deref().zip(row.ready_hash()))
         else {
             return false;
         };
         let rollout =
             self.deployment(&job.tenant, &job.deployment).and_then(|row| row.rollout.as_deref());
-        change.settings.passwords == ready.passwords
+        change.settings.server != ready.server
             && (change.is_urgent || !rollout.is_some_and(|rollout| *rollout.now))
             && crate::expected_workload(self, job)
-                .is_some_and(|own| own.spec_revision >= change.since)
+                .is_some_and(|own| own.spec_revision >= change.server_since)
     }
 
     /// The targets of a database that have an unfinished change, in their turn.

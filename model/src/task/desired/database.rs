@@ -158,8 +158,12 @@ pub(super) fn rotation_obstacle(state: &State, key: &TaskKey, work: &TaskWork) -
     let (job, _) =
         hosts.iter().flat_map(|host| state.jobs_on(&key.tenant, host)).find(|(at, job)| {
             job.workload.env.values().any(is_password)
-                && expected_workload(state, at)
-                    .is_some_and(|next| waits_for_task(state, at, job, &next))
+                && expected_workload(state, at).is_some_and(|next| {
+                    // A migration that waits for this change cannot come first.
+                    let follows = state.holds_migrations(key, at)
+                        && state.open_migration(at, &next, &next.process.migrations).is_some();
+                    !follows && waits_for_task(state, at, job, &next)
+                })
         })?;
     Some(format!("the new passwords wait for the update of deployment {}", job.deployment))
 }
@@ -225,6 +229,13 @@ impl<'a> SetupTarget<'a> {
             present.admin = newest.admin;
         }
         work(self, present.map_or_else(|| self.settings(), Ok))
+    }
+
+    /// The work with an earlier server. It gets the newest passwords, because the earlier ones may have leaked.
+    pub(crate) fn work_at(&self, earlier: ClusterSettings) -> Result<TaskWork, String> {
+        let ClusterSettings { server, admin, secret, logins, .. } = self.settings()?;
+        let admin = if server == earlier.server { admin } else { earlier.admin };
+        work(self, Ok(ClusterSettings { admin, secret, logins, ..earlier }))
     }
 
     /// Whether the server of those settings has moved, or may have lost them. No wave or freeze holds that setup.

@@ -17,6 +17,13 @@ impl TaskTarget {
         Some(self.provision.as_ref()?.asked.settings()?.hash())
     }
 
+    /// Whether its jobs reach another server than before a change, or with another TLS mode.
+    fn has_left_server(&self, change: &DatabaseChange) -> bool {
+        let [now, before] = [self.ready(), change.before.as_deref()]
+            .map(|own| own?.settings().map(|own| (own.server, own.tls)));
+        now != before
+    }
+
     /// Gives up a run that has started. It may have left other passwords on the server than the jobs have.
     fn abandon_setup(&mut self) {
         let both = self.asked_hash().zip(self.ready_hash());
@@ -38,8 +45,9 @@ impl Decision<'_> {
         let Some(ready) = row.ready_hash() else { return };
         let mut change = row.database_change.take();
         row.due_at = None;
-        if change.as_ref().is_some_and(|change| matches!(change.phase, ChangePhase::Restarting(_)))
-            && row.state != TaskState::Waiting
+        if change.as_ref().is_some_and(|change| {
+            matches!(change.phase, ChangePhase::Restarting(_) | ChangePhase::TakenBack)
+        }) && row.state != TaskState::Waiting
         {
             // The state is that of the jobs, and the step needs that of the setup.
             row.set(TaskState::Succeeded, "");
@@ -58,6 +66,13 @@ impl Decision<'_> {
             change = (settings != ready || row.state == TaskState::Running).then(|| Box::new(next));
         }
         let Some(mut change) = change else { return };
+        if let Some(earlier) =
+            change.failure.as_ref().and_then(|_| change.before.as_ref()?.settings())
+        {
+            (wanted.work, wanted.obstacle) = (target.work_at(earlier), None);
+            row.database_change.0 = Some(change);
+            return;
+        }
         let has_started =
             row.state > TaskState::Pending && row.asked_hash() == Some(change.settings);
         if change.settings != ready && !has_started {
@@ -81,14 +96,16 @@ impl Decision<'_> {
         before: Option<&DatabaseChange>,
         settings: SettingsHash,
     ) -> DatabaseChange {
-        // The steps of a command have later revisions.
-        let since =
-            self.state.pending_work(&key.tenant).map_or(self.context.revision, |work| work.since);
+        let since = self.command_revision(&key.tenant);
         let rank = row.state.is_failure().then_some(WaveRank::SetupFailed);
         let changes_server = row.ready_hash().is_some_and(|ready| ready.server != settings.server);
         let mut next =
             DatabaseChange { settings, since, changes_server, rank, ..DatabaseChange::default() };
+        (next.server_since, next.before) = (since, row.ready().cloned().map(Box::new));
         let Some(before) = before else { return next };
+        if before.settings.server == settings.server {
+            next.server_since = before.server_since;
+        }
         if matches!(before.phase, ChangePhase::Ordered | ChangePhase::SettingUp)
             && row.state > TaskState::Pending
         {
@@ -96,6 +113,9 @@ impl Decision<'_> {
         }
         let is_unproven = before.first.is_some() && rank.is_none();
         next.rank = if is_unproven { Some(WaveRank::Unproven) } else { rank.or(before.rank) };
+        if next.rank == Some(WaveRank::Unproven) {
+            next.before.clone_from(&before.before);
+        }
         next.broken.clone_from(&before.broken);
         next
     }
@@ -150,7 +170,23 @@ impl Decision<'_> {
         } else {
             None
         };
-        if row.state == TaskState::Succeeded && row.ready_hash() == Some(change.settings) {
+        let has_change =
+            row.state == TaskState::Succeeded && row.ready_hash() == Some(change.settings);
+        if has_change && change.first.is_some() && row.has_left_server(&change) {
+            change.failure = change.failure.take().or_else(|| users.failure());
+        }
+        if let Some(failure) = &change.failure {
+            change.phase = ChangePhase::SettingUp;
+            if row.state == TaskState::Succeeded {
+                let outcome = if has_change {
+                    "the previous server is not available"
+                } else {
+                    "the cluster is back on its previous server settings"
+                };
+                row.set(TaskState::Failed, &format!("with the change, {failure}; {outcome}"));
+                change.phase = ChangePhase::TakenBack;
+            }
+        } else if has_change {
             if users.is_empty() && change.first.is_none() {
                 return;
             }
@@ -159,7 +195,9 @@ impl Decision<'_> {
             let since = since.or(Some(self.context.time)).max(users.last_start()).filter(|_| runs);
             change.phase = ChangePhase::Restarting(since);
             match failure {
-                Some(text) => row.set(TaskState::Failed, &text),
+                Some(text) => {
+                    row.set(TaskState::Failed, &format!("the server has the change, but {text}"))
+                }
                 None if change.is_away => {
                     row.set(TaskState::Running, "its jobs are out of contact")
                 }

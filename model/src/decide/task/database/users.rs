@@ -96,7 +96,7 @@ impl<'a> DatabaseUsers<'a> {
             } else {
                 job.held.as_ref()?.text.clone()
             };
-            Some(format!("the server has the change, but job {key} fails: {text}"))
+            Some(format!("job {key} fails: {text}"))
         })
     }
 
