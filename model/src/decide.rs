@@ -101,6 +101,8 @@ pub(crate) struct Decision<'a> {
     flags: flag::OutdatedFlags,
     steps: steps::StepBudget,
     earlier_values: labels::EarlierValues,
+    /// Whether the command is a batch of several documents.
+    has_many_documents: bool,
 }
 
 impl<'a> Decision<'a> {
@@ -108,6 +110,7 @@ impl<'a> Decision<'a> {
     pub(crate) fn new(state: State, context: &'a Context) -> Self {
         Self {
             manual: source::ManualChanges::new(&state, context),
+            has_many_documents: false,
             state,
             context,
             events: Vec::new(),
@@ -166,6 +169,7 @@ impl<'a> Decision<'a> {
         if commands.len() > max {
             return Err(too_many("documents", commands.len(), max));
         }
+        self.has_many_documents = commands.len() > 1;
         let mut replies = Vec::with_capacity(commands.len());
         for (position, command) in commands.iter().enumerate() {
             self.flags.more_follow = commands.get(position + 1).is_some_and(flag::changes_clusters);

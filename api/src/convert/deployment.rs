@@ -73,8 +73,20 @@ pub fn to_proto(tenant: &Name, deployment: &Deployment) -> v1::Deployment {
         shown_state: Some(deployment.shown_state())
             .filter(|word| *word != state.as_str())
             .map(str::to_owned),
-        note: rollout::note_to_proto(note),
+        note: present_note(note, rollout.as_deref()),
     }
+}
+
+/// The note of the present generation. The model keeps the failure of a label, secret or restart apart from it.
+fn present_note(
+    note: &model::GenerationNote,
+    rollout: Option<&model::Rollout>,
+) -> Option<v1::GenerationNote> {
+    let mut note = rollout::note_to_proto(note)?;
+    if let Some(failed) = rollout.filter(|own| own.has_failed() && note.failure.is_empty()) {
+        note.failure.clone_from(&failed.reason);
+    }
+    Some(note)
 }
 
 /// The message of a deployment on one cluster.

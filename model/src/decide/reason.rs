@@ -101,7 +101,9 @@ impl Decision<'_> {
         if self.events.len() > first {
             self.hurry_database_labels(tenant);
         }
+        // Among other documents, an unchanged one is not the reason for the urgency.
         if self.context.feature_level >= crate::LEVEL_FALLBACK
+            && !self.has_many_documents
             && let crate::Reply::Done { resource, changed: false, .. } = &reply
         {
             let before = self.events.len();

@@ -153,19 +153,24 @@ impl State {
     }
 }
 
-/// A cluster beside those `meant` that a window or freeze keeps from new values of its labels.
+/// A cluster beside those `meant` that a window or freeze keeps from new values of its labels, or `with_entries` from the
+/// entries that they select.
 pub(crate) fn kept_from_values<'a>(
     state: &'a State,
     (tenant, row): (&Name, &Deployment),
     meant: &BTreeSet<&Name>,
+    with_entries: bool,
     now: Timestamp,
 ) -> Option<&'a Name> {
     let queue = WindowQueue::new(state, (tenant, row), false, now);
     let mut parts = state.deployment_clusters_of(tenant, &row.meta.name);
     let (at, _) = parts.find(|&(at, part)| {
+        let runs = row.revision_on(part);
+        let brings_entries =
+            with_entries && runs != row.workload_revision && part.pinned.contains_key(&runs);
         part.targeted
             && !meant.contains(&at.2)
-            && state.brings_values((at, part), row.workload_revision)
+            && (brings_entries || state.brings_values((at, part), row.workload_revision))
             && queue.closed(&at.2).is_some()
     })?;
     Some(&at.2)

@@ -51,11 +51,12 @@ pub type PinnedValues = BTreeMap<Revision, BTreeMap<PinKey, String>>;
 pub type FailedValues = BTreeMap<PinKey, String>;
 
 impl KeptLabels {
-    /// The failed values that the labels still have.
+    /// The failed values, while the labels have all of them. They failed together, so a correction of one clears the others.
     pub(crate) fn still_failed(&self, state: &State, at: &DeploymentClusterKey) -> FailedValues {
-        let mut failed = self.failed.0.clone();
-        failed.retain(|key, value| key.value(state, (&at.0, &at.2), self) == Some(value.as_str()));
-        failed
+        let mut all = self.failed.iter();
+        let holds =
+            all.all(|(key, value)| key.value(state, (&at.0, &at.2), self) == Some(value.as_str()));
+        if holds { self.failed.0.clone() } else { FailedValues::new() }
     }
 }
 

@@ -99,12 +99,8 @@ impl Decision<'_> {
         (tenant, name): (&Name, &Name),
         apply: impl FnOnce(&mut Self) -> Decided,
     ) -> Decided {
-        let pins = self.working_values(tenant, name);
-        let reply = apply(self)?;
-        let row = self.state.deployment(tenant, name);
-        if row.is_some_and(|row| row.workload_revision == self.context.revision) {
-            pins.into_iter().for_each(|event| self.emit(event));
-        }
-        Ok(reply)
+        // They come first, because the choice of the first wave depends on them.
+        self.working_values(tenant, name).into_iter().for_each(|event| self.emit(event));
+        apply(self)
     }
 }

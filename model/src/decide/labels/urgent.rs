@@ -64,7 +64,7 @@ impl Decision<'_> {
             if let Event::DeploymentRelabelled { tenant, deployment } = event
                 && !urgent.contains(deployment)
             {
-                self.check_no_other_values(tenant, deployment, &meant)?;
+                self.check_no_other_values(tenant, deployment, &meant, false)?;
             }
         }
         Ok(())
@@ -75,9 +75,11 @@ impl Decision<'_> {
         tenant: &Name,
         deployment: &Name,
         meant: &BTreeSet<&Name>,
+        with_entries: bool,
     ) -> CheckResult {
         let (row, now) = (self.state.deployment(tenant, deployment), self.context.time);
-        let other = row.and_then(|row| kept_from_values(&self.state, (tenant, row), meant, now));
+        let other = row
+            .and_then(|row| kept_from_values(&self.state, (tenant, row), meant, with_entries, now));
         let Some(cluster) = other else { return Ok(()) };
         let message = format!(
             "deployment {deployment} would also get the waiting labels of cluster {cluster}, despite a freeze or window"
@@ -117,7 +119,9 @@ impl Decision<'_> {
             }));
         }
         let meant = clusters.iter().collect();
-        waiting.iter().try_for_each(|name| self.check_no_other_values(tenant, name, &meant))?;
+        waiting
+            .iter()
+            .try_for_each(|name| self.check_no_other_values(tenant, name, &meant, true))?;
         for (key, mut row) in schedules {
             row.kept_labels.pinned.clear();
             self.store_target(&key, row);

@@ -41,9 +41,9 @@ impl<'a> Relabelled<'a> {
                 (tenant, state.cluster_of(tenant, host)?, Some(host))
             }
             Event::ClusterApplied { tenant, written, spec } => {
-                state.cluster(tenant, &written.name).filter(|row| {
-                    row.meta.labels != written.labels || row.spec.environment != spec.environment
-                })?;
+                state
+                    .cluster(tenant, &written.name)
+                    .filter(|row| row.meta.labels != written.labels || row.spec != *spec)?;
                 (tenant, &written.name, None)
             }
             Event::HostApplied { tenant, written, .. } => {

@@ -33,6 +33,11 @@ pub(super) fn choose<'a>(
             .generations()
             .into_iter()
             .find(|own| own.0 == generation)
+            // Applying the present spec again takes no label or secret back.
+            .filter(|own| {
+                row.revisions.iter().any(|listed| listed.generation == generation)
+                    || row.with_present_restarts(own.1.clone()) != row.spec
+            })
             .map(|(generation, spec, _)| RollbackTarget { generation, spec }),
     };
     found.ok_or_else(|| {

@@ -161,10 +161,12 @@ fn a_label_that_waits_names_the_freeze() {
     let cluster = fleet.state.cluster(&tenant, &draft.name).unwrap().clone();
     draft.labels = cluster.meta.labels;
     draft.labels.insert("scanner".to_owned(), "other".to_owned());
-    let mut commands = [Command::ApplyCluster { tenant, draft, spec: cluster.spec }];
+    let commands = [Command::ApplyCluster { tenant, draft, spec: cluster.spec }];
     fleet.user(commands[0].clone());
     let warnings = labels::waits(&fleet.state, &commands);
     assert!(warnings[0].message.contains("sale"), "{warnings:?}");
-    api::convert::command::add_now(&mut commands[0], &fleet.state);
+    let mut urgent = commands[0].clone();
+    api::convert::command::add_now(&mut urgent, &fleet.state);
+    fleet.user(urgent);
     assert!(labels::waits(&fleet.state, &commands).is_empty());
 }
