@@ -108,7 +108,7 @@ pub struct DatabaseChange {
     pub since: Revision,
     /// Revision of the command that made its part beyond passwords.
     pub server_since: Revision,
-    /// The last connection that has worked.
+    /// The last connection that has worked, until another server may have newer data.
     pub before: Option<Box<DatabaseConnection>>,
     /// The failure for which the cluster returns to the server of that connection.
     pub failure: Option<String>,

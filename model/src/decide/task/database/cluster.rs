@@ -21,7 +21,7 @@ impl TaskTarget {
     fn has_left_server(&self, change: &DatabaseChange) -> bool {
         let [now, before] = [self.ready(), change.before.as_deref()]
             .map(|own| own?.settings().map(|own| (own.server, own.tls)));
-        now != before
+        before.is_some() && now != before
     }
 
     /// Gives up a run that has started. It may have left other passwords on the server than the jobs have.
@@ -158,20 +158,38 @@ impl Decision<'_> {
         Some("waiting until the change works on the first cluster".to_owned())
     }
 
+    /// Whether a return to the previous server may leave rows or a migration behind.
+    fn has_new_data(&self, key: &TaskKey, row: &TaskTarget, change: &DatabaseChange) -> bool {
+        // The jobs follow the stored target.
+        let stored = self.state.tasks.get(key).and_then(TaskTarget::ready);
+        let [now, stored, before] = [row.ready(), stored, change.before.as_deref()]
+            .map(|own| Some(&own?.origin.as_ref()?.server));
+        let users = DatabaseUsers::of(&self.state, key);
+        let have_run = matches!(change.phase, ChangePhase::Restarting(Some(since))
+            if since.plus_ms(ANTI_FLAP_MS) <= self.context.time);
+        now != before
+            && (have_run
+                || users.may_migrate(change.server_since)
+                || now == stored && users.has_any_served())
+    }
+
     /// Comes after the step of a target. Once the server has a change, the state of the target is that of its jobs.
     pub(in crate::decide::task) fn watch_change(&self, key: &TaskKey, row: &mut TaskTarget) {
         let Some(mut change) = row.database_change.take() else { return };
         let users = DatabaseUsers::of(&self.state, key).without(&change.broken);
         let is_seen = |host: &Name| self.state.host(&key.tenant, host).is_some_and(in_contact);
         change.is_away = users.are_away() || row.holder().is_some_and(|host| !is_seen(host));
+        let has_change =
+            row.state == TaskState::Succeeded && row.ready_hash() == Some(change.settings);
+        if (has_change || change.failure.is_none()) && self.has_new_data(key, row, &change) {
+            (change.before, change.failure) = (None, None);
+        }
         let since = if let ChangePhase::Restarting(since) = change.phase {
             change.phase = ChangePhase::SettingUp;
             since
         } else {
             None
         };
-        let has_change =
-            row.state == TaskState::Succeeded && row.ready_hash() == Some(change.settings);
         if has_change && change.first.is_some() && row.has_left_server(&change) {
             change.failure = change.failure.take().or_else(|| users.failure());
         }

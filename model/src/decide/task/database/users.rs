@@ -1,8 +1,8 @@
 //! The jobs that use a database on one cluster: the rules of their deployments, and their evidence about a change.
 
 use crate::{
-    Deployment, Job, JobKey, Maintenance, Phase, Placement, State, Targets, TaskKey, Timestamp,
-    WaveClusters, WaveRank, WindowWait, expected_workload,
+    Deployment, Job, JobKey, Maintenance, Phase, Placement, Revision, State, Targets, TaskKey,
+    TaskOwner, Timestamp, WaveClusters, WaveRank, WindowWait, expected_workload,
     job::counts::{JobHealth, breakage, job_health, runs_current_spec},
 };
 use std::collections::BTreeSet;
@@ -111,6 +111,26 @@ impl<'a> DatabaseUsers<'a> {
         };
         self.in_contact()
             .all(|(key, job)| self.is_updated(key, job) && job.placements.iter().any(runs))
+    }
+
+    /// Whether any runs stably with the new settings.
+    pub(super) fn has_any_served(&self) -> bool {
+        let serves = |copy: &Placement| {
+            let current = copy.current.as_ref().filter(|_| copy.scheduled.active);
+            current.is_some_and(|own| own.stable && own.order == copy.scheduled.revision)
+        };
+        let mut all = self.jobs.iter();
+        all.any(|(key, job)| self.is_updated(key, job) && job.placements.iter().any(serves))
+    }
+
+    /// Whether their deployments need a migration that is open, or not older than a revision.
+    pub(super) fn may_migrate(&self, since: Revision) -> bool {
+        let TaskKey { tenant, cluster, .. } = self.target;
+        self.deployments().any(|deployment| {
+            let owner = TaskOwner::Deployment(deployment.meta.name.clone());
+            let mut all = self.state.targets_of(tenant, &owner, Some(cluster));
+            all.any(|(_, row)| row.needed_by.is_some_and(|at| !row.succeeded || at >= since))
+        })
     }
 
     pub(super) fn are_stable(&self) -> bool {
