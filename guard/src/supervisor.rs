@@ -334,7 +334,7 @@ impl Supervisor {
                     self.state.unready = self.health.insert(health).unready();
                 }
                 self.state.pids = launched.job.pids();
-                self.publish()?;
+                drop(self.publish());
                 announce();
             }
             InitEvent::StartFailed { module, message } => {

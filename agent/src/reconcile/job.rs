@@ -13,7 +13,7 @@ use super::start_order::has_completed;
 use super::stop_order::Endings;
 use super::update::{Part, Parts, Role};
 use super::{ActiveStep, LeaseState, ObservedJob, ReconcileInput, ReconcilePlan, Step};
-use crate::agent_state::{AcceptedOrder, Launch, RetryState, SavedJob, StateRecord};
+use crate::agent_state::{AcceptedOrder, JobUpdate, Launch, RetryState, SavedJob, StateRecord};
 
 /// Adds the records and steps of one job to `plan`.
 pub(super) fn reconcile(
@@ -210,6 +210,11 @@ impl<'a> JobReconciler<'a> {
                 self.note(StateRecord::Ended { key });
                 if part.role == Role::Held || failure_of_exit(found, policy).is_some() {
                     self.back_off_earlier(found);
+                } else if self.job.update.earlier.attempt > 0 {
+                    // The switch has stopped it, so it must not resume because of an earlier crash.
+                    let update =
+                        JobUpdate { earlier: Default::default(), ..self.job.update.clone() };
+                    self.note(update.record(self.key));
                 }
             }
             return;

@@ -18,7 +18,6 @@ use self::verdict::Verdict;
 use super::stop_order::conflict;
 use super::{ReconcileInput, ReconcilePlan};
 use crate::agent_state::{JobUpdate, Stage, StateRecord, Trial};
-use crate::images::needed_by;
 
 /// The version that a job runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -271,9 +270,10 @@ impl<'a> Unit<'a> {
         self.current().filter(|member| member.is_pending()).find_map(|member| {
             let name = &member.key.application;
             let mut late = self.version().into_iter().flat_map(|version| &version.late_images);
-            if self.awaits_room() {
+            let lacks_image = !self.input.has_images(member.ordered());
+            if self.awaits_room(lacks_image) {
                 Some("waits for free space on the disk".to_owned())
-            } else if needed_by(member.ordered()).any(is_missing) {
+            } else if lacks_image {
                 Some(format!("waits for the download of application {name}"))
             } else if self.input.unusable_secrets.contains_key(member.key) {
                 Some(format!("waits for a secret of application {name}"))
@@ -284,13 +284,15 @@ impl<'a> Unit<'a> {
         })
     }
 
-    /// Whether a full disk puts off the switch. One that has begun goes on, so that it can fail.
-    fn awaits_room(&self) -> bool {
-        let has_switched =
-            |own: &Member<'_>| matches!(own.job.stage(), Some(Stage::Switched { .. }));
+    /// Whether a full disk puts off the switch. One that has begun goes on, so that it can fail, and so does one that
+    /// replaces a broken job.
+    fn awaits_room(&self, lacks_image: bool) -> bool {
+        let goes_on = |own: &Member<'_>| {
+            matches!(own.job.stage(), Some(Stage::Switched { .. }))
+                || own.is_changed() && (own.was_unwell() || own.job.update.earlier.attempt > 1)
+        };
         self.input.agent_state.is_on_reserve()
-            && !self.members.iter().any(has_switched)
-            && self.is_on_trial()
+            && (lacks_image || self.is_on_trial() && !self.members.iter().any(goes_on))
     }
 
     /// Whether the disk and the lease allow starts.

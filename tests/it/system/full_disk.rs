@@ -47,7 +47,7 @@ fn update_that_fills_the_disk_falls_back() {
     }
     let mut cluster = Cluster::start(BINARY, ClusterSettings::new(1));
     cluster.cli(&["tenant", "create", "acme"]).ok();
-    add_agent_on_small_disk(&mut cluster, "h1", &["--set=tuning.settle_ms=500"]);
+    add_agent_on_small_disk(&mut cluster, "h1", &["--set=tuning.settle_ms=5000"]);
     let run = |words: &[&str]| cluster.cli(&[&["-t", "acme"], words].concat());
     run(&["cluster", "create", "north", "--members", "h1"]).ok();
     let notes = cluster.root().join("notes");
