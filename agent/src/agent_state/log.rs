@@ -11,7 +11,7 @@ use storage::{Disk, Fault};
 
 use super::update_file::UpdateFile;
 use super::{AgentState, StateBounds, StateRecord};
-use crate::host::reserve::{DiskReserve, Need};
+use crate::host::reserve::{DiskReserve, Need, Shortage};
 
 /// Format of a record on disk. Append versions, never change one.
 #[derive(Serialize, Deserialize)]
@@ -147,7 +147,11 @@ impl<D: Disk> AgentStateLog<D> {
 
     /// Updates [`AgentState::is_on_reserve`].
     pub(crate) fn follow_reserve(&mut self) {
-        self.state.set_on_reserve(self.reserve.as_ref().is_some_and(|own| own.is_in_use()));
+        self.state.set_on_reserve(self.shortage() == Shortage::All);
+    }
+
+    pub(crate) fn shortage(&self) -> Shortage {
+        self.reserve.as_ref().map_or(Shortage::Nobody, |reserve| reserve.shortage())
     }
 
     async fn write(&mut self, records: &[StateRecord], has_gap: bool) -> Result<(), Fault> {

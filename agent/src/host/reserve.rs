@@ -41,7 +41,17 @@ impl Need {
 #[derive(Debug)]
 pub struct DiskReserve {
     path: PathBuf,
-    is_in_use: Mutex<bool>,
+    shortage: Mutex<Shortage>,
+}
+
+/// Who has no more room than the reserve has given.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Shortage {
+    Nobody,
+    /// Jobs that do not run as root. ext4 keeps its last blocks for root.
+    Users,
+    /// The agent too.
+    All,
 }
 
 /// The open file, with sizes in bytes.
@@ -55,39 +65,41 @@ struct Space {
 }
 
 impl Space {
-    /// Whether this process can write that much.
-    fn has_room(&self, bytes: u64) -> io::Result<bool> {
-        if self.available >= bytes || self.free < bytes + UNUSABLE_BYTES {
-            return Ok(self.available >= bytes);
+    /// Who cannot write that much.
+    fn shortage(&self, bytes: u64) -> io::Result<Shortage> {
+        if self.available >= bytes {
+            return Ok(Shortage::Nobody);
+        }
+        if self.free < bytes + UNUSABLE_BYTES {
+            return Ok(Shortage::All);
         }
         let fits = fallocate(&self.file, FallocateFlags::empty(), self.held, bytes).is_ok();
         self.file.set_len(self.held)?;
-        Ok(fits)
+        Ok(if fits { Shortage::Users } else { Shortage::All })
     }
 }
 
 impl DiskReserve {
     pub(crate) fn new(folder: &Path) -> Self {
-        Self { path: folder.join("reserve"), is_in_use: Mutex::new(false) }
+        Self { path: folder.join("reserve"), shortage: Mutex::new(Shortage::Nobody) }
     }
 
-    /// Whether the disk has no more room than the reserve has given.
-    pub(crate) fn is_in_use(&self) -> bool {
-        *self.is_in_use.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn shortage(&self) -> Shortage {
+        *self.shortage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Gives up a part if the disk is full. Returns whether it did.
     pub(crate) fn release(&self, need: Need) -> bool {
-        self.change(|space, is_in_use| {
+        self.change(|space, shortage| {
             let (part, floor) = need.share(space.wanted);
             let enough = if need == Need::State { space.wanted / 4 } else { part / 2 };
             if space.held == 0 || space.available >= enough {
                 return Ok(false);
             }
-            // A job that does not run as root needs its part even while the agent has room.
-            if !space.has_room(enough)? && !std::mem::replace(is_in_use, true) {
-                tracing::warn!("the disk is full: the agent uses its reserve, and updates wait");
+            if *shortage == Shortage::Nobody {
+                tracing::warn!("the disk is full: the agent uses its reserve");
             }
+            *shortage = space.shortage(enough)?.max(*shortage);
             let left = space.held.saturating_sub(part).max(floor).min(space.held);
             space.file.set_len(left)?;
             // A journaling file system hands out freed blocks only after its next commit.
@@ -98,8 +110,10 @@ impl DiskReserve {
 
     /// Notices that the disk has room again, and takes back what exceeds the size of the reserve.
     pub(crate) fn refill(&self) {
-        self.change(|space, is_in_use| {
-            *is_in_use = *is_in_use && !space.has_room(space.wanted / 4)?;
+        self.change(|space, shortage| {
+            if *shortage == Shortage::All || space.available >= space.wanted / 4 {
+                *shortage = space.shortage(space.wanted / 4)?;
+            }
             let spare = space.available.saturating_sub(space.wanted);
             let more = space.wanted.saturating_sub(space.held).min(spare);
             if more > 0
@@ -112,8 +126,8 @@ impl DiskReserve {
     }
 
     /// Opens the file each time, so that a person who deletes it gets its space.
-    fn change<T: Default>(&self, work: impl FnOnce(Space, &mut bool) -> io::Result<T>) -> T {
-        let mut is_in_use = self.is_in_use.lock().unwrap_or_else(PoisonError::into_inner);
+    fn change<T: Default>(&self, work: impl FnOnce(Space, &mut Shortage) -> io::Result<T>) -> T {
+        let mut shortage = self.shortage.lock().unwrap_or_else(PoisonError::into_inner);
         let opened = File::options().write(true).create(true).truncate(false).open(&self.path);
         let done = opened.and_then(|file| {
             let (disk, held) = (fstatvfs(&file)?, file.metadata()?.len());
@@ -121,7 +135,7 @@ impl DiskReserve {
             let available = disk.f_bavail.saturating_mul(disk.f_frsize);
             let free = if nix::unistd::geteuid().is_root() { disk.f_bfree } else { disk.f_bavail };
             let free = free.saturating_mul(disk.f_frsize);
-            work(Space { file, held, wanted, available, free }, &mut is_in_use)
+            work(Space { file, held, wanted, available, free }, &mut shortage)
         });
         done.inspect_err(|error| tracing::debug!(%error, "could not change the disk reserve"))
             .unwrap_or_default()

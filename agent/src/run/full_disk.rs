@@ -5,6 +5,7 @@ use storage::Disk;
 
 use super::{AgentLoop, RunError};
 use crate::agent_state::StateRecord;
+use crate::host::reserve::Shortage;
 use crate::host_agent::add_component;
 use crate::reconcile::{ActiveStep, Step};
 
@@ -13,7 +14,7 @@ const DISK_FULL: &str = "the disk is full";
 
 impl<D: Disk> AgentLoop<D> {
     pub(super) fn lacks_room(&self) -> bool {
-        self.log.state().is_disk_full() || self.log.state().is_on_reserve()
+        self.log.state().is_disk_full() || self.log.shortage() != Shortage::Nobody
     }
 
     /// Saves the state and refills the reserve, if the disk has room again.
@@ -56,7 +57,7 @@ impl<D: Disk> AgentLoop<D> {
         if self.lacks_room() {
             let folder = self.config.data.display();
             let detail = format!(
-                "free up space in {folder}; until then updates wait, and jobs may not start"
+                "free up space in {folder}; until then jobs may not start, and updates may wait"
             );
             add_component(facts, Component::PROBLEM, DISK_FULL, &detail);
         }

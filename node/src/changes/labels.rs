@@ -145,7 +145,7 @@ pub(crate) fn waits(state: &State, commands: &[Command]) -> Vec<v1::Warning> {
                 .and_then(|row| state.wait_of_labels((tenant, row), cluster, state.globals.time));
             let Some(wait) = wait else { continue };
             let message = format!(
-                "deployment {name} does not get the labels of cluster {cluster} yet: it is {}; to override that, run `muster rollout resume {name} --now`",
+                "deployment {name} does not get the labels of cluster {cluster} yet: it is {}; to override that, set them again with the `label` command and --now",
                 wait.text
             );
             let resource = format!("tenants/{tenant}/deployments/{name}");

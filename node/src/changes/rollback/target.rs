@@ -41,6 +41,10 @@ pub(super) fn choose<'a>(
             .map(|(generation, spec, _)| RollbackTarget { generation, spec }),
     };
     found.ok_or_else(|| {
+        if generation != row.meta.generation && row.generations().iter().any(|own| own.0 == generation) {
+            let message = "that generation differs only by labels or secrets, which a rollback does not change";
+            return bad_field("generation", message, "set the earlier values again");
+        }
         let message = "the deployment has no such earlier generation";
         bad_field("generation", message, "choose one of the generations that the deployment lists")
     })
