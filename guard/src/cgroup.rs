@@ -7,7 +7,9 @@
 mod abandoned;
 mod counters;
 mod enclosing;
+mod hits;
 mod measured;
+mod processes;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,6 +20,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 pub use self::counters::JobCounters;
+pub(crate) use self::hits::LimitHits;
 pub(crate) use self::measured::join_measured;
 use crate::spec::JobLimits;
 use crate::state::Isolation;
@@ -272,8 +275,6 @@ fn limit(
             fs::write(dir.join("memory.max"), memory.to_string())?;
             // Kernels without swap accounting lack this file, which `may_swap` finds.
             drop(fs::write(dir.join("memory.swap.max"), "0"));
-            // Before Linux 4.19 only the largest process is killed, as in version 1.
-            drop(fs::write(dir.join("memory.oom.group"), "1"));
             Ok(())
         }
         (Controller::Memory, CgroupVersion::V1) => {
@@ -414,6 +415,7 @@ cgroup2 /sys/fs/cgroup/unified cgroup2 rw,relatime 0 0
         assert_eq!(read("memory.max"), "1048576");
         assert_eq!(read("cpu.max"), "25000 100000");
         assert_eq!(read("pids.max"), "16");
+        assert!(!root.path().join("muster/job/memory.oom.group").exists());
         assert_eq!(group.procs_files(), [root.path().join("muster/job/cgroup.procs")]);
         let events = |text: &str| {
             fs::write(root.path().join("muster/job/memory.events"), text).unwrap();
@@ -429,7 +431,7 @@ cgroup2 /sys/fs/cgroup/unified cgroup2 rw,relatime 0 0
         let limits = JobLimits { memory_bytes: Some(1 << 20), ..JobLimits::default() };
         for (kind, missing, file, value) in [
             ("cgroup", "memory.memsw.limit_in_bytes", "memory.swappiness", "0"),
-            ("cgroup2", "memory.oom.group", "memory.max", "1048576"),
+            ("cgroup2", "memory.swap.max", "memory.max", "1048576"),
         ] {
             let root = tempfile::tempdir().unwrap();
             let mounts = format!("{kind} {} {kind} rw,memory 0 0\n", root.path().display());

@@ -17,7 +17,7 @@ use nix::unistd::{getgid, getuid};
 use serde::{Deserialize, Serialize};
 
 use crate::GUARD;
-use crate::cgroup::{Cgroups, JobCgroup};
+use crate::cgroup::{Cgroups, JobCgroup, LimitHits};
 use crate::container::{Container, ContainerFolder, HostFiles};
 use crate::fs_sandbox::FsAccess;
 use crate::init::{CHECK, END_CHECK, InitPlan, KILL, Program, TERM};
@@ -33,6 +33,7 @@ pub(crate) struct ExecJob {
     orders: UnixStream,
     contained: bool,
     cgroup: JobCgroup,
+    hits: LimitHits,
     container: Option<(ContainerFolder, HostFiles)>,
     network: Option<NetworkLink>,
     /// The plan of the init process as JSON.
@@ -213,8 +214,16 @@ impl ExecJob {
         let line = format!("{}\n", serde_json::to_string(&plan)?);
         plan.container.iter_mut().for_each(Container::drop_files);
         let plan = serde_json::to_string(&plan)?;
-        let mut job =
-            Self { init, orders: orders.try_clone()?, contained, cgroup, container, network, plan };
+        let mut job = Self {
+            init,
+            orders: orders.try_clone()?,
+            contained,
+            cgroup,
+            hits: LimitHits::default(),
+            container,
+            network,
+            plan,
+        };
         job.orders.write_all(line.as_bytes())?;
         Ok(LaunchedJob { job: Box::new(job), events: orders, stdout, stderr })
     }
@@ -276,7 +285,11 @@ impl RunningJob for ExecJob {
     }
 
     fn oom_cause(&self) -> Option<&'static str> {
-        self.cgroup.oom_cause()
+        self.hits.oom_cause(&self.cgroup)
+    }
+
+    fn limit_hit(&mut self, now_ms: u64) -> Option<String> {
+        self.hits.look(&self.cgroup, now_ms)
     }
 
     fn finish(&mut self) {

@@ -166,7 +166,8 @@ fn run() -> io::Result<()> {
         };
     }
     let mut input = plan.input.as_ref().map(fs::File::open).transpose()?;
-    for shortfall in plan.fs_access.enforce(contained, plan.own_ids) {
+    let open = plan.fs_access.enforce(contained, plan.own_ids);
+    for shortfall in open.into_iter().chain(super::seccomp::protect_host()) {
         tell(&mut events, &InitEvent::Shortfall(shortfall))?;
     }
     super::cgroup::join_measured(&plan.measured);

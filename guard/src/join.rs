@@ -148,6 +148,8 @@ fn become_command(dir: &Path, command: &str) -> io::Result<io::Error> {
         return enter::run(&container, Stdio::inherit());
     }
     plan.fs_access.enforce_again()?;
+    // On a kernel without filters the job has reported the shortfall.
+    drop(super::seccomp::protect_host());
     die_with_parent()?;
     let like = plan.programs.into_iter().next().ok_or(io::ErrorKind::InvalidData)?;
     let mut program = Command::new(&name);

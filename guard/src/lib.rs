@@ -57,6 +57,7 @@ mod init_process;
 mod job_sockets;
 mod join;
 mod running_job;
+mod seccomp;
 mod secrets;
 mod supervisor;
 #[cfg(feature = "wasm")]
@@ -252,6 +253,7 @@ fn isolation_main(cgroup_parent: &str, folder: &Path) -> ExitCode {
     // First in the list, because control cuts long lists at the end.
     let open = FsAccess::nothing(folder).enforce(false, own_ids);
     isolation.shortfalls = [open, isolation.shortfalls].concat();
+    isolation.shortfalls.extend(seccomp::protect_host());
     match serde_json::to_writer(io::stdout(), &isolation) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

@@ -23,6 +23,10 @@ pub(crate) trait RunningJob {
     fn pids(&self) -> Vec<u32>;
     /// Why a process was killed for lack of memory, if one was.
     fn oom_cause(&self) -> Option<&'static str>;
+    /// A line for its log, if it has newly hit a limit.
+    fn limit_hit(&mut self, _now_ms: u64) -> Option<String> {
+        None
+    }
     /// Waits for the last processes after the events have ended, and cleans up.
     fn finish(&mut self);
     /// Whether the job ends with the guard process.

@@ -122,7 +122,7 @@ pub struct JobLimits {
     /// Thousandths of one processor.
     #[serde(default)]
     pub cpu_millis: Option<u32>,
-    /// Processes and threads (exec only).
+    /// Processes and threads. `None` leaves them to a container's own limit, or to the host's default.
     #[serde(default)]
     pub pids_max: Option<u32>,
 }

@@ -206,6 +206,9 @@ impl Supervisor {
     /// Runs the health probes, and restarts the job if one asks for it. Returns when to look again.
     fn check_health(&mut self, launched: &mut LaunchedJob) -> u64 {
         let Some(health) = &mut self.health else { return u64::MAX };
+        if let Some(line) = launched.job.limit_hit(files::boottime_ms()) {
+            self.stderr.append(line.as_bytes(), files::wall_ms());
+        }
         let followed = launched.job.follow_host(files::boottime_ms());
         let wake_at = followed.as_ref().copied().unwrap_or(0);
         let failed = health.advance(files::boottime_ms(), &mut *launched.job).or(followed.err());

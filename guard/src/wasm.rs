@@ -80,6 +80,7 @@ pub(crate) fn launch(
 ) -> io::Result<LaunchedJob> {
     isolation.containment = Containment::Sandbox;
     isolation.memory_limited = spec.limits.memory_bytes.is_some();
+    isolation.shortfalls.extend(crate::seccomp::protect_host());
     let cgroup = limit_processor(dir, spec, isolation);
     let engine = engine().map_err(other)?;
     let mut ready = Vec::new();

@@ -8,6 +8,7 @@ mod bundle;
 mod certificates;
 mod clock;
 mod control_node;
+mod firewall;
 mod fleet;
 mod host;
 mod machine;

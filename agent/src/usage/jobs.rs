@@ -19,6 +19,8 @@ struct JobMeter {
     started_at_ms: u64,
     dir: PathBuf,
     group: JobCounters,
+    /// The count of OOM kills at the last look.
+    oom_kills: Option<u64>,
     /// The process above all of the job's, once it was needed.
     root: Option<u32>,
     /// The two sources count differently, so no difference is taken between them.
@@ -75,8 +77,17 @@ impl JobMeters {
             group: self.cgroups.counters(&self.guards.cgroup_parent_of(&dir), name.as_str()),
             dir,
             root: None,
+            oom_kills: None,
             group_cpu: CpuRate::default(),
             process_cpu: CpuRate::default(),
+        })
+    }
+
+    /// Whether a process of a running job was killed for lack of memory since the last call.
+    pub(super) fn has_oom_kill(&mut self, running: &RunningJob) -> bool {
+        self.meters.get_mut(&running.job.key).is_some_and(|meter| {
+            let kills = meter.group.oom_kills();
+            meter.oom_kills.replace(kills).is_some_and(|before| kills > before)
         })
     }
 

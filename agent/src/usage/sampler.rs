@@ -188,6 +188,9 @@ impl Sampler {
     fn measure(&mut self, at_ms: u64) -> (Sample, bool) {
         let running = lock(&self.shared).jobs.clone();
         let has_new_job = self.jobs.follow(&running);
+        for hit in running.iter().filter(|job| self.jobs.has_oom_kill(job)) {
+            self.open.mark(Mark::at(MarkKind::OomKill, Some(hit.job.clone()), at_ms));
+        }
         let host = self.host.sample(at_ms);
         // Each job has its own time, because a busy host may delay this thread between two reads.
         let jobs = running.iter().filter_map(|job| self.jobs.sample(job, boottime_ms())).collect();

@@ -19,6 +19,7 @@ mod forward;
 mod fs_sandbox;
 mod jobs;
 mod joined;
+mod limits;
 mod mounts;
 mod network;
 mod network_jobs;
@@ -55,6 +56,8 @@ const TESTS: &[Test] = &tests![
     exec::lease_reaches_guards_without_the_file,
     exec::job_with_a_damaged_specification_is_prepared_again,
     exec::job_over_its_memory_limit_reports_oom,
+    limits::job_and_its_commands_are_filtered,
+    limits::job_survives_a_child_at_its_limits,
     exec::job_without_limits_is_counted,
     exec::exit_shows_that_the_job_was_never_ready,
     exec::logs_are_bounded,

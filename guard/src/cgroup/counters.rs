@@ -25,6 +25,11 @@ impl Cgroups {
 }
 
 impl JobCounters {
+    /// Number of processes that were killed for lack of memory since the job's start.
+    pub fn oom_kills(&self) -> u64 {
+        self.memory.as_ref().map_or(0, |(version, dirs)| oom_kills(*version, dirs))
+    }
+
     /// Processor time since the job's start, in µs. `None` without a group, or if no process has joined it.
     pub fn cpu_us(&self) -> Option<u64> {
         let used = match self.cpu.as_ref()? {
@@ -49,15 +54,21 @@ impl JobCounters {
 }
 
 impl JobCgroup {
+    pub(super) fn oom_kills(&self) -> u64 {
+        self.memory
+            .as_ref()
+            .map_or(0, |(version, dir)| oom_kills(*version, std::slice::from_ref(dir)))
+    }
+
     /// Why processes of the job were killed for lack of memory, if any were.
     pub(crate) fn oom_cause(&self) -> Option<&'static str> {
         let (version, dir) = self.memory.as_ref()?;
-        let (kills, limit_hits) = match version {
-            CgroupVersion::V1 => ("memory.oom_control", "memory.failcnt"),
-            CgroupVersion::V2 => ("memory.events", "memory.events"),
+        let limit_hits = match version {
+            CgroupVersion::V1 => "memory.failcnt",
+            CgroupVersion::V2 => "memory.events",
         };
         let read = |file: &str| fs::read_to_string(dir.join(file)).unwrap_or_default();
-        if count(&read(kills), "oom_kill ") == 0 {
+        if self.oom_kills() == 0 {
             return None;
         }
         let prefix = if *version == CgroupVersion::V1 { "" } else { "oom " };
@@ -71,6 +82,11 @@ impl JobCgroup {
             "the host was out of memory"
         })
     }
+}
+
+fn oom_kills(version: CgroupVersion, dirs: &[PathBuf]) -> u64 {
+    let file = if version == CgroupVersion::V1 { "memory.oom_control" } else { "memory.events" };
+    read(dirs, file).map_or(0, |text| count(&text, "oom_kill "))
 }
 
 fn read(dirs: &[PathBuf], file: &str) -> Option<String> {

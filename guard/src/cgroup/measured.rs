@@ -1,10 +1,10 @@
-//! Gives a job groups that only count. They limit nothing, so a job also runs without them.
+//! Gives a job groups that count, or have a default limit. A job also runs without them.
 
 use std::fs;
 use std::path::PathBuf;
 
 use super::{Cgroups, Controller, JobCgroup, make, remove_dirs};
-use crate::spec::{JobLimits, JobSpec};
+use crate::spec::{DriverKind, JobLimits, JobSpec};
 use crate::state::Isolation;
 
 impl Cgroups {
@@ -16,7 +16,14 @@ impl Cgroups {
         limits: &JobLimits,
         isolation: &mut Isolation,
     ) -> JobCgroup {
-        let mut group = self.create(&spec.cgroup, name, limits, isolation);
+        let given = spec.process.container.given_pids_limit();
+        let pids_max = u32::try_from(given).ok().filter(|max| *max > 0).or(limits.pids_max);
+        let limits = JobLimits { pids_max, ..limits.clone() };
+        let mut group = self.create(&spec.cgroup, name, &limits, isolation);
+        let has_default = given == 0 && pids_max.is_none() && spec.driver != DriverKind::Wasm;
+        if has_default && !spec.cgroup.is_empty() {
+            isolation.pids_limited = self.limit_processes(&spec.cgroup, name, &mut group);
+        }
         // Tasks are not measured. They may run every minute, and the kernel frees a group of memory only slowly.
         if !spec.is_task() && !spec.cgroup.is_empty() {
             self.measure(&spec.cgroup, name, &mut group);
@@ -27,29 +34,41 @@ impl Cgroups {
     /// Adds the groups that count a job's memory and processor time, where this host allows them.
     fn measure(&self, parent: &str, name: &str, group: &mut JobCgroup) {
         for controller in [Controller::Memory, Controller::CpuAccounting] {
-            let Some((version, root)) = self.roots.get(&controller) else { continue };
-            // A group that has the job's limits counts too.
-            let has_limits = group.dirs.contains(&root.join(parent).join(name));
-            if !has_limits && self.would_lift_limit(controller) {
-                continue;
-            }
-            let base = self.counting_base(controller).filter(|_| !has_limits);
-            let above = base.unwrap_or(root).join(parent);
-            let Ok(dir) = make(controller, *version, &above, name) else {
-                if !group.dirs.contains(&above.join(name)) {
-                    remove_dirs(&above.join(name));
-                }
-                continue;
-            };
-            if controller == Controller::Memory {
-                group.memory = Some((*version, dir.clone()));
-            }
-            if !group.dirs.contains(&dir) {
-                group.home.extend(self.home(controller));
-                group.measured.push(dir.clone());
-                group.dirs.push(dir);
-            }
+            self.add_optional(controller, parent, name, group);
         }
+    }
+
+    /// Adds a group without which the job runs too. Returns its folder.
+    pub(super) fn add_optional(
+        &self,
+        controller: Controller,
+        parent: &str,
+        name: &str,
+        group: &mut JobCgroup,
+    ) -> Option<PathBuf> {
+        let (version, root) = self.roots.get(&controller)?;
+        // A group that has the job's limits counts too.
+        let has_limits = group.dirs.contains(&root.join(parent).join(name));
+        if !has_limits && self.would_lift_limit(controller) {
+            return None;
+        }
+        let base = self.counting_base(controller).filter(|_| !has_limits);
+        let above = base.unwrap_or(root).join(parent);
+        let Ok(dir) = make(controller, *version, &above, name) else {
+            if !group.dirs.contains(&above.join(name)) {
+                remove_dirs(&above.join(name));
+            }
+            return None;
+        };
+        if controller == Controller::Memory {
+            group.memory = Some((*version, dir.clone()));
+        }
+        if !group.dirs.contains(&dir) {
+            group.home.extend(self.home(controller));
+            group.measured.push(dir.clone());
+            group.dirs.push(dir.clone());
+        }
+        Some(dir)
     }
 }
 

@@ -204,6 +204,12 @@ fn filters(options: &ContainerOptions) -> Result<[BpfProgram; 2], seccompiler::B
     };
     let namespaces: Result<_, _> = NAMESPACES.into_iter().map(namespace).collect();
     refused.insert(libc::SYS_clone, namespaces?);
+    let differs = |value: u32| {
+        SeccompCondition::new(0, SeccompCmpArgLen::Dword, SeccompCmpOp::Ne, value.into())
+    };
+    let unusual: Result<Vec<_>, _> =
+        crate::seccomp::PERSONALITIES.into_iter().map(differs).collect();
+    refused.insert(libc::SYS_personality, vec![SeccompRule::new(unusual?)?]);
     for call in options.cap_add.iter().flat_map(|capability| calls_of(capability)) {
         refused.remove(call);
     }

@@ -99,6 +99,8 @@ pub struct ContainerOptions {
     pub dns: Added<1537, Dns>,
     /// Devices that it finds under another path: the host's path by the container's.
     pub device_paths: Added<1538, BTreeMap<String, String>>,
+    /// Limit of its processes and threads; 0: the host's default; -1: none.
+    pub pids_limit: Added<1660, i64>,
 }
 
 /// The name resolution of a container. An empty list keeps that of the host.
@@ -145,7 +147,27 @@ impl AgentCapabilities {
     }
 }
 
+/// The entry of `ulimits` that carries `pids_limit` to a host. Users cannot set it.
+const PACKED_PIDS: &str = "pids";
+
 impl ContainerOptions {
+    /// The highest limit of processes that Linux accepts.
+    pub const PIDS_MAX: i64 = 1 << 22;
+
+    /// Moves `pids_limit` into `ulimits`, for a host. An agent of level 15 stores and ignores it there. So its upgrade
+    /// changes no workload, and it can still read the state that a newer agent wrote.
+    pub fn pack_pids_limit(&mut self) {
+        let limit = std::mem::take(&mut self.pids_limit.0);
+        if limit != 0 {
+            self.ulimits.insert(PACKED_PIDS.to_owned(), Ulimit { soft: limit, hard: limit });
+        }
+    }
+
+    /// `pids_limit`, whether it is packed or not.
+    pub fn given_pids_limit(&self) -> i64 {
+        self.ulimits.get(PACKED_PIDS).map_or(*self.pids_limit, |limit| limit.hard)
+    }
+
     /// Whether an agent that does not know these settings would run the container wrongly. It may add its init.
     pub(crate) fn needs_new_agent(&self) -> bool {
         *self != Self { without_init: self.without_init, ..Self::default() }
@@ -183,6 +205,11 @@ impl ContainerOptions {
                 return Err(invalid("tmpfs", format!("{} {MOUNT_POINT_RULE}", check::shown(path))));
             }
             check::range(*size_bytes, 0, MEMORY_MAX_BYTES, &format!("{at}tmpfs"))?;
+        }
+        if !(-1..=Self::PIDS_MAX).contains(&self.pids_limit.0) {
+            let message =
+                format!("a limit of processes is at most {}, or -1 for none", Self::PIDS_MAX);
+            return Err(invalid("pids_limit", message));
         }
         check::range(self.shm_size_bytes, 0, MEMORY_MAX_BYTES, &format!("{at}shm_size"))
     }

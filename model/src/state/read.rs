@@ -238,6 +238,12 @@ impl State {
             if let Some(plain) = scheduled.workload.serving.without_start_period() {
                 std::sync::Arc::make_mut(&mut scheduled.workload).serving.0 = plain;
             }
+            if *scheduled.workload.process.container.pids_limit != 0 {
+                std::sync::Arc::make_mut(&mut scheduled.workload)
+                    .process
+                    .container
+                    .pack_pids_limit();
+            }
             Some(Order {
                 key: key.clone(),
                 assignment: placement.assignment,

@@ -244,11 +244,12 @@ fn task(state: &State, key: &TaskKey, task: &Task) -> Result<TaskWork, String> {
         state.images.get(&(key.tenant.clone(), task.image)).ok_or("its image was deleted")?;
     let defaults = &image.application;
     let env = defaults.env.clone().into_iter().chain(task.env.clone()).collect();
-    let workload = Workload {
+    let mut workload = Workload {
         limits: task.limits.unwrap_or(defaults.limits),
         process: Added(Process::clone(&task.process)),
         ..plain_workload(defaults.driver, task.image, env)
     };
+    workload.process.container.pack_pids_limit();
     let workload =
         state.with_databases((&key.tenant, key.owner.name(), &key.cluster), Arc::new(workload));
     let data_of = task.volumes_from.as_ref().unwrap_or(key.owner.name());
@@ -367,6 +368,7 @@ fn migration_workload(application: &Workload, migration: &Migration) -> Workload
     }
     // Process 1 ignores the signal of a timeout.
     process.container.without_init = false;
+    process.container.pack_pids_limit();
     workload.image = migration.image.unwrap_or(application.image);
     workload.env.extend(migration.env.clone());
     workload.serving.0 =

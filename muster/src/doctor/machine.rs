@@ -70,6 +70,9 @@ pub(super) async fn check(subjects: &Subjects, limit: Duration) -> Section {
     for (data, runs_programs) in of_agent.chain(others) {
         check_disk(&mut section, data, runs_programs, limit).await;
     }
+    if let Some(host) = host {
+        super::firewall::check(&mut section, &host.data);
+    }
     if unused.is_some() {
         check_node_ports(&mut section);
     }

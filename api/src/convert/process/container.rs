@@ -24,6 +24,7 @@ pub(super) fn to_proto(options: ContainerOptions) -> v1::Process {
         hostname,
         dns,
         device_paths,
+        pids_limit,
     } = options;
     let ulimit = |(name, Ulimit { soft, hard })| (name, v1::Ulimit { soft, hard });
     let dns = Some(dns.0).filter(|dns| *dns != Dns::default());
@@ -47,6 +48,7 @@ pub(super) fn to_proto(options: ContainerOptions) -> v1::Process {
         hostname: hostname.0,
         dns: dns.map(|Dns { servers, search, options }| v1::Dns { servers, search, options }),
         device_paths: device_paths.0,
+        pids_limit: pids_limit.0,
         ..Default::default()
     }
 }
@@ -76,6 +78,7 @@ pub(super) fn from_proto(process: &v1::Process) -> ContainerOptions {
         hostname: process.hostname.clone().into(),
         dns: Dns { servers, search, options }.into(),
         device_paths: process.device_paths.clone().into(),
+        pids_limit: process.pids_limit.into(),
     }
 }
 

@@ -213,6 +213,9 @@ fn add_limits(application: &mut Application<'_>) {
         _ => None,
     };
     application.put("limits.cpu", cpus, millis);
+    let pids = service.get("pids_limit").or(service.dig("deploy.resources.limits.pids"));
+    let number = pids.int().map(|number| number.clamp(-1, model::ContainerOptions::PIDS_MAX));
+    application.put("pidsLimit", pids, number.filter(|number| *number != 0));
     let limit = |(name, limit): (&str, &Tree)| {
         let value = |key| limit.get(key).or(limit).int().unwrap_or_default();
         (name.to_owned(), json!({ "soft": value("soft"), "hard": value("hard") }))

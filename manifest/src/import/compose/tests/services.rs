@@ -74,6 +74,19 @@ fn an_application_stays_the_same_when_other_services_change() {
 }
 
 #[test]
+fn limit_of_processes_is_kept() {
+    for (keys, limit) in [
+        ("pids_limit: 50", Some(50)),
+        ("deploy: {resources: {limits: {pids: 7}}}", Some(7)),
+        ("pids_limit: -1", Some(-1)),
+        ("pids_limit: 0", None),
+    ] {
+        let translation = Files::web(keys).translation();
+        assert_eq!(application(&translation, "web")["pidsLimit"].as_i64(), limit, "{keys}");
+    }
+}
+
+#[test]
 fn settings_of_the_container_are_kept() {
     let keys = "user: '1:2', init: true, read_only: true, stop_signal: sigint, stop_grace_period: 1m, shm_size: 1000k, \
         cap_add: [cap_net_admin, CHOWN], cap_drop: [all], group_add: [44], tmpfs: ['/run:size=1m,exec', /tmp/], \
