@@ -278,6 +278,15 @@ impl ScriptedHost {
         }
         self.found.values_mut().for_each(|found| found.rebooted_at_boot_ms = Some(500));
     }
+
+    /// Ends the wait of each job.
+    pub fn retry_now(&mut self) {
+        let (jobs, now) = (self.agent_state.jobs(), self.now_boot_ms);
+        let records: Vec<_> =
+            jobs.flat_map(|(key, job)| agent::reconcile::retry_now(key, job, now)).collect();
+        records.iter().for_each(|record| self.agent_state.apply(record));
+        self.log.extend(records);
+    }
 }
 
 fn failure_at(failure: Option<StepFailure>, stage: FailureStage) -> Option<StepFailure> {

@@ -83,6 +83,10 @@ pub enum Cause {
     Disk,
     /// Another program has a port of the job.
     Port,
+    /// The host lacks the address of a published port.
+    Address,
+    /// The disk of one of the job's folders is not mounted.
+    Mount,
     /// The job names a secret that is not there.
     Secret,
 }
@@ -101,6 +105,8 @@ impl Cause {
             Self::Unknown => "UNKNOWN_JOB",
             Self::Disk => "DISK",
             Self::Port => "PORT_TAKEN",
+            Self::Address => "NO_ADDRESS",
+            Self::Mount => "NOT_MOUNTED",
             Self::Secret => "NO_SECRET",
         }
     }
@@ -170,10 +176,26 @@ pub struct RecoveredJob {
     pub state: JobState,
 }
 
+/// The result of [`Driver::recheck`].
+#[derive(Debug, Default)]
+pub struct Recheck {
+    /// The jobs whose cause of failure may have ended.
+    pub due: Vec<JobId>,
+    /// Whether [`Driver::capabilities`] has changed.
+    pub has_new_drivers: bool,
+    /// Whether no further driver can appear.
+    pub has_all_drivers: bool,
+}
+
 /// Runs jobs that outlive the agent. All calls are bounded in time by the driver's own config.
 pub trait Driver: Send + Sync + 'static {
-    /// Available kinds of drivers with their real isolation. Only `helm` may come and go.
+    /// Available kinds of drivers with their real isolation. They may change.
     fn capabilities(&self) -> Vec<Capability>;
+
+    /// Looks whether the host has changed in favour of these failed jobs, or of a missing driver. Names each change once.
+    fn recheck(&self, _jobs: Vec<JobId>) -> BoxFuture<'_, Recheck> {
+        Box::pin(std::future::ready(Recheck { has_all_drivers: true, ..Recheck::default() }))
+    }
 
     /// Milliseconds of CLOCK_BOOTTIME. Leases use this clock, because it includes suspended time.
     fn boottime_ms(&self) -> u64;
@@ -188,7 +210,7 @@ pub trait Driver: Send + Sync + 'static {
 
     /// Puts everything in place that `start` needs: directories, the specification, compiled code.
     /// Replaces the specification of a stopped job. Errors: `Running` if the job runs with another
-    /// specification; `Isolation`, `NoDriver`, `Spec`, `Program` permanent.
+    /// specification; `Isolation`, `NoDriver`, `Mount` transient; `Spec`, `Program` permanent.
     fn prepare<'a>(
         &'a self,
         job: &'a JobId,

@@ -18,7 +18,8 @@
 //! - A job starts after those in its `dependsOn`, and the version before runs until then. A job whose restart policy
 //!   allows it may complete: see `start_order`.
 //! - On a full disk updates wait. Once the reserve is used up nothing starts, because the start would not be recorded.
-//! - A permanent failure waits for a new order. Other failures are retried with backoff.
+//! - A permanent failure waits for a new order. Other failures are retried with backoff. A change of the host ends
+//!   both waits: see [`retry_now`].
 
 mod failure;
 mod job;
@@ -39,7 +40,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::agent_state::{AgentState, StateRecord};
 
-pub use failure::{Failure, FailureStage, failed};
+pub use failure::{Failure, FailureStage, failed, retry_now};
 pub(crate) use failure::{failure_of_program, reason};
 
 /// Everything that a plan depends on.

@@ -21,6 +21,7 @@ mod host;
 mod last_lines;
 mod machine;
 mod networks;
+mod rechecks;
 mod rest;
 mod routes;
 mod secrets;
@@ -172,6 +173,7 @@ struct AgentLoop<D: Disk> {
     data: BTreeSet<JobKey>,
     steps: JoinSet<FinishedStep>,
     probes: host::ProbeRounds,
+    rechecks: rechecks::Rechecks,
     rest: rest::Rest,
     /// Listings of the data folders.
     folder_scans: JoinSet<BTreeSet<DataFolder>>,
@@ -230,6 +232,7 @@ impl<D: Disk> AgentLoop<D> {
             data: BTreeSet::new(),
             steps: JoinSet::new(),
             probes: Default::default(),
+            rechecks: Default::default(),
             rest: rest::Rest::new(deps.driver.watcher()),
             folder_scans: JoinSet::new(),
             machine: Default::default(),
@@ -269,6 +272,7 @@ impl<D: Disk> AgentLoop<D> {
             self.follow_machine();
             self.follow_usage();
             self.report_log_sinks();
+            self.begin_recheck();
             let report_at = self.send_reports();
             let next = wake_at.min(discover_at).min(report_at);
             let next = if self.is_at_rest() { next } else { next.min(probe_at) };
@@ -282,6 +286,9 @@ impl<D: Disk> AgentLoop<D> {
                     }
                 }
                 Some(probes) = self.probes.finished() => self.on_probed(probes),
+                Some(found) = self.rechecks.running.join_next() => {
+                    Box::pin(self.on_rechecked(found.unwrap_or_default())).await?;
+                }
                 Some(folders) = self.folder_scans.join_next() => {
                     self.delete_unused_data(folders.unwrap_or_default()).await;
                 }

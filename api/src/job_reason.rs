@@ -28,6 +28,8 @@ pub const ALL: &[(&str, &str)] = &[
     ("UNKNOWN_JOB", "the driver of the host does not know the job"),
     ("DISK", "a file operation failed on the host"),
     ("PORT_TAKEN", "another program on the host is using a port of the job"),
+    ("NO_ADDRESS", "the host does not have the address of a published port"),
+    ("NOT_MOUNTED", "the disk of one of the job's folders is not mounted"),
     ("NO_SECRET", "a secret that the job names is not set"),
     ("UNSCHEDULABLE", "no host in the cluster can run the job now"),
     ("UPDATE_HELD", "the job keeps its version, because the new one cannot be placed"),

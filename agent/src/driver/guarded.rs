@@ -4,6 +4,7 @@
 //! `lease.json` (the host's lease, which all guards read). The driver keeps no job state in memory. It asks the
 //! guard or reads its files, so it can be dropped and opened again at any time.
 
+use std::collections::BTreeMap;
 use std::fs::DirBuilder;
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
@@ -29,7 +30,7 @@ use crate::routes::RouteFolder;
 use crate::volumes::VolumeStore;
 
 pub use self::config::GuardedConfig;
-use self::detect::{detect_containers, detect_isolation};
+use self::detect::Detected;
 pub use self::watch::{GuardWatch, GuardWatcher};
 
 mod command;
@@ -40,16 +41,17 @@ mod detect;
 mod former;
 mod host_access;
 mod launch;
+mod mounts;
 mod probe;
+mod recheck;
 mod stop;
 mod watch;
 
 /// Runs jobs under guard processes.
 pub struct GuardedDriver {
     config: GuardedConfig,
-    exec_isolation: Isolation,
-    /// The isolation that containers lack on this host, beside limits; `None` if it runs none.
-    containers: Option<Vec<String>>,
+    detected: Mutex<Detected>,
+    attempts: Mutex<BTreeMap<JobId, recheck::Attempt>>,
     boot_id: String,
     /// Locked while the lease file is written.
     lease: Arc<tokio::sync::Mutex<()>>,
@@ -78,9 +80,7 @@ impl GuardedDriver {
         let reserve = Arc::new(DiskReserve::new(&config.root));
         // The trial of containers writes files.
         reserve.release(Need::Start);
-        let mut exec_isolation = detect_isolation(&config).await?;
-        let containers = detect_containers(&config).await;
-        exec_isolation.shortfalls.extend(containers.as_ref().err().cloned());
+        let detected = Box::pin(Detected::of(&config)).await?;
         let (jobs, parent) = (config.jobs(), config.cgroup_parent());
         blocking("remove unused control groups", move || {
             let cgroups = Cgroups::detect();
@@ -96,8 +96,8 @@ impl GuardedDriver {
             tracing::warn!(%error, "could not remove the folders of networks that have ended");
         }
         Ok(Self {
-            exec_isolation,
-            containers: containers.ok(),
+            detected: Mutex::new(detected),
+            attempts: Mutex::default(),
             boot_id: files::boot_id(),
             lease: Arc::default(),
             reapers: Mutex::default(),
@@ -114,11 +114,12 @@ impl GuardedDriver {
 
 impl Driver for GuardedDriver {
     fn capabilities(&self) -> Vec<Capability> {
-        let isolation = self.exec_isolation.clone();
+        let detected = self.detected();
+        let isolation = detected.exec.clone();
         let stop_jobs = isolation.containment > Containment::ProcessGroup;
         let mut all = vec![Capability { kind: DriverKind::Exec, isolation, stop_jobs }];
         if cfg!(feature = "driver-wasm") {
-            let exec = &self.exec_isolation;
+            let exec = &detected.exec;
             let isolation = Isolation {
                 containment: Containment::Sandbox,
                 memory_limited: true,
@@ -128,8 +129,8 @@ impl Driver for GuardedDriver {
             };
             all.push(Capability { kind: DriverKind::Wasm, isolation, stop_jobs: true });
         }
-        if let Some(shortfalls) = &self.containers {
-            let mut isolation = self.exec_isolation.clone();
+        if let Some(shortfalls) = &detected.containers {
+            let mut isolation = detected.exec.clone();
             isolation.containment = Containment::PidNamespace;
             // The others are about jobs that see the host's files.
             isolation.shortfalls.retain(|shortfall| shortfall.contains("limit"));
@@ -158,6 +159,10 @@ impl Driver for GuardedDriver {
         port: u16,
     ) -> BoxFuture<'a, Result<TcpStream, DriverError>> {
         self.connect_to(job, port).boxed()
+    }
+
+    fn recheck(&self, jobs: Vec<JobId>) -> BoxFuture<'_, super::Recheck> {
+        self.look_again(jobs).boxed()
     }
 
     fn boot_id(&self) -> String {
@@ -251,6 +256,7 @@ impl Driver for GuardedDriver {
     }
 
     fn remove<'a>(&'a self, job: &'a JobId) -> BoxFuture<'a, Result<(), DriverError>> {
+        self.attempts().remove(job);
         self.forget(job).boxed()
     }
 
@@ -314,7 +320,19 @@ impl Driver for GuardedDriver {
     }
 
     fn recover(&self) -> BoxFuture<'_, Result<Vec<RecoveredJob>, DriverError>> {
-        self.find().boxed()
+        async move {
+            let all = self.find().await?;
+            for found in &all {
+                if found.state.phase != super::GuardPhase::Running {
+                    continue;
+                }
+                // Remembers the disks of jobs that an earlier release has started. Their server may hang.
+                let check = self.check_driver_and_disks(Arc::new(found.spec.clone()));
+                drop(tokio::time::timeout(Duration::from_millis(POLL_MS), check).await);
+            }
+            Ok(all)
+        }
+        .boxed()
     }
 }
 

@@ -59,6 +59,10 @@ impl Driver for WithCharts {
         all
     }
 
+    fn recheck(&self, jobs: Vec<JobId>) -> BoxFuture<'_, super::Recheck> {
+        self.guards.recheck(jobs)
+    }
+
     fn boottime_ms(&self) -> u64 {
         self.guards.boottime_ms()
     }

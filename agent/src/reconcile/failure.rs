@@ -1,12 +1,13 @@
 //! Counts failures, schedules retries and decides on the fallback.
 
+use guard::network::HostPort;
 use guard::state::{ExitReason, JobExit};
-use model::{JobError, JobKey, RESTARTS_HERE, RestartPolicy, ScheduledState};
+use model::{JobError, JobKey, RESTARTS_HERE, RestartPolicy, ScheduledState, Workload};
 use planner::retry as backoff;
 
 use super::{ObservedJob, Tuning};
 use crate::agent_state::{
-    AcceptedOrder, AgentState, Backoff, JobUpdate, RetryState, SavedJob, StateRecord,
+    AcceptedOrder, AgentState, Backoff, JobUpdate, RetryState, SavedJob, Stage, StateRecord,
 };
 use crate::driver::Cause;
 use crate::executor::IMAGE;
@@ -17,7 +18,12 @@ const TEXT_BYTES_MAX: usize = 1_024;
 /// The reason for an exit with code 0 that is no completion, because the program was never ready.
 pub(super) const EXITED_UNREADY: &str = "EXITED_UNREADY";
 
+const NO_RETRY: &str = "no retry until the order changes";
+const AT_ONCE: &str = "tried again at once";
 const FALLS_BACK: &str = "the previous workload starts again";
+
+/// A start without enough lease waits at most as long as this attempt does: 8 s.
+const LEASE_ATTEMPT_MAX: u32 = 4;
 
 const SIGKILL: i32 = 9;
 const SIGTERM: i32 = 15;
@@ -79,6 +85,42 @@ pub fn failed(
     records
 }
 
+/// The records that end a job's wait, because its host has changed. The counts stay, so a bad update falls back as
+/// soon as otherwise. An update that was taken back stays so, and a program that must not restart does not.
+pub fn retry_now(key: &JobKey, job: &SavedJob, now_boot_ms: u64) -> Vec<StateRecord> {
+    let mut records = Vec::new();
+    let Some(order) = job.running_order() else { return records };
+    let waits = |retry: &&RetryState| {
+        if !retry.permanent {
+            return retry.next_at_boot_ms > now_boot_ms;
+        }
+        let causes = [Cause::NoDriver, Cause::Isolation, Cause::Program, Cause::Unknown];
+        causes.iter().any(|cause| retry.error.reason == cause.code())
+            && !matches!(job.stage(), Some(Stage::Restored { .. }))
+    };
+    if let Some(retry) = job.retry_of(order).filter(waits) {
+        let mut retry = RetryState { next_at_boot_ms: 0, permanent: false, ..retry.clone() };
+        retry.error.retryable = !retry.fell_back;
+        retry.error.text = retry.error.text.replace(NO_RETRY, AT_ONCE);
+        records.push(StateRecord::AttemptFailed { key: key.clone(), retry });
+    }
+    if job.update.earlier.next_at_boot_ms > now_boot_ms {
+        let earlier = Backoff { next_at_boot_ms: 0, ..job.update.earlier };
+        records.push(JobUpdate { earlier, ..job.update.clone() }.record(key));
+    }
+    records
+}
+
+/// Whether the host lacks something that both versions need, so that a fallback would not help.
+fn hits_both(failure: &Failure, good: &Workload, ordered: &Workload) -> bool {
+    let is = |cause: Cause| failure.reason == cause.code();
+    let ports = |own: &Workload| HostPort::all_of(&own.serving, &own.process);
+    is(Cause::NoDriver) && good.driver == ordered.driver
+        || is(Cause::Address) && ports(good) == ports(ordered)
+        || is(Cause::Mount)
+            && good.process.guarded_host_paths().eq(ordered.process.guarded_host_paths())
+}
+
 /// The record about a failure of the version that runs in place of the ordered one. Its first restart comes at once.
 pub(super) fn earlier_failed(
     key: &JobKey,
@@ -125,9 +167,13 @@ pub(super) fn count(
 ) -> RetryState {
     let before = job.retry.as_ref().filter(|retry| retry.order == order.revision);
     let tried = u32::from(!matches!(failure.stage, FailureStage::Lease | FailureStage::Withdrawn));
-    let attempt = before.map_or(0, |retry| retry.attempt).saturating_add(tried);
-    // A missing secret says nothing about the program.
+    let is_reboot = *failure == reboot();
+    let attempt = before.map_or(0, |retry| retry.attempt);
+    let attempt = if is_reboot { attempt.max(1) } else { attempt.saturating_add(tried) };
+    // A reboot or a missing secret says nothing about the program.
     let ran = matches!(failure.stage, FailureStage::Start | FailureStage::Run)
+        && !is_reboot
+        && !job.last_good.as_ref().is_some_and(|good| hits_both(failure, good, &order.workload))
         && failure.reason != Cause::Secret.code();
     let failed_runs = before.map_or(0, |retry| retry.failed_runs).saturating_add(ran.into());
     let is_added = job.last_good.is_none() && job.update.trial.is_some_and(|own| !own.was_unwell);
@@ -141,17 +187,19 @@ pub(super) fn count(
         || (failure.permanent || failed_runs >= tuning.fallback_after) && can_return;
     let permanent = failure.permanent && !fell_back;
     // A killed guard or a reboot says nothing about the job, so it restarts at once.
-    let at_once = attempt == 1 && failure.reason == reason(ExitReason::GuardLost);
+    let at_once = is_reboot || attempt == 1 && failure.reason == reason(ExitReason::GuardLost);
     let newly_back = fell_back && !before.is_some_and(|retry| retry.fell_back);
     let delay = if at_once || newly_back {
         0
+    } else if failure.stage == FailureStage::Lease {
+        backoff::next_delay_ms(backoff::hash_of(key), attempt.min(LEASE_ATTEMPT_MAX))
     } else {
         backoff::next_delay_ms(backoff::hash_of(key), attempt)
     };
     let next = match (permanent, newly_back, delay) {
-        (true, ..) => "no retry until the order changes".to_owned(),
+        (true, ..) => NO_RETRY.to_owned(),
         (false, true, _) => FALLS_BACK.to_owned(),
-        (false, false, 0) => "tried again at once".to_owned(),
+        (false, false, 0) => AT_ONCE.to_owned(),
         (false, false, delay) => {
             format!("next attempt in {}.{} s", delay / 1_000, delay / 100 % 10)
         }
@@ -182,6 +230,13 @@ pub(super) fn failure_of_exit(found: &ObservedJob, policy: RestartPolicy) -> Opt
     let (why, text) = match &found.exit {
         // The shutdown may have caused the exit, so it must not be final.
         _ if found.rebooted_at_boot_ms.is_some() && policy != RestartPolicy::Always => {
+            return Some(reboot());
+        }
+        Some(exit)
+            if found.rebooted_at_boot_ms.is_some()
+                && (was_terminated(exit)
+                    || matches!(exit.reason, ExitReason::GuardLost | ExitReason::Completed)) =>
+        {
             return Some(reboot());
         }
         Some(exit) => (exit.reason, exit.message.clone()),

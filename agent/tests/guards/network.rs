@@ -217,7 +217,13 @@ pub(crate) async fn published_ports_lead_inside() {
     let error = fixture.driver.start(&name("web"), &[]).await.unwrap_err();
     assert!(error.cause() == Cause::Port && error.is_transient(), "{error:?}");
     assert!(error.to_string().starts_with("host port 8080/udp is not available"), "{error}");
+    assert!(fixture.driver.recheck(vec![name("web")]).await.due.is_empty());
     drop(taken);
+    assert_eq!(fixture.driver.recheck(vec![name("web")]).await.due, [name("web")]);
+    let mut elsewhere = web.clone();
+    elsewhere.published[0].address = Some([192, 0, 2, 99].into());
+    must(fixture.driver.prepare(&name("web"), elsewhere).await, "prepare");
+    assert_eq!(fixture.driver.start(&name("web"), &[]).await.unwrap_err().cause(), Cause::Address);
     up(&fixture, "web", web.clone()).await;
     for step in [
         "tcp 127.0.0.1:8080",

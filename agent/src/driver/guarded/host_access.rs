@@ -12,7 +12,7 @@ use crate::driver::{Cause, DriverError};
 /// The folder with the marks of [`check_host_paths`], in the agent's folder.
 pub(super) const SEEN: &str = "host-paths";
 /// Folders of the kernel, in which nothing is created.
-const OF_KERNEL: [&str; 3] = ["/dev", "/proc", "/sys"];
+pub(super) const OF_KERNEL: [&str; 3] = ["/dev", "/proc", "/sys"];
 /// The highest `nice` limit that allows no priority above the usual one.
 const NICE_USUAL: u64 = 20;
 
@@ -45,7 +45,11 @@ pub(super) fn check_host_paths(
             Ok(found)
         });
         let found = found.map_err(|error| {
-            DriverError::transient(Cause::Spec, format!("host path {path}: {error}"))
+            let mut message = format!("host path {path}: {error}");
+            if error.kind() == io::ErrorKind::NotFound && mark.exists() {
+                message += "; if it was removed on purpose, create it again";
+            }
+            DriverError::transient(Cause::Spec, message)
         })?;
         if !offered.iter().any(|offered| found.starts_with(offered)) {
             let message = format!("this host does not offer {}", found.display());

@@ -40,7 +40,7 @@ impl GuardedDriver {
         job: &JobId,
         mut spec: JobSpec,
     ) -> Result<(), DriverError> {
-        self.check(&spec)?;
+        self.admit(job, &spec).await?;
         spec.lease = self.config.lease();
         spec.cgroup = self.config.cgroup_parent();
         if spec.process.network.is_some() {
@@ -107,11 +107,17 @@ impl GuardedDriver {
         drop(ended.await);
     }
 
-    fn check(&self, spec: &JobSpec) -> Result<(), DriverError> {
+    pub(super) fn check(&self, spec: &JobSpec) -> Result<(), DriverError> {
         let permanent = |cause, message: String| Err(DriverError::permanent(cause, message));
         let Some(capability) = self.capabilities().into_iter().find(|c| c.kind == spec.driver)
         else {
-            return permanent(Cause::NoDriver, format!("driver {} is not available", spec.driver));
+            let mut message = format!("driver {} is not available", spec.driver);
+            if spec.driver == DriverKind::Container
+                && let Some(why) = self.detected().exec.shortfalls.last()
+            {
+                message = format!("{message}: {why}");
+            }
+            return Err(DriverError::transient(Cause::NoDriver, message));
         };
         if spec.input.is_some() && spec.driver == DriverKind::Wasm {
             return permanent(Cause::Spec, "wasm modules do not support standard input".to_owned());
@@ -121,10 +127,8 @@ impl GuardedDriver {
         }
         if spec.on_disconnect == OnDisconnect::Stop && !capability.stop_jobs {
             let why = capability.isolation.shortfalls.join("; ");
-            return permanent(
-                Cause::Isolation,
-                format!("this host cannot run jobs with `onDisconnect: stop`: {why}"),
-            );
+            let message = format!("this host cannot run jobs with `onDisconnect: stop`: {why}");
+            return Err(DriverError::transient(Cause::Isolation, message));
         }
         for module in &spec.modules {
             if !module.path.is_file() {
@@ -136,6 +140,16 @@ impl GuardedDriver {
             }
         }
         Ok(())
+    }
+
+    /// Fails if the host lacks a port, an address or a path of the job.
+    pub(super) async fn check_host(&self, spec: &JobSpec) -> Result<(), DriverError> {
+        let (offered, seen) = (self.config.host_paths.clone(), self.config.root.join(SEEN));
+        let process = Box::new(spec.process.clone());
+        blocking("check the host paths", move || Ok(check_host_paths(&offered, &process, &seen)))
+            .await??;
+        check_ports(&spec.ports)?;
+        check_published(&spec.published).await
     }
 
     #[cfg(not(feature = "driver-wasm"))]
@@ -174,7 +188,7 @@ impl GuardedDriver {
             }
             Ok(Ok(output)) => {
                 let errors = String::from_utf8_lossy(&output.stderr);
-                Err(DriverError::permanent(Cause::Program, format!("{message}: {}", errors.trim())))
+                Err(start_error(format!("{message}: {}", errors.trim())))
             }
         }
     }
@@ -207,9 +221,7 @@ impl GuardedDriver {
             GuardPhase::Prepared | GuardPhase::Exited => {}
         }
         self.check_lease(job, &spec)?;
-        check_ports(&spec.ports)?;
-        check_published(&spec.published).await?;
-        check_host_paths(&self.config.host_paths, &spec.process, &spec.lease.with_file_name(SEEN))?;
+        self.check_host(&spec).await.inspect_err(|_| self.note_rejected(job))?;
         check_ulimits(&self.config.privileges, &spec.process)?;
         if !self.config.privileges.cover(&spec.process.container) {
             let message = format!(
@@ -227,10 +239,7 @@ impl GuardedDriver {
         let Some(exit) = &state.exit else { return Ok(state) };
         let message = format!("{job}: {}", exit.message);
         match exit.reason {
-            ExitReason::StartFailed if names_shortage(&message) => {
-                Err(DriverError::transient(Cause::Guard, message))
-            }
-            ExitReason::StartFailed => Err(DriverError::permanent(Cause::Program, message)),
+            ExitReason::StartFailed => Err(start_error(message)),
             ExitReason::LeaseExpired => Err(DriverError::transient(Cause::Lease, message)),
             ExitReason::GuardLost => {
                 let log = fs::read_to_string(self.dir(job).join(files::GUARD_LOG));
@@ -289,12 +298,22 @@ impl GuardedDriver {
     }
 }
 
-/// Whether a start has failed for a lack of space, memory, processes or descriptors. Guards pass on only an error's text.
-fn names_shortage(message: &str) -> bool {
-    [Errno::ENOSPC, Errno::EDQUOT, Errno::ENOMEM, Errno::EAGAIN, Errno::EMFILE, Errno::ENFILE]
+/// Tells a state of the host from a broken program. Guards pass on only an error's text.
+fn start_error(message: String) -> DriverError {
+    use Errno::{
+        EADDRINUSE, EADDRNOTAVAIL, EAGAIN, EBUSY, EDQUOT, EIO, EMFILE, ENFILE, ENODEV, ENOMEM,
+        ENOSPC, ENXIO, EROFS, ESTALE, ETIMEDOUT, ETXTBSY,
+    };
+    let is_of_host = [ENOSPC, EDQUOT, EROFS, EIO, ESTALE, ENODEV, ENXIO, EBUSY, ETXTBSY]
         .into_iter()
+        .chain([ENOMEM, EAGAIN, EMFILE, ENFILE, ETIMEDOUT, EADDRINUSE, EADDRNOTAVAIL])
         .flat_map(|errno| [errno.to_string(), io::Error::from(errno).to_string()])
-        .any(|text| message.contains(&text))
+        .any(|text| message.contains(&text));
+    if is_of_host {
+        DriverError::transient(Cause::Guard, message)
+    } else {
+        DriverError::permanent(Cause::Program, message)
+    }
 }
 
 /// Fails if another program has one of these ports.
@@ -315,6 +334,9 @@ async fn check_published(ports: &[HostPort]) -> Result<(), DriverError> {
     for _ in 0..PORT_POLLS_MAX {
         match check() {
             Ok(()) => return Ok(()),
+            Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => {
+                return Err(DriverError::transient(Cause::Address, error.to_string()));
+            }
             Err(_) => sleep(Duration::from_millis(POLL_MS)).await,
         }
     }
@@ -355,12 +377,15 @@ fn remove_files(spec: &JobSpec, earlier: &BTreeSet<String>) {
 
 #[cfg(test)]
 mod tests {
-    use super::names_shortage;
+    fn names_shortage(message: &str) -> bool {
+        super::start_error(message.to_owned()).is_transient()
+    }
 
     #[test]
     fn a_shortage_is_told_from_a_broken_program() {
         assert!(names_shortage("cannot start the job: No space left on device (os error 28)"));
         assert!(names_shortage("cannot mount the root: ENOMEM: Out of memory"));
+        assert!(names_shortage("cannot mount the root: Read-only file system (os error 30)"));
         assert!(!names_shortage("cannot start main: No such file or directory (os error 2)"));
     }
 }
