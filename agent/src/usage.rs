@@ -1,7 +1,7 @@
 //! Measures what this host and its jobs use, keeps the history, and finds the host's problems.
 //!
-//! One thread (`sampler`) does all reading and writing, so a file system that hangs stops only the measurements. The
-//! main loop and the session reach it through a [`UsageHandle`], which never waits for it.
+//! Two threads (`sampler`, `job_disks`) do all reading and writing, so a file system that hangs stops only the measurements. The
+//! main loop and the session reach them through a [`UsageHandle`], which never waits.
 //!
 //! ```text
 //! host, disks, jobs ──> sample ──┬─> record ──> ring ──> history   answers to UsageRequest
@@ -14,6 +14,7 @@ mod disks;
 pub mod fake;
 mod history;
 mod host;
+mod job_disks;
 mod jobs;
 mod marks;
 mod problems;
@@ -28,6 +29,7 @@ mod summary;
 mod tests;
 mod timeline;
 
+use std::path::PathBuf;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -38,7 +40,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::timeout;
 
 pub use self::history::accepts_record;
-pub(crate) use self::problems::Problems;
+pub(crate) use self::problems::{NEARLY_FULL, Problems};
 use self::record::{MARKS_MAX, Mark};
 use self::sample::RunningJob;
 use self::sampler::{Command, Sampler};
@@ -65,6 +67,7 @@ struct Shared {
     /// The time of this boot by the clock of the control nodes, in ms since 1970.
     booted_at_ms: Option<i64>,
     problems: Problems,
+    full_paths: Vec<PathBuf>,
     /// Wakes the main loop when the problems have changed.
     new_problems: Arc<Notify>,
     summaries: Summaries,
@@ -166,6 +169,11 @@ impl UsageHandle {
     /// The present problems of the host.
     pub(crate) fn problems(&self) -> Problems {
         lock(&self.shared).problems
+    }
+
+    /// A path in each further file system that jobs write to and that is nearly full.
+    pub(crate) fn full_paths(&self) -> Vec<PathBuf> {
+        lock(&self.shared).full_paths.clone()
     }
 
     /// Waits until the problems have changed since this last returned.

@@ -44,7 +44,7 @@ pub enum GuardRequest {
     Status,
     /// How the job's processes are started, for commands that join them.
     Plan,
-    /// The host's lease, if the agent cannot write the lease file.
+    /// Extends the host's lease.
     Lease {
         /// End of the lease in ms of CLOCK_BOOTTIME.
         deadline_boot_ms: u64,

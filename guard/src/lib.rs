@@ -50,6 +50,7 @@ pub mod wasm_cache;
 mod checks;
 mod container;
 mod exec;
+mod exit_file;
 mod fs_sandbox;
 mod health;
 mod init;

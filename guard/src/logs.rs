@@ -17,6 +17,10 @@ use std::path::{Path, PathBuf};
 
 use crate::spec::LogLimits;
 
+mod power_cut;
+
+pub use power_cut::repair_all;
+
 /// Size of an entry in a file of times.
 const ENTRY_BYTES: u64 = 16;
 /// A log file is also full when it has one entry per this many bytes of its maximum size. So files

@@ -16,11 +16,11 @@ use nix::sys::timerfd::{ClockId, TimerFd, TimerFlags};
 use crate::container::ContainerFolder;
 use crate::control::{ControlSocket, GuardRequest};
 use crate::exec::{self, ExecJob, InitTarget};
+use crate::exit_file;
 use crate::files::{self, LeaseFile};
 use crate::health::HealthProbes;
 use crate::init::InitEvent;
-use crate::logs::LogStream;
-use crate::logs::RotatedLog;
+use crate::logs::{LogStream, RotatedLog};
 use crate::running_job::{LaunchedJob, announce, arm, copy, drain, launch_failure, readable};
 use crate::spec::{DriverKind, JobSpec, OnDisconnect};
 use crate::state::{Containment, ExitReason, GuardPhase, Isolation, JobExit, JobState};
@@ -46,7 +46,7 @@ pub(crate) struct Supervisor {
     stderr: RotatedLog,
     events: Vec<u8>,
     alive: usize,
-    /// End of the newest lease that was read from the file, or that the agent sent instead of writing it.
+    /// End of the newest lease from the socket or the file.
     lease_ms: u64,
     stopping: Option<Stopping>,
     /// Health probes, once all modules have started.
@@ -79,6 +79,7 @@ impl Supervisor {
 
     /// Runs the job to its end. Errors: its state could not be written.
     pub(crate) fn run(&mut self) -> io::Result<()> {
+        exit_file::reserve(&self.dir)?;
         self.publish()?;
         let ended = match self.launch() {
             Ok(mut launched) => self.supervise(&mut launched),
@@ -140,9 +141,7 @@ impl Supervisor {
     }
 
     fn supervise(&mut self, launched: &mut LaunchedJob) -> io::Result<()> {
-        loop {
-            let wake_at = self.keep_deadlines(launched);
-            let Some(wake_at) = wake_at else { break };
+        while let Some(wake_at) = self.keep_deadlines(launched) {
             let health_at = self.check_health(launched);
             arm(&self.timer, wake_at.min(self.control.wake_at_ms()).min(health_at))?;
             if self.wait(launched)? {
@@ -389,7 +388,8 @@ impl Supervisor {
         self.state.phase = GuardPhase::Exited;
         self.state.pids.clear();
         self.state.exit = Some(exit);
-        self.publish()
+        self.control.note_change(self.state.phase, files::boottime_ms());
+        exit_file::write(&self.dir, &self.state).or_else(|_| self.publish())
     }
 
     fn answer(&self) -> String {

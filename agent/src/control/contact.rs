@@ -4,13 +4,19 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::mem::discriminant;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use guard::files::boottime_ms;
 use serde::{Deserialize, Serialize};
 
 const FILE: &str = "contact.json";
+/// This many different reasons for one state are written at once.
+const REASONS_MAX: usize = 16;
+/// Others wait this long after the last write, in ms: a host without a link asks its nodes in turn, for months.
+const REPEAT_MS: u64 = 900_000;
 
 /// The state of an agent's contact with the control plane.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,13 +85,21 @@ struct Written {
     path: PathBuf,
     contact: Contact,
     locked: Option<File>,
+    /// The earlier reasons for the present state.
+    earlier: Vec<Contact>,
+    at_boot_ms: u64,
 }
 
 impl ContactFile {
     /// Begins the file in the folder of an agent, which the caller has locked.
     pub(crate) fn open(&self, data: &Path) {
-        let mut written =
-            Written { path: data.join(FILE), contact: Contact::Connecting, locked: None };
+        let mut written = Written {
+            path: data.join(FILE),
+            contact: Contact::Connecting,
+            locked: None,
+            earlier: Vec::new(),
+            at_boot_ms: 0,
+        };
         written.write();
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(written);
     }
@@ -93,6 +107,14 @@ impl ContactFile {
     pub(crate) fn note(&self, contact: Contact) {
         let mut written = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(written) = written.as_mut().filter(|last| contact.replaces(&last.contact)) {
+            let is_full = written.earlier.len() >= REASONS_MAX;
+            if discriminant(&contact) != discriminant(&written.contact) {
+                written.earlier.clear();
+            } else if !is_full && !written.earlier.contains(&contact) {
+                written.earlier.push(written.contact.clone());
+            } else if boottime_ms().saturating_sub(written.at_boot_ms) < REPEAT_MS {
+                return;
+            }
             written.contact = contact;
             written.write();
         }
@@ -102,6 +124,7 @@ impl ContactFile {
 impl Written {
     /// Does not sync: the file means nothing after a reboot. After a failure it is unlocked, and so outdated.
     fn write(&mut self) {
+        self.at_boot_ms = boottime_ms();
         let replace = || -> io::Result<File> {
             let new = self.path.with_extension("new");
             let mut file = File::create(&new)?;
@@ -151,6 +174,7 @@ mod tests {
         let (data, file) = (tempfile::tempdir().unwrap(), ContactFile::default());
         let found = || read(data.path()).unwrap().map(|found| (found.contact, found.is_current));
         let silent = Contact::Unreachable { reason: "refused".into() };
+        let other = Contact::Unreachable { reason: "timed out".into() };
         let rejected = Contact::Rejected { reason: "HOST_DELETED".into() };
         let connected = Contact::Connected { tenant: "acme".into(), host: "till".into() };
         file.note(silent.clone());
@@ -161,6 +185,8 @@ mod tests {
             (&silent, &rejected),
             (&connected, &connected),
             (&silent, &silent),
+            (&other, &other),
+            (&silent, &other),
         ] {
             file.note(noted.clone());
             assert_eq!(found(), Some((expected.clone(), true)));

@@ -1,7 +1,7 @@
 //! The real driver: one guard process per job, found through the job's directory.
 //!
 //! The agent's folder holds `jobs/<job>` (see `guard`), `cache` (compiled modules), `networks` (see `guard::network`) and
-//! `lease.json` (the host's lease, which all guards read). The driver keeps no job state in memory. It asks the
+//! `lease.json` (see `lease`). The driver keeps no job state in memory. It asks the
 //! guard or reads its files, so it can be dropped and opened again at any time.
 
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use guard::cgroup::Cgroups;
-use guard::files::{self, LeaseFile};
+use guard::files;
 use guard::{logs, network, replace_secrets};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
@@ -42,6 +42,7 @@ mod former;
 mod host_access;
 mod launch;
 mod mounts;
+mod lease;
 mod probe;
 mod recheck;
 mod stop;
@@ -53,8 +54,7 @@ pub struct GuardedDriver {
     detected: Mutex<Detected>,
     attempts: Mutex<BTreeMap<JobId, recheck::Attempt>>,
     boot_id: String,
-    /// Locked while the lease file is written.
-    lease: Arc<tokio::sync::Mutex<()>>,
+    lease: Arc<tokio::sync::Mutex<lease::HostLease>>,
     /// Tasks that wait for this process's guards, so that none becomes a zombie.
     reapers: Mutex<JoinSet<()>>,
     volumes: Arc<VolumeStore>,
@@ -82,7 +82,8 @@ impl GuardedDriver {
         reserve.release(Need::Start);
         let detected = Box::pin(Detected::of(&config)).await?;
         let (jobs, parent) = (config.jobs(), config.cgroup_parent());
-        blocking("remove unused control groups", move || {
+        blocking("clean up after earlier jobs", move || {
+            logs::repair_all(&jobs);
             let cgroups = Cgroups::detect();
             cgroups.remove_unused(&parent, |name| jobs.join(name).exists());
             cgroups.remove_abandoned(GuardedConfig::is_cgroup_parent, ABANDONED_AFTER);
@@ -174,23 +175,7 @@ impl Driver for GuardedDriver {
     }
 
     fn renew(&self, deadline_boot_ms: u64) -> BoxFuture<'_, Result<(), DriverError>> {
-        async move {
-            let _writing = self.lease.lock().await;
-            let (path, boot_id) = (self.config.lease(), self.boot_id.clone());
-            let written = blocking("renew the host's lease", move || {
-                if LeaseFile::deadline(&path, &boot_id) >= deadline_boot_ms {
-                    return Ok(());
-                }
-                // Not synced, because a lease is invalid after a reboot.
-                files::write_json_volatile(&path, &LeaseFile { deadline_boot_ms, boot_id })
-            });
-            match written.await {
-                Ok(()) => Ok(()),
-                // The disk is full. That must not end jobs.
-                Err(error) => self.send_lease(deadline_boot_ms).await.map_err(|_| error),
-            }
-        }
-        .boxed()
+        self.renew_lease(deadline_boot_ms).boxed()
     }
 
     fn prepare<'a>(

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
 use rustix::fs::{FallocateFlags, fallocate, fstatvfs};
+use rustix::io::Errno;
 
 const BYTES_MAX: u64 = 32 << 20;
 /// The reserve takes at most this fraction of a small file system.
@@ -116,8 +117,10 @@ impl DiskReserve {
             }
             let spare = space.available.saturating_sub(space.wanted);
             let more = space.wanted.saturating_sub(space.held).min(spare);
+            // Even a truncation that changes nothing is a write.
             if more > 0
-                && fallocate(&space.file, FallocateFlags::empty(), space.held, more).is_err()
+                && fallocate(&space.file, FallocateFlags::empty(), space.held, more)
+                    .is_err_and(|error| error != Errno::OPNOTSUPP)
             {
                 space.file.set_len(space.held)?;
             }

@@ -17,8 +17,12 @@ impl<D: Disk> AgentLoop<D> {
         self.log.state().is_disk_full() || self.log.shortage() != Shortage::Nobody
     }
 
-    /// Saves the state and refills the reserve, if the disk has room again.
+    /// Removes unused images when the disk becomes full. Saves the state and refills the reserve, if the disk has room again.
     pub(super) async fn look_for_room(&mut self) -> Result<(), RunError> {
+        let is_short = self.log.shortage() != Shortage::Nobody;
+        if !std::mem::replace(&mut self.usage.was_disk_short, is_short) && is_short {
+            Box::pin(self.refresh_host()).await;
+        }
         self.log.remember(&[]).await?;
         if let Some(reserve) = &self.log.reserve {
             reserve.refill();

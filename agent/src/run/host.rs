@@ -244,7 +244,7 @@ impl<D: Disk> AgentLoop<D> {
     pub(super) fn refresh_profile(&self) {
         let mut profile = (self.deps.profile)().known_at(self.control_level);
         self.add_disk_problem(&mut profile.facts);
-        for (name, detail) in self.usage.problems.texts(&self.config.data) {
+        for (name, detail) in self.usage.problem_texts(&self.config.data) {
             add_component(&mut profile.facts, Component::PROBLEM, name, &detail);
         }
         if let Some(deployment) = &self.certificates.fixed {

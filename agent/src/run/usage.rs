@@ -1,6 +1,7 @@
 //! Tells the sampler about jobs and sessions, and passes its answers and problems on to control.
 
 use std::mem::replace;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use api::v1::{self, agent_message::Message};
@@ -10,7 +11,7 @@ use tokio::time::timeout;
 
 use super::AgentLoop;
 use crate::control::session::message;
-use crate::usage::{JobStarts, Problems, UsageHandle};
+use crate::usage::{JobStarts, NEARLY_FULL, Problems, UsageHandle};
 
 /// Requests for a history that are answered at a time.
 const REQUESTS_MAX: usize = 16;
@@ -26,12 +27,28 @@ pub(super) struct UsageWork {
     pub(super) handle: Option<UsageHandle>,
     /// The problems in the host's facts.
     pub(super) problems: Problems,
+    full_paths: Vec<PathBuf>,
+    /// Whether the agent used its reserve at the last tick.
+    pub(super) was_disk_short: bool,
     starts: JobStarts,
     is_connected: bool,
     replies: JoinSet<()>,
 }
 
 impl UsageWork {
+    /// The name and the detail of each problem. `data` is the agent's folder.
+    pub(super) fn problem_texts(&self, data: &Path) -> Vec<(&'static str, String)> {
+        let mut texts = self.problems.texts(data);
+        for path in &self.full_paths {
+            let remedy = format!("delete files in the file system of {}", path.display());
+            match texts.iter().position(|(name, _)| *name == NEARLY_FULL) {
+                Some(at) => texts[at].1.extend(["; ", remedy.as_str()]),
+                None => texts.push((NEARLY_FULL, remedy)),
+            }
+        }
+        texts
+    }
+
     /// Waits until the problems of the host have changed. `None` without a sampler.
     pub(super) async fn changed(&mut self) -> Option<()> {
         self.handle.as_ref()?.problems_changed().await;
@@ -42,8 +59,15 @@ impl UsageWork {
 impl<D: Disk> AgentLoop<D> {
     /// Runs after each event.
     pub(super) fn follow_usage(&mut self) {
-        let UsageWork { handle: Some(handle), problems, starts, is_connected, replies } =
-            &mut self.usage
+        let UsageWork {
+            handle: Some(handle),
+            problems,
+            full_paths,
+            starts,
+            is_connected,
+            replies,
+            ..
+        } = &mut self.usage
         else {
             return;
         };
@@ -55,8 +79,9 @@ impl<D: Disk> AgentLoop<D> {
         if starts.follow(&self.found, self.log.state(), now_ms) {
             handle.note_jobs(starts);
         }
-        let present = handle.problems();
-        if replace(problems, present) != present {
+        let (present, paths) = (handle.problems(), handle.full_paths());
+        if *problems != present || *full_paths != paths {
+            (*problems, *full_paths) = (present, paths);
             self.refresh_profile();
         }
     }

@@ -25,7 +25,7 @@ pub(super) struct Disk {
 
 impl Disk {
     /// `None` for a file system that does not tell its size.
-    fn of(found: &StatVfs) -> Option<Self> {
+    pub(super) fn of(found: &StatVfs) -> Option<Self> {
         let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
         let inodes = found.f_files.checked_sub(found.f_ffree).filter(|_| found.f_files > 0);
         let disk = Self {

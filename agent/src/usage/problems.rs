@@ -12,6 +12,8 @@ use super::record::Moment;
 use super::sample::Sample;
 use crate::config::ProblemsConfig;
 
+pub(crate) const NEARLY_FULL: &str = "the disk is nearly full";
+
 /// The cause of a problem. Its number is that of its bit in stored records.
 #[derive(Clone, Copy, Debug)]
 enum Cause {
@@ -60,7 +62,7 @@ impl Problems {
         let clock = "it differs from that of the control nodes, which shifts schedules; set the clock, or enable NTP";
         let clock = [(Cause::Clock, clock.to_owned())];
         let all = [
-            ("the disk is nearly full", &full[..]),
+            (NEARLY_FULL, &full[..]),
             ("the disk is read-only", &read_only[..]),
             ("memory is short", &memory[..]),
             ("its clock is wrong", &clock[..]),

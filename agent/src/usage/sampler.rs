@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::io;
 use std::path::PathBuf;
-use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use super::record::{Mark, MarkKind, Moment, OpenRecord, Record};
 use super::ring::Ring;
 use super::sample::Sample;
 use super::timeline::signed;
-use super::{Shared, history, lock};
+use super::{Shared, history, job_disks, lock};
 use crate::config::{AgentConfig, UsageConfig};
 
 /// The least time between two samples, if one is needed before its time, in ms.
@@ -29,6 +29,8 @@ const SOON_MS: u64 = 1_000;
 const PAUSE_MS: u64 = 60_000;
 /// Records that wait in memory while the disk takes none.
 const UNWRITTEN_MAX: usize = 240;
+/// Records are written together at this interval, in ms. Each write costs the file system many times their size.
+const WRITE_EVERY_MS: u64 = 300_000;
 
 const NOT_WRITTEN: &str =
     "The host cannot write its history to its disk, so it keeps only the newest part in memory.";
@@ -51,6 +53,7 @@ pub(super) struct Sampler {
     boot: u32,
     host: HostMeter,
     disks: DiskMeter,
+    job_disks: SyncSender<()>,
     jobs: JobMeters,
     detector: Detector,
     /// The times of the last sample and of the next one, in ms of `CLOCK_BOOTTIME`.
@@ -61,6 +64,7 @@ pub(super) struct Sampler {
     owner: u32,
     ring: Option<Ring>,
     unwritten: VecDeque<Record>,
+    written_at_ms: u64,
     /// Why the last write failed.
     failure: Option<io::ErrorKind>,
 }
@@ -92,6 +96,7 @@ impl Sampler {
         Self {
             config: config.usage,
             clock,
+            job_disks: job_disks::watch(config, shared.clone()),
             shared,
             boot,
             host: HostMeter::new("/proc".into()),
@@ -105,6 +110,7 @@ impl Sampler {
             owner,
             ring,
             unwritten: VecDeque::new(),
+            written_at_ms: boottime_ms(),
             failure: None,
         }
     }
@@ -175,7 +181,12 @@ impl Sampler {
             self.finish_record();
             drop(self.ring.as_ref().map(Ring::sync));
         } else if self.open.is_due(self.config.record_every_ms, self.config.sample_every_ms) {
-            self.finish_record();
+            self.close_record();
+            let is_due = now.boot_ms.saturating_sub(self.written_at_ms) >= WRITE_EVERY_MS;
+            let wants_detail = self.config.record_every_ms < UsageConfig::default().record_every_ms;
+            if is_due || wants_detail || self.failure.is_some() {
+                self.flush();
+            }
         }
         self.last_ms = Some(now.boot_ms);
         self.next_ms = boottime_ms().saturating_add(self.config.sample_every_ms);
@@ -186,6 +197,7 @@ impl Sampler {
 
     /// Returns a sample, and whether it has the first reading of a counter.
     fn measure(&mut self, at_ms: u64) -> (Sample, bool) {
+        let _ = self.job_disks.try_send(());
         let running = lock(&self.shared).jobs.clone();
         let has_new_job = self.jobs.follow(&running);
         for hit in running.iter().filter(|job| self.jobs.has_oom_kill(job)) {
@@ -216,6 +228,11 @@ impl Sampler {
     }
 
     fn finish_record(&mut self) {
+        self.close_record();
+        self.flush();
+    }
+
+    fn close_record(&mut self) {
         if let Some(record) = self.present_record() {
             self.open = OpenRecord::default();
             if self.unwritten.len() >= UNWRITTEN_MAX {
@@ -223,6 +240,10 @@ impl Sampler {
             }
             self.unwritten.push_back(record);
         }
+    }
+
+    fn flush(&mut self) {
+        self.written_at_ms = boottime_ms();
         let written = self.write();
         if let (Err(error), None) = (&written, self.failure) {
             tracing::warn!(%error, path = %self.path.display(), "could not write the history of usage");

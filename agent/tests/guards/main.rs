@@ -13,6 +13,7 @@
 )]
 
 mod container;
+mod disk;
 mod exec;
 mod fixture;
 mod forward;
@@ -54,6 +55,8 @@ const TESTS: &[Test] = &tests![
     exec::lease_end_stops_a_job_without_an_agent,
     exec::job_gets_its_grace_at_the_end_of_its_stop_after,
     exec::lease_reaches_guards_without_the_file,
+    disk::lease_is_written_only_for_a_guard_that_starts_or_is_silent,
+    disk::exit_is_recorded_without_a_new_file,
     exec::job_with_a_damaged_specification_is_prepared_again,
     exec::job_over_its_memory_limit_reports_oom,
     limits::job_and_its_commands_are_filtered,

@@ -9,11 +9,7 @@ use super::{
 };
 use crate::agent_verb::settings::AgentSettings;
 use agent::control::contact::{self, Contact};
-use agent::{
-    AgentConfig,
-    driver::JobState,
-    guard::files::{self, LeaseFile},
-};
+use agent::{AgentConfig, driver::JobState, guard::files};
 use api::{rpc, v1};
 use futures::future::select_ok;
 use identity::{CertificateBundle, CertificateRequest, Principal};
@@ -44,8 +40,6 @@ pub(super) struct HostFolder {
     certificate: Option<Result<CertificateBundle, identity::Error>>,
     servers: Vec<String>,
     process: io::Result<Option<u32>>,
-    /// Time since the lease ended: 0 while it lasts, and `None` if there was none since the boot.
-    lease_over_ms: Option<u64>,
     jobs: Vec<Value>,
 }
 
@@ -58,7 +52,6 @@ impl HostFolder {
         let paths = AgentConfig::new(data.to_owned());
         let saved: Vec<String> = files::read_json(&paths.servers_path()).unwrap_or_default();
         let named = own.get("MUSTER_SERVER").into_iter().flat_map(|list| list.split(','));
-        let lease_end = LeaseFile::deadline(&data.join("lease.json"), &files::boot_id());
         Self {
             data: data.to_owned(),
             owner: fs::metadata(data).map_or(0, |folder| folder.uid()),
@@ -68,7 +61,6 @@ impl HostFolder {
             servers: named.map(str::to_owned).chain(saved).collect(),
             settings: AgentSettings::load(file, own, []).ok(),
             process: processes::lock_holder(&data.join("lock")),
-            lease_over_ms: (lease_end > 0).then(|| files::boottime_ms().saturating_sub(lease_end)),
             jobs: jobs(data),
         }
     }
@@ -174,14 +166,12 @@ fn check_agent(section: &mut Section, host: &HostFolder) {
             section.skipped("agent", &message, "run `systemctl status muster-agent`");
         }
     }
-    match host.lease_over_ms {
-        Some(0) => section.ok("contact", "the agent has a lease from the control plane"),
-        Some(ms) => section.warning(
-            "contact",
-            &format!("the agent's lease ended {} ago", cli::duration_text(ms)),
-            &format!("this is usual on a metered host; otherwise {READ_LOG}"),
-        ),
-        None => section.warning("contact", "the agent has had no lease since the boot", READ_LOG),
+    let record = contact::read(&host.data).ok().flatten().filter(|record| record.is_current);
+    match record.map(|record| record.contact) {
+        Some(Contact::Connected { .. }) => {
+            section.ok("contact", "the agent has a session with the control plane");
+        }
+        _ => section.warning("contact", "the agent reports no session", READ_LOG),
     }
 }
 

@@ -5,6 +5,10 @@
 
 use std::io::{self, IsTerminal};
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::layer::SubscriberExt as _;
+use tracing_subscriber::util::SubscriberInitExt as _;
+
+mod repeats;
 
 /// Environment variable with the log filter.
 pub const LOG_VARIABLE: &str = "MUSTER_LOG";
@@ -38,14 +42,15 @@ pub enum TelemetryError {
 /// # Errors
 /// See [`TelemetryError`].
 pub fn start_logs(format: LogFormat, filter: Option<&str>) -> Result<(), TelemetryError> {
+    let repeats = repeats::RepeatFilter::new(filter.is_none());
     let filter = EnvFilter::try_new(filter.unwrap_or(FILTER_DEFAULT))
         .map_err(|bad| TelemetryError::Filter(bad.to_string()))?;
     let logs = tracing_subscriber::fmt().with_env_filter(filter).with_writer(io::stderr);
     // On a terminal the variable NO_COLOR still applies.
     let logs = if io::stderr().is_terminal() { logs } else { logs.with_ansi(false) };
     let started = match format {
-        LogFormat::Text => logs.try_init(),
-        LogFormat::Json => logs.json().flatten_event(true).try_init(),
+        LogFormat::Text => logs.finish().with(repeats).try_init(),
+        LogFormat::Json => logs.json().flatten_event(true).finish().with(repeats).try_init(),
     };
     started.map_err(|_| TelemetryError::Started)
 }

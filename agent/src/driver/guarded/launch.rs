@@ -220,6 +220,7 @@ impl GuardedDriver {
             }
             GuardPhase::Prepared | GuardPhase::Exited => {}
         }
+        self.share_lease(job, &spec).await;
         self.check_lease(job, &spec)?;
         self.check_host(&spec).await.inspect_err(|_| self.note_rejected(job))?;
         check_ulimits(&self.config.privileges, &spec.process)?;

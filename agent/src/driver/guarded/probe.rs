@@ -5,7 +5,6 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use futures::future::join_all;
 use guard::control::{ANSWER_BYTES_MAX, GuardRequest, short_path};
 use guard::{files, is_guarded, is_up};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -128,7 +127,7 @@ impl GuardedDriver {
         Err(DriverError::transient(Cause::Guard, message))
     }
 
-    async fn names(&self) -> Result<Vec<JobId>, DriverError> {
+    pub(super) async fn names(&self) -> Result<Vec<JobId>, DriverError> {
         let jobs = self.config.jobs();
         let names = blocking("list the jobs", move || {
             let mut names = Vec::new();
@@ -140,15 +139,6 @@ impl GuardedDriver {
             Ok(names)
         });
         names.await
-    }
-
-    /// Sends a lease to all guards, in place of the lease file. Guards of the first release do not
-    /// answer.
-    pub(super) async fn send_lease(&self, deadline_boot_ms: u64) -> Result<(), DriverError> {
-        let names = self.names().await?;
-        let request = GuardRequest::Lease { deadline_boot_ms };
-        let sent = names.iter().map(|job| self.ask(job, request, self.config.answer_ms_max));
-        join_all(sent).await.into_iter().try_for_each(|sent| sent.map(drop))
     }
 
     pub(super) async fn find(&self) -> Result<Vec<RecoveredJob>, DriverError> {
