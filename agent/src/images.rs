@@ -7,6 +7,7 @@
 //! layers are shared (`container`, `layer`). [`FakeImages`] is for simulation.
 
 mod any_node;
+mod checksum;
 mod container;
 pub(crate) mod distribution;
 pub(crate) mod layer;
@@ -66,6 +67,15 @@ pub trait HostImages: Send + Sync + 'static {
         tenant: &'a Name,
         image: Digest,
     ) -> BoxFuture<'a, Result<(), ImageError>>;
+
+    /// Reads all files of a present image, and replaces the damaged ones. The image stays present if that fails.
+    fn repair<'a>(
+        &'a self,
+        _tenant: &'a Name,
+        _image: Digest,
+    ) -> BoxFuture<'a, Result<(), ImageError>> {
+        futures::future::ready(Ok(())).boxed()
+    }
 
     /// The modules of a present image in their start order, with paths, arguments and environment.
     fn modules(&self, image: Digest) -> BoxFuture<'_, Result<Vec<ModuleSpec>, ImageError>>;

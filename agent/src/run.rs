@@ -22,6 +22,7 @@ mod last_lines;
 mod machine;
 mod networks;
 mod rechecks;
+mod repairs;
 mod rest;
 mod routes;
 mod secrets;
@@ -175,6 +176,7 @@ struct AgentLoop<D: Disk> {
     probes: host::ProbeRounds,
     rechecks: rechecks::Rechecks,
     rest: rest::Rest,
+    repairs: repairs::Repairs,
     /// Listings of the data folders.
     folder_scans: JoinSet<BTreeSet<DataFolder>>,
     volumes: volumes::VolumeSync,
@@ -233,6 +235,7 @@ impl<D: Disk> AgentLoop<D> {
             steps: JoinSet::new(),
             probes: Default::default(),
             rechecks: Default::default(),
+            repairs: Default::default(),
             rest: rest::Rest::new(deps.driver.watcher()),
             folder_scans: JoinSet::new(),
             machine: Default::default(),
@@ -257,6 +260,7 @@ impl<D: Disk> AgentLoop<D> {
         let discover_every = Duration::from_millis(self.config.work.discover_every_ms.max(1));
         let mut probe_at = Instant::now() + probe_every;
         let mut discover_at = Instant::now() + discover_every;
+        let mut check_at = Instant::now() + watches::CHECK_EVERY;
         loop {
             self.rest.has_work_left = self.has_unsettled_job();
             let wake_at = self.reconcile(&mut probe_at).await?;
@@ -274,7 +278,7 @@ impl<D: Disk> AgentLoop<D> {
             self.report_log_sinks();
             self.begin_recheck();
             let report_at = self.send_reports();
-            let next = wake_at.min(discover_at).min(report_at);
+            let next = wake_at.min(discover_at).min(check_at).min(report_at);
             let next = if self.is_at_rest() { next } else { next.min(probe_at) };
             tokio::select! {
                 biased;
@@ -307,9 +311,12 @@ impl<D: Disk> AgentLoop<D> {
                 self.probe_jobs();
                 self.look_for_room().await?;
             }
+            if now >= check_at.min(discover_at) {
+                check_at = now + watches::CHECK_EVERY;
+                self.rest.watches.check_all();
+            }
             if now >= discover_at {
                 discover_at = now + discover_every;
-                self.rest.watches.check_all();
                 self.refresh_host().await;
             }
         }

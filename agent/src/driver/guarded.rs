@@ -39,6 +39,7 @@ mod connect;
 mod data;
 mod detect;
 mod former;
+mod hang;
 mod host_access;
 mod launch;
 mod mounts;
@@ -57,6 +58,7 @@ pub struct GuardedDriver {
     lease: Arc<tokio::sync::Mutex<lease::HostLease>>,
     /// Tasks that wait for this process's guards, so that none becomes a zombie.
     reapers: Mutex<JoinSet<()>>,
+    silent: hang::SilentGuards,
     volumes: Arc<VolumeStore>,
     reserve: Arc<DiskReserve>,
 }
@@ -102,6 +104,7 @@ impl GuardedDriver {
             boot_id: files::boot_id(),
             lease: Arc::default(),
             reapers: Mutex::default(),
+            silent: Default::default(),
             volumes: Arc::new(VolumeStore::new(config.root.clone())),
             reserve,
             config,

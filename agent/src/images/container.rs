@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use artifact::container::{
     ContainerError, DOCUMENT_BYTES_MAX, ImageConfig, OciDocument, OciManifest, for_architecture,
@@ -17,10 +18,10 @@ use model::{Digest, Name};
 use nix::unistd::syncfs;
 use storage::Disk;
 
-use super::ImageError;
 use super::layer::unpack;
 use super::modules::UnpackedImage;
 use super::stored::{StoredImages, blocking, digest_in_store, disk_error, store_error};
+use super::{ImageError, checksum};
 
 /// The file with the archive of a chart.
 pub(super) const CHART: &str = "chart.tgz";
@@ -28,6 +29,8 @@ pub(super) const CHART: &str = "chart.tgz";
 const PARTIAL: &str = ".partial";
 /// Digits of a digest in the name of a layer's folder. Options of a mount name all layers and are short.
 const LAYER_NAME_CHARS: usize = 24;
+/// A repair holds up pruning and other repairs, so it leaves the rest of a longer download to its next attempt.
+const REPAIR_DOWNLOAD_MAX: Duration = Duration::from_secs(1_800);
 
 impl<D: Disk> StoredImages<D> {
     /// Whether a stored blob is the manifest of a container image, not an application image.
@@ -45,7 +48,7 @@ impl<D: Disk> StoredImages<D> {
     ) -> Result<UnpackedImage, ImageError> {
         let manifest = self.manifest_of(tenant, image).await?;
         let Some(chart) = manifest.chart() else {
-            let container = self.unpack_container(tenant, image, manifest).await?;
+            let container = self.unpack_container(tenant, image, manifest, &[]).await?;
             let text = serde_json::to_vec(&container).unwrap_or_default();
             blocking(move || describe(&folder, DESCRIPTION, &text)).await.map_err(transient)?;
             return Ok(UnpackedImage::Container { container: Box::new(container) });
@@ -58,11 +61,13 @@ impl<D: Disk> StoredImages<D> {
         Ok(UnpackedImage::Chart { chart: CHART.to_owned() })
     }
 
-    async fn unpack_container(
+    /// Unpacks the layers that are missing or `damaged`.
+    pub(super) async fn unpack_container(
         &self,
         tenant: &Name,
         image: Digest,
         manifest: OciManifest,
+        damaged: &[String],
     ) -> Result<ContainerImage, ImageError> {
         let config = digest_of_model(&manifest.config.digest);
         let config =
@@ -80,13 +85,26 @@ impl<D: Disk> StoredImages<D> {
             return Err(ImageError::permanent(message));
         }
         let names = layer_names(ids);
+        let is_needed = |name: &String| damaged.contains(name) || !self.layers.join(name).exists();
         for (at, (layer, diff_id)) in manifest.layers.iter().zip(ids).enumerate() {
+            // An update must not wait for the repair of a layer that it shares.
+            if !is_needed(&names[at]) {
+                continue;
+            }
             let packed = digest_of_model(&layer.digest);
             // Another image may be unpacking the same layer.
             let turn = self.turn(packed);
             let _turn = turn.lock().await;
-            if !self.layers.join(&names[at]).exists() {
-                self.ensure_blob(tenant, packed).await?;
+            if is_needed(&names[at]) {
+                let download = Box::pin(self.ensure_blob(tenant, packed));
+                if damaged.is_empty() {
+                    download.await?;
+                } else {
+                    let ended = tokio::time::timeout(REPAIR_DOWNLOAD_MAX, download).await;
+                    ended.map_err(|_| {
+                        ImageError::transient(format!("layer {packed} has not arrived yet"))
+                    })??;
+                }
                 self.unpack_layer(packed, (*diff_id, &names[at]), &names[..at]).await?;
             }
         }
@@ -94,7 +112,11 @@ impl<D: Disk> StoredImages<D> {
     }
 
     /// The manifest for this host's architecture.
-    async fn manifest_of(&self, tenant: &Name, image: Digest) -> Result<OciManifest, ImageError> {
+    pub(super) async fn manifest_of(
+        &self,
+        tenant: &Name,
+        image: Digest,
+    ) -> Result<OciManifest, ImageError> {
         let unusable = || unusable(image);
         let found = self.fetched(tenant, image).await?;
         let index = match OciDocument::read(&found).map_err(unusable())? {
@@ -140,7 +162,12 @@ impl<D: Disk> StoredImages<D> {
         let unpacked = blocking(move || {
             let part = to.with_extension(&PARTIAL[1..]);
             remove_folder(&part)?;
-            unpack(&blob, &diff_id, &part, &lower)?;
+            unpack(&blob, &diff_id, &part, &lower).inspect_err(|_| drop(remove_folder(&part)))?;
+            if to.exists() {
+                syncfs(File::open(&part)?)?;
+                return checksum::mend(&to, &part);
+            }
+            checksum::record(&part);
             // The packed layer is deleted next, so this one has to survive a power cut.
             syncfs(File::open(&part)?)?;
             fs::rename(&part, &to)?;
@@ -223,7 +250,7 @@ fn describe(folder: &Path, name: &str, content: &[u8]) -> io::Result<()> {
     File::open(folder)?.sync_all()
 }
 
-fn transient(error: io::Error) -> ImageError {
+pub(super) fn transient(error: io::Error) -> ImageError {
     ImageError::transient(error.to_string())
 }
 

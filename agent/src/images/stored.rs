@@ -11,7 +11,6 @@ use artifact::app_image::{Manifest, files::FileCache};
 use artifact::{BlobCheck, ImageLimits, InspectError, Inspector, Store, StoreError};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use guard::files::removed;
 use guard::layout::{DESCRIPTION, LAYERS, UNPACKED};
 use guard::spec::ModuleSpec;
 use model::{Digest, Name};
@@ -27,6 +26,7 @@ use crate::driver::guarded::CACHE;
 
 mod download;
 mod files;
+mod repair;
 #[cfg(test)]
 mod tests;
 mod values;
@@ -57,6 +57,8 @@ pub struct StoredImages<D: Disk> {
     fetching: Mutex<BTreeMap<Digest, Arc<tokio::sync::Mutex<()>>>>,
     /// Programs whose digest this agent has checked. A power cut may leave zeros in a file of the right size.
     verified: Mutex<BTreeSet<PathBuf>>,
+    /// Held during a repair, whose temporary files must not be pruned.
+    repairing: tokio::sync::Mutex<()>,
 }
 
 impl<D: Disk> StoredImages<D> {
@@ -91,6 +93,7 @@ impl<D: Disk> StoredImages<D> {
             kept: config.work.images_kept,
             fetching: Mutex::default(),
             verified: Mutex::default(),
+            repairing: tokio::sync::Mutex::default(),
         })
     }
 
@@ -123,6 +126,10 @@ impl<D: Disk> StoredImages<D> {
         if self.is_present(image).await? {
             return Ok(());
         }
+        self.fetch_and_unpack(tenant, image).await
+    }
+
+    async fn fetch_and_unpack(&self, tenant: &Name, image: Digest) -> Result<(), ImageError> {
         let description = match Box::pin(self.fetch_files_of(tenant, image)).await? {
             Some(manifest) => UnpackedImage::Application(manifest),
             None => {
@@ -134,6 +141,7 @@ impl<D: Disk> StoredImages<D> {
                 }
             }
         };
+        self.complete_folder(image).await?;
         let text = serde_json::to_vec(&description)
             .map_err(|error| ImageError::permanent(format!("image {image}: {error}")))?;
         let written = self.disk.replace_file(&self.manifest_path(image), text.into()).await;
@@ -197,17 +205,8 @@ impl<D: Disk> StoredImages<D> {
         }
     }
 
-    /// Returns the image's folder, which does not exist then. A folder without a description comes from an interrupted
-    /// removal or unpacking.
-    async fn cleared_folder(&self, image: Digest) -> Result<PathBuf, ImageError> {
-        let remains = self.folder(image);
-        let result = blocking(move || removed(fs::remove_dir_all(&remains)));
-        result.await.map_err(|error| ImageError::transient(error.to_string()))?;
-        Ok(self.folder(image))
-    }
-
     async fn unpack(&self, image: Digest) -> Result<Manifest, ImageError> {
-        let (digest, folder) = (digest_in_store(image), self.cleared_folder(image).await?);
+        let (digest, folder) = (digest_in_store(image), self.free_folder(image).await?);
         let validated = self.inspector.unpack(&self.store, &digest, folder).await;
         if validated.is_err() && matches!(self.store.verify(&digest).await, Ok(BlobCheck::Bad)) {
             self.store.delete(&digest).await.map_err(|error| store_error(&error))?;
@@ -252,6 +251,14 @@ impl<D: Disk> HostImages for StoredImages<D> {
         self.ensure_present(tenant, image).boxed()
     }
 
+    fn repair<'a>(
+        &'a self,
+        tenant: &'a Name,
+        image: Digest,
+    ) -> BoxFuture<'a, Result<(), ImageError>> {
+        self.check_and_mend(tenant, image).boxed()
+    }
+
     fn modules(&self, image: Digest) -> BoxFuture<'_, Result<Vec<ModuleSpec>, ImageError>> {
         async move {
             let damaged =
@@ -293,6 +300,7 @@ impl<D: Disk> HostImages for StoredImages<D> {
         in_use: BTreeSet<Digest>,
     ) -> BoxFuture<'_, Result<BTreeSet<Digest>, ImageError>> {
         async move {
+            let Ok(_no_repair) = self.repairing.try_lock() else { return self.present().await };
             let (mut needed, mut layers) = (in_use.clone(), BTreeSet::new());
             for image in &in_use {
                 let (parts, names) = self.parts(*image).await;

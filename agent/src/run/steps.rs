@@ -3,6 +3,7 @@
 use model::JobKey;
 use storage::Disk;
 
+use super::repairs::START_DELAY_MAX;
 use super::{AgentLoop, RunError};
 use crate::executor::{FinishedStep, IMAGE};
 use crate::reconcile::{ActiveStep, Step, failed};
@@ -23,7 +24,13 @@ impl<D: Disk> AgentLoop<D> {
         }
         self.bump_version(step.key());
         let drain = self.drain_time(&step);
-        self.steps.spawn(self.executor.clone().carry_out_after(drain, step));
+        let (repair, executor) = (self.begin_repair(&step), self.executor.clone());
+        self.steps.spawn(async move {
+            if let Some(ended) = repair {
+                _ = tokio::time::timeout(START_DELAY_MAX, ended).await;
+            }
+            Box::pin(executor.carry_out_after(drain, step)).await
+        });
     }
 
     /// Records the result of a finished step.

@@ -4,12 +4,16 @@
 //! its last notice has been answered. All other jobs are probed at each tick, so a lost answer costs time but no change.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use model::JobKey;
 use tokio::task::JoinSet;
 
 use crate::driver::guarded::{GuardWatch, GuardWatcher};
 use crate::host::naming::job_id;
+
+/// The longest time between two probes of a quiet guard.
+pub(super) const CHECK_EVERY: Duration = Duration::from_secs(30);
 
 /// The state of the watch on one job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -103,6 +103,7 @@ const TESTS: &[Test] = &tests![
     wasm::undamaged_compiled_code_is_reused,
     wasm::wasm_guards_are_small,
     watch::changes_of_readiness_are_announced,
+    watch::probes_end_a_hanging_guard,
     watch::readiness_changes_without_the_state_file,
 ];
 

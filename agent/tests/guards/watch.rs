@@ -3,8 +3,11 @@
 use std::fs;
 
 use agent::driver::conformance::{must, name, until};
+use agent::driver::guarded::{GuardedConfig, GuardedDriver};
 use agent::driver::{Driver, DriverKind, GuardPhase, JobSpec, JobState};
 use model::{Probe, ProbeCheck};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 
 use crate::fixture::GuardedFixture;
 
@@ -54,4 +57,16 @@ pub(crate) async fn readiness_changes_without_the_state_file() {
     assert_eq!(written.unready, before.unready, "the write has failed");
     fs::remove_dir(temporary).unwrap();
     must(driver.stop(&job, 0).await, "stop");
+}
+
+pub(crate) async fn probes_end_a_hanging_guard() {
+    let (fixture, job) = (GuardedFixture::open(DriverKind::Exec).await, name("silent"));
+    let state = fixture.up(&job, fixture.exec(&["run"])).await;
+    let mut config = GuardedConfig::new(fixture.path("jobs").parent().unwrap().to_owned());
+    config.answer_ms_max = 100;
+    let impatient = must(GuardedDriver::open(config).await, "open the driver");
+    kill(Pid::from_raw(state.guard_pid.cast_signed()), Signal::SIGSTOP).unwrap();
+    assert!(impatient.probe(&job).await.is_err(), "one probe kills nothing");
+    while impatient.probe(&job).await.is_err() {}
+    assert_eq!(must(fixture.driver.probe(&job).await, "probe").phase, GuardPhase::Exited);
 }

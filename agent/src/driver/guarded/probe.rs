@@ -70,9 +70,13 @@ impl GuardedDriver {
     pub(super) async fn state(&self, job: &JobId) -> Result<JobState, DriverError> {
         self.check_known(job).await?;
         for _ in 0..POLLS_MAX {
-            if let Some(state) =
-                self.ask(job, GuardRequest::Status, self.config.answer_ms_max).await?
-            {
+            let answer = self.ask(job, GuardRequest::Status, self.config.answer_ms_max).await;
+            if answer.is_ok() {
+                self.silent.forget(job);
+            } else {
+                Box::pin(self.kill_if_hanging(job)).await;
+            }
+            if let Some(state) = answer? {
                 return Ok(state);
             }
             if !self.is_up(job).await? {

@@ -68,7 +68,7 @@ impl<D: Disk> StoredImages<D> {
             }
             downloaded?;
         }
-        let folder = self.cleared_folder(image).await?;
+        let folder = self.free_folder(image).await?;
         // After a failure the next attempt finds the damaged files, and downloads only those again.
         let unpacked = self.inspector.unpack_files(cache, (list.clone(), needed), folder).await;
         unpacked.map_err(|error| {

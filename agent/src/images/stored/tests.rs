@@ -144,3 +144,22 @@ async fn files_of_unused_images_are_removed() {
     assert_eq!(names(&images.unpacked).len(), 2, "a folder and its description");
     assert_eq!(images.store.list().await.unwrap().len(), 1);
 }
+
+#[tokio::test]
+async fn repair_needs_no_link_and_loses_nothing_when_it_fails() {
+    let data = tempfile::tempdir().unwrap();
+    let images = open(data.path()).await;
+    let image = downloaded(&images, "ticker-exec").await;
+    images.fetch(&tenant(), image).await.unwrap();
+    let program = images.modules(image).await.unwrap().remove(0).path;
+    let content = fs::read(&program).unwrap();
+    fs::write(&program, vec![0_u8; content.len()]).unwrap();
+    images.repair(&tenant(), image).await.unwrap();
+    assert_eq!(fs::read(&program).unwrap(), content);
+
+    images.store.delete(&digest_in_store(image)).await.unwrap();
+    fs::write(&program, "altered").unwrap();
+    images.repair(&tenant(), image).await.unwrap_err();
+    assert_eq!(images.present().await.unwrap(), BTreeSet::from([image]));
+    assert!(program.exists());
+}

@@ -1,0 +1,141 @@
+//! Decides when the images of a failing job are checked: after its second failure, then ever more rarely, and at once
+//! when it gets a new order, as from `muster retry`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use guard::state::ExitReason;
+use model::{Digest, JobKey};
+use storage::Disk;
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
+
+use super::AgentLoop;
+use crate::images::needed_by;
+use crate::reconcile::{Step, reason};
+
+/// The longest a start waits for a check. The check then goes on beside the job.
+pub(super) const START_DELAY_MAX: Duration = Duration::from_secs(10);
+const MINUTE_MS: u64 = 60_000;
+
+/// The checks of all jobs.
+#[derive(Default)]
+pub(super) struct Repairs {
+    jobs: BTreeMap<(JobKey, Digest), Pace>,
+    /// Each task returns whether it has left the images intact.
+    running: JoinSet<((JobKey, Digest), bool)>,
+}
+
+/// The checks of one job with one image.
+#[derive(Default)]
+struct Pace {
+    has_failed: bool,
+    is_running: bool,
+    begun_at_ms: u64,
+    passed: u32,
+    /// Repairs in a row that have not succeeded.
+    unfinished: u32,
+}
+
+impl Pace {
+    /// Notes a start after a failure. Returns whether a check begins.
+    fn begin(&mut self, now_ms: u64, is_requested: bool, has_link: bool) -> bool {
+        let growing = |first_ms: u64, count: u32| first_ms * 4_u64.pow(count.min(10) - 1);
+        let waited_ms = now_ms.saturating_sub(self.begun_at_ms);
+        let is_due = match (self.passed, self.unfinished) {
+            (0, 0) => self.has_failed,
+            (count, 0) => waited_ms >= growing(10 * MINUTE_MS, count).min(24 * 60 * MINUTE_MS),
+            (_, count) => has_link && waited_ms >= growing(5_000, count).min(6 * 60 * MINUTE_MS),
+        };
+        self.has_failed = true;
+        let begins = !self.is_running && (is_due || is_requested);
+        if begins {
+            (self.is_running, self.begun_at_ms) = (true, now_ms);
+        }
+        begins
+    }
+
+    fn end(&mut self, is_intact: bool) {
+        self.is_running = false;
+        self.passed += u32::from(is_intact);
+        self.unfinished = if is_intact { 0 } else { self.unfinished + 1 };
+    }
+}
+
+impl<D: Disk> AgentLoop<D> {
+    /// Begins a check of the images that a step starts, if one is due. The channel closes when it has ended.
+    pub(super) fn begin_repair(&mut self, step: &Step) -> Option<oneshot::Receiver<()>> {
+        let (Step::Start { key, workload, .. } | Step::Replace { key, workload, .. }) = step else {
+            return None;
+        };
+        let (state, present) = (self.log.state(), &self.images);
+        let job = state.job(key)?;
+        let order = job.order.as_ref()?;
+        let (has_failed, is_requested) = if order.asks_for(workload) {
+            let retry = job.retry.as_ref()?;
+            let is_rollback = retry.fell_back
+                && job.last_good.as_ref().is_some_and(|good| good.runs_like(workload));
+            let was_lost = retry.error.reason == reason(ExitReason::GuardLost);
+            (retry.failed_runs > 0 && !was_lost && !is_rollback, job.retry_of(order).is_none())
+        } else {
+            (job.update.earlier.attempt > 0, false)
+        };
+        if !has_failed || state.is_on_reserve() {
+            return None;
+        }
+        while let Some(Ok((id, is_intact))) = self.repairs.running.try_join_next() {
+            self.repairs.jobs.entry(id).or_default().end(is_intact);
+        }
+        self.repairs
+            .jobs
+            .retain(|(key, image), _| state.job(key).is_some() && present.contains(image));
+        let id = (key.clone(), workload.image);
+        let pace = self.repairs.jobs.entry(id.clone()).or_default();
+        if !pace.begin(self.deps.driver.boottime_ms(), is_requested, self.orders_received) {
+            return None;
+        }
+        let (images, tenant) = (self.deps.images.clone(), self.deps.tenant.clone());
+        let needed: Vec<Digest> = needed_by(workload).collect();
+        let (open, ended) = oneshot::channel::<()>();
+        self.repairs.running.spawn(async move {
+            let mut is_intact = true;
+            for image in needed {
+                if let Err(error) = images.repair(&tenant, image).await {
+                    tracing::warn!(%image, %error, "could not check or repair an image");
+                    is_intact = false;
+                }
+            }
+            drop(open);
+            (id, is_intact)
+        });
+        Some(ended)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn job_that_keeps_crashing_is_checked_rarely() {
+        let (mut pace, mut minutes) = (Pace::default(), Vec::new());
+        for minute in 0..3_000 {
+            if pace.begin(minute * MINUTE_MS, false, true) {
+                pace.end(true);
+                minutes.push(minute);
+            }
+        }
+        assert_eq!(minutes, [1, 11, 51, 211, 851, 2_291]);
+        assert!(pace.begin(3_000 * MINUTE_MS, true, true), "a retry does not wait");
+    }
+
+    #[test]
+    fn unfinished_repair_waits_for_the_link() {
+        let mut pace = Pace::default();
+        assert!(pace.begin(0, true, false));
+        assert!(!pace.begin(1, true, false), "it is still running");
+        pace.end(false);
+        assert!(!pace.begin(MINUTE_MS, false, false));
+        assert!(pace.begin(MINUTE_MS, false, true));
+    }
+}
