@@ -84,6 +84,7 @@ impl<L: Ledger> Service for Enrol<L> {
             peers: peers_of(&self.0),
             node_id,
             tenant,
+            feature_level: self.0.ledger.read(|state| state.globals.feature_level),
         }))
     }
 
@@ -122,6 +123,7 @@ impl<L: Ledger> Service for Enrol<L> {
             peers: peers_of(&self.0),
             node_id: None,
             tenant,
+            feature_level: self.0.ledger.read(|state| state.globals.feature_level),
         }))
     }
 }
