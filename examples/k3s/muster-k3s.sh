@@ -43,6 +43,14 @@ skip_traefik() {
     touch "$data/server/manifests/traefik.yaml.skip"
 }
 
+# From 1.35 the kubelet does not start with cgroup v1, unless its settings allow it.
+check_cgroups() {
+    minor=$(echo "$MUSTER_KUBERNETES_VERSION" | cut -d . -f 2)
+    if [ "$minor" -lt 35 ] || [ ! -e /sys/fs/cgroup/memory/tasks ]; then return; fi
+    grep -Eqrs '^[^#]*(failCgroupV1: *|fail-cgroupv1=)false' "$settings" "$data/agent/etc/kubelet.conf.d" ||
+        fail "k3s $MUSTER_KUBERNETES_VERSION needs cgroup v2: boot the host with systemd.unified_cgroup_hierarchy=1"
+}
+
 # An upgrade takes the same steps as an installation.
 start() {
     files=$MUSTER_KUBERNETES_FILES
@@ -51,6 +59,7 @@ start() {
     [ -f "$files/install.sh" ] || fail 'the distribution has no install.sh'
     found=$("$files/k3s" --version | sed -n 's/^k3s version \([^ ]*\).*/\1/p')
     [ "$found" = "$MUSTER_KUBERNETES_VERSION" ] || fail "the distribution has k3s '$found', not $MUSTER_KUBERNETES_VERSION"
+    check_cgroups
 
     # The archive of each version has the same name, so this also deletes the old one.
     put 644 "$1" "$data/agent/images/$(basename "$1")"
