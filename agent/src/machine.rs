@@ -12,12 +12,14 @@ mod programs;
 mod runner;
 #[cfg(test)]
 mod tests;
+mod units;
 
 pub(crate) use kubernetes::HostKubernetes;
 pub use probation::{check_state, note_orderly_stop};
 pub(crate) use programs::AgentUpgrade;
 pub use programs::{is_upgraded, switch_program};
 pub(crate) use runner::OperationRunner;
+pub use units::pause_after_rejection;
 
 use api::v1;
 use model::{HostAction, InstalledKubernetes};

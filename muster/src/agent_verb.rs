@@ -199,7 +199,11 @@ fn run_agent(run: RunArguments, global: &cli::GlobalFlags) -> Result<()> {
     runtime.block_on(async {
         handle_ignored_signals();
         let until = node::asked_by_signal();
-        agent::run_host_agent(config, ticket, clock, entropy, Box::pin(until)).await
+        let ended = agent::run_host_agent(config, ticket, clock, entropy, Box::pin(until)).await;
+        if let Err(error) = &ended {
+            agent::machine::pause_after_rejection(error, node::asked_by_signal()).await;
+        }
+        ended
     })?;
     agent::machine::note_orderly_stop(&data);
     Ok(())

@@ -42,7 +42,7 @@ chmod 755 "$root"
 install -D "$program" "$root/usr/bin/muster"
 # Debian 11 and Ubuntu 20.04 keep units below /lib, which later releases link to /usr/lib.
 install -D -m 644 -t "$root/lib/systemd/system" "$here"/../*.service
-install -D -m 644 -t "$root/usr/share/muster" "$here/../agent.toml"
+install -D -m 644 -t "$root/usr/share/muster" "$here/../agent.toml" "$here/../earlier-agent-unit"
 install -d "$root/etc/muster"
 for pair in bash:bash-completion/completions/muster zsh:zsh/vendor-completions/_muster fish:fish/vendor_completions.d/muster.fish; do
     file=$root/usr/share/${pair#*:}

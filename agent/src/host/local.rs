@@ -3,9 +3,13 @@
 //! It reads the job folders and asks the guards, like the agent does, and works without a running
 //! agent. The agent's state does not change: a running agent starts a stopped job again.
 
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+use std::thread;
 
 use guard::control::{GuardRequest, ask};
 use guard::files;
@@ -129,43 +133,77 @@ pub fn inspect(data: &Path, name: &str) -> Result<LocalJob, LocalError> {
 pub fn stop(data: &Path, name: &str) -> Result<LocalJob, LocalError> {
     let job = inspect(data, name)?;
     if job.guarded {
-        let dir = data.join("jobs").join(&job.name);
-        let stopped =
-            ask::<JobState>(&dir, GuardRequest::Stop { grace_ms: job.spec.stop_grace_ms });
-        stopped.map_err(|source| LocalError::Stop { name: job.name.clone(), source })?;
+        ask_to_stop(data, &job)?;
     }
     inspect(data, &job.name)
 }
 
-/// Stops all jobs like [`stop`], each after those that depend on it. Returns the number of jobs that were running.
+fn ask_to_stop(data: &Path, job: &LocalJob) -> Result<(), LocalError> {
+    let dir = data.join("jobs").join(&job.name);
+    match ask::<JobState>(&dir, GuardRequest::Stop { grace_ms: job.spec.stop_grace_ms }) {
+        Err(source) if is_guarded(&dir).unwrap_or(true) => {
+            Err(LocalError::Stop { name: job.name.clone(), source })
+        }
+        // It may have ended by itself meanwhile.
+        _ => Ok(()),
+    }
+}
+
+/// Stops all jobs like [`stop`], each as soon as those that depend on it have ended. Returns the number of jobs that
+/// were running.
 ///
 /// # Errors
 /// The first failure. The other jobs are stopped anyway.
 pub fn stop_all(data: &Path) -> Result<usize, LocalError> {
-    let mut first = Ok(());
-    let mut count = 0;
-    for job in in_stop_order(list(data)?).into_iter().filter(|job| job.guarded) {
-        count += 1;
-        if let Err(error) = stop(data, &job.name) {
-            first = first.and(Err(error));
-        }
-    }
-    first.map(|()| count)
+    in_stop_order(&list(data)?, &|job| ask_to_stop(data, job))
 }
 
-fn in_stop_order(mut jobs: Vec<LocalJob>) -> Vec<LocalJob> {
-    let needs = |own: &JobSpec, other: &JobSpec| {
-        own.deployment == other.deployment
-            && own.process.depends_on.keys().any(|name| name.as_str() == other.app)
-    };
-    let mut ordered = Vec::new();
-    while !jobs.is_empty() {
-        let is_free = |job: &LocalJob| !jobs.iter().any(|other| needs(&other.spec, &job.spec));
-        // Jobs of two versions may depend on each other.
-        let next = jobs.iter().position(is_free).unwrap_or(0);
-        ordered.push(jobs.remove(next));
+fn in_stop_order(
+    jobs: &[LocalJob],
+    stop: &(dyn Fn(&LocalJob) -> Result<(), LocalError> + Sync),
+) -> Result<usize, LocalError> {
+    let running = jobs.iter().filter(|job| job.guarded);
+    let mut stops: Vec<(&LocalJob, BTreeSet<&str>, OnceLock<_>)> =
+        running.map(|job| (job, needs(jobs, job), OnceLock::new())).collect();
+    // A job needs more than its dependency does, unless they depend on each other, as jobs of two versions may.
+    stops.sort_by_key(|(_, needed, _)| Reverse(needed.len()));
+    thread::scope(|scope| {
+        let all = &stops;
+        for (job, needed, result) in all {
+            let work = move || {
+                for (other, theirs, ended) in all {
+                    if other.spec.deployment == job.spec.deployment
+                        && theirs.len() > needed.len()
+                        && theirs.contains(job.spec.app.as_str())
+                    {
+                        _ = ended.wait();
+                    }
+                }
+                _ = result.set(stop(job));
+            };
+            if thread::Builder::new().spawn_scoped(scope, work).is_err() {
+                work();
+            }
+        }
+    });
+    let count = stops.len();
+    stops.into_iter().try_for_each(|(_, _, result)| result.into_inner().unwrap_or(Ok(())))?;
+    Ok(count)
+}
+
+/// A job's application and those that it depends on, also through jobs that have ended.
+fn needs<'a>(jobs: &'a [LocalJob], job: &'a LocalJob) -> BTreeSet<&'a str> {
+    let (mut all, mut open) = (BTreeSet::new(), vec![job.spec.app.as_str()]);
+    while let Some(app) = open.pop() {
+        if all.insert(app) {
+            let specs = jobs.iter().map(|other| &other.spec);
+            for spec in specs.filter(|own| own.deployment == job.spec.deployment && own.app == app)
+            {
+                open.extend(spec.process.depends_on.keys().map(|name| name.as_str()));
+            }
+        }
     }
-    ordered
+    all
 }
 
 /// Job names and process ids of all live guards.
@@ -199,16 +237,35 @@ fn look(dir: &Path, name: String) -> Option<LocalJob> {
 mod tests {
     use super::*;
 
+    fn job(app: &str, needed: &str) -> LocalJob {
+        let mut spec = crate::driver::fake::tests::spec(app, 1);
+        let needed = model::Name::new(needed).unwrap();
+        spec.process.depends_on.insert(needed, model::StartCondition::Started);
+        LocalJob { name: app.to_owned(), spec, state: JobState::prepared(), guarded: true }
+    }
+
     #[test]
-    fn dependencies_stop_last() {
-        let job = |app: &str, needed: &str| {
-            let mut spec = crate::driver::fake::tests::spec(app, 1);
-            let needed = model::Name::new(needed).unwrap();
-            spec.process.depends_on.insert(needed, model::StartCondition::Started);
-            LocalJob { name: app.to_owned(), spec, state: JobState::prepared(), guarded: true }
-        };
-        let ordered = in_stop_order(vec![job("api", "db"), job("db", "gone"), job("web", "api")]);
-        assert!(ordered.iter().map(|job| job.name.as_str()).eq(["web", "api", "db"]));
+    fn dependencies_stop_last_also_after_a_failure() {
+        let ended = LocalJob { guarded: false, ..job("migrate", "db") };
+        let jobs = [job("db", "gone"), job("api", "migrate"), ended, job("web", "api")];
+        let order = std::sync::Mutex::new(Vec::new());
+        let result = in_stop_order(&jobs, &|job| {
+            order.lock().unwrap().push(job.name.clone());
+            Err(LocalError::Unknown { name: job.name.clone() })
+        });
+        assert!(result.is_err());
+        assert_eq!(order.into_inner().unwrap(), ["web", "api", "db"]);
+    }
+
+    #[test]
+    fn independent_and_mutually_dependent_jobs_stop_together() {
+        let jobs = [job("one", "two"), job("two", "one"), job("web", "gone")];
+        let together = std::sync::Barrier::new(jobs.len());
+        let result = in_stop_order(&jobs, &|_| {
+            together.wait();
+            Ok(())
+        });
+        assert_eq!(result.unwrap(), 3);
     }
 
     #[test]

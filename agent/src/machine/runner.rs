@@ -6,7 +6,7 @@ use super::{
     AgentUpgrade, HostKubernetes, OperationHandle, OperationInput, OperationOrder, OperationOutput,
     commands,
     journal::{OperationJournal, OperationResult},
-    probation, programs,
+    probation, programs, units,
 };
 use crate::{
     config::MachineConfig,
@@ -88,6 +88,15 @@ impl OperationRunner {
             }
             return std::future::pending().await;
         }
+        let upkeep = Box::pin(units::maintain(self.data.clone(), self.findings.clone()));
+        tokio::select! {
+            biased;
+            never = upkeep => match never {},
+            handover = self.follow_orders() => handover,
+        }
+    }
+
+    async fn follow_orders(&mut self) -> AgentUpgrade {
         let (mut done, mut check_at) = (None, Instant::now());
         loop {
             let is_new =

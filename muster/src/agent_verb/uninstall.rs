@@ -15,6 +15,8 @@ use std::{fs, io, path::Path, process::Command};
 const SERVICE: &str = "muster-agent.service";
 const UNIT: &str = "/etc/systemd/system/muster-agent.service";
 const LINK: &str = "/etc/systemd/system/multi-user.target.wants/muster-agent.service";
+const JOBS_SERVICE: &str = "muster-agent-jobs.service";
+const JOBS_UNIT: &str = "/run/systemd/system/muster-agent-jobs.service";
 const SETTINGS: [&str; 2] = ["/etc/muster/agent.env", "/etc/muster/agent.toml"];
 const PROGRAM: &str = "/usr/local/bin/muster";
 const DATA: &str = "/var/lib/muster-agent";
@@ -58,7 +60,7 @@ pub(super) fn run(arguments: &Arguments, global: &GlobalFlags) -> Result<()> {
     let stopped = folder.stop_jobs()?;
     let mut kept = Vec::new();
     kept.extend(folder.remove(arguments.volumes)?.map(|why| (DATA, why)));
-    SETTINGS.into_iter().chain([LINK, UNIT]).try_for_each(remove)?;
+    SETTINGS.into_iter().chain([JOBS_UNIT, LINK, UNIT]).try_for_each(remove)?;
     // It stays if it has other files.
     drop(fs::remove_dir("/etc/muster"));
     if NODE.iter().any(|sign| Path::new(sign).exists()) {
@@ -70,6 +72,8 @@ pub(super) fn run(arguments: &Arguments, global: &GlobalFlags) -> Result<()> {
         // It fails unless the unit has failed.
         drop(systemctl(&["reset-failed", SERVICE]));
         systemctl(&["daemon-reload"])?;
+        // It refuses a stop while it has its file, and is unknown if no agent has run since the boot.
+        drop(systemctl(&["stop", JOBS_SERVICE]));
     }
     print(stopped, &kept, host, global)
 }

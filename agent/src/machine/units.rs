@@ -1,0 +1,213 @@
+//! Keeps the systemd units of a host current. The agent does it, because `muster host upgrade` brings only a program.
+//!
+//! The unit that stops the jobs at a shutdown lies in `/run`. So it names the program and the folder that are in use,
+//! and needs no room on a disk.
+
+use super::{OperationOutput, journal};
+use crate::{credentials::enrol::EnrolError, run::RunError};
+use std::{
+    collections::BTreeSet,
+    convert::Infallible,
+    fs, io,
+    os::unix::fs::PermissionsExt,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+use tokio::{
+    process::Command,
+    sync::watch,
+    time::{sleep, timeout},
+};
+
+const AGENT_UNIT: &str = include_str!("../../../packaging/muster-agent.service");
+/// The settings of the agent's unit up to release 0.15.
+const EARLIER_UNIT: &str = include_str!("../../../packaging/earlier-agent-unit");
+const JOBS_UNIT: &str = include_str!("../../../packaging/jobs.service.in");
+/// The earlier setting that also binds privileged containers and host commands.
+const FILTER: &str = "SystemCallFilter=~@module @reboot @swap";
+const RUNTIME_UNITS: &str = "/run/systemd/system";
+
+/// Names of problems of the host.
+const NO_ORDERLY_STOP: &str = "a shutdown would kill its jobs";
+const OUTDATED: &str = "its systemd unit is outdated";
+
+const CHECK_EVERY: Duration = Duration::from_secs(60);
+const SYSTEMCTL_TIMEOUT: Duration = Duration::from_secs(120);
+const REJECTION_PAUSE: Duration = Duration::from_secs(30);
+
+/// The system service as which systemd has started this process.
+fn own_service() -> Option<String> {
+    // An orphan of another service, such as cron, has the same parent, but leads no session.
+    let is_main = std::os::unix::process::parent_id() == 1
+        && nix::unistd::getsid(None) == Ok(nix::unistd::getpid());
+    if !is_main || !Path::new(RUNTIME_UNITS).exists() {
+        return None;
+    }
+    service_of(&fs::read_to_string("/proc/self/cgroup").ok()?).map(str::to_owned)
+}
+
+fn service_of(cgroups: &str) -> Option<&str> {
+    let service = cgroups.split(['/', '\n']).find(|part| part.ends_with(".service"));
+    service.filter(|name| !name.starts_with("user@"))
+}
+
+/// Delays the end of an agent whose token was rejected, which systemd would start again every second.
+pub async fn pause_after_rejection(error: &RunError, until: impl Future<Output = ()>) {
+    if matches!(error, RunError::Enrol(EnrolError::Rejected { .. })) && own_service().is_some() {
+        tracing::error!(%error, pause = ?REJECTION_PAUSE, "the agent tries again after a pause");
+        _ = timeout(REJECTION_PAUSE, until).await;
+    }
+}
+
+/// Brings the units up to date, and reports what prevents it as a problem of the host.
+pub(super) async fn maintain(
+    data: PathBuf,
+    findings: watch::Sender<OperationOutput>,
+) -> Infallible {
+    let Some(service) = own_service() else { return std::future::pending().await };
+    let report = |name: &'static str, detail: Option<String>| {
+        findings.send_if_modified(|found| match detail {
+            Some(detail) => found.problems.insert(name, detail.clone()) != Some(detail),
+            None => found.problems.remove(name).is_some(),
+        });
+    };
+    let (mut started, mut is_checked) = (String::new(), false);
+    loop {
+        let error = start_jobs_unit(&service, &data, &mut started).await.err();
+        let remedy = "run the agent as root, with write access to /run/systemd/system";
+        report(NO_ORDERLY_STOP, error.map(|error| format!("{remedy}: {error}")));
+        if !std::mem::replace(&mut is_checked, true) {
+            let error = renew_agent_unit(&service).await.err();
+            let remedy = format!(
+                "delete SystemCallFilter and LockPersonality with `systemctl edit --full {service}`, and restart it"
+            );
+            report(OUTDATED, error.map(|error| format!("{remedy}: {error}")));
+        }
+        sleep(CHECK_EVERY).await;
+    }
+}
+
+/// `started` is the text of the unit that this agent has started last.
+async fn start_jobs_unit(service: &str, data: &Path, started: &mut String) -> io::Result<()> {
+    let text = jobs_unit(service, &std::env::current_exe()?, data, &mount_units());
+    if text == *started {
+        return Ok(());
+    }
+    let name = format!("{}-jobs.service", service.trim_end_matches(".service"));
+    let file = Path::new(RUNTIME_UNITS).join(&name);
+    if !fs::read_to_string(&file).is_ok_and(|present| present == text) {
+        write_unit(&file, &text)?;
+    }
+    let state = systemctl(&["show", "--property=NeedDaemonReload,LoadState", &name]).await?;
+    if state.contains("=yes") || !state.contains("=loaded") {
+        systemctl(&["daemon-reload"]).await?;
+    }
+    // Its order is meant for the shutdown. A missing link or disk must not delay its start.
+    systemctl(&["start", "--job-mode=ignore-dependencies", &name]).await?;
+    *started = text;
+    Ok(())
+}
+
+/// The mounts of `fstab` and of the administrator's units.
+fn mount_units() -> String {
+    let folders = ["/run/systemd/generator", "/etc/systemd/system"];
+    let entries = folders.into_iter().flat_map(fs::read_dir).flatten().flatten();
+    let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
+    let names: BTreeSet<String> = names.filter(|name| name.ends_with(".mount")).collect();
+    Vec::from_iter(names).join(" ")
+}
+
+fn jobs_unit(service: &str, program: &Path, data: &Path, mounts: &str) -> String {
+    let quoted = |path: &str| {
+        let path = path.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
+        format!("\"{}\"", path.replace('%', "%%"))
+    };
+    // The kernel marks a program that a package has replaced.
+    let program = quoted(program.to_string_lossy().trim_end_matches(" (deleted)"));
+    JOBS_UNIT
+        .replace("@AGENT@", service)
+        .replace("@MOUNTS@", mounts)
+        .replace("@PROGRAM@", &program)
+        .replace("@DATA@", &quoted(&data.to_string_lossy()).replace('$', "$$"))
+}
+
+async fn renew_agent_unit(service: &str) -> io::Result<()> {
+    let file = systemctl(&["show", "--property=FragmentPath", "--value", service]).await?;
+    if replace_earlier(Path::new(file.trim()), AGENT_UNIT)? {
+        // A process cannot shed its filter of system calls.
+        tracing::info!(service, "the agent has updated its unit, and restarts");
+        systemctl(&["daemon-reload"]).await?;
+        systemctl(&["try-restart", "--no-block", "--job-mode=fail", service]).await?;
+    }
+    Ok(())
+}
+
+/// Replaces the unit of an earlier release, unless it was edited. Returns whether it did.
+fn replace_earlier(file: &Path, current: &str) -> io::Result<bool> {
+    let present = settings_of(&fs::read_to_string(file)?);
+    if present == settings_of(current) || !present.iter().any(|line| line == FILTER) {
+        return Ok(false);
+    }
+    if present != settings_of(EARLIER_UNIT) {
+        return Err(io::Error::other("it was edited"));
+    }
+    write_unit(file, current).map(|()| true)
+}
+
+/// The same comparison as in `packaging/debian/postinst`.
+fn settings_of(unit: &str) -> Vec<String> {
+    let lines = unit.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
+    lines.map(|line| line.replace(" --host %l", " --host %H")).collect()
+}
+
+fn write_unit(file: &Path, text: &str) -> io::Result<()> {
+    journal::replace(file, text.as_bytes())?;
+    fs::set_permissions(file, fs::Permissions::from_mode(0o644))
+}
+
+async fn systemctl(arguments: &[&str]) -> io::Result<String> {
+    let mut command = Command::new("systemctl");
+    command.args(arguments).env_remove("MUSTER_TOKEN").kill_on_drop(true);
+    let done = timeout(SYSTEMCTL_TIMEOUT, command.output()).await??;
+    if !done.status.success() {
+        return Err(io::Error::other(String::from_utf8_lossy(&done.stderr).trim().to_owned()));
+    }
+    Ok(String::from_utf8_lossy(&done.stdout).into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_system_service_gets_units() {
+        assert_eq!(service_of("2:cpu:/\n0::/system.slice/edge.service\n"), Some("edge.service"));
+        assert_eq!(service_of("0::/user.slice/user@0.service/app.slice/edge.service\n"), None);
+        assert_eq!(service_of("0::/user.slice/session-1.scope\n"), None);
+    }
+
+    #[test]
+    fn jobs_unit_names_the_program_and_folder_in_use() {
+        let (program, data) = (Path::new("/opt/muster (deleted)"), Path::new("/srv/5% $a"));
+        let unit = jobs_unit("edge.service", program, data, "srv.mount");
+        let stop = r#"ExecStop="/opt/muster" agent stop --all --data "/srv/5%% $$a""#;
+        for wanted in ["Before=edge.service", "After=srv.mount", stop] {
+            assert!(unit.lines().any(|line| line == wanted), "{unit}");
+        }
+    }
+
+    #[test]
+    fn earlier_unit_is_replaced_once_unless_edited() {
+        let root = tempfile::tempdir().unwrap();
+        let (file, current) = (root.path().join("a.service"), EARLIER_UNIT.replace(FILTER, ""));
+        fs::write(&file, format!("# Comment\n\n{}", EARLIER_UNIT.replace("%H", "%l"))).unwrap();
+        assert!(replace_earlier(&file, &current).unwrap());
+        assert!(!replace_earlier(&file, &current).unwrap());
+        let edited = EARLIER_UNIT.replace("/var/lib", "/srv");
+        fs::write(&file, &edited).unwrap();
+        assert!(replace_earlier(&file, &current).is_err());
+        assert_eq!(fs::read_to_string(&file).unwrap(), edited);
+        fs::write(&file, edited.replace(FILTER, "")).unwrap();
+        assert!(!replace_earlier(&file, &current).unwrap());
+    }
+}
