@@ -7,3 +7,4 @@ pub(crate) mod interpreters;
 pub mod local;
 pub mod naming;
 pub mod reserve;
+pub mod restart;

@@ -32,6 +32,8 @@ pub use config::{
     AgentConfig, Capacity, ContainersConfig, DataGcConfig, GuardsConfig, KubernetesConfig,
     LogSendConfig, MachineConfig, NetworkConfig, SessionConfig, WorkConfig,
 };
+pub use control::commands::run_command;
+pub use control::logs::local::LocalLog;
 pub use control::nodes::ControlNodePool;
 pub use credentials::enrol::JoinOptions;
 pub use guard;

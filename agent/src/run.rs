@@ -24,6 +24,7 @@ mod networks;
 mod rechecks;
 mod repairs;
 mod rest;
+mod restart;
 mod routes;
 mod secrets;
 mod session_events;
@@ -56,6 +57,7 @@ use crate::credentials::rejoin::AcceptanceNotice;
 use crate::executor::{Executor, FinishedStep};
 use crate::host::data_gc::DataGc;
 use crate::host::naming::DataFolder;
+use crate::host::restart::RestartRequests;
 use crate::reconcile::{
     ActiveStep, Failure, LeaseState, ObservedJob, ReconcileInput, ReconcilePlan, reconcile,
 };
@@ -130,6 +132,9 @@ pub(crate) async fn run_with_notices<D: Disk>(
     let mut agent =
         AgentLoop::new(config, deps, (log, data_gc, secrets), (hello, control_level)).await?;
     (agent.machine.link, agent.usage.handle) = (link, usage);
+    if agent.deps.driver.watcher().is_some() {
+        agent.restarts = RestartRequests::watch(&agent.config.data);
+    }
     tokio::pin!(until);
     tokio::select! {
         biased;
@@ -177,6 +182,7 @@ struct AgentLoop<D: Disk> {
     rechecks: rechecks::Rechecks,
     rest: rest::Rest,
     repairs: repairs::Repairs,
+    restarts: RestartRequests,
     /// Listings of the data folders.
     folder_scans: JoinSet<BTreeSet<DataFolder>>,
     volumes: volumes::VolumeSync,
@@ -237,6 +243,7 @@ impl<D: Disk> AgentLoop<D> {
             rechecks: Default::default(),
             repairs: Default::default(),
             rest: rest::Rest::new(deps.driver.watcher()),
+            restarts: RestartRequests::default(),
             folder_scans: JoinSet::new(),
             machine: Default::default(),
             usage: Default::default(),
@@ -296,6 +303,7 @@ impl<D: Disk> AgentLoop<D> {
                 Some(folders) = self.folder_scans.join_next() => {
                     self.delete_unused_data(folders.unwrap_or_default()).await;
                 }
+                Some(jobs) = self.restarts.arrived() => Box::pin(self.restart_jobs(jobs)).await?,
                 Some(finished) = self.volumes.finished() => self.volumes.take(finished),
                 Some(finished) = self.tasks.finished() => {
                     if self.tasks.take(finished, self.deps.clock.now()) {

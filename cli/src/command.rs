@@ -62,6 +62,8 @@ use std::{path::Path, process::ExitCode};
 
 pub use backup::BackupInfo;
 pub use change::require_consent;
+pub use exec::{attach_terminal, terminal_size};
+pub use logs::log_time_ms;
 pub use members::{ControlNode, ControlNodes};
 pub(crate) use session::Session;
 

@@ -35,7 +35,10 @@ mod servers;
 mod simple_kind;
 
 pub use client::{Client, request_id};
-pub use command::{BackupInfo, ControlNode, ControlNodes, Verb, require_consent};
+pub use command::{
+    BackupInfo, ControlNode, ControlNodes, Verb, attach_terminal, log_time_ms, require_consent,
+    terminal_size,
+};
 pub use failure::{Failure, exit};
 pub use global::{GlobalFlags, Output};
 pub use link::{Link, LinkError};

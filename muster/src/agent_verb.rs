@@ -1,7 +1,9 @@
-//! `muster agent`: runs the agent of an edge host, and shows or stops jobs of this host without any
+//! `muster agent`: runs the agent of an edge host, and works on its jobs without any
 //! connection.
 
+pub(crate) mod on_site;
 pub(crate) mod settings;
+mod status;
 mod uninstall;
 mod wait;
 
@@ -46,6 +48,24 @@ enum Verb {
         \n\
         Jobs keep running when the agent stops. The next start takes them over.")]
     Run(Box<RunArguments>),
+    /// Show the jobs of this host, and why the control plane cannot be reached; works offline
+    #[command(after_help = "Examples:\n  \
+        muster agent status")]
+    Status(AgentFolder),
+    /// Print the log of a job of this host; works offline
+    #[command(after_help = "Examples:\n  \
+        muster agent logs web -f --tail 20\n  \
+        muster agent logs shop/db --since 10m")]
+    Logs(on_site::LogsArguments),
+    /// Run a command in a job of this host, and exit with its code; works offline
+    #[command(after_help = "Examples:\n  \
+        muster agent exec web sh\n  \
+        muster agent exec --user postgres shop/db psql")]
+    Exec(on_site::ExecArguments),
+    /// Restart a job of this host, and wait until it runs; works offline
+    #[command(after_help = "Examples:\n  \
+        muster agent restart web")]
+    Restart(on_site::NamedJob),
     /// List the jobs of this host; works offline
     #[command(after_help = "Examples:\n  \
         muster agent list --data /var/lib/muster-agent")]
@@ -82,7 +102,7 @@ enum Verb {
 #[derive(Debug, clap::Args)]
 struct AgentFolder {
     /// Data folder of the agent
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", default_value = uninstall::DATA)]
     data: PathBuf,
 }
 
@@ -108,8 +128,9 @@ struct StopArguments {
 
 #[derive(Debug, clap::Args)]
 struct RunArguments {
-    #[command(flatten)]
-    folder: AgentFolder,
+    /// Data folder of the agent
+    #[arg(long, value_name = "DIR")]
+    data: PathBuf,
     /// Name of this host; required with --join
     #[arg(long)]
     host: Option<String>,
@@ -153,6 +174,12 @@ struct RunArguments {
 pub(crate) fn run(arguments: Arguments, global: &cli::GlobalFlags) -> ExitCode {
     let done = match arguments.verb {
         Verb::Run(run) => run_agent(*run, global),
+        Verb::Status(folder) => status::run(&folder.data, global),
+        Verb::Logs(logs) => on_site::logs(&logs),
+        Verb::Exec(exec) => {
+            return on_site::exec(exec, global).unwrap_or_else(|error| report(&error, global));
+        }
+        Verb::Restart(job) => on_site::restart(&job, global),
         Verb::List(folder) => list(&folder.data, global),
         Verb::Inspect(job) => inspect(&job, global),
         Verb::Stop(stop) => stop_jobs(&stop, global),
@@ -183,7 +210,7 @@ fn run_agent(run: RunArguments, global: &cli::GlobalFlags) -> Result<()> {
     let ticket = ticket(run.join.as_deref(), run.host.as_deref())?;
     let format = if run.log_format == "json" { LogFormat::Json } else { LogFormat::Text };
     node::start_logs(format, env::var(node::LOG_VARIABLE).ok().as_deref())?;
-    let mut config = settings.into_config(run.folder.data, global.server.clone());
+    let mut config = settings.into_config(run.data, global.server.clone());
     if run.check_state {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         return Ok(runtime.block_on(agent::machine::check_state(&config))?);

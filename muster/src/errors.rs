@@ -220,6 +220,11 @@ fn of_local(error: &LocalError) -> Failure {
         LocalError::Foreign { .. } => {
             ("DATA_FOLDER", "data", "name the folder of `muster agent run --data`")
         }
+        LocalError::Read { source, .. }
+            if source.kind() == std::io::ErrorKind::PermissionDenied =>
+        {
+            ("DATA_FOLDER", "data", "run this as root, or as the agent's user")
+        }
         LocalError::Read { .. } => ("DATA_FOLDER", "data", DATA_FOLDER),
         _ => ("STOP", "job", "read its guard.log and try again; `kill -9` of its guard stops it"),
     };

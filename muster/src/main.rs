@@ -119,7 +119,8 @@ fn command() -> clap::Command {
 /// Reads the command line.
 fn parsed() -> Result<Muster, clap::Error> {
     let mut command = command();
-    let matches = command.try_get_matches_from_mut(std::env::args_os()).map_err(|error| {
+    let words = agent_verb::on_site::with_long_flags(std::env::args_os().collect());
+    let matches = command.try_get_matches_from_mut(words).map_err(|error| {
         // With a value it is meant for something else, and exit code 0 would say that this was done.
         let mut after = std::env::args_os().skip_while(|word| word != "--version").skip(1);
         let has_value = after.next().is_some_and(|word| !word.as_encoded_bytes().starts_with(b"-"));

@@ -3,12 +3,14 @@
 //! Each has a call of its own to the control node with the session, so that a slow operator holds up nothing else.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::process::ExitStatus;
 use std::sync::Arc;
 use std::time::Duration;
 
 use api::network::RpcChannel;
 use api::v1::{self, agents_client::AgentsClient};
+use futures::{Stream, StreamExt as _};
 use model::{Rejection, rejection::Code};
 use rustix::termios::{Winsize, tcsetwinsize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
@@ -16,9 +18,10 @@ use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Status, Streaming};
+use tonic::Status;
 
 use crate::control::logs::{rejection_of, unknown_job};
+use crate::driver::guarded::command::start_command;
 use crate::driver::{CommandSpec, Driver, DriverError, JobCommand, LogStream};
 use crate::host::naming;
 use crate::port_forward::PortForwarder;
@@ -119,6 +122,25 @@ async fn run(
     Ok(())
 }
 
+/// Runs a command in the job of a folder, without an agent. The last message has its exit code.
+///
+/// # Errors
+/// If the command cannot be started.
+pub async fn run_command(
+    dir: &Path,
+    asked: v1::ExecInput,
+    input: mpsc::Receiver<v1::ExecInput>,
+    output: mpsc::Sender<v1::ExecOutput>,
+) -> std::io::Result<()> {
+    let terminal = asked.terminal.as_ref().map(size_of);
+    let command = CommandSpec { command: asked.command, user: asked.user };
+    let command = start_command(Path::new("/proc/self/exe"), dir, &command, terminal)?;
+    let mut input = ReceiverStream::new(input).map(Ok::<_, Status>);
+    let exit_code = serve(command, &mut input, &output).await;
+    drop(output.send(v1::ExecOutput { exit_code, ..v1::ExecOutput::default() }).await);
+    Ok(())
+}
+
 async fn begin(driver: &dyn Driver, asked: &v1::ExecInput) -> Result<JobCommand, Rejection> {
     let key = api::convert::job::key_from_proto("job", asked.job.clone())?;
     let job = naming::job_id(&key).ok_or_else(unknown_job)?;
@@ -138,7 +160,7 @@ fn size_of(terminal: &v1::TerminalSize) -> Winsize {
 /// command is killed.
 async fn serve(
     command: JobCommand,
-    input: &mut Streaming<v1::ExecInput>,
+    input: &mut (impl Stream<Item = Result<v1::ExecInput, Status>> + Unpin),
     output: &Output,
 ) -> Option<i32> {
     let JobCommand { mut process, input: stdin, outputs, terminal } = command;
@@ -162,7 +184,7 @@ async fn serve(
     };
     let feed = async {
         let mut stdin = Some(stdin);
-        while let Ok(Some(message)) = input.message().await {
+        while let Some(Ok(message)) = input.next().await {
             if let (Some(size), Some(terminal)) = (&message.terminal, &terminal) {
                 // Fails if the command has just ended.
                 let _ = tcsetwinsize(terminal, size_of(size));

@@ -1,11 +1,12 @@
-//! The agent's contact with the control plane, as a file for `muster agent wait`.
+//! The agent's contact with the control plane, as a file for `muster agent wait` and `status`.
 //!
 //! The agent locks the file, so a reader can tell its present state from the last words of an agent that has ended.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::mem::discriminant;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -38,7 +39,7 @@ pub enum Contact {
     },
     /// The last attempt reached no control node, or one that could not serve it.
     Unreachable {
-        /// The address and the error.
+        /// Each address with its last error.
         reason: String,
     },
     /// The control plane rejects the agent's identity.
@@ -88,6 +89,8 @@ struct Written {
     /// The earlier reasons for the present state.
     earlier: Vec<Contact>,
     at_boot_ms: u64,
+    /// The last error of each address since the last session. A round with the same errors writes nothing.
+    errors: BTreeMap<String, String>,
 }
 
 impl ContactFile {
@@ -99,25 +102,30 @@ impl ContactFile {
             locked: None,
             earlier: Vec::new(),
             at_boot_ms: 0,
+            errors: BTreeMap::new(),
         };
         written.write();
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(written);
     }
 
-    pub(crate) fn note(&self, contact: Contact) {
+    pub(crate) fn note(&self, mut contact: Contact) {
         let mut written = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(written) = written.as_mut().filter(|last| contact.replaces(&last.contact)) {
-            let is_full = written.earlier.len() >= REASONS_MAX;
-            if discriminant(&contact) != discriminant(&written.contact) {
-                written.earlier.clear();
-            } else if !is_full && !written.earlier.contains(&contact) {
-                written.earlier.push(written.contact.clone());
-            } else if boottime_ms().saturating_sub(written.at_boot_ms) < REPEAT_MS {
-                return;
+        let Some(written) = written.as_mut() else { return };
+        match &mut contact {
+            Contact::Unreachable { reason } => {
+                let addr = reason.split_once(": ").map_or("", |(addr, _)| addr).to_owned();
+                written.errors.insert(addr, reason.clone());
+                *reason = written.errors.values().cloned().collect::<Vec<_>>().join("; ");
             }
-            written.contact = contact;
-            written.write();
+            Contact::Connected { .. } => written.errors.clear(),
+            _ => {}
         }
+        if contact.replaces(&written.contact) {
+            written.contact = contact;
+        } else if written.locked.is_some() {
+            return;
+        }
+        written.write();
     }
 }
 
@@ -125,6 +133,14 @@ impl Written {
     /// Does not sync: the file means nothing after a reboot. After a failure it is unlocked, and so outdated.
     fn write(&mut self) {
         self.at_boot_ms = boottime_ms();
+        let before = self.locked.take();
+        // A full disk has no room for a second file.
+        let overwrite = |error: io::Error| -> io::Result<File> {
+            let (file, text) = (before.ok_or(error)?, serde_json::to_vec(&self.contact)?);
+            file.write_all_at(&text, 0)?;
+            file.set_len(text.len() as u64)?;
+            Ok(file)
+        };
         let replace = || -> io::Result<File> {
             let new = self.path.with_extension("new");
             let mut file = File::create(&new)?;
@@ -133,8 +149,10 @@ impl Written {
             fs::rename(new, &self.path)?;
             Ok(file)
         };
-        self.locked =
-            replace().inspect_err(|error| tracing::debug!(%error, "could not write {FILE}")).ok();
+        self.locked = replace()
+            .or_else(overwrite)
+            .inspect_err(|error| tracing::debug!(%error, "could not write {FILE}"))
+            .ok();
     }
 }
 
@@ -168,6 +186,23 @@ pub fn read(data: &Path) -> io::Result<Option<ContactRecord>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn round_with_the_same_errors_writes_nothing() {
+        let (data, file) = (tempfile::tempdir().unwrap(), ContactFile::default());
+        let silent = |reason: &str| Contact::Unreachable { reason: reason.to_owned() };
+        let round = || {
+            file.note(silent("b:1: refused"));
+            file.note(silent("a:1: no route"));
+        };
+        file.open(data.path());
+        round();
+        let found = read(data.path()).unwrap().unwrap();
+        assert_eq!(found.contact, silent("a:1: no route; b:1: refused"));
+        fs::remove_file(data.path().join(FILE)).unwrap();
+        round();
+        assert_eq!(read(data.path()).unwrap(), None);
+    }
 
     #[test]
     fn answer_outlasts_silent_nodes_and_record_outlasts_its_agent() {

@@ -25,6 +25,7 @@ use crate::host::naming;
 use crate::tasks::mask::Mask;
 
 mod lines;
+pub(crate) mod local;
 mod masked;
 mod tail;
 

@@ -33,7 +33,7 @@ pub use self::config::GuardedConfig;
 use self::detect::Detected;
 pub use self::watch::{GuardWatch, GuardWatcher};
 
-mod command;
+pub(crate) mod command;
 mod config;
 mod connect;
 mod data;

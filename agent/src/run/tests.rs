@@ -184,6 +184,30 @@ fn order(policy: OnDisconnect) -> Order {
     }
 }
 
+#[tokio::test]
+async fn local_restart_stops_only_what_can_start_again() {
+    for (policy, starts) in [(OnDisconnect::KeepRunning, 2), (OnDisconnect::Stop, 1)] {
+        let (mut bench, order) = (Bench::new(|_| {}).await, order(policy));
+        bench.opens().await;
+        bench.hears(7, &[&order]).await;
+        bench.lease(60_000).await;
+        bench.settle().await;
+        bench.core.on_session_event(SessionEvent::Closed).await.unwrap();
+        let (data, id) = (bench.folder.path().to_owned(), job_id(&order.key).unwrap());
+        bench.core.restarts = RestartRequests::watch(&data);
+        let serve = Box::pin(async {
+            let jobs = bench.core.restarts.arrived().await.unwrap();
+            bench.core.restart_jobs(jobs).await.unwrap();
+        });
+        let (answer, ()) = tokio::join!(crate::host::restart::request(&data, id.as_str()), serve);
+        assert_eq!(answer.is_ok(), starts == 2, "{answer:?}");
+        bench.settle().await;
+        let job = bench.core.log.state().job(&order.key).unwrap();
+        assert_eq!(job.launch.as_ref().unwrap().starts, starts);
+        assert!(job.retry.is_none() && bench.core.found[&order.key].is_up());
+    }
+}
+
 fn uid(revision: u64) -> Uid {
     Uid { revision: Revision(revision), ordinal: 0 }
 }

@@ -3,12 +3,15 @@
 use crate::{
     command::{Session, logs::JobSelection},
     failure::{Failure, exit},
+    global::GlobalFlags,
+    render::Printer,
     retry::CallKind,
 };
 use api::{
     rpc::{self, Method},
     v1,
 };
+use futures::{Stream, StreamExt as _};
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetwinsize, tcsetattr};
 use std::{
     convert::Infallible,
@@ -20,7 +23,7 @@ use tokio::{
     sync::mpsc,
 };
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Streaming;
+use tonic::{Status, Streaming};
 
 /// Most bytes of input in one message.
 const PART_BYTES: usize = 32 << 10;
@@ -57,21 +60,46 @@ pub(super) async fn run(session: &Session, arguments: Arguments) -> Result<ExitC
     let jobs = selection.jobs(session).await?;
     let copy = selection.running_copy(&jobs).or_else(|| selection.missing_copy(&jobs));
     let copy = copy.ok_or_else(|| selection.no_jobs())?;
-    let has_terminal = stdin().is_terminal() && stdout().is_terminal();
     let first = v1::ExecInput {
         job: Some(selection.key(&copy)),
         host: copy.host.clone(),
         command: arguments.command,
         user: arguments.user.unwrap_or_default(),
-        terminal: size().filter(|_| has_terminal),
+        terminal: terminal_size(),
         ..v1::ExecInput::default()
     };
     let (input, messages) = connect(session, first).await?;
+    attach(session.printer, input, messages).await
+}
+
+/// The size of the terminal, if both input and output are one.
+pub fn terminal_size() -> Option<v1::TerminalSize> {
+    size().filter(|_| stdin().is_terminal() && stdout().is_terminal())
+}
+
+/// Connects a command on this machine with this terminal. Returns its exit code.
+///
+/// # Errors
+/// If the output ends without an exit code, or cannot be written.
+pub async fn attach_terminal(
+    input: mpsc::Sender<v1::ExecInput>,
+    output: mpsc::Receiver<v1::ExecOutput>,
+    global: &GlobalFlags,
+) -> Result<ExitCode, Failure> {
+    attach(Printer::new(global), input, ReceiverStream::new(output).map(Ok::<_, Status>)).await
+}
+
+async fn attach(
+    printer: Printer,
+    input: mpsc::Sender<v1::ExecInput>,
+    messages: impl Stream<Item = Result<v1::ExecOutput, Status>> + Unpin,
+) -> Result<ExitCode, Failure> {
+    let has_terminal = terminal_size().is_some();
     let _raw = has_terminal.then(RawTerminal::new).flatten();
     read_input(input.clone());
     // `input` lives until the end, because the end of the call would end the command.
     tokio::select! {
-        ended = print_output(session, messages) => ended,
+        ended = print_output(printer, messages) => ended,
         never = send_sizes(&input), if has_terminal => match never {},
     }
 }
@@ -94,11 +122,12 @@ async fn connect(
 
 /// Passes the output on until the command ends. Returns its exit code.
 async fn print_output(
-    session: &Session,
-    mut messages: Streaming<v1::ExecOutput>,
+    printer: Printer,
+    mut messages: impl Stream<Item = Result<v1::ExecOutput, Status>> + Unpin,
 ) -> Result<ExitCode, Failure> {
     loop {
-        let message = messages.message().await.map_err(|status| Failure::from_status(&status))?;
+        let message =
+            messages.next().await.transpose().map_err(|status| Failure::from_status(&status))?;
         let Some(message) = message else {
             let remedy = "see `muster get jobs`: the job may have ended";
             let broke = "the connection to the command was lost".to_owned();
@@ -110,7 +139,7 @@ async fn print_output(
         match message.stream() {
             // As for other programs, there is no place left to say that this failed.
             v1::LogStream::Stderr => drop(stderr().write_all(&message.data)),
-            _ => session.printer.bytes(&message.data)?,
+            _ => printer.bytes(&message.data)?,
         }
     }
 }

@@ -77,6 +77,14 @@ pub struct Arguments {
     run: Option<u64>,
 }
 
+/// Parses the value of `--since` or `--until` into ms since 1970.
+///
+/// # Errors
+/// If it is neither a duration nor a time.
+pub fn log_time_ms(text: &str) -> Result<u64, String> {
+    search::moment(text).map(|moment| moment.ms(crate::client::now_ms()))
+}
+
 pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), Failure> {
     let tenant = session.client.tenant().await?;
     if let Some(resource) = task_owner(session, arguments, &tenant).await? {

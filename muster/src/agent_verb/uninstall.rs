@@ -19,7 +19,7 @@ const JOBS_SERVICE: &str = "muster-agent-jobs.service";
 const JOBS_UNIT: &str = "/run/systemd/system/muster-agent-jobs.service";
 const SETTINGS: [&str; 2] = ["/etc/muster/agent.env", "/etc/muster/agent.toml"];
 const PROGRAM: &str = "/usr/local/bin/muster";
-const DATA: &str = "/var/lib/muster-agent";
+pub(super) const DATA: &str = "/var/lib/muster-agent";
 /// Signs of a control node on this machine, which needs the program too.
 const NODE: [&str; 2] =
     ["/etc/systemd/system/muster-node.service", "/var/lib/muster/identity/node.json"];

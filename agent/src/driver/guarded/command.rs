@@ -32,18 +32,24 @@ impl GuardedDriver {
         if self.state(job).await?.phase != GuardPhase::Running {
             return Err(DriverError::transient(Cause::Guard, format!("job {job} is not running")));
         }
-        let dir = self.dir(job);
-        let mut start = Command::new(&self.config.program);
-        start.args([GUARD, JOIN]).arg(&dir);
-        start.arg(serde_json::to_string(command).unwrap_or_default()).kill_on_drop(true);
-        let begin = || match size {
-            Some(size) => {
-                let init = InitProcess::pid_in(&dir)?;
-                with_terminal(start, &open_terminal(init)?, size)
-            }
-            None => with_pipes(start),
-        };
-        begin().map_err(|error| guard_error(format!("cannot run a command in {job}"), error))
+        start_command(&self.config.program, &self.dir(job), command, size)
+            .map_err(|error| guard_error(format!("cannot run a command in {job}"), error))
+    }
+}
+
+/// Starts a command in the running job of a folder.
+pub(crate) fn start_command(
+    program: &Path,
+    dir: &Path,
+    command: &CommandSpec,
+    size: Option<Winsize>,
+) -> io::Result<JobCommand> {
+    let mut start = Command::new(program);
+    start.args([GUARD, JOIN]).arg(dir);
+    start.arg(serde_json::to_string(command).unwrap_or_default()).kill_on_drop(true);
+    match size {
+        Some(size) => with_terminal(start, &open_terminal(InitProcess::pid_in(dir)?)?, size),
+        None => with_pipes(start),
     }
 }
 

@@ -1,0 +1,61 @@
+//! `muster agent status`: the contact and the jobs of this host, from the agent's folder.
+
+use super::{on_site::full_name, print};
+use agent::control::contact::{self, Contact};
+use agent::guard::{files, state::GuardPhase};
+use agent::host::local::{self, LocalError, LocalJob};
+use anyhow::Result;
+use serde_json::json;
+use std::path::Path;
+
+pub(super) fn run(data: &Path, global: &cli::GlobalFlags) -> Result<()> {
+    let jobs = match local::list(data) {
+        // An agent that could not join has no folder for jobs.
+        Err(LocalError::Foreign { .. }) if data.join("lock").exists() => Vec::new(),
+        listed => listed?,
+    };
+    let contact = contact::read(data)?
+        .filter(|last| last.is_current || matches!(last.contact, Contact::Failed { .. }))
+        .map(|last| last.contact);
+    let rows = jobs.iter().map(row);
+    if global.output().is_structured() {
+        let jobs: Vec<_> = rows
+            .map(|[name, phase, _, detail]| json!({ "name": name, "phase": phase, "detail": detail }))
+            .collect();
+        return Ok(cli::print(&json!({ "contact": contact, "jobs": jobs }), global)?);
+    }
+    print(&format!("{}\n", sentence(contact)))?;
+    if jobs.is_empty() {
+        return print("No job has been started on this host.");
+    }
+    Ok(cli::print_table(&["JOB", "PHASE", "UP", "DETAIL"], rows.map(Vec::from).collect(), global)?)
+}
+
+fn row(job: &LocalJob) -> [String; 4] {
+    let up = if job.state.phase == GuardPhase::Running {
+        cli::duration_text(files::boottime_ms().saturating_sub(job.state.started_at_boot_ms))
+    } else {
+        "-".to_owned()
+    };
+    let unready = job.state.unready.as_ref().map(|why| format!("not ready: {why}"));
+    let phase = format!("{:?}", job.state.phase).to_uppercase();
+    [full_name(job), phase, up, job.detail().or(unready).unwrap_or_default()]
+}
+
+fn sentence(contact: Option<Contact>) -> String {
+    let Some(contact) = contact else {
+        return "The agent is not running, or cannot write to its disk: see `systemctl status muster-agent`.".to_owned();
+    };
+    match contact {
+        Contact::Connected { tenant, host } => {
+            format!("This machine is host {host} of tenant {tenant}, and in contact.")
+        }
+        Contact::Connecting => "No control node has answered yet.".to_owned(),
+        Contact::Unreachable { reason } => format!("The control plane cannot be reached: {reason}"),
+        Contact::WaitingForApproval { reason } => format!("This machine has not joined: {reason}"),
+        Contact::Rejected { reason } | Contact::RejoinFailed { reason } => {
+            format!("The control plane rejects this machine: {reason}")
+        }
+        Contact::Failed { reason } => format!("The agent has ended: {reason}"),
+    }
+}
