@@ -357,6 +357,7 @@ fn access(state: &State, [_, a, b, c, d, _]: RandomInput) -> Command {
             secret_hash: "a".repeat(64),
             host: Some(host(c)),
             key: agent_key(d),
+            machine: Default::default(),
         },
         5 => Command::RevokeToken { id: name("t1") },
         6 => Command::ApplyNode {

@@ -182,6 +182,11 @@ fn host(words: &mut ScriptWords) -> ParseResult<Command> {
     Ok(Command::ApplyHost { tenant, draft, site, zone })
 }
 
+fn machine(words: &mut ScriptWords) -> u64 {
+    let serial = words.take("serial").unwrap_or_default();
+    model::MachineId { serial, uuid: String::new() }.fingerprint(model::FEATURE_LEVEL_MAX)
+}
+
 /// Requests about running jobs.
 fn jobs(words: &mut ScriptWords) -> ParseResult<Command> {
     Ok(match words.verb() {
@@ -598,6 +603,7 @@ fn node(world: &ScriptRunner, words: &mut ScriptWords) -> ParseResult<Command> {
             secret_hash: hash(&words.take("secret").unwrap_or_default()),
             host: words.take("host").map(|text| parse::name(&text)).transpose()?,
             key: key(words),
+            machine: machine(words).into(),
         },
         "node" => Command::ApplyNode {
             id: NodeId(words.next()?.parse()?),

@@ -235,7 +235,7 @@ impl<'a> Decision<'a> {
             }
             Command::UnbindRole { operator, scope } => self.unbind_role(operator, scope),
             Command::CreateToken { id, kind, secret_hash, expires_at, uses } => self.create_token(id, kind, secret_hash, (*expires_at, *uses)),
-            Command::UseToken { id, secret_hash, host, key } => self.use_token(id, secret_hash, host.as_ref(), *key),
+            Command::UseToken { id, secret_hash, host, key, machine } => self.use_token(id, secret_hash, host.as_ref(), *key, machine.0),
             Command::RevokeToken { id } => self.revoke_token(id),
             Command::ApplyProvider { draft, spec } => self.apply_identity_provider(draft, spec),
             Command::SetProviderSecret { name, issuer, client_id, secret } => self.set_provider_secret(name, (issuer.as_str(), client_id.as_str()), secret),

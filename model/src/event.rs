@@ -213,7 +213,7 @@ pub enum Event {
     /// The feature level rose.
     FeatureLevelRaised { level: u32 },
     /// The agent with this key is the only one that speaks for a host from now on.
-    HostEnrolled { tenant: Name, host: Name, agent_key: Digest },
+    HostEnrolled { tenant: Name, host: Name, agent_key: Digest, machine: crate::Added<1671, u64> },
     /// The failed or waiting copies of a job are retried now, with their attempts counted from 1.
     JobRetried { key: JobKey },
     /// A resource of a simple kind was created or changed.

@@ -55,8 +55,8 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
         Event::HostConnected { tenant, host, node, session, profile } => {
             write.host_connected(tenant, host, (*node, *session), profile.as_deref());
         }
-        Event::HostEnrolled { tenant, host, agent_key } => {
-            write.host_enrolled(tenant, host, *agent_key);
+        Event::HostEnrolled { tenant, host, agent_key, machine } => {
+            write.host_enrolled(tenant, host, *agent_key, machine.0);
         }
         Event::HostLost { tenant, host } => {
             let since = write.context.time;

@@ -240,7 +240,13 @@ impl TestNode {
         let (token, hash) = (id.clone(), secret_hash.clone());
         self.decide(Command::CreateToken { id, kind, secret_hash, expires_at, uses }).await;
         let key = Digest(identity::key_sha256(papers.cert_pem()).unwrap());
-        let join = Command::UseToken { id: token, secret_hash: hash, host: Some(host), key };
+        let join = Command::UseToken {
+            id: token,
+            secret_hash: hash,
+            host: Some(host),
+            key,
+            machine: Default::default(),
+        };
         self.decide_as(Caller::System, join).await;
     }
 

@@ -38,6 +38,7 @@ pub fn to_proto(tenant: &Name, host: &Host) -> v1::Host {
         reported_for: _,
         freed_ports: _,
         routes_at: _,
+        fingerprint: _,
         forwards: _,
     } = host;
     let key = Key::Host(tenant.clone(), meta.name.clone());

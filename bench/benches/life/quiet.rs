@@ -172,7 +172,13 @@ async fn join(node: &LocalLedger, command: &Command, now: Timestamp) {
         };
         node.propose(create).await.unwrap().result.unwrap();
     }
-    let enrol = Command::UseToken { id, secret_hash, host: Some(host.clone()), key: *agent_key };
+    let enrol = Command::UseToken {
+        id,
+        secret_hash,
+        host: Some(host.clone()),
+        key: *agent_key,
+        machine: Default::default(),
+    };
     node.propose(enrol).await.unwrap().result.unwrap();
 }
 

@@ -150,6 +150,7 @@ impl Decision<'_> {
         secret_hash: &str,
         host: Option<&Name>,
         key: Digest,
+        machine: u64,
     ) -> Decided {
         let refused = |code: Code, message: &str| Err(code.reject(message).at("token"));
         let token = self.state.tokens.get(id).filter(|token| token.secret_hash == secret_hash);
@@ -175,7 +176,7 @@ impl Decision<'_> {
                     );
                 }
                 self.register_host(tenant, host)?;
-                self.enrol_host(tenant, host, key)?;
+                self.enrol_host(tenant, host, key, machine)?;
                 if rules.cluster_per_host {
                     self.give_own_cluster(tenant, host)?;
                 }

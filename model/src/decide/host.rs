@@ -127,7 +127,7 @@ impl Decision<'_> {
         check_profile(profile)?;
         if known.is_none() {
             let (tenant, host) = (tenant.clone(), host.clone());
-            self.emit(Event::HostEnrolled { tenant, host, agent_key });
+            self.emit(Event::HostEnrolled { tenant, host, agent_key, machine: Default::default() });
         }
         self.emit(Event::HostConnected {
             tenant: tenant.clone(),
@@ -154,6 +154,7 @@ impl Decision<'_> {
         tenant: &Name,
         host: &Name,
         agent_key: Digest,
+        machine: u64,
     ) -> Result<(), Rejection> {
         let row = self.need_trusted_host(tenant, host)?;
         if row.agent_key == Some(agent_key) {
@@ -169,13 +170,14 @@ impl Decision<'_> {
                 .reject(format!("another machine is host {host} already"))
                 .at("host"));
         }
+        row.check_successor(machine, self.context.feature_level)?;
         if self.state.next_stop_wait(tenant, host).is_some() {
             return Err(Code::HostEnrolled
                 .reject(format!("another machine is host {host}, and may still run a `stop` job"))
                 .at("host"));
         }
         let (tenant, host) = (tenant.clone(), host.clone());
-        self.emit(Event::HostEnrolled { tenant, host, agent_key });
+        self.emit(Event::HostEnrolled { tenant, host, agent_key, machine: machine.into() });
         Ok(())
     }
 

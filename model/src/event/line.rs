@@ -132,7 +132,7 @@ impl fmt::Display for Event {
             Self::HostDeclaredLost { tenant, host, lost: false } => write!(f, "host {tenant}/{host} not declared lost any more"),
             Self::HostDistrusted { tenant, host, reason } => write!(f, "host {tenant}/{host} distrusted: {reason}"),
             Self::HostConnected { tenant, host, node, session, profile } => write!(f, "host {tenant}/{host} connected to node {node}, session {session}{}", if profile.is_some() { ", new profile" } else { "" }),
-            Self::HostEnrolled { tenant, host, agent_key } => write!(f, "host {tenant}/{host} is the machine with key {}", agent_key.short()),
+            Self::HostEnrolled { tenant, host, agent_key, .. } => write!(f, "host {tenant}/{host} is the machine with key {}", agent_key.short()),
             Self::HostWaited { tenant, host, waited_ms } => write!(f, "host {tenant}/{host} lost for {waited_ms} ms"),
             Self::HostLost { tenant, host } => write!(f, "host {tenant}/{host} lost"),
             Self::HostReported { tenant, host, .. } => write!(f, "host {tenant}/{host} reported a new profile"),

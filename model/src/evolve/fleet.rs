@@ -162,9 +162,18 @@ impl StateWriter<'_> {
     }
 
     /// Drops the reports of the former machine: they say nothing about the new one.
-    pub(super) fn host_enrolled(&mut self, tenant: &Name, host: &Name, agent_key: Digest) {
+    pub(super) fn host_enrolled(
+        &mut self,
+        tenant: &Name,
+        host: &Name,
+        agent_key: Digest,
+        machine: u64,
+    ) {
         let before = self.state.host(tenant, host).and_then(|row| row.agent_key);
-        self.change_host(tenant, host, |row| row.agent_key = Some(agent_key));
+        self.change_host(tenant, host, |row| {
+            row.agent_key = Some(agent_key);
+            row.fingerprint.0 = machine;
+        });
         if before.is_none_or(|before| before == agent_key) {
             return;
         }
@@ -258,6 +267,7 @@ fn new_host(meta: Meta) -> Host {
         reported_for: Default::default(),
         freed_ports: Default::default(),
         routes_at: Default::default(),
+        fingerprint: Default::default(),
         forwards: Default::default(),
         waited_ms: Default::default(),
     }

@@ -248,6 +248,8 @@ pub struct Host {
     pub routes_at: Added<1522, Revision>,
     /// The recent forwards of ports through it, oldest first.
     pub forwards: Added<1590, Vec<crate::ForwardRecord>>,
+    /// The [fingerprint](crate::MachineId::fingerprint) of the machine that has joined.
+    pub fingerprint: Added<1672, u64>,
 }
 
 impl Host {

@@ -3,7 +3,10 @@
 use super::serial::is_placeholder;
 use crate::{
     Digest, Host, LEVEL_INFRASTRUCTURE, LEVEL_ROLLOUTS, Name, Rejection, State,
-    common::{feature_level::LEVEL_SERIALS, retry::stable_hash},
+    common::{
+        feature_level::{LEVEL_FALLBACK, LEVEL_SERIALS},
+        retry::stable_hash,
+    },
     rejection::Code,
 };
 use serde::{Deserialize, Serialize};
@@ -69,6 +72,15 @@ impl MachineId {
         spellings.into_iter().min().filter(|_| !is_shared).map(|text| format!("uuid {text}"))
     }
 
+    /// A hash of its identifiers; 0 if it has none, or this feature level stores none.
+    pub fn fingerprint(&self, level: u32) -> u64 {
+        let keys = self.keys(level);
+        if keys.is_empty() || level < LEVEL_FALLBACK {
+            return 0;
+        }
+        stable_hash(keys.iter().map(String::as_str))
+    }
+
     /// The keys of all feature levels, because the index outlasts a change of the level.
     pub(super) fn index_keys(&self) -> Vec<String> {
         let mut keys = [self.keys(LEVEL_INFRASTRUCTURE), self.keys(LEVEL_SERIALS)].concat();
@@ -108,6 +120,24 @@ impl Host {
     /// Whether an operator has yet to approve it.
     pub fn awaits_approval(&self) -> bool {
         self.meta.annotations.contains_key(APPROVAL)
+    }
+
+    /// Rejects a machine other than the one that has joined, unless an operator wants the change.
+    pub(crate) fn check_successor(&self, fingerprint: u64, level: u32) -> Result<(), Rejection> {
+        // `admission` has compared the machine with a registration.
+        let is_registered = !MachineId::of(&self.meta.annotations).keys(level).is_empty();
+        let is_free = self.agent_key.is_none() || self.declared_lost;
+        if is_registered || is_free || *self.fingerprint == fingerprint {
+            return Ok(());
+        }
+        let name = &self.meta.name;
+        let which = if *self.fingerprint == 0 { "an unknown" } else { "another" };
+        let message =
+            format!("host {name} belongs to a machine with {which} serial number or UUID");
+        let remedy = format!(
+            "choose another name, or run `muster host declare-lost {name}` to replace that machine"
+        );
+        Err(Rejection { remedy, ..Code::HostEnrolled.reject(message).at("host") })
     }
 }
 

@@ -72,6 +72,7 @@ impl Fleet {
                 secret_hash,
                 host: Some(host.clone()),
                 key: digest(number),
+                machine: Default::default(),
             };
             fleet.must(Caller::System, join);
             let connect = Command::ConnectHost {

@@ -101,7 +101,13 @@ impl World {
         })
         .await;
         let key = digest(number);
-        let join = Command::UseToken { id, secret_hash, host: Some(own.clone()), key };
+        let join = Command::UseToken {
+            id,
+            secret_hash,
+            host: Some(own.clone()),
+            key,
+            machine: Default::default(),
+        };
         self.attempt(Caller::System, join).await;
         let capacity = Resources { cpu_millis: 1_000, memory_bytes: 1 << 30 };
         let drivers = [DriverKind::Exec].into();

@@ -64,11 +64,13 @@ impl<L: Ledger> Service for Enrol<L> {
         if let Some(host) = enrolment.host.take() {
             enrolment.host = Some(self.admit(&call, &enrolment.id, (host, Digest(key))).await?);
         }
+        let level = self.0.ledger.read(|state| state.globals.feature_level);
         let command = Command::UseToken {
             id: enrolment.id,
             secret_hash: enrolment.token.hash().to_string(),
             host: enrolment.host.clone(),
             key: Digest(key),
+            machine: admission::machine_of(asked).fingerprint(level).into(),
         };
         // The caller has no identity yet, so this node proposes for it.
         let caller = Caller::Node(self.0.node_id);

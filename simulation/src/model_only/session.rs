@@ -105,7 +105,13 @@ impl ModelSimulation {
         let create = Command::CreateToken { id, kind, secret_hash, expires_at, uses: 1 };
         self.propose(node, (operator(), create), Proposer::Background);
         let (host, key) = (Some(named), key_of(host));
-        let join = Command::UseToken { id: token, secret_hash: hash, host, key };
+        let join = Command::UseToken {
+            id: token,
+            secret_hash: hash,
+            host,
+            key,
+            machine: Default::default(),
+        };
         self.propose(node, (Caller::Node(self.nodes[node].id), join), Proposer::Background);
     }
 

@@ -224,7 +224,7 @@ fn enrol(request: &v1::EnrolRequest) -> Conversion {
     request_id(&request.request_id)?;
     let id = Name::new(token.id()).map_err(|_| bad("token"))?;
     let (secret_hash, key) = (token.hash().to_string(), Digest([2; 32]));
-    Ok(vec![Command::UseToken { id, secret_hash, host, key }])
+    Ok(vec![Command::UseToken { id, secret_hash, host, key, machine: Default::default() }])
 }
 
 fn watch(request: &v1::WatchRequest) -> Conversion {

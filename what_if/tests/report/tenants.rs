@@ -26,7 +26,13 @@ fn two_tenants() -> State {
     let token = Command::CreateToken { id: id.clone(), kind, secret_hash, expires_at, uses: 1 };
     put(&mut state, token);
     let host_of_token = Some(host.clone());
-    let join = Command::UseToken { id, secret_hash: hash, host: host_of_token, key: agent_key };
+    let join = Command::UseToken {
+        id,
+        secret_hash: hash,
+        host: host_of_token,
+        key: agent_key,
+        machine: Default::default(),
+    };
     put(&mut state, join);
     let connect = Command::ConnectHost {
         tenant: tenant.clone(),

@@ -112,6 +112,7 @@ impl Site {
             secret_hash: "ab".repeat(32),
             host: Some(name("edge")),
             key: Digest([machine; 32]),
+            machine: Default::default(),
         })
     }
 

@@ -116,7 +116,13 @@ async fn connect(node: &TestNode, host: &str, key: u8) {
         uses: 1,
     })
     .await;
-    let join = Command::UseToken { id, secret_hash, host: Some(host.clone()), key };
+    let join = Command::UseToken {
+        id,
+        secret_hash,
+        host: Some(host.clone()),
+        key,
+        machine: Default::default(),
+    };
     node.decide_as(Caller::System, join).await;
     let agent =
         model::AgentCapabilities { feature_level: model::LEVEL_TASKS, ..Default::default() };

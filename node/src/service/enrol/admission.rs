@@ -29,9 +29,7 @@ impl<L: Ledger> Enrol<L> {
         else {
             return Ok(asked);
         };
-        let short = |text: &str| text.chars().take(200).collect();
-        let machine =
-            MachineId { serial: short(&call.request.serial), uuid: short(&call.request.uuid) };
+        let machine = machine_of(&call.request);
         let host = match state
             .admission(tenant, **rules, (&asked, key), &machine)
             .map_err(refused)?
@@ -83,6 +81,11 @@ impl<L: Ledger> Enrol<L> {
             &format!("run `muster host approve {host}`"),
         ))
     }
+}
+
+pub(super) fn machine_of(request: &v1::EnrolRequest) -> MachineId {
+    let short = |text: &str| text.chars().take(200).collect();
+    MachineId { serial: short(&request.serial), uuid: short(&request.uuid) }
 }
 
 fn waiting(message: &str, remedy: &str) -> Status {

@@ -104,6 +104,7 @@ fn join(token: &Name, number: usize) -> Command {
         secret_hash: secret_hash(),
         host: Some(host_name(number)),
         key: Digest(key_of(number)),
+        machine: Default::default(),
     }
 }
 
