@@ -120,7 +120,7 @@ impl ContactFile {
             Contact::Connected { .. } => written.errors.clear(),
             _ => {}
         }
-        if contact.replaces(&written.contact) {
+        if contact.replaces(&written.contact) && written.admits(&contact) {
             written.contact = contact;
         } else if written.locked.is_some() {
             return;
@@ -130,6 +130,18 @@ impl ContactFile {
 }
 
 impl Written {
+    /// Whether a change is worth a write. Reasons that take turns would wear out the disk.
+    fn admits(&mut self, contact: &Contact) -> bool {
+        if discriminant(contact) != discriminant(&self.contact) {
+            self.earlier.clear();
+        } else if self.earlier.len() < REASONS_MAX && !self.earlier.contains(contact) {
+            self.earlier.push(self.contact.clone());
+        } else {
+            return boottime_ms().saturating_sub(self.at_boot_ms) >= REPEAT_MS;
+        }
+        true
+    }
+
     /// Does not sync: the file means nothing after a reboot. After a failure it is unlocked, and so outdated.
     fn write(&mut self) {
         self.at_boot_ms = boottime_ms();

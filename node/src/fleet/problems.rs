@@ -244,7 +244,7 @@ impl<'a> FleetView<'a> {
             }
             RolloutPhase::Held => {
                 let title = format!(
-                    "The update of {name} to {version} failed, and {} runs again",
+                    "The update of {name} to {version} failed, and was rolled back to {}",
                     row.spec_at(rollout.stable).1.version
                 );
                 Some(found("held", Health::Failing, title, &rollout.reason))
