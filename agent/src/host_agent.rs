@@ -248,6 +248,8 @@ fn profile_reader(
     servers: Arc<ControlNodePool>,
 ) -> impl Fn() -> HostProfile + use<> {
     let capacity = config.capacity;
+    let (serial, uuid) = (config.machine.serial.clone(), config.machine.uuid.clone());
+    let fingerprint = model::MachineId { serial, uuid }.fingerprint(model::LEVEL_FALLBACK);
     let folder = folder_id(&config.data, Path::new("/sys/class/net"));
     let (network, containers) = (config.network.clone(), config.containers.clone());
     move || {
@@ -269,6 +271,9 @@ fn profile_reader(
                 interpreter.name(),
                 &path.to_string_lossy(),
             );
+        }
+        if fingerprint != 0 {
+            add_component(&mut profile.facts, Component::FINGERPRINT, &fingerprint.to_string(), "");
         }
         add_component(&mut profile.facts, Component::LOG_FORWARDER, "otlp, syslog", "");
         add_component(&mut profile.facts, Component::FOLDER, Component::FOLDER, &folder);

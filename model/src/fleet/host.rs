@@ -122,6 +122,8 @@ impl Component {
     pub const PROBLEM: &str = "problem";
     /// Kind and name of the agent's data folder. The detail differs between copies of a folder.
     pub const FOLDER: &str = "agent-folder";
+    /// Kind of the machine's [fingerprint](crate::MachineId::fingerprint), which is the name.
+    pub const FINGERPRINT: &str = "fingerprint";
     /// Kind of a program that runs modules, such as `java`. The detail is its path.
     pub const INTERPRETER: &str = "interpreter";
     /// Kind of the available updates of the operating system. The name is their number.

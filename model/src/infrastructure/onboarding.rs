@@ -127,7 +127,15 @@ impl Host {
         // `admission` has compared the machine with a registration.
         let is_registered = !MachineId::of(&self.meta.annotations).keys(level).is_empty();
         let is_free = self.agent_key.is_none() || self.declared_lost;
-        if is_registered || is_free || *self.fingerprint == fingerprint {
+        // A host that joined below level 16 has only the report of its agent.
+        let is_reported = self.facts.components.iter().any(|own| {
+            own.kind == crate::Component::FINGERPRINT && own.name.parse() == Ok(fingerprint)
+        });
+        if is_registered
+            || is_free
+            || *self.fingerprint == fingerprint
+            || *self.fingerprint == 0 && is_reported
+        {
             return Ok(());
         }
         let name = &self.meta.name;
