@@ -7,9 +7,10 @@ use super::{
 };
 use agent::{
     driver::{
-        Capability, Driver, DriverKind,
+        Capability, Driver, DriverKind, GuardPhase, JobSpec,
         guarded::{GuardedConfig, GuardedDriver},
     },
+    guard::{files, is_guarded, state::JobState},
     host::discover::{HostFacts, discover},
 };
 use cli::bytes_text;
@@ -71,12 +72,35 @@ pub(super) async fn check(subjects: &Subjects, limit: Duration) -> Section {
         check_disk(&mut section, data, runs_programs, limit).await;
     }
     if let Some(host) = host {
+        // The trial has told that another user gets no limits.
+        if host.owner == 0 {
+            check_job_limits(&mut section, &host.data);
+        }
         super::firewall::check(&mut section, &host.data);
     }
     if unused.is_some() {
         check_node_ports(&mut section);
     }
     section
+}
+
+/// The trial shows only what the kernel can do. A job may be older than the default limit, or share its unit's limits.
+fn check_job_limits(section: &mut Section, data: &Path) {
+    let lacks_limit = |dir: &Path| {
+        files::read_json::<JobSpec>(&dir.join(files::SPEC)).is_ok_and(|spec| {
+            spec.driver != DriverKind::Wasm && spec.process.container.given_pids_limit() >= 0
+        }) && files::read_json::<JobState>(&dir.join(files::STATE))
+            .is_ok_and(|state| state.phase == GuardPhase::Running && !state.isolation.pids_limited)
+            && is_guarded(dir).unwrap_or(false)
+    };
+    let jobs = std::fs::read_dir(data.join("jobs")).into_iter().flatten().flatten();
+    for job in jobs.filter(|job| lacks_limit(&job.path())) {
+        section.warning(
+            "cgroups",
+            &format!("job {} has no limit of processes", job.file_name().to_string_lossy()),
+            "restart it; if the agent's unit limits memory or CPU, give the job limits of its own",
+        );
+    }
 }
 
 /// Makes the trials of a starting agent, in a folder and a control group of their own.
