@@ -23,7 +23,7 @@ pub(super) const UPGRADED: &str = "upgraded";
 /// Failed starts in a row after which an earlier program takes over.
 const FAILURES_MAX: u32 = 3;
 /// A program that has run this long has started, in ms.
-const STARTED_MS: u64 = 120_000;
+pub(super) const STARTED_MS: u64 = 120_000;
 
 /// Other releases read it too, so fields are optional and unknown ones ignored.
 #[derive(Debug, Default, Serialize, Deserialize)]

@@ -88,7 +88,11 @@ impl OperationRunner {
             }
             return std::future::pending().await;
         }
-        let upkeep = Box::pin(units::maintain(self.data.clone(), self.findings.clone()));
+        let upkeep = Box::pin(units::maintain(
+            self.data.clone(),
+            self.situation.clone(),
+            self.findings.clone(),
+        ));
         tokio::select! {
             biased;
             never = upkeep => match never {},

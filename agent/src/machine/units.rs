@@ -3,7 +3,7 @@
 //! The unit that stops the jobs at a shutdown lies in `/run`. So it names the program and the folder that are in use,
 //! and needs no room on a disk.
 
-use super::{OperationOutput, journal};
+use super::{OperationInput, OperationOutput, journal, probation, programs};
 use crate::{credentials::enrol::EnrolError, run::RunError};
 use std::{
     collections::BTreeSet,
@@ -35,7 +35,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(60);
 const SYSTEMCTL_TIMEOUT: Duration = Duration::from_secs(120);
 const REJECTION_PAUSE: Duration = Duration::from_secs(30);
 
-/// The system service as which systemd has started this process.
+/// The system service as which systemd seems to have started this process.
 fn own_service() -> Option<String> {
     // An orphan of another service, such as cron, has the same parent, but leads no session.
     let is_main = std::os::unix::process::parent_id() == 1
@@ -62,6 +62,7 @@ pub async fn pause_after_rejection(error: &RunError, until: impl Future<Output =
 /// Brings the units up to date, and reports what prevents it as a problem of the host.
 pub(super) async fn maintain(
     data: PathBuf,
+    mut situation: watch::Receiver<OperationInput>,
     findings: watch::Sender<OperationOutput>,
 ) -> Infallible {
     let Some(service) = own_service() else { return std::future::pending().await };
@@ -71,20 +72,47 @@ pub(super) async fn maintain(
             None => found.problems.remove(name).is_some(),
         });
     };
-    let (mut started, mut is_checked) = (String::new(), false);
-    loop {
-        let error = start_jobs_unit(&service, &data, &mut started).await.err();
-        let remedy = "run the agent as root, with write access to /run/systemd/system";
-        report(NO_ORDERLY_STOP, error.map(|error| format!("{remedy}: {error}")));
-        if !std::mem::replace(&mut is_checked, true) {
-            let error = renew_agent_unit(&service).await.err();
+    let file = loop {
+        let shown = systemctl(&["show", "--property=MainPID,FragmentPath", &service]).await;
+        let error = shown.as_ref().err();
+        report(NO_ORDERLY_STOP, error.map(|error| format!("let the agent run systemctl: {error}")));
+        match shown.map(|shown| unit_file_of(&shown, std::process::id())) {
+            Ok(Some(file)) => break file,
+            Ok(None) => return std::future::pending().await,
+            Err(_) => sleep(CHECK_EVERY).await,
+        }
+    };
+    let jobs = async {
+        let mut started = String::new();
+        loop {
+            let error = start_jobs_unit(&service, &data, &mut started).await.err();
+            let remedy = "run the agent as root, with write access to /run/systemd/system";
+            report(NO_ORDERLY_STOP, error.map(|error| format!("{remedy}: {error}")));
+            sleep(CHECK_EVERY).await;
+        }
+    };
+    let agent = async {
+        // The problem lasts until the restart, like the filter.
+        while let Err(error) = renew_agent_unit(&service, &file, &mut situation).await {
             let remedy = format!(
                 "delete SystemCallFilter and LockPersonality with `systemctl edit --full {service}`, and restart it"
             );
-            report(OUTDATED, error.map(|error| format!("{remedy}: {error}")));
+            report(OUTDATED, Some(format!("{remedy}: {error}")));
+            sleep(CHECK_EVERY).await;
         }
-        sleep(CHECK_EVERY).await;
+        std::future::pending::<Infallible>().await
+    };
+    tokio::select! {
+        biased;
+        never = agent => never,
+        never = jobs => never,
     }
+}
+
+/// The file of a shown service, if this is its main process and not a daemon that it has left behind.
+fn unit_file_of(shown: &str, pid: u32) -> Option<PathBuf> {
+    let file = shown.lines().find_map(|line| line.strip_prefix("FragmentPath="))?;
+    shown.lines().any(|line| line == format!("MainPID={pid}")).then(|| file.into())
 }
 
 /// `started` is the text of the unit that this agent has started last.
@@ -131,27 +159,43 @@ fn jobs_unit(service: &str, program: &Path, data: &Path, mounts: &str) -> String
         .replace("@DATA@", &quoted(&data.to_string_lossy()).replace('$', "$$"))
 }
 
-async fn renew_agent_unit(service: &str) -> io::Result<()> {
-    let file = systemctl(&["show", "--property=FragmentPath", "--value", service]).await?;
-    if replace_earlier(Path::new(file.trim()), AGENT_UNIT)? {
+async fn renew_agent_unit(
+    service: &str,
+    file: &Path,
+    situation: &mut watch::Receiver<OperationInput>,
+) -> io::Result<()> {
+    if !is_earlier(file)? {
+        return Ok(());
+    }
+    if programs::is_upgraded() {
+        // If this start fails, a program takes over whose jobs have only the unit's filter.
+        sleep(Duration::from_millis(probation::STARTED_MS)).await;
+    }
+    // It may have been edited meanwhile.
+    if is_earlier(file)? {
+        write_unit(file, AGENT_UNIT)?;
+        systemctl(&["daemon-reload"]).await?;
+        situation.wait_for(may_restart).await.map(drop).map_err(io::Error::other)?;
         // A process cannot shed its filter of system calls.
         tracing::info!(service, "the agent has updated its unit, and restarts");
-        systemctl(&["daemon-reload"]).await?;
         systemctl(&["try-restart", "--no-block", "--job-mode=fail", service]).await?;
     }
     Ok(())
 }
 
-/// Replaces the unit of an earlier release, unless it was edited. Returns whether it did.
-fn replace_earlier(file: &Path, current: &str) -> io::Result<bool> {
-    let present = settings_of(&fs::read_to_string(file)?);
-    if present == settings_of(current) || !present.iter().any(|line| line == FILTER) {
-        return Ok(false);
-    }
-    if present != settings_of(EARLIER_UNIT) {
+/// Whether a restart would interrupt no operation, and the lease of `stop` jobs is being renewed.
+fn may_restart(now: &OperationInput) -> bool {
+    now.in_contact && now.order.is_none()
+}
+
+/// Whether this is the unit of an earlier release. An edited one is an error.
+fn is_earlier(file: &Path) -> io::Result<bool> {
+    let present = settings_of(&fs::read_to_string(file).unwrap_or_default());
+    let has_filter = present.iter().any(|line| line == FILTER);
+    if has_filter && present != settings_of(EARLIER_UNIT) {
         return Err(io::Error::other("it was edited"));
     }
-    write_unit(file, current).map(|()| true)
+    Ok(has_filter)
 }
 
 /// The same comparison as in `packaging/debian/postinst`.
@@ -184,6 +228,9 @@ mod tests {
         assert_eq!(service_of("2:cpu:/\n0::/system.slice/edge.service\n"), Some("edge.service"));
         assert_eq!(service_of("0::/user.slice/user@0.service/app.slice/edge.service\n"), None);
         assert_eq!(service_of("0::/user.slice/session-1.scope\n"), None);
+        let shown = "MainPID=71\nFragmentPath=/etc/edge.service\n";
+        assert_eq!(unit_file_of(shown, 71), Some(PathBuf::from("/etc/edge.service")));
+        assert_eq!(unit_file_of(shown, 7), None);
     }
 
     #[test]
@@ -197,17 +244,24 @@ mod tests {
     }
 
     #[test]
-    fn earlier_unit_is_replaced_once_unless_edited() {
-        let root = tempfile::tempdir().unwrap();
-        let (file, current) = (root.path().join("a.service"), EARLIER_UNIT.replace(FILTER, ""));
-        fs::write(&file, format!("# Comment\n\n{}", EARLIER_UNIT.replace("%H", "%l"))).unwrap();
-        assert!(replace_earlier(&file, &current).unwrap());
-        assert!(!replace_earlier(&file, &current).unwrap());
+    fn only_the_unedited_earlier_unit_is_replaced() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let judge = |text: &str| {
+            fs::write(file.path(), text).unwrap();
+            is_earlier(file.path()).ok()
+        };
+        assert_eq!(judge(&format!("# Text\n\n{}", EARLIER_UNIT.replace("%H", "%l"))), Some(true));
+        assert_eq!(judge(AGENT_UNIT), Some(false));
         let edited = EARLIER_UNIT.replace("/var/lib", "/srv");
-        fs::write(&file, &edited).unwrap();
-        assert!(replace_earlier(&file, &current).is_err());
-        assert_eq!(fs::read_to_string(&file).unwrap(), edited);
-        fs::write(&file, edited.replace(FILTER, "")).unwrap();
-        assert!(!replace_earlier(&file, &current).unwrap());
+        assert_eq!((judge(&edited), judge(&edited.replace(FILTER, ""))), (None, Some(false)));
+    }
+
+    #[test]
+    fn restart_waits_for_operations_and_contact() {
+        let idle = OperationInput { in_contact: true, ..OperationInput::default() };
+        assert!(may_restart(&idle) && !may_restart(&OperationInput::default()));
+        let action = model::HostAction::Update;
+        let order = Some(crate::machine::OperationOrder { id: 1, action, is_late: false });
+        assert!(!may_restart(&OperationInput { order, ..idle }));
     }
 }
