@@ -279,6 +279,18 @@ impl ScriptedHost {
         self.found.values_mut().for_each(|found| found.rebooted_at_boot_ms = Some(500));
     }
 
+    /// Gives each stored failure the reason `NO_DRIVER`.
+    pub fn blame_driver(&mut self) {
+        let records: Vec<_> = (self.agent_state.jobs())
+            .filter_map(|(key, job)| {
+                let mut retry = job.retry.clone()?;
+                "NO_DRIVER".clone_into(&mut retry.error.reason);
+                Some(StateRecord::AttemptFailed { key: key.clone(), retry })
+            })
+            .collect();
+        self.remember(&records);
+    }
+
     /// Ends the wait of each job.
     pub fn retry_now(&mut self) {
         let (jobs, now) = (self.agent_state.jobs(), self.now_boot_ms);

@@ -129,6 +129,7 @@ impl Runner for HostScript {
             "disconnect" => self.host.orders_received = false,
             "restart" => self.host.restart(),
             "reboot" => self.host.reboot(),
+            "blame-driver" => self.host.blame_driver(),
             // host-changes: the cause of each failure may have ended.
             "host-changes" => self.host.retry_now(),
             // lose-memory: deletes the agent's state file.

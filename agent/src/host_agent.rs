@@ -95,8 +95,7 @@ async fn run(
         config.machine.identify();
     }
     let disk = RealDisk::start(&RealDiskConfig::new())?;
-    disk.create_dir(&config.data).await?;
-    keep_private(&config.data)?;
+    create_folder(&disk, &config.data).await?;
     config.data = std::fs::canonicalize(&config.data).unwrap_or(config.data);
     let _lock = disk.lock(&config.data.join("lock")).await?;
     config.contact.open(&config.data);
@@ -279,6 +278,22 @@ fn profile_reader(
         add_component(&mut profile.facts, Component::FOLDER, Component::FOLDER, &folder);
         profile
     }
+}
+
+/// Creates the agent's folder, unless it would stand in for one on a disk that is not mounted.
+async fn create_folder(disk: &RealDisk, data: &Path) -> Result<(), RunError> {
+    let lock = data.join("lock");
+    if !lock.exists() {
+        crate::driver::guarded::mounts::check_folder(data, &lock).map_err(|source| {
+            storage::Fault::Io {
+                attempted: "create",
+                path: data.to_owned(),
+                source: Arc::new(source),
+            }
+        })?;
+    }
+    disk.create_dir(data).await?;
+    keep_private(data)
 }
 
 /// Closes the agent's folder to other users: it holds the jobs' data, settings and secrets. Jobs

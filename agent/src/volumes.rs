@@ -27,6 +27,7 @@ use tokio::sync::RwLock;
 
 use self::layout::{FolderInfo, JobFolders};
 use crate::driver::JobSpec;
+use crate::driver::guarded::mounts::check_folder;
 use crate::host::naming;
 
 /// Reasons why a volume was not changed.
@@ -116,8 +117,22 @@ impl VolumeStore {
         inventory::list(&self.root, tenant, known)
     }
 
+    /// Fails while a disk with volumes is not mounted, because they would seem to be gone.
+    pub(crate) fn check_disks(&self) -> io::Result<()> {
+        check_folder(&self.root, &self.root.join("data"))
+    }
+
+    /// Fails while the disk of this volume is not mounted.
+    fn check_disk_of(&self, key: &VolumeKey) -> io::Result<()> {
+        match layout::folder_of(&self.root, key) {
+            Some(folder) => check_folder(&self.root, &folder),
+            None => self.check_disks(),
+        }
+    }
+
     /// The bytes that a volume takes on the disk.
     pub(crate) fn size(&self, key: &VolumeKey) -> io::Result<u64> {
+        self.check_disk_of(key)?;
         match layout::folder_of(&self.root, key) {
             Some(folder) if folder.exists() => archive::disk_usage(&folder),
             _ => Ok(0),
@@ -126,6 +141,7 @@ impl VolumeStore {
 
     /// Writes a volume as a tar archive, and returns its digest.
     pub(crate) fn export(&self, key: &VolumeKey, to: impl Write) -> Result<Digest, VolumeError> {
+        self.check_disk_of(key)?;
         let folder = layout::folder_of(&self.root, key).filter(|folder| folder.exists());
         Ok(archive::pack(&folder.ok_or(VolumeError::Missing)?, to)?)
     }
@@ -140,6 +156,7 @@ impl VolumeStore {
         from: impl Read,
     ) -> Result<Digest, VolumeError> {
         let check = || {
+            self.check_disk_of(key)?;
             self.check_unused(key)?;
             if !replace && inventory::has_files(&self.root, key) {
                 Err(VolumeError::NotEmpty)
@@ -196,6 +213,7 @@ impl VolumeStore {
 
     /// Deletes a volume. Succeeds if it does not exist.
     pub(crate) fn delete(&self, key: &VolumeKey) -> Result<(), VolumeError> {
+        self.check_disk_of(key)?;
         let trash = self.temporary()?;
         // Dropped first: removing the files may take long, and must not delay other jobs.
         let _no_starts = self.starts.blocking_write();

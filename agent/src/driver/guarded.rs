@@ -43,7 +43,7 @@ mod hang;
 mod host_access;
 mod launch;
 mod lease;
-mod mounts;
+pub(crate) mod mounts;
 mod probe;
 mod recheck;
 mod stop;

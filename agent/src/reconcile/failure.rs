@@ -25,6 +25,9 @@ const FALLS_BACK: &str = "the previous workload starts again";
 /// A start without enough lease waits at most as long as this attempt does: 8 s.
 const LEASE_ATTEMPT_MAX: u32 = 4;
 
+/// After this many attempts of an update, a reboot counts as its failure: the update may be the cause.
+const REBOOTS_EXCUSED: u32 = 5;
+
 const SIGKILL: i32 = 9;
 const SIGTERM: i32 = 15;
 
@@ -167,15 +170,6 @@ pub(super) fn count(
 ) -> RetryState {
     let before = job.retry.as_ref().filter(|retry| retry.order == order.revision);
     let tried = u32::from(!matches!(failure.stage, FailureStage::Lease | FailureStage::Withdrawn));
-    let is_reboot = *failure == reboot();
-    let attempt = before.map_or(0, |retry| retry.attempt);
-    let attempt = if is_reboot { attempt.max(1) } else { attempt.saturating_add(tried) };
-    // A reboot or a missing secret says nothing about the program.
-    let ran = matches!(failure.stage, FailureStage::Start | FailureStage::Run)
-        && !is_reboot
-        && !job.last_good.as_ref().is_some_and(|good| hits_both(failure, good, &order.workload))
-        && failure.reason != Cause::Secret.code();
-    let failed_runs = before.map_or(0, |retry| retry.failed_runs).saturating_add(ran.into());
     let is_added = job.last_good.is_none() && job.update.trial.is_some_and(|own| !own.was_unwell);
     // A restart that fails has to halt its waves. A new password of a database leaves nothing to return to.
     let can_return = is_added
@@ -183,6 +177,16 @@ pub(super) fn count(
             super::update::differ(good, &order.workload)
                 || good.env.get(RESTARTS_HERE) != order.workload.env.get(RESTARTS_HERE)
         });
+    let is_reboot = *failure == reboot();
+    let attempt = before.map_or(0, |retry| retry.attempt);
+    let attempt =
+        if is_reboot && !can_return { attempt.max(1) } else { attempt.saturating_add(tried) };
+    // A few reboots or a missing secret say nothing about the program.
+    let ran = matches!(failure.stage, FailureStage::Start | FailureStage::Run)
+        && (!is_reboot || can_return && attempt > REBOOTS_EXCUSED)
+        && !job.last_good.as_ref().is_some_and(|good| hits_both(failure, good, &order.workload))
+        && failure.reason != Cause::Secret.code();
+    let failed_runs = before.map_or(0, |retry| retry.failed_runs).saturating_add(ran.into());
     let fell_back = before.is_some_and(|retry| retry.fell_back)
         || (failure.permanent || failed_runs >= tuning.fallback_after) && can_return;
     let permanent = failure.permanent && !fell_back;

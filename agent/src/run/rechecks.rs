@@ -14,12 +14,15 @@ use crate::host::naming::job_id;
 use crate::reconcile::retry_now;
 
 const INTERVAL: Duration = Duration::from_secs(3);
+/// The least time between looks for a driver that no failed job waits for, in ms.
+const IDLE_INTERVAL_MS: u64 = 7_000;
 
 #[derive(Default)]
 pub(super) struct Rechecks {
     /// At most one runs.
     pub(super) running: JoinSet<Recheck>,
     has_all_drivers: bool,
+    idle_until_boot_ms: u64,
     /// The jobs that were ready when it began.
     ready: BTreeSet<JobKey>,
 }
@@ -34,13 +37,19 @@ impl<D: Disk> AgentLoop<D> {
         let jobs =
             self.log.state().jobs().filter(|(key, job)| !retry_now(key, job, now).is_empty());
         let jobs: Vec<_> = jobs.filter_map(|(key, _)| job_id(key)).collect();
-        if jobs.is_empty() && self.rechecks.has_all_drivers {
+        if jobs.is_empty()
+            && (self.rechecks.has_all_drivers || now < self.rechecks.idle_until_boot_ms)
+        {
             return;
         }
+        self.rechecks.idle_until_boot_ms = now + IDLE_INTERVAL_MS;
         self.rechecks.ready = self.ready_jobs();
         let driver = self.deps.driver.clone();
         self.rechecks.running.spawn(async move {
-            tokio::time::sleep(INTERVAL).await;
+            // A host at rest shares the wake-ups of its session.
+            if !jobs.is_empty() {
+                tokio::time::sleep(INTERVAL).await;
+            }
             driver.recheck(jobs).await
         });
     }
@@ -53,10 +62,12 @@ impl<D: Disk> AgentLoop<D> {
         let (now, ready) = (self.deps.driver.boottime_ms(), self.ready_jobs());
         let mut records = Vec::new();
         for (key, job) in self.log.state().jobs() {
-            if job_id(key).is_some_and(|id| found.due.contains(&id))
+            let retry = retry_now(key, job, now);
+            if !retry.is_empty() && self.repairs.take_due_start(key, now, self.orders_received)
+                || job_id(key).is_some_and(|id| found.due.contains(&id))
                 || ready.difference(&self.rechecks.ready).any(|other| depends_on(key, job, other))
             {
-                records.extend(retry_now(key, job, now));
+                records.extend(retry);
             }
         }
         if !records.is_empty() {

@@ -22,8 +22,22 @@ const MINUTE_MS: u64 = 60_000;
 #[derive(Default)]
 pub(super) struct Repairs {
     jobs: BTreeMap<(JobKey, Digest), Pace>,
-    /// Each task returns whether it has left the images intact.
-    running: JoinSet<((JobKey, Digest), bool)>,
+    /// Each task returns whether it has left the images intact, and whether the start went ahead without it.
+    running: JoinSet<((JobKey, Digest), bool, bool)>,
+}
+
+impl Repairs {
+    fn take_results(&mut self) {
+        while let Some(Ok((id, is_intact, was_late))) = self.running.try_join_next() {
+            self.jobs.entry(id).or_default().end(is_intact, was_late);
+        }
+    }
+
+    /// Whether a job's wait ends, because its repair has ended or can go on. True once for each check.
+    pub(super) fn take_due_start(&mut self, key: &JobKey, now_ms: u64, has_link: bool) -> bool {
+        self.take_results();
+        self.jobs.iter_mut().any(|(id, pace)| id.0 == *key && pace.take_due_start(now_ms, has_link))
+    }
 }
 
 /// The checks of one job with one image.
@@ -31,6 +45,8 @@ pub(super) struct Repairs {
 struct Pace {
     has_failed: bool,
     is_running: bool,
+    /// Whether the last start did not get checked images.
+    owes_start: bool,
     begun_at_ms: u64,
     passed: u32,
     /// Repairs in a row that have not succeeded.
@@ -38,15 +54,25 @@ struct Pace {
 }
 
 impl Pace {
-    /// Notes a start after a failure. Returns whether a check begins.
-    fn begin(&mut self, now_ms: u64, is_requested: bool, has_link: bool) -> bool {
+    fn is_due(&self, now_ms: u64, has_link: bool) -> bool {
         let growing = |first_ms: u64, count: u32| first_ms * 4_u64.pow(count.min(10) - 1);
         let waited_ms = now_ms.saturating_sub(self.begun_at_ms);
-        let is_due = match (self.passed, self.unfinished) {
+        match (self.passed, self.unfinished) {
             (0, 0) => self.has_failed,
             (count, 0) => waited_ms >= growing(10 * MINUTE_MS, count).min(24 * 60 * MINUTE_MS),
             (_, count) => has_link && waited_ms >= growing(5_000, count).min(6 * 60 * MINUTE_MS),
-        };
+        }
+    }
+
+    fn take_due_start(&mut self, now_ms: u64, has_link: bool) -> bool {
+        !self.is_running
+            && (self.unfinished == 0 || self.is_due(now_ms, has_link))
+            && std::mem::take(&mut self.owes_start)
+    }
+
+    /// Notes a start after a failure. Returns whether a check begins.
+    fn begin(&mut self, now_ms: u64, is_requested: bool, has_link: bool) -> bool {
+        let is_due = self.is_due(now_ms, has_link);
         self.has_failed = true;
         let begins = !self.is_running && (is_due || is_requested);
         if begins {
@@ -55,7 +81,8 @@ impl Pace {
         begins
     }
 
-    fn end(&mut self, is_intact: bool) {
+    fn end(&mut self, is_intact: bool, was_late: bool) {
+        self.owes_start = was_late || !is_intact;
         self.is_running = false;
         self.passed += u32::from(is_intact);
         self.unfinished = if is_intact { 0 } else { self.unfinished + 1 };
@@ -83,9 +110,7 @@ impl<D: Disk> AgentLoop<D> {
         if !has_failed || state.is_on_reserve() {
             return None;
         }
-        while let Some(Ok((id, is_intact))) = self.repairs.running.try_join_next() {
-            self.repairs.jobs.entry(id).or_default().end(is_intact);
-        }
+        self.repairs.take_results();
         self.repairs
             .jobs
             .retain(|(key, image), _| state.job(key).is_some() && present.contains(image));
@@ -98,7 +123,7 @@ impl<D: Disk> AgentLoop<D> {
         let needed: Vec<Digest> = needed_by(workload).collect();
         let (open, ended) = oneshot::channel::<()>();
         self.repairs.running.spawn(async move {
-            let mut is_intact = true;
+            let (mut is_intact, begun) = (true, tokio::time::Instant::now());
             for image in needed {
                 if let Err(error) = images.repair(&tenant, image).await {
                     tracing::warn!(%image, %error, "could not check or repair an image");
@@ -106,7 +131,7 @@ impl<D: Disk> AgentLoop<D> {
                 }
             }
             drop(open);
-            (id, is_intact)
+            (id, is_intact, begun.elapsed() >= START_DELAY_MAX)
         });
         Some(ended)
     }
@@ -121,7 +146,7 @@ mod tests {
         let (mut pace, mut minutes) = (Pace::default(), Vec::new());
         for minute in 0..3_000 {
             if pace.begin(minute * MINUTE_MS, false, true) {
-                pace.end(true);
+                pace.end(true, false);
                 minutes.push(minute);
             }
         }
@@ -134,8 +159,13 @@ mod tests {
         let mut pace = Pace::default();
         assert!(pace.begin(0, true, false));
         assert!(!pace.begin(1, true, false), "it is still running");
-        pace.end(false);
+        pace.end(false, false);
         assert!(!pace.begin(MINUTE_MS, false, false));
+        assert!(!pace.take_due_start(MINUTE_MS, false));
+        assert!(pace.take_due_start(MINUTE_MS, true));
         assert!(pace.begin(MINUTE_MS, false, true));
+        pace.end(true, true);
+        assert!(pace.take_due_start(2 * MINUTE_MS, true), "the start did not wait for the repair");
+        assert!(!pace.take_due_start(3 * MINUTE_MS, true));
     }
 }

@@ -125,7 +125,11 @@ impl VolumeSync {
         let (known, tenant, store) =
             (known_folders(state), self.tenant.clone(), self.store.clone());
         let copies = match store {
-            Some(store) => blocking(move || Ok(store.copies(&tenant, &known))).await.ok(),
+            Some(store) => {
+                blocking(move || store.check_disks().map(|()| store.copies(&tenant, &known)))
+                    .await
+                    .ok()
+            }
             None => None,
         };
         let fits = |all: &Vec<model::FoundCopy>| {

@@ -255,6 +255,7 @@ pub(crate) fn is_detached(owner: Uid) -> bool {
 /// Detaches all data below `root`, because another control plane may reuse the names of its deployments. An interrupted
 /// call can be repeated.
 pub(crate) fn detach_all(root: &Path) -> io::Result<()> {
+    crate::driver::guarded::mounts::check_folder(root, &root.join("data"))?;
     for (tenant, _) in super::inventory::named_folders(&root.join("data")) {
         for cluster in super::inventory::clusters(root, &tenant) {
             let named = cluster.folder.join(NAMED);

@@ -174,3 +174,20 @@ fn record_of_shipped_files_is_no_volume_and_ends_with_its_data() {
     host.store.delete(&key(name)).unwrap();
     assert!(!host.root.path().join("data/acme").exists());
 }
+
+#[test]
+fn volume_on_a_missing_disk_does_not_count_as_gone() {
+    let archive = Host::with_database().export(DB);
+    let host = Host::with(&["mounts/", "data/acme/db/"]);
+    let root = fs::canonicalize(host.root.path()).unwrap();
+    let point = root.join("data/acme/db");
+    let mark = crate::driver::guarded::mounts::mark_of(&root, &point);
+    files::write_json(&mark, &point).unwrap();
+    host.store.check_disks().unwrap_err();
+    host.store.size(&key(DB)).unwrap_err();
+    host.store.delete(&key(DB)).unwrap_err();
+    host.store.import((&key(DB), Revision(9)), None, true, archive.as_slice()).unwrap_err();
+    layout::detach_all(&root).unwrap_err();
+    fs::remove_file(mark).unwrap();
+    host.store.delete(&key(DB)).unwrap();
+}

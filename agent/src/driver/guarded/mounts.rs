@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use guard::files::{read_json, write_json};
@@ -30,14 +31,23 @@ pub(super) fn folders_of(spec: &JobSpec) -> Vec<PathBuf> {
 
 /// Fails if a disk of the job is not mounted, and otherwise remembers its mount points.
 pub(super) fn check_mounts(root: &Path, spec: &JobSpec) -> Result<(), DriverError> {
-    let folders = folders_of(spec);
+    check_on_host(root, &folders_of(spec))
+        .map_err(|message| DriverError::transient(Cause::Mount, message))
+}
+
+/// Like [`check_mounts`], for one folder of the agent.
+pub(crate) fn check_folder(root: &Path, folder: &Path) -> io::Result<()> {
+    let real = |path: &Path| std::path::absolute(path).map(|path| resolved(&path, LINKS_MAX));
+    check_on_host(&real(root)?, &[real(folder)?]).map_err(io::Error::other)
+}
+
+fn check_on_host(root: &Path, folders: &[PathBuf]) -> Result<(), String> {
     // An automounter mounts a disk when one of its folders is opened.
     folders.iter().for_each(|folder| drop(fs::read_dir(folder)));
     let mounted = fs::read("/proc/self/mounts")
-        .map_err(|error| DriverError::disk("cannot list the mounted disks", error))?;
+        .map_err(|error| format!("cannot list the mounted disks: {error}"))?;
     let listed = fs::read("/etc/fstab").unwrap_or_default();
-    check(root, &folders, &String::from_utf8_lossy(&listed), &String::from_utf8_lossy(&mounted))
-        .map_err(|message| DriverError::transient(Cause::Mount, message))
+    check(root, folders, &String::from_utf8_lossy(&listed), &String::from_utf8_lossy(&mounted))
 }
 
 fn check(root: &Path, folders: &[PathBuf], fstab: &str, mounts: &str) -> Result<(), String> {
@@ -53,9 +63,13 @@ fn check(root: &Path, folders: &[PathBuf], fstab: &str, mounts: &str) -> Result<
         .filter(|point| mark_of(root, point).exists())
         .collect();
     let is_above = |point: &PathBuf| folders.iter().any(|folder| folder.starts_with(point));
-    // A disk further down counts only if it is in fstab and was there before: sticks come and go in /media.
+    let removable: BTreeSet<PathBuf> =
+        fstab.lines().filter(|line| is_removable(line)).flat_map(points).collect();
+    let volumes = resolved(&root.join("data"), LINKS_MAX);
+    let is_of_volumes = folders.iter().all(|folder| folder.starts_with(&volumes));
+    // A disk further down in a host path counts only if it is in fstab and was there before: sticks come and go in /media.
     let is_below = |point: &PathBuf| {
-        listed.contains(point)
+        (is_of_volumes || listed.contains(point) && !removable.contains(point))
             && folders.iter().any(|folder| folder.parent().is_some() && point.starts_with(folder))
             && !mounts.contains(&format!(" {} autofs ", point.display()))
     };
@@ -85,7 +99,14 @@ fn check(root: &Path, folders: &[PathBuf], fstab: &str, mounts: &str) -> Result<
     Ok(())
 }
 
-fn mark_of(root: &Path, point: &Path) -> PathBuf {
+/// Whether a line of `fstab` is for a medium that users insert, such as a DVD.
+fn is_removable(line: &str) -> bool {
+    let options = line.split_ascii_whitespace().nth(3).unwrap_or_default();
+    let has = |name: &str| options.split(',').any(|option| option == name);
+    has("noauto") && (has("user") || has("users"))
+}
+
+pub(crate) fn mark_of(root: &Path, point: &Path) -> PathBuf {
     let digest = artifact::Digest::of(point.as_os_str().as_encoded_bytes()).to_hex();
     root.join(MARKS).join(digest.chars().take(12).collect::<String>())
 }
@@ -138,6 +159,8 @@ mod tests {
         assert!(starts("/disks", USB, USB));
         assert!(!starts("/disks", USB, ""));
         assert!(starts("/", USB, ""));
+        assert!(starts("/disks", &USB.replace("nofail", "user,noauto"), ""));
+        assert!(starts("/disks/swap", "/dev/sda2 /disks/swap swap sw 0 0", ""));
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, MutexGuard, PoisonError};
 
-use rustix::fs::{StatVfsMountFlags, statvfs};
+use rustix::fs::{StatVfs, StatVfsMountFlags, statvfs};
 
 use super::mounts::{check_mounts, folders_of};
 use super::{GuardedDriver, blocking};
@@ -128,9 +128,11 @@ fn read_assets(folders: &[PathBuf]) -> Assets {
 
 /// The sizes that fit into a folder, for users and for root.
 fn room(folder: &Path) -> Vec<String> {
-    let Some(disk) = folder.ancestors().find_map(|above| statvfs(above).ok()) else {
-        return Vec::new();
-    };
+    let disk = folder.ancestors().find_map(|above| statvfs(above).ok());
+    disk.map(|disk| room_on(&disk, folder)).unwrap_or_default()
+}
+
+fn room_on(disk: &StatVfs, folder: &Path) -> Vec<String> {
     let lacks_inodes = disk.f_files > 0 && disk.f_favail < FREE_INODES_MIN;
     if lacks_inodes || disk.f_flag.contains(StatVfsMountFlags::RDONLY) {
         return Vec::new();
@@ -142,4 +144,23 @@ fn room(folder: &Path) -> Vec<String> {
         sizes.extend(fitting.map(|size| format!("{} {who} {size}", folder.display())));
     }
     sizes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_new_room_is_news() {
+        let with = |mib: u64, inodes: u64| -> Assets {
+            let mut disk = statvfs("/").unwrap();
+            (disk.f_frsize, disk.f_bavail, disk.f_bfree) = (1 << 20, mib, mib);
+            (disk.f_files, disk.f_favail, disk.f_flag) = (999, inodes, StatVfsMountFlags::empty());
+            room_on(&disk, Path::new("/")).into_iter().collect()
+        };
+        assert!(!with(20, 99).is_subset(&with(0, 99)));
+        assert!(!with(500, 99).is_subset(&with(500, 0)));
+        assert!(with(900, 99).is_subset(&with(500, 99)));
+        assert!(with(0, 99).is_subset(&with(500, 99)));
+    }
 }
