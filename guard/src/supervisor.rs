@@ -1,8 +1,7 @@
 //! The guard's main loop: one thread, one `poll`, one state.
 //!
 //! It handles events of the job, output, requests, signals and deadlines, and decides when the job
-//! must end. The exit reports the first cause. The lease file of a `stop` job is read again only
-//! when the last known deadline is near, so an idle guard sleeps.
+//! must end. The exit reports the first cause.
 
 use std::io::{self, Read};
 use std::os::fd::AsFd;
@@ -15,15 +14,16 @@ use nix::sys::timerfd::{ClockId, TimerFd, TimerFlags};
 
 use crate::container::ContainerFolder;
 use crate::control::{ControlSocket, GuardRequest};
-use crate::exec::{self, ExecJob, InitTarget};
 use crate::exit_file;
 use crate::files::{self, LeaseFile};
 use crate::health::HealthProbes;
 use crate::init::InitEvent;
 use crate::logs::{LogStream, RotatedLog};
-use crate::running_job::{LaunchedJob, announce, arm, copy, drain, launch_failure, readable};
-use crate::spec::{DriverKind, JobSpec, OnDisconnect};
-use crate::state::{Containment, ExitReason, GuardPhase, Isolation, JobExit, JobState};
+use crate::running_job::{LaunchedJob, announce, arm, copy, drain, readable};
+use crate::spec::{JobSpec, OnDisconnect};
+use crate::state::{ExitReason, GuardPhase, JobExit, JobState};
+
+mod launch;
 
 /// Time for a job that ends with its guard to end after the kill, in ms.
 const ABANDON_MS: u64 = 300;
@@ -88,41 +88,6 @@ impl Supervisor {
         let answer = self.answer();
         self.control.answer_all(&answer);
         ended
-    }
-
-    fn launch(&mut self) -> Result<LaunchedJob, JobExit> {
-        if self.lease_bound().is_some_and(|stop_at| files::boottime_ms() >= stop_at) {
-            return Err(JobExit::because(
-                ExitReason::LeaseExpired,
-                "not started: the host's remaining lease is shorter than the time the job needs to stop",
-            ));
-        }
-        let mut isolation = Isolation::default();
-        let launched = match self.spec.driver {
-            DriverKind::Exec => {
-                let own_ids = exec::contain(&mut isolation);
-                self.check(&isolation)?;
-                ExecJob::launch(&self.dir, &self.spec, InitTarget::Modules(own_ids), &mut isolation)
-            }
-            DriverKind::Container => exec::launch_container(&self.dir, &self.spec, &mut isolation),
-            DriverKind::Helm => Err(io::ErrorKind::Unsupported.into()),
-            #[cfg(feature = "wasm")]
-            DriverKind::Wasm => super::wasm::launch(&self.dir, &self.spec, &mut isolation),
-            #[cfg(not(feature = "wasm"))]
-            DriverKind::Wasm => Err(io::Error::other("this build has no wasm driver")),
-        };
-        self.state.isolation = isolation;
-        launched.map_err(|error| launch_failure(&error))
-    }
-
-    /// Rejects a `stop` job if a killed guard could leave processes behind.
-    fn check(&self, isolation: &Isolation) -> Result<(), JobExit> {
-        let kept = isolation.containment > Containment::ProcessGroup;
-        if kept || self.spec.on_disconnect != OnDisconnect::Stop {
-            return Ok(());
-        }
-        let message = format!("not started: {}", isolation.shortfalls.join("; "));
-        Err(JobExit::because(ExitReason::StartFailed, message))
     }
 
     /// When the job must begin to stop for its lease to be enough. `None` without such a limit.
@@ -212,8 +177,13 @@ impl Supervisor {
         let wake_at = followed.as_ref().copied().unwrap_or(0);
         let failed = health.advance(files::boottime_ms(), &mut *launched.job).or(followed.err());
         let (unready, wake_at) = (health.unready(), health.wake_at_ms().min(wake_at));
-        if self.state.unready != unready || self.state.checks != health.checks() {
-            (self.state.unready, self.state.checks) = (unready, health.checks());
+        if self.state.checks != health.checks() {
+            // Not written, because a flaky probe changes this with every check.
+            self.state.checks = health.checks();
+            self.control.note_change(self.state.phase, files::boottime_ms());
+        }
+        if self.state.unready != unready {
+            self.state.unready = unready;
             // A full disk must not end the job. The agent reads readiness from the socket.
             drop(self.publish());
         }
