@@ -11,6 +11,8 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
 use super::AgentLoop;
+use crate::agent_state::Stage;
+use crate::driver::Cause;
 use crate::images::needed_by;
 use crate::reconcile::{Step, reason};
 
@@ -81,12 +83,27 @@ impl Pace {
         begins
     }
 
+    /// Like `begin`, for an update. Its fallback must not wait, so only a new order for a failed image is checked.
+    fn begin_in_update(&mut self, now_ms: u64, is_requested: bool) -> bool {
+        let begins = is_requested && self.has_failed && self.begin(now_ms, true, true);
+        self.has_failed = !is_requested;
+        begins
+    }
+
     fn end(&mut self, is_intact: bool, was_late: bool) {
         self.owes_start = was_late || !is_intact;
         self.is_running = false;
         self.passed += u32::from(is_intact);
         self.unfinished = if is_intact { 0 } else { self.unfinished + 1 };
     }
+}
+
+/// Whether a damaged image could explain a failure with this reason.
+fn may_be_damage(code: &str) -> bool {
+    let of_host = [Cause::Mount, Cause::Address, Cause::NoDriver, Cause::Secret];
+    !of_host.iter().any(|cause| code == cause.code())
+        && code != reason(ExitReason::GuardLost)
+        && code != reason(ExitReason::Oom)
 }
 
 impl<D: Disk> AgentLoop<D> {
@@ -102,8 +119,8 @@ impl<D: Disk> AgentLoop<D> {
             let retry = job.retry.as_ref()?;
             let is_rollback = retry.fell_back
                 && job.last_good.as_ref().is_some_and(|good| good.runs_like(workload));
-            let was_lost = retry.error.reason == reason(ExitReason::GuardLost);
-            (retry.failed_runs > 0 && !was_lost && !is_rollback, job.retry_of(order).is_none())
+            let is_suspect = may_be_damage(&retry.error.reason);
+            (retry.failed_runs > 0 && is_suspect && !is_rollback, job.retry_of(order).is_none())
         } else {
             (job.update.earlier.attempt > 0, false)
         };
@@ -116,7 +133,15 @@ impl<D: Disk> AgentLoop<D> {
             .retain(|(key, image), _| state.job(key).is_some() && present.contains(image));
         let id = (key.clone(), workload.image);
         let pace = self.repairs.jobs.entry(id.clone()).or_default();
-        if !pace.begin(self.deps.driver.boottime_ms(), is_requested, self.orders_received) {
+        let now_ms = self.deps.driver.boottime_ms();
+        let is_update = matches!(job.stage(), Some(Stage::Switched { .. }))
+            && job.fallback(workload).is_some_and(|good| !good.runs_like(workload));
+        let begins = if is_update {
+            pace.begin_in_update(now_ms, is_requested)
+        } else {
+            pace.begin(now_ms, is_requested, self.orders_received)
+        };
+        if !begins {
             return None;
         }
         let (images, tenant) = (self.deps.images.clone(), self.deps.tenant.clone());
@@ -152,6 +177,16 @@ mod tests {
         }
         assert_eq!(minutes, [1, 11, 51, 211, 851, 2_291]);
         assert!(pace.begin(3_000 * MINUTE_MS, true, true), "a retry does not wait");
+    }
+
+    #[test]
+    fn update_is_checked_only_when_it_is_retried() {
+        let mut pace = Pace::default();
+        assert!(!pace.begin_in_update(0, true), "an earlier version has failed");
+        assert!((1..4).all(|now_ms| !pace.begin_in_update(now_ms, false)));
+        assert!(pace.begin_in_update(4, true));
+        pace.end(true);
+        assert!(!pace.begin_in_update(5, true), "it has not failed since");
     }
 
     #[test]
