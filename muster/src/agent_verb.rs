@@ -116,8 +116,9 @@ struct JobArguments {
 
 #[derive(Debug, clap::Args)]
 struct StopArguments {
-    #[command(flatten)]
-    folder: AgentFolder,
+    /// Data folder of the agent
+    #[arg(long, value_name = "DIR")]
+    data: PathBuf,
     /// Job, as `muster agent list` names it, or a prefix of its name
     #[arg(required_unless_present = "all")]
     job: Option<String>,
@@ -337,7 +338,7 @@ fn inspect(job: &JobArguments, global: &cli::GlobalFlags) -> Result<()> {
 }
 
 fn stop_jobs(stop: &StopArguments, global: &cli::GlobalFlags) -> Result<()> {
-    let data = &stop.folder.data;
+    let data = &stop.data;
     let stopped = match &stop.job {
         Some(job) => vec![local::stop(data, job)?.name],
         None => {

@@ -66,6 +66,14 @@ impl RestartRequests {
         requests
     }
 
+    /// Watches again if that has failed, as on a full disk, or if the folder was deleted.
+    pub(crate) fn restore(&mut self) {
+        let Some(data) = self.folder.parent().map(Path::to_path_buf) else { return };
+        if self.changes.is_none() || !self.folder.exists() {
+            *self = Self::watch(&data);
+        }
+    }
+
     /// Waits for requests, and returns the names of their jobs.
     pub(crate) async fn arrived(&mut self) -> Option<Vec<String>> {
         let mut events = vec![0_u8; 4_096];

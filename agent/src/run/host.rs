@@ -263,6 +263,7 @@ impl<D: Disk> AgentLoop<D> {
 
     /// Reads the hardware again, lists the data folders and removes unused images.
     pub(super) async fn refresh_host(&mut self) {
+        self.restarts.restore();
         self.refresh_profile();
         if self.orders_received && self.folder_scans.is_empty() {
             let (disk, data) = (self.deps.disk.clone(), self.config.data.clone());

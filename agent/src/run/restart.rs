@@ -1,6 +1,7 @@
 //! Carries out `muster agent restart`: it ends the job or its backoff, and the next plan starts it.
 
-use model::{JobKey, OnDisconnect};
+use guard::state::{ExitReason, GuardPhase};
+use model::{JobKey, OnDisconnect, StartCondition, Workload};
 use storage::Disk;
 
 use super::{AgentLoop, RunError};
@@ -44,9 +45,31 @@ impl<D: Disk> AgentLoop<D> {
             || matches!(job.stage(), Some(Stage::Overtaken { .. }))
         {
             Some("it is being started, stopped or updated")
+        } else if job.retry.is_none()
+            && !matches!(job.stage(), Some(Stage::Restored { .. }))
+            && !self.has_dependencies(key, &order.scheduled.workload)
+        {
+            Some("it would wait for a job in its `dependsOn`; restart that one first")
         } else {
             None
         }
+    }
+
+    /// Whether the jobs in `dependsOn` would let it start. After a failure or a fallback it starts anyway.
+    fn has_dependencies(&self, key: &JobKey, workload: &Workload) -> bool {
+        let mut group = self.found.iter().filter(|(other, _)| {
+            (&other.deployment, &other.cluster) == (&key.deployment, &key.cluster)
+        });
+        group.all(|(other, found)| {
+            let end = found.exit.as_ref().map(|exit| exit.reason);
+            match workload.process.depends_on.get(&other.application) {
+                None => true,
+                Some(_) if end == Some(ExitReason::Completed) => true,
+                Some(StartCondition::Started) => found.phase == GuardPhase::Running,
+                Some(StartCondition::Healthy) => found.is_ready(None),
+                Some(StartCondition::Completed) => false,
+            }
+        })
     }
 
     async fn restart_job(&mut self, key: JobKey, mut job: SavedJob) -> Result<(), RunError> {

@@ -194,7 +194,11 @@ async fn local_restart_stops_only_what_can_start_again() {
         bench.settle().await;
         bench.core.on_session_event(SessionEvent::Closed).await.unwrap();
         let (data, id) = (bench.folder.path().to_owned(), job_id(&order.key).unwrap());
+        // The first attempt to create the folder fails.
+        std::fs::write(data.join("restarts"), "").unwrap();
         bench.core.restarts = RestartRequests::watch(&data);
+        std::fs::remove_file(data.join("restarts")).unwrap();
+        bench.core.restarts.restore();
         let serve = Box::pin(async {
             let jobs = bench.core.restarts.arrived().await.unwrap();
             bench.core.restart_jobs(jobs).await.unwrap();

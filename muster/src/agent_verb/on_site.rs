@@ -109,9 +109,10 @@ fn has_parts(name: &str, asked: &str) -> bool {
 }
 
 impl NamedJob {
-    /// The job and its folder.
+    /// Changes to the agent's user, and returns the job and its folder.
     fn find(&self) -> Result<(LocalJob, PathBuf)> {
         let (data, asked) = (&self.folder.data, self.job.as_str());
+        become_owner(data)?;
         let (mut fitting, mut others): (Vec<_>, Vec<_>) = local::list(data)?
             .into_iter()
             .partition(|job| job.name == asked || has_parts(&full_name(job), asked));
@@ -161,7 +162,6 @@ pub(super) fn exec(arguments: ExecArguments, global: &cli::GlobalFlags) -> Resul
     if job.state.phase != GuardPhase::Running {
         return Err(failed(format!("job {name} is not running")));
     }
-    become_owner(&dir).context("change to the agent's user")?;
     let asked = api::v1::ExecInput {
         command: arguments.command,
         user: arguments.user.unwrap_or_default(),
@@ -177,13 +177,15 @@ pub(super) fn exec(arguments: ExecArguments, global: &cli::GlobalFlags) -> Resul
     Ok(runtime()?.block_on(futures::future::try_join(command, terminal))?.1)
 }
 
-/// Root must not bring its rights into the job of an agent that lacks them.
-fn become_owner(dir: &Path) -> io::Result<()> {
-    let folder = dir.metadata()?;
-    if geteuid().is_root() && folder.uid() != 0 {
-        setgroups(&[])?;
-        setgid(Gid::from_raw(folder.gid()))?;
-        setuid(Uid::from_raw(folder.uid()))?;
+/// Root must not bring its rights into the folder or the jobs of an agent that lacks them: links there may lead anywhere.
+pub(super) fn become_owner(data: &Path) -> Result<()> {
+    // An agent that runs as root may have been given the folder of a user.
+    let found = data.join("lock").symlink_metadata().or_else(|_| data.metadata());
+    if let Some(owned) = found.ok().filter(|owned| geteuid().is_root() && owned.uid() != 0) {
+        setgroups(&[])
+            .and_then(|()| setgid(Gid::from_raw(owned.gid())))
+            .and_then(|()| setuid(Uid::from_raw(owned.uid())))
+            .context("change to the agent's user")?;
     }
     Ok(())
 }

@@ -1,6 +1,9 @@
 //! `muster agent status`: the contact and the jobs of this host, from the agent's folder.
 
-use super::{on_site::full_name, print};
+use super::{
+    on_site::{become_owner, full_name},
+    print,
+};
 use agent::control::contact::{self, Contact};
 use agent::guard::{files, state::GuardPhase};
 use agent::host::local::{self, LocalError, LocalJob};
@@ -9,6 +12,7 @@ use serde_json::json;
 use std::path::Path;
 
 pub(super) fn run(data: &Path, global: &cli::GlobalFlags) -> Result<()> {
+    become_owner(data)?;
     let jobs = match local::list(data) {
         // An agent that could not join has no folder for jobs.
         Err(LocalError::Foreign { .. }) if data.join("lock").exists() => Vec::new(),

@@ -5,8 +5,8 @@ use super::{
     compose::{PASSWORDS, Story, answer},
     web::run,
 };
-use std::fs;
-use tests::{Faults, free_addr, until};
+use std::{fs, process::Command};
+use tests::{CommandOutput, Faults, free_addr, until};
 
 /// Renames the database, and lets the API's health check ask a closed port. The start period leaves time to cut the link.
 const EDITS: [(&str, &str); 4] = [
@@ -40,6 +40,24 @@ fn start_bad_update(story: &mut Story) {
     story.steps.done("an unhealthy update has started, and has written to its renamed database");
 }
 
+/// Runs the commands of a technician on the host.
+fn work_on_site(story: &Story) {
+    let local = |verb: &str, words: &[&str]| {
+        let mut command = Command::new(crate::BINARY);
+        command.args(["agent", verb, "--data"]).arg(&story.cluster.agents[0].folder);
+        CommandOutput::of(&command.args(words).output().unwrap())
+    };
+    let status = local("status", &[]).ok();
+    assert!(status.contains("readings/east/api/0") && !status.contains("in contact"), "{status}");
+    let log = local("logs", &["readings/db"]);
+    assert!(log.code == 0 && log.stderr.contains("ready to accept connections"), "{log:?}");
+    let ran = local("exec", &["api/0", "sh", "-c", "echo inside; exit 7"]);
+    assert_eq!((ran.code, ran.stdout.as_str()), (7, "inside\n"), "{ran:?}");
+    let before = story.cluster.guard_pids(0);
+    local("restart", &["api/0"]).ok();
+    assert_ne!(story.cluster.guard_pids(0), before);
+}
+
 #[test]
 fn a_host_without_a_link_restores_its_stack() {
     let Some(faults) = Faults::build(2) else { return };
@@ -63,6 +81,8 @@ fn a_host_without_a_link_restores_its_stack() {
 
     until("the version before serves again", FALLBACK_S, is_back);
     story.has_rows(&addresses, "1", "the version before serves all rows, without a link");
+    work_on_site(&story);
+    until("a restart on the host keeps the version before", 60, is_back);
     assert!(story.cluster.contacts("acme", &[0]).is_empty());
 
     let before = story.cluster.job_pids(0);
