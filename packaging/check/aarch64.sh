@@ -15,7 +15,7 @@ if [ "${3:-}" != --inside ]; then
     unshare --net --pid --fork --kill-child --mount-proc "$0" "$files" "$suite" --inside "$work" || { tail -n 40 "$work/console.log"; exit 1; }
     exit
 fi
-work=$4
+work=$4 scripts=$(dirname "$(realpath "$0")")
 cd "$work"
 busybox ip link set lo up
 busybox ip address add "$address/32" dev lo
@@ -63,17 +63,7 @@ ExecStart=/bin/sh -c 'sh /line; echo "the line ended with $$?"'
 END
 mke2fs -q -t ext4 -d root disk 3G >/dev/null
 
-install -D root/bin/busybox initrd/bin/busybox
-mkdir initrd/dev initrd/root
-for applet in insmod mount switch_root; do ln -s busybox initrd/bin/$applet; done
-modules=$(modprobe -d root -S "$kernel" --show-depends -a virtio_pci virtio_blk virtio_net crc32c ext4 overlay | awk '$1 == "insmod" && !seen[$2]++ { print $2 }')
-{
-    echo '#!/bin/busybox sh'
-    for module in $modules; do cp "$module" initrd && echo "insmod /${module##*/}"; done
-    echo 'mount -t devtmpfs dev /dev; mount -t ext4 /dev/vda /root; exec switch_root /root /lib/systemd/systemd'
-} >initrd/init
-chmod +x initrd/init
-(cd initrd && find . | cpio --quiet -o -H newc) >initrd.cpio
+"$scripts/initrd.sh"
 qemu-system-aarch64 -M virt -cpu cortex-a72 -m 1024 -display none -serial file:console.log -no-reboot \
     -kernel "root/boot/vmlinuz-$kernel" -initrd initrd.cpio -drive file=disk,format=raw,if=virtio,cache=unsafe \
     -netdev user,id=net -device virtio-net-pci,netdev=net,romfile= -device virtio-rng-pci \

@@ -16,6 +16,7 @@ mod forms;
 mod gitops;
 mod infrastructure;
 mod kubernetes;
+mod machine;
 mod migrations;
 mod npm;
 mod observe;

@@ -5,3 +5,4 @@ export PATH="$parts/kubernetes/bin:$parts/clients:$parts/python/bin:$parts/prome
 export MUSTER_OLD_PROGRAMS="${MUSTER_OLD_PROGRAMS:-$parts}"
 export MUSTER_DEBIAN_TREE="${MUSTER_DEBIAN_TREE:-$parts/debian.tar}"
 export MUSTER_COMPOSE_IMAGES="${MUSTER_COMPOSE_IMAGES:-$parts/compose-images}"
+export MUSTER_MACHINE="${MUSTER_MACHINE:-$parts/machine}"

@@ -30,6 +30,11 @@ pub(super) struct Story {
 impl Story {
     /// A control node with the images, and a copy of the project. `None` if a prerequisite is missing.
     pub(super) fn begin(name: &'static str) -> Option<Self> {
+        Self::begin_with(name, BINARY)
+    }
+
+    /// The same, with another program as the control node and the CLI.
+    pub(super) fn begin_with(name: &'static str, binary: &str) -> Option<Self> {
         let images = env::var_os("MUSTER_COMPOSE_IMAGES").map(PathBuf::from).unwrap_or_default();
         let remedy =
             "run as root, with MUSTER_COMPOSE_IMAGES as the folder of examples/compose/images.sh";
@@ -40,7 +45,7 @@ impl Story {
             return None;
         }
         let mut steps = Steps::begin(name);
-        let cluster = Cluster::start(BINARY, ClusterSettings::steady(1));
+        let cluster = Cluster::start(binary, ClusterSettings::steady(1));
         cluster.cli(&["tenant", "create", "acme"]).ok();
         let registry = Registry::of(&cluster);
         for name in ["nginx", "python", "postgres", "mosquitto"] {

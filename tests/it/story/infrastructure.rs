@@ -1,6 +1,6 @@
 //! Twenty hosts of two regions: from a spreadsheet to new agents. Their reboots and updates only change files.
 
-mod packages;
+pub(super) mod packages;
 mod programs;
 
 use super::{

@@ -23,7 +23,13 @@ const INSTALL: &str = "dpkg -i /tmp/muster_*.deb";
 const IN_CONTACT: &str = "muster agent wait --data /var/lib/muster-agent";
 
 /// Writes an image with one module, and returns its folder.
-fn image(cluster: &Cluster, name: &str, version: &str, program: &[u8], stateless: bool) -> String {
+pub(in crate::story) fn image(
+    cluster: &Cluster,
+    name: &str,
+    version: &str,
+    program: &[u8],
+    stateless: bool,
+) -> String {
     let folder = cluster.root().join(format!("image-{name}"));
     fs::create_dir_all(folder.join(name)).unwrap();
     let application = json!({ "schema_version": 1, "name": name, "version": version, "stateless": stateless, "stop_grace_ms": 100 });

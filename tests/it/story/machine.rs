@@ -1,0 +1,192 @@
+//! The stack of `examples/compose` takes writes on an emulated Debian, through an upgrade from 0.15.0, a reboot, a power
+//! cut and a full disk.
+
+mod guest;
+
+use super::{
+    compose::{PASSWORDS, Story},
+    infrastructure::packages::image,
+    web::run,
+};
+use crate::BINARY;
+use guest::Guest;
+use serde_json::Value;
+use std::{collections::BTreeSet, env, fs, path::PathBuf, process::Command};
+use tests::{Process, until, until_some};
+
+const DATABASE: &str = "readings/east/db/0";
+const SETTINGS: &str = r#"[host]\nallow_upgrade = true\nreboot_command = "systemctl reboot"\n"#;
+/// Unlike the example's POST, this answers after the commit. The rows are long, so that they soon need more of the disk.
+const PUT: &str = r#"def do_PUT(self):
+        query("insert into readings values (rpad(%s, 1900)) returning 1", self.path[1:])
+        self.answer(200, self.path[1:])
+
+    def do_POST"#;
+/// The port is opened to the outside, and the health checks suit a slow machine.
+const EDITS: [(&str, &str, &str); 4] = [
+    ("api/server.py", "def do_POST", PUT),
+    ("compose.yaml", "127.0.0.1:$", "$"),
+    ("compose.yaml", "interval: 1s", "interval: 10s"),
+    ("compose.yaml", "timeout: 3s", "timeout: 30s"),
+];
+/// Writes numbered rows to the address `$0`, and prints those that were acknowledged.
+const WRITER: &str =
+    r#"while sleep 1; do curl -fsm 30 --noproxy '*' -X PUT "$0/$((row += 1))"; done"#;
+
+struct Site {
+    guest: Guest,
+    story: Story,
+}
+
+impl Site {
+    fn muster(&self, words: &[&str]) -> String {
+        run(&self.story.cluster, words).ok()
+    }
+
+    fn install(&mut self) {
+        assert_eq!(self.guest.sh("stat -fc %T /sys/fs/cgroup"), "cgroup2fs");
+        self.story.steps.done("the machine has booted");
+        self.guest.sh(&format!("mkdir /etc/muster && printf '{SETTINGS}' >/etc/muster/agent.toml"));
+        // On a busy processor, the download from 0.15.0 has broken off over HTTP/2.
+        self.guest.sh("echo http1.1 >/root/.curlrc");
+        let line = self.muster(&["host", "add", "--cluster-per-host"]);
+        self.guest.sh(&format!("export MUSTER_WAIT=300; {}", line.trim()));
+        self.story.steps.done("the install line of 0.15.0");
+    }
+
+    /// Deploys the stack, and returns its writer.
+    fn deploy(&mut self) -> Process {
+        for (file, old, new) in EDITS {
+            let path = self.story.project.join(file);
+            let text = fs::read_to_string(&path).unwrap();
+            assert!(text.contains(old), "{file} has no {old:?}");
+            fs::write(path, text.replace(old, new)).unwrap();
+        }
+        self.story.deploy(["1", PASSWORDS[0], "8080"], &["--cluster", "east", "--wait=10m"]).ok();
+        let mut command = Command::new("sh");
+        command.args(["-c", WRITER]).arg(&self.guest.address);
+        let writer =
+            Process::start("the writer", &mut command, &self.story.cluster.root().join("rows"));
+        self.serves_all_rows("the stack runs");
+        writer
+    }
+
+    fn acknowledged(&self) -> BTreeSet<String> {
+        let rows = fs::read_to_string(self.story.cluster.root().join("rows")).unwrap();
+        rows.lines().map(str::to_owned).collect()
+    }
+
+    /// Waits until the stack takes writes, checks that no acknowledged row is missing, and ends a step.
+    fn serves_all_rows(&mut self, step: &str) {
+        let before = self.acknowledged().len();
+        until(&format!("writes succeed: {step}"), 120, || self.acknowledged().len() > before + 2);
+        let mut missing = self.acknowledged();
+        let query = "select trim(value) from readings";
+        let stored = until_some("the database lists its rows", 60, || {
+            let psql = ["exec", DATABASE, "--", "psql", "-h", "/tmp", "-Atc", query];
+            let answer = run(&self.story.cluster, &psql);
+            (answer.code == 0).then_some(answer.stdout)
+        });
+        for row in stored.lines() {
+            missing.remove(row);
+        }
+        assert!(missing.is_empty(), "{step}: the rows {missing:?} are lost");
+        self.muster(&["status", "readings", "--wait=5m"]);
+        self.story.steps.done(step);
+    }
+
+    /// The guard and the processes of each job.
+    fn job_pids(&self) -> Vec<String> {
+        let text = self.guest.sh("cat /var/lib/muster-agent/jobs/*/state.json");
+        let states = serde_json::Deserializer::from_str(&text).into_iter::<Value>();
+        let pids = |state: Value| format!("{} {}", state["guard_pid"], state["pids"]);
+        states.map(|state| pids(state.unwrap())).collect()
+    }
+
+    fn database_log(&self) -> String {
+        self.muster(&["logs", DATABASE])
+    }
+
+    fn upgrade(&mut self) {
+        let before = self.job_pids();
+        let cluster = &mut self.story.cluster;
+        cluster.stop_node(0);
+        cluster.set_binary(PathBuf::from(BINARY));
+        cluster.restart_node(0);
+        let version = env!("CARGO_PKG_VERSION");
+        let programs = image(cluster, "muster", version, &fs::read(BINARY).unwrap(), false);
+        self.muster(&["image", "push", &programs]);
+        self.muster(&["host", "upgrade", "east", "--to", version, "--soak=1s", "--wait=10m"]);
+        self.serves_all_rows("an upgrade of the control node and the agent");
+        assert_eq!(self.job_pids(), before, "the upgrade has restarted a job");
+    }
+
+    fn reboot(&mut self) {
+        self.muster(&["host", "reboot", "east", "--soak=1s", "--wait=10m"]);
+        self.serves_all_rows("a reboot");
+        // Only the image's stop signal asks for a fast shutdown. The SIGTERM of systemd asks for a smart one.
+        let log = self.database_log();
+        assert!(log.contains("received fast shutdown request"), "{log}");
+        assert!(!log.contains("smart shutdown") && !log.contains("automatic recovery"), "{log}");
+    }
+
+    fn power_cut(&mut self) {
+        self.guest.power_cycle();
+        self.serves_all_rows("a power cut");
+        let log = self.database_log();
+        assert!(log.contains("automatic recovery"), "{log}");
+    }
+
+    fn session(&self) -> Option<u64> {
+        let host = run(&self.story.cluster, &["get", "host", "east", "-o", "json"]).json();
+        tests::number(&host["contact"]["session"])
+    }
+
+    fn full_disk(&mut self) {
+        self.guest.sh("fallocate -l 4G /filler; cat /dev/zero >>/filler; sync");
+        let write = "curl -sm 30 -o /dev/null -w '%{http_code}' -X PUT 127.0.0.1:8080/0 || true";
+        until("writes fail", 60, || self.guest.sh(write) != "200");
+        let before = self.session();
+        self.guest.power_cycle();
+        until("the agent connects with a full disk", 100, || self.session() > before);
+        self.story.steps.done("the disk is full, and the machine has booted with it");
+        self.guest.sh("rm /filler");
+        self.serves_all_rows("the disk has room again");
+    }
+}
+
+impl Drop for Site {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            for words in [
+                ["describe", "host", "east"],
+                ["get", "jobs", "-owide"],
+                ["logs", DATABASE, "--tail=40"],
+            ] {
+                let answer = run(&self.story.cluster, &words);
+                println!("== {}\n{}{}", words.join(" "), answer.stdout, answer.stderr);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_host_keeps_its_rows_without_a_repair() {
+    let folder = env::var_os("MUSTER_MACHINE").map(PathBuf::from).unwrap_or_default();
+    if !prerequisites::require(folder.join("disk").is_file(), "run tests/run --install --long")
+        || !prerequisites::require_programs(&["qemu-system-x86_64", "busybox"])
+    {
+        return;
+    }
+    let Some(old) = prerequisites::old_program("157b343") else { return };
+    // The install script and the unit come from the control node, so that is of 0.15.0 too.
+    let Some(story) = Story::begin_with("machine", &old) else { return };
+    let guest = Guest::start(&folder, &story.cluster);
+    let mut site = Site { guest, story };
+    site.install();
+    let _writer = site.deploy();
+    site.upgrade();
+    site.reboot();
+    site.power_cut();
+    site.full_disk();
+}
