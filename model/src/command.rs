@@ -234,7 +234,6 @@ pub enum Command {
         host: Option<Name>,
         /// SHA-256 of the joining party's public key.
         key: Digest,
-        /// The [fingerprint](crate::MachineId::fingerprint) of an agent's machine.
         #[serde(default)]
         machine: crate::Added<1670, u64>,
     },

@@ -185,7 +185,7 @@ mod tests {
         assert!(!pace.begin_in_update(0, true), "an earlier version has failed");
         assert!((1..4).all(|now_ms| !pace.begin_in_update(now_ms, false)));
         assert!(pace.begin_in_update(4, true));
-        pace.end(true);
+        pace.end(true, false);
         assert!(!pace.begin_in_update(5, true), "it has not failed since");
     }
 

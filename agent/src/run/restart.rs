@@ -29,7 +29,7 @@ impl<D: Disk> AgentLoop<D> {
     }
 
     /// A job that could not start again must not be stopped.
-    fn restart_refusal(&self, key: &JobKey, job: &SavedJob) -> Option<&'static str> {
+    fn restart_refusal(&mut self, key: &JobKey, job: &SavedJob) -> Option<&'static str> {
         let Some(order) = job.running_order() else { return Some(NOT_ORDERED) };
         let has_lease = self.orders_received
             && matches!(self.lease.at(self.deps.driver.boottime_ms()), LeaseState::Alive { .. });
