@@ -16,7 +16,7 @@ const DISK_DIVISOR: u64 = 32;
 /// ext4 counts this much as free, and gives it to nobody.
 const UNUSABLE_BYTES: u64 = 16 << 20;
 
-/// What space is needed for.
+/// The purpose of a part of the reserve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Need {
     /// Another start of the same program. It may be the one that fills the disk, so it leaves half of the reserve.
@@ -45,7 +45,7 @@ pub struct DiskReserve {
     shortage: Mutex<Shortage>,
 }
 
-/// Who has no more room than the reserve has given.
+/// The programs that have no more room than the reserve has given.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Shortage {
     Nobody,
@@ -66,7 +66,7 @@ struct Space {
 }
 
 impl Space {
-    /// Who cannot write that much.
+    /// The programs that cannot write that much.
     fn shortage(&self, bytes: u64) -> io::Result<Shortage> {
         if self.available >= bytes {
             return Ok(Shortage::Nobody);

@@ -1,4 +1,4 @@
-//! What the main loop does while the disk is full.
+//! The work of the main loop while the disk is full.
 
 use model::{Component, Facts};
 use storage::Disk;
