@@ -47,7 +47,7 @@ fn of_config(error: &ConfigError) -> Failure {
         ConfigError::Malformed { place, .. } => place.clone(),
         ConfigError::Refused { setting, .. } => setting.clone(),
     };
-    let remedy = "compare it with the output of `muster serve --print-config`";
+    let remedy = "compare it with the output of `muster serve --print-config`, or for an agent `muster agent run --data DIR --print-config`";
     Failure::of(exit::USAGE, "SETTING", with_causes(error), remedy).at(field)
 }
 

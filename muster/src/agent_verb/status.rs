@@ -29,10 +29,20 @@ pub(super) fn run(data: &Path, global: &cli::GlobalFlags) -> Result<()> {
         return Ok(cli::print(&json!({ "contact": contact, "jobs": jobs }), global)?);
     }
     print(&format!("{}\n", sentence(contact)))?;
+    if is_full(data) {
+        print(&format!("The disk of {} is full.\n", data.display()))?;
+    }
     if jobs.is_empty() {
         return print("No job has been started on this host.");
     }
     Ok(cli::print_table(&["JOB", "PHASE", "UP", "DETAIL"], rows.map(Vec::from).collect(), global)?)
+}
+
+fn is_full(data: &Path) -> bool {
+    nix::sys::statvfs::statvfs(data).is_ok_and(|disk| {
+        disk.blocks() > 0 && disk.blocks_available() == 0
+            || disk.files() > 0 && disk.files_available() == 0
+    })
 }
 
 fn row(job: &LocalJob) -> [String; 4] {

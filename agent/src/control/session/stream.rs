@@ -239,6 +239,11 @@ impl SessionClient {
 fn status_text(status: &Status) -> String {
     match std::error::Error::source(status) {
         Some(source) if source.to_string() == status.message() => with_causes(source),
+        Some(source)
+            if !status.message().is_empty() && with_causes(source).ends_with(status.message()) =>
+        {
+            status.message().to_owned()
+        }
         Some(source) => format!("{}: {}", status.message(), with_causes(source)),
         None => status.message().to_owned(),
     }
