@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use storage::codec::{Versioned, decode_latest, encode};
+use storage::disk::simulated::SimulatedDisk;
 use storage::record_file::{RecordFile, RecordFileConfig};
 use storage::{Disk, Fault};
 
@@ -166,6 +167,16 @@ impl<D: Disk> AgentStateLog<D> {
     }
 }
 
+/// The last report of each job that should run, from an agent's folder. The agent may be running.
+pub async fn last_reports(data: &Path) -> Option<Vec<model::Report>> {
+    // Opening the file repairs its end, so a copy in memory is opened instead.
+    let (copy, path) = (SimulatedDisk::new(Default::default()), Path::new("/memory"));
+    copy.replace_file(path, std::fs::read(data.join("memory")).ok()?.into()).await.ok()?;
+    let log = AgentStateLog::open(copy, path, AgentStateConfig::default()).await.ok()?;
+    let jobs = log.state.jobs().filter(|(_, job)| job.running_order().is_some());
+    Some(jobs.filter_map(|(_, job)| job.reported.clone()).collect())
+}
+
 fn encoded(records: &[StateRecord]) -> Result<Vec<Bytes>, Fault> {
     let stored = |record: &StateRecord| encode(&Stored::V1(record.clone())).map(Bytes::from);
     records
@@ -180,7 +191,7 @@ mod tests {
     use crate::agent_state::SavedJob;
     use model::{JobKey, Revision};
     use storage::disk::real::{RealDisk, RealDiskConfig};
-    use storage::disk::simulated::{SimulatedDisk, SimulatedDiskConfig};
+    use storage::disk::simulated::SimulatedDiskConfig;
 
     use super::*;
 
@@ -190,8 +201,9 @@ mod tests {
     #[tokio::test]
     async fn state_file_of_the_first_release_is_read() {
         let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("state");
+        let path = folder.path().join("memory");
         std::fs::write(&path, RELEASED).unwrap();
+        assert_eq!(last_reports(folder.path()).await.unwrap().len(), 3);
         let disk = RealDisk::start(&RealDiskConfig::default()).unwrap();
         let log = AgentStateLog::open(disk, &path, AgentStateConfig::default()).await.unwrap();
         let running = |(key, job): (&JobKey, &SavedJob)| {

@@ -35,6 +35,14 @@ impl Repairs {
         }
     }
 
+    /// Lets the next start of a job check its images, if it has failed.
+    pub(super) fn hurry(&mut self, key: &JobKey) {
+        self.take_results();
+        for (_, pace) in self.jobs.iter_mut().filter(|(id, _)| id.0 == *key) {
+            (pace.passed, pace.unfinished) = (0, 0);
+        }
+    }
+
     /// Whether a job's wait ends, because its repair has ended or can go on. True once for each check.
     pub(super) fn take_due_start(&mut self, key: &JobKey, now_ms: u64, has_link: bool) -> bool {
         self.take_results();

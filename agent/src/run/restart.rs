@@ -74,6 +74,7 @@ impl<D: Disk> AgentLoop<D> {
 
     async fn restart_job(&mut self, key: JobKey, mut job: SavedJob) -> Result<(), RunError> {
         tracing::info!(job = %key, "restarting a job on a request from this host");
+        self.repairs.hurry(&key);
         if self.found.get(&key).is_some_and(ObservedJob::is_up) {
             let usual = self.config.tuning.stop_grace_ms;
             let grace_ms = job.launch.map_or(usual, |launch| launch.workload.stop_grace_ms);

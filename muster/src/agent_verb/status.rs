@@ -1,9 +1,10 @@
 //! `muster agent status`: the contact and the jobs of this host, from the agent's folder.
 
 use super::{
-    on_site::{become_owner, full_name},
+    on_site::{become_owner, full_name, runtime},
     print,
 };
+use agent::agent_state::log::last_reports;
 use agent::control::contact::{self, Contact};
 use agent::guard::{files, state::GuardPhase};
 use agent::host::local::{self, LocalError, LocalJob};
@@ -21,7 +22,7 @@ pub(super) fn run(data: &Path, global: &cli::GlobalFlags) -> Result<()> {
     let contact = contact::read(data)?
         .filter(|last| last.is_current || matches!(last.contact, Contact::Failed { .. }))
         .map(|last| last.contact);
-    let rows = jobs.iter().map(row);
+    let rows = rows(data, &jobs)?.into_iter();
     if global.output().is_structured() {
         let jobs: Vec<_> = rows
             .map(|[name, phase, _, detail]| json!({ "name": name, "phase": phase, "detail": detail }))
@@ -32,10 +33,29 @@ pub(super) fn run(data: &Path, global: &cli::GlobalFlags) -> Result<()> {
     if is_full(data) {
         print(&format!("The disk of {} is full.\n", data.display()))?;
     }
-    if jobs.is_empty() {
+    if rows.len() == 0 {
         return print("No job has been started on this host.");
     }
     Ok(cli::print_table(&["JOB", "PHASE", "UP", "DETAIL"], rows.map(Vec::from).collect(), global)?)
+}
+
+/// Only the agent knows why a job without a guard has not started.
+fn rows(data: &Path, jobs: &[LocalJob]) -> Result<Vec<[String; 4]>> {
+    let mut rows: Vec<_> = jobs.iter().map(row).collect();
+    for report in runtime()?.block_on(last_reports(data)).unwrap_or_default() {
+        let name = report.key.to_string();
+        let known = jobs.iter().find(|job| full_name(job) == name);
+        let is_told = |job: &LocalJob| job.guarded || report.error.is_none();
+        if known.is_some_and(is_told) || report.phase == model::Phase::Running {
+            continue;
+        }
+        let detail = report.error.map(|error| format!("{}: {}", error.reason, error.text));
+        let phase = format!("{:?}", report.phase).to_uppercase();
+        rows.retain(|row| row[0] != name);
+        rows.push([name, phase, "-".to_owned(), detail.unwrap_or_default()]);
+    }
+    rows.sort();
+    Ok(rows)
 }
 
 fn is_full(data: &Path) -> bool {
