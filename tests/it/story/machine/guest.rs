@@ -26,7 +26,8 @@ pub(super) struct Guest {
 impl Guest {
     pub(super) fn start(image: &Path, cluster: &Cluster) -> Self {
         let (address, folder) = (free_addr(), cluster.root().to_owned());
-        let mut start = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/machine/start.sh"));
+        let mut start =
+            Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/machine/start.sh"));
         start.current_dir(&folder).arg(image);
         for forwarded in [address.clone(), cluster.client_addr(0), cluster.web_addr(0)] {
             start.arg(forwarded.rsplit_once(':').unwrap().1);
