@@ -104,7 +104,7 @@ impl Site {
     }
 
     fn database_log(&self) -> String {
-        self.muster(&["logs", DATABASE])
+        run(&self.story.cluster, &["logs", DATABASE]).stderr
     }
 
     fn upgrade(&mut self) {
