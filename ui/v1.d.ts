@@ -888,6 +888,7 @@ export type EnrolResponse = {
   peers: Peer[];
   node_id?: number;
   tenant?: string;
+  feature_level: number;
 };
 
 export type Event = {
@@ -2238,6 +2239,7 @@ export type Process = {
   dns?: Dns;
   device_paths: { [key: string]: string };
   sidecar_of: string;
+  pids_limit: number;
 };
 
 export type ProductHistory = {
