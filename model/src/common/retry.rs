@@ -1,10 +1,40 @@
-//! The one retry backoff of muster.
+//! The exponential [`Backoff`] that all crates use, and the retry delay of jobs.
 //!
-//! The delay is 1 s, doubled up to 60 s; after ten attempts it is ten minutes. It varies by up to
+//! That delay is 1 s, doubled up to 60 s; after ten attempts it is ten minutes. It varies by up to
 //! ten percent either way, by a hash of the retrying party and the attempt. So a thousand jobs that
 //! failed together do not all retry together, and a replay gives the same delays.
 
 use crate::{CurrentState, JobKey, Phase, PlantedBug, Timestamp};
+use std::time::Duration;
+
+/// A pause that doubles up to a limit. The caller counts the failures and adds any jitter.
+#[derive(Clone, Copy, Debug)]
+pub struct Backoff {
+    first: Duration,
+    longest: Duration,
+}
+
+impl Backoff {
+    /// Starts at `first`. No pause exceeds `longest`.
+    pub const fn new(first: Duration, longest: Duration) -> Self {
+        Self { first, longest }
+    }
+
+    /// Like [`Self::new`], in milliseconds.
+    pub const fn from_millis(first: u64, longest: u64) -> Self {
+        Self::new(Duration::from_millis(first), Duration::from_millis(longest))
+    }
+
+    /// The pause that follows `earlier` pauses, so 0 gives the first.
+    pub fn pause(self, earlier: u32) -> Duration {
+        self.first.saturating_mul(2_u32.saturating_pow(earlier)).min(self.longest)
+    }
+
+    /// Like [`Self::pause`], in milliseconds.
+    pub fn pause_ms(self, earlier: u32) -> u64 {
+        u64::try_from(self.pause(earlier).as_millis()).unwrap_or(u64::MAX)
+    }
+}
 
 /// Delay after the first failed attempt.
 pub const FIRST_MS: u64 = 1_000;
@@ -25,7 +55,7 @@ pub fn next_delay_ms(who: u64, attempt: u32) -> u64 {
     let base = if attempt > QUICK_ATTEMPTS_MAX {
         SLOW_MS
     } else {
-        (FIRST_MS << (attempt - 1).min(16)).min(LONGEST_MS)
+        Backoff::from_millis(FIRST_MS, LONGEST_MS).pause_ms(attempt - 1)
     };
     let spread = mix(who ^ u64::from(attempt).wrapping_mul(0x9e37_79b9_7f4a_7c15)) % (base / 5 + 1);
     base - base / 10 + spread
@@ -72,6 +102,13 @@ pub fn mix(value: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn backoff_doubles_up_to_its_limit_without_overflow() {
+        let pauses = [0, 1, 2, 3, u32::MAX].map(|n| Backoff::from_millis(3, 20).pause_ms(n));
+        assert_eq!(pauses, [3, 6, 12, 20, 20]);
+        assert_eq!(Backoff::new(Duration::MAX, Duration::MAX).pause_ms(9), u64::MAX);
+    }
 
     #[test]
     fn delays_double_to_a_minute_and_then_are_ten_minutes() {
