@@ -234,14 +234,12 @@ pub enum Command {
         host: Option<Name>,
         /// SHA-256 of the joining party's public key.
         key: Digest,
+        /// The [fingerprint](crate::MachineId::fingerprint) of an agent's machine.
         #[serde(default)]
-        machine: crate::Added<1670, u64>,
+        machine: Added<1670, u64>,
     },
-    /// Revoke a token.
-    RevokeToken {
-        /// Its public id.
-        id: Name,
-    },
+    /// Revoke the token with this public id.
+    RevokeToken { id: Name },
     /// A control node joins, or updates its addresses and feature levels.
     ApplyNode {
         /// Its id.
@@ -261,10 +259,7 @@ pub enum Command {
         alive: bool,
     },
     /// Remove a node for good.
-    RemoveNode {
-        /// Its id.
-        id: NodeId,
-    },
+    RemoveNode { id: NodeId },
     /// Raise the feature level from the next command on. Rejected unless every node supports it.
     RaiseFeatureLevel {
         /// The level.
@@ -287,10 +282,7 @@ pub enum Command {
         cluster: Option<Name>,
     },
     /// Retry one job now.
-    RetryJob {
-        /// The job.
-        key: JobKey,
-    },
+    RetryJob { key: JobKey },
     /// Create or update a resource of a simple kind.
     ApplyObject {
         tenant: Name,
