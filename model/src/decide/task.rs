@@ -330,12 +330,7 @@ impl Decision<'_> {
         let due: Vec<_> = due.map(|(key, row)| (key.clone(), row.clone())).collect();
         let changed = !due.is_empty();
         for (key, mut row) in due {
-            // The operator has seen the failing jobs, so another cluster may prove the change.
-            let has_failed = row.state == TaskState::Failed;
-            row.database_change.take_if(|change| {
-                change.failure.is_some()
-                    || has_failed && matches!(change.phase, crate::ChangePhase::Restarting(_))
-            });
+            self.retry_change(&key, &mut row);
             if row.waiting_change().is_some() {
                 // The change keeps waiting, and the setup runs with the present settings.
                 row = row.with_outdated_setup().unwrap_or(row);

@@ -77,8 +77,9 @@ impl Decision<'_> {
         let Some(change) = row.database_change.take() else { return };
         debug_assert!(matches!(change.phase, ChangePhase::Restarting(Some(_))));
         let mut rollout = self.database_rollout(&key.tenant, &key.owner);
-        if change.first.is_some() {
-            let mut change = DatabaseChange { before: None, ..*change };
+        let is_proven = rollout.proofs.iter().any(|proof| proof.has_jobs && proof.covers(&change));
+        if change.first.is_some() && !is_proven {
+            let mut change = DatabaseChange { failed: Default::default(), ..*change };
             let broken = std::mem::take(&mut change.broken);
             let has_jobs = !DatabaseUsers::of(&self.state, key).without(&broken).is_empty();
             rollout.proofs.insert(0, ChangeProof { change, has_jobs });

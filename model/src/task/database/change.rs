@@ -2,6 +2,8 @@
 //!
 //! Jobs get the settings of the last setup that succeeded, so holding a cluster's setup back holds its jobs too. A role
 //! belongs to one cluster, also on a shared server, so no cluster changes the passwords of another.
+//!
+//! A failed change stays until the operator acts, because any job or task may have written rows to a new server.
 
 use super::{DatabaseConnection, DatabaseServer, TlsMode, named_databases};
 use crate::{
@@ -67,7 +69,7 @@ pub struct DatabaseRollout {
 /// The fitness of a cluster for the first wave, the best first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum WaveRank {
-    /// It has an earlier change that nothing has proven.
+    /// It has an earlier change that nothing has proven, or with which its jobs have failed.
     Unproven,
     /// A deployment that uses the database selects it for its own first wave.
     Selected,
@@ -95,8 +97,6 @@ pub enum ChangePhase {
     SettingUp,
     /// The server has it. With the time since which all jobs run with it.
     Restarting(Option<Timestamp>),
-    /// Its jobs have failed on the new server, and no setup runs.
-    TakenBack,
 }
 
 /// A change that a cluster has not finished.
@@ -108,10 +108,6 @@ pub struct DatabaseChange {
     pub since: Revision,
     /// Revision of the command that made its part beyond passwords.
     pub server_since: Revision,
-    /// The last connection that has worked, until another server may have newer data.
-    pub before: Option<Box<DatabaseConnection>>,
-    /// The failure for which the cluster returns to the server of that connection.
-    pub failure: Option<String>,
     /// Whether it changes more than passwords.
     pub changes_server: bool,
     /// Whether it ignores windows and freezes.
@@ -126,6 +122,8 @@ pub struct DatabaseChange {
     pub is_away: bool,
     /// The jobs that were broken before, and so say nothing about it.
     pub broken: BTreeSet<JobKey>,
+    /// The jobs that have failed with it, or with a change that it corrects. Each has to be seen healthy.
+    pub failed: BTreeSet<JobKey>,
 }
 
 /// The order of a database's unfinished changes in the index.
@@ -191,7 +189,8 @@ impl TaskTarget {
     pub(crate) fn change_turn(&self) -> Option<ChangeTurn> {
         let change = self.database_change.as_deref()?;
         // A cluster out of contact proves nothing, but its failure stands.
-        let is_awaited = change.first.is_some() && (!change.is_away || self.state.is_failure());
+        let has_failed = self.state.is_failure() || !change.failed.is_empty();
+        let is_awaited = change.first.is_some() && (!change.is_away || has_failed);
         Some(match change.phase {
             _ if is_awaited => ChangeTurn::Awaited,
             ChangePhase::Queued(rank) => ChangeTurn::Queued(rank),

@@ -231,13 +231,6 @@ impl<'a> SetupTarget<'a> {
         work(self, present.map_or_else(|| self.settings(), Ok))
     }
 
-    /// The work with an earlier server. It gets the newest passwords, because the earlier ones may have leaked.
-    pub(crate) fn work_at(&self, earlier: ClusterSettings) -> Result<TaskWork, String> {
-        let ClusterSettings { server, admin, secret, logins, .. } = self.settings()?;
-        let admin = if server == earlier.server { admin } else { earlier.admin };
-        work(self, Ok(ClusterSettings { admin, secret, logins, ..earlier }))
-    }
-
     /// Whether the server of those settings has moved, or may have lost them. No wave or freeze holds that setup.
     pub(crate) fn needs_repair(&self, row: &TaskTarget) -> bool {
         let Some(ready) = row.ready() else { return false };

@@ -2,7 +2,8 @@
 
 use super::users::DatabaseUsers;
 use crate::{
-    ChangePhase, DatabaseChange, Name, SettingsHash, TaskKey, TaskState, TaskTarget, WaveRank,
+    ChangePhase, DatabaseChange, Event, Name, SettingsHash, TaskKey, TaskState, TaskTarget,
+    WaveRank,
     decide::Decision,
     limits::ANTI_FLAP_MS,
     state::index::in_contact,
@@ -15,13 +16,6 @@ use crate::{
 impl TaskTarget {
     fn asked_hash(&self) -> Option<SettingsHash> {
         Some(self.provision.as_ref()?.asked.settings()?.hash())
-    }
-
-    /// Whether its jobs reach another server than before a change, or with another TLS mode.
-    fn has_left_server(&self, change: &DatabaseChange) -> bool {
-        let [now, before] = [self.ready(), change.before.as_deref()]
-            .map(|own| own?.settings().map(|own| (own.server, own.tls)));
-        before.is_some() && now != before
     }
 
     /// Gives up a run that has started. It may have left other passwords on the server than the jobs have.
@@ -45,9 +39,8 @@ impl Decision<'_> {
         let Some(ready) = row.ready_hash() else { return };
         let mut change = row.database_change.take();
         row.due_at = None;
-        if change.as_ref().is_some_and(|change| {
-            matches!(change.phase, ChangePhase::Restarting(_) | ChangePhase::TakenBack)
-        }) && row.state != TaskState::Waiting
+        if change.as_ref().is_some_and(|change| matches!(change.phase, ChangePhase::Restarting(_)))
+            && row.state != TaskState::Waiting
         {
             // The state is that of the jobs, and the step needs that of the setup.
             row.set(TaskState::Succeeded, "");
@@ -63,15 +56,14 @@ impl Decision<'_> {
         {
             let next = self.next_change(key, row, change.as_deref(), settings);
             // A setup that runs may still succeed, and then the way back is a change too.
-            change = (settings != ready || row.state == TaskState::Running).then(|| Box::new(next));
+            let is_open =
+                settings != ready || row.state == TaskState::Running || !next.failed.is_empty();
+            change = is_open.then(|| Box::new(next));
         }
         let Some(mut change) = change else { return };
-        if let Some(earlier) =
-            change.failure.as_ref().and_then(|_| change.before.as_ref()?.settings())
-        {
-            (wanted.work, wanted.obstacle) = (target.work_at(earlier), None);
-            row.database_change.0 = Some(change);
-            return;
+        if change.rank == Some(WaveRank::Unproven) && !change.failed.is_empty() {
+            // The correction of failed jobs waits for no other cluster.
+            change.first = change.first.or(Some(self.context.revision));
         }
         let has_started =
             row.state > TaskState::Pending && row.asked_hash() == Some(change.settings);
@@ -101,7 +93,7 @@ impl Decision<'_> {
         let changes_server = row.ready_hash().is_some_and(|ready| ready.server != settings.server);
         let mut next =
             DatabaseChange { settings, since, changes_server, rank, ..DatabaseChange::default() };
-        (next.server_since, next.before) = (since, row.ready().cloned().map(Box::new));
+        next.server_since = since;
         let Some(before) = before else { return next };
         if before.settings.server == settings.server {
             next.server_since = before.server_since;
@@ -111,11 +103,9 @@ impl Decision<'_> {
         {
             row.abandon_setup();
         }
-        let is_unproven = before.first.is_some() && rank.is_none();
+        let is_unproven = before.first.is_some() && rank.is_none() || !before.failed.is_empty();
         next.rank = if is_unproven { Some(WaveRank::Unproven) } else { rank.or(before.rank) };
-        if next.rank == Some(WaveRank::Unproven) {
-            next.before.clone_from(&before.before);
-        }
+        next.failed = DatabaseUsers::of(&self.state, key).among(&before.failed).keys();
         next.broken.clone_from(&before.broken);
         next
     }
@@ -158,19 +148,20 @@ impl Decision<'_> {
         Some("waiting until the change works on the first cluster".to_owned())
     }
 
-    /// Whether a return to the previous server may leave rows or a migration behind.
-    fn has_new_data(&self, key: &TaskKey, row: &TaskTarget, change: &DatabaseChange) -> bool {
-        // The jobs follow the stored target.
-        let stored = self.state.tasks.get(key).and_then(TaskTarget::ready);
-        let [now, stored, before] = [row.ready(), stored, change.before.as_deref()]
-            .map(|own| Some(&own?.origin.as_ref()?.server));
-        let users = DatabaseUsers::of(&self.state, key);
-        let have_run = matches!(change.phase, ChangePhase::Restarting(Some(since))
-            if since.plus_ms(ANTI_FLAP_MS) <= self.context.time);
-        now != before
-            && (have_run
-                || users.may_migrate(change.server_since)
-                || now == stored && users.has_any_served())
+    /// Starts the jobs again that have failed with a change. The change stays, so that they are judged again.
+    pub(in crate::decide::task) fn retry_change(&mut self, key: &TaskKey, row: &mut TaskTarget) {
+        let change = row.database_change.as_deref_mut();
+        let Some(change) = change.filter(|change| !change.failed.is_empty()) else { return };
+        let users = DatabaseUsers::of(&self.state, key).among(&change.failed);
+        change.failed = users.keys();
+        if users.is_empty() {
+            // The operator has stopped them, so another cluster has to prove the change.
+            change.first = None;
+        }
+        let retryable = users.retryable().keys();
+        for key in retryable {
+            self.emit(Event::JobRetried { key });
+        }
     }
 
     /// Comes after the step of a target. Once the server has a change, the state of the target is that of its jobs.
@@ -179,36 +170,18 @@ impl Decision<'_> {
         let users = DatabaseUsers::of(&self.state, key).without(&change.broken);
         let is_seen = |host: &Name| self.state.host(&key.tenant, host).is_some_and(in_contact);
         change.is_away = users.are_away() || row.holder().is_some_and(|host| !is_seen(host));
-        let has_change =
-            row.state == TaskState::Succeeded && row.ready_hash() == Some(change.settings);
-        if (has_change || change.failure.is_none()) && self.has_new_data(key, row, &change) {
-            (change.before, change.failure) = (None, None);
-        }
         let since = if let ChangePhase::Restarting(since) = change.phase {
             change.phase = ChangePhase::SettingUp;
             since
         } else {
             None
         };
-        if has_change && change.first.is_some() && row.has_left_server(&change) {
-            change.failure = change.failure.take().or_else(|| users.failure());
-        }
-        if let Some(failure) = &change.failure {
-            change.phase = ChangePhase::SettingUp;
-            if row.state == TaskState::Succeeded {
-                let outcome = if has_change {
-                    "the previous server is not available"
-                } else {
-                    "the cluster is back on its previous server settings"
-                };
-                row.set(TaskState::Failed, &format!("with the change, {failure}; {outcome}"));
-                change.phase = ChangePhase::TakenBack;
-            }
-        } else if has_change {
+        if row.state == TaskState::Succeeded && row.ready_hash() == Some(change.settings) {
             if users.is_empty() && change.first.is_none() {
                 return;
             }
-            let failure = users.failure();
+            change.failed.extend(users.failures().map(|(job, _)| job.clone()));
+            let failure = users.failure(&change.failed);
             let runs = failure.is_none() && !change.is_away && users.have_restarted();
             let since = since.or(Some(self.context.time)).max(users.last_start()).filter(|_| runs);
             change.phase = ChangePhase::Restarting(since);

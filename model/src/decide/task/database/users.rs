@@ -1,9 +1,9 @@
 //! The jobs that use a database on one cluster: the rules of their deployments, and their evidence about a change.
 
 use crate::{
-    Deployment, Job, JobKey, Maintenance, Phase, Placement, Revision, State, Targets, TaskKey,
-    TaskOwner, Timestamp, WaveClusters, WaveRank, WindowWait, expected_workload,
-    job::counts::{JobHealth, breakage, job_health, runs_current_spec},
+    Deployment, Job, JobKey, Maintenance, Phase, Placement, State, Targets, TaskKey, Timestamp,
+    WaveClusters, WaveRank, WindowWait, expected_workload,
+    job::counts::{JobHealth, breakage, is_retryable, job_health, runs_current_spec},
 };
 use std::collections::BTreeSet;
 
@@ -21,6 +21,20 @@ impl<'a> DatabaseUsers<'a> {
     pub(super) fn without(mut self, broken: &BTreeSet<JobKey>) -> Self {
         self.jobs.retain(|(key, _)| !broken.contains(key));
         self
+    }
+
+    pub(super) fn among(mut self, keys: &BTreeSet<JobKey>) -> Self {
+        self.jobs.retain(|(key, _)| keys.contains(key));
+        self
+    }
+
+    pub(super) fn retryable(mut self) -> Self {
+        self.jobs.retain(|(_, job)| is_retryable(job));
+        self
+    }
+
+    pub(super) fn keys(&self) -> BTreeSet<JobKey> {
+        self.jobs.iter().map(|(key, _)| JobKey::clone(key)).collect()
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -88,16 +102,25 @@ impl<'a> DatabaseUsers<'a> {
         expected_workload(self.state, key).is_none_or(|next| next.env == job.workload.env)
     }
 
-    /// The first job that fails with the new settings, or cannot get them.
-    pub(super) fn failure(&self) -> Option<String> {
-        self.jobs.iter().find_map(|(key, job)| {
+    /// The jobs that fail with the new settings or cannot get them, each with the reason.
+    pub(super) fn failures(&self) -> impl Iterator<Item = (&JobKey, String)> {
+        self.jobs.iter().copied().filter_map(|(key, job)| {
             let text = if self.is_updated(key, job) {
                 breakage(job)?
             } else {
                 job.held.as_ref()?.text.clone()
             };
-            Some(format!("job {key} fails: {text}"))
+            Some((key, text))
         })
+    }
+
+    /// The text about the first job that fails, or that has `failed` and cannot show a recovery.
+    pub(super) fn failure(&self, failed: &BTreeSet<JobKey>) -> Option<String> {
+        if let Some((key, text)) = self.failures().next() {
+            return Some(format!("job {key} fails: {text}"));
+        }
+        let key = failed.iter().find(|key| self.in_contact().all(|(own, _)| own != *key))?;
+        Some(format!("job {key} failed, and is now stopped or out of contact"))
     }
 
     /// Whether the hosts in contact report that all run with the new settings. The revision of a job's spec stays the
@@ -111,26 +134,6 @@ impl<'a> DatabaseUsers<'a> {
         };
         self.in_contact()
             .all(|(key, job)| self.is_updated(key, job) && job.placements.iter().any(runs))
-    }
-
-    /// Whether any runs stably with the new settings.
-    pub(super) fn has_any_served(&self) -> bool {
-        let serves = |copy: &Placement| {
-            let current = copy.current.as_ref().filter(|_| copy.scheduled.active);
-            current.is_some_and(|own| own.stable && own.order == copy.scheduled.revision)
-        };
-        let mut all = self.jobs.iter();
-        all.any(|(key, job)| self.is_updated(key, job) && job.placements.iter().any(serves))
-    }
-
-    /// Whether their deployments need a migration that is open, or not older than a revision.
-    pub(super) fn may_migrate(&self, since: Revision) -> bool {
-        let TaskKey { tenant, cluster, .. } = self.target;
-        self.deployments().any(|deployment| {
-            let owner = TaskOwner::Deployment(deployment.meta.name.clone());
-            let mut all = self.state.targets_of(tenant, &owner, Some(cluster));
-            all.any(|(_, row)| row.needed_by.is_some_and(|at| !row.succeeded || at >= since))
-        })
     }
 
     pub(super) fn are_stable(&self) -> bool {
