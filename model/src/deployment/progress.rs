@@ -1,6 +1,6 @@
 //! How far the newest change of a deployment has come. It is computed for each reader, from what the jobs run.
 
-use super::rollout::{UpdateEvidence, is_reachable};
+use super::rollout::{UpdateEvidence, is_reachable, watches_removal};
 use crate::{
     Deployment, DeploymentCluster, DeploymentState, Job, JobKey, Name, RolloutPhase, State,
     Timestamp, expected_workload, state::index::DeploymentClusterKey,
@@ -104,7 +104,12 @@ impl State {
         // Without absent sites the rollout ends by itself, and may still find a failure before that.
         let is_ending = progress.absent.is_empty() && (row.rollout.is_some() || restart.is_some());
         RolloutProgress {
-            is_done: runs && is_sound && !is_open && !is_halted && !is_ending,
+            is_done: runs
+                && is_sound
+                && !is_open
+                && !is_halted
+                && !is_ending
+                && !watches_removal(self, tenant, row, now),
             ..progress
         }
     }

@@ -6,11 +6,13 @@
 
 mod choice;
 mod evidence;
+mod removal;
 mod step;
 
 pub(super) use choice::PendingClusters;
 pub(super) use evidence::{UpdateEvidence, is_affected, is_reachable};
 pub(crate) use evidence::{awaited, can_prove, is_proven};
+pub(super) use removal::watches_removal;
 pub use step::rollout_step;
 
 use crate::{Deployment, DeploymentCluster, DeploymentSpec, Labels, Name, Revision, Timestamp};

@@ -80,14 +80,12 @@ impl StateWriter<'_> {
             && self.state.releases_of(&key.tenant, None).next().is_some();
         let restart = restart::asked(self.state, key);
         let copies = self.state.jobs.get(key).map_or(&[][..], |job| &job.placements);
-        let changes: Vec<(PortNumbers, bool, bool)> = copies
+        let changes: Vec<(PortNumbers, bool)> = copies
             .iter()
             .map(|copy| {
                 let ports =
                     port_numbers(self.state, (key, &copy.host), &workload, &copy.scheduled.ports);
-                let before = &copy.scheduled.workload;
-                let is_tried = standby::only_removes(self.state, key, before, &workload);
-                (ports, self.state.runs_on_with(key, before, &workload), is_tried)
+                (ports, self.state.runs_on_with(key, &copy.scheduled.workload, &workload))
             })
             .collect();
         self.change_job(key, |job| {
@@ -95,7 +93,7 @@ impl StateWriter<'_> {
             job.held.0 = None;
             job.trouble = None;
             job.progress_since = now;
-            for (placement, (ports, goes_on, is_tried)) in job.placements.iter_mut().zip(changes) {
+            for (placement, (ports, goes_on)) in job.placements.iter_mut().zip(changes) {
                 let scheduled = &mut placement.scheduled;
                 if scheduled.active || revived == Some(placement.assignment) {
                     if may_be_revoked
@@ -118,9 +116,8 @@ impl StateWriter<'_> {
                     if goes_on && current.spec_revision == was {
                         // The job runs on, and counts as updated at once.
                         current.spec_revision = is;
-                    }
-                    if is_tried || !goes_on && was == is {
-                        // Its group or its labels changed. It counts as running again once it has run the change.
+                    } else if !goes_on && was == is {
+                        // Labels of its cluster changed. It counts as running again once it has run the change.
                         (current.since, current.stable) = (now, false);
                     }
                 }

@@ -54,27 +54,6 @@ pub(crate) fn is_due(state: &State, key: &JobKey, copy: &Placement) -> bool {
     !is_taken_over && members.any(|(member, _)| is_here_or_coming(member))
 }
 
-/// Whether an update removes members of a job's group and changes none. Only the others can show whether that works.
-pub(crate) fn only_removes(
-    state: &State,
-    key: &JobKey,
-    before: &Workload,
-    next: &Workload,
-) -> bool {
-    let group = &next.process.group;
-    if group.is_none() || state.globals.feature_level < LEVEL_FALLBACK {
-        return false;
-    }
-    let members = |own: &Workload| {
-        let all = state.workloads_of(&key.tenant, &key.deployment, own.spec_revision);
-        all.filter(|(_, member)| member.process.group == *group)
-    };
-    members(next).count() < members(before).count()
-        && members(next).all(|((.., name), new)| {
-            members(before).any(|((.., other), old)| name == other && old.runs_like(new))
-        })
-}
-
 /// Whether a job has a copy on standby that its host must not run again.
 pub(crate) fn must_end(state: &State, key: &JobKey, job: &Job) -> bool {
     let mut copies = job.placements.iter().filter(|copy| *copy.standby);

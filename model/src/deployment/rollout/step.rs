@@ -6,12 +6,14 @@ use super::{
         UpdateEvidence, can_prove, gets_labels, has_update, is_for_labels, is_reachable,
         is_touched, misses_values,
     },
+    removal::Removals,
 };
 use crate::{
     Deployment, DeploymentCluster, DeploymentState, LEVEL_ROLLOUTS, LOOPBACK, Name, PlantedBug,
     State, Timestamp,
     deployment::{queue::WindowQueue, surge, workload::on_one_cluster},
     job::counts::worst_error,
+    limits::ANTI_FLAP_MS,
     state::index::DeploymentClusterKey,
 };
 
@@ -44,7 +46,8 @@ pub fn rollout_step(
     let is_barred = state.is_barred(tenant, Some(row), &row.spec)
         && rest.iter().any(|part| state.updates_production(row, *part));
     let awaited: Vec<_> = updated.iter().copied().filter(|(_, part)| *part.awaited).collect();
-    if let Some(reason) = failure(state, row, &awaited) {
+    let removals = Removals::of(state, tenant, row);
+    if let Some(reason) = failure(state, row, &removals, &awaited) {
         return Some(RolloutStep::Fail { reason });
     }
     let queue = WindowQueue::new(state, (tenant, row), *rollout.now, now);
@@ -55,10 +58,10 @@ pub fn rollout_step(
         let is_earlier = |part: &&Part<'_>| *part.1.wave < rollout.wave;
         let is_early = state.globals.feature_level >= LEVEL_ROLLOUTS
             && matches!(step, RolloutStep::Begin { .. })
-            && awaited
-                .iter()
-                .filter(is_earlier)
-                .any(|part| !UpdateEvidence::of(state, row, *part).is_settled());
+            && awaited.iter().filter(is_earlier).any(|part| {
+                !UpdateEvidence::of(state, row, *part).is_settled()
+                    || removals.is_awaited(part.0, now)
+            });
         return (!is_early).then_some(step);
     }
     // Clusters out of contact do not hold up the next wave, but the update is not finished without them.
@@ -66,39 +69,81 @@ pub fn rollout_step(
     {
         return soaks_until.map(|_| RolloutStep::Interrupt);
     }
-    let planted = PlantedBug::NextWaveTooEarly.is_planted();
-    // Hosts out of contact do not hold the others up, but prove nothing.
-    // Those that are probably not settled come first, so that a wave under way costs one proof.
-    let (busy, calm): (Vec<_>, Vec<_>) =
-        awaited.into_iter().partition(|part| part.1.counts.pending > 0);
-    let proofs = busy.into_iter().chain(calm).map(|part| {
-        UpdateEvidence::of_running(state, part)
-            .unwrap_or_else(|| UpdateEvidence::of(state, row, part))
-    });
-    let settled = proofs.map(|proof| (planted || proof.is_settled()).then_some(proof));
-    let Some(proofs) = settled.collect::<Option<Vec<_>>>() else {
+    let Some(outcome) = WaveOutcome::of(state, row, &removals, awaited, now) else {
         return soaks_until.map(|_| RolloutStep::Interrupt);
     };
-    let proven = planted || proofs.iter().any(|proof| proof.holds());
     let wave = (rollout.wave as usize).checked_sub(1).and_then(|wave| row.waves().get(wave));
-    let soak_ms = wave.map_or(0, |wave| wave.soak_ms);
-    match soaks_until {
-        Some(until) if now < until => None,
-        None if soak_ms > 0 && proven && !rest.is_empty() => {
+    let soak_ms = wave.filter(|_| !rest.is_empty()).map_or(0, |wave| wave.soak_ms);
+    let soak_ms = if outcome.removes && !is_barred { soak_ms.max(ANTI_FLAP_MS) } else { soak_ms };
+    // If no other cluster can try the removal, the rollout does not wait for a job that is left.
+    let is_proven =
+        outcome.is_proven || outcome.runs && !rest.iter().any(|part| can_prove(state, row, *part));
+    let done = (updated.len() + queued.len(), is_proven);
+    let step = match soaks_until {
+        Some(until) if now < until => return None,
+        None if soak_ms > 0 && outcome.runs => {
             Some(RolloutStep::Soak { until: now.plus_ms(soak_ms) })
         }
-        _ if rest.is_empty() => {
-            let is_over = proven || proofs.iter().all(|proof| proof.dark == 0);
-            is_over.then_some(RolloutStep::Finish)
-        }
+        _ if rest.is_empty() => (outcome.runs || !outcome.has_dark).then_some(RolloutStep::Finish),
         _ if is_barred => None,
-        _ => next_wave(state, row, &queue, (updated.len() + queued.len(), proven), &rest)
-            .map(|step| queue.hold_back(step)),
+        _ => next_wave(state, row, &queue, done, &rest).map(|step| queue.hold_back(step)),
+    };
+    // Hosts that have lost contact meanwhile are watched again when they return.
+    step.or(soaks_until
+        .filter(|_| outcome.removes && !outcome.runs)
+        .map(|_| RolloutStep::Interrupt))
+}
+
+/// The evidence of all awaited clusters, once there is no job left to wait for.
+#[derive(Default)]
+struct WaveOutcome {
+    /// Some cluster runs the update.
+    runs: bool,
+    /// Some cluster runs the update, and none of the jobs that it removes.
+    is_proven: bool,
+    /// Some jobs are on hosts out of contact. They do not hold the others up, but prove nothing.
+    has_dark: bool,
+    /// The update removes something from one of the clusters.
+    removes: bool,
+}
+
+impl WaveOutcome {
+    fn of(
+        state: &State,
+        row: &Deployment,
+        removals: &Removals<'_>,
+        awaited: Vec<Part<'_>>,
+        now: Timestamp,
+    ) -> Option<Self> {
+        if PlantedBug::NextWaveTooEarly.is_planted() {
+            return Some(Self { runs: true, is_proven: true, ..Self::default() });
+        }
+        // Those that are probably not settled come first, so that a wave under way costs one proof.
+        let (busy, calm): (Vec<_>, Vec<_>) =
+            awaited.into_iter().partition(|part| part.1.counts.pending > 0);
+        let mut all = Self::default();
+        for part in busy.into_iter().chain(calm) {
+            let proof = UpdateEvidence::of_running(state, part)
+                .unwrap_or_else(|| UpdateEvidence::of(state, row, part));
+            if !proof.is_settled() || removals.is_awaited(part.0, now) {
+                return None;
+            }
+            all.runs |= proof.holds();
+            all.is_proven = all.is_proven || proof.holds() && removals.is_complete(part.0);
+            all.has_dark |= proof.dark > 0;
+            all.removes = all.removes || removals.affects(part.0);
+        }
+        Some(all)
     }
 }
 
 /// The trouble of the first awaited cluster on which the update has failed.
-fn failure(state: &State, row: &Deployment, awaited: &[Part<'_>]) -> Option<String> {
+fn failure(
+    state: &State,
+    row: &Deployment,
+    removals: &Removals<'_>,
+    awaited: &[Part<'_>],
+) -> Option<String> {
     let tenant = &awaited.first()?.0.0;
     let is_new = state.globals.feature_level >= LEVEL_ROLLOUTS;
     // A restart must not fail for the way in which its copies have always listened.
@@ -121,6 +166,7 @@ fn failure(state: &State, row: &Deployment, awaited: &[Part<'_>]) -> Option<Stri
         let text = (part.state == DeploymentState::Error).then(|| part.status.text.clone());
         let text = text
             .or_else(|| checks_ports.then(|| unreachable(at))?)
+            .or_else(|| removals.failure(at))
             .or_else(|| surge::failure(state, row, at))?;
         Some(format!("cluster {}: {text}", at.2))
     })
