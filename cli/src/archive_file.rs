@@ -6,6 +6,7 @@ use std::{
     io::{self, Read, Write},
     path::Path,
 };
+use storage::Replacement;
 use tokio::sync::{mpsc, oneshot};
 
 pub(crate) fn file_failure(path: &Path, error: &io::Error) -> Failure {
@@ -30,7 +31,7 @@ pub(crate) fn progress(verb: &str) -> indicatif::ProgressBar {
 /// The file of an export.
 pub(crate) enum ExportFile {
     /// Replaces the named file when it is complete.
-    New(tempfile::NamedTempFile),
+    New(Replacement),
     /// A pipe or a device.
     Stream(File),
 }
@@ -40,24 +41,21 @@ impl ExportFile {
         if path.metadata().is_ok_and(|found| !found.is_file()) {
             return File::options().write(true).open(path).map(Self::Stream);
         }
-        let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
-        tempfile::Builder::new()
-            .prefix(".archive-")
-            .tempfile_in(folder.unwrap_or(Path::new(".")))
-            .map(Self::New)
+        Replacement::new(path, 0o600).map(Self::New)
     }
 
     pub(crate) fn write(&mut self, data: &[u8]) -> io::Result<()> {
         match self {
-            Self::New(file) => file.write_all(data),
+            Self::New(new) => new.file.write_all(data),
             Self::Stream(file) => file.write_all(data),
         }
     }
 
-    pub(crate) fn finish(self, path: &Path) -> io::Result<()> {
-        let Self::New(file) = self else { return Ok(()) };
-        file.as_file().sync_all()?;
-        file.persist(path).map(drop).map_err(|failed| failed.error)
+    pub(crate) fn finish(self) -> io::Result<()> {
+        let Self::New(new) = self else { return Ok(()) };
+        // The folder may be unreadable, so it is not synced.
+        new.file.sync_all()?;
+        new.commit_unsynced()
     }
 }
 

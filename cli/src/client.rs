@@ -9,7 +9,7 @@ use crate::{
     profile::ClientProfile,
     renewal::OperatorIdentity,
     resource_kind::{ListFilter, ReadConsistency, ResourceKind},
-    retry::{Backoff, CallKind, TryResult},
+    retry::{CallKind, TryResult, next_pause},
 };
 use api::{
     BoxFuture, Tcp, TcpConfig,
@@ -160,7 +160,7 @@ impl Client {
         send: impl Fn(Channel, Duration) -> Try,
     ) -> Result<T, Failure> {
         let deadline = Instant::now() + timeout;
-        let mut backoff = Backoff::default();
+        let mut pauses = 0;
         let (mut tries, mut unknown) = (0, false);
         // An answer with a reason says more than a connection error of another node.
         let mut last_reason = None;
@@ -181,7 +181,7 @@ impl Client {
                 last_reason = Some(status.clone());
             }
             let pause = if round_over || try_result == TryResult::Overloaded {
-                backoff.pause()
+                next_pause(&mut pauses)
             } else {
                 Duration::ZERO
             };

@@ -15,9 +15,9 @@ use std::{
     iter,
     os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt},
     path::{Path, PathBuf},
-    process,
     time::UNIX_EPOCH,
 };
+use storage::Replacement;
 
 /// The file with the servers, beside the certificate.
 const CLIENT_FILE: &str = "client.json";
@@ -199,14 +199,7 @@ pub(crate) fn client_file_changed_ms(folder: &Path) -> Option<u64> {
 /// Writes `client.json`.
 pub(crate) fn write_client_file(folder: &Path, file: &ClientFile) -> io::Result<()> {
     let text = serde_json::to_string_pretty(file).map_err(io::Error::other)?;
-    write_atomically(&folder.join(CLIENT_FILE), &text)
-}
-
-fn write_atomically(path: &Path, text: &str) -> io::Result<()> {
-    // Commands may run at the same time, so the temporary name has the process id.
-    let temporary = path.with_extension(format!("{}.new", process::id()));
-    fs::write(&temporary, text)?;
-    fs::rename(temporary, path)
+    Replacement::new(&folder.join(CLIENT_FILE), 0o666)?.with(text)?.commit()
 }
 
 /// Records the folder of the development cluster's operator, so that the CLI finds the cluster.
@@ -226,7 +219,7 @@ pub fn announce_dev(admin: &Path) -> io::Result<()> {
         return Err(io::Error::new(io::ErrorKind::PermissionDenied, text));
     }
     let text = admin.to_str().ok_or(io::ErrorKind::InvalidInput)?;
-    write_atomically(&folder.join("current"), text)
+    Replacement::new(&folder.join("current"), 0o666)?.with(text)?.commit_unsynced()
 }
 
 /// Deletes that record if it still names this cluster.

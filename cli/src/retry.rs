@@ -9,7 +9,7 @@
 //! | `UNKNOWN_OUTCOME`, a broken connection, no answer in time | unknown | next node, same id | no retry |
 //!
 //! All tries of a call carry the same request id, so the cluster carries the call out once and
-//! repeats its first answer. Pauses double from [`PAUSE_MIN`] to [`PAUSE_MAX`], with random jitter,
+//! repeats its first answer. Pauses follow [`BACKOFF`], with random jitter,
 //! so that clients do not return at the same moment. A pause follows each round over all nodes, and
 //! each `OVERLOADED`. The deadline of the call ends all retries.
 //!
@@ -21,14 +21,12 @@ use api::{
     reason::{OVERLOADED, UNKNOWN_OUTCOME},
     status::ClientError,
 };
+use model::retry::Backoff;
 use std::{error::Error, time::Duration};
 use tonic::{Code, ConnectError, Status};
 
-/// Shortest pause before a retry, without jitter.
-pub(crate) const PAUSE_MIN: Duration = Duration::from_millis(50);
-
-/// Longest pause before a retry, without jitter.
-pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// The pauses before retries, without jitter.
+const BACKOFF: Backoff = Backoff::from_millis(50, 1_000);
 
 /// The effect of sending a call again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -110,19 +108,11 @@ pub(crate) fn broke(status: &Status) -> bool {
     }
 }
 
-/// The pauses between the tries of one call.
-#[derive(Default)]
-pub(crate) struct Backoff {
-    attempt: u32,
-}
-
-impl Backoff {
-    /// Returns the next pause: 50 to 100 % of the doubled one.
-    pub(crate) fn pause(&mut self) -> Duration {
-        let whole = PAUSE_MIN.saturating_mul(1 << self.attempt.min(16)).min(PAUSE_MAX);
-        self.attempt += 1;
-        rand::random_range(whole / 2..=whole)
-    }
+/// Counts a pause of a call, and returns its length: 50 to 100 % of the backoff.
+pub(crate) fn next_pause(pauses: &mut u32) -> Duration {
+    let whole = BACKOFF.pause(*pauses);
+    *pauses += 1;
+    rand::random_range(whole / 2..=whole)
 }
 
 #[cfg(test)]
@@ -160,18 +150,9 @@ mod tests {
     }
 
     #[test]
-    fn backoff_doubles_up_to_its_maximum_with_jitter() {
-        let mut spread = std::collections::BTreeSet::new();
-        for _ in 0..64 {
-            let mut backoff = Backoff::default();
-            let mut whole = PAUSE_MIN;
-            for _ in 0..12 {
-                let pause = backoff.pause();
-                assert!(pause >= whole / 2 && pause <= whole, "{pause:?} of {whole:?}");
-                whole = (whole * 2).min(PAUSE_MAX);
-            }
-            spread.insert(backoff.pause());
-        }
+    fn pauses_have_jitter() {
+        let spread: std::collections::BTreeSet<_> = (0..64).map(|_| next_pause(&mut 9)).collect();
+        assert!(spread.iter().all(|pause| (500..=1_000).contains(&pause.as_millis())));
         assert!(spread.len() > 48, "{} pauses of 64 differ", spread.len());
     }
 }

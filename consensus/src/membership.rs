@@ -13,7 +13,7 @@ pub(crate) mod leader_transfer;
 use crate::{
     Error, Member, MemberChange, MembershipError, Method, Peer,
     raft::{
-        backoff::Backoff,
+        backoff::back_off,
         core::{ForwardError, LedgerCore, write_error},
     },
     transport::messages::{ForwardAnswer, ForwardRequest},
@@ -41,7 +41,7 @@ pub(crate) async fn change(
     change: MemberChange,
     deadline: Instant,
 ) -> Result<(), Error> {
-    let mut backoff = Backoff::new(&core.config);
+    let mut pauses = 0;
     let mut ambiguous = false;
     loop {
         let failed = match core.leader() {
@@ -79,7 +79,7 @@ pub(crate) async fn change(
             let undone = if core.is_stopped() { Error::Stopped } else { failed };
             return Err(if ambiguous { Error::Unknown } else { undone });
         }
-        backoff.wait(core, deadline).await;
+        back_off(core, &mut pauses, deadline).await;
     }
 }
 

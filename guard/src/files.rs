@@ -3,8 +3,8 @@
 //! Agent and guard communicate through files, because each may outlive the other. A file is written
 //! under a temporary name, synced and renamed. The agent's own state uses `Disk` instead.
 
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::fs;
+use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::Path;
 
@@ -12,6 +12,7 @@ use nix::sys::time::TimeSpec;
 use nix::time::{ClockId, clock_gettime};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use storage::Replacement;
 
 mod in_root;
 
@@ -72,40 +73,22 @@ pub fn write_json_volatile<T: Serialize>(path: &Path, value: &T) -> io::Result<(
     write_whole(path, &serde_json::to_vec(value)?, false)
 }
 
-/// Replaces a file by renaming.
-pub(crate) fn write_whole(path: &Path, bytes: &[u8], durable: bool) -> io::Result<()> {
-    write_with_mode(path, bytes, durable, None)
+fn replacement(path: &Path, mode: u32) -> io::Result<Replacement> {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    Replacement::via(path.with_file_name(format!(".{name}.{}", std::process::id())), path, mode)
 }
 
-/// Like `write_whole`, with a mode that does not depend on the umask.
-pub fn write_with_mode(
-    path: &Path,
-    bytes: &[u8],
-    durable: bool,
-    mode: Option<u32>,
-) -> io::Result<()> {
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
-    let aside = path.with_file_name(format!(".{name}.{}", std::process::id()));
-    let write = || {
-        let mut file = File::create(&aside)?;
-        file.write_all(bytes)?;
-        if let Some(mode) = mode {
-            file.set_permissions(PermissionsExt::from_mode(mode))?;
-        }
-        if durable {
-            file.sync_all()?;
-        }
-        fs::rename(&aside, path)
-    };
-    if let Err(error) = write() {
-        // A full disk must not fill with incomplete files.
-        drop(fs::remove_file(&aside));
-        return Err(error);
-    }
-    if durable && let Some(parent) = path.parent() {
-        File::open(parent)?.sync_all()?;
-    }
-    Ok(())
+/// Replaces a file by renaming.
+pub(crate) fn write_whole(path: &Path, bytes: &[u8], durable: bool) -> io::Result<()> {
+    let new = replacement(path, 0o666)?.with(bytes)?;
+    if durable { new.commit() } else { new.commit_unsynced() }
+}
+
+/// Replaces a file durably, with a mode that does not depend on the umask.
+pub fn write_with_mode(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
+    let new = replacement(path, mode)?;
+    new.file.set_permissions(PermissionsExt::from_mode(mode))?;
+    new.with(bytes)?.commit()
 }
 
 /// CLOCK_BOOTTIME in milliseconds. If the clock fails, returns the maximum, which ends every lease;

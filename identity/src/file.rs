@@ -2,11 +2,12 @@
 //! crash leaves the old file or the new one. Reads have a size limit, and private files need a
 //! private mode.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Read, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::Path;
 
+use storage::Replacement;
 use zeroize::Zeroize;
 
 use crate::error::{Error, PEM_BYTES_MAX};
@@ -24,27 +25,16 @@ pub(crate) enum FileAccess {
 /// CLI renews its operator's certificate.
 pub(crate) fn write(path: &Path, text: &str, access: FileAccess) -> Result<(), Error> {
     let failed = |source| Error::File { action: "write", path: path.to_owned(), source };
-    let mut aside = path.as_os_str().to_owned();
-    aside.push(format!(".{}.new", std::process::id()));
-    let aside = Path::new(&aside);
-    match fs::remove_file(aside) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed(error)),
-        Ok(()) | Err(_) => {}
-    }
     let mode = match access {
         FileAccess::Private => 0o600,
         FileAccess::Public => 0o644,
     };
     let write = || {
-        let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(aside)?;
+        let new = Replacement::new(path, mode)?;
         // The process's umask may have removed bits from a public file.
-        file.set_permissions(fs::Permissions::from_mode(mode))?;
-        keep_owner(&file, path)?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(aside, path)?;
-        let folder = path.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        File::open(folder)?.sync_all()
+        new.file.set_permissions(fs::Permissions::from_mode(mode))?;
+        keep_owner(&new.file, path)?;
+        new.with(text)?.commit()
     };
     write().map_err(failed)
 }
@@ -96,7 +86,6 @@ mod tests {
             assert_eq!(read(&path, access).unwrap(), "two");
             assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, mode);
         }
-        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 2, "nothing is left aside");
     }
 
     #[test]

@@ -22,6 +22,7 @@ pub mod snapshot;
 
 mod fault;
 mod finding;
+mod replacement;
 mod rng;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -31,6 +32,7 @@ pub use crate::failpoints::{Failpoint, Failpoints};
 pub use crate::fault::{Fault, with_causes};
 pub use crate::finding::{Finding, Remedy};
 pub use crate::kv::{Batch, Kv};
+pub use crate::replacement::Replacement;
 pub use crate::rng::Rng;
 
 /// Locks a mutex and ignores poisoning: every critical section of this crate leaves its data

@@ -1,4 +1,4 @@
-//! Data that is easy to read wrongly has one reader, which all others use.
+//! Data that is easy to read wrongly has one reader, which all others use. Common mechanisms exist once too.
 
 use crate::tree::{compare, sources};
 
@@ -17,6 +17,20 @@ fn users(folder: &str, words: &[&str]) -> Vec<String> {
 fn tar_archives_are_read_within_limits() {
     let found = users("", &["tar::Archive", "tar::{Archive"]);
     compare("use artifact::tar_file", &found, &["artifact/src/tar_file.rs"]);
+}
+
+#[test]
+fn pauses_grow_in_one_place() {
+    let found =
+        users("", &["_mul(1 << self", "_MS << ", "pause * 2", "_ms * 2).min(", "2_u32.pow("]);
+    compare("use model::retry::Backoff", &found, &[]);
+}
+
+#[test]
+fn files_are_replaced_in_one_place() {
+    let words = [".persist(", "fs::rename(temporary", "fs::rename(aside", "fs::rename(partial"];
+    // An interrupted upload must not remove the temporary file of its successor.
+    compare("use storage::Replacement", &users("", &words), &["agent/src/tasks/input.rs"]);
 }
 
 #[test]

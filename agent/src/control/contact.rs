@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io;
 use std::mem::discriminant;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use guard::files::boottime_ms;
 use serde::{Deserialize, Serialize};
+use storage::Replacement;
 
 const FILE: &str = "contact.json";
 /// This many different reasons for one state are written at once.
@@ -154,11 +155,10 @@ impl Written {
             Ok(file)
         };
         let replace = || -> io::Result<File> {
-            let new = self.path.with_extension("new");
-            let mut file = File::create(&new)?;
+            let new = Replacement::via(self.path.with_extension("new"), &self.path, 0o666)?;
+            let file = new.file.try_clone()?;
             file.try_lock()?;
-            file.write_all(&serde_json::to_vec(&self.contact)?)?;
-            fs::rename(new, &self.path)?;
+            new.with(serde_json::to_vec(&self.contact)?)?.commit_unsynced()?;
             Ok(file)
         };
         self.locked = replace()

@@ -13,7 +13,7 @@ use std::time::Duration;
 use api::Network;
 use api::v1::{self, enrol_client::EnrolClient};
 use identity::{CertificateBundle, CertificateRequest, Entropy, JoinToken, Principal};
-use model::{Clock, Name, RequestId, Timestamp, rejection::Code};
+use model::{Clock, Name, RequestId, Timestamp, rejection::Code, retry::Backoff};
 use tokio::time::sleep;
 use tonic::{Request, Status};
 
@@ -216,7 +216,8 @@ pub async fn enrol<F: Network>(
         ..v1::EnrolRequest::default()
     };
     let sha256 = join.token.authority_sha256();
-    let mut pause_ms = config.session.retry_first_ms;
+    let backoff = Backoff::from_millis(config.session.retry_first_ms, config.session.retry_max_ms);
+    let mut rounds = 0;
     loop {
         for addr in &config.servers {
             match ask(network, config, (addr, sha256), (clock, &asked)).await? {
@@ -256,8 +257,8 @@ pub async fn enrol<F: Network>(
             }
         }
         let hash = planner::retry::stable_hash([join.host.as_str(), &asked.request_id]);
-        sleep(Duration::from_millis(spread(pause_ms, hash))).await;
-        pause_ms = (pause_ms * 2).min(config.session.retry_max_ms);
+        sleep(Duration::from_millis(spread(backoff.pause_ms(rounds), hash))).await;
+        rounds += 1;
     }
 }
 

@@ -12,7 +12,7 @@ use api::Network;
 use api::status::ClientError;
 use api::v1::{self, enrol_client::EnrolClient};
 use identity::{CertificateBundle, CertificateRequest, Entropy, RotatingCertificate};
-use model::Clock;
+use model::{Clock, retry::Backoff};
 use storage::{Disk, with_causes};
 use tokio::time::sleep;
 use tonic::Request;
@@ -42,18 +42,18 @@ impl<F: Network, D: Disk> CertificateRenewal<F, D> {
     /// Renews the certificate whenever it is due, until dropped. Retries soon after a failure, then
     /// with growing pauses.
     pub(crate) async fn run(self) {
-        let mut retry_ms = self.config.session.retry_first_ms;
+        let (first_ms, mut failures) = (self.config.session.retry_first_ms, 0);
         loop {
             let every_ms = self.certificate.current().renewal_check_ms();
             let pause_ms = match self.renew_if_due().await {
                 Ok(()) => {
-                    retry_ms = self.config.session.retry_first_ms;
+                    failures = 0;
                     every_ms
                 }
                 Err(why) => {
                     self.log_failure(&why);
-                    retry_ms = retry_ms.saturating_mul(2).min(every_ms);
-                    retry_ms
+                    failures += 1;
+                    Backoff::from_millis(first_ms, every_ms).pause_ms(failures)
                 }
             };
             sleep(Duration::from_millis(pause_ms)).await;

@@ -345,16 +345,12 @@ fn private_dir(dir: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(dir)
 }
 
-/// Runs blocking file operations on another thread.
-#[expect(clippy::disallowed_methods, reason = "threads live behind drivers")]
+/// Runs blocking file operations on another thread, and names the attempt in an error.
 async fn blocking<T: Send + 'static>(
     attempt: impl Into<String>,
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T, DriverError> {
     let attempt = attempt.into();
-    match tokio::task::spawn_blocking(work).await {
-        Ok(Ok(value)) => Ok(value),
-        Ok(Err(error)) => Err(DriverError::disk(format!("cannot {attempt}"), error)),
-        Err(error) => Err(DriverError::disk(format!("cannot {attempt}"), io::Error::other(error))),
-    }
+    let done = crate::images::stored::blocking(work).await;
+    done.map_err(|error| DriverError::disk(format!("cannot {attempt}"), error))
 }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use identity::Secret;
-use model::{LogSink, LogSinkType, Name};
+use model::{LogSink, LogSinkType, Name, retry::Backoff};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -36,7 +36,7 @@ struct Outage {
     cause: SinkFailure,
     /// When it began, or was last reported.
     since: Instant,
-    pause: Duration,
+    retries: u32,
 }
 
 /// Sends the logs of this host to one sink.
@@ -210,13 +210,10 @@ impl SinkWorker {
             let (sink, cause) = (&self.order.name, cause.explained().0);
             tracing::warn!(%sink, cause, %detail, "could not send logs");
         }
-        let (since, pause) = match before {
-            Some(outage) => (outage.since, outage.pause * 2),
-            None => (Instant::now(), Duration::from_millis(config.every_ms)),
-        };
-        let pause = pause.min(Duration::from_millis(config.retry_max_ms));
-        self.outage = Some(Outage { cause: *cause, since, pause });
-        pause
+        let (since, retries) =
+            before.map_or((Instant::now(), 0), |outage| (outage.since, outage.retries + 1));
+        self.outage = Some(Outage { cause: *cause, since, retries });
+        Backoff::from_millis(config.every_ms, config.retry_max_ms).pause(retries)
     }
 
     /// Makes a long outage a problem of the host. Its cause changes as rarely, because each change costs control a write.

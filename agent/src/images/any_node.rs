@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use api::network::RpcChannel;
-use model::Digest;
+use model::{Digest, retry::Backoff};
 use tokio::time::sleep;
 use tonic::{Code, Status};
 
@@ -14,10 +14,8 @@ use crate::control::nodes::ControlNodePool;
 const ROUNDS_MAX: u32 = 2;
 /// An image up to this size comes over the connection of the session. It delays the lease by 2 s at 1 Mbit/s.
 const SMALL_BYTES: u64 = 256 << 10;
-/// The first pause while the nodes are busy, in ms. It doubles.
-const BUSY_FIRST_MS: u64 = 1_000;
-/// The longest one.
-const BUSY_MAX_MS: u64 = 30_000;
+/// The pauses while the nodes are busy.
+const BUSY: Backoff = Backoff::from_millis(1_000, 30_000);
 
 /// After each this many pauses the other nodes are asked too, which costs each of them a handshake.
 const ASK_ALL_EVERY: u32 = 8;
@@ -62,7 +60,7 @@ impl ControlNodePool {
     where
         F: Future<Output = Result<(), NodeError>>,
     {
-        let (mut failures, mut pauses, mut pause_ms) = (0, 0_u32, BUSY_FIRST_MS);
+        let (mut failures, mut pauses) = (0, 0_u32);
         loop {
             let asks_all = pauses > 0 && pauses.is_multiple_of(ASK_ALL_EVERY);
             if asks_all {
@@ -79,9 +77,8 @@ impl ControlNodePool {
                     }
                 }
                 Err(NodeError::Busy | NodeError::TooLarge) => {
-                    sleep(Duration::from_millis(self.spread(pause_ms))).await;
+                    sleep(Duration::from_millis(self.spread(BUSY.pause_ms(pauses)))).await;
                     pauses += 1;
-                    pause_ms = (pause_ms * 2).min(BUSY_MAX_MS);
                 }
             }
         }

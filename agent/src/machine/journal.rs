@@ -1,12 +1,8 @@
 //! The progress of the last run, in a file that outlasts the agent and the boot.
 
 use serde::{Deserialize, Serialize};
-use std::{
-    collections::BTreeSet,
-    fs::{self, File},
-    io::{self, Write},
-    path::Path,
-};
+use std::{collections::BTreeSet, fs, io, path::Path};
+use storage::Replacement;
 
 const FILE: &str = "operation.json";
 
@@ -53,10 +49,5 @@ impl OperationJournal {
 
 /// Replaces a file as a whole, also across a loss of power.
 pub(super) fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let new = path.with_extension("new");
-    let mut file = File::create(&new)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    fs::rename(new, path)?;
-    path.parent().map_or(Ok(()), |folder| File::open(folder)?.sync_all())
+    Replacement::via(path.with_extension("new"), path, 0o666)?.with(bytes)?.commit()
 }

@@ -39,7 +39,7 @@ impl RouteFolder {
         ] {
             let path = self.0.join(name);
             if !fs::read(&path).is_ok_and(|present| present == text.as_bytes()) {
-                write_with_mode(&path, text.as_bytes(), true, Some(0o644))?;
+                write_with_mode(&path, text.as_bytes(), 0o644)?;
             }
         }
         Ok(())

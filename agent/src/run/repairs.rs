@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use guard::state::ExitReason;
-use model::{Digest, JobKey};
+use model::{Digest, JobKey, retry::Backoff};
 use storage::Disk;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
@@ -65,12 +65,15 @@ struct Pace {
 
 impl Pace {
     fn is_due(&self, now_ms: u64, has_link: bool) -> bool {
-        let growing = |first_ms: u64, count: u32| first_ms * 4_u64.pow(count.min(10) - 1);
+        // Each pause is four times as long as the one before.
+        let growing = |first_ms, longest_ms, count: u32| {
+            Backoff::from_millis(first_ms, longest_ms).pause_ms(2 * (count - 1))
+        };
         let waited_ms = now_ms.saturating_sub(self.begun_at_ms);
         match (self.passed, self.unfinished) {
             (0, 0) => self.has_failed,
-            (count, 0) => waited_ms >= growing(10 * MINUTE_MS, count).min(24 * 60 * MINUTE_MS),
-            (_, count) => has_link && waited_ms >= growing(5_000, count).min(6 * 60 * MINUTE_MS),
+            (count, 0) => waited_ms >= growing(10 * MINUTE_MS, 24 * 60 * MINUTE_MS, count),
+            (_, count) => has_link && waited_ms >= growing(5_000, 6 * 60 * MINUTE_MS, count),
         }
     }
 

@@ -14,13 +14,11 @@ use artifact::Hasher;
 use serde_json::json;
 use std::{
     collections::VecDeque,
-    ffi::OsString,
-    fs::{self, File, OpenOptions},
     io::{self, Write},
-    os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
     time::Duration,
 };
+use storage::Replacement;
 
 /// Length of the digest at the end of a backup.
 const DIGEST_BYTES: usize = 32;
@@ -76,9 +74,6 @@ pub(crate) async fn take(client: &Client, file: &Path) -> Result<BackupInfo, Fai
         tries += 1;
         match attempt(client, file).await {
             Err(FailedAttempt { failure, retry_elsewhere }) => {
-                // The incomplete file is useless. If it cannot be removed, the next try replaces
-                // it.
-                let _ = fs::remove_file(temporary_path(file));
                 if !retry_elsewhere || tries == TRIES_MAX {
                     return Err(failure);
                 }
@@ -139,19 +134,13 @@ async fn attempt(client: &Client, file: &Path) -> Result<BackupInfo, FailedAttem
         let failure = Failure::of(exit::ERROR, "BACKUP_DAMAGED", message, "run the command again");
         return Err(FailedAttempt { failure, retry_elsewhere: true });
     }
-    let bytes = writer.finish(file).map_err(failed)?;
-    Ok(BackupInfo { revision, bytes })
-}
-
-fn temporary_path(file: &Path) -> PathBuf {
-    let mut name: OsString = file.as_os_str().to_owned();
-    name.push(".new");
-    name.into()
+    writer.new.commit().map_err(failed)?;
+    Ok(BackupInfo { revision, bytes: writer.bytes })
 }
 
 /// Writes a backup to disk and hashes it.
 struct BackupWriter {
-    file: File,
+    new: Replacement,
     hasher: Hasher,
     /// The newest bytes, which may be the digest of all bytes before them.
     tail: VecDeque<u8>,
@@ -160,14 +149,10 @@ struct BackupWriter {
 
 impl BackupWriter {
     fn create(path: &Path) -> io::Result<Self> {
-        let temporary_path = temporary_path(path);
-        match fs::remove_file(&temporary_path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            Ok(()) | Err(_) => {}
-        }
-        let file =
-            OpenOptions::new().write(true).create_new(true).mode(0o600).open(temporary_path)?;
-        Ok(Self { file, hasher: Hasher::new(), tail: VecDeque::new(), bytes: 0 })
+        let mut temporary = path.as_os_str().to_owned();
+        temporary.push(".new");
+        let new = Replacement::via(temporary.into(), path, 0o600)?;
+        Ok(Self { new, hasher: Hasher::new(), tail: VecDeque::new(), bytes: 0 })
     }
 
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
@@ -176,21 +161,12 @@ impl BackupWriter {
         let body = self.tail.len().saturating_sub(DIGEST_BYTES);
         let body: Vec<u8> = self.tail.drain(..body).collect();
         self.hasher.update(&body);
-        self.file.write_all(bytes)
+        self.new.file.write_all(bytes)
     }
 
     fn is_whole(&self) -> bool {
         let digest = self.hasher.clone().finish();
         self.tail.iter().eq(digest.as_bytes())
-    }
-
-    /// Syncs the file, renames it into place, and returns its size.
-    fn finish(self, path: &Path) -> io::Result<u64> {
-        self.file.sync_all()?;
-        fs::rename(temporary_path(path), path)?;
-        let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
-        File::open(folder.unwrap_or(Path::new(".")))?.sync_all()?;
-        Ok(self.bytes)
     }
 }
 
@@ -211,10 +187,5 @@ mod tests {
             assert_eq!(writer.is_whole(), length == whole.len(), "{length} by {piece}");
             assert!(!path.exists());
         }
-        let mut writer = BackupWriter::create(&path).unwrap();
-        writer.write(&whole).unwrap();
-        assert_eq!(writer.finish(&path).unwrap(), 1_032);
-        assert_eq!(fs::read(&path).unwrap(), whole);
-        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1, "nothing is left aside");
     }
 }

@@ -8,7 +8,7 @@ use crate::{
     failure::Failure,
     render::{self, short},
     resource_kind::ResourceKind,
-    retry::{Backoff, CallKind, TryResult, broke},
+    retry::{CallKind, TryResult, broke, next_pause},
 };
 use api::{
     reason::{COMPACTED, LAGGED},
@@ -95,7 +95,7 @@ pub(super) async fn stream(
     show: Show<'_>,
 ) -> Result<(), Failure> {
     let mut position = WatchPosition { resume: request.from_revision, printed: 0 };
-    let mut backoff = Backoff::default();
+    let mut pauses = 0;
     let mut compacted = 0;
     loop {
         let mut request =
@@ -107,7 +107,7 @@ pub(super) async fn stream(
                 let before = position.resume;
                 let ended = follow_one(session, (kinds, show), events, &mut position).await?;
                 if position.resume != before {
-                    (backoff, compacted) = (Backoff::default(), 0);
+                    (pauses, compacted) = (0, 0);
                 }
                 ended
             }
@@ -129,7 +129,7 @@ pub(super) async fn stream(
         }
         let why = if broke(&ended) { "the connection was lost" } else { &failure.message };
         session.printer.say(&format!("{addr}: {why}; resuming"));
-        tokio::time::sleep(backoff.pause()).await;
+        tokio::time::sleep(next_pause(&mut pauses)).await;
     }
 }
 

@@ -21,7 +21,7 @@ use crate::{
         queue::{Priority, ProposalQueue},
     },
     raft::{
-        backoff::Backoff,
+        backoff::back_off,
         core::{ForwardError, LedgerCore},
         read_index::ReadIndex,
     },
@@ -54,7 +54,7 @@ pub(crate) async fn propose(
     asked: &EncodedProposal,
     deadline: Instant,
 ) -> Result<Outcome, Error> {
-    let mut backoff = Backoff::new(&core.config);
+    let mut pauses = 0;
     let mut ambiguous = false;
     loop {
         let tried = match wait_for_quorum(core, reads, deadline).await {
@@ -76,7 +76,7 @@ pub(crate) async fn propose(
         if !again || core.is_stopped() || Instant::now() >= deadline {
             return Err(if ambiguous { Error::Unknown } else { failed });
         }
-        backoff.wait(core, deadline).await;
+        back_off(core, &mut pauses, deadline).await;
     }
 }
 

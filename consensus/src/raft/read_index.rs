@@ -7,7 +7,7 @@
 use crate::{
     Error, Method,
     raft::{
-        backoff::Backoff,
+        backoff::back_off,
         core::{LeaderConfirmation, LedgerCore},
     },
     transport::messages::{ForwardAnswer, ForwardRequest},
@@ -57,7 +57,7 @@ impl ReadIndex {
 
 async fn rounds(core: Arc<LedgerCore>, mut waiting: mpsc::Receiver<WaitingRead>) {
     let mut readers: Vec<WaitingRead> = Vec::new();
-    let mut backoff = Backoff::new(&core.config);
+    let mut pauses = 0;
     loop {
         if readers.is_empty() {
             match waiting.recv().await {
@@ -75,7 +75,7 @@ async fn rounds(core: Arc<LedgerCore>, mut waiting: mpsc::Receiver<WaitingRead>)
         let Some(deadline) = readers.iter().map(|reader| reader.deadline).max() else { continue };
         match round(&core, core.try_until(deadline)).await {
             Ok(confirmed) => {
-                backoff.reset();
+                pauses = 0;
                 readers.drain(..).for_each(|reader| drop(reader.answer.send(Ok(confirmed))));
             }
             Err(Error::Stopped) if core.is_stopped() => {
@@ -84,7 +84,7 @@ async fn rounds(core: Arc<LedgerCore>, mut waiting: mpsc::Receiver<WaitingRead>)
                 }
             }
             // A read has no effect, so it is repeated until its deadline.
-            Err(_) => backoff.wait(&core, deadline).await,
+            Err(_) => back_off(&core, &mut pauses, deadline).await,
         }
     }
 }

@@ -132,9 +132,9 @@ pub(super) fn save(folder: &Path, seed: u64, words: &[String]) {
     all.insert(0, new);
     all.truncate(RUNS_MAX);
     let Ok(text) = serde_json::to_string_pretty(&all) else { return };
-    let temporary = folder.join(format!("{FILE}.new"));
-    if text.len() as u64 <= FILE_BYTES_MAX && fs::write(&temporary, text).is_ok() {
-        let _ = fs::rename(temporary, folder.join(FILE));
+    if text.len() as u64 <= FILE_BYTES_MAX {
+        let new = storage::Replacement::new(&folder.join(FILE), 0o666);
+        drop(new.and_then(|new| new.with(text)?.commit_unsynced()));
     }
 }
 

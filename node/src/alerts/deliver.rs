@@ -13,7 +13,7 @@ use crate::NodeContext;
 use consensus::Ledger;
 use model::{
     AlertCommand, AlertHealth, AlertNotice, Delivery, DeliveryStep, Name, Notifier, NotifierType,
-    ObjectKind, ObjectSpec, Revision, State, Timestamp, Uid,
+    ObjectKind, ObjectSpec, Revision, State, Timestamp, Uid, retry::Backoff,
 };
 use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};
@@ -259,7 +259,7 @@ fn failure_of(delivery: &Delivery) -> Option<(String, Timestamp)> {
 }
 
 fn retry_pause(failures: u32, longest_ms: u64, error: &SendError) -> Duration {
-    let backoff = Duration::from_millis((RETRY_MS << failures.min(16)).min(longest_ms));
+    let backoff = Backoff::from_millis(RETRY_MS, longest_ms).pause(failures);
     backoff.max(error.retry_after.unwrap_or_default())
 }
 

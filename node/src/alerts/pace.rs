@@ -7,7 +7,7 @@ use crate::{
     config::AlertsConfig,
     fleet::{Case, HiddenCase},
 };
-use model::{Alert, Timestamp};
+use model::{Alert, Timestamp, retry::Backoff};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A resolved alert is listed for this time, in ms.
@@ -80,7 +80,7 @@ impl Track {
     /// The clear time after which it ends. That doubles for a case that keeps returning.
     fn end_ms(&self, config: &AlertsConfig) -> u64 {
         let longest = config.update_every_max_ms.max(config.resolve_after_ms);
-        config.resolve_after_ms.saturating_mul(1 << self.endings.min(16)).min(longest)
+        Backoff::from_millis(config.resolve_after_ms, longest).pause_ms(self.endings.min(16))
     }
 }
 
@@ -266,8 +266,8 @@ impl Watch {
         let waited_ms = moment.now.since_ms(row.announced_at);
         let is_due = waited_ms >= row.pause_ms || visible.len() >= 2 * row.count as usize;
         let was_quiet = waited_ms >= row.pause_ms.saturating_add(longest);
-        let next = if was_quiet { first } else { row.pause_ms.saturating_mul(2).min(longest) };
-        (has_news && is_due).then_some(next)
+        let doubled = Backoff::from_millis(row.pause_ms, longest).pause_ms(1);
+        (has_news && is_due).then_some(if was_quiet { first } else { doubled })
     }
 }
 

@@ -10,7 +10,7 @@ use model::Timestamp;
 use std::{
     fs::{self, File},
     io::{self, Write},
-    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
+    os::unix::fs::DirBuilderExt,
     path::PathBuf,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -78,14 +78,9 @@ impl Folder {
         let time = time.map_err(io::Error::other)?.strftime(TIME_FORMAT).to_string();
         let whole = self.path.join(format!("{time}-{}.backup", self.cluster_id));
         let partial = self.path.join(format!("node-{node}.partial"));
-        let written =
-            File::options().write(true).create(true).truncate(true).mode(0o600).open(&partial);
-        if let Err(error) = written.and_then(|file| self.write(file, chunks)) {
-            drop(fs::remove_file(&partial));
-            return Err(error);
-        }
-        fs::rename(partial, &whole)?;
-        File::open(&self.path)?.sync_all()?;
+        let new = storage::Replacement::via(partial, &whole, 0o600)?;
+        self.write(&new.file, chunks)?;
+        new.commit()?;
         let others = self.all().into_iter().filter(|(at, path)| *path != whole && *at <= now);
         others
             .rev()
@@ -95,11 +90,11 @@ impl Folder {
 
     fn write(
         &self,
-        mut file: File,
+        mut file: &File,
         chunks: impl Iterator<Item = io::Result<Bytes>>,
     ) -> io::Result<()> {
         for chunk in chunks {
-            let (chunk, disk) = (chunk?, rustix::fs::fstatvfs(&file)?);
+            let (chunk, disk) = (chunk?, rustix::fs::fstatvfs(file)?);
             let free = disk.f_bavail.saturating_mul(disk.f_frsize);
             if free.saturating_sub(chunk.len() as u64) < self.config.free_bytes_min {
                 let (path, free) = (self.path.display(), free >> 20);
@@ -109,7 +104,7 @@ impl Folder {
             }
             file.write_all(&chunk)?;
         }
-        file.sync_all()
+        Ok(())
     }
 }
 

@@ -123,7 +123,8 @@ impl NodeSearch {
     /// Notes a failed attempt, and returns the usual pause after it, in ms.
     pub(super) fn note_failure(&mut self, nodes: usize) -> u64 {
         self.failures += 1;
-        (self.config.retry_first_ms << self.round(nodes).min(16)).min(self.config.retry_max_ms)
+        retry::Backoff::from_millis(self.config.retry_first_ms, self.config.retry_max_ms)
+            .pause_ms(self.round(nodes).min(16) as u32)
     }
 
     /// Notes a session that was of use.

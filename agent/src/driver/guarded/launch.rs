@@ -2,9 +2,8 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io;
 use std::net::{Ipv4Addr, TcpListener};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::PoisonError;
@@ -17,6 +16,7 @@ use guard::network::HostPort;
 use guard::spec::OnDisconnect;
 use identity::Secret;
 use nix::errno::Errno;
+use storage::Replacement;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::Command;
 use tokio::time::{sleep, timeout};
@@ -352,16 +352,9 @@ fn write_files(spec: &JobSpec) -> io::Result<()> {
         let (folder, name) = path.rsplit_once('/').unwrap_or(("", path));
         let folder = root.folder(Path::new(folder))?;
         let (part, at) = (folder.path().join(format!(".{name}.partial")), folder.path().join(name));
-        removed(fs::remove_file(&part))?;
         let is_program = spec.process.file_options.get(path).is_some_and(|file| file.executable);
         let mode = if is_program { 0o777 } else { 0o666 };
-        File::options()
-            .write(true)
-            .create_new(true)
-            .mode(mode)
-            .open(&part)?
-            .write_all(text.as_bytes())?;
-        fs::rename(&part, &at)?;
+        Replacement::via(part, &at, mode)?.with(text)?.commit_unsynced()?;
     }
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use model::ChartCleanup;
+use model::{ChartCleanup, retry::Backoff};
 use tokio::time::{Instant, sleep};
 
 use super::release::{GIVEN_BACK, HelmRelease};
@@ -11,16 +11,14 @@ use crate::driver::{
     DriverError, ExitReason, GuardPhase, JobExit, JobId, JobSpec, JobState, ReleaseState,
 };
 
-/// The pause after the first failure. It doubles.
-const PAUSE_MIN: Duration = Duration::from_secs(2);
-const PAUSE_MAX: Duration = Duration::from_secs(120);
+const BACKOFF: Backoff = Backoff::from_millis(2_000, 120_000);
 /// A new order is noticed after this part of a pause.
 const PAUSE_STEP: Duration = Duration::from_secs(1);
 
 /// The pause after a failed ending: each attempt runs the delete hooks again.
 pub(super) struct UninstallBackoff {
     ending: ChartCleanup,
-    length: Duration,
+    retries: u32,
     until: Instant,
 }
 
@@ -37,20 +35,21 @@ impl HelmDriver {
             .await
             .get(job)
             .filter(|pause| pause.ending == ending)
-            .map(|pause| (pause.length, pause.until));
+            .map(|pause| (pause.retries, pause.until));
         if earlier.is_some_and(|(_, until)| Instant::now() < until) {
             sleep(PAUSE_STEP).await;
             return Ok(());
         }
         let ended = self.end(job, ending).await.map(drop);
-        let length = earlier.map_or(PAUSE_MIN, |(length, _)| PAUSE_MAX.min(length * 2));
+        let retries = earlier.map_or(0, |(retries, _)| retries + 1);
+        let until = Instant::now() + BACKOFF.pause(retries);
         if ended.is_ok() {
             self.pauses.lock().await.remove(job)
         } else {
-            self.pauses.lock().await.insert(
-                job.clone(),
-                UninstallBackoff { ending, length, until: Instant::now() + length },
-            )
+            self.pauses
+                .lock()
+                .await
+                .insert(job.clone(), UninstallBackoff { ending, retries, until })
         };
         ended
     }

@@ -87,7 +87,7 @@ pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), 
             "export it again",
         ));
     }
-    file.finish(path).map_err(failed)?;
+    file.finish().map_err(failed)?;
     if arguments.images.is_empty()
         && package
             .applications

@@ -185,11 +185,9 @@ fn write_zip(local: &mut LocalImage, path: &Path) -> io::Result<()> {
 }
 
 fn replace_file(path: &Path, content: &mut impl io::Read) -> io::Result<()> {
-    let mode = std::os::unix::fs::PermissionsExt::from_mode(0o666);
-    let folder = std::path::absolute(path)?.with_file_name("");
-    let mut file = tempfile::Builder::new().permissions(mode).tempfile_in(folder)?;
-    io::copy(content, &mut file)?;
-    file.persist(path).map(drop).map_err(|failed| failed.error)
+    let mut new = storage::Replacement::new(path, 0o666)?;
+    io::copy(content, &mut new.file)?;
+    new.commit_unsynced()
 }
 
 /// Prints the digest, or returns the facts for output to programs.

@@ -100,7 +100,7 @@ pub(super) async fn export(session: &Session, arguments: &ExportArguments) -> Re
     }
     bar.finish_and_clear();
     let (Some(file), Some(path)) = (file, path) else { return Ok(()) };
-    file.finish(path).map_err(|error| file_failure(path, &error))?;
+    file.finish().map_err(|error| file_failure(path, &error))?;
     session.printer.say(&format!("{}: {}", path.display(), bytes(bar.position())));
     Ok(())
 }

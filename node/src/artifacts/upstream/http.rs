@@ -11,8 +11,6 @@ use std::{error::Error, time::Duration};
 const REDIRECTS_MAX: usize = 10;
 /// Attempts of a request that gets 429 or 5xx.
 pub(in crate::artifacts) const ATTEMPTS: u32 = 5;
-/// The wait before the second attempt. It doubles each time.
-const FIRST_PAUSE: Duration = Duration::from_millis(500);
 /// A registry that asks for a longer wait is not tried again.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
@@ -33,7 +31,7 @@ pub(in crate::artifacts) fn check_scheme(url: &Url, http: &[String]) -> Result<(
 
 /// The wait after the attempt with this number, from 1.
 pub(in crate::artifacts) fn pause_after(attempt: u32) -> Duration {
-    FIRST_PAUSE * 2_u32.pow(attempt.clamp(1, ATTEMPTS) - 1)
+    model::retry::Backoff::from_millis(500, 8_000).pause(attempt.saturating_sub(1))
 }
 
 /// Sends a request, and repeats it while the answer is 429 or 5xx.

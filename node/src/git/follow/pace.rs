@@ -1,6 +1,6 @@
 //! Decides when a source looks at its repository, and what it does with the commit that it finds. Pure.
 
-use model::{Approval, Revision};
+use model::{Approval, Revision, retry::Backoff};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -93,7 +93,7 @@ pub(super) struct Pace {
 }
 
 fn backoff(count: u32, most: Duration) -> Duration {
-    FIRST_RETRY.saturating_mul(1 << count.saturating_sub(1).min(16)).min(most)
+    Backoff::new(FIRST_RETRY, most).pause(count.saturating_sub(1))
 }
 
 /// Whether so many failures in a row are a problem. Servers restart, so a source that has worked gets a second try.

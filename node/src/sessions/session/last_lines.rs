@@ -3,6 +3,7 @@
 use super::{AgentGone, Session};
 use api::v1::{self, control_message};
 use consensus::Ledger;
+use model::retry::Backoff;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -29,7 +30,8 @@ impl<L: Ledger> Session<L> {
             let failed = if taken { 0 } else { turn.saturating_add(1) };
             *turn = failed;
             if !taken {
-                sleep(pause_after(failed, limit)).await;
+                // The pause grows, because each attempt costs a metered host 4 KiB.
+                sleep(Backoff::new(limit, limit.saturating_mul(128)).pause(failed - 1)).await;
             }
             drop(turn);
             if let Some(out) = out.upgrade() {
@@ -41,22 +43,6 @@ impl<L: Ledger> Session<L> {
     }
 }
 
-/// The pause after this many failed attempts. It grows, because each attempt costs a metered host 4 KiB.
-fn pause_after(failed: u32, first: Duration) -> Duration {
-    first.saturating_mul(1 << failed.saturating_sub(1).min(7))
-}
-
 fn request(taken: bool) -> control_message::Message {
     control_message::Message::LastLinesRequest(v1::LastLinesRequest { taken })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn pause_doubles_up_to_about_an_hour() {
-        let pause = |failed| pause_after(failed, Duration::from_secs(30)).as_secs();
-        assert_eq!([1, 2, 3, 8, u32::MAX].map(pause), [30, 60, 120, 3_840, 3_840]);
-    }
 }
