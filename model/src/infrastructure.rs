@@ -21,7 +21,6 @@ pub use operation::{HostAction, HostRun, HostRunState, Operation};
 pub use place::{InheritedLabel, InheritedLabels, Proxy, Region, Site};
 pub use programs::{HostPrograms, PROGRAMS_APPLICATION};
 pub use serial::is_blank_mark;
-pub(crate) use steps::DELETED_WHILE_RUNNING;
 pub use steps::OperationCounts;
 pub use watch::{RunCheck, USUAL_SOAK_MS};
 pub use window::{Calendar, Calendars, Interval, Window, WindowScope, WindowTimes};

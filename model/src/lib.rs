@@ -23,6 +23,7 @@ mod fleet;
 mod infrastructure;
 pub mod invariants;
 mod job;
+mod legacy_text;
 pub mod limits;
 mod object;
 mod people;
@@ -104,7 +105,8 @@ pub use deployment::restart::{
     ClusterRestart, Restart, RestartPhase, RestartScope, RestartStep, restart_step,
 };
 pub use deployment::rollout::{
-    EarlierSpec, OnFailure, Rollout, RolloutPhase, RolloutStep, Wave, WaveClusters, rollout_step,
+    EarlierSpec, HaltCause, OnFailure, Rollout, RolloutPhase, RolloutStep, Wave, WaveClusters,
+    rollout_step,
 };
 pub use deployment::settings::{ProcessOverride, is_template};
 pub use deployment::upcoming::{StabilizingJobs, UpcomingByDeployment, UpcomingChanges};

@@ -94,9 +94,6 @@ pub struct Release {
     pub failed_later: Added<1021, BTreeSet<String>>,
 }
 
-/// The words with which a release's history notes an override.
-pub(crate) const BY_OVERRIDE: &str = "certified by override";
-
 impl Release {
     /// The entries of its history about certifications by override: those of this tenant, and of the owner.
     pub fn overrides<'a>(
@@ -104,13 +101,11 @@ impl Release {
         tenant: &'a Name,
     ) -> impl Iterator<Item = (&'a Name, &'a ReleaseNote)> {
         self.timeline.iter().filter_map(move |note| {
-            let of_owner =
-                note.text.strip_prefix(self.owner.as_str()).and_then(|rest| rest.strip_prefix(' '));
-            let (by, text) = match of_owner.filter(|_| note.by == Caller::System) {
-                Some(rest) => (&self.owner, rest),
-                None => (tenant, note.text.as_str()),
-            };
-            text.starts_with(BY_OVERRIDE).then_some((by, note))
+            match note.kind.0.unwrap_or_else(|| crate::legacy_text::note_kind(note, &self.owner)) {
+                NoteKind::Override => Some((tenant, note)),
+                NoteKind::OwnerOverride => Some((&self.owner, note)),
+                NoteKind::Other => None,
+            }
         })
     }
 
@@ -144,6 +139,19 @@ pub struct ReleaseNote {
     pub by: Caller,
     /// One line for a person.
     pub text: String,
+    /// Its kind; `None` below feature level 16.
+    pub kind: Added<1692, Option<NoteKind>>,
+}
+
+/// The meaning of a [`ReleaseNote`] for signed statements.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum NoteKind {
+    /// Statements leave it out.
+    Other,
+    /// This tenant certified the version by override.
+    Override,
+    /// The owner, which is another tenant, did so.
+    OwnerOverride,
 }
 
 /// The operator as which a validator calls. The uid keeps equal names of different tenants apart.

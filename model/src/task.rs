@@ -150,6 +150,8 @@ pub struct TaskTarget {
     pub change: Added<1611, u64>,
     /// The freeze that holds a change of its schedule.
     pub frozen: Added<1612, Option<Box<FrozenSchedule>>>,
+    /// Whether the reason of a waiting or scheduled target is a missing label; `None` below feature level 16.
+    pub lacks_label: Added<1693, Option<bool>>,
 }
 
 /// A run with all its attempts. Its number counts from 1; in a schedule it is the planned time in ms.

@@ -44,6 +44,15 @@ fn readers_get_the_journal_without_the_callers_of_other_tenants() {
 }
 
 #[test]
+fn the_model_decides_nothing_from_the_text_of_a_message() {
+    let searches = ["contains", "starts_with", "ends_with", "strip_", "split", "rsplit", "find"];
+    let fields = ["reason", "message", "remedy", ".text"];
+    let words = fields.map(|field| searches.map(|search| format!("{field}.{search}"))).concat();
+    let words: Vec<&str> = words.iter().map(String::as_str).chain([".text == \""]).collect();
+    compare("store the fact", &users("model/src/", &words), &["model/src/legacy_text.rs"]);
+}
+
+#[test]
 fn the_manual_has_the_role_of_each_call() {
     let manual = std::fs::read_to_string(crate::tree::root().join("docs/roles.md")).unwrap();
     let missing = api::access::TABLE.iter().filter(|(path, needs)| {

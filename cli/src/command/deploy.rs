@@ -246,8 +246,7 @@ pub(super) async fn run(session: &Session, mut arguments: Arguments) -> Result<E
     request.tenant = session.client.tenant().await?;
     if request.source.is_none() {
         let source = source_of(session, &request, &arguments);
-        request.source =
-            Some(source.await.map_err(|failure| not_a_file(&arguments.what, failure))?);
+        request.source = Some(source.await.map_err(|failure| not_a_file(&arguments, failure))?);
     }
     let sent = async {
         parameters::ask_for_missing(session, &mut request).await?;
@@ -346,12 +345,11 @@ pub(super) async fn image_of(
     }
 }
 
-/// An unknown name may be a misspelled path.
-fn not_a_file(what: &str, mut failure: Failure) -> Failure {
+/// An unknown name may be a misspelled path, unless it was looked up as a chart or URL.
+fn not_a_file(arguments: &Arguments, mut failure: Failure) -> Failure {
+    let Arguments { what, chart, .. } = arguments;
     if failure.reason == "UNKNOWN_CONTENT"
-        && !what.contains("://")
-        && !failure.message.contains("chart ")
-        && !failure.message.contains(" answered ")
+        && chart.reference(what).is_ok_and(|name| !name.contains("://"))
     {
         failure.message = format!("{}; there is no file {what} either", failure.message);
     }
@@ -364,7 +362,7 @@ async fn with_suggestion(session: &Session, arguments: &Arguments, failure: Fail
         "UNKNOWN_CLUSTER" => (ResourceKind::Cluster, arguments.clusters.as_slice()),
         "UNKNOWN_PACKAGE" => (ResourceKind::Package, std::slice::from_ref(&arguments.what)),
         _ if failure.field == "targets" => return failure.at("cluster"),
-        _ => return not_a_file(&arguments.what, failure),
+        _ => return not_a_file(arguments, failure),
     };
     for name in names {
         let better = kind.with_suggestion(&session.client, name, failure.clone()).await;

@@ -2,11 +2,10 @@
 
 use super::{Decided, Decision, check, done, package::in_use};
 use crate::{
-    Caller, Certification, Draft, Event, LEVEL_GATE, Name, Rejection, Release, ReleaseCommand,
-    ReleaseKey, ReleaseNote, Revision, Version,
+    Caller, Certification, Draft, Event, LEVEL_GATE, Name, NoteKind, Rejection, Release,
+    ReleaseCommand, ReleaseKey, ReleaseNote, Revision, Version,
     limits::{COMMENT_MAX_BYTES, FROM_VERSIONS_MAX, RELEASE_NOTES_MAX},
     rejection::Code,
-    release::BY_OVERRIDE,
 };
 
 impl Decision<'_> {
@@ -32,19 +31,25 @@ impl Decision<'_> {
     }
 
     /// Stores a release with one more entry in its history. Entries of operators stay for good.
-    pub(super) fn note(
+    pub(super) fn note(&mut self, key: &ReleaseKey, release: Release, by: Caller, text: String) {
+        self.note_as(NoteKind::Other, key, release, by, text);
+    }
+
+    fn note_as(
         &mut self,
+        kind: NoteKind,
         key: &ReleaseKey,
         mut release: Release,
         by: Caller,
         text: String,
     ) {
+        let kind = (self.context.feature_level >= crate::LEVEL_FALLBACK).then_some(kind).into();
         if release.timeline.len() >= RELEASE_NOTES_MAX
             && let Some(oldest) = release.timeline.iter().position(|note| note.by == Caller::System)
         {
             release.timeline.remove(oldest);
         }
-        release.timeline.push(ReleaseNote { at: self.context.time, by, text });
+        release.timeline.push(ReleaseNote { at: self.context.time, by, text, kind });
         release.revision = self.context.revision;
         self.emit(Event::ReleaseStored { key: key.clone(), release: Box::new(release) });
     }
@@ -86,7 +91,7 @@ impl Decision<'_> {
             certified_at: Default::default(),
             failed_later: Default::default(),
         };
-        self.publish(key, release, "submitted", "")
+        self.publish(key, release, NoteKind::Other, "submitted", "")
     }
 
     fn retire(&mut self, key: &ReleaseKey, reason: &str) -> Decided {
@@ -100,7 +105,13 @@ impl Decision<'_> {
         if release.retired {
             done(key.resource(), false)
         } else {
-            self.publish(key, Release { retired: true, ..release }, "retired", reason)
+            self.publish(
+                key,
+                Release { retired: true, ..release },
+                NoteKind::Other,
+                "retired",
+                reason,
+            )
         }
     }
 
@@ -119,12 +130,12 @@ impl Decision<'_> {
         if release.by_tenant == Certification::Certified {
             return done(key.resource(), false);
         }
-        let verb = match self.state.unvalidated(key) {
+        let (kind, verb) = match self.state.unvalidated(key) {
             Some(why) if !overrides => {
                 return Err(Code::NotValidated.reject(format!("{key}: {why}")).at("resource"));
             }
-            Some(_) => BY_OVERRIDE,
-            None => "certified",
+            Some(_) => (NoteKind::Override, "certified by override"),
+            None => (NoteKind::Other, "certified"),
         };
         if release.revision != seen {
             return Err(Code::Conflict
@@ -139,7 +150,7 @@ impl Decision<'_> {
         if self.context.feature_level >= LEVEL_GATE {
             release.certified_at.0 = self.context.revision;
         }
-        self.publish(key, release, verb, reason)
+        self.publish(key, release, kind, verb, reason)
     }
 
     fn revoke(&mut self, key: &ReleaseKey, reason: &str, statement: &str) -> Decided {
@@ -153,7 +164,7 @@ impl Decision<'_> {
             statement: statement.to_owned(),
             ..release
         };
-        self.publish(key, release, "revoked", reason)
+        self.publish(key, release, NoteKind::Other, "revoked", reason)
     }
 
     /// Stores the caller's change. That of an owner reaches every copy, those of former subscribers too.
@@ -161,6 +172,7 @@ impl Decision<'_> {
         &mut self,
         key: &ReleaseKey,
         mut release: Release,
+        kind: NoteKind,
         verb: &str,
         reason: &str,
     ) -> Decided {
@@ -170,7 +182,7 @@ impl Decision<'_> {
             release.by_owner = release.by_tenant;
         }
         let Release { by_owner, retired, certified_at, .. } = release;
-        self.note(key, release, self.context.caller.clone(), text.clone());
+        self.note_as(kind, key, release, self.context.caller.clone(), text.clone());
         self.review_deployments(&key.tenant, Some(&key.product));
         if !is_owner {
             self.tell_owner(key, format!("{} {text}", key.tenant));
@@ -182,7 +194,8 @@ impl Decision<'_> {
             Some((key.within(tenant), self.state.same_release(key, tenant)?.clone()))
         });
         for (at, copy) in copies.collect::<Vec<_>>() {
-            self.note(
+            self.note_as(
+                if kind == NoteKind::Override { NoteKind::OwnerOverride } else { kind },
                 &at,
                 Release {
                     by_owner,

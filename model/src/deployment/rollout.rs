@@ -92,22 +92,34 @@ pub struct Rollout {
     pub now: crate::Added<1311, bool>,
     /// The wait of the queued cluster that is next; empty without one.
     pub waiting: crate::Added<1312, String>,
+    /// The cause of a pause or hold; `None` below feature level 16.
+    pub halt: crate::Added<1690, Option<HaltCause>>,
 }
 
-/// The reason of an operator's pause.
-pub(crate) const BY_OPERATOR: &str = "by an operator";
+/// The cause for which a rollout is paused or held.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum HaltCause {
+    /// An operator paused it.
+    Operator,
+    /// It failed on this cluster, or else with a required deployment.
+    Failure(Option<Name>),
+}
 
 impl Rollout {
+    pub(crate) fn halt_cause(&self) -> HaltCause {
+        self.halt.0.clone().unwrap_or_else(|| crate::legacy_text::halt_cause(&self.reason))
+    }
+
     /// Whether a failure has halted it.
     pub fn has_failed(&self) -> bool {
         matches!(self.phase, RolloutPhase::Held | RolloutPhase::Paused)
-            && self.reason != BY_OPERATOR
+            && self.halt_cause() != HaltCause::Operator
     }
 
-    /// The cluster on which it has failed, as its reason names it.
-    pub fn failed_on(&self) -> Option<&str> {
-        let (cluster, _) = self.reason.strip_prefix("cluster ")?.split_once(':')?;
-        self.has_failed().then_some(cluster)
+    /// The cluster on which it has failed.
+    pub fn failed_on(&self) -> Option<Name> {
+        let HaltCause::Failure(cluster) = self.halt_cause() else { return None };
+        cluster.filter(|_| self.has_failed())
     }
 }
 
@@ -132,6 +144,8 @@ pub enum RolloutStep {
     Fail {
         /// The cluster and its trouble.
         reason: String,
+        /// The cause; `None` below feature level 16.
+        halt: crate::Added<1691, Option<HaltCause>>,
     },
     /// All clusters have the update.
     Finish,

@@ -2,9 +2,9 @@
 
 use super::{StateWriter, deployment::workload_fields};
 use crate::{
-    Added, Deployment, DeploymentCluster, DeploymentState, EarlierSpec, LEVEL_CONSOLE, Name,
-    OnFailure, PartChange, Revision, Rollout, RolloutPhase, RolloutStep, State,
-    deployment::rollout::{BY_OPERATOR, awaited, can_prove, is_proven},
+    Added, Deployment, DeploymentCluster, DeploymentState, EarlierSpec, HaltCause, LEVEL_CONSOLE,
+    Name, OnFailure, PartChange, Revision, Rollout, RolloutPhase, RolloutStep, State,
+    deployment::rollout::{awaited, can_prove, is_proven},
     state::index::DeploymentClusterKey,
 };
 use std::collections::BTreeSet;
@@ -52,6 +52,7 @@ impl StateWriter<'_> {
                 began: Added::default(),
                 now: Added::default(),
                 waiting: Added::default(),
+                halt: Added::default(),
             }));
         }
         let (mut urgent, mut others) = (Vec::new(), Vec::new());
@@ -108,7 +109,8 @@ impl StateWriter<'_> {
             RolloutStep::IgnoreWindows => rollout.now.0 = true,
             RolloutStep::Soak { until } => rollout.phase = RolloutPhase::Soaking(*until),
             RolloutStep::Interrupt => rollout.phase = RolloutPhase::Updating,
-            RolloutStep::Fail { reason } => {
+            RolloutStep::Fail { reason, halt } => {
+                rollout.halt.clone_from(halt);
                 rollout.reason.clone_from(reason);
                 if !row.note.by.is_empty() {
                     let change = row
@@ -126,7 +128,9 @@ impl StateWriter<'_> {
                 }
             }
             RolloutStep::Pause => {
-                (rollout.phase, rollout.reason) = (RolloutPhase::Paused, BY_OPERATOR.into());
+                (rollout.phase, rollout.reason) = (RolloutPhase::Paused, "by an operator".into());
+                let is_typed = self.context.feature_level >= crate::LEVEL_FALLBACK;
+                rollout.halt.0 = is_typed.then_some(HaltCause::Operator);
             }
             RolloutStep::Resume => changes = resume(self.state, (tenant, &row), &mut rollout),
             RolloutStep::Finish => return self.rollout_finished(tenant, &row),
@@ -253,7 +257,8 @@ fn resume(state: &State, (tenant, row): (&Name, &Deployment), rollout: &mut Roll
     }
     rollout.phase = RolloutPhase::Updating;
     // The operator has seen the failures that paused it.
-    let seen = std::mem::take(&mut rollout.reason) != BY_OPERATOR;
+    let seen = rollout.halt_cause() != HaltCause::Operator;
+    (rollout.reason, rollout.halt) = Default::default();
     let failed = targeted(state, tenant, &row.meta.name).into_iter().filter(|(_, part)| {
         seen && row.revision_on(part) == runs && part.state == DeploymentState::Error
     });

@@ -1,6 +1,6 @@
 //! The reasons why a run cannot begin on a host.
 
-use super::{DELETED_WHILE_RUNNING, HostAction, HostRunState, Maintenance, Operation};
+use super::{HostAction, HostRunState, Maintenance, Operation};
 use crate::{
     Cluster, Contact, Host, HostState, JobKey, LEVEL_ROLLOUTS, Name, State, Timestamp,
     deployment::workload,
@@ -114,7 +114,8 @@ fn may_be_down(host: &Host, now: Timestamp) -> bool {
         HostRunState::Running => true,
         HostRunState::Failed => !in_contact(host) && !host.declared_lost,
         HostRunState::Skipped => {
-            run.text == DELETED_WHILE_RUNNING && now < run.since.plus_ms(DELETED_PAUSE_MS)
+            run.is_orphaned.0.unwrap_or_else(|| crate::legacy_text::is_orphaned(&run.text))
+                && now < run.since.plus_ms(DELETED_PAUSE_MS)
         }
         HostRunState::Waiting | HostRunState::Succeeded => false,
     })

@@ -164,6 +164,8 @@ pub struct HostRun {
     pub text: String,
     /// The facts by which its effect is judged, from its begin on.
     pub check: Added<1524, Option<Box<super::RunCheck>>>,
+    /// Whether a skipped run lost its operation while it ran; `None` below feature level 16.
+    pub is_orphaned: Added<1694, Option<bool>>,
 }
 
 impl Host {

@@ -15,9 +15,6 @@ use std::collections::{BTreeMap, BTreeSet};
 /// that it meets a nightly window each night.
 const POLICY_PAUSE_MS: u64 = 20 * 3_600_000;
 
-/// The text of a run whose command may still go on.
-pub(crate) const DELETED_WHILE_RUNNING: &str = "the operation was deleted while it ran here";
-
 /// The hosts of an operation, by the state of their newest run.
 pub type OperationCounts = BTreeMap<HostRunState, u32>;
 

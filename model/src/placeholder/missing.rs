@@ -82,10 +82,17 @@ impl Summary {
 impl TaskTarget {
     /// Whether its reason is that it waits for a label, or that a change of its schedule does.
     pub fn waits_for_label(&self) -> bool {
-        matches!(self.state, TaskState::Waiting | TaskState::Scheduled)
-            && [" lacks the label", " has no value for "]
-                .iter()
-                .any(|words| self.reason.contains(words))
+        matches!(self.state, TaskState::Waiting | TaskState::Scheduled) && self.has_label_reason()
+    }
+
+    pub(crate) fn has_label_reason(&self) -> bool {
+        let legacy = || crate::legacy_text::lacks_label(self.state, &self.reason);
+        !self.reason.is_empty() && self.lacks_label.0.unwrap_or_else(legacy)
+    }
+
+    /// Records whether its new reason is a missing label.
+    pub(crate) fn classify_reason(&mut self, level: u32, lacks_label: bool) {
+        self.lacks_label.0 = (level >= crate::LEVEL_FALLBACK).then_some(lacks_label);
     }
 }
 
@@ -295,10 +302,12 @@ impl State {
         check.first(hosts, false).or_else(|| check.first(hosts, true))
     }
 
-    fn labels_of_database(&self, key: &TaskKey) -> Option<MissingLabels> {
+    pub(crate) fn labels_of_database(&self, key: &TaskKey) -> Option<MissingLabels> {
         let spec = self.database(&key.tenant, key.owner.name())?;
         let cluster = self.cluster(&key.tenant, &key.cluster)?;
         let mut texts = spec.names().map(|(_, text)| text).to_vec();
+        // Labels do not rename a database that exists.
+        texts.retain(|_| self.tasks.get(key).is_none_or(|row| row.ready().is_none()));
         texts.push(&spec.admin.user);
         if let DatabaseServer::Address { host, .. } = &spec.server {
             texts.push(host);

@@ -81,7 +81,9 @@ impl State {
         if let Some(other) = same.find(|other| *other != name) {
             let message = format!("route {other} already has {}{}", route.host, route.path);
             let remedy = "choose another host or path, or delete that route".to_owned();
-            return Err(Rejection { remedy, ..Code::Exists.reject(message).at("spec.path") });
+            let taken = Rejection { remedy, ..Code::Exists.reject(message).at("spec.path") };
+            let is_typed = self.globals.feature_level >= crate::LEVEL_FALLBACK;
+            return Err(if is_typed { taken.with("by", format!("routes/{other}")) } else { taken });
         }
         let mut index = self.index.objects.routes.clone();
         if let Some(ObjectSpec::Route(before)) = self.object(tenant, ObjectKind::Route, name) {

@@ -11,7 +11,11 @@ use crate::{
 use std::collections::BTreeSet;
 
 /// The only host that may have the task, if there is such a rule.
-fn pinned(state: &State, key: &TaskKey, work: &TaskWork) -> Result<Option<Name>, String> {
+pub(crate) fn pinned(
+    state: &State,
+    key: &TaskKey,
+    work: &TaskWork,
+) -> Result<Option<Name>, String> {
     let job = &work.job;
     let own = if let TaskPart::Host(host) = &key.part { Some(host) } else { None };
     let mut hosts: BTreeSet<Name> = own.cloned().into_iter().collect();

@@ -125,6 +125,7 @@ impl Owner {
             id: Default::default(),
             text: String::new(),
             check: Default::default(),
+            is_orphaned: None.into(),
         });
         self.fleet.state.hosts.put(at, host);
     }

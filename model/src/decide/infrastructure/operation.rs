@@ -109,6 +109,7 @@ impl Decision<'_> {
             id: Revision(0),
             text: String::new(),
             check: Default::default(),
+            is_orphaned: None.into(),
         });
         self.emit(Event::HostRunsChanged { tenant: tenant.clone(), host: host.clone(), runs });
         Ok(())
@@ -128,15 +129,16 @@ impl Decision<'_> {
             runs.map(|(host, run)| (host.meta.name.clone(), run.state)).collect::<Vec<_>>()
         {
             let text = if state == HostRunState::Running {
-                crate::infrastructure::DELETED_WHILE_RUNNING
+                "the operation was deleted while it ran here"
             } else {
                 "the operation was deleted"
             };
-            self.change_run(
+            self.store_run(
                 tenant,
                 &host,
                 |run| run.uid == row.meta.uid,
                 (HostRunState::Skipped, text),
+                state == HostRunState::Running,
             );
         }
     }
@@ -147,7 +149,18 @@ impl Decision<'_> {
         tenant: &Name,
         host: &Name,
         is_meant: impl Fn(&HostRun) -> bool,
+        next: (HostRunState, &str),
+    ) -> bool {
+        self.store_run(tenant, host, is_meant, next, false)
+    }
+
+    fn store_run(
+        &mut self,
+        tenant: &Name,
+        host: &Name,
+        is_meant: impl Fn(&HostRun) -> bool,
         (state, text): (HostRunState, &str),
+        is_orphaned: bool,
     ) -> bool {
         let mut runs =
             self.state.host(tenant, host).map(|row| row.runs.0.clone()).unwrap_or_default();
@@ -174,6 +187,9 @@ impl Decision<'_> {
             {
                 check.unhealthy.clear();
             }
+        }
+        if state == HostRunState::Skipped && self.context.feature_level >= crate::LEVEL_FALLBACK {
+            run.is_orphaned.0 = Some(is_orphaned);
         }
         text.clone_into(&mut run.text);
         self.emit(Event::HostRunsChanged { tenant: tenant.clone(), host: host.clone(), runs });

@@ -27,7 +27,7 @@ impl Decision<'_> {
             new.collect()
         };
         let parts = || state.deployment_clusters_of(tenant, name);
-        let origin = parts().find(|(at, _)| rollout.failed_on() == Some(at.2.as_str()));
+        let origin = parts().find(|(at, _)| rollout.failed_on().as_ref() == Some(&at.2));
         let Some(blamed) = origin.map(new_on) else { return };
         let blamed: BTreeSet<_> = blamed.iter().map(|(key, value)| (key.name(), value)).collect();
         let events = parts().filter_map(|(at, part)| {

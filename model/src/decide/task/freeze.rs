@@ -69,6 +69,7 @@ impl Decision<'_> {
         let text = format!("its change is {}", wait.text);
         if row.reason.is_empty() && row.state == TaskState::Scheduled {
             row.reason.clone_from(&text);
+            row.classify_reason(self.context.feature_level, false);
         }
         row.frozen.0 = Some(Box::new(FrozenSchedule { spec, text }));
         *row.frozen != before

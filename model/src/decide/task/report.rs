@@ -135,6 +135,7 @@ impl Decision<'_> {
             row.run = number;
             if state.is_final() {
                 (row.last, row.reason) = (Some(state), reason);
+                row.classify_reason(self.context.feature_level, false);
             }
         } else {
             // The clock of a host may be wrong. Only schedules need it, because they are reported late.

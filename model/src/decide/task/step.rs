@@ -8,6 +8,7 @@ use crate::{
     limits::{PROGRESS_DEADLINE_MS, TEXT_MAX_BYTES},
     state::index::in_contact,
     task::{
+        database::named_databases,
         desired::{DesiredTask, TaskWork, wanted},
         place,
     },
@@ -16,9 +17,6 @@ use std::sync::Arc;
 
 /// More steps than any target needs: a guard against an endless loop.
 const STEPS_MAX: usize = 8;
-
-/// Begins the reason of a schedule that goes on with its earlier order.
-const CHANGE_WAITS: &str = "its change waits, because ";
 
 impl TaskTarget {
     pub(super) fn set(&mut self, state: TaskState, reason: &str) {
@@ -181,11 +179,8 @@ impl Decision<'_> {
             return;
         }
         if let Some((state, reason)) = self.end_before_start(key, row) {
-            let why = if state == TaskState::Expired && !row.reason.is_empty() {
-                format!(": {}", row.reason)
-            } else {
-                String::new()
-            };
+            let has_waited = state == TaskState::Expired && !row.reason.is_empty();
+            let why = if has_waited { format!(": {}", row.reason) } else { String::new() };
             return row.set(state, &format!("{reason}{why}"));
         }
         self.watch_progress(key, row, wanted);
@@ -194,7 +189,10 @@ impl Decision<'_> {
         let (host, work) =
             match placed.and_then(|work| Ok((place::choose(&self.state, key, work)?, work))) {
                 Ok(placed) => placed,
-                Err(reason) => return row.set(TaskState::Waiting, &reason),
+                Err(reason) => {
+                    row.classify_reason(self.context.feature_level, self.lacks_label(key, wanted));
+                    return row.set(TaskState::Waiting, &reason);
+                }
             };
         if self.task_of(key).is_some_and(|task| self.is_full(&key.tenant, &key.owner, task)) {
             return row.set(TaskState::Queued, "");
@@ -230,6 +228,29 @@ impl Decision<'_> {
         (row.host, row.order) = (Some(host), Some(Arc::new(order)));
     }
 
+    /// Whether a target that finds no host lacks a label, or needs a database that does.
+    fn lacks_label(&self, key: &TaskKey, wanted: &DesiredTask) -> bool {
+        let (state, tenant) = (&self.state, &key.tenant);
+        if let TaskOwner::Database(_) = key.owner {
+            return state.labels_of_database(key).is_some();
+        }
+        let Ok(work) = &wanted.work else {
+            let values = self.task_of(key).into_iter().flat_map(|task| task.env.values());
+            return named_databases(values).any(|name| {
+                let owner = TaskOwner::Database(name.clone());
+                let row = state.tasks.get(&TaskKey::first(tenant, &owner, Some(&key.cluster)));
+                row.is_some_and(TaskTarget::waits_for_label)
+            });
+        };
+        let lacks = |host: &Name| state.task_label_obstacle(key, &work.workload, host).is_some();
+        let cluster = state.cluster(tenant, &key.cluster).filter(|_| wanted.obstacle.is_none());
+        cluster.is_some_and(|cluster| match place::pinned(state, key, work) {
+            Ok(Some(host)) => lacks(&host),
+            Ok(None) => cluster.spec.members.iter().any(lacks),
+            Err(_) => false,
+        })
+    }
+
     /// The order with the present work.
     fn updated(&self, key: &TaskKey, order: &TaskOrder, work: &TaskWork, host: &Name) -> TaskOrder {
         let workload = resolved_workload(&self.state, (key, &work.job), host, &work.workload);
@@ -248,9 +269,12 @@ impl Decision<'_> {
         let host = row.host.as_ref();
         let missing =
             host.and_then(|host| self.state.task_label_obstacle(key, &work.workload, host));
-        if row.reason.is_empty() || row.reason.starts_with(CHANGE_WAITS) {
-            let text = missing.as_ref().map(|missing| format!("{CHANGE_WAITS}{missing}"));
-            row.reason = text.unwrap_or_default();
+        if row.reason.is_empty() || row.has_label_reason() {
+            row.reason.clear();
+            if let Some(missing) = &missing {
+                row.reason = format!("its change waits, because {missing}");
+                row.classify_reason(self.context.feature_level, true);
+            }
         }
         missing.is_some()
     }

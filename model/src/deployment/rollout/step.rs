@@ -9,8 +9,8 @@ use super::{
     removal::Removals,
 };
 use crate::{
-    Deployment, DeploymentCluster, DeploymentState, LEVEL_ROLLOUTS, LOOPBACK, Name, PlantedBug,
-    State, Timestamp,
+    Deployment, DeploymentCluster, DeploymentState, HaltCause, LEVEL_ROLLOUTS, LOOPBACK, Name,
+    PlantedBug, State, Timestamp,
     deployment::{queue::WindowQueue, surge, workload::on_one_cluster},
     job::counts::worst_error,
     limits::ANTI_FLAP_MS,
@@ -37,8 +37,7 @@ pub fn rollout_step(
         return None;
     }
     if let Some((provider, reason)) = state.failed_provider(tenant, row) {
-        let reason = format!("the required deployment {provider}: {reason}");
-        return Some(RolloutStep::Fail { reason });
+        return Some(fail(state, None, format!("the required deployment {provider}: {reason}")));
     }
     let parts = state.deployment_clusters_of(tenant, deployment).filter(|(_, part)| part.targeted);
     let (updated, rest): (Vec<_>, Vec<_>) = parts.partition(|(_, part)| has_update(row, part));
@@ -47,8 +46,8 @@ pub fn rollout_step(
         && rest.iter().any(|part| state.updates_production(row, *part));
     let awaited: Vec<_> = updated.iter().copied().filter(|(_, part)| *part.awaited).collect();
     let removals = Removals::of(state, tenant, row);
-    if let Some(reason) = failure(state, row, &removals, &awaited) {
-        return Some(RolloutStep::Fail { reason });
+    if let Some((cluster, reason)) = failure(state, row, &removals, &awaited) {
+        return Some(fail(state, Some(cluster), reason));
     }
     let queue = WindowQueue::new(state, (tenant, row), *rollout.now, now);
     let (queued, rest): (Vec<_>, Vec<_>) =
@@ -137,13 +136,18 @@ impl WaveOutcome {
     }
 }
 
+fn fail(state: &State, cluster: Option<Name>, reason: String) -> RolloutStep {
+    let is_typed = state.globals.feature_level >= crate::LEVEL_FALLBACK;
+    RolloutStep::Fail { reason, halt: is_typed.then_some(HaltCause::Failure(cluster)).into() }
+}
+
 /// The trouble of the first awaited cluster on which the update has failed.
 fn failure(
     state: &State,
     row: &Deployment,
     removals: &Removals<'_>,
     awaited: &[Part<'_>],
-) -> Option<String> {
+) -> Option<(Name, String)> {
     let tenant = &awaited.first()?.0.0;
     let is_new = state.globals.feature_level >= LEVEL_ROLLOUTS;
     // A restart must not fail for the way in which its copies have always listened.
@@ -168,7 +172,7 @@ fn failure(
             .or_else(|| checks_ports.then(|| unreachable(at))?)
             .or_else(|| removals.failure(at))
             .or_else(|| surge::failure(state, row, at))?;
-        Some(format!("cluster {}: {text}", at.2))
+        Some((at.2.clone(), format!("cluster {}: {text}", at.2)))
     })
 }
 

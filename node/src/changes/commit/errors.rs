@@ -53,7 +53,7 @@ pub(super) fn explain_swaps(failures: &mut [(&Document, Failure)]) {
         for own in all.iter_mut().filter(|own| is_taken(own)) {
             let others = blocked.iter().filter(|other| other.kind() == document.kind());
             let mut names = others.filter_map(|other| other.name());
-            if names.any(|name| own.message.contains(&format!("{kind} {name} already"))) {
+            if names.any(|name| own.holder() == Some(format!("{kind}s/{name}"))) {
                 own.remedy = format!(
                     "a swap needs two commits: free the {thing} in the first, and take it in the second"
                 );

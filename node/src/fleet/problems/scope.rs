@@ -39,7 +39,7 @@ impl FleetView<'_> {
         let mut clusters: BTreeSet<Name> = found.clusters.iter().copied().cloned().collect();
         if clusters.is_empty() {
             let failed = update.and_then(|(row, _)| row.rollout.as_deref()?.failed_on());
-            clusters.extend(failed.and_then(|name| Name::new(name).ok()));
+            clusters.extend(failed);
         }
         Some(ProblemScope {
             since: found.is_dated.then_some(found.since),

@@ -223,7 +223,10 @@ fn held_update_counts_as_the_version_that_runs() {
     let model::Globals { revision, time, feature_level, .. } = state.globals;
     let context =
         Context { revision, time, feature_level, caller: Caller::System, request_id: None };
-    let step = Box::new(RolloutStep::Fail { reason: "cluster c0: it crashes".to_owned() });
+    let step = Box::new(RolloutStep::Fail {
+        reason: "cluster c0: it crashes".to_owned(),
+        halt: None.into(),
+    });
     let (tenant, deployment) = (name("acme"), name("shop"));
     model::evolve(&mut state, &context, &Event::RolloutStepped { tenant, deployment, step });
     let rollout = state.deployment(&name("acme"), &name("shop")).unwrap().rollout.0.clone();
