@@ -2,7 +2,6 @@
 # Lets the tests find the parts that `install` has put into the build folder. Source it in the repository's root.
 parts="$(realpath -m "${CARGO_TARGET_DIR:-target}")/gate"
 export PATH="$parts/kubernetes/bin:$parts/clients:$parts/python/bin:$parts/prometheus/usr/bin:$parts/nextest/bin:$PATH"
-export MUSTER_OLD_PROGRAMS="${MUSTER_OLD_PROGRAMS:-$parts}"
 export MUSTER_DEBIAN_TREE="${MUSTER_DEBIAN_TREE:-$parts/debian.tar}"
 export MUSTER_COMPOSE_IMAGES="${MUSTER_COMPOSE_IMAGES:-$parts/compose-images}"
 export MUSTER_MACHINE="${MUSTER_MACHINE:-$parts/machine}"

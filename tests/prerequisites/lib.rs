@@ -7,7 +7,7 @@ use std::{
     env,
     fs::OpenOptions,
     io::{self, Write},
-    path::{Path, PathBuf},
+    path::PathBuf,
     process::Command,
     thread,
 };
@@ -29,21 +29,14 @@ pub fn require_programs(programs: &[&str]) -> bool {
     require(missing.is_empty(), &format!("install {}", missing.join(", ")))
 }
 
-/// The program of an earlier release, from the folder `MUSTER_OLD_PROGRAMS`. These programs are not in the
-/// repository, so their absence skips a test with `CI` set too.
+/// The program of an earlier release, from the folder `MUSTER_OLD_PROGRAMS`.
 pub fn old_program(commit: &str) -> Option<String> {
     let program =
         format!("{}/muster-{commit}", env::var("MUSTER_OLD_PROGRAMS").unwrap_or_default());
     let needs = format!(
         "build commit {commit} as muster-{commit}, and name its folder in MUSTER_OLD_PROGRAMS"
     );
-    decide(PathBuf::from(&program).is_file(), &needs, false).then_some(program)
-}
-
-/// Whether a folder with files of others is there. Like [`old_program`], it may be missing with `CI` set too.
-#[must_use]
-pub fn outside_files(folder: &Path, needs: &str) -> bool {
-    decide(folder.is_dir(), needs, false)
+    require(PathBuf::from(&program).is_file(), &needs).then_some(program)
 }
 
 /// The list of the skipped tests of this run. All test programs of a run have cargo as their parent.

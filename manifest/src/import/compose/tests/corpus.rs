@@ -82,20 +82,23 @@ fn difference(own: &Value, expected: &Value, path: &str) -> Option<String> {
     }
 }
 
-/// Each folder has `expected.json`, from `config --format json --no-path-resolution`, and a README with its `-f`.
 #[test]
-fn fixtures_are_read_as_docker_compose_reads_them() {
-    let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/fixtures/compose");
-    if !prerequisites::outside_files(
-        &fixtures,
-        "put Compose projects into ../shared/fixtures/compose",
-    ) {
+fn a_corpus_is_read_as_docker_compose_reads_it() {
+    let corpus = PathBuf::from(std::env::var_os("MUSTER_COMPOSE_CORPUS").unwrap_or_default());
+    let needs = "name a folder of Compose projects in MUSTER_COMPOSE_CORPUS";
+    if !prerequisites::require(corpus.is_dir(), needs) {
         return;
     }
-    let all = files_below(&fixtures.canonicalize().unwrap());
-    let all: Vec<_> = all.iter().filter(|file| file.ends_with("expected.json")).collect();
-    assert!(!all.is_empty());
-    for file in all {
+    let compared = compare_portable_answers(&corpus) + compare_local_answers(&corpus);
+    assert!(compared > 0, "the corpus has no answers of Docker Compose");
+}
+
+/// Compares and counts the projects that have `expected.json`, from `config --format json --no-path-resolution`, and
+/// a README with its `-f`.
+fn compare_portable_answers(corpus: &Path) -> usize {
+    let mut all = files_below(&corpus.canonicalize().unwrap());
+    all.retain(|file| file.ends_with("expected.json"));
+    for file in &all {
         let readme = fs::read_to_string(file.with_file_name("README.md")).unwrap();
         let name = readme.split_once("`-f ").unwrap().1.split(' ').next().unwrap();
         let (disk, options) = project(&file.with_file_name(name));
@@ -104,6 +107,7 @@ fn fixtures_are_read_as_docker_compose_reads_them() {
         let config = load(&disk, &options).map(|project| project.config()).unwrap();
         assert_eq!(difference(&config, &expected, ""), None, "{}", file.display());
     }
+    all.len()
 }
 
 fn resolve(value: &mut Value, folder: &str) {
@@ -121,19 +125,11 @@ fn resolve(value: &mut Value, folder: &str) {
     value.as_array_mut().into_iter().flatten().for_each(|item| resolve(item, folder));
 }
 
-/// Beside each file `F` in the folder `MUSTER_COMPOSE_CORPUS` is the answer of Docker Compose: `F.config.json`, or
-/// `F.config.error` if it rejects the file. The outcomes are written to `report.tsv` there.
-#[test]
-fn a_corpus_is_read_as_docker_compose_reads_it() {
-    let corpus = PathBuf::from(std::env::var_os("MUSTER_COMPOSE_CORPUS").unwrap_or_default());
-    if !prerequisites::outside_files(
-        &corpus,
-        "name a folder of Compose projects in MUSTER_COMPOSE_CORPUS",
-    ) {
-        return;
-    }
+/// Compares and counts the files `F` that have the answer of Docker Compose beside them: `F.config.json`, or
+/// `F.config.error` if it rejects the file. The outcomes are written to `report.tsv` in the corpus.
+fn compare_local_answers(corpus: &Path) -> usize {
     let (mut report, mut differences) = (String::new(), 0);
-    for answer in files_below(&corpus) {
+    for answer in files_below(corpus) {
         let Some((file, ending @ ("json" | "error"))) =
             answer.to_str().and_then(|name| name.rsplit_once(".config."))
         else {
@@ -158,7 +154,9 @@ fn a_corpus_is_read_as_docker_compose_reads_it() {
         };
         writeln!(report, "{file}\t{reading}\t{detail}\t{outcome}").unwrap();
     }
-    assert!(!report.is_empty(), "the corpus has no answers of Docker Compose");
-    fs::write(corpus.join("report.tsv"), report).unwrap();
+    if !report.is_empty() {
+        fs::write(corpus.join("report.tsv"), &report).unwrap();
+    }
     assert_eq!(differences, 0, "see report.tsv in the corpus");
+    report.lines().count()
 }
