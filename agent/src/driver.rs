@@ -8,6 +8,8 @@
 //! `GuardedDriver` is the real driver with one guard process per job, `FakeDriver` is for simulation. Both pass the suite
 //! in `conformance`, which defines the exact meaning of each sentence here. `HelmDriver` installs charts on a Kubernetes
 //! cluster, and `WithCharts` puts it beside the guards of a host that has its own.
+//!
+//! A new driver also needs a `DriverKind`, a capability in the host's profile, a payload in `artifact` and an example.
 
 use std::io;
 use std::os::fd::OwnedFd;

@@ -1,5 +1,8 @@
 //! The verbs of the CLI, one module per group. A verb reads its arguments, calls the API and
 //! prints the result. `failure` formats every error.
+//!
+//! A new verb needs examples in its help, output as a table and as JSON, and exit codes. It calls the API with
+//! `client.call`. `docs/testing.md` says how to update the generated reference.
 
 mod alert;
 mod apply;

@@ -1,4 +1,8 @@
 //! Commands: every change that callers can request. Variants are appended only: the log stores their position.
+//!
+//! A new command needs `decide`, events with `evolve`, its codes in `docs/rejections.md`, a golden script, a case in
+//! `scripts/growth.txt` and a place in the simulation's workload. Users reach it through a call in a `.proto` file,
+//! `api::convert`, a service of the node, the CLI and `ui/pages`.
 
 pub(crate) mod batch_depth;
 mod parts;

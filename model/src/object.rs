@@ -1,7 +1,10 @@
 //! Resources of simple kinds: a user sets their fields; a status, if any, is computed when they are read.
 //!
-//! All simple kinds share one table, two commands and two events. ARCHITECTURE.md lists the files that a new
-//! kind needs.
+//! All simple kinds share one table, two commands and two events.
+//!
+//! A new kind needs its fields and rules in `object/KIND.rs`, a line in this file, a message in `ObjectSpec`
+//! (`resources.proto`), a conversion in `api/src/convert/object.rs`, columns in `cli/src/simple_kind.rs`, and a golden
+//! script. Storage, watches, access, manifests, `get` and `delete` follow from those.
 
 mod git_source;
 mod log_sink;

@@ -10,6 +10,9 @@
 //! - The jobs, rollout and flag of a deployment wait while it [is in steps](State::is_in_steps). So no host sees
 //!   the states in between.
 //! - Such a deployment does not become `RUNNING`.
+//!
+//! Without `InSteps` a command does all its work at once, as old logs and the forks of plans require. The step of a
+//! rollout and the flag of an uncertified version always read all clusters of their deployment.
 
 mod command;
 mod event;

@@ -4,6 +4,10 @@
 //! `service` (one file per gRPC service), `changes` (manifests and deploys), `fleet` (views for people), `rpc` (the ports), `web` (the
 //! web port), [`serve`] (starts and stops everything), `membership` (how a node joins the Raft group), `keys`
 //! (its certificate), `recovery` (backups and repairs), `sign_on` (identity providers).
+//!
+//! Raft and the peer port run on the thread `raft`, so that no heartbeat waits behind sessions. The thread `apply`
+//! applies entries once the state is large. The main thread has the other ports, the sessions and the actors, so reads
+//! that may walk a large fleet take another thread.
 
 mod access;
 mod alerts;

@@ -1,6 +1,8 @@
 //! A file beside the logs of a job that says whose output they are. It moves with them when the job is removed.
 //!
 //! The name of the folder is not enough: a job that leaves and returns begins a new log under the same name.
+//!
+//! Logs without this file, such as those of tasks, are never sent.
 
 use std::io::{self, ErrorKind};
 use std::path::Path;

@@ -2,6 +2,8 @@
 //!
 //! Nothing of this is persisted: each session begins with all volumes on the disk, and control repeats a deletion until
 //! it is confirmed.
+//!
+//! A stopped job is reported only after its files, so that it gets no other host before its data is known.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -5,6 +5,8 @@
 //! stores only its position, so a slow one costs nothing; it is disconnected when the ring no
 //! longer has its next event. A watcher that catches up reads older events from the journal
 //! ([`EventHistory`]).
+//!
+//! The published state may be ahead of the journal.
 
 use crate::{Error, WatchError, WatchEvent};
 use model::{PlantedBug, Revision, State};

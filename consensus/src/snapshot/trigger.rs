@@ -1,4 +1,7 @@
 //! Decides when the next checkpoint is due, by the work done since the last one.
+//!
+//! A checkpoint is a sync of the store and a snapshot. It runs beside writes, so it holds no lock across a sync. The
+//! log is purged only up to the older of the last two checkpoints, so one damaged snapshot loses nothing.
 
 use crate::LedgerConfig;
 use std::{

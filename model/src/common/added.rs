@@ -9,6 +9,10 @@
 //! - A variant that an enum got later raises the level of its value too: [`added_variant`].
 //!
 //! `storage::codec` chooses the level; this module carries it to the fields, which serde calls one by one.
+//!
+//! A new field takes the level of the next release, and commands that set it are rejected below that level. Add it to
+//! its `.proto` file, with a comment and the option `manifest`, and to `api::convert`. Then update the generated files
+//! (`docs/testing.md`).
 
 use crate::FEATURE_LEVEL_MAX;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};

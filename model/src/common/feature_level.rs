@@ -4,6 +4,9 @@
 //! replicas decide alike while binaries are replaced one by one, and an old log replays with its
 //! old results. A change of decisions checks the level here and raises [`FEATURE_LEVEL_MAX`] by
 //! one.
+//!
+//! All changes of one release share a level. Each needs a golden script of both levels, and another shape of a row
+//! needs another `HASH_FORMAT`.
 
 /// From this level on operators can retry jobs.
 pub(crate) const LEVEL_RETRY: u32 = 2;

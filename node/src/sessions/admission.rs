@@ -1,4 +1,7 @@
 //! Paces the work that sessions give to the log, so that renewals of leases and operators do not wait behind it.
+//!
+//! Renewals need no turn. Under overload, new sessions of hosts with `stop` jobs go first, then other new sessions, and
+//! then reports and losses. A report keeps its turn until this node has applied it, so a slow node adds no work.
 
 use std::{
     sync::{Mutex, PoisonError},

@@ -2,6 +2,8 @@
 //!
 //! The files do not count, because a mistyped selector stops as much as a deleted manifest. The work is linear in the
 //! clusters that the commit touches.
+//!
+//! The id of a plan covers only its losses, so an approval outlasts changes of jobs.
 
 use super::holdings::{Fleet, Loss, Thing};
 use crate::fleet::counted;

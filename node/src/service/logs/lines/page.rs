@@ -1,4 +1,6 @@
 //! The newest lines of several copies, and the places at which their older lines end.
+//!
+//! A place is a file and an offset, because times repeat and clocks are set back.
 
 use super::source::MarkedLine;
 use api::{log_search::Mark, v1};
