@@ -12,6 +12,7 @@
 pub mod access;
 pub mod codec;
 pub mod convert;
+pub mod duration;
 pub mod forward;
 pub mod job_reason;
 pub mod json;

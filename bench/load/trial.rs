@@ -48,7 +48,7 @@ pub(crate) struct TrialOptions {
     #[arg(long = "set", value_name = "KEY=VALUE")]
     settings: Vec<String>,
     /// Seconds after which a step has failed
-    #[arg(long, default_value_t = 900)]
+    #[arg(long, default_value_t = 900, value_parser = |text: &str| api::duration::seconds(text, 0, u64::MAX))]
     limit_s: u64,
     /// Let control nodes and agents use all cores, instead of the first one and the others
     #[arg(long)]
@@ -60,7 +60,7 @@ pub(crate) struct TrialOptions {
 
 fn whole_renewals(text: &str) -> Result<u64, &'static str> {
     let seconds =
-        text.parse::<u64>().ok().filter(|seconds| *seconds > 0 && seconds.is_multiple_of(5));
+        api::duration::seconds(text, 5, u64::MAX).ok().filter(|all| all.is_multiple_of(5));
     seconds.ok_or("write 5, 10, 15 and so on: other times would count too many or too few renewals")
 }
 

@@ -32,7 +32,7 @@ pub(crate) struct WriteOptions {
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..))]
     clients: u16,
     /// Seconds of writing
-    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, default_value_t = 20, value_parser = |text: &str| api::duration::seconds(text, 1, u64::MAX))]
     seconds: u64,
     /// Times that the leader is killed
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..))]

@@ -30,9 +30,9 @@ pub struct GlobalFlags {
     /// Stop running jobs, delete volumes and replace files without asking for confirmation
     #[arg(short, long, global = true, help_heading = HEADING)]
     pub yes: bool,
-    /// Timeout of a call to the control nodes, including retries, in seconds
-    #[arg(long, global = true, help_heading = HEADING, value_name = "SECONDS", default_value_t = 30,
-        value_parser = clap::value_parser!(u64).range(1..=3_600))]
+    /// Timeout of a call to the control nodes, including retries, such as 30 (seconds) or 2m
+    #[arg(long, global = true, help_heading = HEADING, value_name = "DURATION", default_value_t = 30,
+        value_parser = |text: &str| api::duration::seconds(text, 1, 3_600))]
     pub timeout: u64,
 }
 

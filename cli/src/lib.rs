@@ -43,7 +43,7 @@ pub use failure::{Failure, exit};
 pub use global::{GlobalFlags, Output};
 pub use link::{Link, LinkError};
 pub use manifest::suggest::nearest;
-pub use parse::{bytes, span};
+pub use parse::bytes;
 pub use profile::{
     ClientFile, announce_dev, config_folder, identity_folder, read_client_file, retire_dev,
     running_dev,

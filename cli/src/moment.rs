@@ -6,7 +6,7 @@ use jiff::{
     civil::{Date, DateTime, Time},
     tz::{AmbiguousOffset, TimeZone},
 };
-use manifest::units::{digits, ms, span};
+use manifest::units::{digits, ms};
 use std::{fmt, sync::Once};
 
 const FORMS: &str = "write a duration such as 90m, a local time such as 03:12 or 2026-12-27T03:12, \
@@ -68,7 +68,7 @@ fn parse_in(text: &str, now: Timestamp, zone: Option<&TimeZone>) -> Result<Momen
     if let Some(revision) = digits(text) {
         return Ok(Moment::Revision(revision));
     }
-    if let Ok(ago) = span(text) {
+    if let Ok(ago) = api::duration::parse(text) {
         let now = u64::try_from(now.as_millisecond()).unwrap_or_default();
         return Ok(Moment::Time(of_ms(now.saturating_sub(ms(ago)))));
     }

@@ -1,6 +1,7 @@
 //! Parsers for values of flags.
 
-pub use manifest::units::{bytes, cpu_millis, memory, ms, span};
+pub use api::duration::span;
+pub use manifest::units::{bytes, cpu_millis, memory, ms};
 
 use manifest::units::digits;
 use std::collections::BTreeMap;

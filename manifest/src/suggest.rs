@@ -6,21 +6,16 @@ const CHARS_MAX: usize = 128;
 /// Returns the most similar name, if it differs by at most two typos or begins with `name`.
 pub fn nearest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let allowed = (name.chars().count() / 3).clamp(1, 2);
+    let head = |text: &str| text.chars().take(CHARS_MAX).collect::<String>();
+    let typed = head(name);
     let far = |other: &'a str| {
-        let begun = name.len() >= 3 && other.starts_with(name);
-        let is_far =
-            name.chars().take(CHARS_MAX).count().abs_diff(other.chars().take(CHARS_MAX).count())
-                > allowed;
-        let distance = if begun {
-            1
-        } else if is_far {
-            usize::MAX
-        } else {
-            distance(name, other)
-        };
-        (distance, other)
+        if name.len() >= 3 && other.starts_with(name) {
+            return Some((1, other));
+        }
+        let gap = typed.chars().count().abs_diff(other.chars().take(CHARS_MAX).count());
+        (gap <= allowed).then(|| (strsim::osa_distance(&typed, &head(other)), other))
     };
-    let best = known.into_iter().map(far).min()?;
+    let best = known.into_iter().filter_map(far).min()?;
     (best.0 <= allowed).then_some(best.1)
 }
 
@@ -31,27 +26,6 @@ pub(crate) fn remedy(meant: Option<&str>, known: &[&str]) -> String {
         None if known.is_empty() => "leave it out".to_owned(),
         None => format!("write one of {}", known.join(", ")),
     }
-}
-
-/// Returns the number of letters to insert, delete, replace or swap.
-fn distance(one: &str, other: &str) -> usize {
-    let one: Vec<char> = one.chars().take(CHARS_MAX).collect();
-    let other: Vec<char> = other.chars().take(CHARS_MAX).collect();
-    let mut before: Vec<usize> = Vec::new();
-    let mut row: Vec<usize> = (0..=other.len()).collect();
-    for (i, a) in one.iter().enumerate() {
-        let mut next = vec![i + 1];
-        for (j, b) in other.iter().enumerate() {
-            let changed = row[j] + usize::from(a != b);
-            let mut least = changed.min(row[j + 1] + 1).min(next[j] + 1);
-            if i > 0 && j > 0 && *a == other[j - 1] && one[i - 1] == *b {
-                least = least.min(before[j - 1] + 1);
-            }
-            next.push(least);
-        }
-        before = std::mem::replace(&mut row, next);
-    }
-    row.last().copied().unwrap_or(0)
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Parsers for sizes, durations and amounts of CPU, as manifests and flags write them.
+//! Parsers for sizes and amounts of CPU, as manifests and flags write them.
 
 use std::time::Duration;
 
@@ -43,26 +43,6 @@ pub fn memory(text: &str) -> Result<u64, String> {
 /// Least memory of a job that a user can mean by a number without a unit.
 const MEMORY_BYTES_MIN: u64 = 1 << 20;
 
-/// Parses a duration: `500ms`, `30s`, `5m`, `24h`, `7d`. A number without a unit means seconds.
-///
-/// # Errors
-/// The expected format, or that the duration is too long.
-pub fn span(text: &str) -> Result<Duration, String> {
-    let digits = text.len() - text.trim_start_matches(|c: char| c.is_ascii_digit()).len();
-    let (number, unit) = text.split_at(digits);
-    let factor_ms = match unit {
-        "ms" => 1,
-        "" | "s" => 1_000,
-        "m" => 60_000,
-        "h" => 3_600_000,
-        "d" => 86_400_000,
-        _ => return Err("write it like 500ms, 30s, 5m, 24h or 7d".into()),
-    };
-    let number: u64 = number.parse().map_err(|_| "begin with a whole number".to_owned())?;
-    let ms = number.checked_mul(factor_ms).ok_or_else(|| "the duration is too long".to_owned())?;
-    Ok(Duration::from_millis(ms))
-}
-
 /// Parses an amount of CPU in thousandths of a core: `250m` is 250, `2` is 2,000, `0.5` is 500.
 ///
 /// # Errors
@@ -92,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_and_durations_are_parsed() {
+    fn sizes_and_cores_are_parsed() {
         assert_eq!(bytes("64MiB"), Ok(64 << 20));
         assert_eq!(bytes("2G"), Ok(2 << 30));
         assert_eq!(bytes("17"), Ok(17));
@@ -101,8 +81,6 @@ mod tests {
         {
             assert_eq!(memory(text), Ok(size), "{text}");
         }
-        assert_eq!(span("5m"), Ok(Duration::from_secs(300)));
-        assert_eq!(span("250ms"), Ok(Duration::from_millis(250)));
         assert_eq!(cpu_millis("250m"), Ok(250));
         assert_eq!(cpu_millis("2"), Ok(2_000));
         assert_eq!(cpu_millis("0.5"), Ok(500));
@@ -117,9 +95,6 @@ mod tests {
         }
         for text in ["1", "512", "65536", "1048575"] {
             assert!(memory(text).unwrap_err().ends_with(&format!("write {text}MiB")), "{text}");
-        }
-        for text in ["", "s", "1w", "99999999999999999d"] {
-            assert!(span(text).is_err(), "{text}");
         }
         for text in ["1.", ".5", "0.0001", "1.5m", "-0.5", "1.+5"] {
             assert!(cpu_millis(text).is_err(), "{text}");

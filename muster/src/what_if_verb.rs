@@ -57,10 +57,10 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "FILE", requires = "state")]
     apply: Option<PathBuf>,
     /// Time at which the manifests are applied
-    #[arg(long, value_name = "DURATION", value_parser = with_unit, default_value = "0s", requires = "apply")]
+    #[arg(long, value_name = "DURATION", value_parser = api::duration::parse, default_value = "0s", requires = "apply")]
     apply_at: Duration,
     /// Duration of the run, in virtual time
-    #[arg(long, value_name = "DURATION", value_parser = with_unit, default_value = "24h", requires = "state")]
+    #[arg(long, value_name = "DURATION", value_parser = api::duration::parse, default_value = "24h", requires = "state")]
     until: Duration,
     /// Seed of all random choices, such as which hosts `8% hosts` selects
     #[arg(long, value_name = "N", default_value_t = 1)]
@@ -75,13 +75,13 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
     /// Time that a program needs to start
-    #[arg(long, value_name = "DURATION", value_parser = with_unit, default_value = "1s", requires = "state")]
+    #[arg(long, value_name = "DURATION", value_parser = api::duration::parse, default_value = "1s", requires = "state")]
     start: Duration,
     /// Download speed of images, in bytes per second
     #[arg(long, value_name = "BYTES", value_parser = cli::bytes, default_value = "10MiB", requires = "state")]
     fetch: u64,
     /// Lifetime of a host's lease: `lease.ttl_ms` of the control nodes
-    #[arg(long, value_name = "DURATION", value_parser = with_unit, default_value = "20s", requires = "state")]
+    #[arg(long, value_name = "DURATION", value_parser = api::duration::parse, default_value = "20s", requires = "state")]
     lease: Duration,
 }
 
@@ -93,15 +93,6 @@ fn percent(text: &str) -> Result<f64, String> {
     number
         .filter(|percent| (0.0..=100.0).contains(percent))
         .ok_or_else(|| "write a percentage from 0 to 100, such as 99.9".to_owned())
-}
-
-/// Parses a duration with a unit. A bare 6 might mean hours or seconds.
-fn with_unit(text: &str) -> Result<Duration, String> {
-    if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit()) {
-        Err(format!("the unit is missing: write {text}s, {text}m or {text}h"))
-    } else {
-        cli::span(text)
-    }
 }
 
 /// Runs the verb.

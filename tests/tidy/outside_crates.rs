@@ -52,6 +52,8 @@ const ALLOWED_IN: &[(&str, &[&str])] = &[
     ("clap", &["cli", "muster", "bench"]),
     ("anyhow", &["muster", "bench"]),
     ("rand", &["cli"]),
+    ("prometheus-client", &["node"]),
+    ("strsim", &["manifest"]),
     ("imbl", &["model"]),
 ];
 

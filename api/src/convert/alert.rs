@@ -197,7 +197,7 @@ mod tests {
         for until in ["2027-01-15T07:00:00Z", "2027-01-16T07:00", "tomorrow", "1960-01-01T00:00Z"] {
             assert_eq!(end("", until), "spec.until", "{until}");
         }
-        for duration in ["0s", "3", "-1h", "4000d", "99999999999999999999d"] {
+        for duration in ["0s", "1500ms", "3", "-1h", "4000d", "99999999999999999999d"] {
             assert_eq!(end(duration, ""), "duration", "{duration}");
         }
         assert_eq!(end("3d", "2027-02-01T00:00:00Z"), "duration");

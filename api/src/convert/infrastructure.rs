@@ -136,23 +136,14 @@ pub(super) fn duration_text(total: u64) -> String {
     format!("{}{unit}", total / ms)
 }
 
+/// Accepts only whole seconds, because nodes of all releases print the stored value without a fraction.
 pub(super) fn duration_ms(field: &str, text: &str, least_ms: u64) -> FieldResult<u64> {
-    let add = |total: u64, part: &str| {
-        let (number, ms) =
-            UNITS.into_iter().find_map(|(unit, ms)| Some((part.strip_suffix(unit)?, ms)))?;
-        total.checked_add(number.parse::<u64>().ok()?.checked_mul(ms)?)
+    let remedy = match crate::duration::parse(text).map(|span| u64::try_from(span.as_millis())) {
+        Ok(Ok(ms)) if ms >= least_ms && ms.is_multiple_of(1_000) => return Ok(ms),
+        Ok(_) => "write one or more whole seconds, like 90s, 1h30m or 3d".to_owned(),
+        Err(remedy) => remedy,
     };
-    let total = text
-        .split_inclusive(char::is_alphabetic)
-        .try_fold(0, add)
-        .filter(|total| *total >= least_ms);
-    total.ok_or_else(|| {
-        bad_field(
-            field,
-            "the duration is missing, or not a length of time",
-            "write it like 90m, 2h, 1h30m or 3d",
-        )
-    })
+    Err(bad_field(field, "the duration is missing, or not a length of time", remedy))
 }
 
 /// The present or next time of a window in each of its time zones.

@@ -148,8 +148,8 @@ pub(super) fn never() -> Rejection {
 
 /// The line that repeats after an interval such as `15m`, if there is one.
 fn every(interval: &str) -> Option<String> {
-    let number = |unit: char| interval.strip_suffix(unit)?.parse::<u32>().ok();
-    match number('m').or_else(|| number('h')?.checked_mul(60))? {
+    let ms = u32::try_from(crate::duration::parse(interval).ok()?.as_millis()).ok()?;
+    match ms.is_multiple_of(60_000).then_some(ms / 60_000)? {
         0 => None,
         1 => Some("* * * * *".to_owned()),
         60 => Some("0 * * * *".to_owned()),

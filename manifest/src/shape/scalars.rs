@@ -111,8 +111,8 @@ const CPU: Scalar = Scalar {
 const DURATION: Scalar = Scalar {
     name: "duration",
     example: Some("90s or 2h"),
-    pattern: "^[0-9]+(ms|s|m|h|d)?$",
-    read: |field| field.parse(|text| units::span(text).map(units::ms)).into(),
+    pattern: "^([+]?[0-9]+|([+]?[0-9]+(ms|s|m|h|d))+)$",
+    read: |field| field.parse(|text| api::duration::span(text).map(units::ms)).into(),
     write: |ms| largest(ms, &[], "ms"),
     ..NUMBER
 };

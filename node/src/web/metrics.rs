@@ -16,10 +16,13 @@ use hyper::{
     http::request::Parts,
 };
 use model::{Name, State, Timestamp};
-use std::{
-    fmt::{Display, Write},
-    time::Duration,
+use prometheus_client::{
+    collector::Collector,
+    encoding::{DescriptorEncoder, prometheus_text},
+    metrics::MetricType,
+    registry::Registry,
 };
+use std::{fmt, time::Duration};
 use storage::Disk;
 use tokio::time::Instant;
 use tonic::Code;
@@ -39,7 +42,7 @@ impl<L: Ledger, D: Disk> Web<L, D> {
         match self.scrape(request).await {
             Ok(series) => {
                 let mut response = Response::new(full(series));
-                let kind = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
+                let kind = HeaderValue::from_static(prometheus_text::CONTENT_TYPE);
                 response.headers_mut().insert(CONTENT_TYPE, kind);
                 response
             }
@@ -106,8 +109,8 @@ impl<L: Ledger, D: Disk> Web<L, D> {
             let _turn = turn;
             let scrape = Scrape { state: &state, only: only.as_ref(), now };
             if only.is_none() {
-                let revision = [(String::new(), state.globals.revision.0)];
-                out.of("muster_revision", "Revision of the state on this control node.", revision);
+                let revision = state.globals.revision.0;
+                out.one("muster_revision", "Revision of the state on this control node.", revision);
             }
             scrape.write_totals(&mut out);
             scrape.write_deployments(&mut out);
@@ -122,36 +125,21 @@ impl<L: Ledger, D: Disk> Web<L, D> {
     fn write_node(&self, out: &mut Series) {
         let context = &self.context;
         let leadership = *context.ledger.leadership().borrow();
-        let uptime_ms = context.clock.now().0.saturating_sub(context.started_at.0);
+        let (leads, is_led) = (leadership.is_leader, leadership.leader.is_some());
+        let uptime = context.clock.now().0.saturating_sub(context.started_at.0) / 1_000;
         let (sessions, members) = (self.sessions.as_ref()(), self.raft_group.members());
-        let version = format!("version=\"{}\"", env!("CARGO_PKG_VERSION"));
-        out.of("muster_build_info", "Version of this control node.", [(version, 1)]);
-        let one = |value: u64| [(String::new(), value)];
-        out.of(
-            "muster_uptime_seconds",
-            "Time since the start of this control node.",
-            one(uptime_ms / 1_000),
-        );
-        out.of(
-            "muster_leader",
-            "Whether this control node is the leader.",
-            one(u64::from(leadership.is_leader)),
-        );
-        out.of(
-            "muster_agent_sessions",
-            "Agents that are connected to this control node.",
-            one(u64::from(sessions)),
-        );
+        let version = vec![("version", env!("CARGO_PKG_VERSION").to_owned())];
+        out.of("muster_build_info", "Version of this control node.", [(version, 1.0)]);
+        out.one("muster_uptime_seconds", "Time since the start of this control node.", uptime);
+        out.one("muster_leader", "Whether this control node is the leader.", leads.into());
+        let help = "Agents that are connected to this control node.";
+        out.one("muster_agent_sessions", help, u64::from(sessions));
         for (name, help, value) in context.audit.metrics() {
-            out.of(name, help, one(value));
+            out.one(name, help, value);
         }
         let voters = members.iter().filter(|member| member.voter).count() as u64;
-        out.of("muster_voters", "Control nodes with a vote.", one(voters));
-        out.of(
-            "muster_has_leader",
-            "Whether this control node knows a leader.",
-            one(u64::from(leadership.leader.is_some())),
-        );
+        out.one("muster_voters", "Control nodes with a vote.", voters);
+        out.one("muster_has_leader", "Whether this control node knows a leader.", is_led.into());
     }
 }
 
@@ -185,18 +173,43 @@ impl<'a> Scrape<'a> {
 struct Series(String);
 
 impl Series {
-    /// Adds a gauge. The values of labels are names and fixed words, which need no escaping.
-    fn of<V: Display>(
-        &mut self,
-        name: &str,
-        help: &str,
-        values: impl IntoIterator<Item = (String, V)>,
-    ) {
+    /// Adds a gauge. It is encoded at once, so that only the labels of one gauge are in memory.
+    fn of(&mut self, name: &str, help: &str, values: impl IntoIterator<Item = (Labels, f64)>) {
+        let family = Family(name.to_owned(), help.to_owned(), values.into_iter().collect());
+        let mut registry = Registry::default();
+        registry.register_collector(Box::new(family));
         // Writing to a String cannot fail.
-        let _ = writeln!(self.0, "# HELP {name} {help}\n# TYPE {name} gauge");
-        for (labels, value) in values {
-            let labels = if labels.is_empty() { labels } else { format!("{{{labels}}}") };
-            let _ = writeln!(self.0, "{name}{labels} {value}");
-        }
+        let _ = prometheus_text::encode(&mut self.0, &registry);
+    }
+
+    fn one(&mut self, name: &str, help: &str, value: u64) {
+        self.of(name, help, [(Labels::new(), value as f64)]);
+    }
+}
+
+type Labels = Vec<(&'static str, String)>;
+
+/// The labels of a tenant's resource.
+fn labels(tenant: &Name, kind: &'static str, name: &Name) -> Labels {
+    vec![("tenant", tenant.to_string()), (kind, name.to_string())]
+}
+
+/// The name, description and values of a gauge. Unlike the library's family, it keeps their order.
+#[derive(Debug)]
+struct Family(String, String, Vec<(Labels, f64)>);
+
+impl Collector for Family {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let Self(name, help, values) = self;
+        let mut gauge = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        values.iter().try_for_each(|(labels, value)| {
+            let (mut line, whole) = (gauge.encode_family(labels)?, *value as u64);
+            // Scripts that read the text expect `1`, and not `1.0`.
+            if whole as f64 == *value {
+                line.encode_gauge(&whole)
+            } else {
+                line.encode_gauge(value)
+            }
+        })
     }
 }

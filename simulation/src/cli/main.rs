@@ -41,7 +41,7 @@ struct Arguments {
     #[arg(long, default_value_t = 1_000)]
     steps: u64,
     /// With `--level full`: duration of the faults, in simulated seconds.
-    #[arg(long)]
+    #[arg(long, value_parser = |text: &str| api::duration::seconds(text, 0, u64::MAX))]
     seconds: Option<u64>,
     /// With `--level full`: connects nodes and agents by `messages`, or by `bytes` below real gRPC.
     #[arg(long, default_value = "messages")]

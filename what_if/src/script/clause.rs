@@ -195,17 +195,5 @@ fn count(word: &str) -> ClauseResult<Option<TargetCount>> {
 }
 
 fn time(word: &str) -> Option<Duration> {
-    let digits = word.find(|c: char| !c.is_ascii_digit())?;
-    let (number, unit) = word.split_at(digits);
-    let ms: u64 = match unit {
-        "ms" => 1,
-        "s" => 1_000,
-        "m" => 60_000,
-        "h" => 3_600_000,
-        "d" => 86_400_000,
-        _ => return None,
-    };
-    let number: u64 = number.parse().ok()?;
-    let time = Duration::from_millis(number.checked_mul(ms)?);
-    Some(time).filter(|time| *time <= Script::TIME_MAX)
+    api::duration::parse(word).ok().filter(|time| *time <= Script::TIME_MAX)
 }

@@ -1,6 +1,6 @@
 //! The series of the replicated state, which are the same on all control nodes.
 
-use super::{Scrape, Series};
+use super::{Labels, Scrape, Series, labels};
 use crate::{fleet, service::of_tenant};
 use model::{Contact, Deployment, Name, RolloutPhase};
 use std::collections::BTreeMap;
@@ -15,21 +15,14 @@ impl<'a> Scrape<'a> {
     pub(super) fn write_totals(self, out: &mut Series) {
         let state = self.state;
         let hosts = self.tenants().flat_map(|tenant| of_tenant(&state.hosts, tenant, None));
-        let contacts = hosts.map(|(_, host)| match host.contact {
+        let hosts = hosts.map(|(_, host)| match host.contact {
             Contact::Never => "new",
             Contact::Connected { .. } => "connected",
             Contact::Lost { .. } => "lost",
         });
-        out.of(
-            "muster_hosts",
-            "Hosts by contact with their agent.",
-            self.count("contact", contacts),
-        );
-        out.of(
-            "muster_deployments",
-            "Deployments by state.",
-            self.count("state", self.deployments().map(|(_, row)| row.state.as_str())),
-        );
+        out.of("muster_hosts", "Hosts by contact with their agent.", self.count("contact", hosts));
+        let states = self.deployments().map(|(_, row)| row.state.as_str());
+        out.of("muster_deployments", "Deployments by state.", self.count("state", states));
         let jobs =
             self.deployments().flat_map(|(tenant, row)| state.jobs_of(tenant, &row.meta.name));
         let phases = jobs.flat_map(|(_, job)| &job.placements).map(|placement| {
@@ -38,78 +31,66 @@ impl<'a> Scrape<'a> {
         out.of("muster_job_copies", "Replicas of jobs by phase.", self.count("phase", phases));
         let blobs = state.blobs().filter(|(_, of, _)| self.only.is_none_or(|only| only == *of));
         let bytes: BTreeMap<_, u64> = blobs.map(|(digest, _, size)| (digest, size)).collect();
-        let labels = self.only.map(|tenant| format!("tenant=\"{tenant}\"")).unwrap_or_default();
-        out.of(
-            "muster_content_bytes",
-            "Bytes of all images and repositories.",
-            [(labels, bytes.values().sum::<u64>())],
-        );
+        let total = (self.own_labels(), bytes.values().sum::<u64>() as f64);
+        out.of("muster_content_bytes", "Bytes of all images and repositories.", [total]);
     }
 
-    fn count<'v>(self, label: &str, values: impl Iterator<Item = &'v str>) -> Vec<(String, u64)> {
-        let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
-        for value in values {
-            *counts.entry(value).or_default() += 1;
+    fn own_labels(self) -> Labels {
+        self.only.iter().map(|tenant| ("tenant", tenant.to_string())).collect()
+    }
+
+    fn count<'v>(
+        self,
+        key: &'static str,
+        all: impl Iterator<Item = &'v str>,
+    ) -> Vec<(Labels, f64)> {
+        let mut counts: BTreeMap<&str, f64> = BTreeMap::new();
+        for value in all {
+            *counts.entry(value).or_default() += 1.0;
         }
-        let tenant = self.only.map(|tenant| format!("tenant=\"{tenant}\",")).unwrap_or_default();
-        let labelled =
-            |(value, number): (&str, u64)| (format!("{tenant}{label}=\"{value}\""), number);
-        counts.into_iter().map(labelled).collect()
+        counts.into_iter().map(|(value, sum)| (with(self.own_labels(), key, value), sum)).collect()
     }
 
     pub(super) fn write_deployments(self, out: &mut Series) {
-        let labels = |tenant: &Name, row: &Deployment| {
-            format!("tenant=\"{tenant}\",deployment=\"{}\"", row.meta.name)
-        };
-        let all = || self.deployments().map(|(tenant, row)| (labels(tenant, row), row));
-        out.of(
-            "muster_deployment_status",
-            "The state of each deployment, in the label status.",
-            all().map(|(labels, row)| (format!("{labels},status=\"{}\"", row.state.as_str()), 1)),
-        );
-        out.of(
-            "muster_deployment_jobs",
-            "Jobs that a deployment asks for.",
-            all().map(|(labels, row)| (labels, row.counts.total)),
-        );
-        out.of(
-            "muster_deployment_jobs_running",
-            "Jobs of a deployment that run.",
-            all().map(|(labels, row)| (labels, row.counts.running)),
-        );
-        let is_halted = |row: &Deployment| {
-            row.rollout.as_ref().is_some_and(|rollout| {
-                matches!(rollout.phase, RolloutPhase::Paused | RolloutPhase::Held)
-            })
-        };
-        out.of(
-            "muster_deployment_update_halted",
-            "Whether its update is paused, or has failed.",
-            all().map(|(labels, row)| (labels, u64::from(is_halted(row)))),
-        );
+        let own = |tenant: &Name, name: &Name| labels(tenant, "deployment", name);
+        let all = || self.deployments().map(|(tenant, row)| (own(tenant, &row.meta.name), row));
+        let states = all().map(|(labels, row)| (with(labels, "status", row.state.as_str()), 1.0));
+        let help = "The state of each deployment, in the label status.";
+        out.of("muster_deployment_status", help, states);
+        let total = all().map(|(labels, row)| (labels, row.counts.total as f64));
+        out.of("muster_deployment_jobs", "Jobs that a deployment asks for.", total);
+        let running = all().map(|(labels, row)| (labels, row.counts.running as f64));
+        out.of("muster_deployment_jobs_running", "Jobs of a deployment that run.", running);
+        let halted = all().map(|(labels, row)| {
+            let phase = row.rollout.as_ref().map(|rollout| &rollout.phase);
+            (labels, f64::from(matches!(phase, Some(RolloutPhase::Paused | RolloutPhase::Held))))
+        });
+        let help = "Whether its update is paused, or has failed.";
+        out.of("muster_deployment_update_halted", help, halted);
         let parts = self
             .deployments()
             .flat_map(|(tenant, row)| self.state.deployment_clusters_of(tenant, &row.meta.name));
         let parts = parts.map(|((tenant, name, cluster), part)| {
-            let status = part.state.as_str();
-            let labels = format!("tenant=\"{tenant}\",deployment=\"{name}\",cluster=\"{cluster}\"");
-            (format!("{labels},status=\"{status}\""), 1)
+            let labels = with(own(tenant, name), "cluster", cluster.as_str());
+            (with(labels, "status", part.state.as_str()), 1.0)
         });
-        out.of(
-            "muster_deployment_cluster_status",
-            "The state of each deployment on each of its clusters, in the label status.",
-            parts,
-        );
+        let help = "The state of each deployment on each of its clusters, in the label status.";
+        out.of("muster_deployment_cluster_status", help, parts);
     }
 
     pub(super) fn write_clusters(self, out: &mut Series) {
         let all = self.tenants().flat_map(|tenant| {
             let clusters = fleet::FleetView::new(self.state, tenant, self.now).of_clusters();
             clusters.into_iter().map(move |(row, health)| {
-                let (name, health) = (&row.meta.name, fleet::word(health));
-                (format!("tenant=\"{tenant}\",cluster=\"{name}\",health=\"{health}\""), 1)
+                let labels = labels(tenant, "cluster", &row.meta.name);
+                (with(labels, "health", fleet::word(health)), 1.0)
             })
         });
         out.of("muster_cluster_health", "The health of each cluster, in the label health.", all);
     }
+}
+
+fn with(mut labels: Labels, key: &'static str, value: &str) -> Labels {
+    labels.push((key, value.to_owned()));
+    labels
 }

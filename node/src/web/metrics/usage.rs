@@ -3,7 +3,7 @@
 //! The series are computed at each scrape, so they end with their host or deployment. No label names a job, a cluster
 //! or a version: a fleet has one series of a kind for each host, and one for each deployment and node.
 
-use super::{Scrape, Series};
+use super::{Scrape, Series, labels};
 use crate::usage::{DeploymentUsage, OwnUsage, UsageStore};
 use api::v1::UsageFigures;
 use model::{Name, NodeId};
@@ -66,7 +66,7 @@ fn write(out: &mut Series, tenants: &[(&Name, OwnUsage)]) {
     for (name, help, value_of) in OF_HOSTS {
         let values = tenants.iter().flat_map(|(tenant, own)| {
             own.hosts.iter().filter_map(move |(host, figures)| {
-                Some((format!("tenant=\"{tenant}\",host=\"{host}\""), value_of(figures)?))
+                Some((labels(tenant, "host", host), value_of(figures)?))
             })
         });
         out.of(name, help, values);
@@ -74,8 +74,7 @@ fn write(out: &mut Series, tenants: &[(&Name, OwnUsage)]) {
     for (name, help, value_of) in OF_DEPLOYMENTS {
         let values = tenants.iter().flat_map(|(tenant, own)| {
             own.deployments.iter().filter_map(move |(deployment, copies)| {
-                let labels = format!("tenant=\"{tenant}\",deployment=\"{deployment}\"");
-                Some((labels, value_of(copies)?))
+                Some((labels(tenant, "deployment", deployment), value_of(copies)?))
             })
         });
         out.of(name, help, values);

@@ -1,7 +1,7 @@
 //! Maintenance windows and freezes, and updates that wait for them. Each occurs once, so that a run can become quiet.
 
 use super::features::{Feature, TENANT, apply_object, some_deployment, some_host};
-use crate::{model_only::ledger::EPOCH_MS, names::name, rng::Rng};
+use crate::{names::name, rng::Rng};
 use model::{
     Command, DeploymentSpec, InfrastructureCommand, Maintenance, Name, ObjectKind, ObjectSpec,
     State, Timestamp, Window, WindowScope, WindowTimes,
@@ -14,10 +14,10 @@ fn deployment(rng: &mut Rng, spec: &mut DeploymentSpec) {
     spec.strategy.respect_maintenance = rng.permille(250).into();
 }
 
-/// A time as users write it. Simulated time begins at 08:00 UTC on this day.
+/// A time as users write it.
 fn local_time(time: Timestamp) -> String {
-    let seconds = 8 * 3_600 + (time.0 - EPOCH_MS) / 1_000;
-    format!("2027-01-15T{:02}:{:02}:{:02}", seconds / 3_600, seconds / 60 % 60, seconds % 60)
+    let time = jiff::Timestamp::from_millisecond(time.0.cast_signed()).unwrap_or_default();
+    time.strftime("%Y-%m-%dT%H:%M:%S").to_string()
 }
 
 fn request(rng: &mut Rng, state: &State, now: Timestamp) -> Option<Command> {
