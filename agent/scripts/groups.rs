@@ -12,7 +12,8 @@ use model::{GroupVersion, Name, Order, Revision, Value, Volume};
 use crate::fake::key;
 use crate::{HostScript, describe_report, describe_step};
 
-/// The further arguments of `order`: `[standby=true] [volume=NAME] [path=HOST_PATH] [password=MARK] [interval=SECONDS]`.
+/// The further arguments of `order`: `[standby=true] [volume=NAME] [path=HOST_PATH] [password=MARK] [interval=SECONDS]
+/// [server=ADDRESS [database=NAME]]`.
 pub fn add_settings(
     order: &mut Order,
     args: &mut ArgumentConsumer<'_>,
@@ -39,6 +40,12 @@ pub fn add_settings(
         let (name, key, (file, path)) =
             (Name::new("db")?, format!("db/1/{mark}"), Default::default());
         workload.env.insert("PASSWORD".to_owned(), Value::SecretRef { name, key, file, path });
+    }
+    if let Some(address) = args.take_key("server") {
+        workload.env.insert("SERVER".to_owned(), Value::Literal(address.to_owned()));
+    }
+    if let Some(name) = args.take_key("database") {
+        order.rules.database_variables.insert("SERVER".to_owned(), format!("{name}/0"));
     }
     Ok(())
 }
@@ -121,7 +128,7 @@ impl HostScript {
                 return Ok(if out.is_empty() { "no steps\n".to_owned() } else { out });
             }
             let steps: Vec<_> =
-                plan.steps.iter().map(|step| describe_step(step) + &password(step)).collect();
+                plan.steps.iter().map(|step| describe_step(step) + &connection(step)).collect();
             if !steps.is_empty() {
                 writeln!(out, "{}", steps.join("; "))?;
             }
@@ -130,9 +137,14 @@ impl HostScript {
     }
 }
 
-fn password(step: &Step) -> String {
+fn connection(step: &Step) -> String {
     let (Step::Start { workload, .. } | Step::Replace { workload, .. }) = step else {
         return String::new();
     };
-    model::named_secrets(workload.env.values()).map(|(_, key)| format!(" with {key}")).collect()
+    let server = match workload.env.get("SERVER") {
+        Some(Value::Literal(address)) => Some(format!(" at {address}")),
+        _ => None,
+    };
+    let secrets = model::named_secrets(workload.env.values());
+    secrets.map(|(_, key)| format!(" with {key}")).chain(server).collect()
 }

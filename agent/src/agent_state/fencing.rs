@@ -92,7 +92,8 @@ impl AgentState {
             {
                 trial.stage = super::Stage::Preparing;
             }
-            let update = JobUpdate { rules: order.rules.clone(), trial, ..stored };
+            let mut update = JobUpdate { rules: order.rules.clone(), trial, ..stored.clone() };
+            update.note_database_fields(job, order);
             let mut update = (update != stored).then(|| update.record(&order.key));
             // The rules of a known job come first: without them an order for standby would stop it.
             check.records.extend(update.take_if(|_| job.is_some()));

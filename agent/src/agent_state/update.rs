@@ -1,8 +1,9 @@
 //! The state of a job's update: control's rules for it, and how far the new version has come.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::{JobKey, Phase, Revision, UpdateRules, Workload};
+use model::{JobKey, Order, Phase, Revision, UpdateRules, Value, Workload};
 use serde::{Deserialize, Serialize};
 
 use super::{AcceptedOrder, SavedJob, StateRecord};
@@ -16,9 +17,34 @@ pub struct JobUpdate {
     pub trial: Option<Trial>,
     /// The backoff of the earlier version, so that a failing download does not delay its restart.
     pub earlier: Backoff,
+    /// [`UpdateRules::database_variables`] of all workloads that the job keeps, by variable and value.
+    pub database_fields: BTreeMap<(String, String), String>,
 }
 
 impl JobUpdate {
+    /// Adds the values that an order has from databases, and forgets those that the job no longer keeps.
+    pub(super) fn note_database_fields(&mut self, job: Option<&SavedJob>, order: &Order) {
+        self.database_fields.retain(|(variable, text), _| {
+            let value = Value::Literal(text.clone());
+            job.is_some_and(|job| job.workloads().any(|own| own.env.get(variable) == Some(&value)))
+        });
+        for (variable, field) in &order.rules.database_variables {
+            if let Some(Value::Literal(text)) = order.scheduled.workload.env.get(variable) {
+                self.database_fields.insert((variable.clone(), text.clone()), field.clone());
+            }
+        }
+    }
+
+    /// The database and field behind the value of a variable, in any workload that the job keeps.
+    pub(crate) fn database_field<'a>(
+        &'a self,
+        variable: &str,
+        value: &'a Value,
+    ) -> Option<&'a str> {
+        let Value::Literal(text) = value else { return value.database_login() };
+        self.database_fields.get(&(variable.to_owned(), text.clone())).map(String::as_str)
+    }
+
     /// The record that stores it.
     pub fn record(self, key: &JobKey) -> StateRecord {
         StateRecord::Update { key: key.clone(), update: Box::new(self) }

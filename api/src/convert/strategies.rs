@@ -341,7 +341,7 @@ pub(super) fn order() -> impl Strategy<Value = Order> {
                 pauses: data_elsewhere,
                 standby: !scheduled.active,
                 times: model::GuardTimes { start_period_ms: assignment / 3, stop_lead_ms: 7 },
-                database_variables: scheduled.workload.env.keys().cloned().collect(),
+                database_variables: [("HOST".to_owned(), "shop/0".to_owned())].into(),
                 group: deployment.map(|uid| {
                     std::sync::Arc::new(model::GroupVersion {
                         spec_revision: uid.revision,

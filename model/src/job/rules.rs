@@ -20,8 +20,8 @@ pub struct UpdateRules {
     pub standby: bool,
     /// The times that its guard keeps.
     pub times: GuardTimes,
-    /// Its variables whose values come from a database.
-    pub database_variables: Vec<String>,
+    /// Its variables whose plain values come from a database, each with a key for that database and field.
+    pub database_variables: BTreeMap<String, String>,
     /// The version of its group that the cluster should run.
     pub group: Option<Arc<GroupVersion>>,
 }
@@ -111,14 +111,21 @@ impl RulesReader {
     }
 }
 
-fn database_variables(state: &State, key: &JobKey, workload: &Workload) -> Vec<String> {
-    if workload.env.values().all(|value| value.database_login().is_none()) {
-        return Vec::new();
-    }
+fn database_variables(
+    state: &State,
+    key: &JobKey,
+    workload: &Workload,
+) -> BTreeMap<String, String> {
     let at = (key.tenant.clone(), key.deployment.clone(), key.cluster.clone());
     let written = state.workload_on(&at, &key.application).into_iter().flat_map(|own| &own.env);
-    let named = written.filter(|(_, value)| matches!(value, Value::DatabaseRef { .. }));
-    named.map(|(variable, _)| variable.clone()).collect()
+    let named = written.filter_map(|(variable, value)| {
+        let Value::DatabaseRef { name, field } = value else { return None };
+        let own = workload.env.get(variable).filter(|own| matches!(own, Value::Literal(_)))?;
+        // The order may still be that of an earlier spec, in which the variable was no reference.
+        (crate::expected_workload(state, key)?.env.get(variable) == Some(own))
+            .then(|| (variable.clone(), format!("{name}/{}", *field as u8)))
+    });
+    named.collect()
 }
 
 fn version_of(state: &State, members: &Members, has_providers: bool) -> GroupVersion {

@@ -173,14 +173,14 @@ impl<'a> Member<'a> {
             Role::Restored => self.fallback()?,
             Role::Untouched | Role::Leaving => return None,
         };
-        Some(self.with_present_logins(earlier))
+        Some(self.with_present_databases(earlier))
     }
 
-    /// An earlier workload with the logins that its databases accept now, as the newest orders name them.
-    fn with_present_logins(&self, earlier: &Arc<Workload>) -> Arc<Workload> {
+    /// An earlier workload with the addresses and logins that its databases have now, as the newest orders name them.
+    fn with_present_databases(&self, earlier: &Arc<Workload>) -> Arc<Workload> {
         let mut workload = earlier.clone();
         for (variable, value) in &earlier.env {
-            let Some(login) = value.database_login() else { continue };
+            let Some(field) = self.job.update.database_field(variable, value) else { continue };
             let group = &self.ordered().process.group;
             let named = self.input.agent_state.jobs().filter_map(|(key, job)| {
                 let order = &job.order.as_ref()?.scheduled;
@@ -190,22 +190,14 @@ impl<'a> Member<'a> {
                     && order.workload.process.group == *group
                     && order.workload.process.network.is_some()
                         == earlier.process.network.is_some();
-                let mut values = order.workload.env.values().filter(|_| is_near);
-                Some((job, order, values.find(|own| own.database_login() == Some(login))?))
+                let mut env = order.workload.env.iter().filter(|_| is_near);
+                let (_, present) =
+                    env.find(|(name, own)| job.update.database_field(name, own) == Some(field))?;
+                Some((order.revision, present))
             });
-            let newest = named.max_by_key(|(_, order, _)| order.revision);
-            let Some((job, order, present)) = newest.filter(|(.., own)| *own != value) else {
-                continue;
-            };
-            let env = &mut Arc::make_mut(&mut workload).env;
-            env.insert(variable.clone(), present.clone());
-            // The password may belong to another user or server.
-            for name in &job.update.rules.database_variables {
-                if let (Some(Value::Literal(own)), Some(Value::Literal(text))) =
-                    (env.get_mut(name), order.workload.env.get(name))
-                {
-                    own.clone_from(text);
-                }
+            let newest = named.max_by_key(|(revision, _)| *revision);
+            if let Some((_, present)) = newest.filter(|(_, own)| *own != value) {
+                Arc::make_mut(&mut workload).env.insert(variable.clone(), present.clone());
             }
         }
         workload
