@@ -110,7 +110,7 @@ impl StateWriter<'_> {
             RolloutStep::Soak { until } => rollout.phase = RolloutPhase::Soaking(*until),
             RolloutStep::Interrupt => rollout.phase = RolloutPhase::Updating,
             RolloutStep::Fail { reason, halt } => {
-                rollout.halt.clone_from(halt);
+                rollout.halt.0.clone_from(&halt.0);
                 rollout.reason.clone_from(reason);
                 if !row.note.by.is_empty() {
                     let change = row
