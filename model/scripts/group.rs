@@ -88,6 +88,9 @@ pub(crate) fn update_rules(state: &State, words: &mut ScriptWords) -> ParseResul
                 serde_json::to_string(&(&group.members, &group.late_members))?
             )?;
         }
+        for (variable, field) in &rules.database_variables {
+            write!(out, ", {variable} from {field}")?;
+        }
         if rules.times.stop_lead_ms > 0 {
             write!(out, ", stops {} ms before its lease", rules.times.stop_lead_ms)?;
         }
