@@ -16,6 +16,7 @@ use model::{JobKey, Name, State};
 use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
 use std::{collections::BTreeSet, marker::PhantomData, time::Duration};
 use tokio::{sync::OwnedSemaphorePermit, task::JoinHandle};
+use tracing::Instrument;
 
 pub(crate) struct ClusterActor<L>(pub(crate) PhantomData<L>);
 
@@ -83,7 +84,10 @@ impl<L: Ledger> Actor for ClusterActor<L> {
                 let wait = state.context.debounce();
                 state.run_after(&myself, wait);
             }
-            ClusterMessage::Run => state.run(&myself).await?,
+            ClusterMessage::Run => {
+                let span = state.context.span(&state.tenant, Some(&state.cluster));
+                state.run(&myself).instrument(span).await?;
+            }
             ClusterMessage::Restart(key) => state.restart(&myself, key).await?,
             #[cfg(test)]
             ClusterMessage::Panic(None) => panic!("asked to"),

@@ -3,7 +3,13 @@
 use crate::{ActorStatuses, ActorsConfig, ownership::weight, status::ActorPath};
 use consensus::{Error, Ledger, Proposal};
 use model::{Caller, Clock, Command, Name, NodeId, State, Timestamp};
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 use tokio::{
     sync::Semaphore,
     task::{JoinError, spawn_blocking},
@@ -121,6 +127,15 @@ impl<L: Ledger> ActorContext<L> {
     pub(crate) fn sweep(&self, path: &ActorPath) -> Duration {
         let spread = weight(NodeId(0), &[&path.to_string()]) % 200;
         Duration::from_millis(self.config.sweep_ms * (900 + spread) / 1_000)
+    }
+
+    /// The span of one run. A run may follow from many requests or from none, so it has an id of its own.
+    pub(crate) fn span(&self, tenant: &Name, cluster: Option<&Name>) -> tracing::Span {
+        static RUNS: AtomicU64 = AtomicU64::new(1);
+        let id = RUNS.fetch_add(1, Ordering::Relaxed);
+        let revision = self.ledger.read(|state| state.globals.revision.0);
+        let (tenant, cluster) = (tenant.as_str(), cluster.map(Name::as_str));
+        tracing::info_span!(parent: None, "reconcile", id, tenant, cluster, revision)
     }
 
     /// The time that a command would get now.

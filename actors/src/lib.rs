@@ -17,8 +17,11 @@
 //! whose wakeup was lost. An actor keeps only its wakeups, so a change of owner needs no
 //! handover.
 //!
+//! A [`Loop`] stands beside this tree, and supervises one background loop of the node.
+//!
 //! Only this crate depends on ractor.
 
+mod background;
 mod backlog;
 mod children;
 mod cluster;
@@ -38,6 +41,7 @@ mod wakeups;
 #[cfg(test)]
 mod tests;
 
+pub use background::Loop;
 pub use config::ActorsConfig;
 pub use status::{ActorStatus, ActorStatuses};
 pub use supervisor::Actors;

@@ -15,13 +15,15 @@ pub(crate) enum ActorPath {
     Tenant(Name),
     Cluster(Name, Name),
     Job(JobKey),
+    /// Tenant, name and actor id. The id keeps a loop that is ending from removing the status of its successor.
+    Loop(Option<Name>, String, u64),
 }
 
 impl ActorPath {
     /// The path of the supervising actor.
     fn above(&self) -> Option<Self> {
         match self {
-            Self::Root => None,
+            Self::Root | Self::Loop(..) => None,
             Self::Tenant(_) => Some(Self::Root),
             Self::Cluster(tenant, _) => Some(Self::Tenant(tenant.clone())),
             Self::Job(key) => Some(Self::Cluster(key.tenant.clone(), key.cluster.clone())),
@@ -33,6 +35,8 @@ impl fmt::Display for ActorPath {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Root => f.write_str("root"),
+            Self::Loop(None, name, _) => write!(f, "loops/{name}"),
+            Self::Loop(Some(tenant), name, _) => write!(f, "tenants/{tenant}/{name}"),
             Self::Tenant(tenant) => write!(f, "tenants/{tenant}"),
             Self::Cluster(tenant, cluster) => write!(f, "tenants/{tenant}/clusters/{cluster}"),
             Self::Job(key) => {
@@ -96,13 +100,14 @@ impl ActorStatuses {
         }
     }
 
-    /// Marks all actors as down and removes those that never crashed. The others keep their crash
+    /// Marks the tree as down and removes those that never crashed. The others keep their crash
     /// counts.
     pub(crate) fn all_down(&self) {
         let mut statuses = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        statuses.retain(|_, status| {
-            status.up = false;
-            status.crashes + status.crashes_below > 0
+        statuses.retain(|path, status| {
+            let is_loop = matches!(path, ActorPath::Loop(..));
+            status.up &= is_loop;
+            is_loop || status.crashes + status.crashes_below > 0
         });
     }
 

@@ -27,8 +27,7 @@ use tokio::{
 
 /// Other tasks get a turn after this many clusters.
 const TURN_CLUSTERS: usize = 32;
-/// A run takes no further cluster after this many jobs. Each read of an operator waits for the command that is being
-/// applied, so it has to be short.
+/// A run takes no further cluster after this many jobs, because reads wait while its command is applied.
 const RUN_JOBS: usize = 256;
 /// Most clusters of a run.
 const RUN_CLUSTERS: usize = 1_024;
@@ -122,7 +121,10 @@ impl<L: Ledger> Actor for TenantActor<L> {
                 let wait = state.context.debounce();
                 state.run_after(&myself, wait);
             }
-            TenantMessage::Run => state.run(&myself).await?,
+            TenantMessage::Run => {
+                let span = state.context.span(&state.tenant, None);
+                tracing::Instrument::instrument(state.run(&myself), span).await?;
+            }
             TenantMessage::Restart(cluster) => {
                 if state.clusters.waits(&cluster) {
                     state.start(&myself, cluster).await?;

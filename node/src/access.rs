@@ -19,6 +19,7 @@ mod quota;
 mod request_budget;
 mod response_memory;
 mod rules;
+pub(crate) mod span;
 mod stream_auth;
 mod watch_quota;
 
@@ -203,6 +204,9 @@ impl<L: Ledger> NodeContext<L> {
         need: (&AccessRule, Option<&Name>),
         deadline: Instant,
     ) -> Result<(), Status> {
+        if let Some(tenant) = need.1 {
+            span::note_tenant(tenant);
+        }
         let checked = || self.ledger.read(|state| authorized(state, principal, need));
         match checked() {
             Err(AccessError::NotVisible | AccessError::Role { .. }) => {
@@ -267,6 +271,9 @@ impl<T> AuthorizedCall<T> {
         T: api::json::Message,
     {
         let mut id = api::request_id::parse(text).map_err(|bad| grpc_status::of_rejection(&bad))?;
+        if id.is_some() {
+            tracing::Span::current().record("request_id", text);
+        }
         let has_level =
             || context.ledger.read(|state| state.globals.feature_level) >= LEVEL_REQUEST_HASH;
         if let Some(id) = id.as_mut().filter(|_| has_level()) {

@@ -41,31 +41,37 @@ enum Work {
     Deliver { tenant: Name, notifier: Name },
 }
 
-/// Runs until the node stops.
-pub(crate) async fn run<L: Ledger>(context: NodeContext<L>, sender: Arc<dyn Sender>) {
+/// Keeps a loop running for each tenant and notifier that this node owns.
+pub(crate) fn start<L: Ledger>(context: &NodeContext<L>, sender: Arc<dyn Sender>) {
+    context.background("alerts").start(context, move |context| run(context, sender.clone()));
+}
+
+async fn run<L: Ledger>(context: NodeContext<L>, sender: Arc<dyn Sender>) {
     let pause = Duration::from_millis(context.config.alerts.evaluate_every_ms.min(LOOK_MS));
-    let supervise = async {
-        let mut tasks = BTreeMap::<Uid, AbortOnDropHandle<()>>::new();
-        loop {
-            let (state, now) = context.fork();
-            let wanted = work_of(&state, context.node_id, now);
-            drop(state);
-            tasks.retain(|uid, task| wanted.contains_key(uid) && !task.is_finished());
-            for (uid, work) in wanted {
-                tasks.entry(uid).or_insert_with(|| {
-                    AbortOnDropHandle::new(match work {
-                        Work::Evaluate { tenant } => tokio::spawn(watch(context.clone(), tenant)),
-                        Work::Deliver { tenant, notifier } => {
-                            let (context, sender) = (context.clone(), sender.clone());
-                            tokio::spawn(Courier { context, sender, tenant, notifier, uid }.run())
-                        }
-                    })
-                });
-            }
-            sleep(pause).await;
+    let mut tasks = BTreeMap::<Uid, AbortOnDropHandle<()>>::new();
+    loop {
+        let (state, now) = context.fork();
+        let wanted = work_of(&state, context.node_id, now);
+        drop(state);
+        tasks.retain(|uid, _| wanted.contains_key(uid));
+        for (uid, work) in wanted {
+            tasks.entry(uid).or_insert_with(|| {
+                AbortOnDropHandle::new(match work {
+                    Work::Evaluate { tenant } => {
+                        let own = context.background("alerts").of_tenant(&tenant);
+                        own.start(&context, move |context| watch(context, tenant.clone()))
+                    }
+                    Work::Deliver { tenant, notifier } => {
+                        let own =
+                            context.background(&format!("notifiers/{notifier}")).of_tenant(&tenant);
+                        let (context, sender) = (context.clone(), sender.clone());
+                        own.start(&Courier { context, sender, tenant, notifier, uid }, Courier::run)
+                    }
+                })
+            });
         }
-    };
-    context.stop.run_until_cancelled(supervise).await;
+        sleep(pause).await;
+    }
 }
 
 fn is_owner(state: &State, node: NodeId, tenant: &Name) -> bool {

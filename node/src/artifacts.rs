@@ -74,6 +74,7 @@ use tokio::{
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::task::TaskTracker;
 use tonic::Status;
+use tracing::Instrument;
 
 /// The images of one node. Clones share all data.
 pub(crate) struct Artifacts<L: Ledger, D: Disk> {
@@ -171,19 +172,17 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
     /// Starts the repair task. The returned handle ends when the node has stopped and all transfers
     /// have ended.
     pub(crate) fn start(&self) -> JoinHandle<()> {
-        let (all, stop) = (self.clone(), self.inner.context.stop.clone());
-        self.inner.tasks.spawn(async move {
-            tokio::select! {
-                biased;
-                () = stop.cancelled() => {}
-                () = all.repair() => {}
-                () = all.follow_architectures() => {}
-            }
-        });
-        // The repair task runs until the node stops, so the tracker is not empty before.
-        let tasks = self.inner.tasks.clone();
+        let (context, tasks) = (self.context(), self.inner.tasks.clone());
+        let repair = context.background("images");
+        let repair = repair.start(self, |all| async move { Box::pin(all.repair()).await });
+        let pulls = context.background("architectures").while_leader(&context.ledger);
+        let pulls =
+            pulls.start(self, |all| async move { Box::pin(all.follow_architectures()).await });
         tasks.close();
-        tokio::spawn(async move { tasks.wait().await })
+        tokio::spawn(async move {
+            drop((repair.await, pulls.await));
+            tasks.wait().await;
+        })
     }
 
     pub(crate) fn context(&self) -> &NodeContext<L> {
@@ -195,7 +194,7 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
         &self,
         work: impl Future<Output = T> + Send + 'static,
     ) -> JoinHandle<Option<T>> {
-        let stop = self.inner.context.stop.clone();
+        let (stop, work) = (self.inner.context.stop.clone(), work.in_current_span());
         self.inner.tasks.spawn(async move {
             tokio::select! {
                 biased;

@@ -78,6 +78,12 @@ pub struct NodeContext<L: Ledger> {
 const FORECAST_HERE_JOBS: usize = 2_000;
 
 impl<L: Ledger> NodeContext<L> {
+    /// A supervised loop that ends when the node stops.
+    pub(crate) fn background(&self, name: &str) -> actors::Loop {
+        let (statuses, config) = (self.actor_statuses.clone(), self.config.actors.clone());
+        actors::Loop::new(name, statuses, config, self.stop.clone())
+    }
+
     /// The address of the web port; empty if it is not open.
     pub(crate) fn web_addr(&self) -> String {
         self.web.get().cloned().unwrap_or_default()

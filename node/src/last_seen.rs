@@ -187,15 +187,14 @@ impl LastSeen {
     pub(crate) async fn run<L: Ledger>(context: NodeContext<L>) {
         let store = &context.last_seen;
         let sweep = || store.sweep(&context.ledger.read(State::clone));
-        tokio::select! {
-            biased;
-            () = context.stop.cancelled() => {}
-            () = Box::pin(store.maintain(sweep)) => {}
-        }
+        Box::pin(store.maintain(sweep)).await;
     }
 
     async fn maintain(&self, sweep: impl Fn()) {
-        self.load().await;
+        // After a restart of this loop the index is newer than the folder.
+        if !self.0.loaded.is_cancelled() {
+            self.load().await;
+        }
         let every = Duration::from_millis(self.0.config.sweep_ms.max(1));
         let (mut sweep_at, mut is_failing) = (Instant::now(), false);
         let mut checks_space = false;

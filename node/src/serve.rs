@@ -120,7 +120,11 @@ async fn run(
     let env = Environment { network, disk: disk.clone(), bulk_disk, kv_home, clock, entropy, raft };
     let mut node = Box::pin(Node::start(config, env, client, peer)).await?;
     let audit = crate::audit::start(&node.context, audit_disk);
-    thread.handle.spawn(node.context.ledger.clone().hold_elections_after_stalls());
+    {
+        let _on_raft_thread = thread.handle.enter();
+        let stalls = node.context.background("stalls");
+        stalls.start(&node.context.ledger, RaftLedger::hold_elections_after_stalls);
+    }
     // At once: a script that has reached the client port expects the web port too.
     let (web_addr, web_port) = node.open_web(tcp).await.unzip();
     if matches!(mode, StartMode::Bootstrap | StartMode::Restore(_)) {
@@ -183,7 +187,6 @@ pub struct Node {
     peer_port: JoinHandle<()>,
     peer_stop: CancellationToken,
     self_registration: JoinHandle<()>,
-    renewal: JoinHandle<()>,
     images: JoinHandle<()>,
     follower: crate::git::Follower<RaftLedger>,
     /// Answers requests of the web port, which presents this certificate.
@@ -256,8 +259,10 @@ impl Node {
         let node = node_identity.node;
         let self_registration =
             SelfRegistration { context: context.clone(), raft_group, node, own, dial };
-        let self_registration = tokio::spawn(self_registration.run());
-        let renewal = tokio::spawn(renewal.run());
+        let self_registration = context
+            .background("registration")
+            .start(&Arc::new(self_registration), SelfRegistration::run);
+        context.background("certificates").start(&Arc::new(renewal), Renewal::run);
         Ok(Self {
             context,
             actors,
@@ -265,7 +270,6 @@ impl Node {
             peer_port: ports.peer,
             peer_stop: ports.peer_stop,
             self_registration,
-            renewal,
             images,
             follower: web.follower.clone(),
             web: (web, certificate),
@@ -279,12 +283,13 @@ impl Node {
 
     /// Starts the tasks that a simulated node lacks. They end when the node stops.
     fn start_machine_tasks(&self) {
-        tokio::spawn(crate::service::releases::automatic::certify_when_due(self.context.clone()));
-        tokio::spawn(crate::recovery::automatic::run(self.context.clone()));
-        let sender = crate::alerts::send::network_sender(&self.context);
-        tokio::spawn(crate::alerts::run(self.context.clone(), sender));
-        tokio::spawn(self.follower.clone().run());
-        tokio::spawn(crate::process::memory::release_after_changes(self.context.clone()));
+        let context = &self.context;
+        let releases = context.background("releases").while_leader(&context.ledger);
+        releases.start(context, crate::service::releases::automatic::certify_when_due);
+        crate::recovery::automatic::start(context);
+        crate::alerts::start(context, crate::alerts::send::network_sender(context));
+        context.background("git").start(&self.follower, crate::git::Follower::run);
+        context.background("memory").start(context, crate::process::memory::release_after_changes);
     }
 
     /// Opens the web port. Without it the node serves everything else, so a failure is only logged.
@@ -297,6 +302,7 @@ impl Node {
             clock: self.context.clock.clone(),
             stop: self.context.stop.clone(),
             stop_ms: config.server.stop_ms,
+            upkeep: self.context.background("web"),
         };
         match web::open(tcp, (&config.web, config.accept), &addr, parts).await {
             Ok((listening, port)) => {
@@ -330,8 +336,6 @@ impl Node {
         let limit = Duration::from_millis(self.context.config.server.stop_ms);
         self.context.ledger.hand_over().await;
         self.context.stop.cancel();
-        self.self_registration.abort();
-        self.renewal.abort();
         end(self.client_port, limit, "client").await;
         self.actors.stop().await;
         self.context.ledger.shutdown().await;

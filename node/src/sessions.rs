@@ -140,12 +140,14 @@ impl<L: Ledger> Sessions<L> {
             context,
         };
         let sessions = Self { inner: Arc::new(inner) };
-        tokio::spawn(crate::LastSeen::run(sessions.context().clone()));
-        tokio::spawn(notifier::run(sessions.clone()));
-        tokio::spawn(quorum::run(sessions.clone()));
-        tokio::spawn(crate::usage::keeper::run(sessions.context().clone()));
-        tokio::spawn(reaper::run(sessions.clone()));
-        tokio::spawn(stop_waits::run(sessions.clone()));
+        let context = sessions.context();
+        context.background("last-seen").start(context, crate::LastSeen::run);
+        context.background("session-wakeups").start(&sessions, notifier::run);
+        context.background("quorum").start(&sessions, quorum::run);
+        context.background("usage").start(context, crate::usage::keeper::run);
+        context.background("lost-hosts").start(&sessions, reaper::run);
+        let waits = context.background("stop-waits").while_leader(&context.ledger);
+        waits.start(&sessions, stop_waits::run);
         sessions
     }
 

@@ -23,7 +23,7 @@ pub(crate) use install::install_line;
 pub(crate) use port::{PortParts, WebService, open};
 
 use crate::{
-    NodeContext, artifacts::Artifacts, changes::ChangeApplier, git::Follower,
+    NodeContext, access::span, artifacts::Artifacts, changes::ChangeApplier, git::Follower,
     membership::raft_group::RaftGroup,
 };
 use api::BoxFuture;
@@ -157,8 +157,8 @@ impl<L: Ledger, D: Disk> Web<L, D> {
 
 impl<L: Ledger, D: Disk> WebService for Web<L, D> {
     fn answer(self: Arc<Self>, request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
-        let id = headers::request_id(request.headers(), &*self.context.entropy);
-        let span = tracing::info_span!("request", id = id.to_str().unwrap_or_default());
+        let id = span::request_id(request.headers(), &*self.context.entropy);
+        let header = id.clone();
         let method = request.method().clone();
         let path = npm::without_token(request.uri().path()).to_owned();
         let answer = async move {
@@ -169,10 +169,10 @@ impl<L: Ledger, D: Disk> WebService for Web<L, D> {
             } else {
                 tracing::debug!(%method, path, status, "answered");
             }
-            response.headers_mut().insert(headers::REQUEST_ID, id);
+            response.headers_mut().insert(span::REQUEST_ID, header);
             response
         };
-        Box::pin(tracing::Instrument::instrument(answer, span))
+        span::traced(&id, Box::pin(answer))
     }
 
     fn tidy(&self) -> BoxFuture<'_, ()> {

@@ -52,6 +52,27 @@ fn the_model_decides_nothing_from_the_text_of_a_message() {
     compare("store the fact", &users("model/src/", &words), &["model/src/legacy_text.rs"]);
 }
 
+/// The exceptions own a listening socket, or their tasks end with a call, a cache entry or other tasks.
+#[test]
+fn background_loops_are_supervised() {
+    let found = users("node/", &["tokio::spawn(", "task::spawn("]);
+    let known = [
+        "node/src/artifacts.rs",
+        "node/src/artifacts/agent_downloads.rs",
+        "node/src/artifacts/upstream.rs",
+        "node/src/history/rewind.rs",
+        "node/src/rpc/page.rs",
+        "node/src/rpc/ports.rs",
+        "node/src/service/exec.rs",
+        "node/src/service/watch.rs",
+        "node/src/sessions.rs",
+        "node/src/sessions/session/last_lines.rs",
+        "node/src/sign_on/cache.rs",
+        "node/src/web/port.rs",
+    ];
+    compare("start a loop with NodeContext::background", &found, &known);
+}
+
 #[test]
 fn the_manual_has_the_role_of_each_call() {
     let manual = std::fs::read_to_string(crate::tree::root().join("docs/roles.md")).unwrap();

@@ -8,7 +8,7 @@ use super::{
     expired,
     quota::{CallQuota, QuotaOwner, QuotaSlot, Quotas},
     request_budget::MeteredBody,
-    response_memory,
+    response_memory, span,
 };
 use crate::{NodeContext, audit, rpc::grpc_status};
 use api::access::{AccessRule, RequiredScope};
@@ -157,7 +157,9 @@ where
         let clone = self.inner.clone();
         let mut inner = std::mem::replace(&mut self.inner, clone);
         let access = self.access.clone();
-        Box::pin(async move {
+        let id = span::is_needed()
+            .then(|| span::request_id(request.headers(), &*access.context.entropy));
+        let answer: Self::Future = Box::pin(async move {
             let Some(mut permits) = access.admit(&request) else {
                 let full = grpc_status::of_ledger(&consensus::Error::Overloaded);
                 return Ok(full.into_http());
@@ -186,8 +188,13 @@ where
                     Status::internal("the service skipped the authorization check").into_http()
                 );
             }
+            tracing::debug!(ok = succeeds(&response), "answered a call");
             Ok(response_memory::track(response))
-        })
+        });
+        match id {
+            Some(id) => span::traced(&id, answer),
+            None => answer,
+        }
     }
 }
 
@@ -238,6 +245,9 @@ impl<L: Ledger> AccessLayer<L> {
             // Only enrolment allows callers without a certificate; this node acts for them.
             None => Caller::Node(self.context.node_id),
         };
+        if let Caller::Agent { tenant, .. } = &caller {
+            span::note_tenant(tenant);
+        }
         let key = peer.map(|peer| Digest(peer.key_sha256));
         if requirement.scope == RequiredScope::Tenant {
             self.check_agent_key((&caller, key), info.deadline).await?;

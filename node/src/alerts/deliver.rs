@@ -29,6 +29,7 @@ const REPEAT_MS: u64 = 60_000;
 const WRONG_SETUP: &str = "its setup is wrong: ";
 
 /// The task of one notifier.
+#[derive(Clone)]
 pub(super) struct Courier<L: Ledger> {
     pub(super) context: NodeContext<L>,
     pub(super) sender: Arc<dyn Sender>,

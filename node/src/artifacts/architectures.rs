@@ -18,15 +18,12 @@ const CHECK_EVERY: Duration = Duration::from_secs(5);
 const RETRY_AFTER: Duration = Duration::from_secs(300);
 
 impl<L: Ledger, D: Disk> Artifacts<L, D> {
-    /// Runs until the future is dropped.
+    /// Runs on the leader.
     pub(super) async fn follow_architectures(&self) {
         let context = &self.inner.context;
         let mut tried: BTreeMap<(Name, String), Instant> = BTreeMap::new();
         loop {
             sleep(CHECK_EVERY).await;
-            if context.ledger.leadership().borrow().leader != Some(context.node_id) {
-                continue;
-            }
             tried.retain(|_, at| at.elapsed() < RETRY_AFTER);
             for wanted in incomplete(&context.ledger.read(State::clone)) {
                 if let Entry::Vacant(untried) = tried.entry(wanted) {

@@ -17,7 +17,7 @@ use model::{Caller, NodeId, Revision};
 use std::{cmp::Reverse, mem::take, sync::Arc, time::Duration};
 use storage::{Disk, Fault};
 use tokio::{
-    sync::oneshot,
+    sync::{Mutex, oneshot},
     task::JoinHandle,
     time::{Instant, sleep, sleep_until},
 };
@@ -46,7 +46,13 @@ const GAP_INDEX: u32 = 1_000_000_000;
 pub(crate) fn start<L: Ledger, D: Disk>(context: &NodeContext<L>, disk: D) -> RunningKeeper {
     let keeper = Keeper::new(context.clone(), Arc::new(context.clone()), disk);
     let stop = CancellationToken::new();
-    RunningKeeper { task: tokio::spawn(Box::pin(keeper.run(stop.clone()))), stop }
+    // The keeper survives a panic, and with it the records that it has not written yet.
+    let parts = (Arc::new(Mutex::new(keeper)), stop.clone());
+    let own = context.background("audit").finishing_after(&stop);
+    let task = own.start(&parts, |(keeper, stop)| async move {
+        keeper.lock().await.run(stop).await;
+    });
+    RunningKeeper { task, stop }
 }
 
 /// The task of the keeper. It outlives the ports, because their last calls have records too.
@@ -108,7 +114,9 @@ impl<L: Ledger> Keeper<L> {
         }
     }
 
-    async fn run(mut self, stop: CancellationToken) {
+    async fn run(&mut self, stop: CancellationToken) {
+        // A panic may have interrupted a write.
+        self.folder.mark_stale();
         let (log, mut applied) = (self.context.audit.clone(), self.context.ledger.applied());
         // A round is never cancelled, because the end of its file would be unknown.
         while !stop.is_cancelled() {

@@ -54,7 +54,7 @@ type Basis = (Revision, Vec<(String, Digest)>);
 struct Task {
     basis: Basis,
     cue: watch::Sender<Cue>,
-    running: AbortOnDropHandle<()>,
+    _running: AbortOnDropHandle<()>,
 }
 
 /// A task thinks again when this changes.
@@ -83,24 +83,20 @@ impl<L: Ledger> Follower<L> {
 
     /// Runs until the node stops.
     pub(crate) async fn run(self) {
-        let supervise = async {
-            let (mut applied, mut seen) = (self.context.ledger.applied(), None);
-            loop {
-                let state = self.context.ledger.read(State::clone);
-                // Most entries of the log are about jobs and hosts, and change none of these tables.
-                let tables = Some([state.objects.hash(), state.syncs.hash(), state.nodes.hash()]);
-                if std::mem::replace(&mut seen, tables) != tables {
-                    self.scan(&state);
-                }
-                drop(state);
-                sleep(SCAN_EVERY).await;
-                if applied.changed().await.is_err() {
-                    return;
-                }
+        let (mut applied, mut seen) = (self.context.ledger.applied(), None);
+        loop {
+            let state = self.context.ledger.read(State::clone);
+            // Most entries of the log are about jobs and hosts, and change none of these tables.
+            let tables = Some([state.objects.hash(), state.syncs.hash(), state.nodes.hash()]);
+            if std::mem::replace(&mut seen, tables) != tables {
+                self.scan(&state);
             }
-        };
-        self.context.stop.run_until_cancelled(supervise).await;
-        self.tasks().clear();
+            drop(state);
+            sleep(SCAN_EVERY).await;
+            if applied.changed().await.is_err() {
+                return;
+            }
+        }
     }
 
     /// Starts, cues and ends the tasks.
@@ -121,14 +117,13 @@ impl<L: Ledger> Follower<L> {
                 let old = before.remove(&meta.uid);
                 let hook = old.as_ref().and_then(|task| task.cue.borrow().hook);
                 let cue = Cue { guard, is_owner: tenant_owner(&live, tenant) == Some(node), hook };
-                let task =
-                    match old.filter(|task| task.basis == basis && !task.running.is_finished()) {
-                        Some(task) => {
-                            task.cue.send_if_modified(|own| std::mem::replace(own, cue) != cue);
-                            task
-                        }
-                        None => self.start((tenant, &meta.name), basis, Cue { hook: None, ..cue }),
-                    };
+                let task = match old.filter(|task| task.basis == basis) {
+                    Some(task) => {
+                        task.cue.send_if_modified(|own| std::mem::replace(own, cue) != cue);
+                        task
+                    }
+                    None => self.start((tenant, &meta.name), basis, Cue { hook: None, ..cue }),
+                };
                 tasks.insert(meta.uid, task);
             }
         }
@@ -136,16 +131,14 @@ impl<L: Ledger> Follower<L> {
 
     fn start(&self, (tenant, name): (&Name, &Name), basis: Basis, cue: Cue) -> Task {
         let (cue, cues) = watch::channel(cue);
-        let poller = Poller {
-            context: self.context.clone(),
-            changes: self.changes.clone(),
-            tenant: tenant.clone(),
-            name: name.clone(),
-            cues,
-            pace: Pace::default(),
-            has_hung: false,
-        };
-        Task { basis, cue, running: AbortOnDropHandle::new(tokio::spawn(poller.run())) }
+        let own = self.context.background(&format!("gitsources/{name}")).of_tenant(tenant);
+        let parts =
+            (self.context.clone(), self.changes.clone(), tenant.clone(), name.clone(), cues);
+        let running = own.start(&parts, |(context, changes, tenant, name, cues)| {
+            let pace = Pace::default();
+            Poller { context, changes, tenant, name, cues, pace, has_hung: false }.run()
+        });
+        Task { basis, cue, _running: AbortOnDropHandle::new(running) }
     }
 }
 

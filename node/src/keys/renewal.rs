@@ -59,7 +59,7 @@ impl<D: Disk> Renewal<D> {
     }
 
     /// Checks the certificates periodically, until it is dropped.
-    pub(crate) async fn run(self) {
+    pub(crate) async fn run(self: Arc<Self>) {
         loop {
             let pause = Duration::from_millis(self.certificate.current().renewal_check_ms());
             tokio::time::sleep(pause.min(CHECK_MAX)).await;

@@ -59,7 +59,7 @@ pub(crate) struct SelfRegistration<L: Ledger> {
 
 impl<L: Ledger> SelfRegistration<L> {
     /// Runs until the node is registered or stops.
-    pub(crate) async fn run(self) {
+    pub(crate) async fn run(self: Arc<Self>) {
         let pause = Duration::from_millis(self.context.config.server.join_retry_ms);
         let mut warn_at = Instant::now() + WARN_EVERY;
         loop {
@@ -85,11 +85,7 @@ impl<L: Ledger> SelfRegistration<L> {
             if failure.is_none() && self.is_registered() {
                 continue;
             }
-            tokio::select! {
-                biased;
-                () = self.context.stop.cancelled() => return,
-                () = tokio::time::sleep(pause) => {}
-            }
+            tokio::time::sleep(pause).await;
         }
         tracing::info!(
             node = self.context.node_id.0,

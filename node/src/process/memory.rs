@@ -22,21 +22,18 @@ pub(crate) async fn release_after_changes<L: Ledger>(context: NodeContext<L>) {
     let mut applied = context.ledger.applied();
     // A start reads the whole state.
     applied.mark_changed();
-    let release = async {
-        while applied.changed().await.is_ok() {
-            for _ in 0..PAUSES_MAX {
-                let before = applied.borrow_and_update().0;
-                sleep(PAUSE).await;
-                if applied.borrow().0.saturating_sub(before) <= QUIET_COMMANDS {
-                    break;
-                }
-            }
-            if aside(release_free).await.is_err() {
-                return;
+    while applied.changed().await.is_ok() {
+        for _ in 0..PAUSES_MAX {
+            let before = applied.borrow_and_update().0;
+            sleep(PAUSE).await;
+            if applied.borrow().0.saturating_sub(before) <= QUIET_COMMANDS {
+                break;
             }
         }
-    };
-    context.stop.run_until_cancelled(release).await;
+        if aside(release_free).await.is_err() {
+            return;
+        }
+    }
 }
 
 /// Takes a few milliseconds, so it belongs on a thread that may wait.

@@ -122,31 +122,32 @@ async fn aside<T: Send + 'static>(
 }
 
 /// Makes a backup whenever one is due, until the node stops.
-pub(crate) async fn run<L: Ledger>(context: NodeContext<L>) {
+pub(crate) fn start<L: Ledger>(context: &NodeContext<L>) {
+    if context.config.backups.every_ms > 0 {
+        context.background("backups").start(context, run);
+    }
+}
+
+async fn run<L: Ledger>(context: NodeContext<L>) {
     let config = context.config.backups.clone();
     let (path, every_ms) = (context.folders.data().join(&config.folder), config.every_ms);
     let folder = Folder { path, cluster_id: context.cluster_id.to_string(), config };
     let pause = LOOK_EVERY.min(Duration::from_millis(every_ms));
-    let keep_up = async {
-        for round in 0_u64.. {
-            let (own, now) = (folder.clone(), context.clock.now());
-            let mut last = aside(move || Ok(own.newest(now))).await.unwrap_or_default();
-            let mut problem = String::new();
-            if round > 0 && last.is_none_or(|at| at.plus_ms(every_ms) <= now) {
-                match make(&context, folder.clone(), now).await {
-                    Ok(()) => last = Some(now),
-                    Err(error) => problem = error.to_string(),
-                }
+    for round in 0_u64.. {
+        let (own, now) = (folder.clone(), context.clock.now());
+        let mut last = aside(move || Ok(own.newest(now))).await.unwrap_or_default();
+        let mut problem = String::new();
+        if round > 0 && last.is_none_or(|at| at.plus_ms(every_ms) <= now) {
+            match make(&context, folder.clone(), now).await {
+                Ok(()) => last = Some(now),
+                Err(error) => problem = error.to_string(),
             }
-            if !problem.is_empty() {
-                tracing::warn!(problem, "skipped an automatic backup");
-            }
-            *context.backups.lock() = (last, problem);
-            sleep(pause).await;
         }
-    };
-    if every_ms > 0 {
-        context.stop.run_until_cancelled(keep_up).await;
+        if !problem.is_empty() {
+            tracing::warn!(problem, "skipped an automatic backup");
+        }
+        *context.backups.lock() = (last, problem);
+        sleep(pause).await;
     }
 }
 
@@ -174,6 +175,10 @@ async fn make<L: Ledger>(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::{TestNode, operator};
+    use api::v1::{InspectRequest, inspect_client::InspectClient};
+    use model::{Clock, Role, Scope};
+    use tokio::sync::watch;
 
     const DAY_MS: u64 = 86_400_000;
 
@@ -188,6 +193,38 @@ mod tests {
     fn folder(root: &tempfile::TempDir, cluster_id: &str) -> Folder {
         let config = BackupsConfig { keep: 2, free_bytes_min: 0, ..BackupsConfig::default() };
         Folder { path: root.path().to_owned(), cluster_id: cluster_id.to_owned(), config }
+    }
+
+    /// Counts its readings, and panics at the second, when the first backup is due.
+    struct PlantedClock(watch::Sender<u32>);
+
+    impl Clock for PlantedClock {
+        fn now(&self) -> Timestamp {
+            self.0.send_modify(|readings| *readings += 1);
+            let readings = *self.0.borrow();
+            assert!(readings != 2, "planted panic");
+            Timestamp(DAY_MS)
+        }
+    }
+
+    #[tokio::test]
+    async fn next_backup_is_made_after_a_planted_panic() {
+        let backups = BackupsConfig { every_ms: 10, free_bytes_min: 0, ..BackupsConfig::default() };
+        let node = TestNode::start_with(Config { backups, ..Config::default() }).await;
+        let (clock, mut readings) = watch::channel(0);
+        let context = NodeContext { clock: Arc::new(PlantedClock(clock)), ..node.context.clone() };
+        start(&context);
+        let made = readings.wait_for(|_| context.backups.last().is_some());
+        drop(tokio::time::timeout(Duration::from_secs(30), made).await.unwrap());
+        let folder = context.folders.data().join(&context.config.backups.folder);
+        assert!(folder.join("1970-01-02T000000Z-c1.backup").exists());
+
+        node.bind("ann", Scope::Cluster, Role::Viewer).await;
+        let mut client = InspectClient::new(node.client(Some(operator("ann"))));
+        let asked = InspectRequest { path: "actors/loops/backups".into(), ..Default::default() };
+        let values = client.inspect(asked).await.unwrap().into_inner().values;
+        let shown = ["up", "runs", "crashes", "last_error"].map(|name| values[name].as_str());
+        assert_eq!(shown, ["true", "2", "1", "planted panic"]);
     }
 
     #[test]

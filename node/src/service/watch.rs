@@ -72,7 +72,9 @@ pub(crate) struct Watch<L: Ledger> {
 impl<L: Ledger> Watch<L> {
     pub(crate) fn new(context: NodeContext<L>) -> Self {
         let groups: Arc<[_]> = (0..GROUPS).map(|_| watch::Sender::new(())).collect();
-        tokio::spawn(wake(context.ledger.applied(), context.stop.clone(), groups.clone()));
+        let parts = (context.ledger.applied(), context.stop.clone(), groups.clone());
+        let wakeups = context.background("watches").finishing_after(&context.stop);
+        wakeups.start(&parts, |(applied, stop, groups)| wake(applied, stop, groups));
         let quota = WatchQuota::new(&context.config.watch);
         Self { context, quota, groups, begun: AtomicUsize::new(0) }
     }

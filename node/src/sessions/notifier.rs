@@ -15,7 +15,6 @@ const EVENTS_MAX: usize = 64;
 
 /// Wakes the sessions affected by each revision, until the node stops.
 pub(super) async fn run<L: Ledger>(sessions: Sessions<L>) {
-    let stop = sessions.context().stop.clone();
     let ledger = sessions.context().ledger.clone();
     let pause = Duration::from_millis(sessions.config().sweep_ms);
     loop {
@@ -23,29 +22,15 @@ pub(super) async fn run<L: Ledger>(sessions: Sessions<L>) {
         if let Ok(mut events) = ledger.watch(after) {
             // The sessions read the state, which includes changes before the watch began.
             sessions.wake_all();
-            loop {
-                let event = tokio::select! {
-                    biased;
-                    () = stop.cancelled() => return,
-                    event = events.next() => event,
-                };
-                match event {
-                    Some(Ok(event)) => {
-                        // After an error the next call returns `None`.
-                        let further = from_fn(|| events.try_next()?.ok());
-                        let batch: Vec<_> = once(event).chain(further).take(EVENTS_MAX).collect();
-                        sessions.notify(&batch);
-                    }
-                    // The watch lagged or the ledger stopped: start again and wake all sessions.
-                    Some(Err(_)) | None => break,
-                }
+            // When the watch lags or the ledger stops, start again and wake all sessions.
+            while let Some(Ok(event)) = events.next().await {
+                // After an error the next call returns `None`.
+                let further = from_fn(|| events.try_next()?.ok());
+                let batch: Vec<_> = once(event).chain(further).take(EVENTS_MAX).collect();
+                sessions.notify(&batch);
             }
         }
-        tokio::select! {
-            biased;
-            () = stop.cancelled() => return,
-            () = sleep(pause) => {}
-        }
+        sleep(pause).await;
     }
 }
 

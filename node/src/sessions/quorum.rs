@@ -35,7 +35,7 @@ pub(super) async fn run<L: Ledger>(sessions: Sessions<L>) {
             }
         }
     };
-    context.stop.run_until_cancelled(futures::future::join(confirm, send_away)).await;
+    futures::future::join(confirm, send_away).await;
 }
 
 impl<L: Ledger> Sessions<L> {

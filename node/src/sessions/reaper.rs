@@ -27,7 +27,6 @@ const LOSSES_MAX: usize = 64;
 
 /// Ends contacts without a session, until the node stops.
 pub(super) async fn run<L: Ledger>(sessions: Sessions<L>) {
-    let stop = sessions.context().stop.clone();
     let pause = Duration::from_millis(sessions.config().sweep_ms.max(1));
     let mut seen: BTreeMap<(HostKey, u64), Instant> = BTreeMap::new();
     let mut ages = ContactAges::default();
@@ -35,11 +34,7 @@ pub(super) async fn run<L: Ledger>(sessions: Sessions<L>) {
     // The inputs of the last pass, if it found nothing. The same inputs need no further pass.
     let mut found_nothing_in = None;
     loop {
-        tokio::select! {
-            biased;
-            () = stop.cancelled() => return,
-            () = sleep(pause) => {}
-        }
+        sleep(pause).await;
         if Instant::now() < pass_at {
             continue;
         }

@@ -16,7 +16,7 @@ const PROPOSALS_MAX: usize = 64;
 /// One loss of a host: its name, its uid and the session.
 type Loss = (HostKey, Uid, u64);
 
-/// Proposes the waits that are due, until the node stops.
+/// Proposes the waits that are due, on the leader.
 pub(super) async fn run<L: Ledger>(sessions: Sessions<L>) {
     let context = sessions.context();
     let shortest = Duration::from_millis(sessions.config().sweep_ms.max(1));
@@ -24,15 +24,10 @@ pub(super) async fn run<L: Ledger>(sessions: Sessions<L>) {
     let mut seen: BTreeMap<Loss, Instant> = BTreeMap::new();
     let mut found_nothing_at = None;
     loop {
-        tokio::select! {
-            biased;
-            () = context.stop.cancelled() => return,
-            () = sleep(pause) => {}
-        }
+        sleep(pause).await;
         let before = std::mem::take(&mut seen);
-        let is_leader = context.ledger.leadership().borrow().is_leader;
         let revision = Some(context.ledger.read(|state| state.globals.revision));
-        if !is_leader || revision == found_nothing_at {
+        if revision == found_nothing_at {
             continue;
         }
         let (hosts, waits) = context.ledger.read(|state| (state.hosts.len(), waits_in(state)));

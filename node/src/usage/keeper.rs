@@ -18,27 +18,20 @@ type SavedTimes = BTreeMap<HostKey, u64>;
 
 /// Runs until the node stops.
 pub(crate) async fn run<L: Ledger>(context: NodeContext<L>) {
-    let keep = async {
-        let pause = Duration::from_millis(context.config.sessions.sweep_ms.max(1));
-        let (mut saved, mut done_at, mut rest) = (SavedTimes::new(), None, Duration::ZERO);
-        let mut applied = context.ledger.applied();
-        loop {
-            sleep(pause + std::mem::take(&mut rest)).await;
-            // Losses and deletions are changes of the state.
-            if applied.wait_for(|revision| Some(*revision) > done_at).await.is_err() {
-                return;
-            }
-            let state = Box::new(context.ledger.read(State::clone));
-            save_and_forget(&context, &state, &mut saved);
-            restore(&context, &state, &mut saved).await;
-            done_at = Some(state.globals.revision);
-            rest = PAUSE_PER_HOST * u32::try_from(state.hosts.len()).unwrap_or(u32::MAX);
+    let pause = Duration::from_millis(context.config.sessions.sweep_ms.max(1));
+    let (mut saved, mut done_at, mut rest) = (SavedTimes::new(), None, Duration::ZERO);
+    let mut applied = context.ledger.applied();
+    loop {
+        sleep(pause + std::mem::take(&mut rest)).await;
+        // Losses and deletions are changes of the state.
+        if applied.wait_for(|revision| Some(*revision) > done_at).await.is_err() {
+            return;
         }
-    };
-    tokio::select! {
-        biased;
-        () = context.stop.cancelled() => {}
-        () = Box::pin(keep) => {}
+        let state = Box::new(context.ledger.read(State::clone));
+        save_and_forget(&context, &state, &mut saved);
+        restore(&context, &state, &mut saved).await;
+        done_at = Some(state.globals.revision);
+        rest = PAUSE_PER_HOST * u32::try_from(state.hosts.len()).unwrap_or(u32::MAX);
     }
 }
 

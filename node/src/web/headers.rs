@@ -12,7 +12,6 @@ use hyper::{
 };
 use std::{io::Write, ops::RangeInclusive};
 
-pub(super) const REQUEST_ID: &str = "x-request-id";
 /// The console names its origin in this header. A page of another origin cannot send it, because the port answers no
 /// preflight request.
 pub(super) const PAGE_ORIGIN: &str = "muster-origin";
@@ -64,24 +63,6 @@ pub(super) fn omit_body(response: &mut Response<Body>) {
     if let Some(size) = body.size_hint().exact().filter(|size| *size > 0) {
         response.headers_mut().entry(CONTENT_LENGTH).or_insert(size.into());
     }
-}
-
-/// The id of a request in its answer and in the node's log: the caller's own if it is plain, otherwise a new one.
-pub(super) fn request_id(headers: &HeaderMap, entropy: &dyn identity::Entropy) -> HeaderValue {
-    let is_plain = |id: &&HeaderValue| {
-        (1..=128).contains(&id.len())
-            && id
-                .as_bytes()
-                .iter()
-                .all(|byte| byte.is_ascii_alphanumeric() || b"-_.:=+/".contains(byte))
-    };
-    headers.get(REQUEST_ID).filter(is_plain).cloned().unwrap_or_else(|| {
-        let mut id = [0; 16];
-        if let Err(error) = entropy.fill(&mut id) {
-            tracing::warn!(%error, "could not generate a request id, using zeros");
-        }
-        HeaderValue::from_str(&hex::encode(id)).unwrap_or(HeaderValue::from_static("0"))
-    })
 }
 
 pub(super) fn accepts_gzip(headers: &HeaderMap) -> bool {

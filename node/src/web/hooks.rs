@@ -69,6 +69,7 @@ fn source_of<L: Ledger>(context: &NodeContext<L>, path: &str) -> Option<(Uid, Se
         let (meta, source) = state.git_source(&tenant, &name)?;
         Some((meta.uid, source.webhook_secret.clone()?))
     })?;
+    crate::access::span::note_tenant(&tenant);
     Some((uid, secret_text(context, (&tenant, &secret, TOKEN)).ok()?))
 }
 

@@ -55,6 +55,8 @@ pub(crate) struct PortParts {
     pub(crate) stop: CancellationToken,
     /// Time for open requests to end, in ms.
     pub(crate) stop_ms: u64,
+    /// Supervises the tidying and the reloading of the certificate.
+    pub(crate) upkeep: actors::Loop,
 }
 
 /// The place of a connection among those of the port. Each request has it as an extension.
@@ -113,28 +115,26 @@ pub(crate) async fn open(
         };
     let connections = api::network::accept(incoming, handshake, accept);
     let (stop, service) = (parts.stop.clone(), parts.service.clone());
-    let serving = serve(connections, config.clone(), parts);
     let reload = Duration::from_millis(config.reload_ms);
+    parts.upkeep.clone().start(&Arc::new(own), move |own| keep_up(service.clone(), own, reload));
+    let serving = serve(connections, config.clone(), parts);
     let task = tokio::spawn(async move {
-        let upkeep = async {
-            loop {
-                sleep(reload).await;
-                service.tidy().await;
-                if let Some(own) = &own {
-                    own.reload().await;
-                }
-            }
-        };
-        tokio::select! {
-            biased;
-            () = serving => {}
-            () = upkeep => {}
-        }
+        serving.await;
         if !stop.is_cancelled() {
             tracing::error!("the web server stopped unexpectedly");
         }
     });
     Ok((addr, task))
+}
+
+async fn keep_up(service: Arc<dyn WebService>, own: Arc<Option<OwnCertificate>>, pause: Duration) {
+    loop {
+        sleep(pause).await;
+        service.tidy().await;
+        if let Some(own) = &*own {
+            own.reload().await;
+        }
+    }
 }
 
 async fn secured(

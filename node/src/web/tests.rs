@@ -9,6 +9,7 @@ mod people;
 mod proxies;
 mod rest;
 mod sign_on;
+mod spans;
 
 use super::*;
 use crate::testing::{TestNode, name, tenant};

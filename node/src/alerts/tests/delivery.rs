@@ -8,8 +8,8 @@ use crate::{
         evaluate,
         evaluate::Evaluator,
         message::Message,
-        run,
         send::{SendError, Sender},
+        start,
     },
     fleet::{FleetView, tests::Fleet},
     testing::{TestNode, name},
@@ -103,7 +103,7 @@ impl Plane {
     }
 
     fn start(&self) {
-        tokio::spawn(run(self.context.clone(), self.receiver.clone()));
+        start(&self.context, self.receiver.clone());
     }
 
     fn state(&self) -> State {

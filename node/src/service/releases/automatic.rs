@@ -12,33 +12,28 @@ const PAUSE: Duration = Duration::from_millis(500);
 const IDLE: Duration = Duration::from_secs(10);
 const REASON: &str = "all gates are passed";
 
-/// Runs until the node stops.
+/// Runs on the leader.
 pub(crate) async fn certify_when_due<L: Ledger>(context: NodeContext<L>) {
     let mut applied = context.ledger.applied();
-    let work = async {
-        loop {
-            applied.mark_unchanged();
-            if context.ledger.leadership().borrow().is_leader {
-                let due: Vec<ReleaseKey> = context.ledger.read(|state| {
-                    state
-                        .releases
-                        .iter()
-                        .map(|(key, _)| key)
-                        .filter(|key| state.awaits_auto_certification(key))
-                        .cloned()
-                        .collect()
-                });
-                for key in due {
-                    if let Err(error) = certify(&context, &key).await {
-                        tracing::info!(release = %key, error = error.message(), "could not certify automatically");
-                    }
-                }
+    loop {
+        applied.mark_unchanged();
+        let due: Vec<ReleaseKey> = context.ledger.read(|state| {
+            state
+                .releases
+                .iter()
+                .map(|(key, _)| key)
+                .filter(|key| state.awaits_auto_certification(key))
+                .cloned()
+                .collect()
+        });
+        for key in due {
+            if let Err(error) = certify(&context, &key).await {
+                tracing::info!(release = %key, error = error.message(), "could not certify automatically");
             }
-            tokio::time::sleep(PAUSE).await;
-            drop(tokio::time::timeout(IDLE, applied.changed()).await);
         }
-    };
-    context.stop.run_until_cancelled(work).await;
+        tokio::time::sleep(PAUSE).await;
+        drop(tokio::time::timeout(IDLE, applied.changed()).await);
+    }
 }
 
 async fn certify<L: Ledger>(context: &NodeContext<L>, key: &ReleaseKey) -> Result<(), Status> {

@@ -10,7 +10,7 @@ fn signature(key: &str, body: &str) -> String {
     format!("sha256={}", hex::encode(identity::hmac_sha256(key.as_bytes(), body.as_bytes())))
 }
 
-async fn start() -> TestNode {
+pub(super) async fn start() -> TestNode {
     let node = TestNode::start().await;
     node.decide(tenant("acme")).await;
     let sealed = node.context.seal((&name("acme"), &name("hook"), "token"), 1, b"hush\n").unwrap();

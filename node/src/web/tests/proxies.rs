@@ -34,6 +34,7 @@ async fn port_of(
         clock: node.context.clock.clone(),
         stop: node.context.stop.clone(),
         stop_ms: 60_000,
+        upkeep: node.context.background("web"),
     };
     let settings = (&config, api::network::AcceptConfig::default());
     Box::pin(open(api::Tcp::default(), settings, "127.0.0.1:0", parts)).await.unwrap()
