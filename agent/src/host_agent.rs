@@ -7,13 +7,13 @@ use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use api::network::ProxiedTcp;
 use artifact::app_image::Interpreter;
 use futures::future::LocalBoxFuture;
 use identity::{Entropy, RotatingCertificate};
 use model::{
     AgentCapabilities, Clock, Component, DriverKind, FEATURE_LEVEL_MAX, HostProfile, Resources,
 };
+use outbound::ProxiedTcp;
 use sha2::{Digest, Sha256};
 use storage::Disk;
 use storage::disk::real::{RealDisk, RealDiskConfig};

@@ -7,12 +7,10 @@
 //! closure from `identity`.
 
 mod conn;
-mod proxy;
 mod tcp;
 
 pub use conn::CallerConnection;
-pub use proxy::ProxiedTcp;
-pub use tcp::{Tcp, TcpConfig, raise_open_files_limit};
+pub use tcp::{Tcp, TcpConfig, connect_to_any, raise_open_files_limit};
 
 use futures::{FutureExt, StreamExt, TryFutureExt, stream};
 use hyper_util::rt::TokioIo;

@@ -12,7 +12,7 @@ use crate::{
     retry::{CallKind, TryResult, next_pause},
 };
 use api::{
-    BoxFuture, Tcp, TcpConfig,
+    BoxFuture,
     json::{Schema, SchemaError},
     network::GrpcConfig,
     reason::UNKNOWN_OUTCOME,
@@ -342,7 +342,7 @@ fn dial(addr: String, config: Arc<ClientConfig>) -> Result<(String, Channel), Fa
             Ok(stream)
         })
     };
-    let network = Tcp::new(TcpConfig::default());
+    let network = outbound::ProxiedTcp::direct_first();
     let channel = api::network::channel(&network, &addr, wrap, GrpcConfig::default());
     let channel = channel.map_err(|error| {
         let message = format!("{addr} is not an address: {error}");

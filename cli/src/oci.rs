@@ -5,10 +5,10 @@ mod login;
 use crate::failure::{Failure, exit};
 use artifact::{Digest, Hasher, Reference, chart::MANIFEST, container::DOCUMENT_BYTES_MAX};
 use identity::Secret;
+use outbound::{Client, Limits, Tls};
 use reqwest::{
-    Body, Client, Method, RequestBuilder, Response, StatusCode, Url,
+    Body, Method, RequestBuilder, Response, StatusCode, Url,
     header::{ACCEPT, AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, LOCATION, WWW_AUTHENTICATE},
-    redirect::Policy,
 };
 use serde_json::Value;
 use std::{
@@ -18,7 +18,7 @@ use std::{
     time::Duration,
 };
 
-/// Time for a connection, and for a request without content.
+/// Time for a request without content.
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// Slowest useful transfer, in bytes per second.
 const RATE_MIN: u64 = 50_000;
@@ -58,20 +58,16 @@ impl RemoteRepository {
         reference: &Reference,
         access: &RegistryFlags,
     ) -> Result<Self, Failure> {
-        let unusable = |problem: String| {
-            Failure::usage(problem, "name a file with certificates in PEM").at("ca_file")
+        let of_docker = format!("/etc/docker/certs.d/{host}/ca.crt");
+        let tls = match access.ca_file.as_deref() {
+            None => Tls::new(&fs::read_to_string(of_docker).unwrap_or_default()),
+            path => Tls::from_file(path),
         };
-        let ca = match &access.ca_file {
-            Some(path) => fs::read_to_string(path)
-                .map_err(|error| unusable(format!("{}: {error}", path.display())))?,
-            None => {
-                fs::read_to_string(format!("/etc/docker/certs.d/{host}/ca.crt")).unwrap_or_default()
-            }
-        };
-        let builder = Client::builder()
-            .use_preconfigured_tls(identity::registry_config(&ca).map_err(unusable)?);
-        let http = builder.redirect(Policy::none()).connect_timeout(TIMEOUT).build();
-        let http = http.map_err(|error| unusable(error.to_string()))?;
+        let http =
+            tls.and_then(|tls| Client::new(&tls, Limits::Total(TIMEOUT))).map_err(|error| {
+                Failure::usage(error.to_string(), "name a file with certificates in PEM")
+                    .at("ca_file")
+            })?;
         let scheme = if access.plain_http { "http" } else { "https" };
         let address = if host == "docker.io" { "registry-1.docker.io" } else { host };
         Ok(Self {
@@ -235,7 +231,7 @@ impl RemoteRepository {
         let mut may_log_in = true;
         for _ in 0..REDIRECTS_MAX {
             let is_own = url.origin() == self.base.origin();
-            let mut request = self.http.request(method.clone(), url.clone()).timeout(TIMEOUT);
+            let mut request = self.http.request(method.clone(), &url);
             if let Some(proof) = self.proof.as_ref().filter(|_| is_own) {
                 request = request.header(AUTHORIZATION, proof.expose());
             }
@@ -289,11 +285,8 @@ impl RemoteRepository {
         Err(failure(&self.host, format!("answers {status} for {}{said}", self.name), &remedy))
     }
 
-    /// Names the innermost cause: the outer ones have the URL, which may have a token.
     fn unreachable(&self, error: &reqwest::Error) -> Failure {
-        let cause =
-            std::iter::successors(std::error::Error::source(error), |cause| cause.source()).last();
-        let cause = cause.map(ToString::to_string).unwrap_or_default();
+        let cause = outbound::Error::of(error);
         let remedy = "check its address; use --ca-file for its own authority, or --plain-http if it has no HTTPS";
         failure(&self.host, format!("does not answer: {cause}"), remedy)
     }

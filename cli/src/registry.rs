@@ -11,13 +11,13 @@ use artifact::{
 };
 use identity::Secret;
 use reqwest::{
-    Body, Certificate, Method, RequestBuilder, Response, StatusCode,
+    Body, Method, RequestBuilder, Response, StatusCode,
     header::{CONTENT_LENGTH, CONTENT_TYPE},
 };
 use serde_json::Value;
 use std::time::Duration;
 
-/// Time for a connection, and for an answer.
+/// Time for a request without content.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Slowest useful upload, in bytes per second.
 const UPLOAD_RATE_MIN: u64 = 50_000;
@@ -28,7 +28,7 @@ pub(crate) const AGENT_REPOSITORY: &str = "muster-agent";
 
 /// The registry of one control node, as the operator sees it.
 pub(crate) struct RegistryClient {
-    http: reqwest::Client,
+    http: outbound::Client,
     /// `https://host:port`.
     base: String,
     tenant: String,
@@ -67,14 +67,8 @@ impl RegistryClient {
         };
         let agents = format!("{tenant}/{AGENT_REPOSITORY}");
         let (pass, agent_pass) = (pass(None)?, pass(Some(&agents))?);
-        let authority = Certificate::from_pem(bundle.ca_pem().as_bytes());
-        let http = authority.and_then(|authority| {
-            reqwest::Client::builder()
-                .add_root_certificate(authority)
-                .connect_timeout(REQUEST_TIMEOUT)
-                .timeout(REQUEST_TIMEOUT)
-                .build()
-        });
+        let http = outbound::Tls::new(bundle.ca_pem())
+            .and_then(|tls| outbound::Client::new(&tls, outbound::Limits::Total(REQUEST_TIMEOUT)));
         let http = http.map_err(|error| unusable(error.to_string()))?;
         let mut registry =
             Self { http, base: format!("https://{address}"), tenant, pass, agent_pass };
@@ -204,8 +198,7 @@ impl RegistryClient {
     }
 
     fn failed(&self, error: &reqwest::Error) -> Failure {
-        let cause = std::error::Error::source(error)
-            .map_or_else(|| error.to_string(), |cause| cause.to_string());
+        let cause = outbound::Error::of(error);
         let message = format!("the registry {} does not answer: {cause}", self.address());
         let remedy = "check that this machine reaches the web port of the control node";
         Failure::of(exit::ERROR, "REGISTRY", message, remedy)

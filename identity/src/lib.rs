@@ -13,7 +13,6 @@
 mod api_token;
 mod authority;
 mod certificate;
-mod database_trust;
 mod entropy;
 mod error;
 mod file;
@@ -21,11 +20,11 @@ mod id_token;
 mod login;
 mod pass;
 mod principal;
-mod registry_trust;
 mod rotating_certificate;
 mod sealing;
 mod secret;
 mod served_certificate;
+mod service_trust;
 #[cfg(test)]
 mod testing;
 mod tls;
@@ -38,7 +37,6 @@ mod x509;
 pub use crate::api_token::{ApiToken, basic_authorization, password_of};
 pub use crate::authority::{Authority, AuthorityConfig, CertificateSpec};
 pub use crate::certificate::{CertificateBundle, CertificateRequest};
-pub use crate::database_trust::database_config;
 pub use crate::entropy::{Entropy, EntropyError, SystemEntropy, random_serial};
 pub use crate::error::{Error, PEM_BYTES_MAX};
 pub use crate::id_token::{
@@ -46,11 +44,13 @@ pub use crate::id_token::{
 };
 pub use crate::login::{login_code, read_login_code, request_key_sha256};
 pub use crate::principal::{IDENTITY_BYTES_MAX, Identity, Principal, PrincipalError};
-pub use crate::registry_trust::{connect_by_name, registry_config};
 pub use crate::rotating_certificate::RotatingCertificate;
 pub use crate::sealing::{HmacSha256, SealingKey, SealingKeys, hmac_sha256};
 pub use crate::secret::Secret;
 pub use crate::served_certificate::ServedCertificate;
+pub use crate::service_trust::{
+    connect_by_name, database_config, is_untrusted, self_signed_server, service_config,
+};
 pub use crate::tls::{
     ClientStream, HTTP2, Peer, PinnedPeer, ServerStream, TimeSource, TlsError, TrustRoot, accept,
     client_config, client_port_config, connect, connect_pinned, connect_to_node, peer_port_config,

@@ -62,8 +62,9 @@ fn validity(certificate: &CertificateDer<'_>) -> Option<(u64, u64)> {
     Some((ms(dates.not_before.timestamp()), ms(dates.not_after.timestamp())))
 }
 
+/// Accepts any certificate whose key the server has.
 #[derive(Debug)]
-struct AnyServer(WebPkiSupportedAlgorithms);
+pub(crate) struct AnyServer(pub(crate) WebPkiSupportedAlgorithms);
 
 impl ServerCertVerifier for AnyServer {
     fn verify_server_cert(

@@ -15,6 +15,7 @@ use address::{Scope, canonical, scope};
 use consensus::Ledger;
 use futures::future::join_all;
 use model::Name;
+use outbound::{ProxiedTcp, Route};
 use reqwest::Url;
 use std::{
     io,
@@ -23,8 +24,8 @@ use std::{
 };
 use tokio::{net::lookup_host, time::timeout};
 
-/// Longest wait for the address of a control node. The name of a dead one must not hold up alerts.
-const NODE_LOOKUP: Duration = Duration::from_secs(2);
+/// Longest wait for an address that an alert can do without: that of a control node, or one that the proxy may look up.
+const OPTIONAL_LOOKUP: Duration = Duration::from_secs(2);
 
 /// Why an address is not called. The texts lack the address, which may be a secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -119,6 +120,27 @@ impl EgressFilter {
         if permitted.is_empty() { Err(error) } else { Ok(permitted) }
     }
 
+    /// The route to a notifier's receiver. The proxy gets its name only if the node cannot look it up, and an
+    /// exception lists it.
+    pub(crate) async fn route(&self, url: &Url) -> Result<Route, LookupError> {
+        let (host, port) = host_and_port(url).unwrap_or_default();
+        let (network, lookup) = (ProxiedTcp::from_env(), self.lookup(host, port));
+        let by_name = network.route_by_proxy(url.scheme(), host, port);
+        let addresses = match by_name.filter(|_| self.lists_name(host, port)) {
+            None => lookup.await?,
+            // The lookup includes that of the control nodes.
+            Some(route) => match timeout(OPTIONAL_LOOKUP * 2, lookup).await {
+                Ok(Err(LookupError::Failed(_))) | Err(_) => return Ok(route),
+                Ok(found) => found?,
+            },
+        };
+        Ok(network.route_to(url.scheme(), host, addresses))
+    }
+
+    fn lists_name(&self, host: &str, port: u16) -> bool {
+        self.exceptions.iter().any(|exception| exception.names(host, port))
+    }
+
     /// Judges a URL whose host is an IP address: an HTTP client dials that without a lookup.
     pub(crate) async fn check_literal(&self, url: &Url) -> Result<(), Refusal> {
         let Some(address) = literal(url) else { return Ok(()) };
@@ -135,14 +157,14 @@ impl EgressFilter {
 }
 
 async fn addresses_of(node: String) -> Vec<IpAddr> {
-    match timeout(NODE_LOOKUP, lookup_host(node)).await {
+    match timeout(OPTIONAL_LOOKUP, lookup_host(node)).await {
         Ok(Ok(found)) => found.map(|address| canonical(address.ip())).collect(),
         _ => Vec::new(),
     }
 }
 
 /// The host of a URL, without the brackets of IPv6, and its port.
-pub(crate) fn host_and_port(url: &Url) -> Option<(&str, u16)> {
+fn host_and_port(url: &Url) -> Option<(&str, u16)> {
     Some((url.host_str()?.trim_matches(['[', ']']), url.port_or_known_default()?))
 }
 

@@ -34,6 +34,21 @@ fn files_are_replaced_in_one_place() {
 }
 
 #[test]
+fn connections_to_other_services_are_set_up_in_one_place() {
+    let words = [
+        "Client::builder(",
+        "reqwest::Client",
+        "reqwest::get",
+        "SmtpTransport",
+        "proxy::matcher",
+        "identity::service_config",
+    ];
+    let mut found = users("", &words);
+    found.retain(|name| !name.starts_with("api/outbound/"));
+    compare("use the crate outbound", &found, &[]);
+}
+
+#[test]
 fn readers_get_the_journal_without_the_callers_of_other_tenants() {
     let found = users("node/", &[".watch(", ".journal(", "JournalRow"]);
     compare(

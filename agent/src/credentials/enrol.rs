@@ -248,9 +248,8 @@ pub async fn enrol<F: Network>(
                         let (addr, status) = (addr.clone(), Box::new(status));
                         return Err(EnrolError::Rejected { addr, status });
                     }
-                    let text = error.to_string();
-                    let remedy = (text.contains("expired") || text.contains("TLS handshake"))
-                        .then(|| clock_remedy(&**clock));
+                    let remedy = outbound::find_cause::<identity::TlsError>(&status)
+                        .map(|_| clock_remedy(&**clock));
                     tracing::info!(addr, %error, remedy, "could not join yet");
                     config.contact.note(contact_after(addr, &error));
                 }

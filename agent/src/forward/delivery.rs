@@ -80,12 +80,10 @@ pub(super) struct SendError {
     pub(super) retry_after: Duration,
 }
 
-impl SendError {
-    /// The error of an attempt to connect.
-    pub(super) fn of_connection(detail: String) -> Self {
-        // The type of the TLS error is hidden behind `io::Error` and the HTTP client.
-        let is_untrusted = detail.contains("invalid peer certificate");
+impl From<outbound::Error> for SendError {
+    fn from(error: outbound::Error) -> Self {
+        let is_untrusted = error.kind == outbound::Kind::Certificate;
         let cause = if is_untrusted { SinkFailure::Certificate } else { SinkFailure::Unreachable };
-        cause.because(detail)
+        cause.because(error)
     }
 }

@@ -3,13 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::network::ProxiedTcp;
-use identity::{ClientConfig, Secret};
+use identity::Secret;
+use outbound::{Client, Error, Kind, Limits, Tls};
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER};
-use reqwest::redirect::Policy;
-use reqwest::{Client, Response, Version};
+use reqwest::{Method, Response, Version};
 use serde_json::{Value, json};
-use storage::with_causes;
 
 use super::batch::{Batch, Origin, Record, Source};
 use super::delivery::{Delivery, SendError, SinkFailure};
@@ -24,28 +22,12 @@ const WARN: u32 = 13;
 /// The connection to an OTLP server.
 pub(super) struct OtlpSender {
     url: String,
-    direct: Client,
-    /// Tried first, if the environment names a proxy for the server.
-    proxied: Option<Client>,
+    client: Client,
 }
 
 impl OtlpSender {
-    pub(super) fn new(url: &str, tls: &ClientConfig, timeout: Duration) -> Result<Self, SendError> {
-        let builder = || {
-            Client::builder()
-                .use_preconfigured_tls(tls.clone())
-                .redirect(Policy::none())
-                .connect_timeout(timeout / 2)
-                .timeout(timeout)
-                .user_agent(concat!("muster/", env!("CARGO_PKG_VERSION")))
-        };
-        let failed = |error: reqwest::Error| SinkFailure::Unreachable.because(with_causes(&error));
-        let proxied = ProxiedTcp::from_env().has_proxy_for(url).then(|| builder().build());
-        Ok(Self {
-            url: url.to_owned(),
-            direct: builder().no_proxy().build().map_err(failed)?,
-            proxied: proxied.transpose().map_err(failed)?,
-        })
+    pub(super) fn new(url: &str, tls: &Tls, timeout: Duration) -> Result<Self, SendError> {
+        Ok(Self { url: url.to_owned(), client: Client::new(tls, Limits::Total(timeout))? })
     }
 
     /// Sends a batch. `login` is the value of the header `Authorization`.
@@ -56,25 +38,17 @@ impl OtlpSender {
     ) -> Result<Delivery, SendError> {
         let login = login.map(|login| HeaderValue::from_str(login.expose())).transpose();
         let login = login.map_err(|_| SinkFailure::NoSecret.because("no header can hold it"))?;
-        let body = bytes::Bytes::from(encode(batch, origin).to_string());
-        let post = |client: &Client| {
-            let mut request = client.post(&self.url).header(CONTENT_TYPE, "application/json");
-            if let Some(mut login) = login.clone() {
-                login.set_sensitive(true);
-                request = request.header(AUTHORIZATION, login);
-            }
-            request.body(body.clone()).send()
-        };
-        let mut answer = post(self.proxied.as_ref().unwrap_or(&self.direct)).await;
-        // As for control nodes: the proxy may be meant for other programs, and the server be in the local network.
-        if self.proxied.is_some() && answer.as_ref().is_err_and(reqwest::Error::is_connect) {
-            let direct = post(&self.direct).await;
-            answer = direct.or(answer);
+        let request = self.client.request(Method::POST, &self.url);
+        let body = encode(batch, origin).to_string();
+        let mut request = request.header(CONTENT_TYPE, "application/json").body(body);
+        if let Some(mut login) = login {
+            login.set_sensitive(true);
+            request = request.header(AUTHORIZATION, login);
         }
-        match answer {
+        match Box::pin(self.client.send_or_bypass(request)).await {
             Ok(response) => Box::pin(judge(response)).await,
-            Err(error) if error.is_connect() => Err(SendError::of_connection(with_causes(&error))),
-            Err(error) => Err(SinkFailure::NoAnswer.because(with_causes(&error))),
+            Err(error) if error.is_connect() => Err(Error::of(&error).into()),
+            Err(error) => Err(SinkFailure::NoAnswer.because(Error::of(&error))),
         }
     }
 }
@@ -103,12 +77,14 @@ async fn judge(mut response: Response) -> Result<Delivery, SendError> {
         }
         400 | 422 if !is_page && !is_bare => return Ok(Delivery::Rejected),
         413 => return Ok(Delivery::TooLarge),
-        401 | 403 => SinkFailure::Login,
-        407 => SinkFailure::Unreachable,
-        408 => SinkFailure::NoAnswer,
-        429 | 500..=599 => SinkFailure::Overloaded,
-        // The lines wait until the address is corrected.
-        _ => SinkFailure::WrongAddress,
+        _ => match Kind::of_status(response.status()) {
+            Kind::Login => SinkFailure::Login,
+            Kind::Proxy => SinkFailure::Unreachable,
+            Kind::Refused(408) => SinkFailure::NoAnswer,
+            Kind::RateLimit | Kind::Refused(500..=599) => SinkFailure::Overloaded,
+            // The lines wait until the address is corrected.
+            _ => SinkFailure::WrongAddress,
+        },
     };
     let error = cause.because(format!("status {status}"));
     Err(SendError { retry_after: Duration::from_secs(retry_after), ..error })

@@ -5,13 +5,11 @@
 //! everything, and that confirms the batch.
 
 use std::io;
-use std::sync::Arc;
 use std::time::Duration;
 
-use api::network::{Network, ProxiedTcp};
-use identity::ClientConfig;
+use api::network::Network;
 use model::LogSinkServer;
-use storage::with_causes;
+use outbound::{Error, ProxiedTcp, Tls};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, timeout};
 
@@ -36,7 +34,7 @@ pub(super) struct SyslogSender {
     network: ProxiedTcp,
     host: String,
     port: u16,
-    tls: Option<Arc<ClientConfig>>,
+    tls: Option<Tls>,
     timeout: Duration,
     /// The messages of the last confirmed batch.
     last: Vec<u8>,
@@ -45,12 +43,12 @@ pub(super) struct SyslogSender {
 }
 
 impl SyslogSender {
-    pub(super) fn new(server: LogSinkServer<'_>, tls: ClientConfig, timeout: Duration) -> Self {
+    pub(super) fn new(server: LogSinkServer<'_>, tls: Tls, timeout: Duration) -> Self {
         Self {
             network: ProxiedTcp::from_env(),
             host: server.host.to_owned(),
             port: server.port,
-            tls: server.has_tls.then(|| Arc::new(tls)),
+            tls: server.has_tls.then_some(tls),
             timeout,
             last: Vec::new(),
             repeats: false,
@@ -79,16 +77,14 @@ impl SyslogSender {
     }
 
     async fn deliver(&self, messages: &[u8]) -> Result<(), SendError> {
-        let failed = |error: io::Error| SendError::of_connection(with_causes(&error));
+        let failed = |error: io::Error| SendError::from(Error::of(&error));
         let attempt = async {
             let began = Instant::now();
             let address = format!("{}:{}", self.host, self.port);
             let stream = self.network.dial(address).await.map_err(failed)?;
             let linger = (began.elapsed() * 2).clamp(LINGER_MIN, LINGER_MAX);
             let Some(tls) = &self.tls else { return transfer(stream, messages, linger).await };
-            let host = self.host.trim_matches(['[', ']']);
-            let stream =
-                identity::connect_by_name(stream, tls.clone(), host).await.map_err(failed)?;
+            let stream = tls.connect(stream, &self.host).await?;
             transfer(stream, messages, linger).await
         };
         let ended = timeout(self.timeout, Box::pin(attempt)).await;

@@ -237,7 +237,7 @@ impl SinkWorker {
 async fn sender_for(sink: &LogSink, timeout: Duration) -> Result<Sender, SendError> {
     let ca = sink.ca.clone();
     // Reads the certificates of the system.
-    let tls = blocking(move || identity::registry_config(&ca).map_err(io::Error::other)).await;
+    let tls = blocking(move || outbound::Tls::new(&ca).map_err(io::Error::other)).await;
     let tls = tls.map_err(|error| SinkFailure::Certificate.because(error))?;
     let server = sink.server().ok_or_else(|| SinkFailure::WrongAddress.because("it is invalid"))?;
     Ok(match sink.kind {
@@ -261,6 +261,5 @@ async fn login(host: &ForwardingHost, secret: &Name) -> Result<Secret<String>, S
 /// A value without the line break that it has if it came from a file.
 async fn text(host: &ForwardingHost, secret: &Name, key: &'static str) -> Option<Secret<String>> {
     let value = (host.secrets)(secret.clone(), key).await?;
-    let text = std::str::from_utf8(value.expose()).ok()?;
-    Some(Secret::new(text.trim_end_matches(['\r', '\n']).to_owned()))
+    Some(Secret::new(outbound::credential(value.expose())?.to_owned()))
 }

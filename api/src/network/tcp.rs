@@ -91,12 +91,12 @@ impl Network for Tcp {
 }
 
 async fn connect(addr: &str) -> io::Result<TcpStream> {
-    connect_to_any(lookup_host(addr).await?.collect()).await
+    configure(connect_to_any(lookup_host(addr).await?.collect()).await?)
 }
 
 /// Returns the first connection to one of the addresses. Tries the next one when all before have failed, or have
 /// not answered in time.
-async fn connect_to_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
+pub async fn connect_to_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
     let mut last = io::Error::from(io::ErrorKind::AddrNotAvailable);
     let (mut addresses, mut tries) = (addresses.into_iter(), FuturesUnordered::new());
     loop {
@@ -116,7 +116,7 @@ async fn connect_to_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
 async fn connect_to(address: SocketAddr) -> io::Result<TcpStream> {
     let socket = socket_for(address)?;
     socket.set_keepalive(true)?;
-    configure(socket.connect(address).await?)
+    socket.connect(address).await
 }
 
 fn configure(stream: TcpStream) -> io::Result<TcpStream> {

@@ -1,11 +1,11 @@
 //! Answers a registry's challenge with the credentials that `docker login` has stored.
 
-use super::{RemoteRepository, TIMEOUT, failure};
+use super::{RemoteRepository, failure};
 use crate::failure::Failure;
 use artifact::registry::{bearer_authorization, challenge_field};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use identity::{Secret, basic_authorization};
-use reqwest::{Url, header::AUTHORIZATION};
+use reqwest::{Method, Url, header::AUTHORIZATION};
 use serde_json::Value;
 use std::{
     env, fs,
@@ -39,7 +39,7 @@ impl RemoteRepository {
         };
         let scope =
             format!("repository:{}:{}", self.name, if only_pulls { "pull" } else { "pull,push" });
-        let mut request = self.http.get(realm).timeout(TIMEOUT).query(&[("scope", scope)]);
+        let mut request = self.http.request(Method::GET, realm).query(&[("scope", scope)]);
         request = request.query(&[("service", challenge_field(fields, "service"))]);
         if let Some(basic) = basic {
             request = request.header(AUTHORIZATION, basic);

@@ -7,18 +7,18 @@ use crate::{
 };
 use artifact::{Digest, Hasher};
 use identity::ApiToken;
+use outbound::{Client, Error, Limits, Tls};
 use reqwest::{
-    Certificate, Client, RequestBuilder, Response,
+    Method, RequestBuilder, Response,
     header::{ACCEPT, CONTENT_TYPE},
 };
 use serde_json::{Value, json};
-use std::{cell::Cell, env, error::Error, fs, io::Write, path::Path, time::Duration};
+use std::{cell::Cell, env, fs, io::Write, path::Path, time::Duration};
 use tokio::time::{Instant, sleep};
 
 const PLAIN: &str = "application/octet-stream";
-const CONNECT_MAX: Duration = Duration::from_secs(5);
-/// Longest silence of a control node within a call.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
+/// A stream that lasted this long was no outage.
+const LASTING: Duration = Duration::from_secs(120);
 /// A verdict waits this long for control nodes that are down.
 const OUTAGE_MAX: Duration = Duration::from_secs(3_600);
 /// Time between two rounds over all control nodes.
@@ -46,9 +46,8 @@ fn unreachable(message: String) -> Failure {
 }
 
 fn broken(error: reqwest::Error) -> Failure {
-    let causes = std::iter::successors(Some(&error as &dyn Error), |cause| (*cause).source());
     let place = error.url().map(|url| url.authority()).unwrap_or("the control node");
-    unreachable(format!("{place} does not answer: {}", causes.last().unwrap_or(&error)))
+    unreachable(format!("{place} does not answer: {}", Error::of(&error)))
 }
 
 /// The last line of an answer, which may be an error.
@@ -82,31 +81,21 @@ impl RestClient {
                     "set it to the output of `muster validator token NAME`",
                 )
             })?;
-        let unusable = |error: &dyn Error| {
+        let unusable = |error: Error| {
             Failure::usage(
                 format!("the certificate authority cannot be used: {error}"),
                 "use the ca.pem of a login",
             )
             .at("ca_file")
         };
-        let mut http = Client::builder().connect_timeout(CONNECT_MAX).read_timeout(SILENCE_MAX);
-        if let Some(path) = &arguments.ca_file {
-            let text = fs::read(path).map_err(|error| unusable(&error))?;
-            http = http.add_root_certificate(
-                Certificate::from_pem(&text).map_err(|error| unusable(&error))?,
-            );
-        }
+        let tls = Tls::from_file(arguments.ca_file.as_deref()).map_err(unusable)?;
+        let http = Client::new(&tls, Limits::Failover).map_err(unusable)?;
         let url = |text: &String| {
             let scheme = if text.contains("://") { "" } else { "https://" };
             format!("{scheme}{}/v1/Validations", text.trim().trim_end_matches('/'))
         };
         let urls = arguments.url.iter().map(url).collect();
-        Ok(Self {
-            http: http.build().map_err(|error| unusable(&error))?,
-            urls,
-            token,
-            current: Cell::default(),
-        })
+        Ok(Self { http, urls, token, current: Cell::default() })
     }
 
     /// Sends a request and reads its answer, until a node gives a result or a rejection.
@@ -119,8 +108,10 @@ impl RestClient {
         let (first, mut tries, mut since) = (self.current.get().unwrap_or(0), 0, Instant::now());
         loop {
             let (at, began) = ((first + tries) % self.urls.len(), Instant::now());
-            let post =
-                self.http.post(format!("{}/{method}", self.urls[at])).bearer_auth(&self.token);
+            let post = self
+                .http
+                .request(Method::POST, format!("{}/{method}", self.urls[at]))
+                .bearer_auth(&self.token);
             let once = async {
                 let response = request(post).send().await.map_err(broken)?;
                 if !response.status().is_client_error() {
@@ -132,8 +123,7 @@ impl RestClient {
                 Err(failure) if PASSING.contains(&failure.code.as_str()) => failure,
                 ended => return ended,
             };
-            // A stream that lasted was no outage.
-            if method == "Wait" && began.elapsed() > 2 * SILENCE_MAX {
+            if method == "Wait" && began.elapsed() > LASTING {
                 since = Instant::now();
             }
             tries += 1;

@@ -1,10 +1,11 @@
 //! Tries the way to the client ports and web ports of control nodes.
 
 use super::{certificates, now_ms, report::Section};
-use api::{Network, Tcp, network::ProxiedTcp};
+use api::{Network, Tcp};
 use cli::{Link, LinkError};
 use futures::future::join_all;
 use identity::{CertificateBundle, ClientConfig, Name, Principal, UnverifiedServer};
+use outbound::ProxiedTcp;
 use std::{env, error::Error, io, sync::Arc, time::Duration};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},

@@ -4,6 +4,7 @@ mod credentials;
 mod format;
 mod http;
 mod mail;
+mod smtp;
 #[cfg(test)]
 mod tests;
 

@@ -183,7 +183,7 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
             }
         });
         let opened = self.inner.context.open((tenant, secret, key), &sealed?)?;
-        String::from_utf8(opened.expose().clone()).ok()
+        outbound::credential(opened.expose()).map(str::to_owned)
     }
 
     /// User name and password in a secret.

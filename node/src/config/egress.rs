@@ -17,7 +17,8 @@ pub struct EgressConfig {
     pub send_timeout_ms: u64,
     /// Tenants, or `*`, whose registries are held to the same addresses as their notifiers.
     pub confine_registries: Vec<String>,
-    /// Permitted addresses beside the public ones, by tenant or `*`: `IP:PORT`, `IP` or `IP/PREFIX`.
+    /// Permitted addresses beside the public ones, by tenant or `*`: `IP:PORT`, `IP`, `IP/PREFIX`, or
+    /// `NAME[:PORT]` for a receiver that only the proxy can look up.
     pub allow: BTreeMap<String, Vec<String>>,
 }
 
@@ -60,7 +61,7 @@ impl EgressConfig {
             check_tenant("egress.allow", tenant)?;
             if let Some(bad) = list.iter().find(|text| Exception::parse(text).is_none()) {
                 let reason = format!(
-                    "{bad:?} is not an IP address like 10.0.5.7:9093, 10.0.5.7 or 10.0.5.0/24"
+                    "{bad:?} is not an IP address like 10.0.5.7:9093, 10.0.5.7 or 10.0.5.0/24, or a name like chat.example.com:443"
                 );
                 return Err(refused(&format!("egress.allow.{tenant}"), &reason));
             }

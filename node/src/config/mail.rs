@@ -3,7 +3,7 @@
 use super::{ConfigError, refused};
 use lettre::message::Mailbox;
 use serde::{Deserialize, Serialize};
-use std::{net::IpAddr, path::PathBuf};
+use std::path::PathBuf;
 
 /// The encryption of the connection to the relay.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,9 +60,7 @@ impl MailConfig {
         if self.username.is_empty() != self.password_file.as_os_str().is_empty() {
             return Err(refused("mail.username", "it must be set together with password_file"));
         }
-        let is_local =
-            host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
-        if self.tls == MailTls::None && !self.username.is_empty() && !is_local {
+        if self.tls == MailTls::None && !self.username.is_empty() && !outbound::is_loopback(host) {
             return Err(refused("mail.tls", "a login needs TLS, unless the relay is on loopback"));
         }
         Ok(())

@@ -69,26 +69,41 @@ fn scope_v6(ip: Ipv6Addr) -> Scope {
 }
 
 /// An entry of `[egress.allow]`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Exception {
-    network: IpNet,
-    /// `None` for all ports.
-    port: Option<u16>,
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Exception {
+    /// Addresses, with one port or all.
+    Network(IpNet, Option<u16>),
+    /// A name that the proxy may be asked for. It permits none of the addresses that the node finds for it.
+    Name(String, Option<u16>),
 }
 
 impl Exception {
-    /// Reads `IP:PORT`, `IP` or `IP/PREFIX`.
+    /// Reads `IP:PORT`, `IP`, `IP/PREFIX`, `NAME:PORT` or `NAME`.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         if let Ok(address) = text.parse::<SocketAddr>() {
-            let network = IpNet::from(canonical(address.ip()));
-            return Some(Self { network, port: Some(address.port()) });
+            return Some(Self::Network(canonical(address.ip()).into(), Some(address.port())));
         }
         let single = text.parse::<IpAddr>().ok().map(|ip| IpNet::from(canonical(ip)));
-        Some(Self { network: single.or_else(|| text.parse::<IpNet>().ok())?, port: None })
+        if let Some(network) = single.or_else(|| text.parse::<IpNet>().ok()) {
+            return Some(Self::Network(network, None));
+        }
+        let (name, port) = match text.split_once(':') {
+            Some((name, port)) => (name, Some(port.parse::<u16>().ok()?)),
+            None => (text, None),
+        };
+        // A mistyped address must not pass for a name.
+        let is_name =
+            name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte))
+                && name.rsplit('.').next()?.starts_with(char::is_alphabetic);
+        is_name.then(|| Self::Name(name.to_ascii_lowercase(), port))
     }
 
     pub(super) fn covers(&self, address: SocketAddr) -> bool {
-        self.network.contains(&canonical(address.ip()))
-            && self.port.is_none_or(|port| port == address.port())
+        let Self::Network(network, port) = self else { return false };
+        network.contains(&canonical(address.ip())) && port.is_none_or(|port| port == address.port())
+    }
+
+    pub(super) fn names(&self, host: &str, port: u16) -> bool {
+        matches!(self, Self::Name(name, own) if name == host && own.is_none_or(|own| own == port))
     }
 }

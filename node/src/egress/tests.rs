@@ -66,12 +66,22 @@ fn an_exception_counts_only_for_its_tenant_and_port() {
 }
 
 #[test]
+fn a_listed_name_counts_for_its_port_and_permits_no_address() {
+    let egress =
+        load(&[("egress.allow.acme", r#"["Chat.test:443", "localhost"]"#)]).unwrap().egress;
+    let filter = EgressFilter::strict(egress.exceptions(&name("acme")), Vec::new());
+    assert!(filter.lists_name("chat.test", 443) && filter.lists_name("localhost", 80));
+    assert!(!filter.lists_name("chat.test", 80) && !filter.lists_name("a.chat.test", 443));
+    assert_eq!(judge(&filter, "https://127.0.0.1"), Err(Refusal::Private));
+}
+
+#[test]
 fn invalid_settings_stop_the_node() {
     let (relay, from) = (("mail.relay", "mail.example.com:587"), ("mail.from", "a@example.com"));
     let (user, password) = (("mail.username", "muster"), ("mail.password_file", "password"));
     load(&[relay, from, user, password, ("web.public_url", "https://example.com/")]).unwrap();
     let cases: [(&str, &[(&str, &str)]); 9] = [
-        ("egress.allow.acme", &[("egress.allow.acme", r#"["alerts.example.com:443"]"#)]),
+        ("egress.allow.acme", &[("egress.allow.acme", r#"["10.0.5.300:443"]"#)]),
         ("egress.allow.acme", &[("egress.allow.acme", r#"["10.0.0.0/33"]"#)]),
         ("egress.allow", &[("egress.allow.A B", "[]")]),
         ("egress.confine_registries", &[("egress.confine_registries", r#"["a*"]"#)]),

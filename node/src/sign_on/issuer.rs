@@ -18,7 +18,6 @@ use reqwest::{
 };
 use serde_json::{Map, Value};
 use std::{
-    error::Error,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -325,12 +324,9 @@ async fn receive(url: &Url, request: RequestBuilder) -> Result<(StatusCode, Vec<
 }
 
 fn broken(url: &Url, error: &reqwest::Error) -> Failure {
-    let mut cause: &(dyn Error + 'static) = error;
-    while let Some(next) = cause.source() {
-        cause = next;
-    }
-    let (url, cause) = (shown(url), one_line(&cause.to_string(), QUOTE_BYTES_MAX));
-    if cause.contains("certificate") {
+    let error = outbound::Error::of(error);
+    let (url, cause) = (shown(url), one_line(&error.to_string(), QUOTE_BYTES_MAX));
+    if error.kind == outbound::Kind::Certificate {
         let text = format!("{url} is not trusted: {cause}; to trust its authority, set spec.ca");
         Cause::Misconfigured.because(text)
     } else {

@@ -1,9 +1,10 @@
 //! The HTTP calls of a login: to the console, and to the CI system that issues a job's token.
 
 use crate::failure::{Failure, exit};
-use reqwest::{Certificate, Client, RequestBuilder, Response, Url, header, redirect::Policy};
+use outbound::{Client, Kind, Limits, Tls};
+use reqwest::{Method, RequestBuilder, Response, Url, header};
 use serde_json::Value;
-use std::{error::Error, fs, net::IpAddr, path::Path, time::Duration};
+use std::{path::Path, time::Duration};
 use tokio::time::{Instant, sleep};
 
 /// Larger answers are rejected, in bytes.
@@ -51,41 +52,25 @@ fn address(text: &str) -> Result<Url, Failure> {
 
 /// Whether the network can neither read nor change a request to this address.
 fn is_protected(url: &Url) -> bool {
-    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
-    let is_local = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    let is_local = url.host_str().is_some_and(outbound::is_loopback);
     url.scheme() == "https" || url.scheme() == "http" && is_local
 }
 
-fn client(url: &Url, ca_file: Option<&Path>, timeout: Duration) -> Result<Client, Failure> {
-    let unusable = |why: String| {
+fn client(ca_file: Option<&Path>, timeout: Duration) -> Result<Client, Failure> {
+    let unusable = |why: outbound::Error| {
         let remedy = "name a file with certificates in PEM, such as the control plane's ca.pem";
         Failure::usage(format!("the certificate authority cannot be used: {why}"), remedy)
             .at("ca_file")
     };
-    // A redirect would carry a job's token to an address that the user has not named.
-    let mut builder = Client::builder().redirect(Policy::none()).timeout(timeout);
-    if url.scheme() == "http" {
-        builder = builder.no_proxy();
-    }
-    if let Some(path) = ca_file {
-        let shown = path.display();
-        let text = fs::read(path).map_err(|error| unusable(format!("{shown}: {error}")))?;
-        let all = Certificate::from_pem_bundle(&text).unwrap_or_default();
-        if all.is_empty() {
-            return Err(unusable(format!("{shown} contains no certificate")));
-        }
-        for certificate in all {
-            builder = builder.add_root_certificate(certificate);
-        }
-    }
-    builder.build().map_err(|error| unusable(error.to_string()))
+    Tls::from_file(ca_file)
+        .and_then(|tls| Client::new(&tls, Limits::Total(timeout)))
+        .map_err(unusable)
 }
 
 fn broken(error: reqwest::Error) -> Failure {
-    let causes = std::iter::successors(Some(&error as &dyn Error), |cause| (*cause).source());
-    let cause = causes.last().map(ToString::to_string).unwrap_or_default();
+    let cause = outbound::Error::of(&error);
     let place = error.url().map_or("the server", |url| url.authority());
-    let remedy = if cause.contains("certificate") {
+    let remedy = if cause.kind == Kind::Certificate {
         "if the console has the certificate of its control node, add --ca-file with the control \
          plane's ca.pem, and use a name that the certificate has"
     } else {
@@ -137,11 +122,11 @@ impl Console {
     ) -> Result<Self, Failure> {
         let url = address(text)?;
         let base = url.as_str().trim_end_matches('/').to_owned();
-        Ok(Self { http: client(&url, ca_file, timeout)?, base, timeout, pause: PAUSE })
+        Ok(Self { http: client(ca_file, timeout)?, base, timeout, pause: PAUSE })
     }
 
     fn login_request(&self, request: &Value) -> RequestBuilder {
-        let post = self.http.post(format!("{}/auth/login", self.base));
+        let post = self.http.request(Method::POST, format!("{}/auth/login", self.base));
         post.header(header::CONTENT_TYPE, "application/json").body(request.to_string())
     }
 
@@ -192,7 +177,7 @@ impl Console {
     /// The audience that the tokens of a CI provider must have.
     pub(super) async fn audience(&self, provider: &str) -> Result<String, Failure> {
         let url = format!("{}/auth/providers/{provider}", self.base);
-        let answer = self.call(|| self.http.get(&url)).await?;
+        let answer = self.call(|| self.http.request(Method::GET, &url)).await?;
         Ok(answer["audience"].as_str().unwrap_or_default().to_owned())
     }
 }
@@ -213,7 +198,7 @@ pub(super) async fn github_token(
         .filter(is_protected)
         .ok_or_else(|| failed("ACTIONS_ID_TOKEN_REQUEST_URL is not an https address".into()))?;
     url.query_pairs_mut().append_pair("audience", audience);
-    let request = client(&url, None, timeout)?.get(url).bearer_auth(bearer);
+    let request = client(None, timeout)?.request(Method::GET, url).bearer_auth(bearer);
     let mut response = request.send().await.map_err(|error| failed(broken(error).message))?;
     let answer = body(&mut response).await.map_err(|failure| failed(failure.message))?;
     let token = answer["value"].as_str().map(str::to_owned);
@@ -297,6 +282,24 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         let failure = Console::new("http://localhost", Some(file.path()), LONG).err().unwrap();
         assert!(failure.message.ends_with("contains no certificate"), "{failure}");
+    }
+
+    #[tokio::test]
+    async fn self_signed_console_is_trusted_only_with_its_file() {
+        let (pem, server) = identity::self_signed_server("127.0.0.1").unwrap();
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), format!("\u{feff}{pem}")).unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = listener.local_addr().unwrap().to_string();
+        for ca in [None, Some(file.path())] {
+            let console = Console::new(&url, ca, LONG).unwrap();
+            let handshake = Box::pin(async {
+                identity::accept(listener.accept().await.unwrap().0, server.clone()).await.is_ok()
+            });
+            let (answer, is_trusted) = tokio::join!(console.audience("ci"), handshake);
+            assert_eq!(is_trusted, ca.is_some());
+            assert_eq!(answer.unwrap_err().remedy.contains("--ca-file"), ca.is_none());
+        }
     }
 
     #[tokio::test]

@@ -41,14 +41,13 @@ impl Credentials {
                 format!("set it with `muster secret set {name} {key}`"),
             )
         };
-        // A value from a file ends with a line break, and may begin with a byte order mark.
         let text = |key: &str| -> Result<Option<String>, SendError> {
             let Some(sealed) = values.get(key) else { return Ok(None) };
             let opened = context.open((tenant, name, key), sealed);
             let opened = opened.ok_or_else(|| invalid(key, "cannot be decrypted"))?;
-            let text =
-                std::str::from_utf8(opened.expose()).map_err(|_| invalid(key, "is not UTF-8"))?;
-            Ok(Some(text.trim_start_matches('\u{feff}').trim().to_owned()))
+            let text = outbound::credential(opened.expose())
+                .ok_or_else(|| invalid(key, "is not UTF-8"))?;
+            Ok(Some(text.trim().to_owned()))
         };
         let url =
             text(Notifier::URL_KEY)?.ok_or_else(|| invalid(Notifier::URL_KEY, "is missing"))?;

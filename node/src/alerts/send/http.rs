@@ -6,20 +6,18 @@
 use super::{SendError, credentials::Credentials};
 use crate::{
     artifacts::aside,
-    egress::{EgressFilter, LookupError, host_and_port},
+    egress::{EgressFilter, LookupError},
 };
 use base64::{Engine, prelude::BASE64_STANDARD};
 use model::{NotifierType, Timestamp};
+use outbound::{Client, Kind, Limits, Route, Tls};
 use reqwest::{
-    Client, Response,
+    Method, Response,
     header::{CONTENT_TYPE, RETRY_AFTER},
-    redirect::Policy,
 };
 use serde_json::Value;
-use std::{error::Error, io, time::Duration};
+use std::{io, time::Duration};
 
-/// The time is divided among the addresses of a name, so that a dead one does not hide the others.
-const CONNECT: Duration = Duration::from_secs(6);
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(60 * 60);
 /// The connectors of Teams answer 200 with this text when they drop a message.
 const TEAMS_FAILURE: &str = "delivery failed";
@@ -29,6 +27,7 @@ pub(super) struct Receiver {
     kind: NotifierType,
     credentials: Credentials,
     client: Client,
+    route: Route,
 }
 
 impl Receiver {
@@ -38,31 +37,22 @@ impl Receiver {
         filter: EgressFilter,
     ) -> Result<Self, SendError> {
         let unknown = || {
-            let remedy = "check the url in the secret, and the DNS of the control nodes";
+            let remedy = "check the url in the secret, and the DNS of the control nodes; if only their \
+                          proxy knows the name, add NAME:PORT to [egress.allow] on each of them";
             SendError::new("the receiver's host name was not found", remedy)
         };
-        let (host, port) = host_and_port(&credentials.url).ok_or_else(unknown)?;
-        let addresses = filter.lookup(host, port).await.map_err(|error| match error {
+        let route = filter.route(&credentials.url).await.map_err(|error| match error {
             LookupError::Refused(refusal) => SendError::refused(&refusal),
             LookupError::Failed(_) => unknown(),
         })?;
         // Reading the system's certificates takes too long for the thread that serves everybody.
         let ca = credentials.ca.clone();
-        let tls = aside(move || identity::registry_config(&ca)).await.ok().and_then(Result::ok);
+        let tls = aside(move || Tls::new(&ca)).await.ok().and_then(Result::ok);
         let tls = tls.ok_or_else(|| {
             SendError::new("the value ca of the secret cannot be read", "set certificates in PEM")
         })?;
-        let client = Client::builder()
-            .use_preconfigured_tls(tls)
-            // A second lookup could give another address.
-            .resolve_to_addrs(host, &addresses)
-            .redirect(Policy::none())
-            .no_proxy()
-            .connect_timeout(CONNECT)
-            .user_agent(concat!("muster/", env!("CARGO_PKG_VERSION")))
-            .build()
-            .map_err(|error| of_client(&error))?;
-        Ok(Self { kind, credentials, client })
+        let client = Client::new(&tls, Limits::Download).map_err(of_client)?;
+        Ok(Self { kind, credentials, client, route })
     }
 
     pub(super) async fn post(
@@ -73,7 +63,8 @@ impl Receiver {
     ) -> Result<(), SendError> {
         let Credentials { url, token, signing_key, .. } = &self.credentials;
         let (body, seconds) = (body.to_string(), now.0 / 1_000);
-        let mut request = self.client.post(url.clone()).header(CONTENT_TYPE, "application/json");
+        let mut request =
+            self.client.request(Method::POST, url).header(CONTENT_TYPE, "application/json");
         if self.kind == NotifierType::Webhook {
             request = request.header("webhook-id", id).header("webhook-timestamp", seconds);
         }
@@ -84,7 +75,8 @@ impl Receiver {
         if let Some(token) = token {
             request = request.bearer_auth(token.expose());
         }
-        let mut response = request.body(body).send().await.map_err(|error| of_client(&error))?;
+        let mut response =
+            self.client.send_by(&self.route, request.body(body)).await.map_err(of_client)?;
         if !response.status().is_success() {
             return Err(of_status(&response, now));
         }
@@ -107,11 +99,15 @@ pub(super) fn signature(key: &[u8], id: &str, seconds: u64, body: &str) -> Strin
 
 fn of_status(response: &Response, now: Timestamp) -> SendError {
     let status = response.status();
-    let remedy = match status.as_u16() {
-        300..=399 => "redirects are not followed, so set the final address as the secret's url",
-        401 | 403 => "check the url, token and signingKey in the secret",
-        404 | 405 | 410 => "check the url in the secret, which may have been revoked",
-        408 | 429 | 500..=599 => "check the receiver if this lasts",
+    let remedy = match Kind::of_status(status) {
+        Kind::Refused(300..=399) => {
+            "redirects are not followed, so set the final address as the secret's url"
+        }
+        Kind::Login => "check the url, token and signingKey in the secret",
+        Kind::Refused(404 | 405 | 410) => {
+            "check the url in the secret, which may have been revoked"
+        }
+        Kind::RateLimit | Kind::Refused(408 | 500..=599) => "check the receiver if this lasts",
         _ => "check that the notifier's type fits the receiver",
     };
     let header = response.headers().get(RETRY_AFTER).and_then(|header| header.to_str().ok());
@@ -134,25 +130,23 @@ pub(super) fn retry_after(header: &str, now: Timestamp) -> Option<Duration> {
     Some(pause.min(RETRY_AFTER_MAX))
 }
 
-fn of_client(error: &reqwest::Error) -> SendError {
-    let mut cause: &(dyn Error + 'static) = error;
-    while let Some(next) = cause.source() {
-        cause = next;
+fn of_client(error: outbound::Error) -> SendError {
+    let reach = "check the url in the secret, and that the control nodes reach it";
+    match error.kind {
+        Kind::Certificate => SendError::new(
+            "the receiver's certificate is not trusted",
+            "renew it, correct the url, or set its authority as the secret's value ca",
+        ),
+        Kind::Proxy => SendError::new(
+            "the receiver was reached neither directly nor through the proxy",
+            "check the proxy of the control nodes, its login, and that it permits the receiver",
+        ),
+        Kind::Connection(io::ErrorKind::ConnectionRefused) => {
+            SendError::new("the receiver refused the connection", reach)
+        }
+        Kind::Connection(io::ErrorKind::Other) => {
+            SendError::new("the receiver gave no valid answer", reach)
+        }
+        _ => SendError::new("no connection to the receiver could be made", reach),
     }
-    if error.is_connect() && cause.to_string().contains("certificate") {
-        let remedy = "renew it, correct the url, or set its authority as the secret's value ca";
-        return SendError::new("the receiver's certificate is not trusted", remedy);
-    }
-    let kind = cause.downcast_ref::<io::Error>().map(io::Error::kind);
-    let text = if kind == Some(io::ErrorKind::ConnectionRefused) {
-        "the receiver refused the connection"
-    } else if error.is_connect() {
-        "no connection to the receiver could be made"
-    } else {
-        "the receiver gave no valid answer"
-    };
-    SendError::new(
-        text,
-        "check the url in the secret, and that the control nodes reach it without a proxy",
-    )
 }

@@ -3,6 +3,7 @@
 use super::{
     SendError,
     format::{self, Origin},
+    smtp::{RelayError, open},
 };
 use crate::{
     alerts::message::Message,
@@ -10,18 +11,21 @@ use crate::{
     config::{MailConfig, MailTls},
 };
 use lettre::{
-    AsyncSmtpTransport, AsyncTransport, Tokio1Executor,
+    Address,
     message::{
         Mailbox,
         header::{ContentType, HeaderName, HeaderValue},
     },
     transport::smtp::{
-        self, AsyncSmtpTransportBuilder,
-        authentication::Credentials,
-        client::{Certificate, Tls, TlsParameters},
-        extension::ClientId,
+        self,
+        authentication::{Credentials, DEFAULT_MECHANISMS},
+        client::AsyncSmtpConnection,
+        commands::{Data, Mail, Rcpt},
+        extension::{ClientId, MailBodyParameter, MailParameter},
+        response::Severity,
     },
 };
+use outbound::{Kind, Tls};
 use std::{
     fs,
     time::{Duration, UNIX_EPOCH},
@@ -36,22 +40,46 @@ pub(super) async fn send(
     let ((host, port), from) = relay_and_sender(config)?;
     let hello = ClientId::Domain(from.email.domain().to_owned());
     let mail = compose(from, recipients(config, to)?, message, origin)?;
-    let (config, host) = (config.clone(), host.to_owned());
-    let relay = aside(move || relay(&config, host, port)).await;
-    let relay = relay.map_err(|_| bad_setting("mail.relay"))??.hello_name(hello);
-    let attempt = |is_partial: bool| {
-        let relay = relay.clone().allow_partial_recipients(is_partial);
-        let (transport, mail) = (relay.build::<Tokio1Executor>(), mail.clone());
-        Box::pin(async move { transport.send(mail).await.map(drop) })
-    };
-    match attempt(false).await {
-        // One closed mailbox must not keep alerts from the others.
-        Err(error) if is_of_mailbox(&error) && to.len() > 1 => {
-            attempt(true).await.map_err(|error| of_relay(&error))?;
-            Err(of_recipients(&error, to, message))
-        }
-        sent => sent.map_err(|error| of_relay(&error)),
+    let settings = config.clone();
+    let files = aside(move || read_files(&settings)).await;
+    let (tls, login) = files.map_err(|_| bad_setting("mail.relay"))??;
+    let mut session =
+        Box::pin(open(host, port, config.tls, &tls, &hello)).await.map_err(of_relay)?;
+    let sent = Box::pin(submit(&mut session, login, &mail)).await;
+    session.abort().await;
+    sent.map_err(of_relay)?.map_or(Ok(()), |rejected| Err(of_recipient(&rejected, message)))
+}
+
+/// Returns a recipient that the relay has rejected. One closed mailbox must not keep alerts from the others.
+async fn submit(
+    session: &mut AsyncSmtpConnection,
+    login: Option<Credentials>,
+    mail: &lettre::Message,
+) -> Result<Option<Address>, RelayError> {
+    if let Some(login) = login {
+        session.auth(DEFAULT_MECHANISMS, &login).await?;
     }
+    let (envelope, text, mut options) = (mail.envelope(), mail.formatted(), Vec::new());
+    // Only addresses are not encoded as ASCII.
+    if !text.is_ascii() {
+        options =
+            vec![MailParameter::SmtpUtfEight, MailParameter::Body(MailBodyParameter::EightBitMime)];
+    }
+    session.command(Mail::new(envelope.from().cloned(), options)).await?;
+    let mut rejected = Vec::new();
+    for to in envelope.to() {
+        match session.command(Rcpt::new(to.clone(), Vec::new())).await {
+            Ok(_) => {}
+            Err(error) if is_of_mailbox(&error) && rejected.len() + 1 < envelope.to().len() => {
+                tracing::warn!(%error, "the mail relay rejected a recipient");
+                rejected.push(to.clone());
+            }
+            Err(error) => return Err(error.into()),
+        }
+    }
+    let is_accepted = session.command(Data).await?.has_code(354)
+        && session.message(&text).await?.code().severity == Severity::PositiveCompletion;
+    if is_accepted { Ok(rejected.pop()) } else { Err(RelayError::OutOfStep) }
 }
 
 /// Checks that there is a relay, and that the settings permit all recipients.
@@ -105,32 +133,17 @@ fn compose(
 }
 
 /// Reads the files of the settings and the system's certificates, so it blocks.
-fn relay(
-    config: &MailConfig,
-    host: String,
-    port: u16,
-) -> Result<AsyncSmtpTransportBuilder, SendError> {
-    let parameters = || -> Result<TlsParameters, SendError> {
-        let mut builder = TlsParameters::builder(host.clone());
-        if !config.ca.as_os_str().is_empty() {
-            let ca = fs::read(&config.ca).ok().and_then(|pem| Certificate::from_pem(&pem).ok());
-            builder = builder.add_root_certificate(ca.ok_or_else(|| bad_setting("mail.ca"))?);
-        }
-        builder.build().map_err(|_| bad_setting("mail.ca"))
-    };
-    let tls = match config.tls {
-        MailTls::Starttls => Tls::Required(parameters()?),
-        MailTls::Tls => Tls::Wrapper(parameters()?),
-        MailTls::None => Tls::None,
-    };
-    let relay = AsyncSmtpTransport::<Tokio1Executor>::builder_dangerous(host).port(port).tls(tls);
+fn read_files(config: &MailConfig) -> Result<(Tls, Option<Credentials>), SendError> {
+    let has_ca = config.tls != MailTls::None && !config.ca.as_os_str().is_empty();
+    let tls = Tls::from_file(has_ca.then_some(config.ca.as_path()))
+        .map_err(|_| bad_setting("mail.ca"))?;
     if config.username.is_empty() {
-        return Ok(relay);
+        return Ok((tls, None));
     }
-    let password =
-        fs::read_to_string(&config.password_file).map_err(|_| bad_setting("mail.password_file"))?;
-    let password = password.trim_end_matches(['\r', '\n']).to_owned();
-    Ok(relay.credentials(Credentials::new(config.username.clone(), password)))
+    let file = fs::read(&config.password_file).ok();
+    let password = file.as_deref().and_then(outbound::credential);
+    let password = password.ok_or_else(|| bad_setting("mail.password_file"))?.to_owned();
+    Ok((tls, Some(Credentials::new(config.username.clone(), password))))
 }
 
 fn bad_setting(setting: &str) -> SendError {
@@ -142,35 +155,32 @@ fn is_of_mailbox(error: &smtp::Error) -> bool {
     error.status().is_some_and(|code| code.to_string().starts_with("55"))
 }
 
-/// The client does not say whom the relay has rejected, but many relays name the recipient in their answer.
-fn of_recipients(error: &smtp::Error, to: &[String], message: &Message) -> SendError {
-    let (tenant, notifier) = (&message.tenant, &message.notifier);
-    tracing::warn!(%tenant, %notifier, %error, "the mail relay rejected some recipients");
-    let answer = error.to_string();
-    let named = to.iter().find(|address| answer.contains(&format!("<{address}>")));
-    let example = named.map(|address| format!(", such as {address}")).unwrap_or_default();
-    let text = format!("the mail relay rejected some recipients{example}, and accepted the others");
+fn of_recipient(to: &Address, message: &Message) -> SendError {
+    let notifier = &message.notifier;
+    let text =
+        format!("the mail relay rejected some recipients, such as {to}, and accepted the others");
     let remedy = format!("correct the recipients, then run `muster notifier test {notifier}`");
     SendError { is_partial: true, ..SendError::new(text, remedy) }
 }
 
 /// The relay belongs to the operator of the nodes, so only their log gets its name and its words.
-fn of_relay(error: &smtp::Error) -> SendError {
+fn of_relay(error: RelayError) -> SendError {
     tracing::warn!(%error, "the mail relay did not accept a mail");
     let settings = "check the settings in [mail]; the control node's log has the details";
-    match error.status() {
-        Some(code) if is_of_mailbox(error) => SendError::new(
+    let code = if let RelayError::Smtp(error) = &error { error.status() } else { None };
+    match (error, code) {
+        (RelayError::Smtp(error), Some(code)) if is_of_mailbox(&error) => SendError::new(
             format!("the mail relay answered {code}"),
             "check the notifier's recipients, and that the relay accepts mail.from",
         ),
-        Some(code) => SendError::new(format!("the mail relay answered {code}"), settings),
-        None if error.to_string().contains("STARTTLS") => {
+        (_, Some(code)) => SendError::new(format!("the mail relay answered {code}"), settings),
+        (RelayError::NoStarttls, _) => {
             SendError::new("the mail relay does not offer STARTTLS", "change the setting mail.tls")
         }
-        None if error.to_string().contains("certificate") => SendError::new(
+        (RelayError::Outbound(error), _) if error.kind == Kind::Certificate => SendError::new(
             "the mail relay's certificate is not trusted",
             "name the file with its authority in the setting mail.ca",
         ),
-        None => SendError::new("the connection to the mail relay failed", settings),
+        _ => SendError::new("the connection to the mail relay failed", settings),
     }
 }

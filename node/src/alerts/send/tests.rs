@@ -83,11 +83,12 @@ impl Listener {
         listener
     }
 
-    /// A relay without STARTTLS that does not know the mailbox `gone`.
-    async fn smtp() -> Self {
+    /// A relay that does not know the mailbox `gone`. With `tls` it offers STARTTLS.
+    async fn smtp(tls: Option<Arc<identity::ServerConfig>>) -> Self {
         let (listener, socket, received) = Self::bind().await;
         tokio::spawn(async move {
             while let Ok((stream, _)) = socket.accept().await {
+                let stream: Box<dyn outbound::Stream> = Box::new(stream);
                 let (mut stream, mut answer) = (BufReader::new(stream), "220 ready\r\n");
                 let mut line = String::new();
                 while stream.write_all(answer.as_bytes()).await.is_ok() {
@@ -97,9 +98,18 @@ impl Listener {
                     }
                     answer = if line.contains("<gone@") {
                         "550 <gone@example.com>: hush\r\n"
+                    } else if line.starts_with("EHLO") && tls.is_some() {
+                        "250-relay\r\n250 STARTTLS\r\n"
                     } else {
                         "250 ok\r\n"
                     };
+                    if line.starts_with("STARTTLS") {
+                        stream.write_all(b"220 go on\r\n").await.unwrap();
+                        let secured = identity::accept(stream.into_inner(), tls.clone().unwrap());
+                        let Ok((secured, _)) = secured.await else { break };
+                        let secured: Box<dyn outbound::Stream> = Box::new(secured);
+                        (stream, answer) = (BufReader::new(secured), "");
+                    }
                     if line.starts_with("DATA") {
                         stream.write_all(b"354 go on\r\n").await.unwrap();
                         let mut mail = String::new();
@@ -233,7 +243,7 @@ fn retry_after_is_seconds_or_a_date_and_at_most_an_hour() {
 
 #[tokio::test]
 async fn mail_needs_tls_by_default_and_passes_a_closed_mailbox() {
-    let relay = Listener::smtp().await;
+    let relay = Listener::smtp(None).await;
     let node_with = async |tls: MailTls| {
         let (relay, from) = (relay.address.clone(), "muster <alerts@example.com>".to_owned());
         let domains = vec!["example.com".to_owned()];
@@ -260,6 +270,23 @@ async fn mail_needs_tls_by_default_and_passes_a_closed_mailbox() {
     assert_eq!(header(&mail, "Message-ID"), "<id@example.com>");
     assert_eq!(header(&mail, "Subject"), "[acme] FAILING: shop 2.1 crashes on 300 clusters");
     assert!(mail.contains("Examples: shop/north/web/0"), "{mail}");
+}
+
+#[tokio::test]
+async fn self_signed_relay_is_trusted_only_with_its_file() {
+    let (pem, server) = identity::self_signed_server("127.0.0.1").unwrap();
+    let (listener, file) =
+        (Listener::smtp(Some(server)).await, tempfile::NamedTempFile::new().unwrap());
+    std::fs::write(file.path(), pem).unwrap();
+    let (relay, from) = (listener.address.clone(), "alerts@example.com".to_owned());
+    let mut config = MailConfig { relay, from, ..MailConfig::default() };
+    let origin = Origin { control_plane: String::new(), console: None, now: Timestamp(0) };
+    let (to, message) = (["ops@example.com".to_owned()], message(vec![alert("lost")]));
+    let error = mail::send(&config, &to, &message, &origin).await.unwrap_err();
+    assert_eq!(error.text, "the mail relay's certificate is not trusted");
+    config.ca = file.path().to_owned();
+    mail::send(&config, &to, &message, &origin).await.unwrap();
+    assert_eq!(listener.take().len(), 1);
 }
 
 #[tokio::test]

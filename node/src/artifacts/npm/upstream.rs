@@ -97,7 +97,6 @@ impl<L: Ledger, D: Disk> NpmStore<L, D> {
         if let Some((user, password)) = value("username").zip(value("password")) {
             return Ok(request.basic_auth(user, Some(password)));
         }
-        // A token from a file ends with a line break.
         let token = value("token").unwrap_or_default().trim().to_owned();
         if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(Status::failed_precondition(format!(

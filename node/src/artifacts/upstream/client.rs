@@ -5,30 +5,26 @@ use crate::{
     artifacts::lock,
     egress::{EgressFilter, LookupError, Refusal},
 };
-use hyper_util::client::proxy::matcher::Matcher;
+use outbound::{Client, Kind, Limits, Tls};
 use reqwest::{
-    Client, Method, RequestBuilder, Url,
+    Method, RequestBuilder, Url,
     dns::{Addrs, Name, Resolve, Resolving},
-    redirect::Policy,
 };
 use std::{
     collections::BTreeMap,
     error::Error,
     sync::{Arc, Mutex},
-    time::Duration,
 };
 
-const CONNECT: Duration = Duration::from_secs(10);
 /// Ports whose connections are kept.
 const PORTS_MAX: usize = 16;
 
 /// A client that follows no redirect.
 pub(crate) struct UpstreamClient {
-    tls: identity::ClientConfig,
+    tls: Tls,
     filter: EgressFilter,
-    proxies: Matcher,
-    /// By port, which a resolver is not told but the filter needs; `None` for requests through a proxy.
-    clients: Mutex<BTreeMap<Option<u16>, Client>>,
+    /// By port, which a resolver is not told but the filter needs.
+    clients: Mutex<BTreeMap<u16, Client>>,
 }
 
 impl UpstreamClient {
@@ -38,9 +34,11 @@ impl UpstreamClient {
         ca: &str,
         filter: EgressFilter,
     ) -> Result<Self, UpstreamError> {
-        let tls = identity::registry_config(ca)
-            .map_err(|problem| UpstreamError::Failed { registry: registry.to_owned(), problem })?;
-        Ok(Self { tls, filter, proxies: Matcher::from_env(), clients: Mutex::default() })
+        let tls = Tls::new(ca).map_err(|error| UpstreamError::Failed {
+            registry: registry.to_owned(),
+            problem: error.to_string(),
+        })?;
+        Ok(Self { tls, filter, clients: Mutex::default() })
     }
 
     pub(in crate::artifacts) fn has_filter(&self, filter: &EgressFilter) -> bool {
@@ -54,30 +52,18 @@ impl UpstreamClient {
     ) -> Result<RequestBuilder, UpstreamError> {
         let host = host_of(&url);
         self.filter.check_literal(&url).await.map_err(|refusal| refused(&host, refusal))?;
-        let uri = url.as_str().parse::<hyper::Uri>();
-        let is_proxied = uri.is_ok_and(|uri| self.proxies.intercept(&uri).is_some());
-        let port = (!is_proxied).then(|| url.port_or_known_default().unwrap_or_default());
+        let port = url.port_or_known_default().unwrap_or_default();
         let client = self.client(port).map_err(|error| failed(&host, &error))?;
         Ok(client.request(method, url))
     }
 
-    fn client(&self, port: Option<u16>) -> Result<Client, reqwest::Error> {
+    fn client(&self, port: u16) -> Result<Client, outbound::Error> {
         let mut clients = lock(&self.clients);
         if let Some(client) = clients.get(&port) {
             return Ok(client.clone());
         }
-        let mut builder = Client::builder()
-            .use_preconfigured_tls(self.tls.clone())
-            .redirect(Policy::none())
-            .connect_timeout(CONNECT)
-            .read_timeout(CONNECT * 6)
-            .user_agent(concat!("muster/", env!("CARGO_PKG_VERSION")));
-        // A proxy is the choice of the node's operator, and it looks up the registry's name itself.
-        if let Some(port) = port {
-            let resolver = FilteringResolver { filter: self.filter.clone(), port };
-            builder = builder.no_proxy().dns_resolver(Arc::new(resolver));
-        }
-        let client = builder.build()?;
+        let resolver = FilteringResolver { filter: self.filter.clone(), port };
+        let client = Client::resolving(&self.tls, Limits::Download, resolver)?;
         if clients.len() >= PORTS_MAX {
             clients.clear();
         }
@@ -102,7 +88,7 @@ impl FilteringResolver {
         match self.filter.lookup(name.as_str(), self.port).await {
             Ok(addresses) => Ok(Box::new(addresses.into_iter())),
             Err(LookupError::Refused(refusal)) => Err(Box::new(refusal)),
-            Err(LookupError::Failed(error)) => Err(Box::new(error)),
+            Err(LookupError::Failed(error)) => Err(Box::new(Kind::Name.because(error))),
         }
     }
 }

@@ -2,8 +2,9 @@
 
 use super::{UpstreamError, client::refused, location};
 use crate::egress::Refusal;
+use outbound::Kind;
 use reqwest::{
-    RequestBuilder, Response, StatusCode, Url,
+    RequestBuilder, Response, Url,
     header::{LOCATION, RETRY_AFTER},
 };
 use std::{error::Error, time::Duration};
@@ -46,11 +47,11 @@ pub(in crate::artifacts) async fn send(
         let again =
             request.try_clone().ok_or_else(|| UpstreamError::Missing(registry.to_owned()))?;
         let response = again.send().await.map_err(|error| failed(registry, &error))?;
-        let problem = match response.status() {
-            StatusCode::TOO_MANY_REQUESTS => {
+        let problem = match Kind::of_status(response.status()) {
+            Kind::RateLimit => {
                 "it answered 429, its pull rate limit has been reached: log in, or configure a mirror".to_owned()
             }
-            status if status.is_server_error() => format!("it answered {status}"),
+            Kind::Refused(500..=599) => format!("it answered {}", response.status()),
             _ => return Ok(response),
         };
         let asked = response
@@ -65,21 +66,13 @@ pub(in crate::artifacts) async fn send(
     }
 }
 
-/// The innermost cause: the outer ones name the URL, which may have a token.
-pub(in crate::artifacts) fn failed(registry: &str, error: &reqwest::Error) -> UpstreamError {
-    let mut cause: &(dyn Error + 'static) = error;
-    while let Some(next) = cause.source() {
-        cause = next;
-    }
-    if let Some(refusal) = cause.downcast_ref::<Refusal>() {
+pub(in crate::artifacts) fn failed(registry: &str, error: &(dyn Error + 'static)) -> UpstreamError {
+    if let Some(refusal) = outbound::find_cause::<Refusal>(error) {
         return refused(registry, *refusal);
     }
-    let problem = match error.source() {
-        Some(_) => cause.to_string(),
-        None => "it did not answer".to_owned(),
-    };
-    let registry = registry.to_owned();
-    if problem.contains("certificate") {
+    let error = outbound::Error::of(error);
+    let (registry, problem) = (registry.to_owned(), error.to_string());
+    if error.kind == Kind::Certificate {
         let problem = format!("{problem}; to trust its authority, apply a Registry with `ca`");
         UpstreamError::Failed { registry, problem }
     } else {

@@ -53,8 +53,8 @@ pub(crate) fn secret_text<L: Ledger>(
     let sealed = sealed.ok_or_else(|| bad_value("is missing"))?;
     let opened = context.open((tenant, name, key), &sealed);
     let opened = opened.ok_or_else(|| bad_value("cannot be decrypted"))?;
-    let text = std::str::from_utf8(opened.expose()).map_err(|_| bad_value("is not UTF-8"))?;
-    match text.trim_start_matches('\u{feff}').trim() {
+    let text = outbound::credential(opened.expose()).ok_or_else(|| bad_value("is not UTF-8"))?;
+    match text.trim() {
         "" => Err(bad_value("is empty")),
         text => Ok(Secret::new(text.to_owned())),
     }

@@ -10,35 +10,25 @@ use crate::{
     config::GitConfig,
     egress::{EgressFilter, LookupError},
 };
-use api::network::ProxiedTcp;
 use futures::{StreamExt, stream::FuturesUnordered};
 use model::GitServer;
+use outbound::{Kind, ProxiedTcp, Route};
 use std::{
     io,
-    net::{IpAddr, Ipv4Addr, SocketAddr},
+    net::{IpAddr, Ipv4Addr},
     path::Path,
     sync::atomic::{AtomicU64, Ordering},
-    time::Duration,
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},
-    time::timeout,
 };
 
 const CONNECTIONS_MAX: usize = 4;
-/// Time for each address but the last, so that a dead one does not hide the others.
-const CONNECT: Duration = Duration::from_secs(4);
 const REQUEST_BYTES_MAX: usize = 4_096;
 const CHUNK_BYTES: usize = 64 << 10;
 /// Bytes between two checks of the disk. A smaller commit needs none, so a correction arrives on a nearly full disk too.
 const CHECK_EVERY: u64 = 1 << 20;
-
-enum Route {
-    Direct(Vec<SocketAddr>),
-    /// The node's proxy, and `host:port` of the server.
-    Proxy(ProxiedTcp, String),
-}
 
 pub(super) struct Relay {
     listener: TcpListener,
@@ -92,23 +82,20 @@ impl Relay {
         server: &GitServer,
     ) -> Result<Self, FetchError> {
         let (host, port) = (server.host.trim_matches(['[', ']']), server.port);
-        let address =
-            if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
-        let (proxies, url) = (ProxiedTcp::from_env(), format!("https://{address}"));
-        let is_proxied = !server.ssh && proxies.has_proxy_for(&url);
+        let proxied = ProxiedTcp::from_env().route_by_proxy("https", host, port);
+        let proxied = proxied.filter(|_| !server.ssh);
         // A proxy looks up names itself. `Url` also knows the unusual forms of an address, such as `0x7f.1`.
-        let parsed = reqwest::Url::parse(&url).ok();
+        let parsed = reqwest::Url::parse(&format!("https://{host}")).ok();
         let is_name =
             host.parse::<IpAddr>().is_err() && parsed.is_some_and(|url| url.domain().is_some());
         let mut addresses = Vec::new();
-        if !(is_proxied && is_name) {
+        if !(proxied.is_some() && is_name) {
             addresses = filter.lookup(host, port).await.map_err(|error| match error {
                 LookupError::Refused(refusal) => FetchError::refused(refusal),
                 LookupError::Failed(_) => FetchError::name_unknown(),
             })?;
         }
-        let route =
-            if is_proxied { Route::Proxy(proxies, address) } else { Route::Direct(addresses) };
+        let route = proxied.unwrap_or_else(|| Route::direct(addresses));
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.map_err(no_port)?;
         let port = listener.local_addr().map_err(no_port)?.port();
         Ok(Self { listener, port, route, is_ssh: server.ssh })
@@ -143,7 +130,7 @@ impl Relay {
         if !self.is_ssh && accept_tunnel(&mut git).await.is_err() {
             return Ok(());
         }
-        let mut server = self.dial().await?;
+        let mut server = self.route.dial().await.map_err(not_connected)?;
         let _speed = (git.set_nodelay(true), server.set_nodelay(true));
         let ((mut from_git, mut to_git), (mut from_server, mut to_server)) =
             (git.split(), server.split());
@@ -165,29 +152,14 @@ impl Relay {
         };
         tokio::try_join!(up, down).map(drop)
     }
+}
 
-    async fn dial(&self) -> Result<TcpStream, FetchError> {
-        let addresses = match &self.route {
-            Route::Direct(addresses) => addresses,
-            Route::Proxy(proxies, address) => {
-                let fault = "the control node's proxy made no connection to the server";
-                let tunnel = proxies.dial_by_proxy(address).await;
-                return tunnel.map_err(|_| FetchError::unreachable(fault));
-            }
-        };
-        let mut fault = "no connection to the server could be made";
-        for (index, address) in addresses.iter().enumerate() {
-            let limit = if index + 1 == addresses.len() { Duration::MAX } else { CONNECT };
-            match timeout(limit, TcpStream::connect(*address)).await {
-                Ok(Ok(server)) => return Ok(server),
-                Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
-                    fault = "the server refuses the connection";
-                }
-                _ => {}
-            }
-        }
-        Err(FetchError::unreachable(fault))
-    }
+fn not_connected(error: outbound::Error) -> FetchError {
+    FetchError::unreachable(match error.kind {
+        Kind::Proxy => "the control node's proxy made no connection to the server",
+        Kind::Connection(io::ErrorKind::ConnectionRefused) => "the server refuses the connection",
+        _ => "no connection to the server could be made",
+    })
 }
 
 /// Answers a request `CONNECT`. The host that it names is ignored.

@@ -1,4 +1,4 @@
-//! TLS to a registry that has its own certificate authority, or a self-signed certificate.
+//! TLS to another service, which may have its own certificate authority, or a self-signed certificate.
 
 use std::io;
 use std::sync::Arc;
@@ -14,12 +14,13 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 
 use crate::tls::{ClientStream, provider};
+use crate::unverified::AnyServer;
 
 /// A configuration that trusts the certificates of the system and those in `pem`.
 ///
 /// # Errors
 /// A text for people, if `pem` cannot be read or no certificate is trusted.
-pub fn registry_config(pem: &str) -> Result<ClientConfig, String> {
+pub fn service_config(pem: &str) -> Result<ClientConfig, String> {
     trusting(pem, true)
 }
 
@@ -39,7 +40,40 @@ where
     TlsConnector::from(config).connect(name, stream).await
 }
 
-pub(crate) fn trusting(pem: &str, system_too: bool) -> Result<ClientConfig, String> {
+/// Verifies a database server as PostgreSQL's clients do: with these `authorities` in PEM, or with the system's if the
+/// text is empty. With `None` the connection is encrypted, but any server is accepted.
+///
+/// # Errors
+/// A text for people, if a certificate cannot be read.
+pub fn database_config(authorities: Option<&str>) -> Result<ClientConfig, String> {
+    if let Some(pem) = authorities {
+        return trusting(pem, pem.is_empty());
+    }
+    let mut config = trusting("", false)?;
+    let any = AnyServer(provider().signature_verification_algorithms);
+    config.dangerous().set_certificate_verifier(Arc::new(any));
+    Ok(config)
+}
+
+/// Whether this error itself is the rejection of a server's certificate.
+pub fn is_untrusted(error: &(dyn std::error::Error + 'static)) -> bool {
+    matches!(error.downcast_ref::<Error>(), Some(Error::InvalidCertificate(_)))
+}
+
+/// For tests of clients: a certificate in PEM as `openssl req -x509` makes it, and a server that presents it.
+pub fn self_signed_server(name: &str) -> Option<(String, Arc<rustls::ServerConfig>)> {
+    let mut params = rcgen::CertificateParams::new([name.to_owned()]).ok()?;
+    params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    let key = rcgen::KeyPair::generate().ok()?;
+    let own = params.self_signed(&key).ok()?;
+    let key = rustls::pki_types::PrivateKeyDer::Pkcs8(key.serialize_der().into());
+    let builder = rustls::ServerConfig::builder_with_provider(provider());
+    let builder = builder.with_safe_default_protocol_versions().ok()?.with_no_client_auth();
+    Some((own.pem(), Arc::new(builder.with_single_cert(vec![own.der().clone()], key).ok()?)))
+}
+
+fn trusting(pem: &str, system_too: bool) -> Result<ClientConfig, String> {
+    let pem = pem.trim_start_matches('\u{feff}');
     let own: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
     let mut trusted = own.map_err(|error| format!("its ca is not PEM: {error}"))?;
     let mut roots = RootCertStore::empty();
@@ -125,14 +159,10 @@ impl ServerCertVerifier for Verifier {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
     use std::time::Duration;
 
     fn self_signed(name: &str) -> CertificateDer<'static> {
-        let mut params = CertificateParams::new([name.to_owned()]).unwrap();
-        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        params.not_after = rcgen::date_time_ymd(2040, 1, 1);
-        params.self_signed(&KeyPair::generate().unwrap()).unwrap().der().clone()
+        CertificateDer::from_pem_slice(self_signed_server(name).unwrap().0.as_bytes()).unwrap()
     }
 
     #[test]
@@ -153,6 +183,6 @@ mod tests {
         assert!(accepts(&own, "reg.example.com", 2030));
         assert!(!accepts(&other, "reg.example.com", 2030));
         assert!(!accepts(&own, "other.example.com", 2030));
-        assert!(!accepts(&own, "reg.example.com", 2041));
+        assert!(!accepts(&own, "reg.example.com", 5000));
     }
 }

@@ -1,0 +1,285 @@
+//! TCP through the HTTP proxy that the environment names, for sites without a direct connection.
+
+use crate::{Error, Kind};
+use api::network::{BoxFuture, Incoming, Network, Tcp, connect_to_any};
+use futures::future::{Either, TryFutureExt, select};
+use hyper::Uri;
+use hyper_util::client::proxy::matcher::{Intercept, Matcher};
+use std::{
+    io,
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
+    time::Duration,
+};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::{TcpStream, lookup_host},
+    time::timeout,
+};
+
+/// Time for a connection to a service, directly or through the proxy.
+const CONNECT: Duration = Duration::from_secs(8);
+/// Time after which the proxy is asked beside a direct attempt, which a firewall may drop in silence.
+const HEAD_START: Duration = Duration::from_secs(1);
+/// Longest wait for the proxy's answer if a direct attempt follows.
+const ANSWER_WITHIN: Duration = Duration::from_secs(3);
+/// Most addresses of a name that the proxy is asked for.
+const TUNNELS_MAX: usize = 8;
+/// Longest answer of a proxy, in bytes.
+const ANSWER_BYTES_MAX: usize = 16 << 10;
+
+/// [`Tcp`] that honours `HTTPS_PROXY` and `NO_PROXY`. Loopback addresses are reached directly, as with Docker.
+#[derive(Clone, Debug)]
+pub struct ProxiedTcp {
+    proxies: Arc<Matcher>,
+    is_direct_first: bool,
+}
+
+impl ProxiedTcp {
+    /// Reads the variables, in upper or lower case. The network asks the proxy first, and then connects directly.
+    pub fn from_env() -> Self {
+        Self { proxies: Arc::new(Matcher::from_env()), is_direct_first: false }
+    }
+
+    /// A network that connects directly first, and then asks the proxy.
+    pub fn direct_first() -> Self {
+        Self { is_direct_first: true, ..Self::from_env() }
+    }
+
+    pub(crate) fn has_proxy_for(&self, url: &str) -> bool {
+        reqwest::Url::parse(url)
+            .is_ok_and(|url| self.proxy_for(url.scheme(), url.authority()).is_some())
+    }
+
+    /// The route on which the proxy looks up the name; `None` if the server has no proxy.
+    pub fn route_by_proxy(&self, scheme: &str, host: &str, port: u16) -> Option<Route> {
+        let addr =
+            if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
+        Some(Route { direct: Vec::new(), tunnels: vec![(self.proxy_for(scheme, &addr)?, addr)] })
+    }
+
+    /// The route to checked addresses of a host. The proxy is never asked for the name, because a second lookup could
+    /// give another address.
+    pub fn route_to(&self, scheme: &str, host: &str, direct: Vec<SocketAddr>) -> Route {
+        let tunnel = |address: &SocketAddr| {
+            self.route_by_proxy(scheme, host, address.port())?;
+            Some((self.proxy_for(scheme, &address.to_string())?, address.to_string()))
+        };
+        Route { tunnels: direct.iter().filter_map(tunnel).collect(), direct }
+    }
+
+    /// Connects to a server whose addresses need no check: directly, and then through the proxy.
+    pub async fn dial_name(&self, host: &str, port: u16) -> Result<TcpStream, Error> {
+        let direct = async {
+            let found =
+                lookup_host((host, port)).await.map_err(|error| Kind::Name.because(error))?;
+            connect(found.collect()).await
+        };
+        match self.route_by_proxy("https", host, port) {
+            Some(route) => fall_back(Box::pin(direct), route.dial()).await,
+            None => direct.await,
+        }
+    }
+
+    fn proxy_for(&self, scheme: &str, addr: &str) -> Option<Intercept> {
+        let uri: Uri = format!("{scheme}://{addr}").parse().ok()?;
+        self.proxies.intercept(&uri).filter(|_| !uri.host().is_some_and(is_loopback))
+    }
+}
+
+/// Whether a host name or IP address means this machine.
+pub fn is_loopback(host: &str) -> bool {
+    let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
+    host == "localhost" || ip.is_ok_and(|ip| ip.to_canonical().is_loopback())
+}
+
+/// The ways to one server.
+pub struct Route {
+    direct: Vec<SocketAddr>,
+    /// Proxies, each with the `host:port` that it is asked for.
+    tunnels: Vec<(Intercept, String)>,
+}
+
+impl Route {
+    /// A route without a proxy.
+    pub fn direct(direct: Vec<SocketAddr>) -> Self {
+        Self { direct, tunnels: Vec::new() }
+    }
+
+    /// Connects directly, and then through the proxy. If both fail, the error is that of the proxy.
+    pub fn dial(&self) -> BoxFuture<'_, Result<TcpStream, Error>> {
+        let mut attempts: Vec<Attempt<'_>> = Vec::new();
+        for (proxy, addr) in self.tunnels.iter().take(TUNNELS_MAX) {
+            attempts.push(Box::pin(tunnel(proxy, addr, CONNECT)));
+        }
+        let direct = Box::pin(connect(self.direct.clone()));
+        match attempts.into_iter().rev().reduce(|later, first| fall_back(first, later)) {
+            Some(tunnels) => fall_back(direct, tunnels),
+            None => direct,
+        }
+    }
+}
+
+type Attempt<'a> = BoxFuture<'a, Result<TcpStream, Error>>;
+
+/// Starts the second attempt when the first has failed or is slow. A slow one goes on, and may still win.
+fn fall_back<'a>(mut first: Attempt<'a>, second: Attempt<'a>) -> Attempt<'a> {
+    Box::pin(async move {
+        let early = timeout(HEAD_START, &mut first).await;
+        match early {
+            Ok(Ok(stream)) => Ok(stream),
+            Ok(Err(_)) => second.await,
+            Err(_) => match select(first, second).await {
+                Either::Left((Ok(stream), _)) | Either::Right((Ok(stream), _)) => Ok(stream),
+                Either::Left((Err(_), second)) => second.await,
+                Either::Right((Err(error), first)) => first.await.map_err(|_| error),
+            },
+        }
+    })
+}
+
+async fn connect(addresses: Vec<SocketAddr>) -> Result<TcpStream, Error> {
+    let made = timeout(CONNECT, connect_to_any(addresses)).await;
+    made.unwrap_or_else(|late| Err(late.into())).map_err(|error| Error::of(&error))
+}
+
+async fn tunnel(proxy: &Intercept, addr: &str, limit: Duration) -> Result<TcpStream, Error> {
+    let made = timeout(limit, ask(proxy, addr)).await.unwrap_or_else(|late| Err(late.into()));
+    let proxy = address_of(proxy);
+    made.map_err(|error| Kind::Proxy.because(format!("through the proxy {proxy}: {error}")))
+}
+
+async fn ask(proxy: &Intercept, addr: &str) -> io::Result<TcpStream> {
+    if proxy.uri().scheme_str() != Some("http") {
+        return Err(io::Error::other("only proxies with http:// are supported"));
+    }
+    let mut stream = Tcp::default().dial(address_of(proxy)).await?;
+    let login = proxy.basic_auth().and_then(|value| value.to_str().ok());
+    let login = login.map(|value| format!("Proxy-Authorization: {value}\r\n")).unwrap_or_default();
+    let request = format!("CONNECT {addr} HTTP/1.1\r\nHost: {addr}\r\n{login}\r\n");
+    stream.write_all(request.as_bytes()).await?;
+    // Byte by byte, because TLS follows on the same stream.
+    let mut answer = Vec::new();
+    while !answer.ends_with(b"\r\n\r\n") && answer.len() < ANSWER_BYTES_MAX {
+        answer.push(stream.read_u8().await?);
+    }
+    let answer = String::from_utf8_lossy(&answer);
+    match answer.split_whitespace().nth(1).and_then(|code| code.parse::<u16>().ok()) {
+        Some(200..=299) => Ok(stream),
+        Some(code) => Err(io::Error::other(format!("it answered {code}"))),
+        None => Err(io::Error::other("its response is not HTTP")),
+    }
+}
+
+/// Only host and port: after a password with an `@`, the rest of the URI still has a part of it.
+fn address_of(proxy: &Intercept) -> String {
+    format!("{}:{}", proxy.uri().host().unwrap_or_default(), proxy.uri().port_u16().unwrap_or(80))
+}
+
+impl Network for ProxiedTcp {
+    type Io = TcpStream;
+
+    fn dial(&self, addr: String) -> BoxFuture<'static, io::Result<TcpStream>> {
+        let direct = Tcp::default().dial(addr.clone());
+        let Some(proxy) = self.proxy_for("https", &addr) else { return direct };
+        let proxied: Attempt<'static> =
+            Box::pin(async move { tunnel(&proxy, &addr, ANSWER_WITHIN).await });
+        if self.is_direct_first {
+            let direct = Box::pin(direct.map_err(|error| Error::of(&error)));
+            return Box::pin(fall_back(direct, proxied).map_err(io::Error::other));
+        }
+        // A host may have the variables for other programs, and its control nodes in the local network.
+        Box::pin(proxied.or_else(move |refused| {
+            direct.map_err(move |error| {
+                let both = Kind::Proxy.because(format!("{refused}; directly: {error}"));
+                io::Error::new(error.kind(), both)
+            })
+        }))
+    }
+
+    fn listen(&self, addr: String) -> BoxFuture<'static, io::Result<Incoming<TcpStream>>> {
+        Tcp::default().listen(addr)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Client, Limits, Tls};
+    use tokio::net::{TcpListener, TcpSocket};
+
+    fn network(proxy: &str, bypassed: &str) -> ProxiedTcp {
+        let proxies = Arc::new(Matcher::builder().https(proxy).no(bypassed).build());
+        ProxiedTcp { proxies, is_direct_first: false }
+    }
+
+    #[test]
+    fn loopback_and_listed_addresses_bypass_the_proxy() {
+        let network = network("http://proxy.test:3128", ".lan.test,10.0.0.0/8");
+        for direct in
+            ["localhost:7400", "127.0.0.2:7400", "[::1]:7400", "a.lan.test:7400", "10.1.2.3:7400"]
+        {
+            assert!(network.proxy_for("https", direct).is_none(), "{direct}");
+        }
+        assert!(network.proxy_for("https", "control.test:7400").is_some());
+    }
+
+    #[test]
+    fn address_of_a_proxy_has_no_part_of_its_password() {
+        let proxy =
+            network("http://ann:p@ss@proxy.test:3128", "").proxy_for("https", "control.test:7400");
+        assert_eq!(address_of(&proxy.unwrap()), "proxy.test:3128");
+    }
+
+    #[test]
+    fn proxy_is_asked_for_checked_addresses_but_not_for_its_own_loopback() {
+        let network = network("http://proxy.test:3128", ".lan.test");
+        let checked = vec!["127.0.0.1:443".parse().unwrap(), "192.0.2.1:443".parse().unwrap()];
+        let tunnels = network.route_to("https", "chat.test", Vec::clone(&checked)).tunnels;
+        assert_eq!((tunnels.len(), tunnels[0].1.as_str()), (1, "192.0.2.1:443"));
+        assert!(network.route_to("https", "chat.lan.test", checked).tunnels.is_empty());
+    }
+
+    /// Answers a request, and returns its head.
+    async fn answer(stream: &mut impl crate::Stream, status: &str) -> String {
+        let mut head = Vec::new();
+        while !head.ends_with(b"\r\n\r\n") {
+            head.push(stream.read_u8().await.unwrap());
+        }
+        stream.write_all(format!("HTTP/1.1 {status}\r\n\r\n").as_bytes()).await.unwrap();
+        stream.flush().await.unwrap();
+        String::from_utf8(head).unwrap()
+    }
+
+    #[tokio::test]
+    async fn route_uses_the_proxy_only_while_there_is_no_direct_connection() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let network = network(&format!("http://ann:hu%73h@{}", listener.local_addr().unwrap()), "");
+        let closed = TcpSocket::new_v4().unwrap();
+        closed.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let mut route = network.route_by_proxy("https", "chat.test", 443).unwrap();
+        route.direct.push(closed.local_addr().unwrap());
+        let (pem, server) = identity::self_signed_server("chat.test").unwrap();
+        let proxy = tokio::spawn(async move {
+            answer(&mut listener.accept().await.unwrap().0, "407 No").await;
+            let mut stream = listener.accept().await.unwrap().0;
+            let outer = answer(&mut stream, "200 OK").await;
+            let mut stream = identity::accept(stream, server).await.unwrap().0;
+            (outer, answer(&mut stream, "204 Done").await, stream)
+        });
+        let refused = route.dial().await.unwrap_err();
+        assert!(refused.kind == Kind::Proxy && refused.to_string().ends_with("it answered 407"));
+
+        let client = Client::new(&Tls::new(&pem).unwrap(), Limits::Download).unwrap();
+        let request = client.request(reqwest::Method::GET, "https://bob:x@chat.test/a?b");
+        assert_eq!(client.send_by(&route, request).await.unwrap().status().as_u16(), 204);
+        let (outer, inner, _stream) = proxy.await.unwrap();
+        assert!(outer.starts_with("CONNECT chat.test:443 HTTP/1.1\r\n"), "{outer}");
+        assert!(outer.contains("Proxy-Authorization: Basic YW5uOmh1c2g=\r\n"), "{outer}");
+        assert!(inner.starts_with("GET /a?b ") && inner.contains("host: chat.test\r"), "{inner}");
+        assert!(inner.contains("Basic Ym9iOng=") && !inner.contains("YW5u"), "{inner}");
+
+        let _open = closed.listen(1).unwrap();
+        assert_eq!(route.dial().await.unwrap().peer_addr().unwrap(), route.direct[0]);
+    }
+}
