@@ -117,7 +117,7 @@ fn open_secret<L: Ledger>(
             let remedy = secret_remedy(provider);
             Cause::Misconfigured.because(format!("its client secret cannot be decrypted; {remedy}"))
         })?;
-    Ok(Some(Secret::new(String::from_utf8_lossy(secret.expose()).into_owned())))
+    Ok(Some(Secret::new(outbound::credential(secret.expose()).unwrap_or_default().to_owned())))
 }
 
 fn secret_remedy(provider: &IdentityProvider) -> String {

@@ -128,7 +128,11 @@ fn dependencies_are_found_in_every_section_and_under_an_alias() {
 
 /// The crate that compiles a file.
 fn crate_of(path: &str) -> &str {
-    if path.starts_with("tests/it/") { "muster" } else { path.split('/').next().unwrap() }
+    if path.starts_with("tests/it/") {
+        return "muster";
+    }
+    let owners = LAYERS.iter().map(|(krate, _)| *krate);
+    owners.filter(|krate| path.starts_with(&format!("{krate}/"))).max().unwrap_or_default()
 }
 
 /// Whether a path in `code` begins with the crate `name`.

@@ -21,7 +21,8 @@ pub(crate) const LAYERS: &[(&str, u32)] = &[
     ("manifest", 2),
     ("consensus", 3),
     ("guard", 3),
-    ("cli", 3),
+    ("api/outbound", 3),
+    ("cli", 4),
     ("agent", 4),
     ("actors", 4),
     ("what_if", 5),
@@ -32,9 +33,12 @@ pub(crate) const LAYERS: &[(&str, u32)] = &[
     ("muster", 7),
 ];
 
-/// The layer of a crate.
+/// The layer of a crate, by its folder or its name.
 pub(crate) fn layer(krate: &str) -> Option<u32> {
-    LAYERS.iter().find(|(name, _)| *name == krate).map(|(_, layer)| *layer)
+    LAYERS
+        .iter()
+        .find(|(name, _)| *name == krate || name.rsplit('/').next() == Some(krate))
+        .map(|(_, layer)| *layer)
 }
 
 /// A crate's manifest.
@@ -50,6 +54,8 @@ pub(crate) fn sources() -> Vec<(String, String)> {
         collect(&root().join(krate), &mut found);
     }
     found.sort();
+    // A nested crate is also found below its owner.
+    found.dedup();
     assert!(found.len() > 50, "the walk must find the code");
     found
 }

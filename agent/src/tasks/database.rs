@@ -125,7 +125,12 @@ impl Request {
             ca: text("CA")?,
             database: name("NAME")?,
             schema: name("SCHEMA")?,
-            admin: login("ADMIN", "ADMIN_PASSWORD")?,
+            admin: login("ADMIN", "ADMIN_PASSWORD").map(|admin| Login {
+                password: outbound::credential(admin.password.as_bytes())
+                    .unwrap_or_default()
+                    .to_owned(),
+                ..admin
+            })?,
             owner: login("OWNER", "OWNER_PASSWORD")?,
             user: login("USER", "PASSWORD")?,
             extensions: text("EXTENSIONS")

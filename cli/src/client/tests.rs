@@ -3,6 +3,7 @@
 use super::*;
 use crate::{Output, command::Session, render::Printer};
 use api::{
+    Tcp,
     network::{AcceptConfig, accept, plain, server},
     reason::{NO_LEADER, OVERLOADED},
     rpc,

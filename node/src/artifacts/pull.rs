@@ -357,8 +357,8 @@ pub(super) fn architectures(state: &State, tenant: &Name) -> BTreeSet<String> {
 
 pub(super) fn of_upstream(error: UpstreamError) -> Status {
     match error {
-        UpstreamError::Missing(_) => {
-            let remedy = "correct the name, or push the image; for a private one, apply a Registry with credentials";
+        UpstreamError::Missing(_) | UpstreamError::Login(_) => {
+            let remedy = "correct the name, or push the image; for a private one, apply a Registry with credentials, or correct them";
             let rejection = model::rejection::Code::UnknownContent.reject(error.to_string());
             let rejection = model::Rejection { remedy: remedy.to_owned(), ..rejection };
             crate::rpc::grpc_status::of_rejection(&rejection.at("reference"))

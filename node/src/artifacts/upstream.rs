@@ -36,6 +36,9 @@ pub(crate) enum UpstreamError {
     /// It has no such content, or hides it.
     #[error("{0} has no such image, or requires credentials for it")]
     Missing(String),
+    /// It does not accept the user name and password.
+    #[error("{0} rejects the login, or has no such image for this user")]
+    Login(String),
     /// There is no connection to it.
     #[error("{registry}: {problem}")]
     Unreachable {
@@ -218,8 +221,8 @@ impl Upstream {
         }
         match response.status() {
             status if status.is_success() => Ok(response),
-            StatusCode::NOT_FOUND | StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
-                Err(UpstreamError::Missing(registry.to_owned()))
+            status @ (StatusCode::NOT_FOUND | StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => {
+                Err(denied(registry, status, login))
             }
             status => {
                 let problem = format!("it answered {status}");
@@ -280,9 +283,16 @@ impl Upstream {
         let proof = login.map(|(user, password)| identity::basic_authorization(user, password));
         let answer = self.follow(registry, url, Vec::new(), proof).await?;
         if !answer.status().is_success() {
-            return Err(missing());
+            return Err(denied(registry, answer.status(), login));
         }
         bearer_authorization(&self.document(answer).await?).ok_or_else(missing)
+    }
+}
+
+fn denied(registry: &str, status: StatusCode, login: Option<&Login>) -> UpstreamError {
+    match (outbound::Kind::of_status(status), login) {
+        (outbound::Kind::Login, Some(_)) => UpstreamError::Login(registry.to_owned()),
+        _ => UpstreamError::Missing(registry.to_owned()),
     }
 }
 

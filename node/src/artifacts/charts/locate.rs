@@ -204,9 +204,11 @@ impl<L: Ledger, D: Disk> Artifacts<L, D> {
                 Ok(tags) => tags,
                 // An earlier copy may do, and some registries list no tags.
                 Err(_) if is_exact => return Ok(tagged(constraint)),
-                Err(UpstreamError::Missing(_) | UpstreamError::Unreachable { .. })
-                    if constraint.is_empty() =>
-                {
+                Err(
+                    UpstreamError::Missing(_)
+                    | UpstreamError::Login(_)
+                    | UpstreamError::Unreachable { .. },
+                ) if constraint.is_empty() => {
                     return Ok(ImageLocation::Image(reference));
                 }
                 Err(error) => return Err(of_upstream(error)),

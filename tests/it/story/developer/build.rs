@@ -166,7 +166,7 @@ fn through_a_registry(cluster: &Cluster, machine: &BuildMachine) {
     assert_eq!(machine.build("office"), digest);
     run(
         cluster,
-        &["secret", "set", "vendor", "username=ci", &format!("password={}", vendor.token)],
+        &["secret", "set", "vendor", "username=ci", &format!("password={}\r\n", vendor.token)],
     )
     .ok();
     let spec = json!({ "address": host, "credentials": "vendor", "ca": fs::read_to_string(&vendor.ca).unwrap() });
