@@ -1,5 +1,7 @@
 //! The actor of one tenant. If this node owns the tenant, it plans the tenant's deployments. It
 //! runs an actor for each of the tenant's clusters that this node owns.
+//!
+//! Two owners for a moment are harmless, and a change of leader moves no ownership.
 
 use crate::{
     backlog::Backlog,

@@ -8,6 +8,8 @@
 //!                                ├─> summary                       in renewals of the lease
 //!                                └─> problems                      in the host's facts
 //! ```
+//!
+//! The problems only inform people: no decision reads them.
 
 mod block;
 mod disks;

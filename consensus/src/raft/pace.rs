@@ -6,6 +6,16 @@
 //! - It sends the heartbeats of a leader. Here a timer of its own does so.
 //! - It starts an election once the leader's lease and then the election timeout have passed. Here it is off until the
 //!   lease ends, so an election starts at the same time as with a constant tick.
+//!
+//! At rest the thread has only these timers. New periodic work has to use [`Pace::duty_ticks`].
+//!
+//! | timer | default interval | runs |
+//! |---|---|---|
+//! | heartbeat | 50 ms | on the leader; a confirmation by the majority counts as one |
+//! | openraft's tick | 10 ms | after `raft.election_max_ms` without a leader |
+//! | stall watcher | 25 ms | only without heartbeats |
+//! | leases, clocks, snapshots, purge, members, leadership log | 500 ms | on every node, in one wake-up |
+//! | exchange of state hashes | 500 ms; 5 s while a majority agrees | on followers, in the same wake-up |
 
 use crate::{LedgerConfig, raft::core::LedgerCore};
 use openraft::{ServerState, async_runtime::watch::WatchReceiver};

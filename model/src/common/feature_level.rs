@@ -2,11 +2,10 @@
 //!
 //! Each log entry carries the level it is decided by, and `decide` and `evolve` follow it. So all
 //! replicas decide alike while binaries are replaced one by one, and an old log replays with its
-//! old results. A change of decisions checks the level here and raises [`FEATURE_LEVEL_MAX`] by
-//! one.
+//! old results. A change of decisions checks the level here.
 //!
-//! All changes of one release share a level. Each needs a golden script of both levels, and another shape of a row
-//! needs another `HASH_FORMAT`.
+//! All changes of one release share a level, so only the first raises [`FEATURE_LEVEL_MAX`]. Each needs a golden script
+//! of both levels, and another shape of a row needs another `HASH_FORMAT`.
 
 /// From this level on operators can retry jobs.
 pub(crate) const LEVEL_RETRY: u32 = 2;
