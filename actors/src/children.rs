@@ -5,6 +5,7 @@
 //! process may run several control nodes, so this module does not use them.
 
 use crate::ActorsConfig;
+use model::retry::Backoff;
 use ractor::{ActorCell, ActorRef, Message};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -98,8 +99,9 @@ impl<K: Ord + Clone, M: Message> Children<K, M> {
     /// Records a crash or a failed start and returns the delay before the next start.
     pub(crate) fn count(&mut self, name: &K, config: &ActorsConfig) -> Duration {
         let crashes = self.crashes.entry(name.clone()).or_insert(0);
-        let delay_ms = config.restart_min_ms << (*crashes).min(16);
+        let delay =
+            Backoff::from_millis(config.restart_min_ms, config.restart_max_ms).pause(*crashes);
         *crashes = crashes.saturating_add(1);
-        Duration::from_millis(delay_ms.min(config.restart_max_ms))
+        delay
     }
 }

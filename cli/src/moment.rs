@@ -68,7 +68,10 @@ fn parse_in(text: &str, now: Timestamp, zone: Option<&TimeZone>) -> Result<Momen
     if let Some(revision) = digits(text) {
         return Ok(Moment::Revision(revision));
     }
-    if let Ok(ago) = api::duration::parse(text) {
+    // `+5m` reads as a future time, so it must not mean five minutes ago.
+    if !text.starts_with('+')
+        && let Ok(ago) = api::duration::parse(text)
+    {
         let now = u64::try_from(now.as_millisecond()).unwrap_or_default();
         return Ok(Moment::Time(of_ms(now.saturating_sub(ms(ago)))));
     }
@@ -161,7 +164,8 @@ mod tests {
         ] {
             assert_eq!(in_berlin(text, "2026-12-27T09:00:00Z"), expected, "{text}");
         }
-        let wrong = ["", "now", "-5m", "25:00", "03:12+02:00", "03:12-05", "2026-02-30", "1.5h"];
+        let wrong =
+            ["", "now", "-5m", "+5m", "25:00", "03:12+02:00", "03:12-05", "2026-02-30", "1.5h"];
         for text in wrong.into_iter().chain(["2026-12-27T03:12[Asia/Tokyo]"]) {
             assert_eq!(in_berlin(text, "2026-12-27T09:00:00Z"), FORMS, "{text}");
         }

@@ -20,7 +20,9 @@ impl Replacement {
     /// Uses a unique temporary name, so writers may overlap. The file has `mode`, less the umask, from the start.
     pub fn new(path: &Path, mode: u32) -> io::Result<Self> {
         let unique = RandomState::new().hash_one(std::process::id());
-        Self::via(path.with_file_name(format!(".{unique:x}.new")), path, mode)
+        // A killed writer may leave a key or a large archive, so the name shows its origin, within 255 bytes.
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        Self::via(path.with_file_name(format!(".{name:.50}.{unique:x}.new")), path, mode)
     }
 
     /// Uses a fixed temporary name, so that crashes of a single writer leave at most one file behind.
@@ -76,5 +78,12 @@ mod tests {
         drop(Replacement::new(&path, 0o600).unwrap().with("half").unwrap());
         assert_eq!(fs::read(&path).unwrap(), b"whole");
         assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn temporary_name_shows_its_origin_and_is_never_too_long() {
+        let folder = tempfile::tempdir().unwrap();
+        let new = Replacement::new(&folder.path().join("key".repeat(85)), 0o600).unwrap();
+        assert!(new.temporary.to_string_lossy().contains("/.keykey"));
     }
 }

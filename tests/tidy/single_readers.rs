@@ -21,8 +21,10 @@ fn tar_archives_are_read_within_limits() {
 
 #[test]
 fn pauses_grow_in_one_place() {
-    let found =
-        users("", &["_mul(1 << self", "_MS << ", "pause * 2", "_ms * 2).min(", "2_u32.pow("]);
+    let found = users(
+        "",
+        &["_mul(1 << self", "_MS << ", "_ms << ", "pause * 2", "_ms * 2).min(", "2_u32.pow("],
+    );
     compare("use model::retry::Backoff", &found, &[]);
 }
 
