@@ -154,6 +154,9 @@ pub enum StopReason {
     /// Raft ended because a disk or codec failed. The node must restart.
     #[error("raft ended: {0}")]
     Fatal(String),
+    /// A task that cannot be restarted has panicked or returned.
+    #[error("the task `{0}` ended unexpectedly; restart the node")]
+    TaskEnded(&'static str),
     /// This build does not know the feature level in force, so it could not decide as the others
     /// do.
     #[error(

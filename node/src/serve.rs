@@ -35,7 +35,7 @@ use addresses::{own_addresses, write_addresses};
 use api::Network;
 use consensus::{Peer, RaftLedger, StartError, StopReason};
 use folder::check_folder;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use identity::{CertificateBundle, Entropy, RotatingCertificate, SystemEntropy};
 use model::Clock;
 use open_files::limit_connections;
@@ -126,7 +126,7 @@ async fn run(
         stalls.start(&node.context.ledger, RaftLedger::hold_elections_after_stalls);
     }
     // At once: a script that has reached the client port expects the web port too.
-    let (web_addr, web_port) = node.open_web(tcp).await.unzip();
+    let (web_addr, mut web_port) = node.open_web(tcp).await.unzip();
     if matches!(mode, StartMode::Bootstrap | StartMode::Restore(_)) {
         node.registered().await;
     }
@@ -135,7 +135,7 @@ async fn run(
     tracing::info!(client = addresses.0, peer = addresses.1, web = web_addr, "serving");
     let ended = tokio::select! {
         biased;
-        reason = node.ended() => Some(reason),
+        reason = node.ended(web_port.as_mut()) => Some(reason),
         () = until => None,
     };
     let limit = Duration::from_millis(node.context.config.server.stop_ms);
@@ -147,7 +147,7 @@ async fn run(
     result_of(ended)
 }
 
-/// The result of a node whose ledger has stopped by itself for this reason, if it has.
+/// The result of a node that has stopped by itself for this reason, if it has.
 fn result_of(ended: Option<StopReason>) -> Result<(), ServeError> {
     match ended {
         None => Ok(()),
@@ -325,9 +325,15 @@ impl Node {
         }
     }
 
-    /// Resolves when the ledger stopped by itself. The caller must then stop the node.
-    pub async fn ended(&self) -> StopReason {
-        self.context.ledger.stopped().await
+    /// Resolves when the ledger or a port has ended by itself. The caller must then stop the node.
+    async fn ended(&mut self, web_port: Option<&mut JoinHandle<()>>) -> StopReason {
+        tokio::select! {
+            biased;
+            reason = self.context.ledger.stopped() => reason,
+            _ = &mut self.client_port => StopReason::TaskEnded("client port"),
+            _ = &mut self.peer_port => StopReason::TaskEnded("peer port"),
+            Some(_) = OptionFuture::from(web_port) => StopReason::TaskEnded("web port"),
+        }
     }
 
     /// Transfers leadership, ends calls and sessions, and stops. Leadership is transferred first,
@@ -347,7 +353,8 @@ impl Node {
 
 /// Waits for a task to end, at most `limit`.
 async fn end(mut port: JoinHandle<()>, limit: Duration, name: &str) {
-    if timeout(limit, &mut port).await.is_err() {
+    // A handle panics if it is awaited again after its end.
+    if !port.is_finished() && timeout(limit, &mut port).await.is_err() {
         tracing::warn!(port = name, "closed connections that did not end in time");
         port.abort();
     }

@@ -42,6 +42,7 @@ use std::{
 };
 use tokio::sync::{Notify, Semaphore, mpsc, watch};
 use tonic::{Status, Streaming};
+use tracing::Instrument;
 
 pub(crate) use exec::ExecInputs;
 pub(crate) use logs::LogStream;
@@ -224,10 +225,11 @@ impl<L: Ledger> Sessions<L> {
         let slot = slot.map_err(|_full| grpc_status::of_ledger(&consensus::Error::Overloaded))?;
         let (out, receiver) = mpsc::channel(self.config().queue_messages_max.max(2));
         let session = session::Session::new(self.clone(), (host, agent_key), inbound, out);
-        tokio::spawn(async move {
+        let running = async move {
             session.run().await;
             drop(slot);
-        });
+        };
+        tokio::spawn(running.in_current_span());
         Ok(receiver)
     }
 

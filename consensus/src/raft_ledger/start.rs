@@ -5,7 +5,7 @@ use super::{
     open::{check_feature_level, check_log, open_log, open_state, unread},
 };
 use crate::{
-    Leadership, Leases, LedgerConfig, Transport,
+    Leadership, Leases, LedgerConfig, StopReason, Transport,
     ledger::publish::{PublishedState, RingLimits},
     log::{log_store::LogStore, queue::ProposalQueue},
     membership::cleanup,
@@ -27,9 +27,12 @@ use crate::{
         removal_detector::RemovalDetector,
     },
 };
+use futures::FutureExt;
 use model::{Clock, NodeId};
 use openraft::{Raft, async_runtime::watch::WatchReceiver as _, storage::RaftLogStorage as _};
 use std::{
+    future::pending,
+    panic::AssertUnwindSafe,
     path::{Path, PathBuf},
     sync::{Arc, Mutex as StdMutex},
 };
@@ -155,7 +158,7 @@ impl RaftLedger {
         });
         follow_membership(&addresses, &core);
         let (reads, rounds) = ReadIndex::new(core.clone());
-        let own = [tokio::spawn(commits), tokio::spawn(rounds)];
+        let own = [spawn(&core, "commits", commits), spawn(&core, "reads", rounds)];
         let tasks = StdMutex::new(own.into_iter().chain(spawn_tasks(&core, &reads)).collect());
         let inner = RunningLedger { core, queue, addresses, reads, tasks };
         Ok((Self { inner: Arc::new(inner) }, kv))
@@ -193,12 +196,40 @@ fn ring(config: &LedgerConfig) -> RingLimits {
 /// Spawns the background tasks.
 fn spawn_tasks(core: &Arc<LedgerCore>, reads: &ReadIndex) -> [JoinHandle<()>; 7] {
     [
-        tokio::spawn(core.clone().follow_metrics()),
-        tokio::spawn(pace::run(core.clone())),
-        tokio::spawn(periodic_tasks::run(core.clone(), reads.clone())),
-        tokio::spawn(hash_exchange::run(core.clone())),
-        tokio::spawn(clock_check::run(core.clone())),
-        tokio::spawn(leadership_log::run(core.clone())),
-        tokio::spawn(cleanup::run(core.clone(), reads.clone())),
+        spawn(core, "metrics", core.clone().follow_metrics()),
+        // It returns only when Raft has ended, and `follow_metrics` then knows the reason.
+        spawn(core, "pace", pace::run(core.clone()).then(|()| pending())),
+        spawn(core, "periodic work", periodic_tasks::run(core.clone(), reads.clone())),
+        spawn(core, "hash exchange", hash_exchange::run(core.clone())),
+        spawn(core, "clock check", clock_check::run(core.clone())),
+        spawn(core, "leadership log", leadership_log::run(core.clone())),
+        spawn(core, "member cleanup", cleanup::run(core.clone(), reads.clone())),
     ]
+}
+
+/// Spawns a task whose end stops the ledger. An earlier reason for the stop is kept.
+fn spawn(
+    core: &Arc<LedgerCore>,
+    name: &'static str,
+    work: impl Future<Output = ()> + Send + 'static,
+) -> JoinHandle<()> {
+    let (core, work) = (core.clone(), AssertUnwindSafe(work).catch_unwind());
+    tokio::spawn(work.map(move |_| core.stop(StopReason::TaskEnded(name))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::test_cluster::{TestCluster, config};
+
+    #[tokio::test(start_paused = true)]
+    async fn task_that_panics_or_returns_stops_the_ledger() {
+        for panics in [true, false] {
+            let cluster = TestCluster::start(1, config()).await;
+            let ledger = cluster.ledger(NodeId(1));
+            let core = &ledger.inner.core;
+            spawn(core, "test", async move { assert!(!panics, "planted") }).await.unwrap();
+            assert_eq!(*core.stopped.borrow(), Some(StopReason::TaskEnded("test")));
+        }
+    }
 }

@@ -250,13 +250,11 @@ pub(crate) fn serve_port<L: Ledger, F: Network>(
     // interrupts running calls.
     let server = api::network::server(wire).max_connection_age(context.config.connection_age());
     let server = server.layer(AccessLayer::new(context.clone())).add_routes(routes);
-    let ended = stop.clone().cancelled_owned();
+    let ended = stop.cancelled_owned();
     tokio::spawn(async move {
         let served = server.serve_with_incoming_shutdown(connections, ended).await;
         if let Err(error) = served {
             tracing::error!(port = name, %error, "the listener failed");
-        } else if !stop.is_cancelled() {
-            tracing::error!(port = name, "the listener stopped unexpectedly");
         }
     })
 }

@@ -69,8 +69,8 @@ pub enum ServeError {
         /// The peer address of the other process.
         addr: String,
     },
-    /// The ledger stopped, so the node must stop.
-    #[error("the ledger stopped: {reason}")]
+    /// The ledger or a port has ended, so the node must stop.
+    #[error("the node stopped: {reason}")]
     Stopped {
         /// The reason.
         reason: String,

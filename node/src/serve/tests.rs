@@ -324,11 +324,10 @@ async fn jam(disk: &RealDisk, place: &Path) -> std::path::PathBuf {
     pipe
 }
 
-#[tokio::test]
-async fn writes_do_not_wait_behind_images_and_snapshots() {
-    let place = tempfile::tempdir().unwrap();
-    let config = config(place.path());
-    let folders = Folders::new(place.path());
+/// The first node of a cluster, and its bulk disk, which has one thread.
+async fn first_node(folder: &Path) -> (Node, RealDisk) {
+    let config = config(folder);
+    let folders = Folders::new(folder);
     let disk = RealDisk::start(&config.disk).unwrap();
     let one = RealDiskConfig { threads: 1, ..RealDiskConfig::new() };
     let bulk_disk = RealDisk::start(&one).unwrap();
@@ -346,7 +345,26 @@ async fn writes_do_not_wait_behind_images_and_snapshots() {
     };
     let mut node = Box::pin(Node::start(config, env, client, peer)).await.unwrap();
     node.registered().await;
+    (node, bulk_disk)
+}
 
+#[tokio::test]
+async fn node_fails_when_a_port_ends() {
+    for (index, name) in ["client port", "peer port", "web port"].into_iter().enumerate() {
+        let place = tempfile::tempdir().unwrap();
+        let (mut node, _) = Box::pin(first_node(place.path())).await;
+        let mut web = tokio::spawn(pending::<()>());
+        [&node.client_port, &node.peer_port, &web][index].abort();
+        let error = super::result_of(Some(node.ended(Some(&mut web)).await)).unwrap_err();
+        assert!(error.to_string().contains(name) && error.lasting().is_none(), "{error}");
+        node.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn writes_do_not_wait_behind_images_and_snapshots() {
+    let place = tempfile::tempdir().unwrap();
+    let (node, bulk_disk) = Box::pin(first_node(place.path())).await;
     let pipe = jam(&bulk_disk, place.path()).await;
     let name = Name::new("acme").unwrap();
     let (labels, annotations) = Default::default();

@@ -42,6 +42,7 @@ use storage::Failpoint;
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Request, Response, Status};
+use tracing::Instrument;
 
 /// Number of groups of watches. With 16,384 watches, the default limit, 32 are woken at a time.
 const GROUPS: usize = 512;
@@ -150,7 +151,7 @@ impl<L: Ledger> Service for Watch<L> {
         };
         // The watch begins after every revocation that this node has applied since the first check.
         watcher.reauthorize()?;
-        tokio::spawn(watcher.run(events));
+        tokio::spawn(watcher.run(events).in_current_span());
         let mut response = Response::new(messages(waiting, memory.clone()));
         response.extensions_mut().insert(memory);
         Ok(response)

@@ -114,17 +114,10 @@ pub(crate) async fn open(
             Box::pin(secured(io, tls))
         };
     let connections = api::network::accept(incoming, handshake, accept);
-    let (stop, service) = (parts.stop.clone(), parts.service.clone());
+    let service = parts.service.clone();
     let reload = Duration::from_millis(config.reload_ms);
     parts.upkeep.clone().start(&Arc::new(own), move |own| keep_up(service.clone(), own, reload));
-    let serving = serve(connections, config.clone(), parts);
-    let task = tokio::spawn(async move {
-        serving.await;
-        if !stop.is_cancelled() {
-            tracing::error!("the web server stopped unexpectedly");
-        }
-    });
-    Ok((addr, task))
+    Ok((addr, tokio::spawn(serve(connections, config.clone(), parts))))
 }
 
 async fn keep_up(service: Arc<dyn WebService>, own: Arc<Option<OwnCertificate>>, pause: Duration) {
