@@ -14,7 +14,6 @@ use crate::{
 use api::{
     BoxFuture,
     json::{Schema, SchemaError},
-    network::GrpcConfig,
     reason::UNKNOWN_OUTCOME,
     rpc::Method,
     status::ClientError,
@@ -343,7 +342,7 @@ fn dial(addr: String, config: Arc<ClientConfig>) -> Result<(String, Channel), Fa
         })
     };
     let network = outbound::ProxiedTcp::direct_first();
-    let channel = api::network::channel(&network, &addr, wrap, GrpcConfig::default());
+    let channel = api::network::channel(&network, &addr, wrap, network.grpc_config(&addr));
     let channel = channel.map_err(|error| {
         let message = format!("{addr} is not an address: {error}");
         Failure::usage(message, "write it as host:port, such as 10.0.0.1:7400").at("server")

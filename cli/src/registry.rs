@@ -67,13 +67,14 @@ impl RegistryClient {
         };
         let agents = format!("{tenant}/{AGENT_REPOSITORY}");
         let (pass, agent_pass) = (pass(None)?, pass(Some(&agents))?);
-        let http = outbound::Tls::new(bundle.ca_pem())
-            .and_then(|tls| outbound::Client::new(&tls, outbound::Limits::Total(REQUEST_TIMEOUT)));
+        let http = outbound::Tls::new(&bundle.ca_pem()).and_then(|tls| {
+            outbound::Client::following(&tls, outbound::Limits::Total(REQUEST_TIMEOUT))
+        });
         let http = http.map_err(|error| unusable(error.to_string()))?;
         let mut registry =
             Self { http, base: format!("https://{address}"), tenant, pass, agent_pass };
-        let is_local =
-            ["127.", "[::1]", "localhost"].iter().any(|prefix| address.starts_with(prefix));
+        let is_local = reqwest::Url::parse(&registry.base)
+            .is_ok_and(|url| url.host_str().is_some_and(outbound::is_loopback));
         let root = registry.request(Method::GET, "/v2/").send().await;
         if is_local && root.is_err() {
             // On this machine the port may be open without HTTPS.

@@ -27,7 +27,7 @@ pub(super) struct OtlpSender {
 
 impl OtlpSender {
     pub(super) fn new(url: &str, tls: &Tls, timeout: Duration) -> Result<Self, SendError> {
-        Ok(Self { url: url.to_owned(), client: Client::new(tls, Limits::Total(timeout))? })
+        Ok(Self { url: url.to_owned(), client: Client::new(tls, Limits::Bypass(timeout))? })
     }
 
     /// Sends a batch. `login` is the value of the header `Authorization`.

@@ -22,11 +22,13 @@ pub enum Limits {
     Download,
     /// As for a download, but another server is ready if this one does not connect.
     Failover,
-    /// A request has this time unless it sets its own, and its connection has half of that.
+    /// A request has this time unless it sets its own.
     Total(Duration),
+    /// As `Total`, but connecting ends after half the time, so that [`Client::send_or_bypass`] notices a silent proxy.
+    Bypass(Duration),
 }
 
-/// An HTTP client. It follows no redirect, so that its caller chooses who gets credentials.
+/// An HTTP client. By default it follows no redirect, so that its caller chooses who gets credentials.
 #[derive(Clone)]
 pub struct Client {
     tls: Tls,
@@ -41,21 +43,36 @@ impl Client {
         Self::resolving(tls, limits, SystemResolver)
     }
 
+    /// A client that follows redirects. Another host or port does not get the header `Authorization`.
+    pub fn following(tls: &Tls, limits: Limits) -> Result<Self, Error> {
+        Self::build(tls, limits, SystemResolver, Policy::default)
+    }
+
     /// A client whose direct connections get their addresses from `resolver`. A proxy looks up names itself.
     pub fn resolving(
         tls: &Tls,
         limits: Limits,
         resolver: impl Resolve + 'static,
     ) -> Result<Self, Error> {
+        Self::build(tls, limits, resolver, Policy::none)
+    }
+
+    fn build(
+        tls: &Tls,
+        limits: Limits,
+        resolver: impl Resolve + 'static,
+        redirects: fn() -> Policy,
+    ) -> Result<Self, Error> {
         let builder = || {
             let builder = reqwest::Client::builder()
                 .use_preconfigured_tls(identity::ClientConfig::clone(&tls.0))
-                .redirect(Policy::none())
+                .redirect(redirects())
                 .user_agent(PRODUCT);
             let (builder, connect) = match limits {
                 Limits::Download => (builder.read_timeout(SILENCE), Duration::from_secs(10)),
                 Limits::Failover => (builder.read_timeout(SILENCE), Duration::from_secs(5)),
-                Limits::Total(total) => (builder.timeout(total), total / 2),
+                Limits::Total(total) => (builder.timeout(total), total),
+                Limits::Bypass(total) => (builder.timeout(total), total / 2),
             };
             builder.connect_timeout(connect)
         };

@@ -1,7 +1,7 @@
 //! TCP through the HTTP proxy that the environment names, for sites without a direct connection.
 
 use crate::{Error, Kind};
-use api::network::{BoxFuture, Incoming, Network, Tcp, connect_to_any};
+use api::network::{BoxFuture, GrpcConfig, Incoming, Network, Tcp, connect_to_any};
 use futures::future::{Either, TryFutureExt, select};
 use hyper::Uri;
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
@@ -46,6 +46,13 @@ impl ProxiedTcp {
         Self { is_direct_first: true, ..Self::from_env() }
     }
 
+    /// The settings of a channel to `addr`. With a proxy, the time to connect has to cover both attempts.
+    pub fn grpc_config(&self, addr: &str) -> GrpcConfig {
+        let mut config = GrpcConfig::default();
+        config.connect_timeout_ms *= if self.proxy_for("https", addr).is_some() { 2 } else { 1 };
+        config
+    }
+
     pub(crate) fn has_proxy_for(&self, url: &str) -> bool {
         reqwest::Url::parse(url)
             .is_ok_and(|url| self.proxy_for(url.scheme(), url.authority()).is_some())
@@ -73,7 +80,7 @@ impl ProxiedTcp {
         let direct = async {
             let found =
                 lookup_host((host, port)).await.map_err(|error| Kind::Name.because(error))?;
-            connect(found.collect()).await
+            connect(found.collect(), CONNECT).await
         };
         match self.route_by_proxy("https", host, port) {
             Some(route) => fall_back(Box::pin(direct), route.dial()).await,
@@ -108,11 +115,16 @@ impl Route {
 
     /// Connects directly, and then through the proxy. If both fail, the error is that of the proxy.
     pub fn dial(&self) -> BoxFuture<'_, Result<TcpStream, Error>> {
+        self.dial_within(CONNECT)
+    }
+
+    /// As [`Self::dial`], with this time for each attempt.
+    pub fn dial_within(&self, limit: Duration) -> BoxFuture<'_, Result<TcpStream, Error>> {
         let mut attempts: Vec<Attempt<'_>> = Vec::new();
         for (proxy, addr) in self.tunnels.iter().take(TUNNELS_MAX) {
-            attempts.push(Box::pin(tunnel(proxy, addr, CONNECT)));
+            attempts.push(Box::pin(tunnel(proxy, addr, limit)));
         }
-        let direct = Box::pin(connect(self.direct.clone()));
+        let direct = Box::pin(connect(self.direct.clone(), limit));
         match attempts.into_iter().rev().reduce(|later, first| fall_back(first, later)) {
             Some(tunnels) => fall_back(direct, tunnels),
             None => direct,
@@ -138,8 +150,8 @@ fn fall_back<'a>(mut first: Attempt<'a>, second: Attempt<'a>) -> Attempt<'a> {
     })
 }
 
-async fn connect(addresses: Vec<SocketAddr>) -> Result<TcpStream, Error> {
-    let made = timeout(CONNECT, connect_to_any(addresses)).await;
+async fn connect(addresses: Vec<SocketAddr>, limit: Duration) -> Result<TcpStream, Error> {
+    let made = timeout(limit, connect_to_any(addresses)).await;
     made.unwrap_or_else(|late| Err(late.into())).map_err(|error| Error::of(&error))
 }
 
@@ -249,6 +261,25 @@ mod tests {
         stream.write_all(format!("HTTP/1.1 {status}\r\n\r\n").as_bytes()).await.unwrap();
         stream.flush().await.unwrap();
         String::from_utf8(head).unwrap()
+    }
+
+    #[tokio::test]
+    async fn redirect_is_followed_only_on_request() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        tokio::spawn(async move {
+            let moved = "307 Moved\r\nLocation: /new\r\nConnection: close";
+            for status in [moved, moved, "204 Done"] {
+                answer(&mut listener.accept().await.unwrap().0, status).await;
+            }
+        });
+        let (tls, limits) = (Tls::new("").unwrap(), Limits::Download);
+        for (client, status) in
+            [(Client::new(&tls, limits), 307), (Client::following(&tls, limits), 204)]
+        {
+            let request = client.unwrap().request(reqwest::Method::POST, &url);
+            assert_eq!(request.send().await.unwrap().status().as_u16(), status);
+        }
     }
 
     #[tokio::test]

@@ -4,7 +4,7 @@ use super::*;
 use crate::{Output, command::Session, render::Printer};
 use api::{
     Tcp,
-    network::{AcceptConfig, accept, plain, server},
+    network::{AcceptConfig, GrpcConfig, accept, plain, server},
     reason::{NO_LEADER, OVERLOADED},
     rpc,
     v1::{

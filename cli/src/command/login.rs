@@ -16,7 +16,6 @@ use crate::{
 };
 use api::{
     BoxFuture,
-    network::GrpcConfig,
     rpc::{self, Method},
     v1,
 };
@@ -174,7 +173,7 @@ fn pinned(addr: &str, sha256: [u8; 32]) -> Result<tonic::transport::Channel, Fai
         })
     };
     let network = outbound::ProxiedTcp::direct_first();
-    api::network::channel(&network, addr, wrap, GrpcConfig::default()).map_err(|error| {
+    api::network::channel(&network, addr, wrap, network.grpc_config(addr)).map_err(|error| {
         let message = format!("{addr} is not an address: {error}");
         Failure::usage(message, "write it as host:port, such as 10.0.0.1:7400").at("server")
     })

@@ -89,7 +89,7 @@ impl RestClient {
             .at("ca_file")
         };
         let tls = Tls::from_file(arguments.ca_file.as_deref()).map_err(unusable)?;
-        let http = Client::new(&tls, Limits::Failover).map_err(unusable)?;
+        let http = Client::following(&tls, Limits::Failover).map_err(unusable)?;
         let url = |text: &String| {
             let scheme = if text.contains("://") { "" } else { "https://" };
             format!("{scheme}{}/v1/Validations", text.trim().trim_end_matches('/'))

@@ -46,7 +46,8 @@ pub(super) async fn send(
     let mut session =
         Box::pin(open(host, port, config.tls, &tls, &hello)).await.map_err(of_relay)?;
     let sent = Box::pin(submit(&mut session, login, &mail)).await;
-    session.abort().await;
+    // A relay that does not answer QUIT must not fail the attempt, because the mail would be sent again.
+    let _closed = tokio::time::timeout(Duration::from_secs(1), session.abort()).await;
     sent.map_err(of_relay)?.map_or(Ok(()), |rejected| Err(of_recipient(&rejected, message)))
 }
 
@@ -68,9 +69,13 @@ async fn submit(
     session.command(Mail::new(envelope.from().cloned(), options)).await?;
     let mut rejected = Vec::new();
     for to in envelope.to() {
+        // After a closed mailbox no attempt can reach everybody, so a busy one is skipped too.
+        let is_partial = !rejected.is_empty();
+        let skips =
+            |error: &smtp::Error| is_of_mailbox(error) || (is_partial && error.status().is_some());
         match session.command(Rcpt::new(to.clone(), Vec::new())).await {
             Ok(_) => {}
-            Err(error) if is_of_mailbox(&error) && rejected.len() + 1 < envelope.to().len() => {
+            Err(error) if skips(&error) && rejected.len() + 1 < envelope.to().len() => {
                 tracing::warn!(%error, "the mail relay rejected a recipient");
                 rejected.push(to.clone());
             }
@@ -79,7 +84,7 @@ async fn submit(
     }
     let is_accepted = session.command(Data).await?.has_code(354)
         && session.message(&text).await?.code().severity == Severity::PositiveCompletion;
-    if is_accepted { Ok(rejected.pop()) } else { Err(RelayError::OutOfStep) }
+    if is_accepted { Ok(rejected.into_iter().next()) } else { Err(RelayError::OutOfStep) }
 }
 
 /// Checks that there is a relay, and that the settings permit all recipients.

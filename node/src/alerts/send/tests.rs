@@ -98,6 +98,8 @@ impl Listener {
                     }
                     answer = if line.contains("<gone@") {
                         "550 <gone@example.com>: hush\r\n"
+                    } else if line.contains("<busy@") {
+                        "450 later\r\n"
                     } else if line.starts_with("EHLO") && tls.is_some() {
                         "250-relay\r\n250 STARTTLS\r\n"
                     } else {
@@ -264,7 +266,8 @@ async fn mail_needs_tls_by_default_and_passes_a_closed_mailbox() {
     let error = send(&node, &to(&["ops@example.org"])).await.unwrap_err();
     assert!(error.remedy.contains("mail.domains"), "{error}");
     assert!(relay.take().is_empty());
-    let error = send(&node, &to(&["ops@example.com", "gone@example.com"])).await.unwrap_err();
+    let all = to(&["ops@example.com", "gone@example.com", "busy@example.com"]);
+    let error = send(&node, &all).await.unwrap_err();
     assert!(error.is_partial && error.text.contains("such as gone@example.com"), "{error}");
     let mail = relay.take().remove(0);
     assert_eq!(header(&mail, "Message-ID"), "<id@example.com>");

@@ -18,6 +18,7 @@ use std::{
     net::{IpAddr, Ipv4Addr},
     path::Path,
     sync::atomic::{AtomicU64, Ordering},
+    time::Duration,
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -130,7 +131,8 @@ impl Relay {
         if !self.is_ssh && accept_tunnel(&mut git).await.is_err() {
             return Ok(());
         }
-        let mut server = self.route.dial().await.map_err(not_connected)?;
+        // The fetch has its own deadline.
+        let mut server = self.route.dial_within(Duration::MAX).await.map_err(not_connected)?;
         let _speed = (git.set_nodelay(true), server.set_nodelay(true));
         let ((mut from_git, mut to_git), (mut from_server, mut to_server)) =
             (git.split(), server.split());
