@@ -138,6 +138,15 @@ pub struct DeliveryFailure {
     pub since: Timestamp,
     /// When the text was written.
     pub noted_at: Timestamp,
+    /// Whether a check of the setup found it; `None` below feature level 16.
+    pub by_check: crate::Added<1696, Option<bool>>,
+}
+
+impl DeliveryFailure {
+    /// Whether a check may end it. The failure of a real message ends only with a message.
+    pub fn is_of_setup(&self) -> bool {
+        self.by_check.0.unwrap_or_else(|| crate::legacy_text::is_of_setup(&self.text))
+    }
 }
 
 /// The progress of one notifier.

@@ -31,6 +31,11 @@ pub(crate) fn is_orphaned(text: &str) -> bool {
     text == "the operation was deleted while it ran here"
 }
 
+/// Whether a check of its setup found the failure of a notifier.
+pub(crate) fn is_of_setup(text: &str) -> bool {
+    text.starts_with("its setup is wrong: ")
+}
+
 /// The resource in the rejection of a route whose path is taken.
 pub(crate) fn route_holder(message: &str) -> Option<String> {
     Some(format!("routes/{}", message.strip_prefix("route ")?.split_once(" already has ")?.0))
@@ -67,6 +72,7 @@ mod tests {
             "the cluster has no value for ${cluster.labels.a}"
         ));
         assert!(is_orphaned("the operation was deleted while it ran here"));
+        assert!(is_of_setup("its setup is wrong: no URL") && !is_of_setup("no answer"));
         assert!(!is_orphaned("the operation was deleted"));
         assert_eq!(route_holder("route shop already has example.com/").unwrap(), "routes/shop");
     }

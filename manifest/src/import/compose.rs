@@ -160,6 +160,12 @@ impl Options {
         }
     }
 
+    /// Completes a remedy that names `--ship` or `--volume`, since a source has no flags.
+    fn path_remedy(&self, remedy: &str) -> String {
+        let in_git = "; in Git, write the path into the list `ship` or `volume` of spec.compose: docs/compose.md#deploy-from-git";
+        format!("{remedy}{}", if self.is_of_source { in_git } else { "" })
+    }
+
     /// Whether `--ship` names a path, or has named it at an earlier deploy.
     pub fn is_asked(&self, path: &str) -> bool {
         self.ship.contains(path) || self.stored.get(&format!("{path}/")) == Some(&Choice::Ship)

@@ -56,6 +56,8 @@ pub enum DeliveryStep {
         batch: Option<Revision>,
         /// The reason.
         text: String,
+        /// Whether a check of the setup found it; `None` below feature level 16.
+        by_check: crate::Added<1695, Option<bool>>,
     },
     /// Only some recipients got a message. It is not sent again, but the notifier counts as failing.
     SucceedInPart {

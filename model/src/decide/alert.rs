@@ -64,12 +64,14 @@ impl Decision<'_> {
             DeliveryStep::Succeed { batch } if *batch == sending => {
                 self.note_success(owner, &mut delivery);
             }
-            DeliveryStep::Fail { batch, text } if *batch == sending => {
-                delivery.failure = Some(failed(before.failure.as_ref(), text, now));
+            DeliveryStep::Fail { batch, text, by_check } if *batch == sending => {
+                delivery.failure = Some(failed(before.failure.as_ref(), text, by_check.0, now));
             }
             DeliveryStep::SucceedInPart { batch, text } if Some(*batch) == sending => {
                 self.note_success(owner, &mut delivery);
-                delivery.failure = Some(failed(before.failure.as_ref(), text, now));
+                let by_check =
+                    (self.context.feature_level >= crate::LEVEL_FALLBACK).then_some(false);
+                delivery.failure = Some(failed(before.failure.as_ref(), text, by_check, now));
             }
             // Another step came first.
             _ => {}
@@ -170,11 +172,16 @@ impl Decision<'_> {
 }
 
 /// The failure of a notifier after one more. Its begin stays, and the same reason changes nothing.
-fn failed(before: Option<&DeliveryFailure>, text: &str, now: Timestamp) -> DeliveryFailure {
+fn failed(
+    before: Option<&DeliveryFailure>,
+    text: &str,
+    by_check: Option<bool>,
+    now: Timestamp,
+) -> DeliveryFailure {
     let text = check::cut(text, FAILURE_MAX_BYTES).to_owned();
     let since = before.map_or(now, |failure| failure.since);
     let noted_at = before.filter(|known| known.text == text).map_or(now, |known| known.noted_at);
-    DeliveryFailure { text, since, noted_at }
+    DeliveryFailure { text, since, noted_at, by_check: by_check.into() }
 }
 
 fn announced(

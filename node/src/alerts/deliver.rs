@@ -25,8 +25,6 @@ const LOOK_MS: u64 = 1_000;
 const RETRY_MS: u64 = 5_000;
 /// Alertmanager gets the firing alerts at least this often, in ms.
 const REPEAT_MS: u64 = 60_000;
-/// Begins the text of a failure that a check found. By it any later owner knows that a check may end the failure.
-const WRONG_SETUP: &str = "its setup is wrong: ";
 
 /// The task of one notifier.
 #[derive(Clone)]
@@ -109,19 +107,17 @@ impl<L: Ledger> Courier<L> {
     async fn check(&self, attempts: &mut Attempts) -> Result<(), Status> {
         let Some((notifier, setup, known)) = self.idle_notifier() else { return Ok(()) };
         let seen = Some((setup, known.clone()));
-        // The failure of a real message ends only with a message.
-        let is_of_message = known.as_ref().is_some_and(|text| !text.starts_with(WRONG_SETUP));
-        if attempts.checked == seen || is_of_message {
+        if attempts.checked == seen {
             return Ok(());
         }
         let result = self.sender.check(&self.tenant, &notifier).await;
-        let found = result.err().map(|error| format!("{WRONG_SETUP}{error}"));
+        let found = result.err().map(|error| format!("its setup is wrong: {error}"));
         let step = match (found, known) {
             // The log cuts off a long text.
             (Some(text), known)
                 if known.as_ref().is_none_or(|known| !text.starts_with(known.as_str())) =>
             {
-                DeliveryStep::Fail { batch: None, text }
+                self.fail(None, text, true)
             }
             (None, Some(_)) => DeliveryStep::Succeed { batch: None },
             _ => {
@@ -133,7 +129,7 @@ impl<L: Ledger> Courier<L> {
         self.commit(step).await
     }
 
-    /// The notifier with the text of its failure, unless it is sending or the state already shows that it lacks its secret.
+    /// The notifier with the text of its failure, unless it is sending, a message has failed, or it lacks its secret.
     fn idle_notifier(&self) -> Option<(Notifier, Setup, Option<String>)> {
         let (state, _) = self.context.fork();
         let object =
@@ -144,6 +140,9 @@ impl<L: Ledger> Courier<L> {
         let is_idle = row.meta.uid == self.uid
             && is_owner(&state, self.context.node_id, &self.tenant)
             && delivery.is_none_or(|delivery| delivery.batch.is_none())
+            && delivery
+                .and_then(|row| row.failure.as_ref())
+                .is_none_or(model::DeliveryFailure::is_of_setup)
             && state.notifier_problem(&self.tenant, notifier).is_none();
         let secret = notifier.secret.as_ref().and_then(|name| object(ObjectKind::Secret, name));
         let setup = (row.meta.revision, secret.map(|secret| secret.meta.revision));
@@ -235,7 +234,7 @@ impl<L: Ledger> Courier<L> {
             if is_news {
                 let (tenant, notifier) = (&self.tenant, &self.notifier);
                 tracing::warn!(%tenant, %notifier, %error, "could not send alerts");
-                self.commit(DeliveryStep::Fail { batch, text }).await?;
+                self.commit(self.fail(batch, text, false)).await?;
             }
             return Ok(());
         }
@@ -247,6 +246,11 @@ impl<L: Ledger> Courier<L> {
             self.commit(DeliveryStep::Succeed { batch }).await?;
         }
         Ok(())
+    }
+
+    fn fail(&self, batch: Option<Revision>, text: String, by_check: bool) -> DeliveryStep {
+        let is_typed = self.context.fork().0.globals.feature_level >= model::LEVEL_FALLBACK;
+        DeliveryStep::Fail { batch, text, by_check: is_typed.then_some(by_check).into() }
     }
 
     async fn commit(&self, step: DeliveryStep) -> Result<(), Status> {

@@ -77,7 +77,7 @@ impl<'a> Layout<'a> {
                 report.fail(
                     services,
                     format!("no service mounts {}", shown(path)),
-                    "correct the path of --ship or --volume",
+                    options.path_remedy("correct the path of --ship or --volume"),
                 );
             } else if options.ship.contains(path) && options.volume.contains(path) {
                 report.fail(
@@ -170,7 +170,7 @@ impl<'a> Layout<'a> {
                     "{} is shipped with this deployment, but does not exist",
                     shown(&at.shown())
                 ),
-                remedy,
+                options.path_remedy(&remedy),
             );
         } else if kind == PathKind::Missing && given.is_none() && mounts.iter().any(must_exist) {
             report.fail(

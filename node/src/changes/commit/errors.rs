@@ -88,9 +88,6 @@ pub(super) fn of_project(item: &Item, status: Status) -> Result<Errors, Status> 
     for error in &mut errors {
         let path = normalise(&format!("{folder}/{}", error.file));
         error.file = path.trim_start_matches('/').to_owned();
-        if error.remedy.contains("--ship") || error.remedy.contains("--volume") {
-            error.remedy += "; in Git, write the path into the list `ship` or `volume` of spec.compose: docs/compose.md#deploy-from-git";
-        }
     }
     Ok(errors)
 }

@@ -70,7 +70,11 @@ fn next_step(state: &State, tenant: &Name, notifier: &Name) -> Option<DeliverySt
     match delivery.batch.map(|batch| batch.sequence) {
         // The receiver fails once for some messages.
         Some(batch) if batch.0.is_multiple_of(3) && delivery.failure.is_none() => {
-            Some(DeliveryStep::Fail { batch: Some(batch), text: "no answer".to_owned() })
+            Some(DeliveryStep::Fail {
+                batch: Some(batch),
+                text: "no answer".to_owned(),
+                by_check: None.into(),
+            })
         }
         Some(batch) => Some(DeliveryStep::Succeed { batch: Some(batch) }),
         None => (!row?.waiting.is_empty())

@@ -66,7 +66,7 @@ impl Layout<'_> {
             let remedy = format!(
                 "pass `--ship {name}` to upload it, or `--volume {name}` to begin with an empty volume"
             );
-            report.fail(at, format!("{name} {doubt}"), remedy);
+            report.fail(at, format!("{name} {doubt}"), options.path_remedy(&remedy));
         }
         let excluded = self.excluded(path, at);
         let shipped = Shipped { path: path.to_owned(), is_file, excluded, place: at.place() };
