@@ -155,7 +155,7 @@ impl<L: Ledger> ChangeApplier<L> {
         let mut memory =
             self.context.turns.requests.wait(&party, MEMORY_SHARE, call.deadline).await?;
         let state = self.context.ledger.read(State::clone);
-        let read = move |changes: &Self| changes.translate(&state, request, project, false);
+        let read = move |changes: &Self| changes.translate(&state, request, project, false, false);
         let (mut own, Attachments { packed, registrations, answer }) =
             self.compute(call, read).await?;
         // The request may now wait for other registries.
@@ -188,6 +188,7 @@ impl<L: Ledger> ChangeApplier<L> {
         state: &State,
         mut request: v1::DeployRequest,
         mut project: v1::ComposeProject,
+        is_of_source: bool,
         hides_passwords: bool,
     ) -> Result<(Stack, Attachments), Status> {
         let tenant = name_in("tenant", &request.tenant)?;
@@ -197,7 +198,7 @@ impl<L: Ledger> ChangeApplier<L> {
         let name = name_in("name", &loaded.deployment_name())?;
         stack::check_name(state, &tenant, &name).map_err(rejected)?;
         let before = Choices::of(state, &tenant, &name);
-        let options = before.options(&request.name, &project);
+        let options = compose::Options { is_of_source, ..before.options(&request.name, &project) };
         let translation = files.outcome(compose::translate(&loaded, &files, &options))?;
         files.check_links(&translation, &options)?;
         let after = before.after((&project, &request.unset), &translation);

@@ -68,7 +68,7 @@ impl<L: Ledger> ChangeApplier<L> {
         let (tenant, name, data) = (tenant.to_string(), name.to_string(), files.data.clone());
         let request = v1::DeployRequest { tenant, name, data, ..Default::default() };
         let (mut stack, Attachments { packed, registrations, answer }) =
-            self.translate(state, request, files.project.clone(), is_offline)?;
+            self.translate(state, request, files.project.clone(), true, is_offline)?;
         let folder = files.project.folder.as_str();
         options.warnings.extend(answer.warnings.into_iter().map(|own| from_the_top(folder, own)));
         options.warnings.extend(stack.keep_images(self.images.as_deref()));
