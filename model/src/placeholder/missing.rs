@@ -302,12 +302,10 @@ impl State {
         check.first(hosts, false).or_else(|| check.first(hosts, true))
     }
 
-    pub(crate) fn labels_of_database(&self, key: &TaskKey) -> Option<MissingLabels> {
+    fn labels_of_database(&self, key: &TaskKey) -> Option<MissingLabels> {
         let spec = self.database(&key.tenant, key.owner.name())?;
         let cluster = self.cluster(&key.tenant, &key.cluster)?;
         let mut texts = spec.names().map(|(_, text)| text).to_vec();
-        // Labels do not rename a database that exists.
-        texts.retain(|_| self.tasks.get(key).is_none_or(|row| row.ready().is_none()));
         texts.push(&spec.admin.user);
         if let DatabaseServer::Address { host, .. } = &spec.server {
             texts.push(host);

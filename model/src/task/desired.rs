@@ -4,7 +4,7 @@ pub(crate) mod database;
 
 use super::{
     Database, DatabaseSetup, Migration, Schedule, Task, TaskKey, TaskOwner, TaskPart, TaskRules,
-    gate::migration_key,
+    gate::migration_key, place::WaitReason,
 };
 use crate::{
     Added, Cluster, DriverKind, JobKey, Name, Object, ObjectSpec, OnDisconnect, Process,
@@ -27,11 +27,11 @@ pub(crate) struct DesiredTask {
     /// Revision of the spec that needs a migration.
     pub(crate) needed_by: Option<Revision>,
     /// The work, or why it has to wait.
-    pub(crate) work: Result<TaskWork, String>,
+    pub(crate) work: Result<TaskWork, WaitReason>,
     /// Whether it waits for another migration, whose own limits count.
     pub(crate) is_in_line: bool,
     /// Why the work may not start, although it is known.
-    pub(crate) obstacle: Option<String>,
+    pub(crate) obstacle: Option<WaitReason>,
     /// Why a migration need not run.
     pub(crate) skip_reason: Option<String>,
 }
@@ -195,7 +195,7 @@ pub(crate) fn wanted(state: &State, key: &TaskKey) -> Option<DesiredTask> {
             task(state, key, frozen.unwrap_or(spec))
         }
         ObjectSpec::Task(spec) if is_in(spec) => {
-            Err(state.tasks.get(key)?.frozen.as_ref()?.text.clone())
+            Err(state.tasks.get(key)?.frozen.as_ref()?.text.clone().into())
         }
         ObjectSpec::Database(spec) => {
             let cluster = cluster.filter(|cluster| is_meant_for(row, cluster))?;
@@ -213,7 +213,7 @@ pub(crate) fn wanted(state: &State, key: &TaskKey) -> Option<DesiredTask> {
         needed_by: None,
         work,
         is_in_line: false,
-        obstacle,
+        obstacle: obstacle.map(WaitReason::from),
         skip_reason: None,
     })
 }
@@ -239,7 +239,7 @@ fn plain_workload(
     }
 }
 
-fn task(state: &State, key: &TaskKey, task: &Task) -> Result<TaskWork, String> {
+fn task(state: &State, key: &TaskKey, task: &Task) -> Result<TaskWork, WaitReason> {
     let image =
         state.images.get(&(key.tenant.clone(), task.image)).ok_or("its image was deleted")?;
     let defaults = &image.application;
@@ -259,7 +259,9 @@ fn task(state: &State, key: &TaskKey, task: &Task) -> Result<TaskWork, String> {
         ..TaskWork::new(key, data_of, workload, task.rules)
     };
     let missing = state.missing_input(&work.job, &work.workload);
-    missing.or_else(|| missing_secret(state, &key.tenant, task)).map_or(Ok(work), Err)
+    missing
+        .or_else(|| missing_secret(state, &key.tenant, task).map(WaitReason::from))
+        .map_or(Ok(work), Err)
 }
 
 /// The first value of a secret that a task needs and that is not set.
@@ -299,8 +301,9 @@ fn migration(state: &State, key: &TaskKey) -> Option<DesiredTask> {
         .or_else(|| state.missing_provider(&job, &application));
     let first = first.map(|first| format!("{first} has to run on the cluster first"));
     let is_in_line = in_line.is_some();
-    let missing = in_line.or(first).or_else(|| state.missing_input(&job, &workload));
-    let work = match missing.map_or_else(|| servers(state, &job), Err) {
+    let missing =
+        in_line.or(first).map(WaitReason::from).or_else(|| state.missing_input(&job, &workload));
+    let work = match missing.map_or_else(|| servers(state, &job).map_err(WaitReason::from), Err) {
         Err(reason) => Err(reason),
         Ok(servers) => Ok(TaskWork {
             job,
@@ -316,7 +319,7 @@ fn migration(state: &State, key: &TaskKey) -> Option<DesiredTask> {
         needed_by: Some(application.spec_revision),
         work,
         is_in_line,
-        obstacle,
+        obstacle: obstacle.map(WaitReason::from),
         skip_reason,
     })
 }

@@ -1,5 +1,6 @@
 //! The conditions for a job to start or update: its databases, the tasks in `after`, and its migrations.
 
+use super::place::WaitReason;
 use super::{Migration, TaskKey, TaskOwner, TaskPart, TaskState, database::named_databases};
 use crate::{
     Cluster, Digest, JobKey, Name, PolicyMode, State, Workload, deployment::versions::numbers,
@@ -27,11 +28,11 @@ impl State {
     /// Why a job cannot run this workload yet, as far as databases and tasks decide that.
     pub fn task_obstacle(&self, job: &JobKey, workload: &Workload) -> Option<String> {
         let migration = || self.open_migration(job, workload, &workload.process.migrations);
-        self.missing_input(job, workload).or_else(migration)
+        self.missing_input(job, workload).map(|wait| wait.text).or_else(migration)
     }
 
     /// The first database that is not ready, or task that has not succeeded.
-    pub(super) fn missing_input(&self, job: &JobKey, workload: &Workload) -> Option<String> {
+    pub(super) fn missing_input(&self, job: &JobKey, workload: &Workload) -> Option<WaitReason> {
         let (tenant, cluster) = (&job.tenant, Some(&job.cluster));
         if let Some(name) = named_databases(workload.env.values()).next() {
             let row = self.tasks.get(&TaskKey::first(
@@ -39,10 +40,14 @@ impl State {
                 &TaskOwner::Database(name.clone()),
                 cluster,
             ));
-            return Some(match row {
+            let text = match row {
                 Some(row) if row.reason.is_empty() => format!("database {name} is not ready"),
                 Some(row) => format!("database {name} is not ready: {}", row.reason),
                 None => format!("there is no database {name} on this cluster"),
+            };
+            return Some(WaitReason {
+                text,
+                lacks_label: row.is_some_and(super::TaskTarget::waits_for_label),
             });
         }
         // A job that has started after a task no longer needs it, so the task may be deleted.
@@ -65,7 +70,7 @@ impl State {
             .after_tasks
             .iter()
             .find(|task| !is_past(task) && !has_succeeded(task))?;
-        Some(format!("task {task} has to succeed on the cluster first"))
+        Some(format!("task {task} has to succeed on the cluster first").into())
     }
 
     /// The first of these migrations that has not succeeded.

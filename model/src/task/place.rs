@@ -10,12 +10,34 @@ use crate::{
 };
 use std::collections::BTreeSet;
 
+/// The reason why a target cannot start.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct WaitReason {
+    pub(crate) text: String,
+    /// Whether the text names a missing label.
+    pub(crate) lacks_label: bool,
+}
+
+impl WaitReason {
+    pub(crate) fn label(text: String) -> Self {
+        Self { text, lacks_label: true }
+    }
+}
+
+impl From<String> for WaitReason {
+    fn from(text: String) -> Self {
+        Self { text, lacks_label: false }
+    }
+}
+
+impl From<&str> for WaitReason {
+    fn from(text: &str) -> Self {
+        text.to_owned().into()
+    }
+}
+
 /// The only host that may have the task, if there is such a rule.
-pub(crate) fn pinned(
-    state: &State,
-    key: &TaskKey,
-    work: &TaskWork,
-) -> Result<Option<Name>, String> {
+fn pinned(state: &State, key: &TaskKey, work: &TaskWork) -> Result<Option<Name>, String> {
     let job = &work.job;
     let own = if let TaskPart::Host(host) = &key.part { Some(host) } else { None };
     let mut hosts: BTreeSet<Name> = own.cloned().into_iter().collect();
@@ -98,9 +120,9 @@ pub(crate) fn may_keep(state: &State, key: &TaskKey, work: &TaskWork, host: &Nam
 }
 
 /// The host for a task, or why there is none.
-pub(crate) fn choose(state: &State, key: &TaskKey, work: &TaskWork) -> Result<Name, String> {
+pub(crate) fn choose(state: &State, key: &TaskKey, work: &TaskWork) -> Result<Name, WaitReason> {
     if let Some(doubt) = data_doubt(state, &work.job, &work.workload) {
-        return Err(doubt.to_string());
+        return Err(doubt.to_string().into());
     }
     let (tenant, pinned) = (&key.tenant, pinned(state, key, work)?);
     let members = state.cluster(tenant, &key.cluster).into_iter().flat_map(|row| &row.spec.members);
@@ -144,13 +166,18 @@ pub(crate) fn choose(state: &State, key: &TaskKey, work: &TaskWork) -> Result<Na
     let mut reasons = Vec::new();
     for host in hosts {
         match (state.task_label_obstacle(key, &work.workload, host), can_take(host)) {
-            (Some(missing), _) if missing.host.is_none() => return Err(missing.reason()),
-            (Some(missing), _) => reasons.push(missing.reason()),
+            (Some(missing), _) if missing.host.is_none() => {
+                return Err(WaitReason::label(missing.reason()));
+            }
+            (Some(missing), _) => reasons.push(WaitReason::label(missing.reason())),
             (None, Ok(())) => return Ok(host.clone()),
-            (None, Err(reason)) => reasons.push(format!("{host}: {reason}")),
+            (None, Err(reason)) => reasons.push(format!("{host}: {reason}").into()),
         }
     }
     reasons.sort_unstable();
     reasons.truncate(3);
-    Err(if reasons.is_empty() { "the cluster has no hosts".to_owned() } else { reasons.join("; ") })
+    let texts: Vec<&str> = reasons.iter().map(|reason| reason.text.as_str()).collect();
+    let text =
+        if texts.is_empty() { "the cluster has no hosts".to_owned() } else { texts.join("; ") };
+    Err(WaitReason { text, lacks_label: reasons.iter().any(|reason| reason.lacks_label) })
 }

@@ -8,7 +8,6 @@ use crate::{
     limits::{PROGRESS_DEADLINE_MS, TEXT_MAX_BYTES},
     state::index::in_contact,
     task::{
-        database::named_databases,
         desired::{DesiredTask, TaskWork, wanted},
         place,
     },
@@ -185,13 +184,13 @@ impl Decision<'_> {
         }
         self.watch_progress(key, row, wanted);
         let placed =
-            wanted.obstacle.clone().map_or(wanted.work.as_ref().map_err(String::clone), Err);
+            wanted.obstacle.clone().map_or(wanted.work.as_ref().map_err(Clone::clone), Err);
         let (host, work) =
             match placed.and_then(|work| Ok((place::choose(&self.state, key, work)?, work))) {
                 Ok(placed) => placed,
                 Err(reason) => {
-                    row.classify_reason(self.context.feature_level, self.lacks_label(key, wanted));
-                    return row.set(TaskState::Waiting, &reason);
+                    row.classify_reason(self.context.feature_level, reason.lacks_label);
+                    return row.set(TaskState::Waiting, &reason.text);
                 }
             };
         if self.task_of(key).is_some_and(|task| self.is_full(&key.tenant, &key.owner, task)) {
@@ -226,29 +225,6 @@ impl Decision<'_> {
             "",
         );
         (row.host, row.order) = (Some(host), Some(Arc::new(order)));
-    }
-
-    /// Whether a target that finds no host lacks a label, or needs a database that does.
-    fn lacks_label(&self, key: &TaskKey, wanted: &DesiredTask) -> bool {
-        let (state, tenant) = (&self.state, &key.tenant);
-        if let TaskOwner::Database(_) = key.owner {
-            return state.labels_of_database(key).is_some();
-        }
-        let Ok(work) = &wanted.work else {
-            let values = self.task_of(key).into_iter().flat_map(|task| task.env.values());
-            return named_databases(values).any(|name| {
-                let owner = TaskOwner::Database(name.clone());
-                let row = state.tasks.get(&TaskKey::first(tenant, &owner, Some(&key.cluster)));
-                row.is_some_and(TaskTarget::waits_for_label)
-            });
-        };
-        let lacks = |host: &Name| state.task_label_obstacle(key, &work.workload, host).is_some();
-        let cluster = state.cluster(tenant, &key.cluster).filter(|_| wanted.obstacle.is_none());
-        cluster.is_some_and(|cluster| match place::pinned(state, key, work) {
-            Ok(Some(host)) => lacks(&host),
-            Ok(None) => cluster.spec.members.iter().any(lacks),
-            Err(_) => false,
-        })
     }
 
     /// The order with the present work.

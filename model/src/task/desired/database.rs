@@ -12,6 +12,7 @@ use crate::{
         Database, DatabaseConnection, DatabaseField, DatabaseServer, DatabaseSetup, OWN_PROGRAM,
         PASSWORD_SEED, SetupOrigin, TaskKey, TaskRules, TaskTarget,
         database::{EXTENSIONS, change::ClusterSettings, inside::server_port},
+        place::WaitReason,
     },
 };
 use std::{collections::BTreeMap, sync::Arc};
@@ -86,7 +87,7 @@ fn server(
 }
 
 /// A text with the name and the labels of a cluster.
-fn on(state: &State, cluster: &Cluster, text: &str) -> Result<String, String> {
+fn on(state: &State, cluster: &Cluster, text: &str) -> Result<String, WaitReason> {
     let made = interpolate(text, |name| match name.strip_prefix("cluster.")? {
         "name" => Some(cluster.meta.name.as_str()),
         _ if state.globals.feature_level >= LEVEL_VALUES => {
@@ -96,7 +97,7 @@ fn on(state: &State, cluster: &Cluster, text: &str) -> Result<String, String> {
         rest => cluster.label(rest.strip_prefix("labels.")?),
     });
     if made.contains("${cluster.") {
-        Err(format!("the cluster has no value for {made}"))
+        Err(WaitReason::label(format!("the cluster has no value for {made}")))
     } else {
         Ok(made)
     }
@@ -112,7 +113,7 @@ fn names(
     key: &TaskKey,
     cluster: &Cluster,
     spec: &Database,
-) -> Result<[String; 4], String> {
+) -> Result<[String; 4], WaitReason> {
     Ok(match ready(state, key) {
         Some(provision) => {
             [&provision.database, &provision.schema, &provision.logins[0].0, &provision.logins[1].0]
@@ -190,7 +191,7 @@ impl<'a> SetupTarget<'a> {
     }
 
     /// The newest settings.
-    pub(crate) fn settings(&self) -> Result<ClusterSettings, String> {
+    pub(crate) fn settings(&self) -> Result<ClusterSettings, WaitReason> {
         let Self { state, key, cluster, spec, .. } = *self;
         let secret = spec.secret(key.owner.name()).ok_or("its name is too long")?;
         let login = |role: String, word: &str| {
@@ -215,12 +216,12 @@ impl<'a> SetupTarget<'a> {
         })
     }
 
-    pub(super) fn newest_work(&self) -> Result<TaskWork, String> {
+    pub(super) fn newest_work(&self) -> Result<TaskWork, WaitReason> {
         work(self, self.settings())
     }
 
     /// The work with the settings that the cluster's jobs have.
-    pub(crate) fn present_work(&self) -> Result<TaskWork, String> {
+    pub(crate) fn present_work(&self) -> Result<TaskWork, WaitReason> {
         let mut present = ready(self.state, self.key).and_then(DatabaseConnection::settings);
         // Another admin belongs to the newest server.
         if let Some((present, newest)) = present.as_mut().zip(self.settings().ok())
@@ -244,8 +245,8 @@ impl<'a> SetupTarget<'a> {
 
 fn work(
     target: &SetupTarget<'_>,
-    settings: Result<ClusterSettings, String>,
-) -> Result<TaskWork, String> {
+    settings: Result<ClusterSettings, WaitReason>,
+) -> Result<TaskWork, WaitReason> {
     let SetupTarget { state, key, cluster, spec, drops } = *target;
     let (tenant, name) = (&key.tenant, key.owner.name());
     let admin = settings.as_ref().map_or(&spec.admin, |own| &own.admin).clone();

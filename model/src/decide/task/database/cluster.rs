@@ -117,7 +117,7 @@ impl Decision<'_> {
         row: &mut TaskTarget,
         change: &mut DatabaseChange,
         wanted: &DesiredTask,
-    ) -> Option<String> {
+    ) -> Option<place::WaitReason> {
         let (now, rollout) = (self.context.time, self.database_rollout(&key.tenant, &key.owner));
         let users = DatabaseUsers::of(&self.state, key);
         // A correction has to mend the jobs that the change before it broke.
@@ -128,12 +128,13 @@ impl Decision<'_> {
         let window = users.window(now).filter(|_| !change.is_urgent);
         row.due_at =
             window.as_ref().map(|wait| wait.until).filter(|at| now < *at && at.0 < u64::MAX);
-        let obstacle = window.map(|wait| wait.text).or_else(|| match &wanted.work {
-            Ok(work) => {
-                wanted.obstacle.clone().or_else(|| place::choose(&self.state, key, work).err())
-            }
-            Err(reason) => Some(reason.clone()),
-        });
+        let obstacle =
+            window.map(|wait| place::WaitReason::from(wait.text)).or_else(|| match &wanted.work {
+                Ok(work) => {
+                    wanted.obstacle.clone().or_else(|| place::choose(&self.state, key, work).err())
+                }
+                Err(reason) => Some(reason.clone()),
+            });
         if obstacle.is_some() {
             (change.phase, change.first) = (ChangePhase::Held, None);
             return obstacle;
@@ -145,7 +146,7 @@ impl Decision<'_> {
             return None;
         }
         change.phase = ChangePhase::Queued(change.rank.unwrap_or_else(|| users.rank()));
-        Some("waiting until the change works on the first cluster".to_owned())
+        Some("waiting until the change works on the first cluster".into())
     }
 
     /// Starts the jobs again that have failed with a change. The change stays, so that they are judged again.
