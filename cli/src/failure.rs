@@ -219,9 +219,10 @@ impl Failure {
         } else if !self.field.is_empty() {
             text.push_str(&format!("  field: {}\n", self.field));
         }
-        // The message of an invalid manifest has its location.
+        // The message already has the name of a chart, and the location in an invalid manifest.
         for (name, value) in self.metadata.iter().filter(|(name, _)| {
             !name.starts_with(PARAMETER_DETAIL)
+                && *name != "chart"
                 && (self.errors.is_none() || self.exit != exit::USAGE)
         }) {
             text.push_str(&format!("  {name}: {value}\n"));

@@ -130,7 +130,38 @@ pub struct Isolation {
 impl Isolation {
     /// Whether no job reaches the guard of another one, which knows its secrets.
     pub(crate) fn hides_guards(&self) -> bool {
-        !self.shortfalls.iter().any(|shortfall| shortfall.contains(NO_MOUNTS))
+        !self
+            .shortfalls
+            .iter()
+            .any(|shortfall| ShortfallKind::of(shortfall) == ShortfallKind::NoMounts)
+    }
+}
+
+/// The subject of one of [`Isolation::shortfalls`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ShortfallKind {
+    /// A limit is not fully enforced.
+    Limit {
+        /// Whether it is that of the processor.
+        is_cpu: bool,
+    },
+    /// Jobs run as root.
+    AsRoot,
+    /// Jobs may reach the guards of others.
+    NoMounts,
+    /// Another feature is missing.
+    Other,
+}
+
+impl ShortfallKind {
+    /// Guards of all releases store sentences, so these phrases are a data format: never change them.
+    pub fn of(shortfall: &str) -> Self {
+        match shortfall.split(' ').collect::<Vec<_>>()[..] {
+            ["the", name, "limit", ..] => Self::Limit { is_cpu: name == "cpu" },
+            ["jobs", "run", "as", "root", ..] => Self::AsRoot,
+            _ if shortfall.contains(NO_MOUNTS) => Self::NoMounts,
+            _ => Self::Other,
+        }
     }
 }
 

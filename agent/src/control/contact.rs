@@ -109,13 +109,17 @@ impl ContactFile {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(written);
     }
 
-    pub(crate) fn note(&self, mut contact: Contact) {
+    pub(crate) fn note(&self, contact: Contact) {
+        self.note_at("", contact);
+    }
+
+    /// Notes the result of an attempt at one address. The last error of each address is kept.
+    pub(crate) fn note_at(&self, addr: &str, mut contact: Contact) {
         let mut written = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(written) = written.as_mut() else { return };
         match &mut contact {
             Contact::Unreachable { reason } => {
-                let addr = reason.split_once(": ").map_or("", |(addr, _)| addr).to_owned();
-                written.errors.insert(addr, reason.clone());
+                written.errors.insert(addr.to_owned(), reason.clone());
                 *reason = written.errors.values().cloned().collect::<Vec<_>>().join("; ");
             }
             Contact::Connected { .. } => written.errors.clear(),
@@ -204,8 +208,8 @@ mod tests {
         let (data, file) = (tempfile::tempdir().unwrap(), ContactFile::default());
         let silent = |reason: &str| Contact::Unreachable { reason: reason.to_owned() };
         let round = || {
-            file.note(silent("b:1: refused"));
-            file.note(silent("a:1: no route"));
+            file.note_at("b:1", silent("b:1: refused"));
+            file.note_at("a:1", silent("a:1: no route"));
         };
         file.open(data.path());
         round();

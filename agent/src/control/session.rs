@@ -33,7 +33,7 @@ pub(crate) use self::progress::LeaseProgress;
 use self::search::{NodeSearch, SearchInput};
 use self::stream::AdmittedSession;
 use crate::config::SessionConfig;
-use crate::control::contact::{Contact, ContactFile};
+use crate::control::contact::{Contact::Unreachable, ContactFile};
 use crate::control::nodes::ControlNodePool;
 use crate::credentials::rejoin::AcceptanceNotice;
 use crate::driver::Driver;
@@ -342,7 +342,7 @@ impl Connections<'_> {
         client.control_nodes.set_patient(is_patient && self.session.is_none());
         self.search.is_rejected = matches!(end, SessionEnd::Rejected);
         if self.session.is_none() {
-            client.contact.note(Contact::Unreachable { reason: format!("{addr}: {}", end.text()) });
+            client.contact.note_at(addr, Unreachable { reason: format!("{addr}: {}", end.text()) });
         }
         let pause = match end {
             SessionEnd::Stopped => return None,

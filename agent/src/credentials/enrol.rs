@@ -251,7 +251,7 @@ pub async fn enrol<F: Network>(
                     let remedy = outbound::find_cause::<identity::TlsError>(&status)
                         .map(|_| clock_remedy(&**clock));
                     tracing::info!(addr, %error, remedy, "could not join yet");
-                    config.contact.note(contact_after(addr, &error));
+                    config.contact.note_at(addr, contact_after(addr, &error));
                 }
             }
         }

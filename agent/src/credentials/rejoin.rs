@@ -73,9 +73,16 @@ pub(crate) fn acceptance(first: &Message) -> Option<bool> {
     match first {
         // A rejected host gets session number 0 and an empty set of orders.
         Message::Welcome(welcome) => Some(welcome.session != 0),
-        Message::Goodbye(goodbye) if goodbye.text.starts_with("UNKNOWN_TENANT:") => Some(false),
+        Message::Goodbye(goodbye) if code_of(&goodbye.text) == Some("UNKNOWN_TENANT") => {
+            Some(false)
+        }
         _ => None,
     }
+}
+
+/// The code of a rejection, which nodes of all releases send as `CODE: SENTENCE`.
+fn code_of(text: &str) -> Option<&str> {
+    text.split(':').next()
 }
 
 /// How to join as this host again. Both commands work as printed, after TOKEN is replaced.
@@ -96,7 +103,7 @@ pub(crate) fn advice<'a>(
 ) -> (&'a str, String) {
     let (why, remedy) = text.split_once("; ").unwrap_or((text, ""));
     let join = join_remedy((tenant, host), data);
-    let remedy = match why.split(':').next() {
+    let remedy = match code_of(why) {
         Some("HOST_DELETED" | "NOT_JOINED" | "UNKNOWN_HOST") => join,
         Some("HOST_REPLACED") => format!("to get it back once the other machine is gone, {join}"),
         Some("UNTRUSTED_HOST") => {

@@ -16,6 +16,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use guard::cgroup::Cgroups;
 use guard::files;
+use guard::state::ShortfallKind;
 use guard::{logs, network, replace_secrets};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
@@ -124,12 +125,14 @@ impl Driver for GuardedDriver {
         let mut all = vec![Capability { kind: DriverKind::Exec, isolation, stop_jobs }];
         if cfg!(feature = "driver-wasm") {
             let exec = &detected.exec;
+            let is_cpu =
+                |text: &&String| ShortfallKind::of(text) == ShortfallKind::Limit { is_cpu: true };
             let isolation = Isolation {
                 containment: Containment::Sandbox,
                 memory_limited: true,
                 cpu_limited: exec.cpu_limited,
                 pids_limited: true,
-                shortfalls: exec.shortfalls.iter().filter(|s| s.contains("cpu")).cloned().collect(),
+                shortfalls: exec.shortfalls.iter().filter(is_cpu).cloned().collect(),
             };
             all.push(Capability { kind: DriverKind::Wasm, isolation, stop_jobs: true });
         }
@@ -137,7 +140,9 @@ impl Driver for GuardedDriver {
             let mut isolation = detected.exec.clone();
             isolation.containment = Containment::PidNamespace;
             // The others are about jobs that see the host's files.
-            isolation.shortfalls.retain(|shortfall| shortfall.contains("limit"));
+            isolation
+                .shortfalls
+                .retain(|text| matches!(ShortfallKind::of(text), ShortfallKind::Limit { .. }));
             isolation.shortfalls.extend_from_slice(shortfalls);
             if !nix::unistd::geteuid().is_root() {
                 let message = "a program in a container cannot change its user: the agent does not run as root";

@@ -349,7 +349,11 @@ pub(super) async fn image_of(
 fn not_a_file(arguments: &Arguments, mut failure: Failure) -> Failure {
     let Arguments { what, chart, .. } = arguments;
     if failure.reason == "UNKNOWN_CONTENT"
-        && chart.reference(what).is_ok_and(|name| !name.contains("://"))
+        && !what.contains("://")
+        && !failure.metadata.contains_key("chart")
+        && chart
+            .reference(what)
+            .is_ok_and(|name| !name.starts_with("http://") && !name.starts_with("https://"))
     {
         failure.message = format!("{}; there is no file {what} either", failure.message);
     }

@@ -10,7 +10,10 @@ use agent::{
         Capability, Driver, DriverKind, GuardPhase, JobSpec,
         guarded::{GuardedConfig, GuardedDriver},
     },
-    guard::{files, is_guarded, state::JobState},
+    guard::{
+        files, is_guarded,
+        state::{JobState, ShortfallKind},
+    },
     host::discover::{HostFacts, discover},
 };
 use cli::bytes_text;
@@ -131,9 +134,11 @@ fn judge_isolation(section: &mut Section, facts: &HostFacts, (own, agent): (u32,
         }
     }
     // This one holds on every host of the install line, so it is said but is no finding.
-    let as_root = shortfalls.extract_if(.., |text| text.starts_with("jobs run as root")).count();
-    let (limits, features): (Vec<_>, Vec<_>) =
-        shortfalls.into_iter().partition(|text| text.contains(" limit "));
+    let as_root =
+        shortfalls.extract_if(.., |text| ShortfallKind::of(text) == ShortfallKind::AsRoot).count();
+    let (limits, features): (Vec<_>, Vec<_>) = shortfalls
+        .into_iter()
+        .partition(|text| matches!(ShortfallKind::of(text), ShortfallKind::Limit { .. }));
     let kinds = facts.drivers.iter().map(|driver| match driver.kind {
         DriverKind::Exec if as_root > 0 => "programs (as root)",
         DriverKind::Exec => "programs",

@@ -123,7 +123,7 @@ pub(super) fn no_version<'a>(
     };
     of_rejection(&Rejection {
         remedy: remedy.to_owned(),
-        ..Code::UnknownContent.reject(message).at("reference")
+        ..Code::UnknownContent.reject(message).at("reference").with("chart", chart)
     })
 }
 
