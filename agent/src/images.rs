@@ -18,7 +18,7 @@ mod stream;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -108,7 +108,7 @@ pub struct FakeImages {
 
 impl HostImages for FakeImages {
     fn present(&self) -> BoxFuture<'_, Result<BTreeSet<Digest>, ImageError>> {
-        let present = self.present.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let present = storage::lock(&self.present).clone();
         futures::future::ready(Ok(present)).boxed()
     }
 
@@ -117,7 +117,7 @@ impl HostImages for FakeImages {
         _tenant: &'a Name,
         image: Digest,
     ) -> BoxFuture<'a, Result<(), ImageError>> {
-        self.present.lock().unwrap_or_else(PoisonError::into_inner).insert(image);
+        storage::lock(&self.present).insert(image);
         futures::future::ready(Ok(())).boxed()
     }
 
@@ -134,7 +134,7 @@ impl HostImages for FakeImages {
         &self,
         in_use: BTreeSet<Digest>,
     ) -> BoxFuture<'_, Result<BTreeSet<Digest>, ImageError>> {
-        let mut present = self.present.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut present = storage::lock(&self.present);
         present.retain(|image| in_use.contains(image));
         futures::future::ready(Ok(present.clone())).boxed()
     }

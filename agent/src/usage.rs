@@ -33,11 +33,12 @@ mod timeline;
 
 use std::path::PathBuf;
 use std::sync::mpsc::{SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use api::v1;
 use model::Clock;
+use storage::lock;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::timeout;
 
@@ -73,10 +74,6 @@ struct Shared {
     /// Wakes the main loop when the problems have changed.
     new_problems: Arc<Notify>,
     summaries: Summaries,
-}
-
-fn lock(shared: &Mutex<Shared>) -> MutexGuard<'_, Shared> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The way to the sampler. Each `now_ms` is a time of `CLOCK_BOOTTIME`.

@@ -11,7 +11,7 @@ use crate::{
 use model::{Clock, NodeId, Outcome, Revision, State};
 use std::{
     collections::VecDeque,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 use tokio::{sync::watch, time::Instant};
@@ -94,22 +94,22 @@ impl MemoryLedger {
     /// Sets the TTL of the leader's leases, so that a test can simulate a leader with another
     /// setting.
     pub fn leads_with_ttl(&self, ttl: Duration) {
-        *self.inner.leader_ttl.lock().unwrap_or_else(PoisonError::into_inner) = ttl;
+        *storage::lock(&self.inner.leader_ttl) = ttl;
     }
 
     /// Delays linearizable reads, so that a test can simulate a node that is behind the log.
     pub fn set_lag(&self, lag: Duration) {
-        *self.inner.lag.lock().unwrap_or_else(PoisonError::into_inner) = lag;
+        *storage::lock(&self.inner.lag) = lag;
     }
 
     /// Delays further waits for a revision, so that a test can change the state while a proposer waits.
     pub fn delay_waits(&self, delay: Duration) {
-        *self.inner.wait_delay.lock().unwrap_or_else(PoisonError::into_inner) = delay;
+        *storage::lock(&self.inner.wait_delay) = delay;
     }
 
     /// Lets one more of the next proposals fail without effect, so that a test can simulate an overloaded log.
     pub fn fail_proposal(&self, error: Error) {
-        self.inner.failures.lock().unwrap_or_else(PoisonError::into_inner).push(error);
+        storage::lock(&self.inner.failures).push(error);
     }
 
     /// Notes that the leader just exchanged messages with `node`, so that a test can simulate one.
@@ -118,7 +118,7 @@ impl MemoryLedger {
     }
 
     fn keep_row(&self, step: &entry::AppliedCommand) {
-        let mut rows = self.inner.rows.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut rows = storage::lock(&self.inner.rows);
         if rows.len() == ROWS_MAX {
             rows.pop_front();
         }
@@ -138,7 +138,7 @@ impl MemoryLedger {
         self.inner.leadership.send_if_modified(|leadership| {
             if leadership.is_leader {
                 leadership.quorum_at = Some(Instant::now());
-                let ttl = *self.inner.leader_ttl.lock().unwrap_or_else(PoisonError::into_inner);
+                let ttl = *storage::lock(&self.inner.leader_ttl);
                 let (at, clock) = (Instant::now(), self.inner.clock.now());
                 self.inner.leases.note_confirmation(QuorumConfirmation { at, clock, ttl });
             }
@@ -149,9 +149,7 @@ impl MemoryLedger {
 
 impl Ledger for MemoryLedger {
     async fn propose(&self, proposal: Proposal) -> Result<Outcome, Error> {
-        if let Some(error) =
-            self.inner.failures.lock().unwrap_or_else(PoisonError::into_inner).pop()
-        {
+        if let Some(error) = storage::lock(&self.inner.failures).pop() {
             return Err(error);
         }
         let Proposal { command, caller, request_id, deadline: _ } = proposal;
@@ -181,7 +179,7 @@ impl Ledger for MemoryLedger {
     }
 
     async fn linearize(&self, _deadline: Instant) -> Result<Revision, Error> {
-        let lag = *self.inner.lag.lock().unwrap_or_else(PoisonError::into_inner);
+        let lag = *storage::lock(&self.inner.lag);
         if !lag.is_zero() {
             tokio::time::sleep(lag).await;
         }
@@ -190,7 +188,7 @@ impl Ledger for MemoryLedger {
     }
 
     async fn wait_for(&self, revision: Revision, deadline: Instant) -> Result<(), Error> {
-        let delay = *self.inner.wait_delay.lock().unwrap_or_else(PoisonError::into_inner);
+        let delay = *storage::lock(&self.inner.wait_delay);
         if !delay.is_zero() {
             tokio::time::sleep(delay).await;
         }
@@ -206,7 +204,7 @@ impl Ledger for MemoryLedger {
     }
 
     fn journal_row(&self, revision: Revision) -> Result<Option<JournalRow>, storage::Fault> {
-        let rows = self.inner.rows.lock().unwrap_or_else(PoisonError::into_inner);
+        let rows = storage::lock(&self.inner.rows);
         Ok(rows.iter().rfind(|row| row.revision == revision).cloned())
     }
 

@@ -29,7 +29,7 @@ use model::{NodeId, Outcome, PlantedBug, Revision, State};
 use openraft::errors::RaftError;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex as StdMutex, PoisonError},
+    sync::{Arc, Mutex as StdMutex},
     time::Duration,
 };
 use storage::{Failpoints, Fault, log::LogStatus};
@@ -57,7 +57,7 @@ impl Drop for RunningLedger {
 
 impl RunningLedger {
     fn abort_tasks(&self) {
-        let mut tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tasks = storage::lock(&self.tasks);
         tasks.drain(..).for_each(|task| task.abort());
     }
 }

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::Write;
 use std::path::PathBuf;
 use std::process::Stdio;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
@@ -44,7 +44,7 @@ impl ExecProbes {
         match verb {
             END_CHECK => {
                 let id: u64 = rest.parse().ok()?;
-                let running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+                let running = storage::lock(&self.running);
                 let group = running.iter().find(|(_, own)| **own == id).map(|(pid, _)| *pid);
                 // Fails if it has just ended.
                 let _ = killpg(Pid::from_raw(group?), Signal::SIGKILL);
@@ -72,7 +72,7 @@ impl ExecProbes {
         };
         let program = Program { path, args: parts.collect(), ..like };
         // Held until the process is known, so that its end is not missed.
-        let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut running = storage::lock(&self.running);
         let mut command = program.command();
         let child = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
         let child =
@@ -87,7 +87,7 @@ impl ExecProbes {
 
     /// The event for a process that has ended, if it was the command of a probe.
     pub(super) fn ended(&self, pid: i32, code: Option<i32>) -> Option<InitEvent> {
-        let id = self.running.lock().unwrap_or_else(PoisonError::into_inner).remove(&pid)?;
+        let id = storage::lock(&self.running).remove(&pid)?;
         let failure = match code {
             Some(0) => None,
             Some(code) => Some(format!("ended with code {code}")),

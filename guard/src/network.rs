@@ -22,7 +22,6 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use model::Process;
 use nix::fcntl::{Flock, FlockArg};
@@ -200,10 +199,6 @@ fn lock(networks: &Path) -> io::Result<Flock<File>> {
         pause(LOCK_RETRY_MS);
     }
     Err(io::Error::other(format!("another process has locked {}", networks.display())))
-}
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn line_of(value: &impl Serialize) -> io::Result<Vec<u8>> {

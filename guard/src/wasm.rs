@@ -15,7 +15,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use tokio::io::AsyncRead;
@@ -227,7 +227,7 @@ impl JobShared {
     fn tell(&self, events: &InitEvent) {
         let Ok(mut line) = serde_json::to_vec(events) else { return };
         line.push(b'\n');
-        let mut events = self.events.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut events = storage::lock(&self.events);
         // The reader is this process's main thread, so it exists.
         drop(events.write_all(&line));
     }

@@ -35,8 +35,8 @@ pub use crate::kv::{Batch, Kv};
 pub use crate::replacement::Replacement;
 pub use crate::rng::Rng;
 
-/// Locks a mutex and ignores poisoning: every critical section of this crate leaves its data
+/// Locks a mutex and ignores poisoning. Use it only where every critical section leaves the data
 /// consistent at each step.
-pub(crate) fn lock<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub fn lock<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

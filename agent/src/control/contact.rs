@@ -8,7 +8,7 @@ use std::io;
 use std::mem::discriminant;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use guard::files::boottime_ms;
 use serde::{Deserialize, Serialize};
@@ -106,7 +106,7 @@ impl ContactFile {
             errors: BTreeMap::new(),
         };
         written.write();
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(written);
+        *storage::lock(&self.0) = Some(written);
     }
 
     pub(crate) fn note(&self, contact: Contact) {
@@ -115,7 +115,7 @@ impl ContactFile {
 
     /// Notes the result of an attempt at one address. The last error of each address is kept.
     pub(crate) fn note_at(&self, addr: &str, mut contact: Contact) {
-        let mut written = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut written = storage::lock(&self.0);
         let Some(written) = written.as_mut() else { return };
         match &mut contact {
             Contact::Unreachable { reason } => {

@@ -4,7 +4,7 @@
 //! Each session adds the cluster's current addresses, and the agent saves the list to disk.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use api::Network;
 use api::network::{AddressError, GrpcConfig, RpcChannel};
@@ -96,11 +96,11 @@ impl ControlNodePool {
 
     /// All known addresses, most recently learned first.
     pub fn known(&self) -> Vec<String> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        storage::lock(&self.known).clone()
     }
 
     fn own(&self) -> MutexGuard<'_, OwnNode> {
-        self.own.lock().unwrap_or_else(PoisonError::into_inner)
+        storage::lock(&self.own)
     }
 
     /// Notes the node and the connection of a new session, or its end. `seed` spreads this host's pauses.
@@ -144,7 +144,7 @@ impl ControlNodePool {
 
     /// Adds addresses at the front.
     pub fn learn(&self, addresses: Vec<String>) {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = storage::lock(&self.known);
         let mut all: Vec<String> = Vec::new();
         for addr in addresses.into_iter().chain(known.iter().cloned()) {
             if !addr.is_empty() && !all.contains(&addr) && all.len() < self.known_max {
@@ -156,7 +156,7 @@ impl ControlNodePool {
 
     /// Replaces all known addresses.
     pub(crate) fn reset(&self, addresses: Vec<String>) {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        storage::lock(&self.known).clear();
         self.learn(addresses);
     }
 

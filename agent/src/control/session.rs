@@ -15,7 +15,7 @@ mod search;
 mod stream;
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use api::network::RpcChannel;
@@ -183,7 +183,7 @@ impl SessionClient {
     }
 
     fn lease(&self) -> MutexGuard<'_, LeaseProgress> {
-        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+        storage::lock(&self.progress)
     }
 
     fn has_stop_jobs(&self) -> bool {

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use api::v1;
 use identity::{Entropy, SealingKey, Secret};
@@ -100,7 +100,7 @@ impl<D: Disk> HostSecrets<D> {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, CachedSecret>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        storage::lock(&self.known)
     }
 
     /// Keeps the values of a good workload that `sent` is about to replace. Control drops its own previous values when a

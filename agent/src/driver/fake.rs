@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -149,7 +149,7 @@ impl FakeHost {
     }
 
     fn machine(&self) -> MutexGuard<'_, FakeMachine> {
-        self.machine.lock().unwrap_or_else(PoisonError::into_inner)
+        storage::lock(&self.machine)
     }
 }
 

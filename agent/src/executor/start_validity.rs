@@ -6,7 +6,7 @@
 //! at once, and the start checks its validity before each of its parts.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use model::{JobKey, OnDisconnect, Workload};
 
@@ -130,6 +130,6 @@ impl StartValidity {
     }
 
     fn state(&self) -> MutexGuard<'_, LeaseAndOrders> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        storage::lock(&self.state)
     }
 }

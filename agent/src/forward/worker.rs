@@ -1,7 +1,7 @@
 //! The task of one sink: it reads a batch, sends it, notes the progress, and pauses.
 
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use identity::Secret;
@@ -174,7 +174,7 @@ impl SinkWorker {
     ) -> io::Result<T> {
         let (reader, host, id) = (self.reader.clone(), self.host.clone(), self.order.id.clone());
         blocking(move || {
-            let mut reader = reader.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut reader = storage::lock(&reader);
             work(reader.get_or_insert_with(|| {
                 let files = PositionFiles::new(&host.data, &id, &host.boot_id);
                 LogReader::open(&host.data, &host.tenant, files)

@@ -5,7 +5,7 @@
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use rustix::fs::{FallocateFlags, fallocate, fstatvfs};
 use rustix::io::Errno;
@@ -86,7 +86,7 @@ impl DiskReserve {
     }
 
     pub(crate) fn shortage(&self) -> Shortage {
-        *self.shortage.lock().unwrap_or_else(PoisonError::into_inner)
+        *storage::lock(&self.shortage)
     }
 
     /// Gives up a part if the disk is full. Returns whether it did.
@@ -130,7 +130,7 @@ impl DiskReserve {
 
     /// Opens the file each time, so that a person who deletes it gets its space.
     fn change<T: Default>(&self, work: impl FnOnce(Space, &mut Shortage) -> io::Result<T>) -> T {
-        let mut shortage = self.shortage.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shortage = storage::lock(&self.shortage);
         let opened = File::options().write(true).create(true).truncate(false).open(&self.path);
         let done = opened.and_then(|file| {
             let (disk, held) = (fstatvfs(&file)?, file.metadata()?.len());

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use artifact::app_image::{Manifest, files::FileCache};
@@ -167,7 +167,7 @@ impl<D: Disk> StoredImages<D> {
     }
 
     async fn is_intact(&self, path: &Path, file: &artifact::app_image::File) -> bool {
-        let verified = || self.verified.lock().unwrap_or_else(PoisonError::into_inner);
+        let verified = || storage::lock(&self.verified);
         if fs::metadata(path).map_or(0, |found| found.len()) != file.size_bytes {
             return false;
         }
@@ -187,7 +187,7 @@ impl<D: Disk> StoredImages<D> {
 
     /// The lock of an image or a layer.
     pub(super) fn turn(&self, digest: Digest) -> Arc<tokio::sync::Mutex<()>> {
-        let mut fetching = self.fetching.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut fetching = storage::lock(&self.fetching);
         fetching.retain(|_, turn| Arc::strong_count(turn) > 1);
         fetching.entry(digest).or_default().clone()
     }

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
 use std::path::PathBuf;
-use std::sync::PoisonError;
 
 use guard::files::{read_json, removed, write_json};
 use guard::layout::{folder_of_path, unnamed_volumes};
@@ -44,7 +43,7 @@ impl VolumeStore {
         change: impl FnOnce(Option<DataMark>) -> Option<DataMark>,
     ) -> io::Result<()> {
         let Some((file, name)) = self.place_of_mark(key) else { return Ok(()) };
-        let _alone = self.marking.lock().unwrap_or_else(PoisonError::into_inner);
+        let _alone = storage::lock(&self.marking);
         let mut marks: Marks = read_json(&file).unwrap_or_default();
         let before = marks.remove(&name);
         let after = change(before);

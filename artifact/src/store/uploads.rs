@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{
-    Arc, MutexGuard, PoisonError,
+    Arc, MutexGuard,
     atomic::{AtomicU64, Ordering},
 };
 
@@ -263,7 +263,7 @@ enum UploadWork {
 impl<D: Disk> StoreInner<D> {
     fn uploads(&self) -> MutexGuard<'_, BTreeMap<UploadId, Arc<UploadSlot<D::File>>>> {
         // A panic cannot leave the map inconsistent, so poisoning is ignored.
-        self.uploads.lock().unwrap_or_else(PoisonError::into_inner)
+        storage::lock(&self.uploads)
     }
 
     fn slot(&self, id: &UploadId) -> Result<Arc<UploadSlot<D::File>>, StoreError> {

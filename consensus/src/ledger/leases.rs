@@ -9,7 +9,7 @@
 use model::{NodeId, PlantedBug, Timestamp};
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 use tokio::time::Instant;
@@ -63,7 +63,7 @@ pub struct Leases {
 
 impl Leases {
     fn inner(&self) -> MutexGuard<'_, LeaseState> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        storage::lock(&self.inner)
     }
 
     /// Sets the TTL of this node's leases. Before that neither this node nor this leader supports a

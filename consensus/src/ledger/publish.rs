@@ -79,7 +79,7 @@ impl PublishedState {
     }
 
     pub(crate) fn write<R>(&self, writer: impl FnOnce(&mut State) -> R) -> R {
-        let _turn = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _turn = storage::lock(&self.writing);
         let mut next = self.read(State::clone);
         let result = writer(&mut next);
         self.set(next);
@@ -99,7 +99,7 @@ impl PublishedState {
     pub(crate) fn publish(&self, events: Vec<(WatchEvent, usize)>) {
         let Some(last) = events.last().map(|(event, _)| event.revision) else { return };
         {
-            let mut ring = self.ring.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut ring = storage::lock(&self.ring);
             for (event, bytes) in events {
                 ring.changes += event.changes.len();
                 ring.bytes += bytes;
@@ -124,7 +124,7 @@ impl PublishedState {
     pub(crate) fn reset(&self, state: State) -> State {
         let revision = state.globals.revision;
         let before = self.write(|current| std::mem::replace(current, state));
-        let mut ring = self.ring.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ring = storage::lock(&self.ring);
         *ring = EventRing { base: revision, ..EventRing::default() };
         drop(ring);
         self.applied.send_replace(revision);
@@ -136,7 +136,7 @@ impl PublishedState {
     }
 
     pub(crate) fn watch(self: &Arc<Self>, mut after: Revision) -> Result<WatchStream, WatchError> {
-        let base = self.ring.lock().unwrap_or_else(PoisonError::into_inner).base;
+        let base = storage::lock(&self.ring).base;
         let live = after >= base;
         if !live {
             let kept = self.history.as_ref().and_then(|history| history.oldest());
@@ -163,7 +163,7 @@ impl PublishedState {
 
     /// A page of events above `after` from the ring; `None` if the ring starts later.
     fn recent(&self, after: Revision) -> Option<Vec<WatchEvent>> {
-        let ring = self.ring.lock().unwrap_or_else(PoisonError::into_inner);
+        let ring = storage::lock(&self.ring);
         if after < ring.base {
             return None;
         }
@@ -188,7 +188,7 @@ impl PublishedState {
             return WatchError::Lagged { resume_revision: after };
         }
         // Resuming would fail again: the journal has a gap.
-        let ring = || self.ring.lock().unwrap_or_else(PoisonError::into_inner).base.next();
+        let ring = || storage::lock(&self.ring).base.next();
         WatchError::Compacted { oldest: next.unwrap_or_else(ring) }
     }
 }

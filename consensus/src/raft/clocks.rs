@@ -12,7 +12,7 @@
 use model::{Clock, NodeId, Timestamp};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 use tokio::time::Instant;
@@ -44,7 +44,7 @@ impl ClusterClocks {
     }
 
     fn known(&self) -> MutexGuard<'_, KnownClocks> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        storage::lock(&self.known)
     }
 
     /// Notes the current times of other clocks. Drops those of nodes that are no longer voters.

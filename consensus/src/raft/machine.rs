@@ -26,7 +26,7 @@ use openraft::{
 use std::{
     io,
     path::PathBuf,
-    sync::{Arc, Mutex, OnceLock, PoisonError},
+    sync::{Arc, Mutex, OnceLock},
 };
 use storage::{
     Disk, Failpoint, Fault,
@@ -136,7 +136,7 @@ impl ReplicaState {
 
     pub(crate) fn detector<R>(&self, f: impl FnOnce(&mut DivergenceDetector) -> R) -> R {
         let (answer, gone) = {
-            let mut detector = self.detector.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut detector = storage::lock(&self.detector);
             (f(&mut detector), detector.take_released())
         };
         gone.into_iter().for_each(|fork| self.snapshots.drop_in_background(fork));
@@ -145,7 +145,7 @@ impl ReplicaState {
 
     /// The reason why this replica stopped, if it knows one.
     pub(crate) fn halt_reason(&self) -> Option<StopReason> {
-        self.halt.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        storage::lock(&self.halt).clone()
     }
 
     /// Rejects a feature level that this build does not know: it could not decide as the others do.
@@ -155,7 +155,7 @@ impl ReplicaState {
             return Ok(());
         }
         let reason = StopReason::FeatureLevelUnknown { level, known };
-        *self.halt.lock().unwrap_or_else(PoisonError::into_inner) = Some(reason);
+        *storage::lock(&self.halt) = Some(reason);
         let (what, path) = ("rules of a log entry", PathBuf::new());
         Err(Fault::Version { what, path, found: level, known })
     }

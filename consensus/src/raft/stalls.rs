@@ -9,7 +9,7 @@
 
 use crate::LedgerConfig;
 use std::{
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Mutex, MutexGuard},
     time::Duration,
 };
 use tokio::time::Instant;
@@ -39,7 +39,7 @@ impl StallDetector {
     }
 
     fn seen(&self) -> MutexGuard<'_, Option<StallState>> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+        storage::lock(&self.seen)
     }
 
     /// The pause between two calls of [`StallDetector::note_running`] without heartbeats.

@@ -14,7 +14,7 @@ use model::State;
 use std::{
     path::{Path, PathBuf},
     sync::{
-        Mutex as StdMutex, PoisonError,
+        Mutex as StdMutex,
         atomic::{AtomicU64, Ordering},
     },
 };
@@ -63,7 +63,7 @@ impl<D: Disk> SnapshotFiles<D> {
         let oldest = names.last().filter(|_| names.len() >= KEPT);
         // The name contains the index after the last covered one.
         let covered = oldest.and_then(|name| name.order.checked_sub(1));
-        *self.covered_twice.lock().unwrap_or_else(PoisonError::into_inner) = covered;
+        *storage::lock(&self.covered_twice) = covered;
         Ok(())
     }
 
@@ -206,7 +206,7 @@ impl<D: Disk> SnapshotStore for SnapshotFiles<D> {
     }
 
     fn covered_twice(&self) -> Option<u64> {
-        *self.covered_twice.lock().unwrap_or_else(PoisonError::into_inner)
+        *storage::lock(&self.covered_twice)
     }
 
     fn reader<'a>(

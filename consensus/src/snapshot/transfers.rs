@@ -4,7 +4,7 @@ use crate::log::raft_types::LogId;
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc, Mutex,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -27,7 +27,7 @@ struct SnapshotTransfer {
 
 impl SnapshotTransfers {
     fn with<R>(&self, f: impl FnOnce(&mut BTreeMap<u64, SnapshotTransfer>) -> R) -> R {
-        f(&mut self.by_node.lock().unwrap_or_else(PoisonError::into_inner))
+        f(&mut storage::lock(&self.by_node))
     }
 
     /// Notes that the newest snapshot cannot be read, so that a new one is made.

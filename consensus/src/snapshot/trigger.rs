@@ -6,7 +6,7 @@
 use crate::LedgerConfig;
 use std::{
     sync::{
-        Mutex, PoisonError,
+        Mutex,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -45,8 +45,7 @@ impl SnapshotTrigger {
     /// triggers the next one. Otherwise a large state would be written without end, on the disk of
     /// the log.
     pub(crate) fn rest(&self, took: Duration) {
-        *self.rest_until.lock().unwrap_or_else(PoisonError::into_inner) =
-            Some(Instant::now() + took);
+        *storage::lock(&self.rest_until) = Some(Instant::now() + took);
     }
 
     /// Whether the next checkpoint is due.
@@ -62,7 +61,7 @@ impl SnapshotTrigger {
 
     /// Whether the pause after the last checkpoint still lasts.
     pub(crate) fn rests(&self) -> bool {
-        let until = *self.rest_until.lock().unwrap_or_else(PoisonError::into_inner);
+        let until = *storage::lock(&self.rest_until);
         until.is_some_and(|until| Instant::now() < until)
     }
 }

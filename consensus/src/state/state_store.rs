@@ -29,7 +29,7 @@ use model::{Globals, JobsHash, Key, PlantedBug, Row, State, StateLoader};
 use serde::{Deserialize, Serialize};
 use std::{
     ops::ControlFlow,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
 };
 use storage::{
     Batch, Failpoint, Failpoints, Fault, Kv, codec,
@@ -157,7 +157,7 @@ impl StateStore {
     }
 
     fn journal_size<R>(&self, f: impl FnOnce(&mut JournalSize) -> R) -> R {
-        f(&mut self.journal_size.lock().unwrap_or_else(PoisonError::into_inner))
+        f(&mut storage::lock(&self.journal_size))
     }
 
     /// Loads the content; `None` if it is empty or incomplete. Rows with a wrong hash are corrupt.

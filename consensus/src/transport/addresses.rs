@@ -15,7 +15,7 @@ use futures::future::BoxFuture;
 use model::NodeId;
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, OnceLock, PoisonError},
+    sync::{Arc, Mutex, OnceLock},
     time::Duration,
 };
 use tokio::time::Instant;
@@ -49,7 +49,7 @@ impl Addresses {
     /// Notes the addresses that a member has announced. Has no effect for other nodes.
     pub(crate) fn announce(&self, id: NodeId, peer: Peer) {
         let Some(replaces) = self.recorded(id) else { return };
-        let mut announced = self.announced.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut announced = storage::lock(&self.announced);
         announced.insert(id, Announcement { peer, replaces, at: Instant::now() });
     }
 
@@ -58,7 +58,7 @@ impl Addresses {
     }
 
     fn current(&self, id: NodeId) -> Option<Peer> {
-        let mut announced = self.announced.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut announced = storage::lock(&self.announced);
         announced.retain(|node, announcement| {
             announcement.at.elapsed() < ANNOUNCED_FOR
                 && self.recorded(*node).as_ref() == Some(&announcement.replaces)

@@ -27,7 +27,7 @@ use std::{
     collections::BTreeMap,
     error::Error,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc, Mutex,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -71,7 +71,7 @@ struct Silence(Mutex<Option<Instant>>);
 
 impl Silence {
     fn with<R>(&self, f: impl FnOnce(&mut Option<Instant>) -> R) -> R {
-        f(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        f(&mut storage::lock(&self.0))
     }
 
     fn asked(&self) {
@@ -96,7 +96,7 @@ struct Connections {
 
 impl Connections {
     fn with<R>(&self, f: impl FnOnce(&mut BTreeMap<CallTarget, Connection>) -> R) -> R {
-        f(&mut self.by_target.lock().unwrap_or_else(PoisonError::into_inner))
+        f(&mut storage::lock(&self.by_target))
     }
 
     fn is_current(&self, target: &CallTarget, number: u64) -> bool {

@@ -28,7 +28,7 @@ use super::addresses::AddressBook;
 use super::session::{self, Peer};
 use super::tcp::{self, Pipes};
 use super::wiring::Wiring;
-use super::{MEMBERS, OrderedMembers, Refusal, lock, locked, udp};
+use super::{MEMBERS, OrderedMembers, Refusal, lock, udp};
 use crate::control::short_path;
 use crate::exec::OriginalIds;
 
@@ -161,7 +161,7 @@ impl Network {
 
     /// The address book, with the members that the agent has ordered last.
     pub(super) fn current_book(&self) -> MutexGuard<'_, AddressBook> {
-        let (mut book, mut known) = (locked(&self.book), locked(&self.members.1));
+        let (mut book, mut known) = (storage::lock(&self.book), storage::lock(&self.members.1));
         let inode = |file: &File| file.metadata().ok().map(|found| found.ino());
         match File::open(&self.members.0) {
             Ok(file) if known.as_ref().and_then(inode) != inode(&file) => {
@@ -188,8 +188,9 @@ impl Network {
         to: SocketAddr,
     ) -> Option<(Arc<Peer>, Vec<SocketAddr>)> {
         let (SocketAddr::V4(from), SocketAddr::V4(to)) = (from, to) else { return None };
-        let peer = locked(&self.peers).get(from.ip()).filter(|peer| !peer.is_internal)?.clone();
-        let (book, ip) = (locked(&self.book), *to.ip());
+        let peer =
+            storage::lock(&self.peers).get(from.ip()).filter(|peer| !peer.is_internal)?.clone();
+        let (book, ip) = (storage::lock(&self.book), *to.ip());
         if book.is_gateway(ip) {
             return Some((
                 peer,

@@ -21,9 +21,7 @@ use super::addresses::Address;
 use super::server::{Network, RETRY, on_thread};
 use super::udp::Flows;
 use super::wiring::Newcomer;
-use super::{
-    Attachment, Greeting, HostPort, JoinRequest, Refusal, line_of, locked, resolver, tcp, udp,
-};
+use super::{Attachment, Greeting, HostPort, JoinRequest, Refusal, line_of, resolver, tcp, udp};
 
 /// Relayed TCP connections of one container, in each direction.
 const CONNECTIONS_MAX: u32 = 16_384;
@@ -116,12 +114,12 @@ pub(super) async fn run(
     }
     listeners.shutdown().await;
     peer.inward.flows.clear();
-    locked(&network.book).release(&request.member.id);
+    storage::lock(&network.book).release(&request.member.id);
     drop(stream);
 
     sleep(LINGER).await;
     let _ = timeout(DRAIN_MAX, peer.drain()).await;
-    locked(&network.peers).retain(|_, other| !Arc::ptr_eq(other, &peer));
+    storage::lock(&network.peers).retain(|_, other| !Arc::ptr_eq(other, &peer));
     peer.is_gone.send_replace(true);
     peer.outward.flows.clear();
     network.wiring.lock().await.release(number);
@@ -149,10 +147,10 @@ async fn admit(network: &Arc<Network>, request: &JoinRequest, number: u64) -> io
     }
     let ports = open_ports(network, request).await?;
     let mut wiring = network.wiring.clone().lock_owned().await;
-    locked(&network.book).set_default_subnet(&request.default_subnet);
+    storage::lock(&network.book).set_default_subnet(&request.default_subnet);
     let placed = network.current_book().admit(&request.member);
     let (addresses, gateway) = placed.map_err(io::Error::other)?;
-    let gateways = locked(&network.book).gateways();
+    let gateways = storage::lock(&network.book).gateways();
     let peer = Arc::new(Peer {
         address: addresses.first().map_or(gateway, |first| first.ip),
         addresses,
@@ -178,11 +176,12 @@ async fn admit(network: &Arc<Network>, request: &JoinRequest, number: u64) -> io
     });
     match listening {
         Ok(listeners) => {
-            locked(&network.peers).extend(peer.addresses.iter().map(|own| (own.ip, peer.clone())));
+            storage::lock(&network.peers)
+                .extend(peer.addresses.iter().map(|own| (own.ip, peer.clone())));
             Ok(Admitted { peer, gateway, listeners })
         }
         Err(error) => {
-            locked(&network.book).release(&request.member.id);
+            storage::lock(&network.book).release(&request.member.id);
             network.wiring.lock().await.release(number);
             Err(error)
         }
@@ -202,7 +201,7 @@ async fn open_ports(
         Ok::<_, io::Error>(all)
     };
     for _ in 1..ATTEMPTS_MAX {
-        let is_running = locked(&network.book).is_running(&request.member.id);
+        let is_running = storage::lock(&network.book).is_running(&request.member.id);
         match (!is_running).then(open) {
             Some(Err(error)) if error.kind() == io::ErrorKind::AddrInUse => {}
             Some(opened) => return opened,

@@ -20,7 +20,6 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{sleep, timeout};
 
-use super::locked;
 use super::ports::new_socket;
 use super::server::{Network, RETRY, choose_source, inside};
 use super::session::Peer;
@@ -216,7 +215,7 @@ pub(super) struct Pipes(Mutex<Vec<Pipe>>);
 impl Pipes {
     /// A pipe with the data that a socket has, and their size; `None` at the end of its data.
     fn fill(&self, from: &TcpStream) -> io::Result<Option<(Pipe, usize)>> {
-        let spare = locked(&self.0).pop();
+        let spare = storage::lock(&self.0).pop();
         let mut pipe = spare.map_or_else(Self::create, Ok)?;
         let filled = match splice(from, &pipe.writer, PIPE_BYTES as usize) {
             Ok(bytes @ 1..) => Ok(bytes),
@@ -243,7 +242,7 @@ impl Pipes {
     }
 
     fn give_back(&self, pipe: Pipe) {
-        let mut spare = locked(&self.0);
+        let mut spare = storage::lock(&self.0);
         if spare.len() < SPARE_PIPES_MAX {
             spare.push(pipe);
         }

@@ -21,10 +21,10 @@ use tokio::net::UdpSocket;
 use tokio::task::AbortHandle;
 use tokio::time::sleep;
 
+use super::dns;
 use super::ports::{new_socket, transparent};
 use super::server::{Network, inside};
 use super::session::Peer;
-use super::{dns, locked};
 use crate::files::boottime_ms;
 
 /// Flows of one container in each direction. The one that was silent longest gives way to a new one.
@@ -218,17 +218,17 @@ pub(super) struct Flows(Arc<Mutex<BTreeMap<Ends, Flow>>>);
 
 impl Flows {
     pub(super) fn clear(&self) {
-        locked(&self.0).clear();
+        storage::lock(&self.0).clear();
     }
 
     /// Sends a client's datagram on. Returns whether it has a flow.
     fn forward(&self, ends: Ends, data: &[u8]) -> bool {
-        let table = locked(&self.0);
+        let table = storage::lock(&self.0);
         table.get(&ends).inspect(|flow| flow.far.send(data)).is_some()
     }
 
     fn open(&self, ends: Ends, socket: UdpSocket, near: Near) {
-        let mut table = locked(&self.0);
+        let mut table = storage::lock(&self.0);
         if table.len() >= FLOWS_MAX {
             let used = table
                 .iter()
@@ -242,7 +242,7 @@ impl Flows {
         let task = tokio::spawn(async move {
             follow(ends, &own, &near).await;
             if let Some(table) = owner.upgrade() {
-                locked(&table).remove(&ends);
+                storage::lock(&table).remove(&ends);
             }
         });
         table.insert(ends, Flow { far, task: task.abort_handle() });
@@ -296,10 +296,10 @@ mod tests {
             let far = socket(new_socket(ip, Protocol::Udp).unwrap()).unwrap();
             flows.open(ends(port), far, Near::Published(Weak::new()));
             if port == 7 {
-                locked(&flows.0)[&ends(7)].far.used_at_ms.store(0, Ordering::Relaxed);
+                storage::lock(&flows.0)[&ends(7)].far.used_at_ms.store(0, Ordering::Relaxed);
             }
         }
-        let table = locked(&flows.0);
+        let table = storage::lock(&flows.0);
         assert_eq!(table.len(), FLOWS_MAX);
         assert!(!table.contains_key(&ends(7)) && table.contains_key(&ends(FLOWS_MAX)));
     }

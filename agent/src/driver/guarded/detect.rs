@@ -1,7 +1,7 @@
 //! Finds out in child processes what this host can do.
 
 use std::process::Stdio;
-use std::sync::{MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 use std::time::Duration;
 
 use guard::GUARD;
@@ -63,7 +63,7 @@ impl Detected {
 
 impl GuardedDriver {
     pub(super) fn detected(&self) -> MutexGuard<'_, Detected> {
-        self.detected.lock().unwrap_or_else(PoisonError::into_inner)
+        storage::lock(&self.detected)
     }
 
     /// Repeats a trial that has failed, if that is due. Returns whether the host can do more now.

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use guard::files;
 use nix::sys::signal::{Signal, kill};
@@ -52,7 +52,7 @@ impl Silence {
 
 impl SilentGuards {
     pub(super) fn forget(&self, job: &JobId) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(job.as_str());
+        storage::lock(&self.0).remove(job.as_str());
     }
 }
 
@@ -69,7 +69,7 @@ impl GuardedDriver {
             Ok((fs::read_to_string(format!("/proc/{pid}/status"))?, has_started))
         });
         let (status, has_started) = read.await.ok()?;
-        let mut all = self.silent.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = storage::lock(&self.silent.0);
         let (silence, now_ms) =
             (all.entry(job.as_str().to_owned()).or_default(), files::boottime_ms());
         // Probes that overlap count once.

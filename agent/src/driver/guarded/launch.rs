@@ -6,7 +6,6 @@ use std::io;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use guard::GUARD;
@@ -272,7 +271,7 @@ impl GuardedDriver {
             .map_err(failed)?;
         let (announcement, pipe) = (child.stdout.take(), child.stdin.take());
         {
-            let mut reapers = self.reapers.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut reapers = storage::lock(&self.reapers);
             while reapers.try_join_next().is_some() {}
             reapers.spawn(async move {
                 // The job's state tells how it ended.

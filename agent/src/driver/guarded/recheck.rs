@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 
 use rustix::fs::{StatVfs, StatVfsMountFlags, statvfs};
 
@@ -40,7 +40,7 @@ pub(super) struct Attempt {
 
 impl GuardedDriver {
     pub(super) fn attempts(&self) -> MutexGuard<'_, BTreeMap<JobId, Attempt>> {
-        self.attempts.lock().unwrap_or_else(PoisonError::into_inner)
+        storage::lock(&self.attempts)
     }
 
     /// Begins an attempt. Fails if the job's folders must not be touched.

@@ -4,7 +4,7 @@
 //! each of these forms counts.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
@@ -65,7 +65,7 @@ fn forms(value: &[u8]) -> Vec<String> {
 
 impl SecretRedactor {
     pub(super) fn add(&self, value: &[u8]) {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = storage::lock(&self.0);
         if !known.seen.insert(artifact::Digest::of(value)) {
             return;
         }
@@ -81,8 +81,7 @@ impl SecretRedactor {
 
     /// The text without secrets.
     pub(super) fn remove(&self, text: &str) -> String {
-        let (known, bytes) =
-            (self.0.lock().unwrap_or_else(PoisonError::into_inner), text.as_bytes());
+        let (known, bytes) = (storage::lock(&self.0), text.as_bytes());
         let is_inner = |at: Option<usize>| {
             at.and_then(|at| bytes.get(at)).is_some_and(u8::is_ascii_alphanumeric)
         };

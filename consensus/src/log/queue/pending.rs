@@ -5,7 +5,7 @@ use model::Outcome;
 use std::{
     collections::VecDeque,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard,
         atomic::{AtomicBool, Ordering},
     },
 };
@@ -49,7 +49,7 @@ pub(super) struct PendingProposals {
 
 impl PendingProposals {
     pub(super) fn items(&self) -> MutexGuard<'_, VecDeque<PendingProposal>> {
-        self.items.lock().unwrap_or_else(PoisonError::into_inner)
+        storage::lock(&self.items)
     }
 
     pub(super) fn is_closed(&self) -> bool {

@@ -18,7 +18,7 @@ use crate::{
 use futures::future::join_all;
 use model::Outcome;
 use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 use tokio::{sync::oneshot, time::Instant};
@@ -63,7 +63,7 @@ impl ForwardBatches {
 
 impl Lane {
     fn waiting(&self) -> MutexGuard<'_, Vec<WaitingCommand>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        storage::lock(&self.waiting)
     }
 
     /// Adds a command. Returns whether it is the only one, so that no task waits to send it.

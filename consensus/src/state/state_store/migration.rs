@@ -13,7 +13,7 @@
 use super::{AnyKv, JournalLimits, StateStore};
 use crate::state::position::Position;
 use model::LEVEL_JOURNAL_STORE;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use storage::{
     Fault,
     keyspace::KeyPrefix,
@@ -38,7 +38,7 @@ pub(super) struct StoreLayout {
 
 impl StateStore {
     pub(super) fn layout<R>(&self, f: impl FnOnce(&mut StoreLayout) -> R) -> R {
-        f(&mut self.layout.lock().unwrap_or_else(PoisonError::into_inner))
+        f(&mut storage::lock(&self.layout))
     }
 
     /// Whether the state is only in snapshots and log.
