@@ -138,8 +138,7 @@ fn name_of(target: &v1::PortForwardTarget) -> String {
     let v1::PortForwardTarget { job, device, port, .. } = target;
     match job {
         Some(job) => format!("port {port} of {}", job.application),
-        None if device.contains(':') => format!("[{device}]:{port}"),
-        None => format!("{device}:{port}"),
+        None => model::socket_address(device, port),
     }
 }
 

@@ -48,7 +48,7 @@ pub use profile::{
     ClientFile, announce_dev, config_folder, identity_folder, read_client_file, retire_dev,
     running_dev,
 };
-pub use render::{bytes as bytes_text, duration as duration_text};
+pub use render::{bytes as bytes_text, duration as duration_text, number};
 
 use std::{path::Path, process::ExitCode};
 

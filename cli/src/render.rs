@@ -12,10 +12,8 @@ pub(crate) use columns::{
     placement, reason, short_digest,
 };
 pub(crate) use table::cells;
-pub(crate) use text::{
-    age, arguments, count_ages_from, number, pairs, shown_ago, time_left, word, words,
-};
-pub use text::{bytes, duration};
+pub(crate) use text::{age, arguments, count_ages_from, pairs, shown_ago, time_left, word, words};
+pub use text::{bytes, duration, number};
 
 use crate::{
     failure::{Failure, exit},

@@ -120,13 +120,7 @@ pub(crate) const END_CHECK: &str = "end-check";
 /// Runs until all processes of the job have ended. Standard input is the socket to the guard,
 /// standard output and error are the job's log pipes.
 pub(crate) fn main() -> ExitCode {
-    match run() {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            super::report_error(&error);
-            ExitCode::FAILURE
-        }
-    }
+    super::exit_with(run())
 }
 
 fn run() -> io::Result<()> {

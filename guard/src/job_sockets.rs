@@ -110,13 +110,7 @@ fn receive(from: &UnixStream) -> io::Result<Option<OwnedFd>> {
 
 /// Makes a socket in the network of a job, and sends it through standard input.
 pub(crate) fn main(dir: &Path, family: &str) -> ExitCode {
-    match send(dir, family) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            crate::report_error(&error);
-            ExitCode::FAILURE
-        }
-    }
+    crate::exit_with(send(dir, family))
 }
 
 fn send(dir: &Path, family: &str) -> io::Result<()> {

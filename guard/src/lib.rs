@@ -136,7 +136,12 @@ fn io_error(attempt: &'static str) -> impl FnOnce(io::Error) -> GuardError {
 /// Runs the job in a directory until all its processes have ended. On success its exit is in
 /// `state.json`, otherwise the reason is on standard error.
 fn main(dir: &Path) -> ExitCode {
-    match guard(dir) {
+    exit_with(guard(dir))
+}
+
+/// The exit code for a result. An error is reported on standard error.
+fn exit_with(result: Result<(), impl std::error::Error>) -> ExitCode {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             report_error(&error);
@@ -255,11 +260,5 @@ fn isolation_main(cgroup_parent: &str, folder: &Path) -> ExitCode {
     let open = FsAccess::nothing(folder).enforce(false, own_ids);
     isolation.shortfalls = [open, isolation.shortfalls].concat();
     isolation.shortfalls.extend(seccomp::protect_host());
-    match serde_json::to_writer(io::stdout(), &isolation) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            report_error(&error);
-            ExitCode::FAILURE
-        }
-    }
+    exit_with(serde_json::to_writer(io::stdout(), &isolation))
 }

@@ -15,7 +15,7 @@ use std::process::ExitCode;
 use sha2::{Digest, Sha256};
 use wasmtime::{Config, Engine, Module};
 
-use crate::{files, report_error};
+use crate::{exit_with, files};
 
 /// The version of cached machine code. Change it with the engine's version or with `engine`. If you
 /// forget, loading fails and the module is compiled again.
@@ -82,13 +82,7 @@ pub fn is_intact(code: &Path) -> bool {
 
 /// Compiles the module at `wasm` into `code`. The reason for a failure goes to standard error.
 pub(crate) fn compile_main(wasm: &Path, code: &Path) -> ExitCode {
-    match compile(wasm, code) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            report_error(&error);
-            ExitCode::FAILURE
-        }
-    }
+    exit_with(compile(wasm, code))
 }
 
 fn compile(wasm: &Path, code: &Path) -> io::Result<()> {

@@ -35,11 +35,6 @@ pub(super) fn reference_from_proto(reference: &v1::DatabaseRef) -> FieldResult<V
     Ok(Value::DatabaseRef { name: field::name("name", &reference.name)?, field })
 }
 
-/// `HOST:PORT`, with an IPv6 address in brackets.
-pub fn address(host: &str, port: u16) -> String {
-    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
-}
-
 pub(super) fn to_proto(spec: &Database) -> v1::DatabaseSpec {
     let text = |name: &Option<Name>| name.as_ref().map(Name::to_string).unwrap_or_default();
     let server = match &spec.server {
@@ -50,7 +45,7 @@ pub(super) fn to_proto(spec: &Database) -> v1::DatabaseSpec {
             address: String::new(),
         },
         DatabaseServer::Address { host, port } => {
-            v1::DatabaseServer { address: address(host, *port), ..Default::default() }
+            v1::DatabaseServer { address: model::socket_address(host, *port), ..Default::default() }
         }
     };
     let Database {

@@ -56,10 +56,19 @@ pub(crate) fn names<C: FromIterator<Name>>(field: &str, texts: &[String]) -> Fie
 
 /// Names without duplicates.
 pub(crate) fn name_set(field: &str, texts: &[String]) -> FieldResult<BTreeSet<Name>> {
+    set_of(field, texts, |field, text| name(field, text))
+}
+
+/// Converts the items of a list that must not contain duplicates.
+pub(crate) fn set_of<I, T: Ord>(
+    field: &str,
+    items: &[I],
+    convert: impl Fn(&str, &I) -> FieldResult<T>,
+) -> FieldResult<BTreeSet<T>> {
     let mut set = BTreeSet::new();
-    for (at, text) in texts.iter().enumerate() {
+    for (at, item) in items.iter().enumerate() {
         let field = format!("{field}[{at}]");
-        if !set.insert(name(&field, text)?) {
+        if !set.insert(convert(&field, item)?) {
             return Err(bad_field(
                 &field,
                 format!("{field} contains a duplicate"),

@@ -213,18 +213,7 @@ fn drivers_to_proto(drivers: &BTreeSet<DriverKind>) -> Vec<i32> {
 }
 
 fn drivers_from_proto(drivers: &[i32]) -> FieldResult<BTreeSet<DriverKind>> {
-    let mut set = BTreeSet::new();
-    for (at, driver) in drivers.iter().enumerate() {
-        let field = format!("drivers[{at}]");
-        if !set.insert(driver_from_proto(&field, *driver)?) {
-            return Err(bad_field(
-                &field,
-                format!("{field} contains a duplicate"),
-                "remove the duplicate",
-            ));
-        }
-    }
-    Ok(set)
+    field::set_of("drivers", drivers, |field, driver| driver_from_proto(field, *driver))
 }
 
 fn facts_to_proto(facts: &Facts) -> v1::Facts {

@@ -38,7 +38,7 @@ pub(crate) fn word(value: &Value) -> String {
 }
 
 /// Reads a number that may be a JSON string.
-pub(crate) fn number(value: &Value) -> u64 {
+pub fn number(value: &Value) -> u64 {
     value.as_u64().or_else(|| value.as_str()?.parse().ok()).unwrap_or(0)
 }
 

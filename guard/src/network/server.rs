@@ -59,13 +59,7 @@ pub(super) struct Network {
 
 /// Runs the network of a folder until its last container has gone. Standard input is its listening socket.
 pub(crate) fn main(folder: &Path) -> ExitCode {
-    match run(folder) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            crate::report_error(&error);
-            ExitCode::FAILURE
-        }
-    }
+    crate::exit_with(run(folder))
 }
 
 fn run(path: &Path) -> io::Result<()> {

@@ -93,6 +93,7 @@ pub fn hash_of(key: &JobKey) -> u64 {
 }
 
 /// The final mix of a hash: every input bit affects every output bit.
+/// State hashes depend on it, so it must not change.
 pub fn mix(value: u64) -> u64 {
     let value = (value ^ (value >> 33)).wrapping_mul(0xff51_afd7_ed55_8ccd);
     let value = (value ^ (value >> 33)).wrapping_mul(0xc4ce_b9fe_1a85_ec53);

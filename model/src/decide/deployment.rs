@@ -14,6 +14,20 @@ use std::collections::BTreeMap;
 type CheckResult = Result<(), Rejection>;
 
 impl Decision<'_> {
+    /// The deployment that a command names. It must exist and not be in deletion.
+    pub(super) fn need_live_deployment(
+        &self,
+        tenant: &Name,
+        name: &Name,
+    ) -> Result<&Deployment, Rejection> {
+        let Some(row) = self.state.deployment(tenant, name) else {
+            return Err(check::unknown(Code::UnknownDeployment, "deployment", name, "deployment"));
+        };
+        check::need_live(Some(&row.meta), &format!("deployment {name}"))
+            .map_err(|rejection| rejection.at("deployment"))?;
+        Ok(row)
+    }
+
     pub(super) fn apply_deployment(
         &mut self,
         tenant: &Name,

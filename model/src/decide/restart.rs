@@ -15,11 +15,7 @@ impl Decision<'_> {
         now: bool,
     ) -> Decided {
         self.need_live_tenant(tenant)?;
-        let Some(row) = self.state.deployment(tenant, name) else {
-            return Err(check::unknown(Code::UnknownDeployment, "deployment", name, "deployment"));
-        };
-        check::need_live(Some(&row.meta), &format!("deployment {name}"))
-            .map_err(|rejection| rejection.at("deployment"))?;
+        let row = self.need_live_deployment(tenant, name)?;
         let is_replaced = |restart: &Restart| {
             !restart.failure.is_empty()
                 || restart.scope == *scope

@@ -20,12 +20,7 @@ impl Decision<'_> {
         cluster: Option<&Name>,
     ) -> Decided {
         self.need_tenant(tenant)?;
-        let Some(row) = self.state.deployment(tenant, deployment) else {
-            let code = Code::UnknownDeployment;
-            return Err(check::unknown(code, "deployment", deployment, "deployment"));
-        };
-        check::need_live(Some(&row.meta), &format!("deployment {deployment}"))
-            .map_err(|rejection| rejection.at("deployment"))?;
+        self.need_live_deployment(tenant, deployment)?;
         if let Some(cluster) = cluster {
             let at = (tenant.clone(), deployment.clone(), cluster.clone());
             if !self.state.deployment_clusters.contains(&at) {

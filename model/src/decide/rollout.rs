@@ -67,12 +67,7 @@ impl Decision<'_> {
         paused: bool,
     ) -> Decided {
         self.need_tenant(tenant)?;
-        let Some(row) = self.state.deployment(tenant, deployment) else {
-            let code = Code::UnknownDeployment;
-            return Err(check::unknown(code, "deployment", deployment, "deployment"));
-        };
-        check::need_live(Some(&row.meta), &format!("deployment {deployment}"))
-            .map_err(|rejection| rejection.at("deployment"))?;
+        let row = self.need_live_deployment(tenant, deployment)?;
         let retries = !paused && self.context.feature_level >= LEVEL_ROLLOUTS;
         if retries {
             self.check_outcomes_known(tenant, row)?;

@@ -91,8 +91,7 @@ impl ForwardRoute {
         let Self { device, port, .. } = self;
         match &self.job {
             Some(key) => format!("port {port} of job {key}"),
-            None if device.contains(':') => format!("[{device}]:{port}"),
-            None => format!("{device}:{port}"),
+            None => crate::socket_address(device, port),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! A stable 128-bit hash of rows, the same on every replica and in every build.
 
-use crate::{Key, State};
+use crate::{Key, State, retry::mix};
 use std::hash::{Hash, Hasher};
 
 /// The format of state hashes. It rises when a row gets another shape: two builds that differ in it
@@ -25,12 +25,6 @@ impl Hasher for Stable {
     fn finish(&self) -> u64 {
         mix(self.low)
     }
-}
-
-fn mix(value: u64) -> u64 {
-    let value = (value ^ (value >> 33)).wrapping_mul(0xff51_afd7_ed55_8ccd);
-    let value = (value ^ (value >> 33)).wrapping_mul(0xc4ce_b9fe_1a85_ec53);
-    value ^ (value >> 33)
 }
 
 /// Hash of one row with its key.

@@ -13,7 +13,7 @@ use super::{
     report::{items, say},
     verbs::VerbRunner,
 };
-use ::cli::Failure;
+use ::cli::{Failure, number};
 use anyhow::{Context, Result};
 use serde_json::Value;
 use std::{fs, path::Path, time::Duration};
@@ -204,9 +204,4 @@ fn write(file: &Path, content: &str) -> Result<()> {
 fn reports_of<'a>(host: &str, jobs: &'a Value) -> Vec<&'a Value> {
     let placements = items(jobs).iter().filter_map(|job| job["placements"].as_array()?.last());
     placements.filter(|own| own["host"] == host).map(|own| &own["current"]).collect()
-}
-
-/// Reads a number, which JSON has as a string if it has 64 bits.
-fn number(value: &Value) -> u64 {
-    value.as_u64().or_else(|| value.as_str()?.parse().ok()).unwrap_or(0)
 }

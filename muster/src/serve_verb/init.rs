@@ -103,16 +103,13 @@ pub(crate) fn run(arguments: &Arguments, global: &GlobalFlags) -> Result<()> {
 
 fn config_of(arguments: &Arguments) -> Result<Config> {
     let Arguments { address, port, listen, data, .. } = arguments;
-    let with_port = |host: &str, port: u16| {
-        if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
-    };
     let listen = listen.map_or_else(|| address.clone(), |ip| ip.to_string());
     let mut flags = vec![("node.data".to_owned(), data.display().to_string())];
     for (name, port) in [("client", *port), ("peer", port + 1)] {
-        flags.push((format!("node.{name}_addr"), with_port(&listen, port)));
+        flags.push((format!("node.{name}_addr"), model::socket_address(&listen, port)));
         // A node that advertises nothing can move without naming these again.
         if listen != *address || address.parse::<IpAddr>().is_err() {
-            flags.push((format!("node.advertise_{name}"), with_port(address, port)));
+            flags.push((format!("node.advertise_{name}"), model::socket_address(address, port)));
         }
     }
     Ok(Config::load(None, variables(), flags)?)

@@ -71,7 +71,7 @@ impl<L: Ledger> NodeContext<L> {
         } else {
             format!("?sslmode={}", tls.as_str())
         };
-        let address = api::convert::database::address(host, *port);
+        let address = model::socket_address(host, *port);
         Some(Secret::new(
             format!("postgresql://{role}:{password}@{address}/{database}{query}").into_bytes(),
         ))
