@@ -14,6 +14,7 @@ mod reference;
 mod released;
 mod serve_verb;
 mod storage_verb;
+mod text;
 mod version_verb;
 mod what_if_verb;
 

@@ -4,7 +4,7 @@
 
 mod folder;
 
-use crate::packaged;
+use crate::{packaged, text::counted};
 use anyhow::{Context, Result, ensure};
 use cli::{Failure, GlobalFlags, exit};
 use folder::AgentFolder;
@@ -45,7 +45,7 @@ pub(super) fn run(arguments: &Arguments, global: &GlobalFlags) -> Result<()> {
     }
     if !global.yes {
         let (jobs, volumes) = (folder.running_jobs()?, folder.volumes()?);
-        let mut what = format!("this removes the agent and stops {}", count(jobs, "running job"));
+        let mut what = format!("this removes the agent and stops {}", counted(jobs, "running job"));
         if arguments.volumes && !volumes.is_empty() {
             what += &format!(", and permanently deletes the volumes {}", volumes.join(", "));
         }
@@ -143,10 +143,6 @@ fn remove(path: &str) -> Result<()> {
     }
 }
 
-fn count(number: usize, word: &str) -> String {
-    format!("{number} {word}{}", if number == 1 { "" } else { "s" })
-}
-
 fn print(
     stopped: usize,
     kept: &[(&str, String)],
@@ -160,7 +156,7 @@ fn print(
         let document = json!({ "stopped": stopped, "kept": kept, "host": host, "tenant": tenant });
         return Ok(cli::print(&document, global)?);
     }
-    let mut text = format!("Stopped {}, and removed the agent.\n", count(stopped, "job"));
+    let mut text = format!("Stopped {}, and removed the agent.\n", counted(stopped, "job"));
     for (path, why) in kept {
         text += &format!("Kept {path}, because {why}.\n");
     }

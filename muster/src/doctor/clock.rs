@@ -2,8 +2,9 @@
 
 use super::{
     ports::{NEEDS_A_NODE, Probe, reached},
-    report::{Section, Status, counted},
+    report::{Section, Status},
 };
+use crate::text::counted;
 use cli::duration_text;
 
 /// The default of `raft.clock_skew_ms`.

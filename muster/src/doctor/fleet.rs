@@ -1,9 +1,7 @@
 //! Reports the problems that the control plane has found in each tenant, and the versions of its agents.
 
-use super::{
-    ports::without_logins,
-    report::{Section, counted},
-};
+use super::{ports::without_logins, report::Section};
+use crate::text::counted;
 use api::{rpc, v1};
 use cli::{Link, LinkError};
 use futures::{StreamExt, stream};

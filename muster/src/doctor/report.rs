@@ -1,6 +1,7 @@
 //! Findings, and the report as text and as JSON.
 
 use super::now_ms;
+use crate::text::counted;
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -145,11 +146,6 @@ impl Report {
             self.count(Status::Skipped),
         )
     }
-}
-
-/// `1 host`, `2 hosts`.
-pub(super) fn counted(number: usize, noun: &str) -> String {
-    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
 #[cfg(test)]

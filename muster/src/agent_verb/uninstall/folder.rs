@@ -1,6 +1,6 @@
 //! The data folder of an agent that is being uninstalled. `packaging/debian/postrm` has the same rules.
 
-use super::count;
+use crate::text::counted;
 use agent::host::local;
 use anyhow::{Context, Result};
 use cli::{Failure, exit};
@@ -59,7 +59,7 @@ impl AgentFolder<'_> {
                 tokio::time::sleep(std::time::Duration::from_millis(50)).await;
             });
         }
-        let message = format!("{} did not end", count(self.running_jobs()?, "job"));
+        let message = format!("{} did not end", counted(self.running_jobs()?, "job"));
         let remedy =
             "find it with `muster agent list`, and run this command again when it has ended";
         Err(Failure::of(exit::ERROR, "STOP", message, remedy).into())
@@ -89,7 +89,11 @@ impl AgentFolder<'_> {
         let volumes = self.volumes()?.len();
         if volumes > 0 && !with_volumes {
             let data = self.0.join("data");
-            return Ok(Some(format!("it has {} in {}", count(volumes, "volume"), data.display())));
+            return Ok(Some(format!(
+                "it has {} in {}",
+                counted(volumes, "volume"),
+                data.display()
+            )));
         }
         if let Some(mount) = self.mount()? {
             return Ok(Some(mount));
