@@ -553,6 +553,11 @@ impl Cluster {
         pids.filter(|(_, pid)| *pid > 0).collect()
     }
 
+    /// The guards of all jobs, by host and job. An untouched job keeps its guard.
+    pub fn all_guard_pids(&self) -> Vec<BTreeMap<String, i32>> {
+        (0..self.agents.len()).map(|agent| self.guard_pids(agent)).collect()
+    }
+
     /// Process ids of each job of a host, the guard's first, by the job's folder.
     pub fn job_pids(&self, index: usize) -> BTreeMap<String, String> {
         // A server may answer just before its guard has written the process down.

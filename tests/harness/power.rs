@@ -14,5 +14,6 @@ mod trace;
 pub use disk_replay::DiskReplay;
 pub use image::{CrashImage, PowerLoss};
 pub use recorder::{DiskError, Recorder};
+pub(crate) use recovery::NoPeers;
 pub use recovery::{RecoveryResult, recover};
 pub use trace::{Event, FileChange, Trace};

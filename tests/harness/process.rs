@@ -107,7 +107,6 @@ impl CommandOutput {
     ///
     /// # Panics
     /// It failed. The message has its output.
-    /// When it failed; shows what it said.
     #[track_caller]
     pub fn ok(self) -> String {
         assert_eq!(self.code, 0, "stdout: {}\nstderr: {}", self.stdout, self.stderr);

@@ -1,6 +1,7 @@
 //! Whole stories on real parts, one module each: `cargo it -- story::NAME` prints every step with its seconds.
 
 mod api_changes;
+mod browser;
 mod catalog;
 mod changes;
 mod charts;
@@ -32,6 +33,8 @@ mod upgrade;
 mod web;
 mod working_day;
 
+use crate::BINARY;
+use tests::{Cluster, ClusterSettings};
 use tokio::time::Instant;
 
 /// Prints the steps of a story, each with the seconds it took.
@@ -50,4 +53,20 @@ impl Steps {
         println!("{}: {:6.1} s  {step}", self.story, (now - self.last).as_secs_f64());
         self.last = now;
     }
+}
+
+/// Control nodes with the tenant `acme`, and no host.
+fn tenant(nodes: usize) -> Cluster {
+    let cluster = Cluster::start(BINARY, ClusterSettings::steady(nodes));
+    cluster.cli(&["tenant", "create", "acme"]).ok();
+    cluster
+}
+
+/// Whether this host of `acme` can run containers.
+fn require_containers(cluster: &Cluster, host: &str) -> bool {
+    let described = web::run(cluster, &["describe", "host", host]).ok();
+    prerequisites::require(
+        described.contains("container: "),
+        "run on a host that can run containers",
+    )
 }

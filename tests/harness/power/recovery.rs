@@ -21,7 +21,7 @@ use tokio::time::Instant;
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The transport of a node without peers.
-struct NoPeers;
+pub(crate) struct NoPeers;
 
 impl Transport for NoPeers {
     fn call(

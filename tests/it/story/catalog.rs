@@ -7,6 +7,7 @@ use super::{
     Steps,
     charts::kubernetes::Kubernetes,
     containers::{Registry, layout, output},
+    tenant,
     web::{add_host, fetch, run},
 };
 use crate::{BINARY, system::chart_repositories::WebServer};
@@ -275,8 +276,7 @@ fn give_to_tenants(cluster: &mut Cluster, steps: &mut Steps) {
 }
 
 fn export(cluster: &Cluster, steps: &mut Steps) {
-    let other = Cluster::start(BINARY, ClusterSettings::steady(1));
-    other.cli(&["tenant", "create", "acme"]).ok();
+    let other = tenant(1);
     let file = other.root().join("export.tar");
     for (tenant, package) in [("t1", "till@1.0"), ("acme", "shop@1.1")] {
         cluster

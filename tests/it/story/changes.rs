@@ -1,23 +1,14 @@
 //! Operators change a running fleet day by day. Each change touches what it names, can be seen before it is
 //! made, and is rejected if somebody else was faster.
 
-use super::Steps;
+use super::{Steps, web::run};
 use crate::acme;
 use serde_json::Value;
 use std::{fs, path::Path};
 use tests::{Cluster, CommandOutput, until};
 
-fn run(cluster: &Cluster, words: &[&str]) -> CommandOutput {
-    cluster.cli(&[&["-t", "acme"], words].concat())
-}
-
 fn get(cluster: &Cluster, kind: &str, name: &str) -> Value {
     run(cluster, &["get", kind, name, "-o", "json"]).json()
-}
-
-/// The guards of the deployment's jobs: an untouched job keeps its guard.
-fn guards(cluster: &Cluster) -> Vec<std::collections::BTreeMap<String, i32>> {
-    (0..cluster.agents.len()).map(|agent| cluster.guard_pids(agent)).collect()
 }
 
 fn apply(cluster: &Cluster, file: &str, text: &str, flags: &[&str]) -> CommandOutput {
@@ -35,7 +26,7 @@ fn changes_touch_what_they_name() {
     let deploy = ["deploy", image.to_str().unwrap(), "--name", "shop"];
     let first = ["--cluster", "north", "--partitions", "2", "--env", "LEVEL=info", "--wait=5m"];
     run(&cluster, &[&deploy[..], &first[..], &["--env", "REGION=north"]].concat()).ok();
-    let before = guards(&cluster);
+    let before = cluster.all_guard_pids();
     assert_eq!(before.iter().map(|jobs| jobs.len()).sum::<usize>(), 2, "{before:?}");
     steps.done("two hosts run two copies");
 
@@ -50,7 +41,7 @@ fn changes_touch_what_they_name() {
     assert_eq!(north["meta"]["labels"], serde_json::json!({ "stage": "live" }));
     let host = get(&cluster, "host", "h1");
     assert_eq!((&host["meta"]["labels"]["rack"], &host["site"]), (&"7".into(), &"store-4".into()));
-    assert_eq!(guards(&cluster), before, "no job was touched");
+    assert_eq!(cluster.all_guard_pids(), before, "no job was touched");
     steps.done("labels and a site are set, and every job runs on");
 
     let ann = run(&cluster, &["get", "deployment", "shop", "-o", "yaml"]).ok();
@@ -59,7 +50,7 @@ fn changes_touch_what_they_name() {
     let plan = apply(&cluster, "ann.yaml", &ann, &["--dry-run"]).ok();
     assert!(plan.contains("env.LEVEL: \"info\" -> \"debug\""), "{plan}");
     assert!(plan.contains("jobs: 2 restart; on 1 cluster: north"), "{plan}");
-    assert_eq!(guards(&cluster), before, "a trial changes nothing");
+    assert_eq!(cluster.all_guard_pids(), before, "a trial changes nothing");
     steps.done("a trial shows the changed field and the two jobs that restart");
 
     apply(&cluster, "ann.yaml", &ann, &[]).ok();
@@ -107,7 +98,7 @@ fn changes_touch_what_they_name() {
     assert!(lost.stderr.contains("no cluster has stage=tets; stage=test matches 1"), "{lost:?}");
     run(&cluster, &["cluster", "remove-host", "north", "h1"]).ok();
     until("all jobs are on the other host", 60, || {
-        let guards = guards(&cluster);
+        let guards = cluster.all_guard_pids();
         guards[0].is_empty() && guards[1].len() == 2
     });
     run(&cluster, &["cluster", "add-host", "north", "h1"]).ok();

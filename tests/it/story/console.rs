@@ -2,32 +2,25 @@
 //! nodes when the script says so.
 
 use super::{
-    Steps,
+    Steps, browser,
+    developer::example,
+    tenant,
     web::{add_host, run},
 };
 use crate::BINARY;
 use std::{
     io::{BufRead, BufReader, Write},
-    path::Path,
     process::{Command, Stdio},
 };
-use tests::{Cluster, ClusterSettings, CommandOutput};
+use tests::{Cluster, CommandOutput};
 
 #[test]
 fn an_operator_works_in_the_browser() {
-    let has_playwright = Command::new("python3")
-        .args(["-c", "import playwright, axe_playwright_python"])
-        .output()
-        .is_ok_and(|output| output.status.success());
-    if !prerequisites::require_programs(&["chromium"])
-        || !prerequisites::require(has_playwright, "pip install -r tests/browser/requirements.txt")
-    {
+    if !browser::require(&[]) {
         return;
     }
-    let (mut steps, root) =
-        (Steps::begin("console"), Path::new(env!("CARGO_MANIFEST_DIR")).join(".."));
-    let mut cluster = Cluster::start(BINARY, ClusterSettings::steady(3));
-    cluster.cli(&["tenant", "create", "acme"]).ok();
+    let mut steps = Steps::begin("console");
+    let mut cluster = tenant(3);
     add_host(&mut cluster, "till-1");
     add_host(&mut cluster, "till-2");
     run(
@@ -37,23 +30,17 @@ fn an_operator_works_in_the_browser() {
     .ok();
     let image = run(
         &cluster,
-        &["image", "push", root.join("examples/ticker-exec/image").to_str().unwrap(), "-o", "json"],
+        &["image", "push", example("ticker-exec/image").to_str().unwrap(), "-o", "json"],
     )
     .json();
     let own = (cluster.leader() + 1) % 3;
     steps.done("three control nodes and two hosts run");
 
     let servers: Vec<_> = (0..3).map(|node| cluster.client_addr(node)).collect();
-    let mut script = Command::new("python3")
-        .args(["-B", "story.py"])
-        .current_dir(root.join("tests/browser"))
-        .envs([
-            ("MUSTER", BINARY),
-            ("MUSTER_SERVER", &servers.join(",")),
-            ("PAGE_NODE", &servers[own]),
-            ("IMAGE", image["digest"].as_str().unwrap()),
-        ])
-        .env("MUSTER_IDENTITY", cluster.nodes[0].folder.join("admin"))
+    let mut script = browser::script(&cluster, "story.py")
+        .env("MUSTER_SERVER", servers.join(","))
+        .env("PAGE_NODE", &servers[own])
+        .env("IMAGE", image["digest"].as_str().unwrap())
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()

@@ -7,7 +7,7 @@ mod kernels;
 mod modules;
 
 use super::{
-    Steps,
+    Steps, tenant,
     web::{add_host, fetch, pids, run},
 };
 use crate::BINARY;
@@ -18,7 +18,7 @@ use std::{
     path::{Path, PathBuf},
     process::Command,
 };
-use tests::{Cluster, ClusterSettings, until, until_some};
+use tests::{Cluster, until, until_some};
 use tokio::time::Instant;
 
 /// The first port of the server; each copy has its own.
@@ -172,8 +172,7 @@ fn containers_are_pushed_deployed_updated_and_removed() {
         return;
     }
     let mut steps = Steps::begin("containers");
-    let mut cluster = Cluster::start(BINARY, ClusterSettings::steady(3));
-    cluster.cli(&["tenant", "create", "acme"]).ok();
+    let mut cluster = tenant(3);
     for host in ["h1", "h2", "h3"] {
         add_host(&mut cluster, host);
     }

@@ -5,12 +5,12 @@ pub(super) mod image;
 use super::{
     Steps,
     containers::Registry,
+    tenant,
     web::{pids, run},
 };
-use crate::BINARY;
 use serde_json::{Value, json};
 use std::{fs, process::Command};
-use tests::{Cluster, ClusterSettings, until, until_some};
+use tests::{Cluster, until, until_some};
 
 const PASSWORD: &str = "correct horse";
 const GOOD_SETTINGS: &str = "shared_buffers = 16MB";
@@ -238,8 +238,7 @@ fn postgresql_keeps_its_rows() {
         return;
     }
     let mut steps = Steps::begin("database");
-    let mut cluster = Cluster::start(BINARY, ClusterSettings::steady(1));
-    cluster.cli(&["tenant", "create", "acme"]).ok();
+    let mut cluster = tenant(1);
     cluster.add_agent("acme", "h1", &["--memory-bytes", "1073741824"]);
     cluster.add_agent("acme", "h2", &["--memory-bytes", "4294967296"]);
     run(&cluster, &["cluster", "create", "north", "--members", "h1"]).ok();

@@ -7,8 +7,9 @@ mod sources;
 use super::{
     Steps,
     containers::{self, Registry, output},
-    npm::{Developer, tenant},
+    npm::Developer,
     tasks::apply,
+    tenant,
     web::{add_host, endpoints, fetch, run},
 };
 use serde_json::{Value, json};

@@ -3,12 +3,12 @@
 use super::{
     Steps,
     containers::{Registry, oci_layout, output},
+    tenant,
     web::{pids, run},
 };
-use crate::BINARY;
 use serde_json::{Value, json};
 use std::fs;
-use tests::{Cluster, ClusterSettings, until};
+use tests::{Cluster, until};
 
 /// Counts its starts outside of any volume, and logs the way that nginx and cron jobs do.
 const PROGRAM: &str = "echo start >>/tmp/starts; echo by-stdout >/dev/stdout; echo by-proc >/proc/1/fd/1; \
@@ -89,8 +89,7 @@ fn images_behave_as_under_docker() {
         return;
     }
     let mut steps = Steps::begin("docker");
-    let mut cluster = Cluster::start(BINARY, ClusterSettings::steady(1));
-    cluster.cli(&["tenant", "create", "acme"]).ok();
+    let mut cluster = tenant(1);
     cluster.add_agent("acme", "h1", &["--set", "containers.capabilities=[\"NET_ADMIN\"]"]);
     run(&cluster, &["cluster", "create", "north", "--members", "h1"]).ok();
     let described = run(&cluster, &["describe", "host", "h1"]).ok();

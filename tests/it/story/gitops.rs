@@ -5,9 +5,9 @@ mod afterwards;
 mod repository;
 
 use super::{
-    Steps,
-    npm::tenant,
+    Steps, browser,
     tasks::apply,
+    tenant,
     web::{add_host, pids, run},
 };
 use model::{Name, NodeId};
@@ -239,13 +239,7 @@ fn close_a_store(cluster: &Cluster, repository: &Repository) -> String {
 
 #[test]
 fn three_sites_follow_a_repository() {
-    let has_playwright = Command::new("python3")
-        .args(["-c", "import playwright, axe_playwright_python"])
-        .output()
-        .is_ok_and(|output| output.status.success());
-    if !prerequisites::require_programs(&["chromium", "gitea", "git", "ssh-keygen", "openssl"])
-        || !prerequisites::require(has_playwright, "pip install -r tests/browser/requirements.txt")
-    {
+    if !browser::require(&["gitea", "git", "ssh-keygen", "openssl"]) {
         return;
     }
     let (mut steps, mut cluster) = (Steps::begin("gitops"), tenant(3));

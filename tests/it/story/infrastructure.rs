@@ -6,8 +6,8 @@ mod programs;
 use super::{
     Steps,
     developer::manifest,
-    npm::tenant,
     tasks::apply,
+    tenant,
     web::{pids, run},
 };
 use crate::BINARY;

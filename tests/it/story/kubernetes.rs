@@ -1,10 +1,9 @@
 //! Plain hosts become Kubernetes clusters by one command and run a chart. An upgrade that does not work halts at the
 //! first host, and a removal names its data. The distribution is `k8s-dev` with Helm, from the content store.
 
-use super::{Steps, charts::kubernetes::Kubernetes, containers::output, web::run};
-use crate::BINARY;
+use super::{Steps, charts::kubernetes::Kubernetes, containers::output, tenant, web::run};
 use std::{fs, os::unix::fs::symlink, path::Path};
-use tests::{Cluster, ClusterSettings, until};
+use tests::{Cluster, until};
 
 const HOSTS: [&str; 2] = ["north", "south"];
 const CHECKOUT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
@@ -65,8 +64,7 @@ fn hosts_become_clusters_and_a_failed_upgrade_halts() {
     // They end in the opposite order: the agents, then the clusters that those have started, then their folders.
     let machines = tempfile::tempdir().unwrap();
     let clusters = HOSTS.map(|host| Kubernetes::at(machines.path().join(host)));
-    let mut cluster = Cluster::start(BINARY, ClusterSettings::steady(1));
-    cluster.cli(&["tenant", "create", "acme"]).ok();
+    let mut cluster = tenant(1);
     HOSTS.into_iter().for_each(|host| add_host(&mut cluster, machines.path(), host));
     push_distributions(&cluster);
     steps.done("a control node with three distributions, and two plain hosts");

@@ -1,10 +1,9 @@
 //! The real npm, pnpm and yarn against the registry of a tenant, with a second muster as its upstream.
 
-use super::{Steps, tasks::apply, web::run};
-use crate::BINARY;
+use super::{Steps, tasks::apply, tenant, web::run};
 use serde_json::{Value, json};
 use std::{fs, path::PathBuf, process::Command};
-use tests::{Cluster, ClusterSettings, CommandOutput};
+use tests::{Cluster, CommandOutput};
 
 /// A developer's machine, with a token for the tenant `acme` on one control node.
 pub(super) struct Developer {
@@ -81,12 +80,6 @@ impl Developer {
         self.sh(&folder, &format!("rm -rf ~/.npm; ({command}) >&2; node -p 'require(\"{name}\")'"))
             .ok()
     }
-}
-
-pub(super) fn tenant(nodes: usize) -> Cluster {
-    let cluster = Cluster::start(BINARY, ClusterSettings::steady(nodes));
-    cluster.cli(&["tenant", "create", "acme"]).ok();
-    cluster
 }
 
 fn log_in([ci, leaver]: [&Developer; 2], steps: &mut Steps) {

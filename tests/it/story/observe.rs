@@ -8,7 +8,7 @@ mod outage;
 mod servers;
 
 use super::{tasks::apply, web::run};
-use std::{fs, process::Command};
+use std::fs;
 use tests::{Cluster, ClusterSettings};
 
 /// The flags of every agent. The machine's own memory is no part of the story.
@@ -19,15 +19,6 @@ const AGENT_FLAGS: [&str; 5] = [
     "--set=usage.history_bytes=1048576",
     "--set=problems.memory_short_percent=0",
 ];
-
-/// Whether Python has these modules, which are separated by commas.
-fn require_python(modules: &str) -> bool {
-    let imported = Command::new("python3").args(["-c", &format!("import {modules}")]).output();
-    prerequisites::require(
-        imported.is_ok_and(|output| output.status.success()),
-        "pip install -r tests/browser/requirements.txt",
-    )
-}
 
 /// Control nodes that send alerts within seconds. `more` are variables of settings, without their prefix.
 fn alerting(nodes: usize, more: &[(&str, &str)]) -> ClusterSettings {

@@ -3,39 +3,27 @@
 mod forward;
 
 use super::{
-    Steps,
+    Steps, browser,
+    developer::example,
     web::{add_host, run},
 };
 use crate::BINARY;
-use std::{
-    io::{BufRead, BufReader},
-    path::Path,
-    process::{Command, Stdio},
-};
 use tests::{Cluster, ClusterSettings, free_addr, until};
 
 /// `tests/browser/terminal.py` starts the proxies as `docs/proxies.md` describes them, and drives Chromium.
 #[test]
 fn terminal_works_behind_proxies() {
-    let has_playwright = Command::new("python3")
-        .args(["-c", "import playwright, axe_playwright_python"])
-        .output()
-        .is_ok_and(|output| output.status.success());
-    let programs = ["chromium", "nginx", "traefik", "openssl", "busybox", "flock"];
-    if !prerequisites::require_programs(&programs)
-        || !prerequisites::require(has_playwright, "pip install -r tests/browser/requirements.txt")
-    {
+    if !browser::require(&["nginx", "traefik", "openssl", "busybox", "flock"]) {
         return;
     }
-    let (mut steps, root) =
-        (Steps::begin("remote"), Path::new(env!("CARGO_MANIFEST_DIR")).join(".."));
+    let mut steps = Steps::begin("remote");
     let mut settings = ClusterSettings::steady(1);
     settings.env.insert("MUSTER_WEB__TLS".to_owned(), "false".to_owned());
     let mut cluster = Cluster::start(BINARY, settings);
     cluster.cli(&["tenant", "create", "acme"]).ok();
     add_host(&mut cluster, "till-1");
     run(&cluster, &["cluster", "create", "north", "--members", "till-1"]).ok();
-    let image = root.join("examples/ticker-exec/image");
+    let image = example("ticker-exec/image");
     run(&cluster, &["deploy", image.to_str().unwrap(), "--name", "shop", "--cluster", "north"])
         .ok();
     until("the job runs", 30, || {
@@ -43,19 +31,9 @@ fn terminal_works_behind_proxies() {
     });
     steps.done("a control node without TLS and a job run");
 
-    let mut script = Command::new("python3")
-        .args(["-B", "terminal.py"])
-        .current_dir(root.join("tests/browser"))
-        .env("MUSTER", BINARY)
-        .env("MUSTER_SERVER", cluster.client_addr(0))
-        .env("MUSTER_IDENTITY", cluster.nodes[0].folder.join("admin"))
+    let mut script = browser::script(&cluster, "terminal.py");
+    script
         .env("WEB", cluster.web_addr(0))
-        .env("PROXIES", [free_addr(), free_addr(), free_addr()].join(" "))
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
-    for line in BufReader::new(script.stdout.take().unwrap()).lines() {
-        steps.done(&line.unwrap());
-    }
-    assert!(script.wait().unwrap().success(), "the script has failed");
+        .env("PROXIES", [free_addr(), free_addr(), free_addr()].join(" "));
+    browser::run(script, &mut steps);
 }

@@ -1,10 +1,17 @@
 //! A real PostgreSQL on two sites is moved, gets new passwords and an update after a backup of the control plane. The
 //! restore of that backup loses no row. The commands are those of docs/databases.md.
 
-use super::{Steps, containers::Registry, database::image, tasks::apply, web::run};
-use crate::BINARY;
+use super::{
+    Steps,
+    containers::Registry,
+    database::image,
+    require_containers,
+    tasks::apply,
+    tenant,
+    web::{add_host, run},
+};
 use std::{collections::BTreeMap, fs, path::PathBuf};
-use tests::{Cluster, ClusterSettings, job_port_flags, until, until_some};
+use tests::{Cluster, until, until_some};
 
 const SERVER: &str = r#"
 apiVersion: muster/v1
@@ -92,19 +99,15 @@ const RESTORE: &str = r#"pg_restore --no-comments -f /tmp/shop.sql /dumps/shop.d
 
 /// The sites `s1` with the hosts `h1` and `h2`, and `s2` with `h3`.
 fn sites() -> Option<Cluster> {
-    let mut cluster = Cluster::start(BINARY, ClusterSettings::steady(1));
-    cluster.cli(&["tenant", "create", "acme"]).ok();
+    let mut cluster = tenant(1);
     for host in ["h1", "h2", "h3"] {
-        let [from, to] = job_port_flags();
-        cluster.add_agent("acme", host, &[&from, &to, "--set=network.address=127.0.0.1"]);
+        add_host(&mut cluster, host);
     }
     for (site, hosts) in [("s1", "h1,h2"), ("s2", "h3")] {
         run(&cluster, &["cluster", "create", site, "--label", "kind=shop", "--members", hosts])
             .ok();
     }
-    let has_containers = run(&cluster, &["describe", "host", "h1"]).ok().contains("container: ");
-    prerequisites::require(has_containers, "run on a host that can run containers")
-        .then_some(cluster)
+    require_containers(&cluster, "h1").then_some(cluster)
 }
 
 fn muster(cluster: &Cluster, line: &str) -> String {

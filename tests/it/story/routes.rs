@@ -4,8 +4,9 @@ use super::{
     Steps,
     containers::{self, Registry, output},
     developer::{addresses, curl, deploy_traefik, manifest, proxies},
-    npm::tenant,
+    require_containers,
     tasks::apply,
+    tenant,
     web::{pids, run},
 };
 use serde_json::json;
@@ -143,8 +144,7 @@ fn single_copy_serves_through_an_update_and_a_renewal() {
     let (mut steps, mut cluster, [from, to]) =
         (Steps::begin("routes"), tenant(1), job_port_flags());
     cluster.add_agent("acme", "h1", &[&format!("--set=network.address={ADDRESS}"), &from, &to]);
-    let has_containers = run(&cluster, &["describe", "host", "h1"]).ok().contains("container: ");
-    if !prerequisites::require(has_containers, "run on a host that can run containers") {
+    if !require_containers(&cluster, "h1") {
         return;
     }
     run(&cluster, &["cluster", "create", "edge", "--members", "h1"]).ok();

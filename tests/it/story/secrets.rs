@@ -2,14 +2,13 @@
 //! encrypted anew. Nothing but the job ever has its value in plain text.
 
 use super::{
-    Steps,
+    Steps, tenant,
     web::{add_host, answers, endpoints, fetch, image, pids, run},
 };
-use crate::BINARY;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::{fs, path::Path, process::Command};
-use tests::{Cluster, ClusterSettings, CommandOutput, until, until_some};
+use tests::{Cluster, CommandOutput, until, until_some};
 
 /// Part of all values. Nobody else writes it.
 const MARKER: &str = "q7XvMarker";
@@ -70,8 +69,7 @@ fn all_answer(cluster: &Cluster, value: &str) -> bool {
 #[expect(clippy::too_many_lines, reason = "one story, step by step")]
 fn secrets_reach_their_jobs_only() {
     let mut steps = Steps::begin("secrets");
-    let mut cluster = Cluster::start(BINARY, ClusterSettings::steady(3));
-    cluster.cli(&["tenant", "create", "acme"]).ok();
+    let mut cluster = tenant(3);
     for site in 1..=3 {
         let (host, name) = (format!("h{site}"), format!("store-{site}"));
         add_host(&mut cluster, &host);

@@ -3,17 +3,16 @@
 use super::{
     Steps,
     containers::{Registry, oci_layout, output},
+    tenant,
     web::run,
 };
-use crate::BINARY;
 use serde_json::{Value, json};
 use std::{fs, path::Path};
-use tests::{Cluster, ClusterSettings, CommandOutput, job_port_flags, until, until_some};
+use tests::{Cluster, CommandOutput, job_port_flags, until, until_some};
 
 /// Three control nodes, and the shops `s1`, `s2`, .. with one host each. `None` if the hosts cannot run containers.
 pub(super) fn shops(count: u16) -> Option<Cluster> {
-    let mut cluster = Cluster::start(BINARY, ClusterSettings::steady(3));
-    cluster.cli(&["tenant", "create", "acme"]).ok();
+    let mut cluster = tenant(3);
     for site in 1..=count {
         let (host, [from, to]) = (format!("h{site}"), job_port_flags());
         cluster.add_agent("acme", &host, &[&from, &to]);

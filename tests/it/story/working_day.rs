@@ -4,21 +4,19 @@
 //! `SITES` sets the number of sites. With 50 it shows how many of them a bad release touches.
 
 use super::{
-    Steps,
+    Steps, tenant,
     web::{add_host, answers, endpoints, fetch, image, pids, run},
 };
-use crate::BINARY;
 use serde_json::json;
 use std::{fs, path::Path};
-use tests::{Cluster, ClusterSettings, until, until_some};
+use tests::{until, until_some};
 
 #[test]
 #[expect(clippy::too_many_lines, reason = "one story, step by step")]
 fn a_working_day() {
     let sites: usize = std::env::var("SITES").map_or(3, |text| text.parse().unwrap());
     let mut steps = Steps::begin("working_day");
-    let mut cluster = Cluster::start(BINARY, ClusterSettings::steady(1));
-    cluster.cli(&["tenant", "create", "acme"]).ok();
+    let mut cluster = tenant(1);
     for site in 1..=sites {
         let (host, name) = (format!("h{site}"), format!("store-{site}"));
         add_host(&mut cluster, &host);

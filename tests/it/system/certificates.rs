@@ -4,7 +4,6 @@
 use crate::{BINARY, acme_of, system::loss};
 use identity::{CertificateBundle, TimeSource};
 use std::{
-    collections::BTreeMap,
     fs,
     path::{Path, PathBuf},
 };
@@ -45,11 +44,6 @@ fn ann(cluster: &Cluster) -> PathBuf {
     folder
 }
 
-/// Process ids of the guards on each host.
-fn guards(cluster: &Cluster) -> Vec<BTreeMap<String, i32>> {
-    (0..2).map(|agent| cluster.guard_pids(agent)).collect()
-}
-
 /// Waits until each current certificate in these folders has expired. Operators send requests meanwhile.
 fn outlast(cluster: &Cluster, folders: &[PathBuf], ann: &Path) {
     let ends_ms = folders.iter().map(|folder| papers(folder).not_after_ms()).max().unwrap();
@@ -67,7 +61,7 @@ fn outlast(cluster: &Cluster, folders: &[PathBuf], ann: &Path) {
 fn certificates_are_renewed_before_they_expire() {
     let mut cluster = acme_of(BINARY, settings(), 2);
     loss::deploy(&cluster, "keep", "keep_running");
-    let (ann, before) = (ann(&cluster), guards(&cluster));
+    let (ann, before) = (ann(&cluster), cluster.all_guard_pids());
     let mut holders = vec![ann.clone(), cluster.nodes[0].folder.join("admin")];
     holders.extend(cluster.nodes.iter().map(|node| node.folder.join("identity")));
     holders.extend(cluster.agents.iter().map(|agent| agent.folder.join("identity")));
@@ -77,7 +71,7 @@ fn certificates_are_renewed_before_they_expire() {
             assert!(!papers(holder).has_ended(now_ms()), "{}", holder.display());
         }
         assert_eq!(cluster.contacts("acme", &[0, 1, 2]).len(), 2, "both agents are there");
-        assert_eq!(guards(&cluster), before, "no job was touched");
+        assert_eq!(cluster.all_guard_pids(), before, "no job was touched");
     }
     let node = papers(&cluster.nodes[1].folder.join("identity"));
     assert!(
@@ -102,7 +96,7 @@ fn an_agent_and_an_operator_come_back(cluster: &mut Cluster, ann: &Path) {
     for file in ["identity.pem", "ca.pem"] {
         fs::copy(ann.join(file), away.join(file)).unwrap();
     }
-    let jobs = guards(cluster);
+    let jobs = cluster.all_guard_pids();
     cluster.kill_agent(1);
     outlast(cluster, &[away.clone(), agent], ann);
     let refused = cluster.run(&away, &servers(cluster), &["get", "tenants"]);
@@ -122,7 +116,7 @@ fn an_agent_and_an_operator_come_back(cluster: &mut Cluster, ann: &Path) {
     cluster.kill_agent(1);
     cluster.start_agent(1);
     until("the agent is back", 60, || cluster.contacts("acme", &[0, 1, 2]).contains_key("h2"));
-    assert_eq!(guards(cluster), jobs, "it is the same machine, and its jobs run on");
+    assert_eq!(cluster.all_guard_pids(), jobs, "it is the same machine, and its jobs run on");
 }
 
 /// Creates an operator's identity on a node's machine that never had one, while the node runs.

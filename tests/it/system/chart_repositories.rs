@@ -13,7 +13,30 @@ use tokio::{
     io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
     net::TcpListener,
     runtime::Runtime,
+    task::JoinHandle,
 };
+
+/// Serves HTTP on loopback, one request per connection. `answer` gets the lines of a request's head and returns
+/// the raw response. Returns the address and the server's task.
+pub(super) fn serve_http(
+    runtime: &Runtime,
+    answer: impl Fn(&[String]) -> Vec<u8> + Send + Sync + 'static,
+) -> (String, JoinHandle<()>) {
+    let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let server = runtime.spawn(async move {
+        loop {
+            let mut lines = BufReader::new(listener.accept().await.unwrap().0).lines();
+            let mut head: Vec<String> = Vec::new();
+            while let Some(line) = lines.next_line().await.unwrap().filter(|line| !line.is_empty())
+            {
+                head.push(line);
+            }
+            lines.into_inner().write_all(&answer(&head)).await.unwrap();
+        }
+    });
+    (address, server)
+}
 
 /// A web server without HTTPS. It ends when it is dropped.
 pub(crate) struct WebServer {
@@ -33,21 +56,8 @@ struct WebServerState {
 impl WebServer {
     pub(crate) fn start() -> Self {
         let (runtime, shared) = (runtime(), Arc::new(Mutex::new(WebServerState::default())));
-        let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
-        let (address, own) = (listener.local_addr().unwrap().to_string(), shared.clone());
-        runtime.spawn(async move {
-            loop {
-                let mut lines = BufReader::new(listener.accept().await.unwrap().0).lines();
-                let mut head = Vec::new();
-                while let Some(line) =
-                    lines.next_line().await.unwrap().filter(|line| !line.is_empty())
-                {
-                    head.push(line);
-                }
-                let answer = own.lock().unwrap().answer(&head);
-                lines.into_inner().write_all(&answer).await.unwrap();
-            }
-        });
+        let own = shared.clone();
+        let (address, _) = serve_http(&runtime, move |head| own.lock().unwrap().answer(head));
         Self { address, shared, _runtime: runtime }
     }
 

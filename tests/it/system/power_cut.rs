@@ -99,7 +99,7 @@ fn last_write_ns(trace: &Trace) -> u64 {
     writes.last().map_or(0, |event| event.time_ns)
 }
 
-fn copy(from: &Path, to: &Path) {
+pub(super) fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();

@@ -1,5 +1,6 @@
 //! Pulls from a registry that breaks connections, limits requests, fails, and disappears.
 
+use super::chart_repositories::serve_http;
 use crate::{BINARY, runtime};
 use artifact::Digest;
 use serde_json::{Value, json};
@@ -8,10 +9,6 @@ use std::{
     sync::{Arc, Mutex},
 };
 use tests::{Cluster, ClusterSettings, OperatorClient, until};
-use tokio::{
-    io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
-    net::{TcpListener, TcpStream},
-};
 
 const INDEX: &str = "application/vnd.oci.image.index.v1+json";
 const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
@@ -66,7 +63,10 @@ impl Upstream {
         layers
     }
 
-    fn answer(&mut self, name: &str, from: usize) -> Vec<u8> {
+    fn answer(&mut self, head: &[String]) -> Vec<u8> {
+        let name = head[0].split(' ').nth(1).and_then(|path| path.rsplit('/').next()).unwrap();
+        let range = head.iter().find_map(|line| line.strip_prefix("range: bytes="));
+        let from: usize = range.map_or(0, |range| range.trim_end_matches('-').parse().unwrap());
         if let Some(status) = self.errors.pop() {
             let wait = if status == 429 { "Retry-After: 3600\r\n" } else { "" };
             return format!(
@@ -86,20 +86,6 @@ impl Upstream {
     }
 }
 
-async fn serve(stream: TcpStream, upstream: &Mutex<Upstream>) {
-    let mut lines = BufReader::new(stream).lines();
-    let request = lines.next_line().await.unwrap().unwrap();
-    let mut from = 0;
-    while let Some(line) = lines.next_line().await.unwrap().filter(|line| !line.is_empty()) {
-        from = line
-            .strip_prefix("range: bytes=")
-            .map_or(from, |range| range.trim_end_matches('-').parse().unwrap());
-    }
-    let name = request.split(' ').nth(1).and_then(|path| path.rsplit('/').next()).unwrap();
-    let answer = upstream.lock().unwrap().answer(name, from);
-    lines.into_inner().write_all(&answer).await.unwrap();
-}
-
 #[test]
 fn pulls_resume_retry_and_never_take_an_old_copy_silently() {
     let (runtime, upstream) = (runtime(), Arc::new(Mutex::new(Upstream::default())));
@@ -109,14 +95,8 @@ fn pulls_resume_retry_and_never_take_an_old_copy_silently() {
     } else {
         ["amd64", "arm64"]
     });
-    let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
-    let address = listener.local_addr().unwrap();
     let shared = upstream.clone();
-    let server = runtime.spawn(async move {
-        loop {
-            serve(listener.accept().await.unwrap().0, &shared).await;
-        }
-    });
+    let (address, server) = serve_http(&runtime, move |head| shared.lock().unwrap().answer(head));
     let mut settings = ClusterSettings::new(1);
     settings.env.insert("MUSTER_ARTIFACTS__HTTP_REGISTRIES".into(), format!("[\"{address}\"]"));
     let mut cluster = Cluster::start(BINARY, settings);

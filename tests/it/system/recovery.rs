@@ -2,6 +2,7 @@
 //! and jobs hardly notice, the cluster grows again, and the old disks are rejected. Also: one node that lost
 //! its data rejoins with one command and copies everything from the others.
 
+use super::power_cut::copy;
 use crate::{BINARY, acme_of, system::loss};
 use std::{
     collections::BTreeMap,
@@ -48,14 +49,6 @@ fn tenants(cluster: &Cluster) -> Vec<String> {
     let list = cluster.cli(&["get", "tenants", "-o", "json"]).json();
     let rows = list["items"].as_array().unwrap().iter();
     rows.filter_map(|row| row["meta"]["name"].as_str().map(str::to_owned)).collect()
-}
-
-fn copy(from: &Path, to: &Path) {
-    fs::create_dir_all(to).unwrap();
-    for entry in fs::read_dir(from).unwrap() {
-        let path = entry.unwrap().path();
-        fs::copy(&path, to.join(path.file_name().unwrap())).unwrap();
-    }
 }
 
 /// Kills all nodes and moves the folders of two away. Returns the new places. The operator's identity is not

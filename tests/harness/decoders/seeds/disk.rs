@@ -6,16 +6,15 @@ use super::super::{
     fleet,
 };
 use super::{File, named, reports, request_id};
+use crate::power::NoPeers;
 use agent::agent_state::{
     Fence, StateRecord,
     log::{AgentStateConfig, AgentStateLog},
 };
-use api::BoxFuture;
 use artifact::Store;
 use bytes::Bytes;
 use consensus::{
-    CallTarget, Ledger, LedgerConfig, LedgerDependencies, Method, Peer, Proposal, RaftLedger,
-    Transport, TransportError, backup::Backup,
+    Ledger, LedgerConfig, LedgerDependencies, Peer, Proposal, RaftLedger, Transport, backup::Backup,
 };
 use model::{Assignment, Caller, Clock, Command, NodeId, RequestId, Revision, State, Timestamp};
 use std::{
@@ -32,22 +31,6 @@ use tokio::time::Instant;
 
 /// The id of the upload.
 const UPLOAD: &str = "fuzz";
-
-/// The transport of a node without peers.
-struct NoPeers;
-
-impl Transport for NoPeers {
-    fn call(
-        &self,
-        to: &CallTarget,
-        _method: Method,
-        _body: Bytes,
-        _deadline: Instant,
-    ) -> BoxFuture<'static, Result<Bytes, TransportError>> {
-        let (to, reason) = (to.id, "there is nobody".to_owned());
-        Box::pin(async move { Err(TransportError::Unreachable { to, reason }) })
-    }
-}
 
 struct FixedClock;
 

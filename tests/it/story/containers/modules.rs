@@ -1,22 +1,19 @@
 //! An application image with a container and a Lua module.
 
-use crate::{
-    BINARY,
-    story::{
-        developer::example,
-        web::{add_host, run},
-    },
+use crate::story::{
+    developer::example,
+    tenant,
+    web::{add_host, run},
 };
 use std::collections::BTreeSet;
-use tests::{Cluster, ClusterSettings, until_some};
+use tests::until_some;
 
 #[test]
 fn container_and_lua_module_run_in_pairs() {
     if !prerequisites::require_programs(&["busybox", "tar", "lua"]) {
         return;
     }
-    let mut cluster = Cluster::start(BINARY, ClusterSettings::steady(1));
-    cluster.cli(&["tenant", "create", "acme"]).ok();
+    let mut cluster = tenant(1);
     for host in ["h1", "h2"] {
         add_host(&mut cluster, host);
     }

@@ -3,12 +3,12 @@
 use super::{
     AGENT_FLAGS, alerting, create,
     dashboard::Prometheus,
-    deploy, require_python,
+    deploy,
     servers::{self, MODULES, SIGNING_KEY, get_json, received},
 };
 use crate::{
     BINARY,
-    story::{Steps, tasks::apply, web::run},
+    story::{Steps, browser::require_python, tasks::apply, web::run},
 };
 use model::{Name, NodeId};
 use serde_json::Value;

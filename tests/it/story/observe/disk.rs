@@ -1,12 +1,12 @@
 //! A host's small disk fills, and one mail names it. A notifier with a forbidden address calls nothing meanwhile.
 
 use super::{
-    AGENT_FLAGS, alerting, create, require_python,
+    AGENT_FLAGS, alerting, create,
     servers::{self, MODULES, received},
 };
 use crate::{
     BINARY,
-    story::{Steps, containers::output, web::run},
+    story::{Steps, browser::require_python, containers::output, web::run},
     system::full_disk::{add_agent_on_small_disk, require_mounts},
 };
 use serde_json::Value;

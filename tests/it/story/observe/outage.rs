@@ -1,13 +1,13 @@
 //! A host is cut off from its control node and its log sinks, while a job burns CPU and prints numbered lines.
 
 use super::{
-    AGENT_FLAGS, create, deploy, lines_of, require_python,
+    AGENT_FLAGS, create, deploy, lines_of,
     servers::{self, MODULES, SCRIPTS, get_json, received},
     viewer_token,
 };
 use crate::{
     BINARY,
-    story::{Steps, web::run},
+    story::{Steps, browser::require_python, web::run},
 };
 use model::Clock as _;
 use serde_json::Value;

@@ -1,13 +1,11 @@
 //! `psql` reaches a site's database in its private network, and other clients a web server and a device.
 
-use crate::{
-    BINARY,
-    story::{
-        Steps,
-        containers::{Registry, layout},
-        database::image,
-        web::{fetch, run},
-    },
+use crate::story::{
+    Steps,
+    containers::{Registry, layout},
+    database::image,
+    require_containers, tenant,
+    web::{fetch, run},
 };
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
@@ -17,7 +15,7 @@ use std::{
     net::TcpListener,
     process::Command,
 };
-use tests::{Cluster, ClusterSettings, Process, free_addr, job_port_flags, until, until_some};
+use tests::{Cluster, Process, free_addr, job_port_flags, until, until_some};
 
 const PASSWORD: &str = "correct horse";
 
@@ -154,14 +152,12 @@ fn ports_of_a_site_are_forwarded() {
     }
     let mut steps = Steps::begin("remote::forward");
     let [device, other] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-    let mut cluster = Cluster::start(BINARY, ClusterSettings::steady(3));
-    cluster.cli(&["tenant", "create", "acme"]).ok();
+    let mut cluster = tenant(3);
     let allow = format!("--set=forward.allow=[\"{}\"]", device.local_addr().unwrap());
     let [from, to] = job_port_flags();
     cluster.add_agent("acme", "h1", &[allow.as_str(), from.as_str(), to.as_str()]);
     run(&cluster, &["cluster", "create", "north", "--members", "h1"]).ok();
-    let has_containers = run(&cluster, &["describe", "host", "h1"]).ok().contains("container: ");
-    if !prerequisites::require(has_containers, "run on a host that can run containers") {
+    if !require_containers(&cluster, "h1") {
         return;
     }
     deploy(&cluster);

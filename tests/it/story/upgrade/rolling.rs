@@ -69,11 +69,6 @@ struct Upgrade {
     old: u64,
 }
 
-/// Guards of all jobs, by host and job: an upgrade leaves every job alone.
-fn guards(cluster: &Cluster) -> Vec<BTreeMap<String, i32>> {
-    (0..cluster.agents.len()).map(|agent| cluster.guard_pids(agent)).collect()
-}
-
 impl Upgrade {
     fn write_more(&self) {
         self.load.write_more();
@@ -246,7 +241,7 @@ fn upgrade_from(old_binary: &str, mut steps: Steps) -> Cluster {
     until("the old program decides by all it knows", 60, || {
         rules(&cluster) == (old, vec![old; NODES.len()])
     });
-    let before = guards(&cluster);
+    let before = cluster.all_guard_pids();
     let mut upgrade = Upgrade { cluster, load, old };
     steps.done("three old control nodes and two old agents run jobs, clients write");
 
@@ -288,7 +283,7 @@ fn upgrade_from(old_binary: &str, mut steps: Steps) -> Cluster {
     let kept = |(now, then): (&BTreeMap<String, i32>, &BTreeMap<String, i32>)| {
         then.iter().all(|(job, guard)| now.get(job) == Some(guard))
     };
-    assert!(guards(&upgrade.cluster).iter().zip(&before).all(kept), "no job was touched");
+    assert!(upgrade.cluster.all_guard_pids().iter().zip(&before).all(kept), "no job was touched");
     steps.done("an old agent took orders from new nodes, then was replaced; no job was touched");
 
     let Upgrade { mut cluster, load, .. } = upgrade;
