@@ -12,7 +12,7 @@ use crate::{
 use consensus::{Ledger, MemoryLedger, Proposal};
 use model::{
     Application, Caller, Clock, ClusterSpec, Command, DeploymentSpec, Digest, Draft, DriverKind,
-    HostProfile, Name, NodeId, OnDisconnect, Reply, Resources, Strategy, Targets, Timestamp,
+    HostProfile, Name, NodeId, OnDisconnect, Reply, Resources, Targets, Timestamp,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -141,21 +141,7 @@ impl ActorFixture {
     }
 
     fn deployment_on(targets: Targets) -> Command {
-        let spec = DeploymentSpec {
-            package: name("shop"),
-            version: "1.0".into(),
-            profile: None,
-            overrides: BTreeMap::new(),
-            targets,
-            strategy: Strategy::new(1),
-            on_clusters: Default::default(),
-            stopped: Default::default(),
-            restarts: Default::default(),
-            restarts_of: Default::default(),
-            stopped_on: Default::default(),
-            follows_certified: Default::default(),
-            parameters: Default::default(),
-        };
+        let spec = DeploymentSpec::new(name("shop"), "1.0".into(), targets);
         let tenant = name("acme");
         Command::ApplyDeployment { tenant, draft: draft("shop"), spec: Box::new(spec) }
     }

@@ -30,7 +30,7 @@ use crate::reconcile::{ActiveStep, Failure, FailureStage, ObservedJob, Step};
 mod job_spec;
 mod log_label;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 /// Reason of a failure to fetch, verify or unpack an image.
 pub(crate) const IMAGE: &str = "IMAGE";

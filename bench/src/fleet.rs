@@ -6,7 +6,7 @@
 use model::{
     Application, Caller, ClusterSpec, Command, DeploymentSpec, Digest, Draft, DriverKind, Facts,
     HostProfile, Job, JobKey, Labels, Name, NodeId, OnDisconnect, Outcome, Phase, Placement,
-    Report, Resources, Stamp, State, Strategy, Targets, Timestamp, Value,
+    Report, Resources, Stamp, State, Targets, Timestamp, Value,
     limits::{ANTI_FLAP_MS, ITEMS_MAX},
 };
 use std::collections::BTreeMap;
@@ -128,19 +128,8 @@ impl Fleet {
             tenant: self.tenant.clone(),
             draft: draft(name.clone()),
             spec: Box::new(DeploymentSpec {
-                package: name,
-                version: "1.0.0".to_owned(),
-                profile: None,
                 overrides: BTreeMap::from([(must_name("web"), changes)]),
-                targets: Targets::Selector(chain()),
-                strategy: Strategy::new(1),
-                on_clusters: Default::default(),
-                stopped: Default::default(),
-                restarts: Default::default(),
-                restarts_of: Default::default(),
-                stopped_on: Default::default(),
-                follows_certified: Default::default(),
-                parameters: Default::default(),
+                ..DeploymentSpec::new(name, "1.0.0".to_owned(), Targets::Selector(chain()))
             }),
         }
     }

@@ -306,6 +306,25 @@ pub struct FrozenPartitions {
 }
 
 impl DeploymentSpec {
+    /// Runs a package version on `targets`, with its default profile and no overrides.
+    pub fn new(package: Name, version: Version, targets: Targets) -> Self {
+        Self {
+            package,
+            version,
+            profile: None,
+            overrides: BTreeMap::new(),
+            targets,
+            strategy: Strategy::new(1),
+            on_clusters: Default::default(),
+            stopped: Default::default(),
+            restarts: Default::default(),
+            restarts_of: Default::default(),
+            stopped_on: Default::default(),
+            follows_certified: Default::default(),
+            parameters: Default::default(),
+        }
+    }
+
     /// Whether an operator has stopped its jobs on a cluster.
     pub fn is_stopped_on(&self, cluster: &Name) -> bool {
         *self.stopped || self.stopped_on.contains(cluster)

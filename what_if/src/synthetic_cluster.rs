@@ -6,7 +6,7 @@ use crate::names::{draft, name};
 use model::{
     Application, Caller, ClusterSpec, Command, DeploymentSpec, DeploymentState, Digest, DriverKind,
     FEATURE_LEVEL_MAX, Facts, HostProfile, NodeId, OnDisconnect, Outcome, Rejection, Resources,
-    Stamp, State, Strategy, Targets, Timestamp,
+    Stamp, State, Targets, Timestamp,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -153,21 +153,7 @@ fn deployed(policy: OnDisconnect, partitions: u32, clusters: u32) -> Vec<Command
         });
     }
     let targets = (0..clusters).map(|number| name(&format!("cluster-{number}"))).collect();
-    let spec = DeploymentSpec {
-        package: name(&word),
-        version: "1.0".to_owned(),
-        profile: None,
-        overrides: BTreeMap::new(),
-        targets: Targets::Clusters(targets),
-        strategy: Strategy::new(1),
-        on_clusters: Default::default(),
-        stopped: Default::default(),
-        restarts: Default::default(),
-        restarts_of: Default::default(),
-        stopped_on: Default::default(),
-        follows_certified: Default::default(),
-        parameters: Default::default(),
-    };
+    let spec = DeploymentSpec::new(name(&word), "1.0".to_owned(), Targets::Clusters(targets));
     let draft = draft(&word);
     commands.push(Command::ApplyDeployment { tenant, draft, spec: Box::new(spec) });
     commands

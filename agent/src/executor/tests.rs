@@ -74,7 +74,7 @@ impl Bench {
     }
 }
 
-fn order(app: &str, partition: u32) -> Order {
+pub(crate) fn order(app: &str, partition: u32) -> Order {
     let name = |text: &str| Name::new(text).unwrap();
     Order {
         key: JobKey {

@@ -6,8 +6,8 @@ use identity::{
     Authority, CertificateRequest, CertificateSpec, Principal, SealingKeys, SystemEntropy,
 };
 use model::{
-    Assignment, Clock, DriverKind, HostProfile, Name, OnDisconnect, Order, Resources, Revision,
-    ScheduledState, Slot, Timestamp, Uid, Workload,
+    Assignment, Clock, HostProfile, Name, OnDisconnect, Order, Revision, Slot, Timestamp, Uid,
+    Workload,
 };
 use storage::disk::real::{RealDisk, RealDiskConfig};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -148,40 +148,11 @@ fn control_nodes(clock: &Arc<dyn Clock>) -> ControlNodePool {
 }
 
 fn order(policy: OnDisconnect) -> Order {
-    let name = |text: &str| Name::new(text).unwrap();
-    Order {
-        key: JobKey {
-            tenant: name("acme"),
-            deployment: name("shop"),
-            cluster: name("north"),
-            application: name("web"),
-            slot: Slot::Partition(0),
-        },
-        assignment: Assignment(5),
-        scheduled: ScheduledState {
-            ending: Default::default(),
-            active: true,
-            revision: Revision(7),
-            workload: Arc::new(Workload {
-                spec_revision: Revision(3),
-                version: "1.0.0".to_owned(),
-                driver: DriverKind::Exec,
-                num_partitions: 1,
-                image: Digest([1; 32]),
-                limits: Resources { cpu_millis: 100, memory_bytes: 1 << 20 },
-                on_disconnect: policy,
-                stop_grace_ms: 1_000,
-                env: BTreeMap::new(),
-                zones: Vec::new(),
-                serving: Default::default(),
-                process: Default::default(),
-            }),
-            ports: Default::default(),
-        },
-        data_elsewhere: false,
-        rules: Default::default(),
-        deployment: Some(uid(2)),
-    }
+    let mut order = crate::executor::tests::order("web", 0);
+    let workload = Arc::make_mut(&mut order.scheduled.workload);
+    workload.num_partitions = 1;
+    workload.on_disconnect = policy;
+    Order { deployment: Some(uid(2)), ..order }
 }
 
 #[tokio::test]

@@ -249,19 +249,12 @@ impl TestState {
             tenant: tenant(),
             draft: draft(&format!("app-{deployment}")),
             spec: Box::new(DeploymentSpec {
-                package: name(&format!("package-{deployment}")),
-                version: format!("{version}.0.0"),
-                profile: None,
-                overrides: BTreeMap::new(),
-                targets,
                 strategy: Strategy::new(max_unavailable),
-                on_clusters: Default::default(),
-                stopped: Default::default(),
-                restarts: Default::default(),
-                restarts_of: Default::default(),
-                stopped_on: Default::default(),
-                follows_certified: Default::default(),
-                parameters: Default::default(),
+                ..DeploymentSpec::new(
+                    name(&format!("package-{deployment}")),
+                    format!("{version}.0.0"),
+                    targets,
+                )
             }),
         });
     }

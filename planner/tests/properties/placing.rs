@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
     Application, Command, DeploymentSpec, Digest, Draft, DriverKind, Job, Name, OnDisconnect,
-    Resources, State, Strategy, Targets,
+    Resources, State, Targets,
 };
 use planner::{place, plan_cluster, plan_tenant, sync_jobs};
 
@@ -203,21 +203,11 @@ fn large(hosts: usize, apps: usize, partitions: u32) -> TestState {
         test.must(Command::ApplyDeployment {
             tenant: tenant(),
             draft: Draft { name: name(&package), ..draft("large") },
-            spec: Box::new(DeploymentSpec {
-                package: name(&package),
-                version: "1.0.0".to_owned(),
-                profile: None,
-                overrides: BTreeMap::new(),
-                targets: Targets::Clusters(BTreeSet::from([name("large")])),
-                strategy: Strategy::new(1),
-                on_clusters: Default::default(),
-                stopped: Default::default(),
-                restarts: Default::default(),
-                restarts_of: Default::default(),
-                stopped_on: Default::default(),
-                follows_certified: Default::default(),
-                parameters: Default::default(),
-            }),
+            spec: Box::new(DeploymentSpec::new(
+                name(&package),
+                "1.0.0".to_owned(),
+                Targets::Clusters(BTreeSet::from([name("large")])),
+            )),
         });
     }
     let plan = sync_jobs(&test.state, &tenant());

@@ -30,7 +30,7 @@ use model::{
     Strategy, Targets, Timestamp,
 };
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering},
@@ -338,19 +338,12 @@ pub(super) fn deployment(number: u64, version: u64, targets: Targets) -> Command
         tenant: name("acme"),
         draft: draft(&format!("shop-{number}")),
         spec: Box::new(DeploymentSpec {
-            package: name(&format!("package-{}", number % PACKAGES)),
-            version: format!("{version}.0.0"),
-            profile: None,
-            overrides: BTreeMap::new(),
-            targets,
             strategy: Strategy::new(2),
-            on_clusters: Default::default(),
-            stopped: Default::default(),
-            restarts: Default::default(),
-            restarts_of: Default::default(),
-            stopped_on: Default::default(),
-            follows_certified: Default::default(),
-            parameters: Default::default(),
+            ..DeploymentSpec::new(
+                name(&format!("package-{}", number % PACKAGES)),
+                format!("{version}.0.0"),
+                targets,
+            )
         }),
     }
 }

@@ -12,10 +12,8 @@ use crate::{
     rng::Rng,
     script::{Fault, FaultKind},
 };
-use model::{
-    ClusterSpec, Command, DeploymentSpec, Name, NodeId, Outcome, State, Strategy, Targets as Where,
-};
-use std::{collections::BTreeMap, time::Duration};
+use model::{ClusterSpec, Command, DeploymentSpec, Name, NodeId, Outcome, State, Targets as Where};
+use std::time::Duration;
 
 /// Time between two checks, in ms.
 const LOOK_MS: u64 = 100;
@@ -282,21 +280,7 @@ fn deploy(deployment: Name, (package, version): (Name, String), on: DeploymentTa
     Command::ApplyDeployment {
         tenant: name("acme"),
         draft: draft(deployment.as_str()),
-        spec: Box::new(DeploymentSpec {
-            package,
-            version,
-            profile: None,
-            overrides: BTreeMap::new(),
-            targets,
-            strategy: Strategy::new(1),
-            on_clusters: Default::default(),
-            stopped: Default::default(),
-            restarts: Default::default(),
-            restarts_of: Default::default(),
-            stopped_on: Default::default(),
-            follows_certified: Default::default(),
-            parameters: Default::default(),
-        }),
+        spec: Box::new(DeploymentSpec::new(package, version, targets)),
     }
 }
 

@@ -3,7 +3,7 @@
 use model::{
     Application, ApplyResult, Caller, ClusterSpec, Command, DeploymentSpec, Digest, Draft,
     DriverKind, HostProfile, Name, NodeId, OnDisconnect, Outcome, Phase, Report, Resources, Role,
-    Scope, Stamp, State, Strategy, Targets, Timestamp, TokenKind, Value, invariants,
+    Scope, Stamp, State, Targets, Timestamp, TokenKind, Value, invariants,
 };
 use std::{collections::BTreeMap, sync::LazyLock};
 
@@ -189,21 +189,7 @@ fn application() -> Application {
 }
 
 fn deployment() -> DeploymentSpec {
-    DeploymentSpec {
-        package: name("shop"),
-        version: "1.0".to_owned(),
-        profile: None,
-        overrides: BTreeMap::new(),
-        targets: Targets::Clusters([name("north")].into()),
-        strategy: Strategy::new(1),
-        on_clusters: Default::default(),
-        stopped: Default::default(),
-        restarts: Default::default(),
-        restarts_of: Default::default(),
-        stopped_on: Default::default(),
-        follows_certified: Default::default(),
-        parameters: Default::default(),
-    }
+    DeploymentSpec::new(name("shop"), "1.0".to_owned(), Targets::Clusters([name("north")].into()))
 }
 
 fn draft(text: &str) -> Draft {

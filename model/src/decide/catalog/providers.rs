@@ -5,7 +5,7 @@ mod naming;
 use super::{cycle, path};
 use crate::{
     Dependencies, Deployment, DeploymentSpec, Draft, Event, Key, LEVEL_DATA, Name, Rejection,
-    Requirement, State, Strategy, Targets,
+    Requirement, State, Targets,
     decide::{
         Decision,
         check::{self, CheckResult},
@@ -339,19 +339,12 @@ impl Decision<'_> {
 
 fn new_spec(requirement: &Requirement) -> DeploymentSpec {
     DeploymentSpec {
-        package: requirement.package.clone(),
-        version: requirement.version.clone(),
         profile: requirement.profile.clone(),
-        overrides: Default::default(),
-        targets: Targets::Required,
-        strategy: Strategy::new(1),
-        on_clusters: Default::default(),
-        stopped: Default::default(),
-        restarts: Default::default(),
-        restarts_of: Default::default(),
-        stopped_on: Default::default(),
-        follows_certified: Default::default(),
-        parameters: Default::default(),
+        ..DeploymentSpec::new(
+            requirement.package.clone(),
+            requirement.version.clone(),
+            Targets::Required,
+        )
     }
 }
 

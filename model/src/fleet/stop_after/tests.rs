@@ -4,8 +4,7 @@ use super::*;
 use crate::{
     AgentCapabilities, Caller, ClusterSpec, Command, DeploymentSpec, Digest, Draft, DriverKind,
     HostProfile, JobAssignment, JobKey, LEVEL_STOP_AFTER, NodeId, Phase, Rejection, Report,
-    Resources, Revision, Slot, Stamp, Strategy, Targets, Timestamp, TokenKind, invariants,
-    is_evictable,
+    Resources, Revision, Slot, Stamp, Targets, Timestamp, TokenKind, invariants, is_evictable,
 };
 use std::collections::BTreeMap;
 
@@ -149,21 +148,11 @@ impl Site {
             version: version.clone(),
             applications: vec![application(stop_after_ms)],
         });
-        let spec = Box::new(DeploymentSpec {
-            package: name("shop"),
+        let spec = Box::new(DeploymentSpec::new(
+            name("shop"),
             version,
-            profile: None,
-            overrides: BTreeMap::new(),
-            targets: Targets::Clusters([name("north")].into()),
-            strategy: Strategy::new(1),
-            on_clusters: Default::default(),
-            stopped: Default::default(),
-            restarts: Default::default(),
-            restarts_of: Default::default(),
-            stopped_on: Default::default(),
-            follows_certified: Default::default(),
-            parameters: Default::default(),
-        });
+            Targets::Clusters([name("north")].into()),
+        ));
         self.must(Command::ApplyDeployment { tenant: name("acme"), draft: draft("shop"), spec });
         self.sync();
     }

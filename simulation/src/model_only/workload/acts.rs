@@ -206,19 +206,13 @@ impl ModelSimulation {
             tenant: name(tenant),
             draft: draft(&format!("shop-{number}")),
             spec: Box::new(DeploymentSpec {
-                package: name(&format!("package-{package}")),
-                version: format!("{version}.0.0"),
-                profile: None,
                 overrides,
-                targets,
                 strategy: Strategy::new(max_unavailable),
-                on_clusters: Default::default(),
-                stopped: Default::default(),
-                restarts: Default::default(),
-                restarts_of: Default::default(),
-                stopped_on: Default::default(),
-                follows_certified: Default::default(),
-                parameters: Default::default(),
+                ..DeploymentSpec::new(
+                    name(&format!("package-{package}")),
+                    format!("{version}.0.0"),
+                    targets,
+                )
             }),
         }
     }
