@@ -5,7 +5,7 @@ pub(super) mod image;
 use super::{
     Steps,
     containers::Registry,
-    tenant,
+    require_containers, tenant,
     web::{pids, run},
 };
 use serde_json::{Value, json};
@@ -242,11 +242,7 @@ fn postgresql_keeps_its_rows() {
     cluster.add_agent("acme", "h1", &["--memory-bytes", "1073741824"]);
     cluster.add_agent("acme", "h2", &["--memory-bytes", "4294967296"]);
     run(&cluster, &["cluster", "create", "north", "--members", "h1"]).ok();
-    let described = run(&cluster, &["describe", "host", "h1"]).ok();
-    if !prerequisites::require(
-        described.contains("container: "),
-        "run on a host that can run containers",
-    ) {
+    if !require_containers(&cluster, "h1") {
         return;
     }
     let registry = Registry::of(&cluster);

@@ -8,6 +8,7 @@ use super::{
     Steps,
     containers::{self, Registry, output},
     npm::Developer,
+    require_containers,
     tasks::apply,
     tenant,
     web::{add_host, endpoints, fetch, run},
@@ -200,11 +201,7 @@ fn library_reaches_a_url() {
     add_host(&mut cluster, "h1");
     add_host(&mut cluster, "h2");
     run(&cluster, &["cluster", "create", "edge", "--members", "h1,h2"]).ok();
-    let described = run(&cluster, &["describe", "host", "h1"]).ok();
-    if !prerequisites::require(
-        described.contains("container: "),
-        "run on a host that can run containers",
-    ) {
+    if !require_containers(&cluster, "h1") {
         return;
     }
     let (ci, registry) = (Developer::new(&cluster, 0, "publisher"), Registry::of(&cluster));

@@ -3,7 +3,7 @@
 use super::{
     Steps,
     containers::{Registry, oci_layout, output},
-    tenant,
+    require_containers, tenant,
     web::{pids, run},
 };
 use serde_json::{Value, json};
@@ -92,11 +92,7 @@ fn images_behave_as_under_docker() {
     let mut cluster = tenant(1);
     cluster.add_agent("acme", "h1", &["--set", "containers.capabilities=[\"NET_ADMIN\"]"]);
     run(&cluster, &["cluster", "create", "north", "--members", "h1"]).ok();
-    let described = run(&cluster, &["describe", "host", "h1"]).ok();
-    if !prerequisites::require(
-        described.contains("container: "),
-        "run on a host that can run containers",
-    ) {
+    if !require_containers(&cluster, "h1") {
         return;
     }
     push(&cluster);

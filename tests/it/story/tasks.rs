@@ -3,7 +3,7 @@
 use super::{
     Steps,
     containers::{Registry, oci_layout, output},
-    tenant,
+    require_containers, tenant,
     web::run,
 };
 use serde_json::{Value, json};
@@ -22,12 +22,7 @@ pub(super) fn shops(count: u16) -> Option<Cluster> {
         )
         .ok();
     }
-    let described = run(&cluster, &["describe", "host", "h1"]).ok();
-    prerequisites::require(
-        described.contains("container: "),
-        "run on a host that can run containers",
-    )
-    .then_some(cluster)
+    require_containers(&cluster, "h1").then_some(cluster)
 }
 
 pub(super) fn apply(cluster: &Cluster, manifests: &str) -> CommandOutput {

@@ -2,7 +2,7 @@
 
 use crate::story::{
     developer::example,
-    tenant,
+    require_containers, tenant,
     web::{add_host, run},
 };
 use std::collections::BTreeSet;
@@ -18,9 +18,7 @@ fn container_and_lua_module_run_in_pairs() {
         add_host(&mut cluster, host);
     }
     run(&cluster, &["cluster", "create", "north", "--members", "h1,h2"]).ok();
-    let described = run(&cluster, &["describe", "host", "h1"]).ok();
-    let needs = "run on a host that can run containers";
-    if !prerequisites::require(described.contains("container: "), needs) {
+    if !require_containers(&cluster, "h1") {
         return;
     }
     let (sources, zip) = (example("sidecar"), cluster.root().join("kiosk.zip"));
