@@ -29,6 +29,7 @@
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
+mod any_ledger;
 mod config;
 #[doc(hidden)]
 pub mod decoders;
@@ -49,6 +50,7 @@ mod transport;
 #[cfg(test)]
 mod tests;
 
+pub use any_ledger::AnyLedger;
 pub use config::{BadConfig, LedgerConfig};
 pub use error::{Error, MembershipError, StopReason, WatchError};
 pub use ledger::{

@@ -25,6 +25,8 @@ pub struct MemoryLedger {
     inner: Arc<Inner>,
 }
 
+model::thread_safe!(MemoryLedger: inner);
+
 struct Inner {
     node_id: NodeId,
     clock: Arc<dyn Clock>,
@@ -39,6 +41,10 @@ struct Inner {
 }
 
 impl MemoryLedger {
+    pub(crate) fn published(&self) -> &crate::ledger::publish::PublishedState {
+        &self.inner.published
+    }
+
     /// An empty ledger with the only node `node_id` and timestamps of `clock`.
     pub fn new(node_id: NodeId, clock: Arc<dyn Clock>) -> Self {
         Self::with_state(node_id, clock, State::default())

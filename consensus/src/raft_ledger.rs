@@ -41,6 +41,8 @@ pub struct RaftLedger {
     inner: Arc<RunningLedger>,
 }
 
+model::thread_safe!(RaftLedger: inner);
+
 pub(crate) struct RunningLedger {
     pub(crate) core: Arc<LedgerCore>,
     pub(crate) queue: ProposalQueue,
@@ -63,6 +65,10 @@ impl RunningLedger {
 }
 
 impl RaftLedger {
+    pub(crate) fn published(&self) -> &crate::ledger::publish::PublishedState {
+        &self.inner.core.replica.published
+    }
+
     /// Makes this node the first of a new cluster. Has no effect if it already belongs to one.
     ///
     /// # Errors

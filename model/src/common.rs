@@ -10,4 +10,5 @@ pub(crate) mod meta;
 pub(crate) mod name;
 pub mod retry;
 pub(crate) mod small_map;
+mod thread_safe;
 pub(crate) mod time;

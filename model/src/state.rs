@@ -151,6 +151,11 @@ pub struct State {
     pub(crate) dirty: DirtyRows,
 }
 
+crate::thread_safe!(State: globals tenants hosts clusters images packages deployments
+    deployment_clusters jobs bindings tokens nodes tombstones requests removed_nodes frozen objects
+    contents releases runs volumes tasks task_runs alerts deliveries providers syncs cluster_lists
+    index dirty);
+
 /// The resource of a deadline.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum DueItem {

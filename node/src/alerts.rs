@@ -13,17 +13,12 @@ mod silences;
 #[cfg(test)]
 mod tests;
 
-use crate::{
-    NodeContext,
-    access::QuotaOwner,
-    artifacts::aside,
-    fleet::{FleetView, RouteFacts},
-};
 use actors::ownership::{live_nodes, tenant_owner};
-use consensus::Ledger;
 use deliver::Courier;
 use evaluate::Evaluator;
 use model::{AlertCommand, Caller, Name, NodeId, ObjectKind, State, Timestamp, Uid};
+use node_core::{NodeContext, blocking::aside, limits::QuotaOwner};
+use node_fleet::{FleetView, RouteFacts};
 use send::Sender;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::sleep;
@@ -42,11 +37,11 @@ enum Work {
 }
 
 /// Keeps a loop running for each tenant and notifier that this node owns.
-pub(crate) fn start<L: Ledger>(context: &NodeContext<L>, sender: Arc<dyn Sender>) {
+pub(crate) fn start(context: &NodeContext, sender: Arc<dyn Sender>) {
     context.background("alerts").start(context, move |context| run(context, sender.clone()));
 }
 
-async fn run<L: Ledger>(context: NodeContext<L>, sender: Arc<dyn Sender>) {
+async fn run(context: NodeContext, sender: Arc<dyn Sender>) {
     let pause = Duration::from_millis(context.config.alerts.evaluate_every_ms.min(LOOK_MS));
     let mut tasks = BTreeMap::<Uid, AbortOnDropHandle<()>>::new();
     loop {
@@ -96,7 +91,7 @@ fn work_of(state: &State, node: NodeId, now: Timestamp) -> BTreeMap<Uid, Work> {
 }
 
 /// Evaluates a tenant again and again.
-async fn watch<L: Ledger>(context: NodeContext<L>, tenant: Name) {
+async fn watch(context: NodeContext, tenant: Name) {
     let mut evaluator = Evaluator::default();
     loop {
         if let Err(error) = Box::pin(evaluate(&context, &tenant, &mut evaluator)).await {
@@ -106,8 +101,8 @@ async fn watch<L: Ledger>(context: NodeContext<L>, tenant: Name) {
     }
 }
 
-async fn evaluate<L: Ledger>(
-    context: &NodeContext<L>,
+async fn evaluate(
+    context: &NodeContext,
     tenant: &Name,
     evaluator: &mut Evaluator,
 ) -> Result<(), Status> {
@@ -141,6 +136,6 @@ async fn evaluate<L: Ledger>(
     Ok(())
 }
 
-async fn propose<L: Ledger>(context: &NodeContext<L>, command: AlertCommand) -> Result<(), Status> {
+async fn propose(context: &NodeContext, command: AlertCommand) -> Result<(), Status> {
     context.decided(Caller::System, None, command.into(), context.longest()).await.map(drop)
 }

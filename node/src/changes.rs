@@ -10,16 +10,19 @@
 mod commit;
 mod compose;
 mod contents;
+pub(crate) mod deleted_releases;
 mod deploy;
+pub(crate) mod drift;
 mod dry_run;
+pub(crate) mod folder;
 mod images;
-pub(crate) mod labels;
 mod lookup;
 mod manifests;
 pub(crate) mod people;
 pub(crate) mod required;
 mod restart;
 pub(crate) mod rollback;
+pub(crate) mod secrets;
 mod sources;
 mod versions;
 mod warnings;
@@ -28,11 +31,11 @@ pub(crate) use commit::{FetchedCommit, PlanOptions, SyncResult};
 pub(crate) use compose::owner_of_secret;
 pub(crate) use images::ImageSource;
 
-use crate::{NodeContext, access::AuthorizedCall, rpc::grpc_status};
 use api::{json::Schema, v1};
 use consensus::Ledger;
 use dry_run::DryRun;
 use model::{Command, Outcome, Rejection, RequestId, State, rejection::Code};
+use node_core::{NodeContext, access::AuthorizedCall, grpc_status};
 use sha2::{Digest, Sha256};
 use std::{
     sync::{Arc, OnceLock},
@@ -50,8 +53,8 @@ const COSTLY: Duration = Duration::from_millis(20);
 
 /// Carries out these changes. Clones share all data.
 #[derive(Clone)]
-pub(crate) struct ChangeApplier<L: Ledger> {
-    context: NodeContext<L>,
+pub(crate) struct ChangeApplier {
+    context: NodeContext,
     /// The node's registry; a simulated node has none.
     images: Option<Arc<dyn ImageSource>>,
     /// Loaded at the first request.
@@ -77,14 +80,14 @@ struct Options {
 /// One kind of request.
 trait Plan: Send + Sync + 'static {
     /// Adds the changed resources to a trial.
-    fn build<L: Ledger>(&self, schema: &Schema, trial: &mut DryRun<L>) -> Result<(), Status>;
+    fn build(&self, schema: &Schema, trial: &mut DryRun) -> Result<(), Status>;
 
     /// The error for a rejection of the resource at `position`.
     fn error(&self, position: usize, rejection: Rejection) -> Status;
 }
 
-impl<L: Ledger> ChangeApplier<L> {
-    pub(crate) fn new(context: NodeContext<L>, images: Option<Arc<dyn ImageSource>>) -> Self {
+impl ChangeApplier {
+    pub(crate) fn new(context: NodeContext, images: Option<Arc<dyn ImageSource>>) -> Self {
         Self { context, images, schema: Arc::default() }
     }
 
@@ -179,7 +182,7 @@ impl<L: Ledger> ChangeApplier<L> {
                 })?;
             details.add_to(&mut response);
             response.warnings.extend(options.warnings.iter().cloned());
-            let of_sources = |state: &State| crate::git::drift::warnings(state, &response.outcomes);
+            let of_sources = |state: &State| drift::warnings(state, &response.outcomes);
             let of_sources = self.context.ledger.read(of_sources);
             response.warnings.extend(of_sources);
             return Ok(response);

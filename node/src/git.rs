@@ -1,11 +1,9 @@
 //! Git sources: the control plane applies the manifests in a folder of a repository.
 //!
 //! Reading order: `follow` (when a source looks at its repository), `fetch` (from a server to the files of a commit),
-//! `folder` (from files to manifests), `status` and `drift` (sources for people). `crate::changes` applies a commit.
+//! `status` (sources for people). `crate::changes` turns the files into manifests and applies them.
 
-pub(crate) mod drift;
 mod fetch;
-pub(crate) mod folder;
 mod follow;
 pub(crate) mod status;
 

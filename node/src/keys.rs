@@ -1,6 +1,5 @@
-//! Keys and certificates of a control node, and the values that it encrypts or signs with them.
+//! Keys and certificates of a control node, and the statements that it signs with them.
 
 pub(crate) mod node_identity;
 pub(crate) mod renewal;
-pub(crate) mod sealed_values;
 pub(crate) mod statement;

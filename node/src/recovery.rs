@@ -4,4 +4,5 @@ pub(crate) mod automatic;
 pub(crate) mod backup;
 pub(crate) mod inspect;
 pub(crate) mod recover;
+pub(crate) mod rejoin;
 pub(crate) mod restore;

@@ -17,18 +17,18 @@ pub use error::ServeError;
 pub use prepare::prepare;
 
 use crate::{
-    Config, Folders, NodeContext, SystemClock,
-    artifacts::Artifacts,
-    keys::node_identity::{LogStage, NodeIdentity, private_folder},
-    keys::renewal::Renewal,
-    membership::bootstrap::{bootstrap, save_client_file},
-    membership::join::{Joiner, NodeJoinOptions},
-    membership::peers,
-    membership::raft_group::{LedgerRaftGroup, RaftGroup},
-    membership::self_registration::SelfRegistration,
+    keys::{
+        node_identity::{LogStage, NodeIdentity, private_folder},
+        renewal::Renewal,
+    },
+    membership::{
+        bootstrap::{bootstrap, save_client_file},
+        join::{Joiner, NodeJoinOptions},
+        self_registration::SelfRegistration,
+    },
     recovery::restore::{RestoreSource, restore},
-    rpc::ports::{Listener, listen},
-    web::{self, PortParts, Web, WebService},
+    web,
+    web::{PortParts, Web, WebService},
 };
 use actors::Actors;
 use addresses::{own_addresses, write_addresses};
@@ -38,6 +38,12 @@ use folder::check_folder;
 use futures::future::{BoxFuture, OptionFuture};
 use identity::{CertificateBundle, Entropy, RotatingCertificate, SystemEntropy};
 use model::Clock;
+use node_core::{
+    Config, Folders, NodeContext, SystemClock, peers,
+    port::{Listener, listen},
+    raft_group::{LedgerRaftGroup, RaftGroup},
+};
+use node_registry::Artifacts;
 use open_files::limit_connections;
 use parts::{client_tls, node_context, start_ledger, store_of};
 use ports::open_ports;
@@ -119,11 +125,11 @@ async fn run(
     let audit_disk = bulk_disk.clone();
     let env = Environment { network, disk: disk.clone(), bulk_disk, kv_home, clock, entropy, raft };
     let mut node = Box::pin(Node::start(config, env, client, peer)).await?;
-    let audit = crate::audit::start(&node.context, audit_disk);
+    let audit = node_core::audit::start(&node.context, audit_disk);
     {
         let _on_raft_thread = thread.handle.enter();
         let stalls = node.context.background("stalls");
-        stalls.start(&node.context.ledger, RaftLedger::hold_elections_after_stalls);
+        stalls.start(&node.ledger, RaftLedger::hold_elections_after_stalls);
     }
     // At once: a script that has reached the client port expects the web port too.
     let (web_addr, mut web_port) = node.open_web(tcp).await.unzip();
@@ -161,14 +167,14 @@ fn result_of(ended: Option<StopReason>) -> Result<(), ServeError> {
 }
 
 /// The interfaces to the machine that a node uses.
-pub struct Environment<F: Network, D: Disk, H: KvFactory> {
+pub struct Environment<F: Network, H: KvFactory> {
     /// The network.
     pub network: F,
     /// Files: the Raft log and small files.
-    pub disk: D,
+    pub disk: RealDisk,
     /// Files: images and snapshots. It is the same file system with a separate queue, so that no
     /// vote waits behind an upload.
-    pub bulk_disk: D,
+    pub bulk_disk: RealDisk,
     /// The store of the materialised state.
     pub kv_home: H,
     /// Wall-clock time.
@@ -181,14 +187,15 @@ pub struct Environment<F: Network, D: Disk, H: KvFactory> {
 
 /// A running control node.
 pub struct Node {
-    context: NodeContext<RaftLedger>,
+    context: NodeContext,
+    ledger: RaftLedger,
     actors: Actors,
     client_port: JoinHandle<()>,
     peer_port: JoinHandle<()>,
     peer_stop: CancellationToken,
     self_registration: JoinHandle<()>,
     images: JoinHandle<()>,
-    follower: crate::git::Follower<RaftLedger>,
+    follower: crate::git::Follower,
     /// Answers requests of the web port, which presents this certificate.
     web: (Arc<dyn WebService>, RotatingCertificate),
 }
@@ -198,9 +205,9 @@ impl Node {
     ///
     /// # Errors
     /// See [`ServeError`].
-    pub async fn start<F: Network, D: Disk, H: KvFactory>(
+    pub async fn start<F: Network, H: KvFactory>(
         config: Config,
-        env: Environment<F, D, H>,
+        env: Environment<F, H>,
         client: Listener<F::Io>,
         peer: Listener<F::Io>,
     ) -> Result<Self, ServeError> {
@@ -245,13 +252,12 @@ impl Node {
             &node_identity,
             (ledger.clone(), actors.statuses().clone()),
         )?;
-        let raft_group: Arc<dyn RaftGroup> = Arc::new(LedgerRaftGroup::new(ledger));
+        let raft_group: Arc<dyn RaftGroup> = Arc::new(LedgerRaftGroup::new(ledger.clone()));
         let images =
             Artifacts::open(context.clone(), raft_group.clone(), env.bulk_disk.clone()).await?;
         let ports =
-            open_ports::<F, D>(&images, &raft_group, &node_identity, (client, peer), &env.raft)?;
-        let web =
-            Arc::new(Web::new(images.clone(), raft_group.clone(), ports.sessions, ports.routes));
+            open_ports::<F>(&images, &raft_group, &node_identity, (client, peer), &env.raft)?;
+        let web = Arc::new(Web::new(images.clone(), ports.parts, ports.routes));
         let certificate = node_identity.certificate.clone();
         let images = images.start();
         let tls = client_tls(&node_identity, &env.clock)?;
@@ -265,6 +271,7 @@ impl Node {
         context.background("certificates").start(&Arc::new(renewal), Renewal::run);
         Ok(Self {
             context,
+            ledger,
             actors,
             client_port: ports.client,
             peer_port: ports.peer,
@@ -277,7 +284,7 @@ impl Node {
     }
 
     /// The context that all services share.
-    pub fn context(&self) -> &NodeContext<RaftLedger> {
+    pub fn context(&self) -> &NodeContext {
         &self.context
     }
 
@@ -289,7 +296,9 @@ impl Node {
         crate::recovery::automatic::start(context);
         crate::alerts::start(context, crate::alerts::send::network_sender(context));
         context.background("git").start(&self.follower, crate::git::Follower::run);
-        context.background("memory").start(context, crate::process::memory::release_after_changes);
+        context
+            .background("memory")
+            .start(&context.ledger, node_core::memory::release_after_changes);
     }
 
     /// Opens the web port. Without it the node serves everything else, so a failure is only logged.
@@ -321,7 +330,7 @@ impl Node {
         tokio::select! {
             biased;
             _ = &mut self.self_registration => {}
-            _ = self.context.ledger.stopped() => {}
+            _ = self.ledger.stopped() => {}
         }
     }
 
@@ -329,7 +338,7 @@ impl Node {
     async fn ended(&mut self, web_port: Option<&mut JoinHandle<()>>) -> StopReason {
         tokio::select! {
             biased;
-            reason = self.context.ledger.stopped() => reason,
+            reason = self.ledger.stopped() => reason,
             _ = &mut self.client_port => StopReason::TaskEnded("client port"),
             _ = &mut self.peer_port => StopReason::TaskEnded("peer port"),
             Some(_) = OptionFuture::from(web_port) => StopReason::TaskEnded("web port"),
@@ -340,11 +349,11 @@ impl Node {
     /// so that pending writes go to the next leader and other nodes need not wait.
     pub async fn stop(self) {
         let limit = Duration::from_millis(self.context.config.server.stop_ms);
-        self.context.ledger.hand_over().await;
+        self.ledger.hand_over().await;
         self.context.stop.cancel();
         end(self.client_port, limit, "client").await;
         self.actors.stop().await;
-        self.context.ledger.shutdown().await;
+        self.ledger.shutdown().await;
         self.peer_stop.cancel();
         end(self.peer_port, limit, "peer").await;
         end(self.images, limit, "images").await;

@@ -3,10 +3,8 @@
 //! A service gets the authorized call from `access`, converts it with `api::convert`, proposes or
 //! reads, and converts the result back. It makes no decisions.
 
-pub(crate) mod agents;
 pub(crate) mod alerts;
 pub(crate) mod apply;
-pub(crate) mod artifacts;
 pub(crate) mod audit;
 pub(crate) mod bindings;
 pub(crate) mod callers;
@@ -14,13 +12,11 @@ pub(crate) mod catalog;
 pub(crate) mod clusters;
 pub(crate) mod control_plane;
 pub(crate) mod databases;
-pub(crate) mod deleted_releases;
 pub(crate) mod deployments;
 pub(crate) mod enrol;
 pub(crate) mod events;
 pub(crate) mod exec;
 pub(crate) mod fleet;
-pub(crate) mod forecast;
 pub(crate) mod git;
 pub(crate) mod history;
 pub(crate) mod hosts;
@@ -34,7 +30,6 @@ pub(crate) mod nodes;
 pub(crate) mod notifiers;
 pub(crate) mod objects;
 pub(crate) mod packages;
-pub(crate) mod peer_artifacts;
 pub(crate) mod programs;
 pub(crate) mod raft;
 pub(crate) mod relay;
@@ -51,21 +46,24 @@ pub(crate) mod validations;
 pub(crate) mod volumes;
 pub(crate) mod watch;
 
-use crate::{
-    NodeContext,
-    access::AuthorizedCall,
-    artifacts::aside,
-    rpc::consistency::{Consistency, ReadRequest},
-    rpc::grpc_status,
-    rpc::page::{Page, PageCache, PageRequest, PageStart},
-};
+use node_fleet::forecast;
+use crate::changes::deleted_releases;
+use crate::sign_on::SignOn;
 use api::{json::Message, reason::bad_field, v1};
 use consensus::Ledger;
-use model::{Class, Command, Key, Name, Outcome, Rejection, RequestId, State, Table, Timestamp};
-use std::{
-    collections::BTreeMap,
-    ops::Bound::{Excluded, Included, Unbounded},
+use model::{Command, Key, Name, Outcome, Rejection, RequestId, State, Timestamp};
+use node_core::{
+    NodeContext, RaftGroup,
+    access::AuthorizedCall,
+    blocking::aside,
+    consistency::{Consistency, ReadRequest},
+    grpc_status,
+    grpc_status::rejected,
+    page::{Page, PageCache, PageRequest, PageStart},
+    rows::unknown,
 };
+use node_sessions::Sessions;
+use std::sync::Arc;
 use tonic::{Response, Status};
 
 /// Hosts, clusters and jobs of a state that any read walks within a few milliseconds.
@@ -78,10 +76,27 @@ fn is_small(state: &State) -> bool {
 /// Rows of a list in key order, as messages.
 pub(crate) type Rows<'a, M> = Box<dyn Iterator<Item = (Key, M)> + 'a>;
 
+/// The running parts that all ports of a node share.
+#[derive(Clone)]
+pub(crate) struct NodeParts {
+    pub(crate) context: NodeContext,
+    pub(crate) raft_group: Arc<dyn RaftGroup>,
+    pub(crate) sessions: Sessions,
+    pub(crate) sign_on: SignOn,
+}
+
+impl NodeParts {
+    /// Starts the loops of sessions, which end with the node.
+    pub(crate) fn start(context: NodeContext, raft_group: Arc<dyn RaftGroup>) -> Self {
+        let (sessions, sign_on) = (Sessions::start(context.clone()), SignOn::new(context.clone()));
+        Self { context, raft_group, sessions, sign_on }
+    }
+}
+
 /// Reads and writes resources for all their services.
 #[derive(Clone)]
-pub(crate) struct ResourceApi<L: Ledger> {
-    pub(crate) context: NodeContext<L>,
+pub(crate) struct ResourceApi {
+    pub(crate) context: NodeContext,
     pages: PageCache,
 }
 
@@ -93,8 +108,8 @@ pub(crate) struct WriteOptions<'a> {
     pub(crate) request_id: &'a str,
 }
 
-impl<L: Ledger> ResourceApi<L> {
-    pub(crate) fn new(context: NodeContext<L>) -> Self {
+impl ResourceApi {
+    pub(crate) fn new(context: NodeContext) -> Self {
         let pages = PageCache::new(context.config.pages.clone());
         Self { context, pages }
     }
@@ -163,7 +178,7 @@ impl<L: Ledger> ResourceApi<L> {
                     .into_iter()
                     .chain(of_required)
                     .chain(of_people)
-                    .chain(crate::git::drift::warning(state, &call.request.resource)),
+                    .chain(crate::changes::drift::warning(state, &call.request.resource)),
             )
         });
         let changed =
@@ -276,17 +291,6 @@ impl<L: Ledger> ResourceApi<L> {
     }
 }
 
-/// The status for a request that is rejected before it is proposed.
-pub(crate) fn rejected(rejection: Rejection) -> Status {
-    grpc_status::of_rejection(&rejection)
-}
-
-/// The name in a field of a request.
-pub(crate) fn name_in(field: &str, text: &str) -> Result<Name, Status> {
-    Name::new(text)
-        .map_err(|bad| rejected(bad_field(field, bad, format!("give the name of a {field}"))))
-}
-
 /// The page request for a list of one kind.
 pub(crate) fn page_request<'a>(noun: &str, request: &'a v1::ListRequest) -> PageRequest<'a> {
     let v1::ListRequest { tenant, page_size, page_token, selector, .. } = request;
@@ -311,49 +315,6 @@ pub(crate) fn no_tenant(tenant: &str) -> Result<(), Rejection> {
             "this kind of resource does not belong to a tenant",
             "leave tenant empty",
         ))
-    }
-}
-
-/// Rows of a tenant in a table by (tenant, name), after the row at `after`.
-pub(crate) fn of_tenant<'a, V: Clone + std::hash::Hash>(
-    table: &'a Table<(Name, Name), V>,
-    tenant: &Name,
-    after: Option<&Key>,
-) -> impl Iterator<Item = (&'a (Name, Name), &'a V)> + use<'a, V> {
-    let from = match after {
-        Some(
-            Key::Host(tenant, name) | Key::Cluster(tenant, name) | Key::Deployment(tenant, name),
-        ) => Excluded((tenant.clone(), name.clone())),
-        _ => Included((tenant.clone(), first_name(tenant))),
-    };
-    let tenant = tenant.clone();
-    table.range((from, Unbounded)).take_while(move |((of, _), _)| *of == tenant)
-}
-
-/// The smallest valid name, as the start of a range.
-pub(crate) fn first_name(any: &Name) -> Name {
-    // "0" is a valid name, so `any` is never used.
-    Name::new("0").unwrap_or_else(|_| any.clone())
-}
-
-/// The rejection for a resource that does not exist.
-pub(crate) fn unknown(key: &Key) -> Rejection {
-    let kind = api::resource::kind(key).as_str_name().trim_start_matches("KIND_").to_owned();
-    let code = match key {
-        Key::Binding(..) => "UNKNOWN_BINDING".to_owned(),
-        Key::Node(_) => "UNKNOWN_NODE".to_owned(),
-        Key::Object(..) => "UNKNOWN_OBJECT".to_owned(),
-        Key::DeploymentCluster(..) => "UNKNOWN_DEPLOYMENT".to_owned(),
-        _ => format!("UNKNOWN_{kind}"),
-    };
-    let resource = api::resource::format(key).unwrap_or_default();
-    Rejection {
-        class: Class::NotFound,
-        code,
-        message: format!("{resource} does not exist"),
-        field: "resource".to_owned(),
-        remedy: "list the existing resources, or correct the name".to_owned(),
-        details: BTreeMap::from([("resource".to_owned(), resource)]),
     }
 }
 

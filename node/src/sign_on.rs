@@ -12,24 +12,32 @@ pub(crate) mod flow;
 mod issuer;
 pub(crate) mod login;
 pub(crate) mod problems;
+pub(crate) mod sign_in;
 
-use crate::{NodeContext, egress::EgressFilter};
 use cache::Cache;
 use consensus::Ledger;
 use identity::{EntropyError, SealingKey, Secret};
 use issuer::Issuer;
 use model::{IdentityProvider, Name};
+use node_core::{NodeContext, egress::EgressFilter};
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
 /// The knowledge of one node about the identity providers. Clones share it.
-#[derive(Clone, Default)]
-pub struct SignOn {
+#[derive(Clone)]
+pub(crate) struct SignOn {
+    context: NodeContext,
     issuers: Arc<Mutex<BTreeMap<Name, Arc<Issuer>>>>,
     /// The failed sign-ins that the other nodes have reported, by provider.
     reports: Cache<BTreeMap<String, String>>,
+}
+
+impl SignOn {
+    pub(crate) fn new(context: NodeContext) -> Self {
+        Self { context, issuers: Arc::default(), reports: Cache::default() }
+    }
 }
 
 /// The kind of a failed sign-in. The console has a text for each.
@@ -73,11 +81,12 @@ struct Failure {
 }
 
 /// The provider with this name. A change of its row discards all that the node knew about it.
-fn issuer_named<L: Ledger>(context: &NodeContext<L>, name: &str) -> Option<Arc<Issuer>> {
+fn issuer_named(sign_on: &SignOn, name: &str) -> Option<Arc<Issuer>> {
+    let context = &sign_on.context;
     let name = Name::new(name).ok()?;
     context.ledger.read(|state| {
         let row = state.providers.get(&name)?;
-        let mut issuers = lock(&context.sign_on.issuers);
+        let mut issuers = lock(&sign_on.issuers);
         issuers.retain(|name, issuer| state.providers.get(name) == Some(&issuer.provider));
         let new = || Arc::new(Issuer::new(row.clone(), EgressFilter::for_providers(context)));
         Some(issuers.entry(name.clone()).or_insert_with(new).clone())
@@ -85,7 +94,7 @@ fn issuer_named<L: Ledger>(context: &NodeContext<L>, name: &str) -> Option<Arc<I
 }
 
 /// A key that follows from the cluster's authority, so all nodes have it, also after a restore.
-fn key<L: Ledger>(context: &NodeContext<L>, purpose: &str) -> SealingKey {
+fn key(context: &NodeContext, purpose: &str) -> SealingKey {
     context.authority.sealing_keys().key(&["sign-on", purpose])
 }
 
@@ -95,8 +104,8 @@ fn place_of_secret(provider: &IdentityProvider) -> String {
 }
 
 /// Encrypts the client secret of a provider for the log.
-pub(crate) fn seal_secret<L: Ledger>(
-    context: &NodeContext<L>,
+pub(crate) fn seal_secret(
+    context: &NodeContext,
     provider: &IdentityProvider,
     secret: &[u8],
 ) -> Result<String, EntropyError> {
@@ -106,8 +115,8 @@ pub(crate) fn seal_secret<L: Ledger>(
 }
 
 /// The client secret of a provider; `None` for a public client.
-fn open_secret<L: Ledger>(
-    context: &NodeContext<L>,
+fn open_secret(
+    context: &NodeContext,
     provider: &IdentityProvider,
 ) -> Result<Option<Secret<String>>, Failure> {
     let Some(sealed) = &provider.secret else { return Ok(None) };

@@ -15,17 +15,12 @@ mod npm;
 mod port;
 mod registry;
 mod rest;
-pub(crate) mod sign_in;
+mod sign_in;
 mod sign_on;
 
-pub use console::ConsoleFiles;
-pub(crate) use install::install_line;
 pub(crate) use port::{PortParts, WebService, open};
 
-use crate::{
-    NodeContext, access::span, artifacts::Artifacts, changes::ChangeApplier, git::Follower,
-    membership::raft_group::RaftGroup,
-};
+use crate::{changes::ChangeApplier, git::Follower, service::NodeParts};
 use api::BoxFuture;
 use bytes::Bytes;
 use consensus::Ledger;
@@ -34,42 +29,40 @@ use hyper::{
     Method, Request, Response, StatusCode,
     header::{CONTENT_TYPE, HeaderValue},
 };
+use node_core::{NodeContext, access::span, raft_group::RaftGroup};
+use node_registry::Artifacts;
+use node_sessions::Sessions;
 use registry::RegistryService;
 use std::sync::Arc;
-use storage::Disk;
 
 /// The body of a request or response.
 pub(crate) type Body = UnsyncBoxBody<Bytes, Box<dyn std::error::Error + Send + Sync>>;
 
-/// Number of agents with a session on this node.
-pub(crate) type SessionCount = Arc<dyn Fn() -> u32 + Send + Sync>;
-
 /// Answers requests of the web port.
-pub(crate) struct Web<L: Ledger, D: Disk> {
-    context: NodeContext<L>,
-    artifacts: Artifacts<L, D>,
+pub(crate) struct Web {
+    context: NodeContext,
+    artifacts: Artifacts,
     raft_group: Arc<dyn RaftGroup>,
-    sessions: SessionCount,
-    registry: RegistryService<L, D>,
-    npm: npm::Npm<L, D>,
-    sign_on: sign_on::SignOnPaths<L>,
-    rest: Arc<rest::RestGateway<L>>,
+    sessions: Sessions,
+    registry: RegistryService,
+    npm: npm::Npm,
+    sign_on: sign_on::SignOnPaths,
+    rest: Arc<rest::RestGateway>,
     /// Webhooks wake it. Only a node on a real machine runs it.
-    pub(crate) follower: Follower<L>,
+    pub(crate) follower: Follower,
 }
 
-impl<L: Ledger, D: Disk> Web<L, D> {
+impl Web {
     pub(crate) fn new(
-        artifacts: Artifacts<L, D>,
-        raft_group: Arc<dyn RaftGroup>,
-        sessions: SessionCount,
+        artifacts: Artifacts,
+        parts: NodeParts,
         routes: tonic::service::Routes,
     ) -> Self {
-        let context = artifacts.context().clone();
+        let NodeParts { context, raft_group, sessions, sign_on } = parts;
         let rest = Arc::new(rest::RestGateway::new(context.clone(), routes));
         let npm = npm::Npm::new(artifacts.clone());
         let registry = RegistryService::new(artifacts.clone());
-        let sign_on = sign_on::SignOnPaths::new(context.clone());
+        let sign_on = sign_on::SignOnPaths::new(context.clone(), sign_on);
         let changes = ChangeApplier::new(context.clone(), Some(Arc::new(artifacts.clone())));
         let follower = Follower::new(context.clone(), changes);
         Self { context, artifacts, npm, sign_on, rest, raft_group, sessions, registry, follower }
@@ -155,7 +148,7 @@ impl<L: Ledger, D: Disk> Web<L, D> {
     }
 }
 
-impl<L: Ledger, D: Disk> WebService for Web<L, D> {
+impl WebService for Web {
     fn answer(self: Arc<Self>, request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
         let id = span::request_id(request.headers(), &*self.context.entropy);
         let header = id.clone();

@@ -73,7 +73,7 @@ mod tests {
             PlantedBug::RenewDuringLoss,
             PlantedBug::RenewForOtherAgent,
         ];
-        let tests = include_str!("../../node/src/sessions/tests/renewal.rs");
+        let tests = include_str!("../../node/src/tests/sessions/renewal.rs");
         assert!(of_node.iter().all(|bug| tests.contains(&format!("PlantedBug::{bug:?}"))));
         let of_changes = [PlantedBug::RelabelAtOnce, PlantedBug::TrustHostReport];
         let tests = include_str!("../tests/runs/breaking_changes.rs");

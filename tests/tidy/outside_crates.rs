@@ -64,7 +64,9 @@ fn outside_crates_are_used_only_where_allowed() {
         if TESTING.contains(krate) {
             continue;
         }
-        for name in named(&manifest(krate)).into_values() {
+        let names = named(&manifest(krate));
+        let krate = if krate.starts_with("node/") { &"node" } else { krate };
+        for name in names.into_values() {
             if let Some((outside, crates)) = ALLOWED_IN.iter().find(|(outside, _)| *outside == name)
             {
                 assert!(crates.contains(krate), "{name} must not be named in {krate}: {crates:?}");

@@ -54,9 +54,13 @@ fn connections_to_other_services_are_set_up_in_one_place() {
 fn readers_get_the_journal_without_the_callers_of_other_tenants() {
     let found = users("node/", &[".watch(", ".journal(", "JournalRow"]);
     compare(
-        "use node::journal",
+        "use node_core::journal",
         &found,
-        &["node/src/audit/derive.rs", "node/src/journal.rs", "node/src/sessions/notifier.rs"],
+        &[
+            "node/core/src/audit/derive.rs",
+            "node/core/src/journal.rs",
+            "node/sessions/src/notifier.rs",
+        ],
     );
 }
 
@@ -74,16 +78,16 @@ fn the_model_decides_nothing_from_the_text_of_a_message() {
 fn background_loops_are_supervised() {
     let found = users("node/", &["tokio::spawn(", "task::spawn("]);
     let known = [
-        "node/src/artifacts.rs",
-        "node/src/artifacts/agent_downloads.rs",
-        "node/src/artifacts/upstream.rs",
-        "node/src/history/rewind.rs",
-        "node/src/rpc/page.rs",
-        "node/src/rpc/ports.rs",
+        "node/registry/src/lib.rs",
+        "node/registry/src/agent_downloads.rs",
+        "node/registry/src/upstream.rs",
+        "node/core/src/past/rewind.rs",
+        "node/core/src/page.rs",
+        "node/core/src/port.rs",
         "node/src/service/exec.rs",
         "node/src/service/watch.rs",
-        "node/src/sessions.rs",
-        "node/src/sessions/session/last_lines.rs",
+        "node/sessions/src/lib.rs",
+        "node/sessions/src/session/last_lines.rs",
         "node/src/sign_on/cache.rs",
         "node/src/web/port.rs",
     ];

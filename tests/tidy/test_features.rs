@@ -2,7 +2,7 @@
 
 use crate::tree::{LAYERS, compare, manifest, root, sources};
 
-const FEATURES: [&str; 2] = ["planted-bugs", "fault-points"];
+const FEATURES: [&str; 3] = ["planted-bugs", "fault-points", "testing"];
 /// These crates enable the features for a build of the whole workspace, so that one build serves all tests.
 const TESTING: [&str; 3] = ["simulation", "tests", "bench"];
 
@@ -15,7 +15,8 @@ fn build_of_muster_alone_has_no_test_features() {
         for (krate, _) in LAYERS.iter().filter(|(krate, _)| !TESTING.contains(krate)) {
             let manifest = manifest(krate);
             for (section, value) in &manifest {
-                let is_named = section != "features" && names(value, wanted);
+                let is_named = !matches!(section.as_str(), "features" | "dev-dependencies")
+                    && names(value, wanted);
                 assert!(!is_named, "[{section}] of {krate}/Cargo.toml names {wanted}");
                 let depends = |section: &&str| {
                     value.as_table().is_some_and(|table| table.contains_key(*section))

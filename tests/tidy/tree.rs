@@ -26,19 +26,23 @@ pub(crate) const LAYERS: &[(&str, u32)] = &[
     ("agent", 4),
     ("actors", 4),
     ("what_if", 5),
-    ("node", 5),
-    ("simulation", 6),
-    ("bench", 6),
-    ("tests", 6),
-    ("muster", 7),
+    ("node/core", 5),
+    ("node/fleet", 6),
+    ("node/registry", 6),
+    ("node/sessions", 6),
+    ("node", 7),
+    ("simulation", 8),
+    ("bench", 8),
+    ("tests", 8),
+    ("muster", 9),
 ];
 
 /// The layer of a crate, by its folder or its name.
 pub(crate) fn layer(krate: &str) -> Option<u32> {
-    LAYERS
-        .iter()
-        .find(|(name, _)| *name == krate || name.rsplit('/').next() == Some(krate))
-        .map(|(_, layer)| *layer)
+    let is_named = |name: &str| {
+        name == krate || name.replace('/', "_") == krate || name.ends_with(&format!("/{krate}"))
+    };
+    LAYERS.iter().find(|(name, _)| is_named(name)).map(|(_, layer)| *layer)
 }
 
 /// A crate's manifest.

@@ -1,5 +1,5 @@
 //! When control nodes declare a host lost: a lease and its grace period after the last lease that
-//! may have been granted (`node::sessions`, `model::fleet::lease`).
+//! may have been granted (`node_sessions`, `model::fleet::lease`).
 //!
 //! A node counts from the last renewal in its session, or from the time when the log had the
 //! session, if that is later. A restarted node knows no sessions, and counts from its start. For a

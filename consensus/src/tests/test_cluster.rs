@@ -49,7 +49,7 @@ impl Clock for OffsetClock {
 }
 
 #[derive(Default)]
-pub(super) struct TestNetwork {
+pub(crate) struct TestNetwork {
     services: Mutex<BTreeMap<NodeId, PeerService>>,
     cut: Mutex<BTreeSet<NodeId>>,
     /// Calls to these nodes are lost. Their own calls arrive.
@@ -59,31 +59,31 @@ pub(super) struct TestNetwork {
     /// These nodes are told that they were removed.
     barred: Mutex<BTreeSet<NodeId>>,
     /// Whether answers to proposals are lost after the proposals were carried out.
-    pub(super) lose_answers: AtomicBool,
+    pub(crate) lose_answers: AtomicBool,
     /// Number of calls by method.
-    pub(super) calls: Mutex<BTreeMap<Method, u64>>,
+    pub(crate) calls: Mutex<BTreeMap<Method, u64>>,
 }
 
 impl TestNetwork {
-    pub(super) fn isolate(&self, id: NodeId) {
+    pub(crate) fn isolate(&self, id: NodeId) {
         self.cut.lock().unwrap().insert(id);
     }
 
-    pub(super) fn heal(&self) {
+    pub(crate) fn heal(&self) {
         for kind in [&self.cut, &self.deaf, &self.mute] {
             kind.lock().unwrap().clear();
         }
     }
 
-    pub(super) fn deafen(&self, id: NodeId) {
+    pub(crate) fn deafen(&self, id: NodeId) {
         self.deaf.lock().unwrap().insert(id);
     }
 
-    pub(super) fn mute(&self, id: NodeId) {
+    pub(crate) fn mute(&self, id: NodeId) {
         self.mute.lock().unwrap().insert(id);
     }
 
-    pub(super) fn bar(&self, id: NodeId) {
+    pub(crate) fn bar(&self, id: NodeId) {
         self.barred.lock().unwrap().insert(id);
     }
 
@@ -141,43 +141,43 @@ impl Transport for TestTransport {
     }
 }
 
-pub(super) struct TestMachine {
-    pub(super) disk: SimulatedDisk,
-    pub(super) home: SimulatedKvFactory,
+pub(crate) struct TestMachine {
+    pub(crate) disk: SimulatedDisk,
+    pub(crate) home: SimulatedKvFactory,
     ledger: Option<RaftLedger>,
     alive: Arc<AtomicBool>,
     /// Offset of its clock, in ms.
-    pub(super) clock_off_ms: Arc<AtomicU64>,
+    pub(crate) clock_off_ms: Arc<AtomicU64>,
 }
 
-pub(super) struct TestCluster {
-    pub(super) net: Arc<TestNetwork>,
-    pub(super) config: LedgerConfig,
-    pub(super) machines: BTreeMap<NodeId, TestMachine>,
+pub(crate) struct TestCluster {
+    pub(crate) net: Arc<TestNetwork>,
+    pub(crate) config: LedgerConfig,
+    pub(crate) machines: BTreeMap<NodeId, TestMachine>,
     clock: Arc<TestClock>,
 }
 
-pub(super) const DIR: &str = "/ledger";
+pub(crate) const DIR: &str = "/ledger";
 
-pub(super) fn log_config() -> LogConfig {
+pub(crate) fn log_config() -> LogConfig {
     LogConfig { segment_bytes: 64 << 10, ..LogConfig::new() }
 }
 
-pub(super) fn config() -> LedgerConfig {
+pub(crate) fn config() -> LedgerConfig {
     LedgerConfig { hash_check_entries: 8, journal_rows_max: 1_000, ..LedgerConfig::default() }
 }
 
-pub(super) fn peer(id: NodeId) -> Peer {
+pub(crate) fn peer(id: NodeId) -> Peer {
     Peer { peer_addr: format!("peer-{id}:1"), client_addr: format!("client-{id}:1") }
 }
 
-pub(super) fn soon() -> Instant {
+pub(crate) fn soon() -> Instant {
     Instant::now() + Duration::from_secs(10)
 }
 
 impl TestCluster {
     /// Starts a cluster with the voters 1 to `nodes`.
-    pub(super) async fn start(nodes: u64, config: LedgerConfig) -> Self {
+    pub(crate) async fn start(nodes: u64, config: LedgerConfig) -> Self {
         let net = Arc::new(TestNetwork::default());
         let machines = BTreeMap::new();
         let mut cluster = Self { net, config, machines, clock: TestClock::start() };
@@ -194,7 +194,7 @@ impl TestCluster {
         cluster
     }
 
-    pub(super) async fn add_machine(&mut self, id: NodeId) {
+    pub(crate) async fn add_machine(&mut self, id: NodeId) {
         let sync_us = (100, 2_000);
         let disk = SimulatedDiskConfig { seed: id.0, sync_us, ..SimulatedDiskConfig::default() };
         let kv = SimulatedKvConfig { seed: id.0, sync_us, ..SimulatedKvConfig::default() };
@@ -210,7 +210,7 @@ impl TestCluster {
     }
 
     /// Removes the log files of a machine.
-    pub(super) async fn remove_log(&self, id: NodeId) {
+    pub(crate) async fn remove_log(&self, id: NodeId) {
         let (disk, dir) = (&self.machines[&id].disk, Path::new(DIR).join("log"));
         for name in disk.list(&dir).await.unwrap() {
             disk.remove(&dir.join(name)).await.unwrap();
@@ -219,17 +219,17 @@ impl TestCluster {
     }
 
     /// A text file beside the snapshots of a machine.
-    pub(super) async fn note(&self, id: NodeId, name: &str) -> Option<String> {
+    pub(crate) async fn note(&self, id: NodeId, name: &str) -> Option<String> {
         let path = Path::new(DIR).join("snapshots").join(name);
         let text = self.machines[&id].disk.read_file(&path, 1 << 20).await.ok()?;
         Some(String::from_utf8_lossy(&text).into_owned())
     }
 
-    pub(super) async fn boot(&mut self, id: NodeId) {
+    pub(crate) async fn boot(&mut self, id: NodeId) {
         self.try_boot(id).await.unwrap();
     }
 
-    pub(super) async fn try_boot(&mut self, id: NodeId) -> Result<(), StartError> {
+    pub(crate) async fn try_boot(&mut self, id: NodeId) -> Result<(), StartError> {
         let alive = Arc::new(AtomicBool::new(true));
         let net = self.net.clone();
         let wire = TestTransport { me: id, alive: alive.clone(), net: net.clone() };
@@ -253,12 +253,12 @@ impl TestCluster {
     }
 
     /// Cuts the power of a machine. `loss` selects the fate of unsynced writes.
-    pub(super) async fn crash(&mut self, id: NodeId, loss: CrashLoss) {
+    pub(crate) async fn crash(&mut self, id: NodeId, loss: CrashLoss) {
         self.crash_apart(id, loss, loss).await;
     }
 
     /// The same, with a separate `CrashLoss` for the store.
-    pub(super) async fn crash_apart(&mut self, id: NodeId, loss: CrashLoss, of_store: CrashLoss) {
+    pub(crate) async fn crash_apart(&mut self, id: NodeId, loss: CrashLoss, of_store: CrashLoss) {
         self.net.services.lock().unwrap().remove(&id);
         let machine = self.machines.get_mut(&id).unwrap();
         machine.alive.store(false, Ordering::SeqCst);
@@ -269,7 +269,7 @@ impl TestCluster {
     }
 
     /// Triggers snapshots until the node has purged the start of its log.
-    pub(super) async fn purge(&self, id: NodeId) {
+    pub(crate) async fn purge(&self, id: NodeId) {
         let until = soon();
         while self.ledger(id).status().purged_index.is_none() {
             assert!(Instant::now() < until, "nothing was purged");
@@ -278,23 +278,23 @@ impl TestCluster {
         }
     }
 
-    pub(super) fn ledger(&self, id: NodeId) -> RaftLedger {
+    pub(crate) fn ledger(&self, id: NodeId) -> RaftLedger {
         self.machines[&id].ledger.clone().unwrap()
     }
 
     /// The correct time.
-    pub(super) fn now(&self) -> Timestamp {
+    pub(crate) fn now(&self) -> Timestamp {
         self.clock.now()
     }
 
-    pub(super) fn running(&self) -> Vec<NodeId> {
+    pub(crate) fn running(&self) -> Vec<NodeId> {
         let running =
             |(id, machine): (&NodeId, &TestMachine)| machine.ledger.is_some().then_some(*id);
         self.machines.iter().filter_map(running).collect()
     }
 
     /// Waits until a running, connected node leads and serves reads. Returns it.
-    pub(super) async fn wait_for_leader(&self) -> NodeId {
+    pub(crate) async fn wait_for_leader(&self) -> NodeId {
         let until = soon();
         loop {
             let cut = self.net.cut.lock().unwrap().clone();
@@ -312,7 +312,7 @@ impl TestCluster {
 
     /// Waits until all running nodes have the same revision, and checks that their states are
     /// equal.
-    pub(super) async fn converge(&self) -> State {
+    pub(crate) async fn converge(&self) -> State {
         let leader = self.wait_for_leader().await;
         let revision = self.ledger(leader).linearize(soon()).await.unwrap();
         let mut states = Vec::new();
@@ -341,21 +341,21 @@ pub(crate) fn tenant(name: &str) -> Command {
     Command::ApplyTenant { draft, display_name: "a tenant".to_owned() }
 }
 
-pub(super) fn proposal(command: Command) -> Proposal {
+pub(crate) fn proposal(command: Command) -> Proposal {
     Proposal { command, caller: Caller::System, request_id: None, deadline: soon() }
 }
 
-pub(super) fn with_id(command: Command, at: Timestamp, unique: u128) -> Proposal {
+pub(crate) fn with_id(command: Command, at: Timestamp, unique: u128) -> Proposal {
     let request_id = Some(RequestId::new(at, unique));
     Proposal { command, caller: Caller::System, request_id, deadline: soon() }
 }
 
-pub(super) async fn apply_tenant<L: Ledger>(ledger: &L, name: &str) -> Outcome {
+pub(crate) async fn apply_tenant<L: Ledger>(ledger: &L, name: &str) -> Outcome {
     let outcome = ledger.propose(proposal(tenant(name))).await.unwrap();
     assert!(outcome.result.is_ok(), "{outcome:?}");
     outcome
 }
 
-pub(super) fn has_tenant(state: &State, name: &str) -> bool {
+pub(crate) fn has_tenant(state: &State, name: &str) -> bool {
     state.tenants.contains(&model::Name::new(name).unwrap())
 }

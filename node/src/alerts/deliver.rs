@@ -9,12 +9,11 @@ use super::{
     propose,
     send::{SendError, Sender},
 };
-use crate::NodeContext;
-use consensus::Ledger;
 use model::{
     AlertCommand, AlertHealth, AlertNotice, Delivery, DeliveryStep, Name, Notifier, NotifierType,
     ObjectKind, ObjectSpec, Revision, State, Timestamp, Uid, retry::Backoff,
 };
+use node_core::NodeContext;
 use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};
 use tonic::Status;
@@ -28,8 +27,8 @@ const REPEAT_MS: u64 = 60_000;
 
 /// The task of one notifier.
 #[derive(Clone)]
-pub(super) struct Courier<L: Ledger> {
-    pub(super) context: NodeContext<L>,
+pub(super) struct Courier {
+    pub(super) context: NodeContext,
     pub(super) sender: Arc<dyn Sender>,
     pub(super) tenant: Name,
     pub(super) notifier: Name,
@@ -68,7 +67,7 @@ struct Attempt {
     batch: Option<Revision>,
 }
 
-impl<L: Ledger> Courier<L> {
+impl Courier {
     /// Runs until it is aborted.
     pub(super) async fn run(self) {
         let config = self.context.config.alerts;

@@ -4,15 +4,13 @@ use super::{
     pace::{Moment, Sighting, Step, Watch},
     silences::{Silenced, Silences},
 };
-use crate::{
-    config::AlertsConfig,
-    fleet::{Case, Causes, FleetView, Place, notifier_key},
-};
 use api::{convert::alert::content_of, v1};
 use model::{
     ALERT_CHANGES_MAX, ALERTS_MAX, Alert, AlertChange, AlertCommand, AlertHealth, Announcement,
     DeliveryStep, Name, Notifier, ObjectKind, ObjectSpec, Timestamp, Uid,
 };
+use node_core::config::AlertsConfig;
+use node_fleet::{Case, Causes, FleetView, Place, notifier_key};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// An evaluation stands for at most two intervals and this time, in ms. Nobody has watched a longer gap.

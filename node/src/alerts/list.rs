@@ -4,13 +4,14 @@ use super::{
     evaluate::Survey,
     pace::{Sighting, may_be_hidden_in},
 };
-use crate::{fleet::FleetView, service::unknown};
 use api::{
     convert::{alert::problem_of, time_to_proto},
     reason::bad_field,
     v1::{self, AlertState},
 };
 use model::{Alert, AlertHealth, AlertKey, Key, Name, Notifier, ObjectKind, Rejection};
+use node_core::rows::unknown;
+use node_fleet::FleetView;
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},

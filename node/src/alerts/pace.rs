@@ -3,11 +3,9 @@
 //! The log has no list of an alert's cases. The owner remembers them, and a new owner infers them from the alert's row.
 //! In doubt it repeats an announcement or delays a resolution, because both are better than the opposite.
 
-use crate::{
-    config::AlertsConfig,
-    fleet::{Case, HiddenCase},
-};
 use model::{Alert, Timestamp, retry::Backoff};
+use node_core::config::AlertsConfig;
+use node_fleet::{Case, HiddenCase};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A resolved alert is listed for this time, in ms.

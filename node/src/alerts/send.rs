@@ -9,15 +9,14 @@ mod smtp;
 mod tests;
 
 use super::message::Message;
-use crate::{
-    NodeContext,
-    egress::{EgressFilter, Refusal},
-};
 use api::BoxFuture;
-use consensus::Ledger;
 use credentials::Credentials;
 use format::Origin;
 use model::{Name, Notifier, NotifierType};
+use node_core::{
+    NodeContext,
+    egress::{EgressFilter, Refusal},
+};
 use std::{sync::Arc, time::Duration};
 
 /// Sends messages. Tests and the simulation have their own.
@@ -67,13 +66,13 @@ impl SendError {
 }
 
 /// The sender that uses the network. It reads the secret for each message, so a new value takes effect at once.
-pub(crate) fn network_sender<L: Ledger>(context: &NodeContext<L>) -> Arc<dyn Sender> {
+pub(crate) fn network_sender(context: &NodeContext) -> Arc<dyn Sender> {
     Arc::new(NetworkSender(context.clone()))
 }
 
-struct NetworkSender<L: Ledger>(NodeContext<L>);
+struct NetworkSender(NodeContext);
 
-impl<L: Ledger> Sender for NetworkSender<L> {
+impl Sender for NetworkSender {
     fn send<'a>(
         &'a self,
         notifier: &'a Notifier,
@@ -107,7 +106,7 @@ impl<L: Ledger> Sender for NetworkSender<L> {
     }
 }
 
-impl<L: Ledger> NetworkSender<L> {
+impl NetworkSender {
     async fn attempt(&self, notifier: &Notifier, message: &Message) -> Result<(), SendError> {
         let context = &self.0;
         let origin = Origin {

@@ -1,9 +1,9 @@
 //! Finds the silence or operation that keeps a case from being announced. Pure.
 
-use crate::fleet::{FleetView, Place};
 use model::{
     Host, Name, Object, ObjectKind, ObjectSpec, Silence, Timestamp, WindowScope, is_below_key,
 };
+use node_fleet::{FleetView, Place};
 
 /// An operation silences a host for at most this time, in ms.
 const OPERATION_MS: u64 = 3_600_000;

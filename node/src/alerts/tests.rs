@@ -6,16 +6,16 @@ mod pacing;
 mod silences;
 
 use super::{evaluate::Evaluator, list::list};
-use crate::{
-    config::AlertsConfig,
-    fleet::tests::{Fleet, shop},
-    testing::{digest, draft, name},
-};
 use api::v1::{self, AlertState};
 use model::{
     AlertChange, AlertCommand, AlertHealth, Caller, Command, Component, DeliveryStep, DriverKind,
     HostProfile, NodeId, Notifier, NotifierType, ObjectKind, ObjectSpec, Resources, Silence,
 };
+use node_core::{
+    config::AlertsConfig,
+    testing::{digest, draft, name},
+};
+use node_fleet::testing::{Fleet, shop};
 
 const MINUTE: u64 = 60_000;
 const NOTHING: [&str; 0] = [];

@@ -19,12 +19,7 @@ mod stand_ins;
 mod step;
 mod trial;
 
-use super::{ATTEMPTS_MAX, ChangeApplier, is_guard};
-use crate::{
-    access::AuthorizedCall,
-    git::{drift::drift_of, folder::Folder},
-    service::{rejected, unknown},
-};
+use super::{ATTEMPTS_MAX, ChangeApplier, drift::drift_of, folder::Folder, is_guard};
 use api::{status::manifest_errors, v1};
 use artifact::tree::Tree;
 use consensus::Ledger;
@@ -32,6 +27,7 @@ use files::Files;
 use model::{
     Approval, CommitInfo, Key, ManagedKey, Name, ObjectKind, SourceGuard, State, rejection::Code,
 };
+use node_core::{access::AuthorizedCall, grpc_status::rejected, rows::unknown};
 use prepare::Pass;
 use select::Selection;
 use std::sync::Arc;
@@ -138,7 +134,7 @@ impl Work {
     }
 }
 
-impl<L: Ledger> ChangeApplier<L> {
+impl ChangeApplier {
     /// Applies a commit, or records that it waits or is rejected.
     ///
     /// # Errors
@@ -172,11 +168,11 @@ impl<L: Ledger> ChangeApplier<L> {
         state: State,
     ) -> Result<SyncResult, Status> {
         let (selection, files) = self.select(work, folder, state, true).await?;
-        let mut prepared = self.prepare(work, &selection, &files, Pass::Preview).await?;
+        let mut prepared = Box::pin(self.prepare(work, &selection, &files, Pass::Preview)).await?;
         let mut trial = self.try_commit(work, &prepared).await?;
         if !work.has_to_wait(&trial) && (prepared.has_previews() || !files.is_empty()) {
             self.store_commit_files(work, &files, &prepared).await?;
-            prepared = self.prepare(work, &selection, &files, Pass::Real).await?;
+            prepared = Box::pin(self.prepare(work, &selection, &files, Pass::Real)).await?;
             trial = self.try_commit(work, &prepared).await?;
         }
         drop(files);
@@ -224,7 +220,7 @@ impl<L: Ledger> ChangeApplier<L> {
         state: State,
     ) -> Result<v1::SourcePlan, Status> {
         let (selection, files) = self.select(work, folder, state.clone(), false).await?;
-        let prepared = self.prepare(work, &selection, &files, Pass::Preview).await?;
+        let prepared = Box::pin(self.prepare(work, &selection, &files, Pass::Preview)).await?;
         let trial = self.try_commit(work, &prepared).await?;
         let (own, chosen) = (work.clone(), selection.clone());
         let overwritten = move |changes: &Self| {

@@ -17,10 +17,6 @@ use super::{
     ChangeApplier, Options, Plan, dry_run::DryRun, images::ResolvedImage, lookup::LOOKUPS_MAX,
     manifests::rejection_of,
 };
-use crate::{
-    access::{AuthorizedCall, MEMORY_SHARE},
-    service::{name_in, rejected},
-};
 use api::{json::Schema, status::manifest_errors, v1};
 use artifact::{Reference, content::PackedContent};
 use consensus::Ledger;
@@ -32,6 +28,9 @@ use manifest::{
     import::compose::{self, Bindings, Build, Shipped},
 };
 use model::{Class, Command, Name, Rejection, Repository, State, rejection::Code};
+use node_core::{
+    access::AuthorizedCall, grpc_status::rejected, limits::MEMORY_SHARE, rows::name_in,
+};
 use secret::ProjectSecret;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -73,11 +72,7 @@ struct Attachments {
 
 impl Stack {
     /// Adds the package version and its values. Returns the version.
-    fn add_package<L: Ledger>(
-        &self,
-        schema: &Schema,
-        trial: &mut DryRun<L>,
-    ) -> Result<String, Status> {
+    fn add_package(&self, schema: &Schema, trial: &mut DryRun) -> Result<String, Status> {
         let (tenant, name, error) = (&self.tenant, &self.name, |rejection| self.status(rejection));
         stack::check_name(trial.so_far(), tenant, name).map_err(rejected)?;
         if ![&self.before, &self.after].contains(&&Choices::of(trial.state(), tenant, name))
@@ -117,7 +112,7 @@ fn at_manifest_field(rejection: Rejection) -> Status {
 
 /// `None` if the log has the answer already.
 impl Plan for Option<Arc<Stack>> {
-    fn build<L: Ledger>(&self, schema: &Schema, trial: &mut DryRun<L>) -> Result<(), Status> {
+    fn build(&self, schema: &Schema, trial: &mut DryRun) -> Result<(), Status> {
         let own = self.as_ref().ok_or_else(api::status::unknown_outcome)?;
         let version = own.add_package(schema, trial)?;
         let named = (&own.name, version.as_str());
@@ -137,7 +132,7 @@ impl Plan for Option<Arc<Stack>> {
     }
 }
 
-impl<L: Ledger> ChangeApplier<L> {
+impl ChangeApplier {
     /// `request` is that of `call`, without its source.
     pub(super) async fn deploy_project(
         &self,
@@ -157,7 +152,7 @@ impl<L: Ledger> ChangeApplier<L> {
         let state = self.context.ledger.read(State::clone);
         let read = move |changes: &Self| changes.translate(&state, request, project, false, false);
         let (mut own, Attachments { packed, registrations, answer }) =
-            self.compute(call, read).await?;
+            Box::pin(self.compute(call, read)).await?;
         // The request may now wait for other registries.
         let layers: usize = packed.iter().map(|content| content.layer.len()).sum();
         memory.shrink(layers + own.secret.size() + 4 * own.document.size());

@@ -1,17 +1,17 @@
 //! Puts the digests of shipped files into the volumes of manifests.
 
 use super::{ChangeApplier, Options, manifests::ManifestEntry};
-use crate::artifacts::ImageDescription;
 use api::{reason::bad_field, v1};
 use artifact::content::PackedContent;
 use consensus::Ledger;
 use manifest::ContentField;
 use model::{Blob, Command, Digest, DriverKind, Name, Rejection, rejection::Code};
+use node_registry::ImageDescription;
 use std::collections::BTreeMap;
 use tokio::time::Instant;
 use tonic::Status;
 
-impl<L: Ledger> ChangeApplier<L> {
+impl ChangeApplier {
     /// Stores files that this node has packed, so that volumes can name `content.digest`. With `preview` nothing is
     /// stored, and the command for [`Options::registrations`] is returned.
     pub(super) async fn store_content(

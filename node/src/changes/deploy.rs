@@ -1,10 +1,6 @@
 //! `Deployments.Deploy` and `Deployments.Scale`.
 
 use super::{ChangeApplier, Plan, dry_run::DryRun};
-use crate::{
-    access::AuthorizedCall,
-    service::{name_in, rejected},
-};
 use api::{
     json::Schema,
     reason::{INVALID_OPTION, bad_field},
@@ -13,6 +9,7 @@ use api::{
 use consensus::Ledger;
 use manifest::deploy::{self, Source};
 use model::{Rejection, State};
+use node_core::{access::AuthorizedCall, grpc_status::rejected, rows::name_in};
 use tonic::Status;
 
 struct Deploy {
@@ -22,7 +19,7 @@ struct Deploy {
 }
 
 impl Plan for Deploy {
-    fn build<L: Ledger>(&self, schema: &Schema, trial: &mut DryRun<L>) -> Result<(), Status> {
+    fn build(&self, schema: &Schema, trial: &mut DryRun) -> Result<(), Status> {
         let source = self.source.as_ref().ok_or_else(api::status::unknown_outcome)?;
         let changes =
             deploy::deploy(schema, trial.state(), &self.request, source).map_err(rejected)?;
@@ -38,7 +35,7 @@ impl Plan for Deploy {
 }
 
 impl Plan for v1::ScaleRequest {
-    fn build<L: Ledger>(&self, schema: &Schema, trial: &mut DryRun<L>) -> Result<(), Status> {
+    fn build(&self, schema: &Schema, trial: &mut DryRun) -> Result<(), Status> {
         let change = deploy::scale(schema, trial.state(), self).map_err(rejected)?;
         trial.add(change).map_err(|rejection| self.error(0, rejection))
     }
@@ -66,7 +63,7 @@ fn take_project(request: &mut v1::DeployRequest) -> Result<Option<v1::ComposePro
     }
 }
 
-impl<L: Ledger> ChangeApplier<L> {
+impl ChangeApplier {
     pub(crate) async fn deploy(
         &self,
         call: AuthorizedCall<v1::DeployRequest>,

@@ -1,15 +1,11 @@
 //! Tries changed resources one after the other on a fork of the state, and makes one command of them.
 
-use super::{labels, people, required, restart, warnings};
-use crate::{
-    NodeContext,
-    service::{databases::missing_seeds, deleted_releases, forecast, rejected},
-    validation_time::ValidationTime,
-};
+use super::{deleted_releases, people, required, restart, secrets::missing_seeds, warnings};
 use api::{convert::schedule::DraftSchedule, json::Schema, v1};
-use consensus::Ledger;
 use manifest::{Change, Present, Target};
 use model::{Caller, Command, Name, Outcome, Rejection, Revision, RowChange, State};
+use node_core::{NodeContext, grpc_status::rejected, validation_time::ValidationTime};
+use node_fleet::{forecast, labels};
 use std::collections::BTreeSet;
 use tokio::time::Instant;
 use tonic::Status;
@@ -46,8 +42,8 @@ pub(super) struct Rehearsal {
 }
 
 /// The resources of one request so far.
-pub(super) struct DryRun<L: Ledger> {
-    pub(super) context: NodeContext<L>,
+pub(super) struct DryRun {
+    pub(super) context: NodeContext,
     caller: Caller,
     /// The revision of the real state.
     revision: Revision,
@@ -64,10 +60,10 @@ pub(super) struct DryRun<L: Ledger> {
     pub(super) deadline: Instant,
 }
 
-impl<L: Ledger> DryRun<L> {
+impl DryRun {
     /// Starts from `state`, with the images of `registrations`.
     pub(super) fn new(
-        context: NodeContext<L>,
+        context: NodeContext,
         caller: Caller,
         mut state: State,
         registrations: &[Command],
@@ -114,8 +110,7 @@ impl<L: Ledger> DryRun<L> {
         let mut present = Present::read(schema, state, target)?;
         // A rollback may have brought back fields that Git has dropped.
         if matches!(self.caller, Caller::Source { .. })
-            && let Some((key, applied)) =
-                crate::git::drift::before_rollback(state, &target.resource)
+            && let Some((key, applied)) = super::drift::before_rollback(state, &target.resource)
         {
             present.drop_fields_beyond(schema, &key, &applied);
         }

@@ -1,12 +1,6 @@
 //! Finds the images that a request names. A node never opens a path.
 
 use super::ChangeApplier;
-use crate::{
-    access::AuthorizedCall,
-    artifacts::{Artifacts, ImageDescription, KnownTag, PackedImage},
-    rpc::grpc_status,
-    service::rejected,
-};
 use api::{
     convert::package::{application_from_proto, application_to_proto, containers_from_proto},
     reason::{IMAGE_FETCHING, bad_field},
@@ -15,8 +9,9 @@ use api::{
 use artifact::content::PackedContent;
 use consensus::Ledger;
 use model::{Added, Blob, Caller, Class, Command, ImageParts, Name, State, rejection::Code};
+use node_core::{access::AuthorizedCall, grpc_status, grpc_status::rejected};
+use node_registry::{Artifacts, ImageDescription, KnownTag, PackedImage};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
-use storage::Disk;
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
@@ -73,7 +68,7 @@ pub(crate) trait ImageSource: Send + Sync {
 }
 
 #[tonic::async_trait]
-impl<L: Ledger, D: Disk> ImageSource for Artifacts<L, D> {
+impl ImageSource for Artifacts {
     async fn resolve(
         &self,
         tenant: &Name,
@@ -144,7 +139,7 @@ pub(super) struct ResolvedImage {
     pub(super) warning: Option<v1::Warning>,
 }
 
-impl<L: Ledger> ChangeApplier<L> {
+impl ChangeApplier {
     /// The image with a name. It is registered, and copied from another registry, unless `preview` is set.
     pub(super) async fn named_image<T>(
         &self,

@@ -6,7 +6,6 @@ use super::{
     images::ResolvedImage,
     manifests::{ApplyCall, ManifestEntry, Manifests, rejection_of},
 };
-use crate::service::rejected;
 use api::{
     reason::bad_field,
     v1::{self, document::Draft},
@@ -18,6 +17,7 @@ use manifest::{
     catalog::{chart_values, icon},
 };
 use model::{Name, Rejection, State, limits::ICON_MAX_BYTES};
+use node_core::grpc_status::rejected;
 use std::collections::{BTreeMap, BTreeSet};
 use tonic::Status;
 
@@ -37,7 +37,7 @@ fn images_of(entry: &mut ManifestEntry) -> Option<(Name, Vec<ImageField<'_>>)> {
     Some((api::resource::tenant(&target.resource)?, manifest::image_fields(draft)))
 }
 
-impl<L: Ledger> ChangeApplier<L> {
+impl ChangeApplier {
     /// Returns the full names of the images.
     pub(super) async fn put_digests(
         &self,

@@ -1,11 +1,6 @@
 //! `Apply.ApplyManifests`: reads the manifests, checks access, finds their images, and collects all errors.
 
-use super::{ChangeApplier, Plan, dry_run::DryRun, versions};
-use crate::{
-    NodeContext,
-    access::AuthorizedCall,
-    service::{rejected, secrets::set_command, unknown},
-};
+use super::{ChangeApplier, Plan, dry_run::DryRun, secrets::set_command, versions};
 use api::{
     json::Schema,
     reason::bad_field,
@@ -15,6 +10,7 @@ use api::{
 use consensus::Ledger;
 use manifest::{Change, Document, Errors, ImageDefaults, Kind, Target, import::Import};
 use model::{Class, Command, Name, Rejection, State, rejection::Code};
+use node_core::{NodeContext, access::AuthorizedCall, grpc_status::rejected, rows::unknown};
 use std::collections::{BTreeMap, BTreeSet};
 use tonic::Status;
 
@@ -83,9 +79,9 @@ impl Manifests {
     }
 
     /// The commands that store the logins of imported registries.
-    pub(super) fn logins<L: Ledger>(
+    pub(super) fn logins(
         &self,
-        context: &NodeContext<L>,
+        context: &NodeContext,
         state: &State,
     ) -> Result<Vec<Command>, Status> {
         let Ok(tenant) = Name::new(&self.tenant) else { return Ok(Vec::new()) };
@@ -188,10 +184,10 @@ impl Manifests {
     }
 
     /// The change that a manifest makes after those of the trial.
-    pub(super) fn change<L: Ledger>(
+    pub(super) fn change(
         &self,
         schema: &Schema,
-        trial: &mut DryRun<L>,
+        trial: &mut DryRun,
         entry: &ManifestEntry,
     ) -> Result<Change, Failure> {
         let (target, draft) =
@@ -219,10 +215,10 @@ impl Manifests {
         change.map_err(Failure::Invalid)
     }
 
-    pub(super) fn add<L: Ledger>(
+    pub(super) fn add(
         &self,
         schema: &Schema,
-        trial: &mut DryRun<L>,
+        trial: &mut DryRun,
         entry: &ManifestEntry,
     ) -> Result<(), Failure> {
         let change = self.change(schema, trial, entry)?;
@@ -232,7 +228,7 @@ impl Manifests {
 }
 
 impl Plan for Manifests {
-    fn build<L: Ledger>(&self, schema: &Schema, trial: &mut DryRun<L>) -> Result<(), Status> {
+    fn build(&self, schema: &Schema, trial: &mut DryRun) -> Result<(), Status> {
         let mut failures = Vec::new();
         for entry in &self.entries {
             if tokio::time::Instant::now() > trial.deadline {
@@ -301,7 +297,7 @@ pub(super) fn rejection_of(status: Status) -> Result<Rejection, Status> {
     Ok(Rejection { class: class.ok_or(status)?, code, message, field, remedy, details })
 }
 
-impl<L: Ledger> ChangeApplier<L> {
+impl ChangeApplier {
     pub(crate) async fn apply_manifests(
         &self,
         mut call: ApplyCall,

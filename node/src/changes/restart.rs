@@ -45,7 +45,7 @@ pub(super) fn check_not_held(state: &State, command: &Command) -> Result<(), Rej
     let remedy = format!(
         "run `muster rollback {name}` first, or try the update again with `muster rollout resume {name}`"
     );
-    Err(crate::rpc::grpc_status::rejection(
+    Err(node_core::grpc_status::rejection(
         model::Class::FailedPrecondition,
         "UPDATE_IS_HELD",
         &message,

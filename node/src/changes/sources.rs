@@ -2,11 +2,6 @@
 //! and CSV files.
 
 use super::{ChangeApplier, manifests::ApplyCall};
-use crate::{
-    access::{MEMORY_SHARE, WorkPermit, authorized_somewhere, parsed_size},
-    rpc::grpc_status,
-    service::{name_in, rejected},
-};
 use api::{
     reason::{INVALID_MANIFEST, bad_field},
     status::manifest_errors,
@@ -19,6 +14,13 @@ use manifest::{
     text::decode,
 };
 use model::{Caller, Rejection, State};
+use node_core::{
+    access::authorized_somewhere,
+    grpc_status,
+    grpc_status::rejected,
+    limits::{MEMORY_SHARE, WorkPermit, parsed_size},
+    rows::name_in,
+};
 use tonic::Status;
 
 /// The name of the file in the field `data`.
@@ -80,7 +82,7 @@ fn memory_for(request: &v1::ApplyManifestsRequest) -> usize {
     }
 }
 
-impl<L: Ledger> ChangeApplier<L> {
+impl ChangeApplier {
     /// Rejects a caller that may apply nothing, before anything is unpacked or parsed. Reserves memory for the others.
     pub(super) async fn admit(&self, call: &ApplyCall) -> Result<WorkPermit, Status> {
         let may_apply = || match &call.caller {

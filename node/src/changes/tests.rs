@@ -5,15 +5,16 @@ mod schedules;
 mod secrets;
 mod sheets;
 
-use crate::testing::{
-    TestNode, cluster, deployment, digest, image, name, operator, package, spec, tenant,
-};
+use crate::tests::node::TestNode;
 use api::{
     status::{ClientError, manifest_errors},
     v1::{self, ApplyMode, apply_client::ApplyClient},
 };
 use consensus::Ledger;
 use model::{Role, Scope, State};
+use node_core::testing::{
+    cluster, deployment, digest, image, name, operator, package, spec, tenant,
+};
 use tonic::Status;
 
 /// Tenants `acme` and `beta`; `ann` operates `acme`, which has the deployment `shop` on the cluster `north`.
@@ -184,7 +185,7 @@ async fn long_list_of_errors_still_reaches_the_client() {
 #[tokio::test]
 async fn later_manifest_of_the_same_resource_builds_on_the_earlier_one() {
     let node = start().await;
-    node.decide(crate::testing::host("acme", "h1")).await;
+    node.decide(node_core::testing::host("acme", "h1")).await;
     let patches = [
         "kind: Cluster, metadata: {name: north, labels: {a: b}}",
         "kind: Cluster, metadata: {name: north}, spec: {members: {$add: [h1]}}",
@@ -247,7 +248,7 @@ async fn missing_labels_are_named_in_the_plan_the_status_and_the_problems() {
         |state: &State| state.deployment(&tenant, &name("metrics")).unwrap().status.text.clone();
     let waiting = state(&node);
     assert!(status(&waiting).ends_with(lacks), "{}", status(&waiting));
-    let problems = crate::fleet::FleetView::new(&waiting, &tenant, now).summary(None).problems;
+    let problems = node_fleet::FleetView::new(&waiting, &tenant, now).summary(None).problems;
     let problem = problems.iter().find(|problem| problem.id == "labels/metrics").unwrap();
     assert!(problem.text.ends_with(lacks), "{}", problem.text);
     let labels = "kind: Cluster, metadata: {name: north, labels: {inline: a, stored: b}}";

@@ -1,8 +1,8 @@
 //! Results of a change that are allowed, but probably unintended.
 
-use crate::service::of_tenant;
 use api::{schedule::line, v1};
 use model::{Deployment, Labels, Name, ObjectKind, ObjectSpec, State, Targets, VolumeId};
+use node_core::rows::of_tenant;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The warnings about a deployment in the state after a change.

@@ -18,16 +18,16 @@ pub(crate) use login::secret_text;
 pub(super) use refs::Target;
 pub(crate) use workspace::remove_leftovers;
 
-use crate::{
-    NodeContext,
-    access::{MEMORY_SHARE, QuotaOwner, WorkPermit},
-    changes::FetchedCommit,
-    egress::EgressFilter,
-};
+use crate::changes::FetchedCommit;
 use bytes::Bytes;
 use consensus::Ledger;
 use login::Login;
 use model::{GitSource, Name, SourceGuard, State};
+use node_core::{
+    NodeContext,
+    egress::EgressFilter,
+    limits::{MEMORY_SHARE, QuotaOwner, WorkPermit},
+};
 use relay::Relay;
 use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -68,8 +68,8 @@ impl Source {
 }
 
 /// Fetches the commit of a source that has this full id, and reads its folder.
-pub(crate) async fn fetch_commit<L: Ledger>(
-    context: &NodeContext<L>,
+pub(crate) async fn fetch_commit(
+    context: &NodeContext,
     tenant: &Name,
     source: &Name,
     id: &str,
@@ -96,8 +96,8 @@ pub(crate) async fn fetch_commit<L: Ledger>(
 }
 
 /// The repository of a source, and the means to reach it.
-pub(super) struct Remote<'a, L: Ledger> {
-    context: &'a NodeContext<L>,
+pub(super) struct Remote<'a> {
+    context: &'a NodeContext,
     source: &'a Source,
     login: Login,
     relay: Relay,
@@ -105,10 +105,10 @@ pub(super) struct Remote<'a, L: Ledger> {
     _turn: WorkPermit,
 }
 
-impl<'a, L: Ledger> Remote<'a, L> {
+impl<'a> Remote<'a> {
     /// Waits for a turn. Sources whose server `has_hung` have turns of their own, so they hold up no other source.
     pub(super) async fn open(
-        context: &'a NodeContext<L>,
+        context: &'a NodeContext,
         source: &'a Source,
         has_hung: bool,
     ) -> Result<Self, FetchError> {

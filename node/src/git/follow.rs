@@ -8,10 +8,7 @@ mod pace;
 mod tests;
 
 use super::fetch::{FetchError, Reason, Remote, Source, Target};
-use crate::{
-    NodeContext,
-    changes::{ChangeApplier, SyncResult},
-};
+use crate::changes::{ChangeApplier, SyncResult};
 use actors::ownership::{live_nodes, tenant_owner};
 use api::status::ClientError;
 use consensus::Ledger;
@@ -19,6 +16,7 @@ use model::{
     Caller, Command, CommitResult, Digest, Name, Revision, SourceCommand, SourceGuard, SourceStep,
     State, Uid, rejection::Code,
 };
+use node_core::NodeContext;
 use pace::{Asked, Facts, Failure, Pace, Step, Verdict};
 use std::{
     collections::BTreeMap,
@@ -41,9 +39,9 @@ const PROBLEM_BYTES_MAX: usize = 500;
 
 /// The sources of one node. Clones share them.
 #[derive(Clone)]
-pub(crate) struct Follower<L: Ledger> {
-    context: NodeContext<L>,
-    changes: ChangeApplier<L>,
+pub(crate) struct Follower {
+    context: NodeContext,
+    changes: ChangeApplier,
     tasks: Arc<Mutex<BTreeMap<Uid, Task>>>,
 }
 
@@ -65,8 +63,8 @@ struct Cue {
     hook: Option<Instant>,
 }
 
-impl<L: Ledger> Follower<L> {
-    pub(crate) fn new(context: NodeContext<L>, changes: ChangeApplier<L>) -> Self {
+impl Follower {
+    pub(crate) fn new(context: NodeContext, changes: ChangeApplier) -> Self {
         Self { context, changes, tasks: Arc::default() }
     }
 
@@ -143,9 +141,9 @@ impl<L: Ledger> Follower<L> {
 }
 
 /// The task of one source.
-struct Poller<L: Ledger> {
-    context: NodeContext<L>,
-    changes: ChangeApplier<L>,
+struct Poller {
+    context: NodeContext,
+    changes: ChangeApplier,
     tenant: Name,
     name: Name,
     cues: watch::Receiver<Cue>,
@@ -199,7 +197,7 @@ impl Finding {
     }
 }
 
-impl<L: Ledger> Poller<L> {
+impl Poller {
     fn view(&self) -> Option<View> {
         let cue = *self.cues.borrow();
         self.context.ledger.read(|state| view_of(state, (&self.tenant, &self.name), cue))
@@ -325,11 +323,11 @@ impl<L: Ledger> Poller<L> {
 }
 
 /// The commit of a source's ref. One that is named by its id needs no server.
-async fn resolve<'a, L: Ledger>(
-    context: &'a NodeContext<L>,
+async fn resolve<'a>(
+    context: &'a NodeContext,
     source: &'a Source,
     has_hung: bool,
-) -> Result<(Target, Option<Remote<'a, L>>), FetchError> {
+) -> Result<(Target, Option<Remote<'a>>), FetchError> {
     if let Some(target) = source.pinned() {
         return Ok((target, None));
     }

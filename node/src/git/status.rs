@@ -3,14 +3,14 @@
 
 mod running;
 
-use super::drift::drift_of;
-use crate::fleet::counted;
+use crate::changes::drift::drift_of;
 use api::{
     convert::time_to_proto,
     json::Schema,
     v1::{self, CommitState},
 };
 use model::{CommitError, CommitResult, Name, SeenCommit, SourceSync, State, Timestamp};
+use node_fleet::counted;
 use running::AppliedCommit;
 
 /// The status of a source without the address of its webhook; `None` if there is no such source.

@@ -2,12 +2,12 @@
 //!
 //! `node.json` is written last, so a folder that contains it is complete.
 
-use crate::Folders;
 use identity::{
     Authority, CertificateBundle, CertificateRequest, CertificateSpec, Entropy, Principal,
     RotatingCertificate, random_serial,
 };
 use model::{NodeId, Timestamp};
+use node_core::{Config, Folders};
 use serde::{Deserialize, Serialize};
 use std::{
     io,
@@ -243,6 +243,23 @@ pub(crate) fn private_folder(path: &std::path::Path) -> Result<(), NodeIdentityE
         std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o700)).map_err(failed)?;
     }
     Ok(())
+}
+
+/// Names and addresses in a node's certificate, for programs that check them.
+pub(crate) fn server_names(config: &Config) -> Vec<String> {
+    let node = &config.node;
+    let addresses =
+        [&node.client_addr, &node.peer_addr, &node.advertise_client, &node.advertise_peer];
+    let mut names = vec!["localhost".to_owned(), "127.0.0.1".to_owned()];
+    for address in addresses {
+        if let Some((host, _port)) = address.rsplit_once(':') {
+            let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
+            if !host.is_empty() && !names.contains(&host) {
+                names.push(host);
+            }
+        }
+    }
+    names
 }
 
 #[cfg(test)]

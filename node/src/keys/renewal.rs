@@ -5,15 +5,16 @@
 //! A voter has the authority's key and signs by itself, without other nodes. The private keys stay
 //! the same.
 
+use super::node_identity::server_names;
 use crate::{
-    Config, Folders, NodeIdentityError,
+    NodeIdentityError,
     keys::node_identity::{NodeIdentity, certify},
-    membership::bootstrap::server_names,
 };
 use identity::{
     Authority, CertificateBundle, CertificateRequest, Entropy, Principal, RotatingCertificate,
 };
 use model::Clock;
+use node_core::{Config, Folders};
 use std::{path::Path, sync::Arc, time::Duration};
 use storage::Disk;
 

@@ -3,15 +3,14 @@
 //! Each step is safe to repeat; `node.json` is written last. The node's own row and the operator's
 //! role are proposed when the ledger runs: see `self_registration`.
 
-use crate::{
-    Config, Folders, SystemClock,
-    keys::node_identity::{
-        FOLDER_FORMAT, LogStage, NodeFile, NodeIdentity, NodeIdentityError, issue, private_folder,
-    },
+use crate::keys::node_identity::{
+    FOLDER_FORMAT, LogStage, NodeFile, NodeIdentity, NodeIdentityError, issue, private_folder,
+    server_names,
 };
 use bytes::Bytes;
 use identity::{Authority, CertificateBundle, Entropy, Principal, SystemEntropy};
 use model::{Clock, Name, NodeId, Timestamp};
+use node_core::{Config, Folders, SystemClock};
 use serde_json::{Map, Value};
 use std::path::Path;
 use storage::{Disk, disk::real::RealDisk};
@@ -122,23 +121,6 @@ pub(crate) async fn save_client_file<D: Disk>(
     // A JSON object always serializes.
     let text = serde_json::to_vec_pretty(&known).unwrap_or_default();
     disk.replace_file(&path, text.into()).await
-}
-
-/// Names and addresses in a node's certificate, for programs that check them.
-pub(crate) fn server_names(config: &Config) -> Vec<String> {
-    let node = &config.node;
-    let addresses =
-        [&node.client_addr, &node.peer_addr, &node.advertise_client, &node.advertise_peer];
-    let mut names = vec!["localhost".to_owned(), "127.0.0.1".to_owned()];
-    for address in addresses {
-        if let Some((host, _port)) = address.rsplit_once(':') {
-            let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
-            if !host.is_empty() && !names.contains(&host) {
-                names.push(host);
-            }
-        }
-    }
-    names
 }
 
 /// A random cluster id of 16 hex digits.

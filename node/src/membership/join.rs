@@ -6,13 +6,9 @@
 //! until it gets an answer, so a lost answer costs no second token. It joins the Raft group later,
 //! when it serves: see `self_registration`.
 
-use crate::{
-    Config, Folders,
-    keys::node_identity::{
-        FOLDER_FORMAT, LogStage, NodeFile, NodeIdentity, NodeIdentityError, private_folder,
-    },
-    membership::bootstrap::server_names,
-    membership::peers::wrap_as_peer,
+use crate::keys::node_identity::{
+    FOLDER_FORMAT, LogStage, NodeFile, NodeIdentity, NodeIdentityError, private_folder,
+    server_names,
 };
 use api::{
     Network,
@@ -22,6 +18,7 @@ use identity::{
     Authority, CertificateBundle, CertificateRequest, Entropy, JoinToken, Principal, Secret,
 };
 use model::{Clock, NodeId, RequestId};
+use node_core::{Config, Folders, clock::time, peers::wrap_as_peer};
 use std::{io, sync::Arc, time::Duration};
 use storage::Disk;
 use tokio::time::Instant;
@@ -229,10 +226,4 @@ impl<F: Network, D: Disk> Joiner<'_, F, D> {
         let id = RequestId::new(self.clock.now(), u128::from_be_bytes(unique));
         Ok(api::request_id::format(&id))
     }
-}
-
-/// The clock as a time source for TLS.
-pub(crate) fn time(clock: &Arc<dyn Clock>) -> Arc<dyn identity::TimeSource> {
-    let clock = clock.clone();
-    Arc::new(move || clock.now().0)
 }

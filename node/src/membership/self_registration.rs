@@ -4,10 +4,7 @@
 //! new node asks to join, and a node with new addresses updates them. The node's own copy of
 //! group and state may be outdated, so the cluster has to confirm the result.
 
-use crate::{
-    NodeContext, keys::node_identity::NodeFile, membership::bootstrap::FIRST_OPERATOR,
-    membership::raft_group::RaftGroup, rpc::grpc_status,
-};
+use crate::{keys::node_identity::NodeFile, membership::bootstrap::FIRST_OPERATOR};
 use api::{
     status::ClientError,
     v1::{self, join_client::JoinClient},
@@ -15,9 +12,10 @@ use api::{
 use consensus::{Ledger, MemberChange, Peer, StopReason};
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use model::{Caller, Command, Name, Role, Scope, rejection::Code};
+use node_core::{NodeContext, grpc_status, peers::DialPeer, raft_group::RaftGroup};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::time::Instant;
-use tonic::{Status, transport::Channel};
+use tonic::Status;
 
 /// Time for a try through this node's own ledger, before it asks the other nodes.
 const LOCAL_TRY: Duration = Duration::from_secs(3);
@@ -29,9 +27,6 @@ const NO_LOG_REMEDY: &str = "check that the leader can reach this address; a lea
     release keeps calling the old one until you run `muster control transfer-leader`";
 const NO_MAJORITY_REMEDY: &str = "start a majority of the control nodes, and check that this node \
     can reach them; if all of them have moved, name their peer addresses in node.peers";
-
-/// Opens a channel to the peer port at an address, to any control node.
-pub(crate) type DialPeer = Arc<dyn Fn(&str) -> Result<Channel, Status> + Send + Sync>;
 
 /// The reason to stop, if the cluster rejected this node because of its feature level.
 fn feature_level_unknown(status: &Status, known: u32) -> Option<StopReason> {
@@ -49,15 +44,15 @@ pub(crate) struct OwnAddresses {
 }
 
 /// Registers one node.
-pub(crate) struct SelfRegistration<L: Ledger> {
-    pub(crate) context: NodeContext<L>,
+pub(crate) struct SelfRegistration {
+    pub(crate) context: NodeContext,
     pub(crate) raft_group: Arc<dyn RaftGroup>,
     pub(crate) node: NodeFile,
     pub(crate) own: OwnAddresses,
     pub(crate) dial: DialPeer,
 }
 
-impl<L: Ledger> SelfRegistration<L> {
+impl SelfRegistration {
     /// Runs until the node is registered or stops.
     pub(crate) async fn run(self: Arc<Self>) {
         let pause = Duration::from_millis(self.context.config.server.join_retry_ms);

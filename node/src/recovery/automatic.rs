@@ -2,17 +2,17 @@
 //!
 //! The names of the files are the only record. So a restart does not delay the next backup, and nodes can share a folder.
 
-use crate::{Config, NodeContext, config::BackupsConfig};
 use bytes::Bytes;
-use consensus::{Ledger, backup};
+use consensus::{ backup};
 use futures::StreamExt;
 use model::Timestamp;
+use node_core::{Config, NodeContext, config::BackupsConfig};
 use std::{
     fs::{self, File},
     io::{self, Write},
     os::unix::fs::DirBuilderExt,
     path::PathBuf,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 use tokio::time::{Instant, sleep};
@@ -20,24 +20,6 @@ use tokio::time::{Instant, sleep};
 /// Time between two looks at the folder. The first backup waits as long, so that a new cluster has something to keep.
 const LOOK_EVERY: Duration = Duration::from_secs(600);
 const TIME_FORMAT: &str = "%Y-%m-%dT%H%M%SZ";
-
-/// The time of a node's newest automatic backup, and why the last attempt has failed.
-#[derive(Clone, Debug, Default)]
-pub struct BackupStatus(Arc<Mutex<(Option<Timestamp>, String)>>);
-
-impl BackupStatus {
-    fn lock(&self) -> MutexGuard<'_, (Option<Timestamp>, String)> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(crate) fn last(&self) -> Option<Timestamp> {
-        self.lock().0
-    }
-
-    pub(crate) fn problem(&self) -> String {
-        self.lock().1.clone()
-    }
-}
 
 /// The backups of one cluster in a folder. All methods block.
 #[derive(Clone)]
@@ -122,13 +104,13 @@ async fn aside<T: Send + 'static>(
 }
 
 /// Makes a backup whenever one is due, until the node stops.
-pub(crate) fn start<L: Ledger>(context: &NodeContext<L>) {
+pub(crate) fn start(context: &NodeContext) {
     if context.config.backups.every_ms > 0 {
         context.background("backups").start(context, run);
     }
 }
 
-async fn run<L: Ledger>(context: NodeContext<L>) {
+async fn run(context: NodeContext) {
     let config = context.config.backups.clone();
     let (path, every_ms) = (context.folders.data().join(&config.folder), config.every_ms);
     let folder = Folder { path, cluster_id: context.cluster_id.to_string(), config };
@@ -151,11 +133,7 @@ async fn run<L: Ledger>(context: NodeContext<L>) {
     }
 }
 
-async fn make<L: Ledger>(
-    context: &NodeContext<L>,
-    folder: Folder,
-    now: Timestamp,
-) -> io::Result<()> {
+async fn make(context: &NodeContext, folder: Folder, now: Timestamp) -> io::Result<()> {
     // A node that is cut off would replace good backups with copies of an old state.
     let deadline = Instant::now() + Duration::from_millis(context.config.server.call_timeout_ms);
     context
@@ -175,9 +153,10 @@ async fn make<L: Ledger>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{TestNode, operator};
+    use crate::tests::node::TestNode;
     use api::v1::{InspectRequest, inspect_client::InspectClient};
     use model::{Clock, Role, Scope};
+    use node_core::testing::operator;
     use tokio::sync::watch;
 
     const DAY_MS: u64 = 86_400_000;

@@ -3,8 +3,9 @@
 //! Writes nothing to the folder and needs no write permission. Opening the store changes its files,
 //! so a copy is opened instead. A running node holds the folder's lock; then inspection fails.
 
-use crate::{Folders, NodeFile, keys::node_identity::NodeIdentityError};
+use crate::{NodeFile, keys::node_identity::NodeIdentityError};
 use consensus::LedgerReport;
+use node_core::Folders;
 use sha2::{Digest as _, Sha256};
 use std::path::{Path, PathBuf};
 use storage::{

@@ -4,9 +4,10 @@
 //! `consensus::recover` explains the change to the ledger. The node keeps its id, certificate and
 //! authority, so agents and operators recognize it.
 
-use crate::{Folders, InspectError, NodeFile, NodeIdentityError};
+use crate::{InspectError, NodeFile, NodeIdentityError};
 use consensus::{RecoveryReport, StoppedNode};
 use model::Clock;
+use node_core::Folders;
 use std::path::Path;
 use storage::{
     Disk, Fault,

@@ -5,13 +5,16 @@
 //! `node.json` is written last.
 
 use crate::{
-    Config, Folders, NodeIdentityError,
-    keys::node_identity::{FOLDER_FORMAT, LogStage, NodeFile, NodeIdentity, issue, private_folder},
-    membership::bootstrap::{FIRST_OPERATOR, server_names},
+    NodeIdentityError,
+    keys::node_identity::{
+        FOLDER_FORMAT, LogStage, NodeFile, NodeIdentity, issue, private_folder, server_names,
+    },
+    membership::bootstrap::FIRST_OPERATOR,
 };
 use consensus::{FirstNode, backup::Backup};
 use identity::{Authority, CertificateBundle, Entropy, Principal};
 use model::{Clock, Name, NodeId, Timestamp};
+use node_core::{Config, Folders};
 use std::path::PathBuf;
 use storage::{Disk, Fault};
 

@@ -3,12 +3,12 @@
 
 use super::{Environment, ServeError, parts::client_tls};
 use crate::{
-    Config, Folders, NodeConfig, Peers,
     keys::{node_identity::NodeIdentity, renewal::Renewal},
     membership::self_registration::OwnAddresses,
 };
 use api::Network;
 use consensus::Peer;
+use node_core::{Config, Folders, NodeConfig, Peers};
 use serde::{Deserialize, Serialize};
 use storage::{Disk, Fault, disk::real::RealDisk, kv::KvFactory};
 
@@ -53,10 +53,10 @@ impl Addresses {
 /// Finds the addresses at which others reach this node, and prepares a move to them.
 ///
 /// It runs before Raft starts: a copy of a running leader's folder would lead in the same term.
-pub(super) async fn own_addresses<F: Network, D: Disk, H: KvFactory>(
+pub(super) async fn own_addresses<F: Network, H: KvFactory>(
     config: &Config,
-    env: &Environment<F, D, H>,
-    (node_identity, renewal): (&NodeIdentity, &Renewal<D>),
+    env: &Environment<F, H>,
+    (node_identity, renewal): (&NodeIdentity, &Renewal<RealDisk>),
     (client, peer): (String, String),
 ) -> Result<OwnAddresses, ServeError> {
     let advertise_client = config.node.advertise_client.clone();

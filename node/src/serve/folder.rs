@@ -1,7 +1,8 @@
 //! Checks whether a node may start in a folder, before anything in it changes.
 
 use super::{ServeError, StartMode};
-use crate::{Folders, NodeIdentityError};
+use crate::NodeIdentityError;
+use node_core::Folders;
 use storage::Disk;
 
 /// Most foreign names in the error.

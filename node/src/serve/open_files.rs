@@ -1,7 +1,7 @@
 //! Keeps open files in reserve, so that connections cannot use them up: a node that cannot open a file of its log
 //! stops.
 
-use crate::Config;
+use node_core::Config;
 
 /// Open files that connections leave free, if the system allows twice as many.
 const RESERVE: u64 = 1_024;

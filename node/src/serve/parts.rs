@@ -1,25 +1,21 @@
 //! The parts of a node that follow from its settings, environment and identity.
 
 use super::{Environment, ServeError, raft_thread::spawning_on};
-use crate::{
-    Config, Folders, NodeContext, Peers, keys::node_identity::NodeIdentity, membership::join::time,
-};
+use crate::keys::node_identity::NodeIdentity;
 use api::Network;
 use consensus::{GrpcTransport, Ledger, LedgerDependencies, RaftLedger};
 use model::{Clock, NodeId};
+use node_core::{Config, Folders, NodeContext, Peers, clock::time};
 use std::sync::Arc;
-use storage::{
-    Disk,
-    kv::{
+use storage::kv::{
         KvFactory,
         sled::{SledConfig, SledKvFactory},
-    },
-};
+    };
 use tokio_util::sync::CancellationToken;
 
-pub(super) async fn start_ledger<F: Network, D: Disk, H: KvFactory>(
+pub(super) async fn start_ledger<F: Network, H: KvFactory>(
     config: &Config,
-    env: &Environment<F, D, H>,
+    env: &Environment<F, H>,
     node_identity: &NodeIdentity,
     folders: &Folders,
 ) -> Result<RaftLedger, ServeError> {
@@ -59,12 +55,12 @@ pub(super) fn client_tls(
     identity::client_config(certificate.current().trust(), Some(certificate), time(clock))
 }
 
-pub(super) fn node_context<F: Network, D: Disk, H: KvFactory>(
+pub(super) fn node_context<F: Network, H: KvFactory>(
     config: Config,
-    env: &Environment<F, D, H>,
+    env: &Environment<F, H>,
     node_identity: &NodeIdentity,
     (ledger, actor_statuses): (RaftLedger, actors::ActorStatuses),
-) -> Result<NodeContext<RaftLedger>, ServeError> {
+) -> Result<NodeContext, ServeError> {
     let state = ledger.clone();
     let resolve = move |id: NodeId| {
         state.read(|state| state.nodes.get(&id).map(|node| node.peer_addr.clone()))
@@ -72,7 +68,7 @@ pub(super) fn node_context<F: Network, D: Disk, H: KvFactory>(
     let tls = client_tls(node_identity, &env.clock)?;
     let peers = Peers::new(env.network.clone(), tls, config.peer_wire, resolve);
     let peers = peers.replaced_after(config.channel_age());
-    let last_seen = crate::LastSeen::new(
+    let last_seen = node_core::LastSeen::new(
         env.bulk_disk.clone(),
         Folders::new(&config.node.data).last_seen(),
         node_identity.authority.cluster().clone(),
@@ -80,7 +76,7 @@ pub(super) fn node_context<F: Network, D: Disk, H: KvFactory>(
         env.clock.clone(),
     );
     Ok(NodeContext {
-        ledger,
+        ledger: consensus::AnyLedger::Raft(ledger),
         clock: env.clock.clone(),
         entropy: env.entropy.clone(),
         node_id: node_identity.node.node_id,
@@ -96,7 +92,6 @@ pub(super) fn node_context<F: Network, D: Disk, H: KvFactory>(
         started_at: env.clock.now(),
         web: Default::default(),
         backups: Default::default(),
-        sign_on: Default::default(),
         turns: Default::default(),
         config: Arc::new(config),
     })

@@ -1,12 +1,10 @@
 //! Prepares the folder of a new node for a service manager, which starts it later.
 
 use super::{ServeError, StartMode, addresses::write_addresses, folder::check_folder, serve};
-use crate::{
-    Config, Folders, NodeJoinOptions, SystemClock, keys::node_identity::private_folder,
-    membership::join::Joiner,
-};
+use crate::{NodeJoinOptions, keys::node_identity::private_folder, membership::join::Joiner};
 use futures::future::BoxFuture;
 use identity::SystemEntropy;
+use node_core::{Config, Folders, SystemClock};
 use std::sync::Arc;
 use storage::{Disk, disk::real::RealDisk};
 

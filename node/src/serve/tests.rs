@@ -1,15 +1,12 @@
 //! Tests of whole control nodes on loopback: bootstrap, join, restart and leader transfer.
 
 use super::{Environment, Node, ServeError, StartMode, serve};
-use crate::{
-    Config, Folders, JoinError, NodeIdentityError, NodeJoinOptions, SystemClock,
-    membership::bootstrap::bootstrap, membership::join::time, membership::peers::wrap_as_peer,
-    rpc::ports::listen,
-};
+use crate::{JoinError, NodeIdentityError, NodeJoinOptions, membership::bootstrap::bootstrap};
 use api::{Tcp, network::GrpcConfig, v1};
 use consensus::{Ledger, Proposal, StartError};
 use identity::{CertificateBundle, SystemEntropy};
 use model::{Caller, Clock, Command, Draft, Name};
+use node_core::{Config, Folders, SystemClock, clock::time, peers::wrap_as_peer, port::listen};
 use std::{future::pending, os::unix::fs::PermissionsExt, path::Path, sync::Arc, time::Duration};
 use storage::{
     Disk,

@@ -1,17 +1,17 @@
 //! Lists alerts, and creates silences that begin now.
 
-use super::{ResourceApi, WriteOptions, fleet::Fleet, tenant_of, unknown};
+use super::{ResourceApi, WriteOptions, fleet::Fleet, tenant_of};
 use crate::alerts::list::list;
 use api::{
     convert::alert::requested_silence,
     reason::bad_field,
     v1::{self, alerts_server::Alerts as Service},
 };
-use consensus::Ledger;
 use model::{
     Command, Draft, Key, Name, ObjectKind, ObjectSpec, Rejection, Revision, Silence, State,
     Timestamp, is_below_key,
 };
+use node_core::rows::unknown;
 use tonic::{Request, Response, Status};
 
 /// Characters of a place in the name of its silence.
@@ -44,10 +44,10 @@ const OTHER_KEYS: [&str; 11] = [
 ];
 
 /// The service.
-pub(crate) struct Alerts<L: Ledger>(pub(crate) ResourceApi<L>, pub(crate) Fleet<L>);
+pub(crate) struct Alerts(pub(crate) ResourceApi, pub(crate) Fleet);
 
 #[tonic::async_trait]
-impl<L: Ledger> Service for Alerts<L> {
+impl Service for Alerts {
     async fn list(
         &self,
         request: Request<v1::ListAlertsRequest>,
@@ -164,7 +164,8 @@ fn subject(silence: &Silence) -> String {
 #[cfg(test)]
 mod tests {
     use super::check_alert;
-    use crate::{fleet::tests::Fleet, testing::name};
+    use node_core::testing::name;
+    use node_fleet::testing::Fleet;
 
     #[test]
     fn key_needs_a_known_first_part_and_deployment() {

@@ -2,26 +2,25 @@
 //! `Apply` of its own service.
 
 use crate::{
-    changes::ChangeApplier,
-    rpc::grpc_status,
-    service::{
-        ResourceApi, WriteOptions,
-        databases::{generates_passwords, missing_seeds},
+    changes::{
+        ChangeApplier,
+        secrets::{generates_passwords, missing_seeds},
     },
+    service::{ResourceApi, WriteOptions},
 };
 use api::{
     convert::schedule::{DraftSchedule, follow_stored},
     v1::{self, apply_server::Apply as Service},
 };
-use consensus::Ledger;
 use model::{Command, Revision};
+use node_core::grpc_status;
 use tonic::{Request, Response, Status};
 
 /// The service.
-pub(crate) struct Apply<L: Ledger>(pub(crate) ResourceApi<L>, pub(crate) ChangeApplier<L>);
+pub(crate) struct Apply(pub(crate) ResourceApi, pub(crate) ChangeApplier);
 
 #[tonic::async_trait]
-impl<L: Ledger> Service for Apply<L> {
+impl Service for Apply {
     async fn apply_manifests(
         &self,
         request: Request<v1::ApplyManifestsRequest>,
@@ -52,7 +51,7 @@ impl<L: Ledger> Service for Apply<L> {
             for document in &call.request.documents {
                 let (requirement, tenant) = api::access::document(document)
                     .map_err(|rejection| grpc_status::of_rejection(&rejection))?;
-                let target = crate::audit::target_of_document(document);
+                let target = node_core::audit::target_of_document(document);
                 call.require_on(&self.0.context, (requirement, tenant.as_ref()), target).await?;
             }
         }

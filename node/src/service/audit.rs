@@ -1,16 +1,18 @@
 //! Reads the audit log, for admins.
 
-use super::{name_in, rejected, unknown};
-use crate::{
-    NodeContext,
-    access::{QuotaOwner, Visibility},
-};
 use api::{
     access::{AccessRule, CallerKind, RequiredScope},
     v1::{self, audit_server::Audit as Service},
 };
 use consensus::Ledger;
 use model::{Key, Role};
+use node_core::{
+    NodeContext,
+    access::Visibility,
+    grpc_status::rejected,
+    limits::QuotaOwner,
+    rows::{name_in, unknown},
+};
 use std::time::Duration;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
@@ -27,10 +29,10 @@ const EVERYWHERE: AccessRule = AccessRule { scope: RequiredScope::Cluster, ..IN_
 const LEADER_WAIT: Duration = Duration::from_secs(1);
 
 /// The service.
-pub(crate) struct Audit<L: Ledger>(pub(crate) NodeContext<L>);
+pub(crate) struct Audit(pub(crate) NodeContext);
 
 #[tonic::async_trait]
-impl<L: Ledger> Service for Audit<L> {
+impl Service for Audit {
     async fn list(
         &self,
         request: Request<v1::ListAuditRequest>,
@@ -56,7 +58,7 @@ impl<L: Ledger> Service for Audit<L> {
             })?;
         let party = tenant.map_or_else(|| call.party(context), QuotaOwner::Tenant);
         let _turn = context.turns.views.wait(&party, 1, call.deadline).await?;
-        let listed = Box::pin(crate::audit::list(context, &call.request, own.as_ref())).await;
+        let listed = Box::pin(node_core::audit::list(context, &call.request, own.as_ref())).await;
         listed.map(Response::new)
     }
 }

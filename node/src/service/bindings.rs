@@ -1,11 +1,6 @@
 //! Role bindings of operators, and of the people of identity providers.
 
-use crate::{
-    rpc::consistency::ReadRequest,
-    rpc::grpc_status,
-    rpc::page::Page,
-    service::{ResourceApi, WriteOptions, no_tenant, page_request},
-};
+use crate::service::{ResourceApi, WriteOptions, no_tenant, page_request};
 use api::{
     convert::{self, draft},
     v1::{
@@ -14,14 +9,15 @@ use api::{
 };
 use consensus::Ledger;
 use model::{Command, Key, Rejection, Role, RoleBinding, Scope, State, rejection::Code};
+use node_core::{consistency::ReadRequest, grpc_status, page::Page};
 use std::ops::Bound::{Excluded, Unbounded};
 use tonic::{Request, Response, Status};
 
 /// The service.
-pub(crate) struct RoleBindings<L: Ledger>(pub(crate) ResourceApi<L>);
+pub(crate) struct RoleBindings(pub(crate) ResourceApi);
 
 #[tonic::async_trait]
-impl<L: Ledger> Service for RoleBindings<L> {
+impl Service for RoleBindings {
     async fn get(
         &self,
         request: Request<v1::GetRequest>,

@@ -1,7 +1,6 @@
 //! The operator or person who calls: name and permissions, and links to the web console.
 
-use super::{name_in, rejected};
-use crate::{NodeContext, access::AccessError, rpc::grpc_status, web::sign_in};
+use crate::sign_on::sign_in;
 use api::{
     access::{RequiredScope, TABLE},
     convert,
@@ -10,10 +9,15 @@ use api::{
 };
 use consensus::Ledger;
 use model::{Caller, Name, PersonSignIn, PersonUse, Role, SignIn, State};
+use node_core::{
+    NodeContext, grpc_status,
+    grpc_status::{AccessError, rejected},
+    rows::name_in,
+};
 use tonic::{Request, Response, Status};
 
 /// The service.
-pub(crate) struct Callers<L: Ledger>(pub(crate) NodeContext<L>);
+pub(crate) struct Callers(pub(crate) NodeContext);
 
 fn operator(caller: &Caller) -> Result<&Name, Status> {
     match caller {
@@ -33,7 +37,7 @@ fn link_of_person(state: &State, id: &Name) -> Option<(PersonSignIn, String)> {
 }
 
 #[tonic::async_trait]
-impl<L: Ledger> Service for Callers<L> {
+impl Service for Callers {
     async fn get(
         &self,
         request: Request<v1::GetCallerRequest>,

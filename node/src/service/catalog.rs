@@ -2,11 +2,7 @@
 
 mod sync;
 
-use crate::{
-    artifacts::Artifacts,
-    rpc::grpc_status,
-    service::{ResourceApi, WriteOptions, name_in, rejected, tenant_of},
-};
+use crate::service::{ResourceApi, WriteOptions, tenant_of};
 use api::{
     BoxStream,
     reason::bad_field,
@@ -16,8 +12,9 @@ use consensus::Ledger;
 use futures::{StreamExt, TryStreamExt, stream};
 use manifest::catalog;
 use model::{CatalogCommand, Command, Name, Package, Rejection, State, rejection::Code};
+use node_core::{grpc_status, grpc_status::rejected, rows::name_in};
+use node_registry::Artifacts;
 use std::collections::BTreeMap;
-use storage::Disk;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
@@ -25,12 +22,9 @@ use tonic::{Request, Response, Status};
 const CHUNK_BYTES: usize = 256 << 10;
 
 /// The service.
-pub(crate) struct Catalog<L: Ledger, D: Disk>(
-    pub(crate) ResourceApi<L>,
-    pub(crate) Artifacts<L, D>,
-);
+pub(crate) struct Catalog(pub(crate) ResourceApi, pub(crate) Artifacts);
 
-impl<L: Ledger, D: Disk> Catalog<L, D> {
+impl Catalog {
     /// A fork of the present state.
     async fn state(&self, deadline: Instant) -> Result<State, Status> {
         self.0.context.linearize(deadline).await?;
@@ -61,7 +55,7 @@ fn check_complete(state: &State, tenant: &Name, package: &Package) -> Result<(),
 }
 
 #[tonic::async_trait]
-impl<L: Ledger, D: Disk> Service for Catalog<L, D> {
+impl Service for Catalog {
     async fn list(
         &self,
         request: Request<v1::ListCatalogRequest>,
@@ -105,8 +99,9 @@ impl<L: Ledger, D: Disk> Service for Catalog<L, D> {
             more.insert(name.clone(), image);
         }
         let (size_bytes, bytes) = self.1.export(&state, &tenant, package, more).await?;
-        let entry = crate::audit::Entry::new("package.export.begin", resource(&tenant, package));
-        Box::pin(crate::audit::record(&self.0.context, &call.caller, entry)).await;
+        let entry =
+            node_core::audit::Entry::new("package.export.begin", resource(&tenant, package));
+        Box::pin(node_core::audit::record(&self.0.context, &call.caller, entry)).await;
         let chunks = bytes.map_ok(move |bytes| {
             let starts = (0..bytes.len()).step_by(CHUNK_BYTES);
             stream::iter(starts.map(move |at| {

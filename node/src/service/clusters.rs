@@ -1,22 +1,18 @@
 //! Clusters: sets of hosts.
 
-use crate::{
-    fleet::FleetView,
-    rpc::consistency::ReadRequest,
-    rpc::page::Page,
-    service::{ResourceApi, WriteOptions, of_tenant, page_request, tenant_of},
-};
+use crate::service::{ResourceApi, WriteOptions, page_request, tenant_of};
 use api::{
     convert::{self, draft},
     selector::Selector,
     v1::{self, clusters_server::Clusters as Service, document::Draft, resource::Resource},
 };
-use consensus::Ledger;
 use model::Key;
+use node_core::{consistency::ReadRequest, page::Page, rows::of_tenant};
+use node_fleet::FleetView;
 use tonic::{Request, Response, Status};
 
 /// The service.
-pub(crate) struct Clusters<L: Ledger>(pub(crate) ResourceApi<L>);
+pub(crate) struct Clusters(pub(crate) ResourceApi);
 
 fn add_health<'a>(view: FleetView<'a>, row: &'a model::Cluster, message: &mut v1::Cluster) {
     let (health, text) = view.explain_cluster(row);
@@ -24,7 +20,7 @@ fn add_health<'a>(view: FleetView<'a>, row: &'a model::Cluster, message: &mut v1
 }
 
 #[tonic::async_trait]
-impl<L: Ledger> Service for Clusters<L> {
+impl Service for Clusters {
     async fn get(&self, request: Request<v1::GetRequest>) -> Result<Response<v1::Cluster>, Status> {
         let call = self.0.context.granted_in_tenant(request).await?;
         match self.0.get_with_state(&call, v1::Kind::Cluster).await? {

@@ -7,13 +7,7 @@
 
 mod status;
 
-use crate::{
-    NodeContext,
-    audit::{self, Entry},
-    membership::raft_group::RaftGroup,
-    rpc::grpc_status,
-    service::{ResourceApi, WriteOptions},
-};
+use crate::service::{ResourceApi, WriteOptions};
 use api::{
     BoxStream,
     v1::{self, control_plane_server::ControlPlane as Service},
@@ -24,21 +18,22 @@ use consensus::{
 };
 use futures::StreamExt;
 use model::{Caller, Command, NodeId, Outcome, State, rejection::Code};
+use node_core::{NodeContext, audit, audit::Entry, grpc_status, raft_group::RaftGroup};
 use std::{collections::BTreeSet, sync::Arc};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
 /// The service.
-pub(crate) struct ControlPlane<L: Ledger> {
-    pub(crate) context: NodeContext<L>,
-    pub(crate) resources: ResourceApi<L>,
+pub(crate) struct ControlPlane {
+    pub(crate) context: NodeContext,
+    pub(crate) resources: ResourceApi,
     pub(crate) raft_group: Arc<dyn RaftGroup>,
 }
 
 type Changed = Result<Response<v1::MembersChanged>, Status>;
 
 #[tonic::async_trait]
-impl<L: Ledger> Service for ControlPlane<L> {
+impl Service for ControlPlane {
     async fn get_status(
         &self,
         request: Request<v1::GetControlPlaneStatusRequest>,
@@ -170,7 +165,7 @@ impl<L: Ledger> Service for ControlPlane<L> {
     }
 }
 
-impl<L: Ledger> ControlPlane<L> {
+impl ControlPlane {
     async fn change(&self, change: MemberChange, deadline: Instant) -> Result<(), Status> {
         let changed = self.raft_group.change(change, deadline).await;
         changed.map_err(|error| grpc_status::of_ledger(&error))

@@ -1,52 +1,16 @@
 //! Drops databases, and generates their passwords. No node ever connects to a database.
 
-use super::{ResourceApi, WriteOptions, rejected, secrets::set_command, unknown};
-use crate::NodeContext;
+use super::{ResourceApi, WriteOptions};
+use crate::changes::secrets::new_seed;
 use api::{
     reason::bad_field,
     v1::{self, databases_server::Databases as Service},
 };
-use consensus::Ledger;
-use model::{Command, Key, Name, ObjectKind, ObjectSpec, PASSWORD_SEED, State, TaskCommand};
-use std::collections::BTreeSet;
+use model::{Command, Key, Name, ObjectKind, TaskCommand};
+use node_core::{grpc_status::rejected, rows::unknown};
 use tonic::{Request, Response, Status};
 
-pub(crate) struct Databases<L: Ledger>(pub(crate) ResourceApi<L>);
-
-/// The tenant and the secret, if a command applies a database with generated passwords.
-pub(crate) fn generates_passwords(command: &Command) -> Option<(Name, Name)> {
-    let Command::ApplyObject { tenant, draft, spec } = command else { return None };
-    let ObjectSpec::Database(database) = &**spec else { return None };
-    Some((tenant.clone(), database.secret(&draft.name).filter(|_| database.passwords.is_none())?))
-}
-
-/// The commands that give the databases among `commands` their passwords, unless they have them.
-pub(crate) fn missing_seeds<L: Ledger>(
-    context: &NodeContext<L>,
-    state: &State,
-    commands: &[Command],
-) -> Result<Vec<Command>, Status> {
-    let secrets: BTreeSet<_> = commands.iter().filter_map(generates_passwords).collect();
-    let has_seed = |(tenant, name): &&(Name, Name)| {
-        state.secret(tenant, name).is_some_and(|secret| secret.values.contains_key(PASSWORD_SEED))
-    };
-    secrets
-        .iter()
-        .filter(|secret| !has_seed(secret))
-        .map(|(tenant, name)| new_seed(context, state, tenant, name))
-        .collect()
-}
-
-fn new_seed<L: Ledger>(
-    context: &NodeContext<L>,
-    state: &State,
-    tenant: &Name,
-    secret: &Name,
-) -> Result<Command, Status> {
-    let mut seed = [0; 32];
-    context.entropy.fill(&mut seed).map_err(|error| Status::internal(error.to_string()))?;
-    set_command(context, state, (tenant, secret), &[(PASSWORD_SEED, &hex::encode(seed))])
-}
+pub(crate) struct Databases(pub(crate) ResourceApi);
 
 fn named(resource: &str) -> Result<(Name, Name), Status> {
     match api::resource::parse("resource", resource).map_err(rejected)? {
@@ -60,7 +24,7 @@ fn named(resource: &str) -> Result<(Name, Name), Status> {
 }
 
 #[tonic::async_trait]
-impl<L: Ledger> Service for Databases<L> {
+impl Service for Databases {
     async fn drop(
         &self,
         request: Request<v1::TaskRequest>,

@@ -1,32 +1,30 @@
 //! Deployments, their status by cluster, and rollback.
 
-use crate::changes::{required, rollback};
 use crate::{
-    changes::ChangeApplier,
-    rpc::consistency::ReadRequest,
-    rpc::grpc_status,
-    rpc::page::{Page, PageRequest},
-    service::{
-        ResourceApi, Rows, WriteOptions, first_name, is_small, of_tenant, page_request, tenant_of,
-        unknown,
-    },
+    changes::{ChangeApplier, required},
+    service::{ResourceApi, Rows, WriteOptions, is_small, page_request, tenant_of},
 };
 use api::{
     convert::{self, computed::add_deletion, deployment::add_upcoming, draft},
-    reason::bad_field,
     selector::Selector,
     v1::{self, deployments_server::Deployments as Service, document::Draft, resource::Resource},
 };
-use consensus::Ledger;
-use model::{Key, Name, Rejection, State, Timestamp};
+use model::{Key, Rejection, State, Timestamp};
+use node_core::{
+    consistency::ReadRequest,
+    grpc_status,
+    page::{Page, PageRequest},
+    rows::{deployment_named, first_name, of_tenant},
+};
+use node_fleet::rollback;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use tonic::{Request, Response, Status};
 
 /// The service.
-pub(crate) struct Deployments<L: Ledger>(pub(crate) ResourceApi<L>, pub(crate) ChangeApplier<L>);
+pub(crate) struct Deployments(pub(crate) ResourceApi, pub(crate) ChangeApplier);
 
 #[tonic::async_trait]
-impl<L: Ledger> Service for Deployments<L> {
+impl Service for Deployments {
     async fn get(
         &self,
         request: Request<v1::GetRequest>,
@@ -115,7 +113,8 @@ impl<L: Ledger> Service for Deployments<L> {
         &self,
         request: Request<v1::DeployRequest>,
     ) -> Result<Response<v1::ApplyResponse>, Status> {
-        self.1.deploy(self.0.context.granted_in_tenant(request).await?).await.map(Response::new)
+        let call = self.0.context.granted_in_tenant(request).await?;
+Box::pin(self.1.deploy(call)).await.map(Response::new)
     }
 
     async fn scale(
@@ -166,7 +165,7 @@ impl<L: Ledger> Service for Deployments<L> {
         let Ok((tenant, name)) = named else { return Ok(Response::new(outcome)) };
         let revision = before.globals.revision.0;
         outcome.warnings = required::of_rollback(&before, &after, (&tenant, &name));
-        outcome.warnings.extend(crate::git::drift::warning(&before, &call.request.resource));
+        outcome.warnings.extend(crate::changes::drift::warning(&before, &call.request.resource));
         // A repeated request gets its first answer, and the state has its effect already.
         if (*validate_only || outcome.revision > revision)
             && let Some((result, warnings)) =
@@ -240,19 +239,4 @@ fn parts<'a>(
         }
         (key, message)
     })))
-}
-
-/// Tenant and name of an existing deployment.
-pub(crate) fn deployment_named(state: &State, resource: &str) -> Result<(Name, Name), Rejection> {
-    let key = api::resource::parse("resource", resource)?;
-    match key {
-        Key::Deployment(tenant, name) if state.deployment(&tenant, &name).is_some() => {
-            Ok((tenant, name))
-        }
-        Key::Deployment(..) => Err(unknown(&key)),
-        _ => {
-            let message = "the resource is not a deployment";
-            Err(bad_field("resource", message, "write it like tenants/acme/deployments/shop"))
-        }
-    }
 }

@@ -12,7 +12,6 @@
 
 mod admission;
 
-use crate::{NodeContext, rpc::grpc_status};
 use api::{
     reason::bad_field,
     v1::{self, enrol_server::Enrol as Service},
@@ -23,14 +22,15 @@ use model::{
     Caller, Class, Command, Digest, HostProfile, Name, Rejection, RequestId, Revision, State,
     TokenKind, rejection::Code,
 };
+use node_core::{NodeContext, context::peers_of, grpc_status};
 use sha2::{Digest as _, Sha256};
 use tonic::{Request, Response, Status};
 
 /// The service.
-pub(crate) struct Enrol<L: Ledger>(pub(crate) NodeContext<L>);
+pub(crate) struct Enrol(pub(crate) NodeContext);
 
 #[tonic::async_trait]
-impl<L: Ledger> Service for Enrol<L> {
+impl Service for Enrol {
     async fn get_authority(
         &self,
         request: Request<v1::GetAuthorityRequest>,
@@ -50,7 +50,8 @@ impl<L: Ledger> Service for Enrol<L> {
         let asked = &call.request;
         let mut enrolment = self.enrolment(asked)?;
         self.0.linearize(call.deadline).await?;
-        let denied = |status: &Status| crate::audit::denied(&self.0, None, ("enrol", None), status);
+        let denied =
+            |status: &Status| node_core::audit::denied(&self.0, None, ("enrol", None), status);
         let kind = self.kind_of(&enrolment.token, asked.kind()).inspect_err(denied)?;
         if matches!(kind, TokenKind::Agent { .. }) != enrolment.host.is_some() {
             let message = "host is required for an agent and not allowed for others";
@@ -112,8 +113,8 @@ impl<L: Ledger> Service for Enrol<L> {
             }
             Caller::Operator(operator) => {
                 self.check_role(operator).map_err(denied)?;
-                let entry = crate::audit::Entry::new("operator.renew", "");
-                crate::audit::note(&self.0, &call.caller, entry);
+                let entry = node_core::audit::Entry::new("operator.renew", "");
+                node_core::audit::note(&self.0, &call.caller, entry);
             }
             Caller::Node(_) | Caller::System | Caller::Person { .. } | Caller::Source { .. } => {}
         }
@@ -138,7 +139,7 @@ struct ParsedEnrolment {
     request_id: Option<RequestId>,
 }
 
-impl<L: Ledger> Enrol<L> {
+impl Enrol {
     fn enrolment(&self, asked: &v1::EnrolRequest) -> Result<ParsedEnrolment, Status> {
         let token: JoinToken = asked.token.parse().map_err(|bad: identity::TokenError| {
             refused(bad_field("token", bad, "copy the full token as it was printed"))
@@ -221,7 +222,7 @@ impl<L: Ledger> Enrol<L> {
     }
 }
 
-impl<L: Ledger> Enrol<L> {
+impl Enrol {
     /// Rejects an operator without any role. So a stolen key becomes useless when its certificate
     /// expires, after an admin removed its roles.
     fn check_role(&self, operator: &Name) -> Result<(), Status> {
@@ -229,7 +230,7 @@ impl<L: Ledger> Enrol<L> {
         if self.0.ledger.read(bound) {
             Ok(())
         } else {
-            Err(grpc_status::of_denied(crate::access::AccessError::NotVisible))
+            Err(grpc_status::of_denied(node_core::grpc_status::AccessError::NotVisible))
         }
     }
 }
@@ -273,18 +274,6 @@ fn new_principal(
             (Principal::Operator { name: operator.clone() }, None, None)
         }
         _ => return Err(Status::internal("the token does not match the request")),
-    })
-}
-
-/// All control nodes in the state.
-pub(crate) fn peers_of<L: Ledger>(context: &NodeContext<L>) -> Vec<v1::Peer> {
-    context.ledger.read(|state| {
-        let peer = |node: &model::ControlNode| v1::Peer {
-            id: node.id.0,
-            client_addr: node.client_addr.clone(),
-            peer_addr: node.peer_addr.clone(),
-        };
-        state.nodes.iter().map(|(_, node)| peer(node)).collect()
     })
 }
 

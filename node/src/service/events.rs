@@ -1,19 +1,20 @@
 //! Lists events. The journal is read forwards, so a list reads one window of revisions after the other, going back.
 
-use super::{fleet::Fleet, rejected, watch::Filter};
-use crate::{
-    fleet::{FleetView, events},
-    history::Moment,
-    journal::{JournalEntry, JournalReader, JournalScope},
-};
+use super::{fleet::Fleet, watch::Filter};
 use api::{
     convert::time_to_proto,
     json::Schema,
     page::ParsedPage,
     v1::{self, events_server::Events as Service},
 };
-use consensus::{Ledger, WatchError};
+use consensus::{AnyLedger, Ledger, WatchError};
 use model::{Revision, RowChange, Timestamp};
+use node_core::{
+    grpc_status::rejected,
+    journal::{JournalEntry, JournalReader, JournalScope},
+    past::Moment,
+};
+use node_fleet::{FleetView, events};
 use tonic::{Request, Response, Status};
 
 /// Revisions in a window.
@@ -25,10 +26,10 @@ const REVISION_EVENTS_MAX: usize = 500;
 const CHANGES_MAX: usize = 20;
 
 /// The service.
-pub(crate) struct Events<L: Ledger>(pub(crate) Fleet<L>);
+pub(crate) struct Events(pub(crate) Fleet);
 
 #[tonic::async_trait]
-impl<L: Ledger> Service for Events<L> {
+impl Service for Events {
     async fn list(
         &self,
         request: Request<v1::ListEventsRequest>,
@@ -60,8 +61,8 @@ impl<L: Ledger> Service for Events<L> {
     }
 }
 
-struct Reader<'a, L> {
-    ledger: L,
+struct Reader<'a> {
+    ledger: AnyLedger,
     audience: JournalScope,
     view: FleetView<'a>,
     schema: &'a Schema,
@@ -69,7 +70,7 @@ struct Reader<'a, L> {
     filter: Filter,
 }
 
-impl<L: Ledger> Reader<'_, L> {
+impl Reader<'_> {
     fn page(mut self, size: usize) -> v1::ListEventsResponse {
         // The state is ahead of the journal while an entry is stored.
         let newest = self.view.state.globals.revision.0.min(self.ledger.applied().borrow().0);

@@ -3,10 +3,6 @@
 mod forward;
 
 use super::logs::locate;
-use crate::{
-    rpc::grpc_status,
-    sessions::{ExecInputs, HostKey, Sessions},
-};
 use api::{
     BoxStream,
     reason::bad_field,
@@ -15,6 +11,8 @@ use api::{
 use consensus::Ledger;
 use futures::{StreamExt, future, stream};
 use model::{Command, LEVEL_VOLUMES, NodeId, State};
+use node_core::{grpc_status, rows::HostKey};
+use node_sessions::{ExecInputs, Sessions};
 use std::convert::Infallible;
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
@@ -24,10 +22,10 @@ use tonic::{Request, Response, Status, Streaming, transport::Channel};
 const COMMAND_BYTES_MAX: usize = 800;
 
 /// The service.
-pub(crate) struct Exec<L: Ledger>(pub(crate) Sessions<L>);
+pub(crate) struct Exec(pub(crate) Sessions);
 
 #[tonic::async_trait]
-impl<L: Ledger> Service for Exec<L> {
+impl Service for Exec {
     type RunStream = Output;
     type ForwardStream = forward::ForwardOutput;
     type TunnelStream = forward::ForwardOutput;
@@ -119,8 +117,8 @@ fn recorded(command: &[String]) -> String {
 type Output = BoxStream<'static, Result<v1::ExecOutput, Status>>;
 
 /// Connects `input` with the agent of a host, whose session is on `node`.
-pub(super) async fn run_on<L: Ledger>(
-    sessions: &Sessions<L>,
+pub(super) async fn run_on(
+    sessions: &Sessions,
     (host, node): (&HostKey, NodeId),
     input: ExecInputs,
 ) -> Result<Output, Status> {
@@ -132,8 +130,8 @@ pub(super) async fn run_on<L: Ledger>(
 }
 
 /// Like [`run_on`], for work of the agent itself, which `first` names.
-pub(super) async fn work_on<L: Ledger>(
-    sessions: &Sessions<L>,
+pub(super) async fn work_on(
+    sessions: &Sessions,
     place: (&HostKey, NodeId),
     first: v1::ExecInput,
     input: ExecInputs,

@@ -4,14 +4,7 @@ mod further_jobs;
 mod summaries;
 mod usage;
 
-use crate::{
-    NodeContext,
-    access::{AuthorizedCall, QuotaOwner, WatchQuota},
-    fleet::{FleetView, RouteFacts},
-    history::Moment,
-    service::{rejected, tenant_of, unknown},
-    sessions::Sessions,
-};
+use crate::{service::tenant_of, sign_on::SignOn};
 use api::{
     BoxStream,
     convert::usage::UsageOrder,
@@ -22,6 +15,16 @@ use api::{
 use consensus::Ledger;
 use futures::stream;
 use model::{Key, Name, Rejection};
+use node_core::{
+    NodeContext,
+    access::AuthorizedCall,
+    grpc_status::rejected,
+    limits::{QuotaOwner, WatchQuota},
+    past::Moment,
+    rows::unknown,
+};
+use node_fleet::{FleetView, RouteFacts};
+use node_sessions::Sessions;
 use std::{
     sync::{Arc, OnceLock},
     time::Duration,
@@ -37,19 +40,27 @@ const HEARTBEAT: Duration = Duration::from_secs(4);
 
 /// The service. Clones share all data.
 #[derive(Clone)]
-pub(crate) struct Fleet<L: Ledger> {
-    pub(crate) context: NodeContext<L>,
-    sessions: Sessions<L>,
+pub(crate) struct Fleet {
+    pub(crate) context: NodeContext,
+    sessions: Sessions,
+    sign_on: SignOn,
     schema: Arc<OnceLock<Option<Schema>>>,
     streams: Arc<WatchQuota>,
     summaries: Arc<Summaries>,
 }
 
-impl<L: Ledger> Fleet<L> {
-    pub(crate) fn new(sessions: Sessions<L>) -> Self {
+impl Fleet {
+    pub(crate) fn new(sessions: Sessions, sign_on: SignOn) -> Self {
         let context = sessions.context().clone();
         let streams = Arc::new(WatchQuota::new(&context.config.watch));
-        Self { context, sessions, schema: Arc::default(), streams, summaries: Arc::default() }
+        Self {
+            context,
+            sessions,
+            sign_on,
+            schema: Arc::default(),
+            streams,
+            summaries: Arc::default(),
+        }
     }
 
     /// Counts a stream for its caller and its tenant, for as long as it lasts.
@@ -175,9 +186,9 @@ impl<L: Ledger> Fleet<L> {
             )));
         }
         let mut summary = Box::pin(self.shared_summary(asked, seen, deadline)).await?;
-        Box::pin(crate::sign_on::problems::add_to_summary(&self.context, reader, &mut summary))
+        Box::pin(crate::sign_on::problems::add_to_summary(&self.sign_on, reader, &mut summary))
             .await;
-        crate::audit::add_to_summary(&self.context, reader, &mut summary);
+        node_core::audit::add_to_summary(&self.context, reader, &mut summary);
         Ok(summary)
     }
 
@@ -200,7 +211,7 @@ impl<L: Ledger> Fleet<L> {
 }
 
 #[tonic::async_trait]
-impl<L: Ledger> Service for Fleet<L> {
+impl Service for Fleet {
     type WatchStream = BoxStream<'static, Result<v1::FleetSummary, Status>>;
 
     async fn get_summary(

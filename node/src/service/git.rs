@@ -2,13 +2,10 @@
 
 mod files;
 
-use super::{ResourceApi, WriteOptions, rejected, tenant_of, unknown};
+use super::{ResourceApi, WriteOptions, tenant_of};
 use crate::{
-    access::{AuthorizedCall, FairPool},
-    artifacts::aside,
     changes::{ChangeApplier, PlanOptions},
     git::{FetchError, TREE_BYTES_MAX, fetch_commit, status::status_of},
-    rpc::grpc_status,
 };
 use api::{
     json::Schema,
@@ -17,6 +14,10 @@ use api::{
 };
 use consensus::Ledger;
 use model::{Class, Command, Key, Name, ObjectKind, SourceCommand, SourceStep, State, Timestamp};
+use node_core::{
+    access::AuthorizedCall, blocking::aside, grpc_status, grpc_status::rejected, limits::FairPool,
+    rows::unknown,
+};
 use std::{
     sync::{Arc, OnceLock},
     time::Duration,
@@ -30,9 +31,9 @@ const PLAN_TIME: Duration = Duration::from_secs(240);
 const FETCHES_MAX: usize = 4;
 
 /// The service.
-pub(crate) struct GitSources<L: Ledger> {
-    resources: ResourceApi<L>,
-    changes: ChangeApplier<L>,
+pub(crate) struct GitSources {
+    resources: ResourceApi,
+    changes: ChangeApplier,
     /// Loaded at the first request.
     schema: Arc<OnceLock<Option<Schema>>>,
     /// Memory for the files of `PlanFiles`. A slow viewer must not hold the memory that changes wait for.
@@ -72,8 +73,8 @@ fn newest_commit(
     Err(rejected(bad_field("commit", message, format!("see `muster source status {name}`"))))
 }
 
-impl<L: Ledger> GitSources<L> {
-    pub(crate) fn new(resources: ResourceApi<L>, changes: ChangeApplier<L>) -> Self {
+impl GitSources {
+    pub(crate) fn new(resources: ResourceApi, changes: ChangeApplier) -> Self {
         let trees = FairPool::new(usize::try_from(2 * TREE_BYTES_MAX).unwrap_or(usize::MAX));
         Self {
             resources,
@@ -136,7 +137,7 @@ fn with_webhook(
 }
 
 #[tonic::async_trait]
-impl<L: Ledger> Service for GitSources<L> {
+impl Service for GitSources {
     async fn list(
         &self,
         request: Request<v1::ListSourcesRequest>,

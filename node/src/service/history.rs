@@ -1,10 +1,6 @@
 //! Revisions of the past, and the changes between them.
 
-use super::{fleet::Fleet, name_in, rejected};
-use crate::{
-    history::{CauseCache, ChangeLog, ChangeQuery, Moment, Timeline},
-    journal::JournalScope,
-};
+use super::fleet::Fleet;
 use api::{
     convert::time_to_proto,
     reason::bad_field,
@@ -12,23 +8,30 @@ use api::{
 };
 use consensus::Ledger;
 use model::{LEVEL_GIT, Role, rejection::Code};
+use node_core::{
+    grpc_status::rejected,
+    journal::JournalScope,
+    past::{Moment, timeline::Timeline},
+    rows::name_in,
+};
+use node_fleet::history::{CauseCache, ChangeLog, ChangeQuery};
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
 
 /// The service.
-pub(crate) struct History<L: Ledger> {
-    fleet: Fleet<L>,
+pub(crate) struct History {
+    fleet: Fleet,
     causes: Arc<CauseCache>,
 }
 
-impl<L: Ledger> History<L> {
-    pub(crate) fn new(fleet: Fleet<L>) -> Self {
+impl History {
+    pub(crate) fn new(fleet: Fleet) -> Self {
         Self { fleet, causes: Arc::default() }
     }
 }
 
 #[tonic::async_trait]
-impl<L: Ledger> Service for History<L> {
+impl Service for History {
     async fn get_revision(
         &self,
         request: Request<v1::GetRevisionRequest>,
@@ -49,8 +52,8 @@ impl<L: Ledger> Service for History<L> {
         }
         let (has_role, has_level) = facts();
         if !has_role {
-            let denied = crate::AccessError::Role { needed: Role::Viewer };
-            return Err(call.denied(context, crate::rpc::grpc_status::of_denied(denied)));
+            let denied = node_core::AccessError::Role { needed: Role::Viewer };
+            return Err(call.denied(context, node_core::grpc_status::of_denied(denied)));
         }
         // Clients rely on this: a node of an earlier release would answer their next read with the present.
         if !has_level {

@@ -1,12 +1,6 @@
 //! Hosts: the edge machines in the state.
 
-use crate::{
-    rpc::consistency::{Consistency, ReadRequest},
-    rpc::grpc_status,
-    rpc::page::Page,
-    service::{ResourceApi, WriteOptions, of_tenant, page_request, tenant_of},
-    sessions::Sessions,
-};
+use crate::service::{ResourceApi, WriteOptions, page_request, tenant_of};
 use api::{
     convert::{self, draft},
     selector::Selector,
@@ -15,10 +9,17 @@ use api::{
 };
 use consensus::Ledger;
 use model::{Command, Component, Key, State, rejection::Code};
+use node_core::{
+    consistency::{Consistency, ReadRequest},
+    grpc_status,
+    page::Page,
+    rows::of_tenant,
+};
+use node_sessions::Sessions;
 use tonic::{Request, Response, Status};
 
 /// The service. The sessions know machines that are no part of the state.
-pub(crate) struct Hosts<L: Ledger>(pub(crate) ResourceApi<L>, pub(crate) Sessions<L>);
+pub(crate) struct Hosts(pub(crate) ResourceApi, pub(crate) Sessions);
 
 /// Warns if a declaration of loss ends the wait for a `stop` job.
 fn still_runs(state: &State, command: &Command) -> Option<v1::Warning> {
@@ -33,7 +34,7 @@ fn still_runs(state: &State, command: &Command) -> Option<v1::Warning> {
     })
 }
 
-impl<L: Ledger> Hosts<L> {
+impl Hosts {
     /// Adds the problems of a connected host to its status: those that its agent reports, and
     /// another machine with a copy of the agent's folder. Only the sessions of the present know of that.
     fn add_problems(&self, host: &mut v1::Host, consistency: Consistency) {
@@ -76,7 +77,7 @@ impl<L: Ledger> Hosts<L> {
 }
 
 #[tonic::async_trait]
-impl<L: Ledger> Service for Hosts<L> {
+impl Service for Hosts {
     async fn get(&self, request: Request<v1::GetRequest>) -> Result<Response<v1::Host>, Status> {
         let call = self.0.context.granted_in_tenant(request).await?;
         match self.0.get(&call, v1::Kind::Host).await? {

@@ -1,10 +1,6 @@
 //! Registered images. `Artifacts` transfers their bytes.
 
-use crate::{
-    rpc::consistency::ReadRequest,
-    rpc::page::Page,
-    service::{ResourceApi, page_request, rejected, tenant_of},
-};
+use crate::service::{ResourceApi, page_request, tenant_of};
 use api::{
     convert,
     selector::Selector,
@@ -12,6 +8,7 @@ use api::{
 };
 use consensus::Ledger;
 use model::{ContentName, ContentValue, Digest, Key, Name, State};
+use node_core::{consistency::ReadRequest, grpc_status::rejected, page::Page};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use tonic::{Request, Response, Status};
 
@@ -19,10 +16,10 @@ use tonic::{Request, Response, Status};
 const PUSHED_MAX: usize = 100;
 
 /// The service.
-pub(crate) struct Images<L: Ledger>(pub(crate) ResourceApi<L>);
+pub(crate) struct Images(pub(crate) ResourceApi);
 
 #[tonic::async_trait]
-impl<L: Ledger> Service for Images<L> {
+impl Service for Images {
     async fn get(&self, request: Request<v1::GetRequest>) -> Result<Response<v1::Image>, Status> {
         let call = self.0.context.granted_in_tenant(request).await?;
         match self.0.get(&call, v1::Kind::Image).await? {
@@ -97,7 +94,7 @@ fn npm_packages(state: &State, tenant: &Name) -> Vec<v1::NpmPackage> {
         Some(v1::NpmPackage {
             name: repository.npm_package()?.to_owned(),
             versions: u32::try_from(versions).unwrap_or(u32::MAX),
-            is_copy: crate::artifacts::npm::is_copy(state, tenant, &repository),
+            is_copy: node_registry::npm::is_copy(state, tenant, &repository),
             changed_at: api::convert::time_to_proto(metadata.since),
         })
     });

@@ -1,19 +1,19 @@
 //! Shows the tree of places and the distributions of Kubernetes, and retries operations.
 
-use super::{ResourceApi, WriteOptions, of_tenant, rejected, tenant_of};
-use crate::{artifacts::aside, fleet::FleetView};
+use super::{ResourceApi, WriteOptions, tenant_of};
 use api::{
     reason::bad_field,
     v1::{self, infrastructure_server::Infrastructure as Service},
 };
-use consensus::Ledger;
 use model::{Command, InfrastructureCommand, Key, KubernetesVersion, Name, ObjectKind, State};
+use node_core::{blocking::aside, grpc_status::rejected, rows::of_tenant};
+use node_fleet::FleetView;
 use tonic::{Request, Response, Status};
 
-pub(crate) struct Infrastructure<L: Ledger>(pub(crate) ResourceApi<L>);
+pub(crate) struct Infrastructure(pub(crate) ResourceApi);
 
 #[tonic::async_trait]
-impl<L: Ledger> Service for Infrastructure<L> {
+impl Service for Infrastructure {
     async fn get_tree(
         &self,
         request: Request<v1::PlaceTreeRequest>,

@@ -1,6 +1,6 @@
 //! The internal state of this node as a tree of values, collected on request.
 
-use crate::{NodeContext, membership::raft_group::RaftGroup};
+use super::NodeParts;
 use api::{
     limits::RESPONSE_BYTES_MAX,
     reason::bad_field,
@@ -8,79 +8,17 @@ use api::{
 };
 use consensus::Ledger;
 use model::NodeId;
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use node_core::{inspect_tree::InspectTree, };
+use std::{collections::BTreeMap, time::Duration};
 use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Request, Response, Status};
 
-/// Returns the tree of one part of the node.
-pub(crate) type InspectSource = Arc<dyn Fn() -> InspectTree + Send + Sync>;
-
-/// A branch of the tree.
-#[derive(Debug, Default)]
-pub(crate) struct InspectTree {
-    pub(crate) values: BTreeMap<String, String>,
-    pub(crate) children: BTreeMap<String, InspectTree>,
-}
-
-impl InspectTree {
-    /// Adds a value.
-    pub(crate) fn with(mut self, name: &str, value: impl ToString) -> Self {
-        self.values.insert(name.to_owned(), value.to_string());
-        self
-    }
-
-    /// The branch at `path`, created with its parents if missing.
-    pub(crate) fn at(&mut self, path: &str) -> &mut Self {
-        let mut branch = self;
-        for name in path.split('/').filter(|name| !name.is_empty()) {
-            branch = branch.children.entry(name.to_owned()).or_default();
-        }
-        branch
-    }
-
-    fn find(self, path: &str) -> Option<Self> {
-        let mut branch = self;
-        for name in path.split('/').filter(|name| !name.is_empty()) {
-            branch = branch.children.remove(name)?;
-        }
-        Some(branch)
-    }
-
-    /// Converts the tree to a message, down to `depth` levels and until `left` entries are used.
-    fn into_proto(self, name: String, depth: u32, left: &mut usize) -> v1::InspectTree {
-        *left = left.saturating_sub(1 + self.values.len());
-        let mut children = Vec::new();
-        if depth > 0 {
-            for (name, child) in self.children {
-                if *left == 0 {
-                    break;
-                }
-                children.push(child.into_proto(name, depth - 1, left));
-            }
-        }
-        v1::InspectTree { name, values: self.values, children }
-    }
-}
-
-/// The service. Clones share all data.
-#[derive(Clone)]
-pub(crate) struct Inspect<L: Ledger> {
-    pub(crate) context: NodeContext<L>,
-    pub(crate) raft_group: Arc<dyn RaftGroup>,
-    /// Number of agents with a session on this node.
-    pub(crate) sessions: Arc<dyn Fn() -> u32 + Send + Sync>,
-    /// Further parts of the node, by name.
-    pub(crate) parts: BTreeMap<String, InspectSource>,
-}
-
-impl<L: Ledger> Inspect<L> {
+impl NodeParts {
     fn tree(&self) -> InspectTree {
         let mut root = InspectTree::default();
         root.children.insert("ledger".to_owned(), self.ledger());
         root.children.insert("actors".to_owned(), self.actors());
-        for (name, part) in &self.parts {
-            root.children.insert(name.clone(), part());
-        }
+        root.children.insert("sessions".to_owned(), self.sessions.inspect());
         root
     }
 
@@ -133,7 +71,7 @@ impl<L: Ledger> Inspect<L> {
     }
 }
 
-impl<L: Ledger> Inspect<L> {
+impl NodeParts {
     /// The tree below a path on this node.
     fn below(&self, asked: &v1::InspectRequest) -> Result<v1::InspectTree, Status> {
         let v1::InspectRequest { path, depth, .. } = asked;
@@ -194,7 +132,7 @@ fn nothing_there() -> Status {
 }
 
 #[tonic::async_trait]
-impl<L: Ledger> Service for Inspect<L> {
+impl Service for NodeParts {
     async fn inspect(
         &self,
         request: Request<v1::InspectRequest>,
@@ -222,7 +160,7 @@ impl<L: Ledger> Service for Inspect<L> {
     ) -> Result<Response<v1::NodeStatus>, Status> {
         let call = self.context.granted(request)?;
         let provider_failures = match call.caller {
-            model::Caller::Node(_) => crate::sign_on::problems::own_failures(&self.context),
+            model::Caller::Node(_) => crate::sign_on::problems::own_failures(&self.sign_on),
             _ => BTreeMap::new(),
         };
         let leadership = *self.context.ledger.leadership().borrow();
@@ -250,7 +188,7 @@ impl<L: Ledger> Service for Inspect<L> {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             rules: globals.feature_level,
             rules_max: self.context.config.raft.feature_level_max,
-            sessions: (self.sessions)(),
+            sessions: self.sessions.count(),
             last_log_index: self.raft_group.status().last_log_index,
             web: self.context.web_addr(),
             last_backup_at: self.context.backups.last().and_then(api::convert::time_to_proto),

@@ -1,19 +1,19 @@
 //! Jobs of deployments, one row per partition.
 
-use crate::{
-    rpc::consistency::ReadRequest,
-    rpc::grpc_status,
-    rpc::page::{Page, PageRequest},
-    service::{ResourceApi, Rows, WriteOptions, first_name, tenant_of},
-};
+use crate::service::{ResourceApi, Rows, WriteOptions, tenant_of};
 use api::{
     convert,
     reason::bad_field,
     selector::Selector,
     v1::{self, jobs_server::Jobs as Service, resource::Resource},
 };
-use consensus::Ledger;
 use model::{Contact, Job, JobKey, Key, LEVEL_VOLUMES, Name, Rejection, Slot, State, VolumeKey};
+use node_core::{
+    consistency::ReadRequest,
+    grpc_status,
+    page::{Page, PageRequest},
+    rows::first_name,
+};
 use std::{
     collections::BTreeSet,
     ops::Bound::{Excluded, Included, Unbounded},
@@ -21,10 +21,10 @@ use std::{
 use tonic::{Request, Response, Status};
 
 /// The service.
-pub(crate) struct Jobs<L: Ledger>(pub(crate) ResourceApi<L>);
+pub(crate) struct Jobs(pub(crate) ResourceApi);
 
 #[tonic::async_trait]
-impl<L: Ledger> Service for Jobs<L> {
+impl Service for Jobs {
     async fn get(&self, request: Request<v1::GetRequest>) -> Result<Response<v1::Job>, Status> {
         let call = self.0.context.granted_in_tenant(request).await?;
         match self.0.get_with_state(&call, v1::Kind::Job).await? {

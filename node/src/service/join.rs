@@ -9,23 +9,22 @@
 
 mod moving;
 
-use super::enrol::peers_of;
-use crate::{NodeContext, membership::raft_group::RaftGroup, rpc::grpc_status};
 use api::v1::{self, join_server::Join as Service};
 use consensus::{Ledger, MemberChange, Peer};
 use model::{Caller, Class, Command, NodeId};
+use node_core::{NodeContext, context::peers_of, grpc_status, raft_group::RaftGroup};
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
 /// The service.
-pub(crate) struct Join<L: Ledger> {
-    pub(crate) context: NodeContext<L>,
+pub(crate) struct Join {
+    pub(crate) context: NodeContext,
     pub(crate) raft_group: Arc<dyn RaftGroup>,
 }
 
 #[tonic::async_trait]
-impl<L: Ledger> Service for Join<L> {
+impl Service for Join {
     async fn join(
         &self,
         request: Request<v1::JoinRequest>,
@@ -67,10 +66,7 @@ impl<L: Ledger> Service for Join<L> {
 /// Rejects a node that does not know the current feature level, before it joins the group and gets
 /// entries that it cannot apply. For a node that does not state its level (0), the state decides
 /// later.
-pub(crate) fn check_feature_level<L: Ledger>(
-    context: &NodeContext<L>,
-    rules_max: u32,
-) -> Result<(), Status> {
+pub(crate) fn check_feature_level(context: &NodeContext, rules_max: u32) -> Result<(), Status> {
     let level = context.ledger.read(|state| state.globals.feature_level);
     if rules_max == 0 || rules_max >= level {
         return Ok(());
@@ -93,7 +89,7 @@ fn addresses_of(asked: &v1::JoinRequest) -> Peer {
     Peer { peer_addr: asked.peer_addr.clone(), client_addr: asked.client_addr.clone() }
 }
 
-impl<L: Ledger> Join<L> {
+impl Join {
     /// The addresses of a member, as far as this node knows them.
     fn recorded(&self, id: NodeId) -> Option<Peer> {
         self.raft_group

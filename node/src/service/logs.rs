@@ -4,12 +4,6 @@ mod failures;
 mod last_lines;
 mod lines;
 
-use super::{rejected, unknown};
-use crate::{
-    NodeContext,
-    rpc::grpc_status,
-    sessions::{HostKey, Sessions},
-};
 use api::{
     BoxStream,
     log_search::{ChunkFilter, LineFilter},
@@ -21,15 +15,21 @@ use futures::TryStreamExt;
 use model::{
     Contact, Job, JobKey, Key, LEVEL_VOLUMES, Name, NodeId, Phase, Placement, Rejection, State,
 };
+use node_core::{
+    NodeContext, grpc_status,
+    grpc_status::rejected,
+    rows::{HostKey, unknown},
+};
+use node_sessions::Sessions;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
 /// The service.
 #[derive(Clone)]
-pub(crate) struct Logs<L: Ledger>(pub(crate) Sessions<L>, pub(crate) super::fleet::Fleet<L>);
+pub(crate) struct Logs(pub(crate) Sessions, pub(crate) super::fleet::Fleet);
 
 #[tonic::async_trait]
-impl<L: Ledger> Service for Logs<L> {
+impl Service for Logs {
     type ReadStream = BoxStream<'static, Result<v1::LogsChunk, Status>>;
 
     type ReadLinesStream = BoxStream<'static, Result<v1::LogLines, Status>>;
@@ -71,7 +71,7 @@ impl<L: Ledger> Service for Logs<L> {
     }
 }
 
-impl<L: Ledger> Logs<L> {
+impl Logs {
     /// Opens a log, and applies its search: the agent, or the node with its session, may be too old for that.
     async fn search(
         &self,
@@ -111,8 +111,8 @@ impl<L: Ledger> Logs<L> {
 }
 
 /// Opens a log on a host whose session is at `node`.
-pub(super) async fn open_on<L: Ledger>(
-    sessions: &Sessions<L>,
+pub(super) async fn open_on(
+    sessions: &Sessions,
     host: HostKey,
     node: NodeId,
     mut asked: v1::ReadLogsRequest,
@@ -126,8 +126,8 @@ pub(super) async fn open_on<L: Ledger>(
 }
 
 /// The host of a copy of a job, and the node with its session.
-pub(super) async fn locate<L: Ledger>(
-    context: &NodeContext<L>,
+pub(super) async fn locate(
+    context: &NodeContext,
     key: &JobKey,
     host: Option<&str>,
     deadline: Instant,

@@ -1,24 +1,21 @@
 //! The control nodes in the state.
 
-use crate::{
-    rpc::consistency::ReadRequest,
-    rpc::page::Page,
-    service::{ResourceApi, no_tenant, page_request},
-};
+use crate::service::{ResourceApi, no_tenant, page_request};
 use api::{
     convert,
     v1::{self, nodes_server::Nodes as Service},
 };
 use consensus::Ledger;
 use model::{Key, Role};
+use node_core::{consistency::ReadRequest, page::Page};
 use std::ops::Bound::{Excluded, Unbounded};
 use tonic::{Request, Response, Status};
 
 /// The service.
-pub(crate) struct Nodes<L: Ledger>(pub(crate) ResourceApi<L>);
+pub(crate) struct Nodes(pub(crate) ResourceApi);
 
 #[tonic::async_trait]
-impl<L: Ledger> Service for Nodes<L> {
+impl Service for Nodes {
     async fn list(
         &self,
         request: Request<v1::ListRequest>,

@@ -1,13 +1,8 @@
 //! Sends test alerts.
 
-use super::{rejected, unknown};
-use crate::{
-    NodeContext,
-    alerts::{
-        message::{Alert, Message, TEST_KEY},
-        send::{SendError, network_sender},
-    },
-    rpc::grpc_status::rejection,
+use crate::alerts::{
+    message::{Alert, Message, TEST_KEY},
+    send::{SendError, network_sender},
 };
 use api::{
     reason::{NOTIFIER_FAILED, TOO_MANY_TESTS, bad_field},
@@ -15,6 +10,11 @@ use api::{
 };
 use consensus::Ledger;
 use model::{AlertCommand, AlertHealth, Caller, Class, DeliveryStep, Key, Name, ObjectKind};
+use node_core::{
+    NodeContext,
+    grpc_status::{rejected, rejection},
+    rows::unknown,
+};
 use std::{
     sync::{Mutex, PoisonError},
     time::Duration,
@@ -26,8 +26,8 @@ use tonic::{Request, Response, Status};
 const TESTS_MAX: usize = 10;
 const TESTS_PERIOD: Duration = Duration::from_secs(60);
 
-pub(crate) struct Notifiers<L: Ledger> {
-    context: NodeContext<L>,
+pub(crate) struct Notifiers {
+    context: NodeContext,
     recent: RecentTests,
 }
 
@@ -47,8 +47,8 @@ impl RecentTests {
     }
 }
 
-impl<L: Ledger> Notifiers<L> {
-    pub(crate) fn new(context: NodeContext<L>) -> Self {
+impl Notifiers {
+    pub(crate) fn new(context: NodeContext) -> Self {
         Self { context, recent: RecentTests::default() }
     }
 
@@ -98,7 +98,7 @@ impl<L: Ledger> Notifiers<L> {
 }
 
 #[tonic::async_trait]
-impl<L: Ledger> Service for Notifiers<L> {
+impl Service for Notifiers {
     async fn test(
         &self,
         request: Request<v1::TestNotifierRequest>,
@@ -124,8 +124,8 @@ impl<L: Ledger> Service for Notifiers<L> {
                 remedy,
             )));
         }
-        let entry = crate::audit::Entry::new("notifier.test", &call.request.resource);
-        crate::audit::note(context, &call.caller, entry);
+        let entry = node_core::audit::Entry::new("notifier.test", &call.request.resource);
+        node_core::audit::note(context, &call.caller, entry);
         let (sender, message) = (network_sender(context), self.message(tenant, name));
         let sent = timeout_at(call.deadline, sender.send(&notifier, &message)).await;
         let sent = sent.unwrap_or_else(|_| {
@@ -145,7 +145,7 @@ impl<L: Ledger> Service for Notifiers<L> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::name;
+    use node_core::testing::name;
 
     #[tokio::test(start_paused = true)]
     async fn each_tenant_has_ten_tests_a_minute() {

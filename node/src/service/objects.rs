@@ -1,20 +1,20 @@
 //! Resources of simple kinds, such as registries.
 
-use crate::{
-    fleet::{FleetView, RouteFacts},
-    rpc::consistency::ReadRequest,
-    rpc::grpc_status,
-    rpc::page::{Page, PageRequest},
-    service::{ResourceApi, first_name, tenant_of},
-};
+use crate::service::{ResourceApi, tenant_of};
 use api::{
     convert::{computed, object},
     reason::bad_field,
     selector::Selector,
     v1::{self, objects_server::Objects as Service, resource::Resource},
 };
-use consensus::Ledger;
 use model::{Key, Name, ObjectKind, ObjectSpec, State, Timestamp};
+use node_core::{
+    consistency::ReadRequest,
+    grpc_status,
+    page::{Page, PageRequest},
+    rows::first_name,
+};
+use node_fleet::{FleetView, RouteFacts};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use tonic::{Request, Response, Status};
 
@@ -22,7 +22,7 @@ use tonic::{Request, Response, Status};
 const RUNS_MAX: usize = 1_000;
 
 /// The service.
-pub(crate) struct Objects<L: Ledger>(pub(crate) ResourceApi<L>);
+pub(crate) struct Objects(pub(crate) ResourceApi);
 
 fn not_simple() -> Status {
     let kinds: Vec<_> = ObjectKind::ALL.iter().map(|kind| kind.plural()).collect();
@@ -48,13 +48,13 @@ fn add_notifier_problem(state: &State, key: &Key, now: Timestamp, object: &mut v
 }
 
 #[tonic::async_trait]
-impl<L: Ledger> Service for Objects<L> {
+impl Service for Objects {
     async fn get(&self, request: Request<v1::GetRequest>) -> Result<Response<v1::Object>, Status> {
         let call = self.0.context.granted_in_tenant(request).await?;
         match self.0.get_with_state(&call, v1::Kind::Object).await? {
             (Resource::Object(mut found), state, now) => {
                 let key = api::resource::parse("resource", &call.request.resource)
-                    .map_err(super::rejected)?;
+                    .map_err(node_core::grpc_status::rejected)?;
                 computed::add_status(&state, &key, now, RUNS_MAX, &mut found);
                 add_notifier_problem(&state, &key, now, &mut found);
                 if let Key::Object(tenant, ObjectKind::Route, name) = &key {

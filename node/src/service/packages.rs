@@ -1,25 +1,21 @@
 //! Packages: immutable versions of applications to deploy.
 
-use crate::{
-    rpc::consistency::ReadRequest,
-    rpc::page::Page,
-    service::{ResourceApi, WriteOptions, first_name, page_request, tenant_of},
-};
+use crate::service::{ResourceApi, WriteOptions, page_request, tenant_of};
 use api::{
     convert::{self, draft},
     selector::Selector,
     v1::{self, document::Draft, packages_server::Packages as Service, resource::Resource},
 };
-use consensus::Ledger;
 use model::Key;
+use node_core::{consistency::ReadRequest, page::Page, rows::first_name};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use tonic::{Request, Response, Status};
 
 /// The service.
-pub(crate) struct Packages<L: Ledger>(pub(crate) ResourceApi<L>);
+pub(crate) struct Packages(pub(crate) ResourceApi);
 
 #[tonic::async_trait]
-impl<L: Ledger> Service for Packages<L> {
+impl Service for Packages {
     async fn get(&self, request: Request<v1::GetRequest>) -> Result<Response<v1::Package>, Status> {
         let call = self.0.context.granted_in_tenant(request).await?;
         match self.0.get(&call, v1::Kind::Package).await? {

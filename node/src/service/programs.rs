@@ -1,27 +1,24 @@
 //! Shows and sets the programs that hosts get.
 
-use super::{ResourceApi, WriteOptions, name_in, rejected};
-use crate::artifacts::Artifacts;
+use super::{ResourceApi, WriteOptions};
 use api::{
     reason::bad_field,
     v1::{self, programs_server::Programs as Service},
 };
 use consensus::Ledger;
 use model::{Command, HostPrograms, InfrastructureCommand};
+use node_core::{grpc_status::rejected, rows::name_in};
+use node_registry::Artifacts;
 use std::time::Duration;
-use storage::Disk;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const ARCHITECTURE: &str = std::env::consts::ARCH;
 
-pub(crate) struct Programs<L: Ledger, D: Disk>(
-    pub(crate) ResourceApi<L>,
-    pub(crate) Artifacts<L, D>,
-);
+pub(crate) struct Programs(pub(crate) ResourceApi, pub(crate) Artifacts);
 
-impl<L: Ledger, D: Disk> Programs<L, D> {
+impl Programs {
     async fn named(
         &self,
         request: &v1::SetProgramsRequest,
@@ -42,7 +39,7 @@ impl<L: Ledger, D: Disk> Programs<L, D> {
 }
 
 #[tonic::async_trait]
-impl<L: Ledger, D: Disk> Service for Programs<L, D> {
+impl Service for Programs {
     async fn get(
         &self,
         request: Request<v1::GetProgramsRequest>,
@@ -89,7 +86,7 @@ impl<L: Ledger, D: Disk> Service for Programs<L, D> {
         let call = self.0.context.granted_in_tenant(request).await?;
         let tenant = name_in("tenant", &call.request.tenant)?;
         self.0.context.linearize(call.deadline).await?;
-        let line = crate::web::install_line(&self.1, &tenant).await?;
+        let line = crate::install_script::install_line(&self.1, &tenant).await?;
         Ok(Response::new(v1::InstallLine { line }))
     }
 

@@ -1,21 +1,20 @@
 //! Requests of other nodes for a host whose session is, or was, on this node.
 
-use super::name_in;
-use crate::{rpc::grpc_status, sessions::Sessions};
 use api::{
     BoxStream,
     v1::{self, peer_relay_server::PeerRelay as Service},
 };
-use consensus::Ledger;
 use futures::{StreamExt, future, stream};
 use model::Name;
+use node_core::{grpc_status, rows::name_in};
+use node_sessions::Sessions;
 use tonic::{Request, Response, Status, Streaming};
 
 /// The service.
-pub(crate) struct PeerRelay<L: Ledger>(pub(crate) Sessions<L>);
+pub(crate) struct PeerRelay(pub(crate) Sessions);
 
 #[tonic::async_trait]
-impl<L: Ledger> Service for PeerRelay<L> {
+impl Service for PeerRelay {
     type ReadLogsStream = BoxStream<'static, Result<v1::LogsChunk, Status>>;
     type ExecStream = BoxStream<'static, Result<v1::ExecOutput, Status>>;
 
@@ -26,7 +25,7 @@ impl<L: Ledger> Service for PeerRelay<L> {
         let context = self.0.context();
         let asked = context.granted(request)?.request;
         let tenant = name_in("tenant", &asked.tenant)?;
-        Ok(Response::new(crate::usage::peers::answer(&context.usage, &tenant, &asked)))
+        Ok(Response::new(super::usage::peers::answer(&context.usage, &tenant, &asked)))
     }
 
     async fn read_usage(
@@ -58,7 +57,7 @@ impl<L: Ledger> Service for PeerRelay<L> {
     ) -> Result<Response<v1::LastLinesList>, Status> {
         let context = self.0.context();
         let asked = context.granted(request)?.request;
-        Ok(Response::new(crate::last_lines::list(context, &asked).await))
+        Ok(Response::new(node_sessions::last_lines::list(context, &asked).await))
     }
 
     async fn read_audit(
@@ -67,7 +66,7 @@ impl<L: Ledger> Service for PeerRelay<L> {
     ) -> Result<Response<v1::AuditExchange>, Status> {
         let context = self.0.context();
         let asked = context.granted(request)?.request;
-        crate::audit::answer(&context.audit, asked).await.map(Response::new)
+        node_core::audit::answer(&context.audit, asked).await.map(Response::new)
     }
 
     async fn exec(

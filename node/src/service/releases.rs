@@ -4,14 +4,9 @@ pub(crate) mod automatic;
 mod warnings;
 
 use crate::{
-    access::AuthorizedCall,
-    artifacts::Artifacts,
     changes::{ATTEMPTS_MAX, attempt_id},
     keys::statement::Statement,
-    rpc::consistency::ReadRequest,
-    rpc::grpc_status,
-    rpc::page::{Page, PageRequest},
-    service::{ResourceApi, WriteOptions, name_in, rejected, tenant_of, unknown},
+    service::{ResourceApi, WriteOptions, tenant_of},
 };
 use api::{
     BoxStream,
@@ -25,18 +20,23 @@ use model::{
     Command, Key, ObjectKind, Rejection, ReleaseCommand, ReleaseKey, Revision, Run, RunKey,
     Timestamp, rejection::Code,
 };
-use storage::Disk;
+use node_core::{
+    access::AuthorizedCall,
+    consistency::ReadRequest,
+    grpc_status,
+    grpc_status::rejected,
+    page::{Page, PageRequest},
+    rows::{name_in, unknown},
+};
+use node_registry::Artifacts;
 use tonic::{Request, Response, Status};
 
 type Answer<M> = Result<Response<M>, Status>;
 
 /// The service.
-pub(crate) struct Releases<L: Ledger, D: Disk>(
-    pub(crate) ResourceApi<L>,
-    pub(crate) Artifacts<L, D>,
-);
+pub(crate) struct Releases(pub(crate) ResourceApi, pub(crate) Artifacts);
 
-impl<L: Ledger, D: Disk> Releases<L, D> {
+impl Releases {
     async fn change<T: api::json::Message>(
         &self,
         call: &AuthorizedCall<T>,
@@ -89,7 +89,7 @@ impl<L: Ledger, D: Disk> Releases<L, D> {
 }
 
 #[tonic::async_trait]
-impl<L: Ledger, D: Disk> Service for Releases<L, D> {
+impl Service for Releases {
     async fn get(&self, request: Request<v1::GetRequest>) -> Answer<v1::Release> {
         let context = &self.0.context;
         let call = context.granted_in_tenant(request).await?;

@@ -1,13 +1,15 @@
 //! Answers which copies serve a request.
 
-use super::{ResourceApi, name_in, rejected, tenant_of, unknown};
-use crate::rpc::grpc_status::rejection;
+use super::{ResourceApi, tenant_of};
 use api::{
     reason::bad_field,
     v1::{self, routes_server::Routes as Service},
 };
-use consensus::Ledger;
 use model::{Class, Key, Name, Rejection, Route, State};
+use node_core::{
+    grpc_status::{rejected, rejection},
+    rows::{name_in, unknown},
+};
 use reqwest::Url;
 use tonic::{Request, Response, Status};
 
@@ -16,10 +18,10 @@ const NO_ROUTE: &str = "NO_ROUTE";
 /// FAILED_PRECONDITION: no copy can serve a route.
 const NO_READY_COPY: &str = "NO_READY_COPY";
 
-pub(crate) struct Routes<L: Ledger>(pub(crate) ResourceApi<L>);
+pub(crate) struct Routes(pub(crate) ResourceApi);
 
 #[tonic::async_trait]
-impl<L: Ledger> Service for Routes<L> {
+impl Service for Routes {
     async fn resolve(
         &self,
         request: Request<v1::ResolveRouteRequest>,

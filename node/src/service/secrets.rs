@@ -1,11 +1,10 @@
 //! Sets secrets and renews their keys. This node encrypts the values; the log never has them in plain text.
 
 use crate::{
-    NodeContext,
-    access::AuthorizedCall,
-    changes::{ATTEMPTS_MAX, owner_of_secret},
-    keys::sealed_values::SecretPath,
-    rpc::grpc_status,
+    changes::{
+        ATTEMPTS_MAX, owner_of_secret,
+        secrets::{command_on, keys_in_use, secrets_of, set_value},
+    },
     service::{ResourceApi, WriteOptions},
 };
 use api::{
@@ -16,14 +15,14 @@ use api::{
 use consensus::Ledger;
 use identity::ServedCertificate;
 use model::{
-    Command, Draft, Key, Name, Notifier, Object, ObjectKind, ObjectSpec, Outcome, Rejection,
-    Revision, SealedValue, Secret, State, rejection::Code,
+    Command, Key, Name, Notifier, ObjectKind, Outcome, Rejection, SealedValue, Secret, State, rejection::Code,
 };
-use std::collections::{BTreeMap, BTreeSet};
+use node_core::{access::AuthorizedCall, grpc_status};
+use std::collections::BTreeMap;
 use tonic::{Request, Response, Status};
 
 /// The service.
-pub(crate) struct Secrets<L: Ledger>(pub(crate) ResourceApi<L>);
+pub(crate) struct Secrets(pub(crate) ResourceApi);
 
 fn refused(rejection: &Rejection) -> Status {
     grpc_status::of_rejection(rejection)
@@ -40,31 +39,6 @@ fn named(resource: &str) -> Result<(Name, Name), Rejection> {
     }
 }
 
-/// The numbers of a tenant's keys that encrypt something.
-fn keys_in_use(state: &State, tenant: &Name) -> BTreeSet<u32> {
-    let secrets = secrets_of(state, tenant);
-    secrets.flat_map(|(_, _, secret)| secret.values.values()).map(|value| value.key).collect()
-}
-
-/// The number of the newest key of a tenant.
-fn newest_key(state: &State, tenant: &Name) -> u32 {
-    keys_in_use(state, tenant).last().copied().unwrap_or(1)
-}
-
-fn secrets_of<'a>(
-    state: &'a State,
-    tenant: &'a Name,
-) -> impl Iterator<Item = (&'a Name, &'a Object, &'a Secret)> {
-    let first = (tenant.clone(), ObjectKind::Secret, super::first_name(tenant));
-    let rows = state.objects.range(first..);
-    let rows =
-        rows.take_while(move |((of, kind, _), _)| (of, *kind) == (tenant, ObjectKind::Secret));
-    rows.filter_map(|((_, _, name), row)| match &row.spec {
-        ObjectSpec::Secret(secret) => Some((name, row, secret)),
-        _ => None,
-    })
-}
-
 /// Rejects a change of a secret that is not the one that its caller has seen. Revision 0 stands for no secret.
 fn check_revision(state: &State, (tenant, name): (&Name, &Name), seen: u64) -> Result<(), Status> {
     let row = state.objects.get(&(tenant.clone(), ObjectKind::Secret, name.clone()));
@@ -76,61 +50,7 @@ fn check_revision(state: &State, (tenant, name): (&Name, &Name), seen: u64) -> R
     Err(refused(&Code::Conflict.reject(message).at("if_revision")))
 }
 
-/// The command that changes a secret as it is in `state`. `change` also gets the number of the tenant's newest key.
-pub(crate) fn command_on(
-    state: &State,
-    (tenant, name): (&Name, &Name),
-    change: impl Fn(Secret, u32) -> Result<Secret, Status>,
-) -> Result<Command, Status> {
-    let row = state.objects.get(&(tenant.clone(), ObjectKind::Secret, name.clone())).cloned();
-    let newest = newest_key(state, tenant);
-    let (meta, before) = match row {
-        Some(Object { meta, spec: ObjectSpec::Secret(secret), .. }) => (Some(meta), secret),
-        _ => (None, Secret::default()),
-    };
-    let secret = change(before, newest)?;
-    // Before it enters the log, which would keep a password that somebody typed as a key.
-    secret.check().map_err(|bad| refused(&bad))?;
-    let if_revision = Some(meta.as_ref().map_or(Revision(0), |meta| meta.revision));
-    let (labels, annotations) =
-        meta.map(|meta| (meta.labels, meta.annotations)).unwrap_or_default();
-    let draft = Draft { name: name.clone(), labels, annotations, if_revision };
-    let spec = Box::new(ObjectSpec::Secret(secret));
-    Ok(Command::ApplyObject { tenant: tenant.clone(), draft, spec })
-}
-
-/// Encrypts a value and sets it, unless the secret has it already.
-pub(crate) fn set_value<L: Ledger>(
-    context: &NodeContext<L>,
-    secret: &mut Secret,
-    place: SecretPath<'_>,
-    number: u32,
-    value: &[u8],
-) -> Result<(), Status> {
-    let sealed =
-        context.seal(place, number, value).map_err(|error| Status::internal(error.to_string()))?;
-    if secret.values.get(place.2).is_none_or(|before| before.digest != sealed.digest) {
-        secret.values.insert(place.2.to_owned(), sealed);
-    }
-    Ok(())
-}
-
-/// The command that sets values of a secret.
-pub(crate) fn set_command<L: Ledger>(
-    context: &NodeContext<L>,
-    state: &State,
-    (tenant, name): (&Name, &Name),
-    values: &[(&str, &str)],
-) -> Result<Command, Status> {
-    command_on(state, (tenant, name), |mut secret, newest| {
-        for (key, value) in values {
-            set_value(context, &mut secret, (tenant, name, key), newest, value.as_bytes())?;
-        }
-        Ok(secret)
-    })
-}
-
-impl<L: Ledger> Secrets<L> {
+impl Secrets {
     /// The command that changes a secret as it is now.
     async fn command<T>(
         &self,
@@ -291,7 +211,7 @@ impl<L: Ledger> Secrets<L> {
 }
 
 #[tonic::async_trait]
-impl<L: Ledger> Service for Secrets<L> {
+impl Service for Secrets {
     async fn set(
         &self,
         request: Request<v1::SetSecretRequest>,

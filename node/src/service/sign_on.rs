@@ -1,11 +1,10 @@
 //! Identity providers, and the approval and the end of logins.
 
 use crate::{
-    NodeContext,
-    rpc::{consistency::ReadRequest, grpc_status, page::Page},
-    service::{ResourceApi, no_tenant, page_request, rejected, unknown},
+    service::{ResourceApi, no_tenant, page_request},
+    sign_on,
     sign_on::{
-        self, login,
+        SignOn, login,
         problems::{Patience, problems},
     },
 };
@@ -16,6 +15,10 @@ use api::{
 };
 use consensus::Ledger;
 use model::{Caller, Command, IdentityProvider, Key, Name};
+use node_core::{
+    NodeContext, consistency::ReadRequest, grpc_status, grpc_status::rejected, page::Page,
+    rows::unknown,
+};
 use std::ops::Bound::{Excluded, Unbounded};
 use tonic::{Request, Response, Status};
 
@@ -23,10 +26,10 @@ use tonic::{Request, Response, Status};
 const SECRET_BYTES_MAX: usize = 4_096;
 
 /// The service of providers.
-pub(crate) struct IdentityProviders<L: Ledger>(pub(crate) ResourceApi<L>);
+pub(crate) struct IdentityProviders(pub(crate) ResourceApi, pub(crate) SignOn);
 
 /// The service of logins.
-pub(crate) struct Logins<L: Ledger>(pub(crate) NodeContext<L>);
+pub(crate) struct Logins(pub(crate) NodeContext);
 
 fn name_of(resource: &str) -> Result<Name, Status> {
     match api::resource::parse("resource", resource).map_err(rejected)? {
@@ -51,7 +54,7 @@ fn check_secret(secret: &[u8]) -> Result<(), Status> {
     Err(rejected(bad_field("secret", message, "copy only the secret from the provider")))
 }
 
-impl<L: Ledger> IdentityProviders<L> {
+impl IdentityProviders {
     fn row(&self, name: Name) -> Result<IdentityProvider, Status> {
         let row = self.0.context.ledger.read(|state| state.providers.get(&name).cloned());
         row.ok_or_else(|| rejected(unknown(&Key::Provider(name))))
@@ -59,7 +62,7 @@ impl<L: Ledger> IdentityProviders<L> {
 }
 
 #[tonic::async_trait]
-impl<L: Ledger> identity_providers_server::IdentityProviders for IdentityProviders<L> {
+impl identity_providers_server::IdentityProviders for IdentityProviders {
     async fn get(
         &self,
         request: Request<v1::GetRequest>,
@@ -73,7 +76,7 @@ impl<L: Ledger> identity_providers_server::IdentityProviders for IdentityProvide
         if consistency.is_past() {
             return Ok(Response::new(provider_to_proto(&row)));
         }
-        let mut found = problems(context, Patience::OF_QUESTION).await;
+        let mut found = problems(&self.1, Patience::OF_QUESTION).await;
         let problem = found.remove(&row.meta.name).unwrap_or_default();
         Ok(Response::new(v1::IdentityProvider { problem, ..provider_to_proto(&row) }))
     }
@@ -104,7 +107,7 @@ impl<L: Ledger> identity_providers_server::IdentityProviders for IdentityProvide
         let Page { rows: mut providers, next: next_page_token, revision } = page.await?;
         // Failures of sign-ins are known only for the present.
         let failures = if asked.at.is_empty() {
-            problems(context, Patience::OF_QUESTION).await
+            problems(&self.1, Patience::OF_QUESTION).await
         } else {
             Default::default()
         };
@@ -152,7 +155,7 @@ impl<L: Ledger> identity_providers_server::IdentityProviders for IdentityProvide
 }
 
 #[tonic::async_trait]
-impl<L: Ledger> logins_server::Logins for Logins<L> {
+impl logins_server::Logins for Logins {
     async fn approve(
         &self,
         request: Request<v1::ApproveLoginRequest>,

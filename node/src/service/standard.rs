@@ -1,8 +1,8 @@
 //! gRPC's own services: health checks for load balancers, and reflection for tools such as grpcurl.
 
-use crate::NodeContext;
 use api::BoxStream;
 use consensus::Ledger;
+use node_core::NodeContext;
 use tonic::{Request, Response, Status, service::Routes};
 use tonic_health::pb::{
     HealthCheckRequest, HealthCheckResponse,
@@ -11,7 +11,7 @@ use tonic_health::pb::{
 };
 
 /// Adds them to the services of the client port.
-pub(crate) fn add_to<L: Ledger>(routes: Routes, context: &NodeContext<L>) -> Routes {
+pub(crate) fn add_to(routes: Routes, context: &NodeContext) -> Routes {
     let reflection = || {
         let own = tonic_reflection::server::Builder::configure()
             .register_encoded_file_descriptor_set(api::json::DESCRIPTORS);
@@ -28,10 +28,10 @@ pub(crate) fn add_to<L: Ledger>(routes: Routes, context: &NodeContext<L>) -> Rou
 }
 
 /// Serves while the node knows a leader, like `/readyz`.
-struct Readiness<L: Ledger>(NodeContext<L>);
+struct Readiness(NodeContext);
 
 #[tonic::async_trait]
-impl<L: Ledger> Health for Readiness<L> {
+impl Health for Readiness {
     type WatchStream = BoxStream<'static, Result<HealthCheckResponse, Status>>;
 
     async fn check(

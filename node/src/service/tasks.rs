@@ -3,25 +3,29 @@
 mod input;
 mod output;
 
-use super::{ResourceApi, WriteOptions, databases::check_all_clusters, name_in, rejected, unknown};
-use crate::{access::AuthorizedCall, sessions::Sessions};
+use super::{ResourceApi, WriteOptions, databases::check_all_clusters};
 use api::{
     BoxStream,
     convert::task::{self, state_to_proto},
     reason::bad_field,
     v1::{self, tasks_server::Tasks as Service},
 };
-use consensus::Ledger;
 use model::{
     Command, Key, Name, State, TaskCommand, TaskKey, TaskOwner, TaskRun, TaskState, TaskTarget,
 };
+use node_core::{
+    access::AuthorizedCall,
+    grpc_status::rejected,
+    rows::{name_in, unknown},
+};
+use node_sessions::Sessions;
 use std::{cmp::Reverse, collections::BTreeMap};
 use tonic::{Request, Response, Status, Streaming};
 
 /// Most bytes of output in one list of results.
 const RESULTS_BYTES_MAX: usize = 8 << 20;
 
-pub(crate) struct Tasks<L: Ledger>(pub(crate) ResourceApi<L>, pub(crate) Sessions<L>);
+pub(crate) struct Tasks(pub(crate) ResourceApi, pub(crate) Sessions);
 
 /// The current state with an owner that exists in it.
 struct OwnerState {
@@ -42,7 +46,7 @@ fn newest_run<'a>(state: &'a State, key: &TaskKey, row: &TaskTarget) -> Option<&
     state.task_runs.get(&(key.clone(), row.run))
 }
 
-impl<L: Ledger> Tasks<L> {
+impl Tasks {
     async fn find<T>(
         &self,
         call: &AuthorizedCall<T>,
@@ -81,7 +85,7 @@ impl<L: Ledger> Tasks<L> {
 }
 
 #[tonic::async_trait]
-impl<L: Ledger> Service for Tasks<L> {
+impl Service for Tasks {
     type ReadOutputStream = BoxStream<'static, Result<v1::LogsChunk, Status>>;
 
     async fn list_targets(

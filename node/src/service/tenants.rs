@@ -1,10 +1,6 @@
 //! Tenants, which own all other resources except control nodes.
 
-use crate::{
-    rpc::consistency::ReadRequest,
-    rpc::page::Page,
-    service::{ResourceApi, WriteOptions, no_tenant, page_request},
-};
+use crate::service::{ResourceApi, WriteOptions, no_tenant, page_request};
 use api::{
     convert::{self, draft},
     selector::Selector,
@@ -12,14 +8,15 @@ use api::{
 };
 use consensus::Ledger;
 use model::{Key, Role};
+use node_core::{consistency::ReadRequest, page::Page};
 use std::ops::Bound::{Excluded, Unbounded};
 use tonic::{Request, Response, Status};
 
 /// The service.
-pub(crate) struct Tenants<L: Ledger>(pub(crate) ResourceApi<L>);
+pub(crate) struct Tenants(pub(crate) ResourceApi);
 
 #[tonic::async_trait]
-impl<L: Ledger> Service for Tenants<L> {
+impl Service for Tenants {
     async fn get(&self, request: Request<v1::GetRequest>) -> Result<Response<v1::Tenant>, Status> {
         let call = self.0.context.granted_in_tenant(request).await?;
         match self.0.get(&call, v1::Kind::Tenant).await? {

@@ -7,17 +7,15 @@ mod guarantees;
 mod limits;
 mod renewal;
 
-use crate::{
-    Config, WatchConfig,
-    testing::{
-        TestNode, cluster, deployment, deployment_of, digest, host, image, name, operator, package,
-        spec, tenant,
-    },
-};
+use crate::tests::node::{TestNode, deployment_of};
 use api::v1;
 use consensus::Ledger;
 use identity::{CertificateRequest, JoinToken, Principal};
 use model::{Command, Role, Scope, TokenKind};
+use node_core::{
+    Config, WatchConfig,
+    testing::{cluster, deployment, digest, host, image, name, operator, package, spec, tenant},
+};
 use std::collections::BTreeSet;
 use tonic::{Code, Status, transport::Channel};
 

@@ -1,12 +1,6 @@
 //! Join tokens: generated here, returned once and stored as a hash.
 
-use crate::{
-    NodeContext,
-    rpc::consistency::ReadRequest,
-    rpc::grpc_status,
-    rpc::page::Page,
-    service::{ResourceApi, WriteOptions, name_in, no_tenant, page_request, rejected},
-};
+use crate::service::{ResourceApi, WriteOptions, no_tenant, page_request};
 use api::{
     convert,
     reason::bad_field,
@@ -18,6 +12,10 @@ use model::{
     Command, Key, Name, Rejection, Reply, State, TokenKind,
     limits::{PROVIDER_TEXT_MAX_BYTES, TOKEN_LIFE_MAX_MS},
 };
+use node_core::{
+    NodeContext, consistency::ReadRequest, grpc_status, grpc_status::rejected, page::Page,
+    rows::name_in,
+};
 use std::{
     collections::BTreeSet,
     ops::Bound::{Excluded, Unbounded},
@@ -25,8 +23,8 @@ use std::{
 use tonic::{Request, Response, Status};
 
 /// A new token: its id, the hash of its secret, and its text.
-fn make<L: Ledger>(
-    context: &NodeContext<L>,
+fn make(
+    context: &NodeContext,
     kind: &TokenKind,
 ) -> Result<(String, TokenHash, String), EntropyError> {
     let entropy = &*context.entropy;
@@ -64,10 +62,10 @@ fn revoked(before: &State, reply: &Reply) -> Vec<v1::Token> {
 }
 
 /// The service.
-pub(crate) struct Tokens<L: Ledger>(pub(crate) ResourceApi<L>);
+pub(crate) struct Tokens(pub(crate) ResourceApi);
 
 #[tonic::async_trait]
-impl<L: Ledger> Service for Tokens<L> {
+impl Service for Tokens {
     async fn create(
         &self,
         request: Request<v1::CreateTokenRequest>,

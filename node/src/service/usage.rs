@@ -1,18 +1,10 @@
 //! Reads histories of usage from agents, through the nodes that have their sessions. A host that cannot be asked gives
 //! a note instead of an error.
 
+pub(crate) mod peers;
 mod sources;
 
-use super::{fleet::Fleet, name_in, rejected};
-use crate::{
-    access::FairPool,
-    sessions::Sessions,
-    usage::{
-        TenantUsage,
-        history::{self, Window},
-        peers::{PEER_TIMEOUT, collect},
-    },
-};
+use super::fleet::Fleet;
 use api::{
     convert::job::key_to_proto,
     v1::{self, usage_server::Usage as Service},
@@ -20,6 +12,14 @@ use api::{
 use consensus::Ledger;
 use futures::future::join_all;
 use model::{Contact, Key, Name, NodeId, Timestamp};
+use node_core::{
+    grpc_status::rejected,
+    limits::FairPool,
+    rows::name_in,
+    usage::{TenantUsage, history, history::Window},
+};
+use node_sessions::Sessions;
+use peers::{PEER_TIMEOUT, collect};
 use sources::{Source, Sources};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -43,9 +43,9 @@ const LAST_HOUR: &str =
 const NO_COPY: &str = "No host has a replica.";
 
 /// The service.
-pub(crate) struct Usage<L: Ledger> {
-    sessions: Sessions<L>,
-    fleet: Fleet<L>,
+pub(crate) struct Usage {
+    sessions: Sessions,
+    fleet: Fleet,
     slots: Arc<FairPool>,
 }
 
@@ -65,7 +65,7 @@ struct HostAnswer {
 }
 
 #[tonic::async_trait]
-impl<L: Ledger> Service for Usage<L> {
+impl Service for Usage {
     async fn get_history(
         &self,
         request: Request<v1::UsageHistoryRequest>,
@@ -75,8 +75,8 @@ impl<L: Ledger> Service for Usage<L> {
     }
 }
 
-impl<L: Ledger> Usage<L> {
-    pub(crate) fn new(sessions: Sessions<L>, fleet: Fleet<L>) -> Self {
+impl Usage {
+    pub(crate) fn new(sessions: Sessions, fleet: Fleet) -> Self {
         Self { sessions, fleet, slots: FairPool::new(HISTORIES_MAX) }
     }
 

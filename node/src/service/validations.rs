@@ -1,12 +1,5 @@
 //! The calls of validators: take a version, fetch its images, upload files, report.
 
-use crate::{
-    NodeContext,
-    access::AuthorizedCall,
-    artifacts::Artifacts,
-    rpc::grpc_status,
-    service::{name_in, rejected, unknown},
-};
 use api::{
     BoxStream,
     convert::{package, release},
@@ -20,8 +13,15 @@ use model::{
     RunKey, RunPhase, RunReport, State,
     limits::{RUN_LEASE_MAX_MS, RUN_LEASE_MIN_MS},
 };
+use node_core::{
+    NodeContext,
+    access::AuthorizedCall,
+    grpc_status,
+    grpc_status::rejected,
+    rows::{name_in, unknown},
+};
+use node_registry::Artifacts;
 use std::time::Duration;
-use storage::Disk;
 use tokio::time::{Instant, sleep};
 use tonic::{Request, Response, Status};
 
@@ -38,11 +38,11 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 const GRACE: Duration = Duration::from_secs(3);
 
 /// The service.
-pub(crate) struct Validations<L: Ledger, D: Disk>(pub(crate) Artifacts<L, D>);
+pub(crate) struct Validations(pub(crate) Artifacts);
 
 /// Decides a command, and waits until this node has its effect.
-async fn decide<L: Ledger>(
-    context: &NodeContext<L>,
+async fn decide(
+    context: &NodeContext,
     caller: &Caller,
     request_id: Option<RequestId>,
     command: ReleaseCommand,
@@ -66,8 +66,8 @@ async fn decide<L: Ledger>(
 }
 
 /// A validator's request for a version.
-struct TaskRequest<L: Ledger> {
-    context: NodeContext<L>,
+struct TaskRequest {
+    context: NodeContext,
     caller: Caller,
     tenant: Name,
     product: Name,
@@ -75,9 +75,9 @@ struct TaskRequest<L: Ledger> {
     lease_ms: u64,
 }
 
-impl<L: Ledger> TaskRequest<L> {
+impl TaskRequest {
     async fn of(
-        context: &NodeContext<L>,
+        context: &NodeContext,
         call: &AuthorizedCall<v1::NextValidationRequest>,
     ) -> Result<Self, Status> {
         let asked = &call.request;
@@ -176,7 +176,7 @@ fn task(state: &State, key: &RunKey) -> Option<v1::ValidationTask> {
     })
 }
 
-impl<L: Ledger, D: Disk> Validations<L, D> {
+impl Validations {
     /// A run of the caller, and the state that has it.
     async fn own_run<T>(
         &self,
@@ -210,7 +210,7 @@ impl<L: Ledger, D: Disk> Validations<L, D> {
 }
 
 #[tonic::async_trait]
-impl<L: Ledger, D: Disk> Service for Validations<L, D> {
+impl Service for Validations {
     async fn next(
         &self,
         request: Request<v1::NextValidationRequest>,

@@ -2,14 +2,7 @@
 
 mod transfer;
 
-use super::{ResourceApi, Rows, WriteOptions, exec::work_on, name_in, rejected, tenant_of};
-use crate::{
-    rpc::{
-        consistency::ReadRequest,
-        page::{Page, PageRequest},
-    },
-    sessions::{ExecInputs, Sessions},
-};
+use super::{ResourceApi, Rows, WriteOptions, exec::work_on, tenant_of};
 use api::{
     BoxStream,
     convert::{
@@ -25,6 +18,13 @@ use model::{
     Command, Contact, Key, LEVEL_VOLUMES, Name, Rejection, State, VolumeCommand, VolumeKey,
     rejection::Code,
 };
+use node_core::{
+    consistency::ReadRequest,
+    grpc_status::rejected,
+    page::{Page, PageRequest},
+    rows::name_in,
+};
+use node_sessions::{ExecInputs, Sessions};
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::{Instant, timeout_at};
 use tonic::{Request, Response, Status, Streaming};
@@ -35,10 +35,10 @@ const SIZES_WAIT: Duration = Duration::from_secs(3);
 const HOSTS_AT_ONCE: usize = 32;
 
 /// The service.
-pub(crate) struct Volumes<L: Ledger>(pub(crate) ResourceApi<L>, pub(crate) Sessions<L>);
+pub(crate) struct Volumes(pub(crate) ResourceApi, pub(crate) Sessions);
 
 #[tonic::async_trait]
-impl<L: Ledger> Service for Volumes<L> {
+impl Service for Volumes {
     type DownloadStream = BoxStream<'static, Result<v1::VolumeChunk, Status>>;
 
     async fn list(
@@ -125,7 +125,7 @@ impl<L: Ledger> Service for Volumes<L> {
     }
 }
 
-impl<L: Ledger> Volumes<L> {
+impl Volumes {
     /// Starts a task on the agent of a host. `input` follows the message that names the task.
     async fn task(
         &self,

@@ -15,12 +15,6 @@ mod batch;
 mod filter;
 mod queue;
 
-use crate::{
-    NodeContext, WatchConfig,
-    access::{AccessError, AuthorizedCall, ResponseMemory, WatchQuota},
-    journal::{JournalReader, JournalScope},
-    rpc::grpc_status,
-};
 use api::{
     BoxStream,
     access::{AccessRule, CallerKind, RequiredScope},
@@ -30,6 +24,14 @@ use api::{
 use consensus::{Ledger, WatchError};
 pub(super) use filter::Filter;
 use model::{Caller, Key, Revision, Role, RowChange, State};
+use node_core::{
+    NodeContext, WatchConfig,
+    access::AuthorizedCall,
+    grpc_status,
+    grpc_status::AccessError,
+    journal::{JournalReader, JournalScope},
+    limits::{ResponseMemory, WatchQuota},
+};
 use queue::{WatchQueue, messages, queue};
 use std::{
     sync::{
@@ -62,16 +64,16 @@ const fn needs(role: Role, scope: RequiredScope) -> AccessRule {
 }
 
 /// The service.
-pub(crate) struct Watch<L: Ledger> {
-    context: NodeContext<L>,
+pub(crate) struct Watch {
+    context: NodeContext,
     quota: WatchQuota,
     groups: Arc<[watch::Sender<()>]>,
     /// Number of watches begun; each joins the next group.
     begun: AtomicUsize,
 }
 
-impl<L: Ledger> Watch<L> {
-    pub(crate) fn new(context: NodeContext<L>) -> Self {
+impl Watch {
+    pub(crate) fn new(context: NodeContext) -> Self {
         let groups: Arc<[_]> = (0..GROUPS).map(|_| watch::Sender::new(())).collect();
         let parts = (context.ledger.applied(), context.stop.clone(), groups.clone());
         let wakeups = context.background("watches").finishing_after(&context.stop);
@@ -112,7 +114,7 @@ async fn wake(
 }
 
 #[tonic::async_trait]
-impl<L: Ledger> Service for Watch<L> {
+impl Service for Watch {
     type WatchStream = BoxStream<'static, Result<v1::WatchEvent, Status>>;
 
     async fn watch(
@@ -159,8 +161,8 @@ impl<L: Ledger> Service for Watch<L> {
 }
 
 /// A running watch.
-struct Watcher<L: Ledger> {
-    context: NodeContext<L>,
+struct Watcher {
+    context: NodeContext,
     call: AuthorizedCall<v1::WatchRequest>,
     filter: Filter,
     sees_grants: bool,
@@ -169,9 +171,9 @@ struct Watcher<L: Ledger> {
     wakeup: watch::Receiver<()>,
 }
 
-impl<L: Ledger> Watcher<L> {
+impl Watcher {
     /// Sends events until the client disconnects, the node stops or the watch fails.
-    async fn run(mut self, mut events: JournalReader<L>) {
+    async fn run(mut self, mut events: JournalReader) {
         // One slot of the queue is reserved for the final error.
         let Ok(end_slot) = self.queue.parts.clone().reserve_owned().await else { return };
         let end = match self.send_bookmark(events.position()).await {
@@ -193,7 +195,7 @@ impl<L: Ledger> Watcher<L> {
 
     /// Follows the ledger until the watch must end, and returns the error; `None` if the client
     /// disconnected.
-    async fn follow(&mut self, events: &mut JournalReader<L>) -> Option<Status> {
+    async fn follow(&mut self, events: &mut JournalReader) -> Option<Status> {
         let pause = Duration::from_millis(self.config.bookmark_ms);
         let mut bookmark_at = Instant::now() + pause;
         let (began, mut catches_up, mut looked_at) = (events.position(), true, 0);
@@ -281,8 +283,8 @@ impl<L: Ledger> Watcher<L> {
 }
 
 /// Rejects a revision that the cluster has not reached: a watch from there would miss changes without a word.
-async fn existing<L: Ledger>(
-    context: &NodeContext<L>,
+async fn existing(
+    context: &NodeContext,
     wanted: Revision,
     deadline: Instant,
 ) -> Result<Revision, Status> {

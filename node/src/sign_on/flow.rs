@@ -2,17 +2,18 @@
 //! any node can finish it, and a start costs no node any memory.
 
 use super::{
-    Cause, Failure,
+    Cause, Failure, SignOn,
     claims::{Profile, bound_claims},
     issuer::{Issuer, Metadata, Tokens},
     issuer_named, key, open_secret,
 };
-use crate::{NodeContext, web::sign_in};
+use crate::sign_on::sign_in;
 use api::status::ClientError;
 use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
 use consensus::Ledger;
 use identity::{ApiToken, IdToken, is_same_issuer};
 use model::{Person, PersonSignIn, PersonUse, ProviderSpec, rejection::Code};
+use node_core::NodeContext;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use std::{collections::BTreeMap, sync::Arc};
@@ -70,17 +71,13 @@ pub(crate) fn is_popup(state: &str) -> bool {
 
 impl Flow {
     /// The flow in a cookie, unless it has expired. It opens only under the name that it was set with.
-    pub(crate) fn open<L: Ledger>(
-        context: &NodeContext<L>,
-        name: &str,
-        value: &str,
-    ) -> Option<Self> {
+    pub(crate) fn open(context: &NodeContext, name: &str, value: &str) -> Option<Self> {
         let plain = key(context, "flow").open(name, &BASE64_URL_SAFE_NO_PAD.decode(value).ok()?)?;
         let flow: Self = serde_json::from_slice(plain.expose()).ok()?;
         (context.clock.now().0 < flow.ends_ms).then_some(flow)
     }
 
-    fn seal<L: Ledger>(&self, context: &NodeContext<L>, name: &str) -> Option<String> {
+    fn seal(&self, context: &NodeContext, name: &str) -> Option<String> {
         let plain = serde_json::to_vec(self).ok()?;
         let sealed = key(context, "flow").seal(name, &plain, &*context.entropy).ok()?;
         Some(BASE64_URL_SAFE_NO_PAD.encode(sealed))
@@ -88,7 +85,7 @@ impl Flow {
 }
 
 /// 256 random bits, in the form that PKCE asks for.
-fn random<L: Ledger>(context: &NodeContext<L>) -> Result<String, Failure> {
+fn random(context: &NodeContext) -> Result<String, Failure> {
     let mut bytes = [0; 32];
     context
         .entropy
@@ -98,15 +95,16 @@ fn random<L: Ledger>(context: &NodeContext<L>) -> Result<String, Failure> {
 }
 
 /// The first step.
-pub(crate) async fn start<L: Ledger>(
-    context: &NodeContext<L>,
+pub(crate) async fn start(
+    sign_on: &SignOn,
     provider: &str,
     return_to: &str,
     in_popup: bool,
 ) -> Result<Started, Cause> {
+    let context = &sign_on.context;
     // Another node may just have changed the provider, and without a leader no sign-in can end well.
     context.linearize(context.longest()).await.map_err(|_| Cause::Unavailable)?;
-    let issuer = issuer_named(context, provider).filter(|issuer| !issuer.provider.spec.is_for_ci());
+    let issuer = issuer_named(sign_on, provider).filter(|issuer| !issuer.provider.spec.is_for_ci());
     let issuer = issuer.ok_or(Cause::Misconfigured)?;
     let started = issuer.current().await.and_then(|metadata| {
         let state = random(context)? + if in_popup { POPUP_SUFFIX } else { "" };
@@ -115,8 +113,8 @@ pub(crate) async fn start<L: Ledger>(
     started.map_err(|failure| issuer.note(&failure))
 }
 
-fn authorization<L: Ledger>(
-    context: &NodeContext<L>,
+fn authorization(
+    context: &NodeContext,
     (issuer, metadata): (&Issuer, &Metadata),
     state: &str,
     return_to: &str,
@@ -163,13 +161,14 @@ fn scopes(spec: &ProviderSpec, metadata: &Metadata) -> String {
 }
 
 /// The second step. Returns a link, which the console exchanges for the sign-in.
-pub(crate) async fn finish<L: Ledger>(
-    context: &NodeContext<L>,
+pub(crate) async fn finish(
+    sign_on: &SignOn,
     flow: &Flow,
     query: &Query,
 ) -> Result<ApiToken, Cause> {
+    let context = &sign_on.context;
     context.linearize(context.longest()).await.map_err(|_| Cause::Unavailable)?;
-    let issuer = issuer_named(context, &flow.provider)
+    let issuer = issuer_named(sign_on, &flow.provider)
         .filter(|issuer| issuer.provider.meta.spec_revision.0 == flow.revision)
         .ok_or(Cause::Expired)?;
     // Any caller can forge an answer with an error, so that is not kept as a problem of the provider.
@@ -178,8 +177,8 @@ pub(crate) async fn finish<L: Ledger>(
     link.map_err(|failure| issuer.note(&failure))
 }
 
-async fn link<L: Ledger>(
-    context: &NodeContext<L>,
+async fn link(
+    context: &NodeContext,
     issuer: &Arc<Issuer>,
     flow: &Flow,
     code: &str,
@@ -219,8 +218,8 @@ fn code_in<'a>(query: &'a Query, spec: &ProviderSpec) -> Result<&'a str, Failure
 
 /// The person of a verified token, if a binding matches. Claims that are missing can only cost roles, so a person who
 /// has a role without them gets in.
-async fn person<L: Ledger>(
-    context: &NodeContext<L>,
+async fn person(
+    context: &NodeContext,
     issuer: &Arc<Issuer>,
     tokens: &Tokens,
     token: &IdToken,

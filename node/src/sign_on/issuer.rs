@@ -5,12 +5,10 @@ use super::{
     cache::{Cache, PAUSE},
     lock, one_line, secret_remedy,
 };
-use crate::{
-    artifacts::{UpstreamClient, aside},
-    egress::EgressFilter,
-};
 use identity::{ExpectedToken, IdToken, IdTokenError, KeySet, Secret, is_same_issuer};
 use model::IdentityProvider;
+use node_core::{blocking::aside, egress::EgressFilter};
+use node_registry::UpstreamClient;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use reqwest::{
     Method, RequestBuilder, StatusCode, Url,

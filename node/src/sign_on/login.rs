@@ -4,15 +4,10 @@
 //! finds its sign-in at any node.
 
 use super::{
-    Cause, Failure,
+    Cause, Failure, SignOn,
     claims::{Profile, bound_claims},
     issuer::Issuer,
     issuer_named,
-};
-use crate::{
-    NodeContext,
-    rpc::grpc_status::{self, rejection},
-    service::{enrol::peers_of, rejected},
 };
 use api::reason::{PROVIDER_MISCONFIGURED, bad_field};
 use consensus::Ledger;
@@ -20,6 +15,12 @@ use identity::{CertificateSpec, Principal, random_serial};
 use model::{
     Caller, Class, Command, Name, PersonSignIn, PersonUse, Rejection, Timestamp, TokenKind,
     rejection::Code,
+};
+use node_core::{
+    NodeContext,
+    context::peers_of,
+    grpc_status,
+    grpc_status::{rejected, rejection},
 };
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -46,11 +47,7 @@ struct Place {
 }
 
 impl Place {
-    fn of<L: Ledger>(
-        context: &NodeContext<L>,
-        purpose: &[&str],
-        proof: &[u8],
-    ) -> Result<Self, Status> {
+    fn of(context: &NodeContext, purpose: &[&str], proof: &[u8]) -> Result<Self, Status> {
         let name = [&["sign-on"][..], purpose].concat();
         let digest = context.authority.sealing_keys().digest(&name, proof);
         let id = Name::new(&hex::encode(&digest[..ID_BYTES]));
@@ -60,12 +57,12 @@ impl Place {
         })
     }
 
-    fn of_approval<L: Ledger>(context: &NodeContext<L>, code: &str) -> Result<Self, Status> {
+    fn of_approval(context: &NodeContext, code: &str) -> Result<Self, Status> {
         Self::of(context, &["approval"], code.as_bytes())
     }
 
     /// The valid sign-in that it has.
-    fn sign_in<L: Ledger>(&self, context: &NodeContext<L>) -> Option<PersonSignIn> {
+    fn sign_in(&self, context: &NodeContext) -> Option<PersonSignIn> {
         context.ledger.read(|state| {
             state.tokens.get(&self.id).filter(|token| token.secret_hash == self.digest)?;
             state.person_sign_in(&self.id, state.time_at(context.clock.now())).cloned()
@@ -74,9 +71,9 @@ impl Place {
 
     /// Stores a sign-in in exchange for the approval `used`, and returns the sign-in that the place has then. That may
     /// be the one of a simultaneous request.
-    async fn store<L: Ledger>(
+    async fn store(
         &self,
-        context: &NodeContext<L>,
+        context: &NodeContext,
         (caller, deadline): (Caller, Instant),
         sign_in: PersonSignIn,
         used: Option<Name>,
@@ -108,8 +105,8 @@ impl Place {
 }
 
 /// Approves the login with this code for a person's browser. Returns the end of the login.
-pub(crate) async fn approve<L: Ledger>(
-    context: &NodeContext<L>,
+pub(crate) async fn approve(
+    context: &NodeContext,
     caller: &Caller,
     typed: &str,
     deadline: Instant,
@@ -150,10 +147,7 @@ pub(crate) async fn approve<L: Ledger>(
 }
 
 /// The login of a person's command line.
-pub(crate) async fn of_person<L: Ledger>(
-    context: &NodeContext<L>,
-    csr_pem: &str,
-) -> Result<Login, Status> {
+pub(crate) async fn of_person(context: &NodeContext, csr_pem: &str) -> Result<Login, Status> {
     let key = identity::request_key_sha256(csr_pem).map_err(bad_request)?;
     let (place, deadline) = (Place::of(context, &["login"], &key)?, context.longest());
     let approval =
@@ -170,7 +164,7 @@ pub(crate) async fn of_person<L: Ledger>(
     grant(context, csr_pem, place.id, &sign_in)
 }
 
-fn approval_page<L: Ledger>(context: &NodeContext<L>) -> Result<String, Status> {
+fn approval_page(context: &NodeContext) -> Result<String, Status> {
     let page = context.ledger.read(|state| {
         let (_, provider) = state.providers.iter().find(|(_, row)| !row.spec.is_for_ci())?;
         Some(format!("{}/ui/#/-/login", provider.spec.console_root()))
@@ -185,12 +179,10 @@ fn approval_page<L: Ledger>(context: &NodeContext<L>) -> Result<String, Status> 
 }
 
 /// The provider for CI with this name.
-async fn issuer_for_ci<L: Ledger>(
-    context: &NodeContext<L>,
-    name: &str,
-) -> Result<Arc<Issuer>, Status> {
+async fn issuer_for_ci(sign_on: &SignOn, name: &str) -> Result<Arc<Issuer>, Status> {
+    let context = &sign_on.context;
     context.linearize(context.longest()).await?;
-    issuer_named(context, name).filter(|issuer| issuer.provider.spec.is_for_ci()).ok_or_else(|| {
+    issuer_named(sign_on, name).filter(|issuer| issuer.provider.spec.is_for_ci()).ok_or_else(|| {
         let remedy =
             "name a provider that has an audience; people log in without --provider".to_owned();
         let none =
@@ -200,21 +192,19 @@ async fn issuer_for_ci<L: Ledger>(
 }
 
 /// The audience that the tokens of a provider for CI must have.
-pub(crate) async fn audience<L: Ledger>(
-    context: &NodeContext<L>,
-    provider: &str,
-) -> Result<String, Status> {
-    Ok(issuer_for_ci(context, provider).await?.provider.spec.audience.clone())
+pub(crate) async fn audience(sign_on: &SignOn, provider: &str) -> Result<String, Status> {
+    Ok(issuer_for_ci(sign_on, provider).await?.provider.spec.audience.clone())
 }
 
 /// The login of a CI job.
-pub(crate) async fn of_job<L: Ledger>(
-    context: &NodeContext<L>,
+pub(crate) async fn of_job(
+    sign_on: &SignOn,
     csr_pem: &str,
     (provider, id_token): (&str, &str),
 ) -> Result<Login, Status> {
+    let context = &sign_on.context;
     let key = identity::request_key_sha256(csr_pem).map_err(bad_request)?;
-    let issuer = issuer_for_ci(context, provider).await?;
+    let issuer = issuer_for_ci(sign_on, provider).await?;
     let verified = issuer.verify(id_token, None, context.clock.now().0).await;
     let token = verified.map_err(|failure| refusal_of_job(&issuer, failure))?;
     issuer.note_success();
@@ -262,8 +252,8 @@ fn bad_request(error: identity::Error) -> Status {
 }
 
 /// Signs a certificate that names a sign-in and ends with it.
-fn grant<L: Ledger>(
-    context: &NodeContext<L>,
+fn grant(
+    context: &NodeContext,
     csr_pem: &str,
     id: Name,
     sign_in: &PersonSignIn,

@@ -4,14 +4,14 @@
 //! node that an admin asks tries each provider itself, and asks the other nodes for their failures.
 
 use super::{
-    Cause, Failure, cache::PAUSE, issuer::Issuer, issuer_named, lock, one_line, open_secret,
-    secret_remedy,
+    Cause, Failure, SignOn, cache::PAUSE, issuer::Issuer, issuer_named, lock, one_line,
+    open_secret, secret_remedy,
 };
-use crate::NodeContext;
 use api::v1::{self, inspect_client::InspectClient};
 use consensus::Ledger;
 use futures::future::{join, join_all};
 use model::{Caller, Name, NodeId, Role};
+use node_core::NodeContext;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::{Instant, timeout};
 
@@ -82,9 +82,10 @@ impl Issuer {
 }
 
 /// The failed sign-ins at this node by provider, for the other nodes.
-pub(crate) fn own_failures<L: Ledger>(context: &NodeContext<L>) -> BTreeMap<String, String> {
+pub(crate) fn own_failures(sign_on: &SignOn) -> BTreeMap<String, String> {
+    let context = &sign_on.context;
     context.ledger.read(|state| {
-        let issuers = lock(&context.sign_on.issuers);
+        let issuers = lock(&sign_on.issuers);
         let mut failures = BTreeMap::new();
         for (name, issuer) in issuers.iter() {
             if state.providers.get(name) == Some(&issuer.provider)
@@ -97,7 +98,7 @@ pub(crate) fn own_failures<L: Ledger>(context: &NodeContext<L>) -> BTreeMap<Stri
     })
 }
 
-async fn failures_of_others<L: Ledger>(context: NodeContext<L>) -> BTreeMap<String, String> {
+async fn failures_of_others(context: NodeContext) -> BTreeMap<String, String> {
     let mut others: Vec<NodeId> =
         context.ledger.read(|state| state.nodes.iter().map(|(id, _)| *id).collect());
     others.retain(|id| *id != context.node_id);
@@ -108,10 +109,7 @@ async fn failures_of_others<L: Ledger>(context: NodeContext<L>) -> BTreeMap<Stri
     join_all(asked).await.into_iter().flatten().flatten().collect()
 }
 
-async fn failures_of<L: Ledger>(
-    context: &NodeContext<L>,
-    id: NodeId,
-) -> Option<BTreeMap<String, String>> {
+async fn failures_of(context: &NodeContext, id: NodeId) -> Option<BTreeMap<String, String>> {
     let mut client = InspectClient::new(context.peers.channel(id).ok()?);
     let limit = Duration::from_millis(context.config.server.status_ms);
     let status = timeout(limit, client.get_status(v1::GetNodeStatusRequest {})).await;
@@ -119,14 +117,12 @@ async fn failures_of<L: Ledger>(
 }
 
 /// The problem of each provider that has one.
-pub(crate) async fn problems<L: Ledger>(
-    context: &NodeContext<L>,
-    patience: Patience,
-) -> BTreeMap<Name, String> {
+pub(crate) async fn problems(sign_on: &SignOn, patience: Patience) -> BTreeMap<Name, String> {
+    let context = &sign_on.context;
     let names: Vec<Name> =
         context.ledger.read(|state| state.providers.iter().map(|(name, _)| name.clone()).collect());
     let issuers: Vec<Arc<Issuer>> =
-        names.iter().filter_map(|name| issuer_named(context, name.as_str())).collect();
+        names.iter().filter_map(|name| issuer_named(sign_on, name.as_str())).collect();
     if issuers.is_empty() {
         return BTreeMap::new();
     }
@@ -134,7 +130,7 @@ pub(crate) async fn problems<L: Ledger>(
     for issuer in &issuers {
         tries.push(issuer.younger_than(patience.age_max));
     }
-    let reports = &context.sign_on.reports;
+    let reports = &sign_on.reports;
     let asking = reports.get(patience.age_max, Box::pin(failures_of_others(context.clone())));
     // The loads continue after the wait, so the next reader gets their results.
     let _late = timeout(patience.wait, join(join_all(tries), asking)).await;
@@ -153,7 +149,7 @@ pub(crate) async fn problems<L: Ledger>(
     found
 }
 
-fn known_problem<L: Ledger>(context: &NodeContext<L>, issuer: &Issuer) -> Option<String> {
+fn known_problem(context: &NodeContext, issuer: &Issuer) -> Option<String> {
     let of_discovery = issuer.metadata.last().and_then(|(_, loaded)| loaded.err());
     let failure = of_discovery.or_else(|| open_secret(context, &issuer.provider).err());
     failure.map(|failure| failure.text).or_else(|| issuer.last_failure(context.node_id))
@@ -161,7 +157,7 @@ fn known_problem<L: Ledger>(context: &NodeContext<L>, issuer: &Issuer) -> Option
 
 /// A step of the setup that is still to do. Few providers say that they have public clients, so only a sign-in proves
 /// that no secret is needed.
-fn missing_part<L: Ledger>(context: &NodeContext<L>, issuer: &Issuer) -> Option<String> {
+fn missing_part(context: &NodeContext, issuer: &Issuer) -> Option<String> {
     let (provider, name) = (&issuer.provider, &issuer.provider.meta.name);
     let (has_binding, has_sign_in) = context.ledger.read(|state| {
         let mut sign_ins = state.tokens.iter().filter_map(|(_, token)| token.kind.as_person());
@@ -182,15 +178,16 @@ fn missing_part<L: Ledger>(context: &NodeContext<L>, issuer: &Issuer) -> Option<
 }
 
 /// Adds the problems of the providers to a tenant's summary, if its reader is an admin everywhere.
-pub(crate) async fn add_to_summary<L: Ledger>(
-    context: &NodeContext<L>,
+pub(crate) async fn add_to_summary(
+    sign_on: &SignOn,
     reader: &Caller,
     summary: &mut v1::FleetSummary,
 ) {
+    let context = &sign_on.context;
     if !context.ledger.read(|state| state.roles_of_caller(reader, None).contains(&Role::Admin)) {
         return;
     }
-    for (name, text) in problems(context, Patience::OF_SUMMARY).await {
+    for (name, text) in problems(sign_on, Patience::OF_SUMMARY).await {
         summary.problems_total += 1;
         summary.problems.push(v1::Problem {
             id: format!("providers/{name}"),

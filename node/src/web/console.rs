@@ -1,7 +1,6 @@
 //! Serves the files of the web console below `/ui/`. They are the only pages of the web port.
 
 use super::{Body, full, text};
-use crate::WebConfig;
 use bytes::Bytes;
 use hyper::{
     HeaderMap, Response, StatusCode,
@@ -10,10 +9,8 @@ use hyper::{
         LOCATION,
     },
 };
+use node_core::WebConfig;
 use sha2::{Digest, Sha256};
-
-/// The files of the console by their paths.
-pub type ConsoleFiles = &'static [(&'static str, &'static [u8])];
 
 /// Only the console's own files run, and the browser rejects markup from strings.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; \

@@ -3,7 +3,6 @@
 //! An API token is the password of an operator, a pass that of the holder of a certificate: with HTTP Basic under any
 //! user name, or as a bearer token. Then the same access check applies as for the caller's own calls.
 
-use crate::NodeContext;
 use consensus::Ledger;
 use hyper::{
     HeaderMap,
@@ -11,6 +10,7 @@ use hyper::{
 };
 use identity::{ApiToken, Principal, password_of};
 use model::{Digest, Name, PersonUse, TokenKind, rejection::Code};
+use node_core::NodeContext;
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -25,8 +25,8 @@ pub(super) enum AuthError {
 
 /// The caller that proved itself with a request's headers. `pulls` is the repository that the request only reads;
 /// empty for the registry's root.
-pub(super) async fn caller<L: Ledger>(
-    context: &NodeContext<L>,
+pub(super) async fn caller(
+    context: &NodeContext,
     headers: &HeaderMap,
     pulls: Option<&str>,
     deadline: Instant,
@@ -58,24 +58,20 @@ pub(super) async fn caller<L: Ledger>(
 }
 
 /// Records that a caller has shown an invalid token or password. The record names only a token that exists.
-pub(super) fn record_invalid<L: Ledger>(
-    context: &NodeContext<L>,
+pub(super) fn record_invalid(
+    context: &NodeContext,
     action: &'static str,
     token: Option<&ApiToken>,
 ) {
     let id = token.and_then(|token| Name::new(token.id()).ok());
     let id = id.filter(|id| context.ledger.read(|state| state.tokens.contains(id)));
     let resource = id.map(|id| format!("tokens/{id}")).unwrap_or_default();
-    crate::audit::refused(context, action, &resource, Code::TokenInvalid.as_str());
+    node_core::audit::refused(context, action, &resource, Code::TokenInvalid.as_str());
 }
 
 /// The holder of a pass. An agent counts only while no other machine has joined as its host, and a person only
 /// while the sign-in lasts.
-fn holder<L: Ledger>(
-    context: &NodeContext<L>,
-    pass: &str,
-    pulls: Option<&str>,
-) -> Option<Principal> {
+fn holder(context: &NodeContext, pass: &str, pulls: Option<&str>) -> Option<Principal> {
     let (peer, only) = context.authority.trust().holder_of(pass, context.clock.now().0)?;
     if only.is_some_and(|only| pulls != Some("") && pulls != Some(&only)) {
         return None;
@@ -95,7 +91,7 @@ fn holder<L: Ledger>(
 }
 
 /// The operator of a valid API token.
-fn operator<L: Ledger>(context: &NodeContext<L>, token: &ApiToken) -> Option<Name> {
+fn operator(context: &NodeContext, token: &ApiToken) -> Option<Name> {
     match valid_token(context, token)? {
         (_, TokenKind::Api { name }) => Some(name),
         _ => None,
@@ -103,10 +99,7 @@ fn operator<L: Ledger>(context: &NodeContext<L>, token: &ApiToken) -> Option<Nam
 }
 
 /// The id and the kind of a token that has not ended.
-pub(super) fn valid_token<L: Ledger>(
-    context: &NodeContext<L>,
-    token: &ApiToken,
-) -> Option<(Name, TokenKind)> {
+pub(super) fn valid_token(context: &NodeContext, token: &ApiToken) -> Option<(Name, TokenKind)> {
     let id = Name::new(token.id()).ok()?;
     context.ledger.read(|state| {
         let known = state.tokens.get(&id)?;
@@ -131,7 +124,7 @@ pub(super) struct RestToken {
 
 impl RestToken {
     /// The operator or person that it proves now.
-    pub(super) fn principal<L: Ledger>(&self, context: &NodeContext<L>) -> Option<Principal> {
+    pub(super) fn principal(&self, context: &NodeContext) -> Option<Principal> {
         let (id, kind) = valid_token(context, &self.token)?;
         match kind {
             TokenKind::Api { name } if !self.is_browser => Some(Principal::Operator { name }),

@@ -4,15 +4,13 @@
 //! read and answered alike, so that they do not show which sources exist.
 
 use super::{Body, text};
-use crate::{
-    NodeContext,
-    git::{Follower, secret_text},
-};
+use crate::git::{Follower, secret_text};
 use consensus::Ledger;
 use http_body_util::BodyExt;
 use hyper::{HeaderMap, Request, Response, StatusCode};
 use identity::{HmacSha256, Secret, hmac_sha256};
 use model::{Name, Uid};
+use node_core::NodeContext;
 use tokio::time::timeout_at;
 
 pub(super) const PREFIX: &str = "/hooks/git/";
@@ -23,9 +21,9 @@ const TOKEN: &str = "token";
 /// GitHub sends both, the second with SHA-1. Bitbucket sends the second with SHA-256.
 const SIGNATURES: [&str; 2] = ["x-hub-signature-256", "x-hub-signature"];
 
-pub(super) async fn answer<L: Ledger>(
-    context: &NodeContext<L>,
-    follower: &Follower<L>,
+pub(super) async fn answer(
+    context: &NodeContext,
+    follower: &Follower,
     request: Request<Body>,
 ) -> Response<Body> {
     let (head, body) = request.into_parts();
@@ -42,7 +40,7 @@ pub(super) async fn answer<L: Ledger>(
         return text(StatusCode::ACCEPTED, "accepted\n");
     }
     let resource = resource_of(context, head.uri.path()).unwrap_or_default();
-    crate::audit::refused(context, "gitsource.webhook", &resource, "SIGNATURE");
+    node_core::audit::refused(context, "gitsource.webhook", &resource, "SIGNATURE");
     text(
         StatusCode::FORBIDDEN,
         "no source accepts this call; check the address, and that the webhook's secret is the value token of the source's webhookSecret\n",
@@ -56,20 +54,20 @@ fn names_in(path: &str) -> Option<(Name, Name)> {
 }
 
 /// The resource name of a source that exists. Strangers must not choose the text of a record.
-fn resource_of<L: Ledger>(context: &NodeContext<L>, path: &str) -> Option<String> {
+fn resource_of(context: &NodeContext, path: &str) -> Option<String> {
     let (tenant, name) = names_in(path)?;
     let exists = context.ledger.read(|state| state.git_source(&tenant, &name).is_some());
     exists.then(|| format!("tenants/{tenant}/gitsources/{name}"))
 }
 
 /// The source of a path, with its token.
-fn source_of<L: Ledger>(context: &NodeContext<L>, path: &str) -> Option<(Uid, Secret<String>)> {
+fn source_of(context: &NodeContext, path: &str) -> Option<(Uid, Secret<String>)> {
     let (tenant, name) = names_in(path)?;
     let (uid, secret) = context.ledger.read(|state| {
         let (meta, source) = state.git_source(&tenant, &name)?;
         Some((meta.uid, source.webhook_secret.clone()?))
     })?;
-    crate::access::span::note_tenant(&tenant);
+    node_core::access::span::note_tenant(&tenant);
     Some((uid, secret_text(context, (&tenant, &secret, TOKEN)).ok()?))
 }
 

@@ -4,107 +4,23 @@
 //! None is secret. The line of `muster host add` has the hash of the script, and the script those of the programs.
 
 use super::{Body, full};
-use crate::artifacts::{
-    Artifacts, aside,
-    programs::{Program, Programs},
-};
+use crate::install_script::{CHUNK_BYTES, OWN_PROGRAM, programs, script_text, unreadable};
 use bytes::BytesMut;
-use consensus::Ledger;
 use futures::stream;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::{Response, body::Frame, header::CONTENT_LENGTH};
+use node_registry::Artifacts;
 use std::{
-    env::consts::ARCH,
-    io::{self, Read},
     path::Path,
 };
-use storage::Disk;
-use tokio::{io::AsyncReadExt, sync::OnceCell};
+use tokio::io::AsyncReadExt;
 use tonic::Status;
 
-/// It stays readable when a package replaces the file.
-const OWN_PROGRAM: &str = "/proc/self/exe";
-const CHUNK_BYTES: usize = 1 << 16;
-/// The script names the programs by their hashes, so it changes with each of them.
-const CHANGED: &str = "error: the install script has changed, as after an upgrade: print a new line with muster host add";
-
-fn unreadable(error: &io::Error) -> Status {
-    Status::internal(format!("could not read the program: {error}"))
-}
-
-fn digest_of_own_program() -> io::Result<artifact::Digest> {
-    let (mut file, mut hasher, mut chunk) =
-        (std::fs::File::open(OWN_PROGRAM)?, artifact::Hasher::new(), vec![0; CHUNK_BYTES]);
-    loop {
-        match file.read(&mut chunk)? {
-            0 => return Ok(hasher.finish()),
-            count => hasher.update(&chunk[..count]),
-        }
-    }
-}
-
-async fn programs<L: Ledger, D: Disk>(artifacts: &Artifacts<L, D>) -> Result<Programs, Status> {
-    static DIGEST: OnceCell<artifact::Digest> = OnceCell::const_new();
-    // A backup has no images, and machines like this node can still join after a restore.
-    let mut programs = artifacts.host_programs().await.unwrap_or_else(|error| {
-        tracing::warn!(%error, "the install script offers only this node's own program");
-        Programs::new()
-    });
-    if !programs.contains_key(ARCH) {
-        let hash = async || aside(digest_of_own_program).await?.map_err(|error| unreadable(&error));
-        let digest = *DIGEST.get_or_try_init(hash).await?;
-        programs.insert(ARCH, Program { digest, path: OWN_PROGRAM.into() });
-    }
-    Ok(programs)
-}
-
-async fn script_text<L: Ledger, D: Disk>(artifacts: &Artifacts<L, D>) -> Result<String, Status> {
-    let programs = programs(artifacts).await?.into_iter();
-    let words: Vec<_> =
-        programs.map(|(name, program)| format!("{name}={}", program.digest.to_hex())).collect();
-    let text = include_str!("../../../packaging/install.sh")
-        .replace("@PROGRAMS@", &words.join(" "))
-        .replace("@UNIT@\n", include_str!("../../../packaging/muster-agent.service"))
-        .replace("@SETTINGS@\n", include_str!("../../../packaging/agent.toml"));
-    Ok(text)
-}
-
-pub(super) async fn script<L: Ledger, D: Disk>(
-    artifacts: &Artifacts<L, D>,
-) -> Result<Response<Body>, Status> {
+pub(super) async fn script(artifacts: &Artifacts) -> Result<Response<Body>, Status> {
     Ok(Response::new(full(script_text(artifacts).await?)))
 }
 
-/// The command that runs the script, with `@TOKEN@` in the place of a join token; empty if the web port is not open. The
-/// caller can verify this node, and the new machine cannot, so the line has the hash of the script.
-pub(crate) async fn install_line<L: Ledger, D: Disk>(
-    artifacts: &Artifacts<L, D>,
-    tenant: &model::Name,
-) -> Result<String, Status> {
-    let context = artifacts.context();
-    let address = context.web_addr();
-    if address.is_empty() {
-        return Ok(String::new());
-    }
-    let text = script_text(artifacts).await?;
-    let sha256 = artifact::Digest::of(text.as_bytes()).to_hex();
-    let servers = context.ledger.read(|state| {
-        state.nodes.iter().map(|(_, node)| node.client_addr.as_str()).collect::<Vec<_>>().join(",")
-    });
-    let url = format!("{}://{address}", if context.config.web.tls { "https" } else { "http" });
-    let [script, url, servers] = [format!("{url}/install.sh"), url, servers]
-        .map(|word| format!("'{}'", word.replace('\'', "")));
-    Ok(format!(
-        "f=$(mktemp) && {{ curl -fsSgk -m 60 {script} || wget -qO- -T 60 --no-check-certificate {script}; }} >\"$f\" \
-         && echo \"{sha256}  $f\" | {{ sha256sum -c --status || {{ echo '{CHANGED}' >&2; false; }}; }} \
-         && MUSTER_TENANT={tenant} MUSTER_TOKEN=@TOKEN@ sh \"$f\" {url} {servers}"
-    ))
-}
-
-pub(super) async fn program<L: Ledger, D: Disk>(
-    artifacts: &Artifacts<L, D>,
-    sha256: &str,
-) -> Result<Response<Body>, Status> {
+pub(super) async fn program(artifacts: &Artifacts, sha256: &str) -> Result<Response<Body>, Status> {
     let mut programs = programs(artifacts).await?.into_values();
     let found = programs.find(|program| program.digest.to_hex() == sha256);
     let unknown =

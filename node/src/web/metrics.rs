@@ -8,7 +8,6 @@ use super::{
     credentials::{AuthError, caller},
     full, text,
 };
-use crate::{access::QuotaOwner, artifacts::aside};
 use consensus::Ledger;
 use hyper::{
     Response, StatusCode,
@@ -16,6 +15,7 @@ use hyper::{
     http::request::Parts,
 };
 use model::{Name, State, Timestamp};
+use node_core::{blocking::aside, limits::QuotaOwner};
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, prometheus_text},
@@ -23,7 +23,6 @@ use prometheus_client::{
     registry::Registry,
 };
 use std::{fmt, time::Duration};
-use storage::Disk;
 use tokio::time::Instant;
 use tonic::Code;
 
@@ -37,7 +36,7 @@ type Failure = (StatusCode, &'static str);
 
 const NO_LEADER: Failure = (StatusCode::SERVICE_UNAVAILABLE, "no leader confirmed the token\n");
 
-impl<L: Ledger, D: Disk> Web<L, D> {
+impl Web {
     pub(super) async fn metrics(&self, request: &Parts) -> Response<Body> {
         match self.scrape(request).await {
             Ok(series) => {
@@ -79,7 +78,12 @@ impl<L: Ledger, D: Disk> Web<L, D> {
         };
         let allowed = context.authorize_caller(&caller, (like, tenant.as_ref()), deadline).await;
         if let Err(status) = &allowed {
-            crate::audit::denied(context, Some(&caller), ("metrics.read", tenant.as_ref()), status);
+            node_core::audit::denied(
+                context,
+                Some(&caller),
+                ("metrics.read", tenant.as_ref()),
+                status,
+            );
         }
         allowed.map_err(|status| match status.code() {
             Code::Unavailable | Code::DeadlineExceeded => NO_LEADER,
@@ -127,7 +131,7 @@ impl<L: Ledger, D: Disk> Web<L, D> {
         let leadership = *context.ledger.leadership().borrow();
         let (leads, is_led) = (leadership.is_leader, leadership.leader.is_some());
         let uptime = context.clock.now().0.saturating_sub(context.started_at.0) / 1_000;
-        let (sessions, members) = (self.sessions.as_ref()(), self.raft_group.members());
+        let (sessions, members) = (self.sessions.count(), self.raft_group.members());
         let version = vec![("version", env!("CARGO_PKG_VERSION").to_owned())];
         out.of("muster_build_info", "Version of this control node.", [(version, 1.0)]);
         out.one("muster_uptime_seconds", "Time since the start of this control node.", uptime);

@@ -13,15 +13,7 @@ use super::{
     full,
     registry::RepositoryAction,
 };
-use crate::{
-    access::FairPool,
-    artifacts::{
-        Artifacts,
-        npm::{NpmAccess, NpmRequest, NpmStore},
-    },
-};
 use artifact::npm::NpmDocument;
-use consensus::Ledger;
 use futures::StreamExt;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::{
@@ -32,10 +24,14 @@ use hyper::{
 };
 use identity::{ApiToken, Principal};
 use model::{Caller, Command, Name, TokenKind};
+use node_core::limits::FairPool;
+use node_registry::{
+    Artifacts,
+    npm::{NpmAccess, NpmRequest, NpmStore},
+};
 use path::{NpmRoute, PackagePart};
 use serde_json::{Value, json};
 use std::sync::Arc;
-use storage::Disk;
 use tonic::{Code, Status};
 
 /// Longest `host:port`.
@@ -46,7 +42,7 @@ const PASS_PREFIX: &str = "MSTP.";
 type Answer = Result<Response<Body>, Status>;
 
 /// The packages, and the uploads that are arriving.
-pub(super) struct Npm<L: Ledger, D: Disk>(Arc<NpmStore<L, D>>, Arc<FairPool>);
+pub(super) struct Npm(Arc<NpmStore>, Arc<FairPool>);
 
 fn answer(status: StatusCode, value: &Value) -> Response<Body> {
     let mut response = Response::new(full(value.to_string()));
@@ -82,8 +78,8 @@ fn unsupported() -> Status {
     Status::not_found("this registry does not support that npm operation")
 }
 
-impl<L: Ledger, D: Disk> Npm<L, D> {
-    pub(super) fn new(artifacts: Artifacts<L, D>) -> Self {
+impl Npm {
+    pub(super) fn new(artifacts: Artifacts) -> Self {
         let uploads = FairPool::new(artifacts.context().config.web.uploads_max);
         Self(Arc::new(NpmStore::new(artifacts)), uploads)
     }

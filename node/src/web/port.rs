@@ -3,7 +3,6 @@
 mod socket;
 
 use super::Body;
-use crate::{WebConfig, membership::join::time};
 use api::BoxFuture;
 use futures::StreamExt;
 use http_body_util::BodyExt;
@@ -14,6 +13,7 @@ use hyper_util::{
 };
 use identity::{RotatingCertificate, Secret, ServerConfig, WebCertificate};
 use model::Clock;
+use node_core::{WebConfig, clock::time};
 use socket::{OpenEnded, Socket};
 use std::{
     convert::Infallible,

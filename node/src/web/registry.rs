@@ -18,7 +18,6 @@ use super::{
     credentials::{AuthError, caller},
     full,
 };
-use crate::{NodeContext, artifacts::Artifacts};
 use consensus::Ledger;
 use failure::RegistryError;
 use hyper::{
@@ -27,9 +26,10 @@ use hyper::{
 };
 use identity::Principal;
 use model::{Command, Content, ContentDigest, ContentName, ContentValue, Name, Repository};
+use node_core::NodeContext;
+use node_registry::Artifacts;
 use path::{Query, RegistryRoute};
 use std::{sync::Mutex, time::Duration};
-use storage::Disk;
 use tokio::time::Instant;
 use uploads::Uploads;
 
@@ -40,9 +40,9 @@ const CONTENT_DIGEST: HeaderName = HeaderName::from_static("docker-content-diges
 type Answer = Result<Response<Body>, RegistryError>;
 
 /// The registry of this node.
-pub(super) struct RegistryService<L: Ledger, D: Disk> {
-    artifacts: Artifacts<L, D>,
-    uploads: Mutex<Uploads<D>>,
+pub(super) struct RegistryService {
+    artifacts: Artifacts,
+    uploads: Mutex<Uploads>,
 }
 
 /// A repository, and a caller that may do what it asks for.
@@ -73,9 +73,9 @@ pub(super) enum RepositoryAction {
 
 impl RepositoryAction {
     /// Checks that a caller has it in a tenant. Pushing includes pulling, because clients look before they push.
-    pub(super) async fn check<L: Ledger>(
+    pub(super) async fn check(
         self,
-        context: &NodeContext<L>,
+        context: &NodeContext,
         (caller, tenant): (&Principal, &Name),
         target: &str,
         deadline: Instant,
@@ -94,7 +94,12 @@ impl RepositoryAction {
             Self::Delete => "repository.delete",
         };
         checked.inspect_err(|denied| {
-            crate::audit::denied_on(context, Some(caller), (action, Some(tenant), target), denied);
+            node_core::audit::denied_on(
+                context,
+                Some(caller),
+                (action, Some(tenant), target),
+                denied,
+            );
         })
     }
 
@@ -108,12 +113,12 @@ impl RepositoryAction {
     }
 }
 
-impl<L: Ledger, D: Disk> RegistryService<L, D> {
-    pub(super) fn new(artifacts: Artifacts<L, D>) -> Self {
+impl RegistryService {
+    pub(super) fn new(artifacts: Artifacts) -> Self {
         Self { artifacts, uploads: Mutex::default() }
     }
 
-    fn context(&self) -> &NodeContext<L> {
+    fn context(&self) -> &NodeContext {
         self.artifacts.context()
     }
 
@@ -250,7 +255,7 @@ impl<L: Ledger, D: Disk> RegistryService<L, D> {
         let caller = context.caller_of(&access.caller)?;
         let (revision, _) = context.decided(caller, None, command, deadline).await?;
         let applied = context.ledger.wait_for(revision, deadline).await;
-        applied.map_err(|error| crate::rpc::grpc_status::of_ledger(&error))?;
+        applied.map_err(|error| node_core::grpc_status::of_ledger(&error))?;
         Ok(())
     }
 }

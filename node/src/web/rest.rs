@@ -6,15 +6,6 @@
 mod terminal;
 
 use super::{Body, credentials::RestToken, full, sign_in};
-use crate::{
-    NodeContext,
-    access::{
-        AccessLayer, ConnectionInfo, PoolShare, QuotaOwner, authorized_somewhere, parsed_size,
-    },
-    artifacts::aside,
-    rpc::grpc_status,
-    service::rejected,
-};
 use api::{
     json::Schema,
     limits::REQUEST_BYTES_MAX,
@@ -32,6 +23,14 @@ use hyper::{
 };
 use identity::{Peer, Principal};
 use model::{Caller, Class};
+use node_core::{
+    NodeContext,
+    access::{AccessLayer, ConnectionInfo, authorized_somewhere},
+    blocking::aside,
+    grpc_status,
+    grpc_status::rejected,
+    limits::{PoolShare, QuotaOwner, parsed_size},
+};
 use percent_encoding::percent_decode_str;
 use std::{
     sync::{Arc, OnceLock},
@@ -59,9 +58,9 @@ const CHECK_EVERY: Duration = Duration::from_millis(200);
 const KEEP_ALIVE: Duration = Duration::from_secs(20);
 
 /// Answers requests below `/v1`.
-pub(super) struct RestGateway<L: Ledger> {
-    context: NodeContext<L>,
-    access: AccessLayer<L>,
+pub(super) struct RestGateway {
+    context: NodeContext,
+    access: AccessLayer,
     routes: Routes,
     /// Loaded at the first request: most nodes get none.
     schema: OnceLock<Option<Schema>>,
@@ -69,8 +68,8 @@ pub(super) struct RestGateway<L: Ledger> {
     manifest_schema: OnceLock<Bytes>,
 }
 
-impl<L: Ledger> RestGateway<L> {
-    pub(super) fn new(context: NodeContext<L>, routes: Routes) -> Self {
+impl RestGateway {
+    pub(super) fn new(context: NodeContext, routes: Routes) -> Self {
         Self {
             access: AccessLayer::new(context.clone()),
             context,
@@ -155,8 +154,8 @@ impl<L: Ledger> RestGateway<L> {
         let caller = self.context.caller_of(&principal)?;
         let body = self.messages(&call, &caller, body, is_file(&head.headers)).await;
         let body = body.inspect_err(|denied| {
-            let action = crate::audit::call_action(&call.path());
-            crate::audit::denied(&self.context, Some(&principal), (&action, None), denied);
+            let action = node_core::audit::call_action(&call.path());
+            node_core::audit::denied(&self.context, Some(&principal), (&action, None), denied);
         })?;
         // The caller has proved no key, so it cannot ask for a certificate.
         let peer = Peer { principal, serial: 0, not_after_ms: u64::MAX, key_sha256: [0; 32] };
@@ -266,8 +265,8 @@ impl<L: Ledger> RestGateway<L> {
 }
 
 /// The messages of a gRPC answer.
-struct Messages<L: Ledger> {
-    context: NodeContext<L>,
+struct Messages {
+    context: NodeContext,
     token: RestToken,
     call: RestCall,
     is_plain: bool,
@@ -276,7 +275,7 @@ struct Messages<L: Ledger> {
     _caller: DropGuard,
 }
 
-impl<L: Ledger> Messages<L> {
+impl Messages {
     async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         loop {
             if self.call.streams() && self.token.principal(&self.context).is_none() {

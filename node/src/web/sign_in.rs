@@ -8,92 +8,31 @@ use super::{
     credentials::{RestToken, record_invalid, valid_token},
     full, whole,
 };
-use crate::{NodeContext, rpc::grpc_status, service::rejected};
+use crate::sign_on::sign_in::{create, create_for_person};
 use api::reason::bad_field;
-use consensus::Ledger;
 use hyper::{
     HeaderMap, Request, Response,
     header::{CONTENT_TYPE, COOKIE, HeaderValue, ORIGIN, SET_COOKIE},
 };
 use identity::ApiToken;
 use model::{
-    Caller, Class, Command, Name, PersonSignIn, PersonUse, SignIn, Timestamp, TokenKind,
+    Class, Command, Name, PersonSignIn, PersonUse, SignIn, TokenKind,
     limits::SIGN_IN_MAX_MS,
 };
+use node_core::{NodeContext, grpc_status, grpc_status::rejected};
 use serde_json::{Value, json};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::timeout_at;
 use tonic::Status;
 
 /// The header with the token's id and the first half of its secret.
 pub(super) const HEADER: &str = "muster-sign-in";
 /// Characters of the secret that are in the cookie.
 const COOKIE_CHARS: usize = 16;
-const LINK_MS: u64 = 5 * 60 * 1_000;
 const BODY_BYTES_MAX: usize = 4_096;
 
-/// Stores a link or a sign-in, in exchange for the link `used`. Returns its token and its end.
-pub(crate) async fn create<L: Ledger>(
-    context: &NodeContext<L>,
-    kind: SignIn,
-    used: Option<Name>,
-    deadline: Instant,
-) -> Result<(ApiToken, Timestamp), Status> {
-    let expires_at = context.ledger.read(|state| {
-        let own = state.time_at(context.clock.now()).plus_ms(if kind.link {
-            LINK_MS
-        } else {
-            SIGN_IN_MAX_MS
-        });
-        kind.parent
-            .as_ref()
-            .and_then(|id| state.tokens.get(id))
-            .map_or(own, |parent| own.min(parent.expires_at))
-    });
-    let caller = Caller::Operator(kind.name.clone());
-    store(context, caller, (TokenKind::SignIn(kind), expires_at), used, deadline).await
-}
-
-/// [`create`] for a person of an identity provider. Nothing lasts beyond the end of `sign_in`.
-pub(crate) async fn create_for_person<L: Ledger>(
-    context: &NodeContext<L>,
-    sign_in: PersonSignIn,
-    used: Option<Name>,
-    deadline: Instant,
-) -> Result<(ApiToken, Timestamp), Status> {
-    let life_ms = match sign_in.used_by {
-        PersonUse::Link => LINK_MS,
-        other => other.life_max_ms(),
-    };
-    let (caller, now) = context.ledger.read(|state| {
-        let earlier = used.as_ref().or(sign_in.parent.as_ref());
-        (earlier.and_then(|id| state.person_caller(id)), state.time_at(context.clock.now()))
-    });
-    let expires_at = sign_in.ends_at.min(now.plus_ms(life_ms));
-    let kind = TokenKind::Person(Box::new(sign_in));
-    store(context, caller.unwrap_or(Caller::System), (kind, expires_at), used, deadline).await
-}
-
-async fn store<L: Ledger>(
-    context: &NodeContext<L>,
-    caller: Caller,
-    (kind, expires_at): (TokenKind, Timestamp),
-    used: Option<Name>,
-    deadline: Instant,
-) -> Result<(ApiToken, Timestamp), Status> {
-    let token = ApiToken::generate(&*context.entropy)
-        .map_err(|error| Status::internal(error.to_string()))?;
-    let id = Name::new(token.id()).map_err(|bad| Status::internal(bad.to_string()))?;
-    let secret_hash = token.hash().to_string();
-    let create = Command::CreateToken { id, kind, secret_hash, expires_at, uses: 1 };
-    // Of two requests with one link, the second finds nothing to revoke.
-    let commands = used.map(|id| Command::RevokeToken { id }).into_iter().chain([create]).collect();
-    context.decided(caller, None, Command::Batch(commands), deadline).await?;
-    Ok((token, expires_at))
-}
-
 /// `POST /auth/sign-in` with `{"secret": CODE_OR_API_TOKEN}`. Answers with the value for the header.
-pub(super) async fn begin<L: Ledger>(
-    context: &NodeContext<L>,
+pub(super) async fn begin(
+    context: &NodeContext,
     request: Request<Body>,
 ) -> Result<Response<Body>, Status> {
     check_origin(request.headers())?;
@@ -138,8 +77,8 @@ pub(super) async fn begin<L: Ledger>(
 }
 
 /// `POST /auth/sign-out`.
-pub(super) async fn end<L: Ledger>(
-    context: &NodeContext<L>,
+pub(super) async fn end(
+    context: &NodeContext,
     headers: &HeaderMap,
 ) -> Result<Response<Body>, Status> {
     let proof = proof(context, headers)?.ok_or_else(invalid)?;
@@ -155,8 +94,8 @@ pub(super) async fn end<L: Ledger>(
 ///
 /// # Errors
 /// If a page of another origin has sent it.
-pub(super) fn proof<L: Ledger>(
-    context: &NodeContext<L>,
+pub(super) fn proof(
+    context: &NodeContext,
     headers: &HeaderMap,
 ) -> Result<Option<RestToken>, Status> {
     check_origin(headers)?;
@@ -176,12 +115,12 @@ pub(super) fn proof<L: Ledger>(
 }
 
 /// The name has the token's id, because all control nodes on one host get the same cookies.
-fn cookie_name<L: Ledger>(context: &NodeContext<L>, id: &str) -> String {
+fn cookie_name(context: &NodeContext, id: &str) -> String {
     format!("{}muster-{id}", if context.config.web.tls { "__Host-" } else { "" })
 }
 
-fn answer<L: Ledger>(
-    context: &NodeContext<L>,
+fn answer(
+    context: &NodeContext,
     body: &Value,
     (token, half): (&ApiToken, &str),
     seconds: u64,

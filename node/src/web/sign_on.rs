@@ -1,14 +1,11 @@
 //! The HTTP of single sign-on, below `/auth/`. None of it needs a caller.
 
 use super::{Body, full, rest, whole};
-use crate::{
-    NodeContext,
-    service::rejected,
-    sign_on::{
-        Cause,
-        flow::{self, Flow, Query},
-        login::{self, Login},
-    },
+use crate::sign_on::{
+    Cause, SignOn, flow,
+    flow::{Flow, Query},
+    login,
+    login::Login,
 };
 use api::reason::bad_field;
 use consensus::Ledger;
@@ -18,6 +15,7 @@ use hyper::{
     http::request::Parts,
 };
 use identity::{ID_TOKEN_BYTES_MAX, PEM_BYTES_MAX};
+use node_core::{NodeContext, grpc_status::rejected};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -35,8 +33,9 @@ const BODY_BYTES_MAX: usize = ID_TOKEN_BYTES_MAX + PEM_BYTES_MAX;
 const BODY_TIME: Duration = Duration::from_secs(5);
 
 /// Answers the requests of single sign-on.
-pub(super) struct SignOnPaths<L: Ledger> {
-    context: NodeContext<L>,
+pub(super) struct SignOnPaths {
+    context: NodeContext,
+    sign_on: SignOn,
     logins: Semaphore,
 }
 
@@ -53,9 +52,9 @@ pub(super) fn has_path(path: &str) -> bool {
         || path.starts_with("/auth/providers/")
 }
 
-impl<L: Ledger> SignOnPaths<L> {
-    pub(super) fn new(context: NodeContext<L>) -> Self {
-        Self { context, logins: Semaphore::new(LOGINS_MAX) }
+impl SignOnPaths {
+    pub(super) fn new(context: NodeContext, sign_on: SignOn) -> Self {
+        Self { context, sign_on, logins: Semaphore::new(LOGINS_MAX) }
     }
 
     pub(super) async fn answer(&self, request: Request<Body>) -> Response<Body> {
@@ -69,7 +68,7 @@ impl<L: Ledger> SignOnPaths<L> {
             (&Method::POST, "/auth/login") => Box::pin(self.login(body)).await,
             (&Method::GET, _) if path.starts_with("/auth/providers/") => {
                 let audience =
-                    login::audience(&self.context, &path["/auth/providers/".len()..]).await;
+                    login::audience(&self.sign_on, &path["/auth/providers/".len()..]).await;
                 audience.map(|audience| document(StatusCode::OK, &json!({ "audience": audience })))
             }
             _ => Err(Status::not_found(
@@ -97,7 +96,7 @@ impl<L: Ledger> SignOnPaths<L> {
         let query = query_of(head);
         let (in_popup, return_to) = (field(&query, "popup") == "1", field(&query, "return"));
         let return_to = if is_page(return_to) { return_to } else { "" };
-        match flow::start(&self.context, field(&query, "provider"), return_to, in_popup).await {
+        match flow::start(&self.sign_on, field(&query, "provider"), return_to, in_popup).await {
             Ok(flow::Started { url, cookie: (name, value) }) => {
                 let mut response = redirect(&url);
                 // Browsers list the oldest first.
@@ -120,7 +119,7 @@ impl<L: Ledger> SignOnPaths<L> {
         let opened =
             cookies.iter().find_map(|(name, value)| Flow::open(&self.context, name, value));
         let result = match opened {
-            Some(own) => match flow::finish(&self.context, &own, &query).await {
+            Some(own) => match flow::finish(&self.sign_on, &own, &query).await {
                 Ok(link) if own.return_to.is_empty() => format!("code={link}"),
                 Ok(link) => {
                     format!(
@@ -129,7 +128,7 @@ impl<L: Ledger> SignOnPaths<L> {
                     )
                 }
                 Err(cause) => {
-                    crate::audit::refused(&self.context, "signin.begin", "", cause.code());
+                    node_core::audit::refused(&self.context, "signin.begin", "", cause.code());
                     failure(cause)
                 }
             },
@@ -159,9 +158,10 @@ impl<L: Ledger> SignOnPaths<L> {
         let answer = match (asked.provider.as_deref(), asked.id_token.as_deref()) {
             (None, None) => Box::pin(login::of_person(context, csr_pem)).await?,
             (Some(provider), Some(token)) => {
-                let login = Box::pin(login::of_job(context, csr_pem, (provider, token.trim())));
+                let login =
+                    Box::pin(login::of_job(&self.sign_on, csr_pem, (provider, token.trim())));
                 login.await.inspect_err(|denied| {
-                    crate::audit::denied(context, None, ("signin.begin", None), denied);
+                    node_core::audit::denied(context, None, ("signin.begin", None), denied);
                 })?
             }
             _ => {

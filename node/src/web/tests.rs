@@ -12,12 +12,13 @@ mod sign_on;
 mod spans;
 
 use super::*;
-use crate::testing::{TestNode, name, tenant};
+use crate::tests::node::TestNode;
 use artifact::Digest;
 use hyper::header::{
     AUTHORIZATION, CONTENT_LENGTH, CONTENT_RANGE, LOCATION, RANGE, WWW_AUTHENTICATE,
 };
 use model::{Command, Role, Scope, TokenKind};
+use node_core::testing::{name, tenant};
 use serde_json::{Value, json};
 use sha2::Digest as _;
 
@@ -180,7 +181,7 @@ async fn pass_of_an_agent_pulls_from_its_tenant_only() {
     let node = start().await;
     let writer = client(&node, "ci", Role::Operator).await;
     let digest = writer.push_blob("acme/web", b"layer").await;
-    let papers = node.bundle(crate::testing::agent("acme", "h1"));
+    let papers = node.bundle(node_core::testing::agent("acme", "h1"));
     let pass = papers.pass(node.context.clock.now().plus_ms(60_000).0, None).unwrap();
     let agent = Client { node: &node, password: Some(pass.expose().clone()) };
     let blob = format!("/v2/acme/web/blobs/{digest}");
@@ -200,7 +201,7 @@ async fn limited_pass_pulls_from_its_repository_only() {
     let writer = client(&node, "ci", Role::Admin).await;
     let digest = writer.push_blob("acme/web", b"layer").await;
     writer.push_blob("acme/db", b"layer").await;
-    let papers = node.bundle(crate::testing::operator("ci"));
+    let papers = node.bundle(node_core::testing::operator("ci"));
     let pass = papers.pass(node.context.clock.now().plus_ms(60_000).0, Some("acme/web")).unwrap();
     let pod = Client { node: &node, password: Some(pass.expose().clone()) };
     let blob = format!("/v2/acme/web/blobs/{digest}");

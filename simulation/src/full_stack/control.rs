@@ -252,9 +252,9 @@ impl ControlMachine {
         common: &SimContext,
         ledger: &RaftLedger,
         (actors, stop): (&Actors, &CancellationToken),
-    ) -> NodeContext<RaftLedger> {
+    ) -> NodeContext {
         NodeContext {
-            ledger: ledger.clone(),
+            ledger: consensus::AnyLedger::Raft(ledger.clone()),
             clock: self.clock.clone(),
             entropy: common.entropy.clone(),
             node_id: self.id,
@@ -277,7 +277,6 @@ impl ControlMachine {
             started_at: self.clock.now(),
             web: Default::default(),
             backups: Default::default(),
-            sign_on: Default::default(),
             turns: Default::default(),
         }
     }

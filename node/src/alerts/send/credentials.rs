@@ -1,11 +1,11 @@
 //! Reads the secret of a notifier. Errors name a value, and never quote it.
 
 use super::SendError;
-use crate::NodeContext;
 use base64::{Engine, prelude::BASE64_STANDARD_NO_PAD};
 use consensus::Ledger;
 use identity::Secret;
 use model::{Name, Notifier, NotifierType};
+use node_core::NodeContext;
 use reqwest::Url;
 
 const TOKEN: &str = Notifier::TOKEN_KEY;
@@ -25,8 +25,8 @@ pub(super) struct Credentials {
 }
 
 impl Credentials {
-    pub(super) fn read<L: Ledger>(
-        context: &NodeContext<L>,
+    pub(super) fn read(
+        context: &NodeContext,
         tenant: &Name,
         notifier: &Notifier,
     ) -> Result<Self, SendError> {

@@ -4,12 +4,12 @@
 //! page that the tenant may not read.
 
 use super::{SendError, credentials::Credentials};
-use crate::{
-    artifacts::aside,
-    egress::{EgressFilter, LookupError},
-};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use model::{NotifierType, Timestamp};
+use node_core::{
+    blocking::aside,
+    egress::{EgressFilter, LookupError},
+};
 use outbound::{Client, Kind, Limits, Route, Tls};
 use reqwest::{
     Method, Response,

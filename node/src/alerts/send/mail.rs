@@ -5,11 +5,7 @@ use super::{
     format::{self, Origin},
     smtp::{RelayError, open},
 };
-use crate::{
-    alerts::message::Message,
-    artifacts::aside,
-    config::{MailConfig, MailTls},
-};
+use crate::alerts::message::Message;
 use lettre::{
     Address,
     message::{
@@ -24,6 +20,10 @@ use lettre::{
         extension::{ClientId, MailBodyParameter, MailParameter},
         response::Severity,
     },
+};
+use node_core::{
+    blocking::aside,
+    config::{MailConfig, MailTls},
 };
 use outbound::{Kind, Tls};
 use std::{

@@ -1,12 +1,12 @@
 //! Opens a session with the mail relay. lettre's own transport accepts neither a proxy nor a verifier of certificates.
 
-use crate::config::MailTls;
 use lettre::transport::smtp::{
     self,
     client::{AsyncSmtpConnection, AsyncTokioStream},
     commands::Starttls,
     extension::ClientId,
 };
+use node_core::config::MailTls;
 use outbound::{ProxiedTcp, Stream, Tls};
 use std::{
     io,

@@ -6,15 +6,14 @@ use super::{
     http::{retry_after, signature},
     *,
 };
-use crate::{
-    Config,
-    alerts::message::Alert,
-    config::{MailConfig, MailTls},
-    service::secrets::set_command,
-    testing::{TestNode, draft, name, operator, tenant},
-};
+use crate::{alerts::message::Alert, changes::secrets::set_command, tests::node::TestNode};
 use api::v1;
 use model::{AlertHealth, Command, ObjectSpec, Role, Scope, Timestamp};
+use node_core::{
+    Config,
+    config::{MailConfig, MailTls},
+    testing::{draft, name, operator, tenant},
+};
 use std::sync::Mutex;
 use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},

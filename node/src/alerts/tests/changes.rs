@@ -1,12 +1,10 @@
 //! Announced alerts whose notifiers or sites change.
 
 use super::{NOTHING, Owner, apply, mail};
-use crate::{
-    alerts::{deliver::logs_command, list::list},
-    fleet::tests::shop,
-};
+use crate::alerts::{deliver::logs_command, list::list};
 use api::v1::{self, AlertState};
 use model::{AlertHealth, Notifier, ObjectSpec, Silence};
+use node_fleet::testing::shop;
 
 /// `shop` crashes on `c03`, and that has been announced.
 fn crashing() -> Owner {

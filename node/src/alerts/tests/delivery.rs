@@ -2,7 +2,6 @@
 
 use super::{MINUTE, apply, connect, mail};
 use crate::{
-    NodeContext,
     alerts::{
         deliver::{Attempts, Courier},
         evaluate,
@@ -11,15 +10,16 @@ use crate::{
         send::{SendError, Sender},
         start,
     },
-    fleet::{FleetView, tests::Fleet},
-    testing::{TestNode, name},
+    tests::node::TestNode,
 };
 use api::BoxFuture;
-use consensus::{Ledger, MemoryLedger};
+use consensus::{AnyLedger, Ledger, MemoryLedger};
 use model::{
     Caller, Clock, Command, Name, NodeId, Notifier, NotifierType, ObjectKind, ObjectSpec, Revision,
     State, Timestamp,
 };
+use node_core::{NodeContext, testing::name};
+use node_fleet::{FleetView, testing::Fleet};
 use std::{
     sync::{Arc, Mutex},
     time::Duration,
@@ -75,7 +75,7 @@ impl Receiver {
 
 /// A node whose fleet has just lost `h01`.
 struct Plane {
-    context: NodeContext<MemoryLedger>,
+    context: NodeContext,
     receiver: Arc<Receiver>,
 }
 
@@ -96,7 +96,11 @@ impl Plane {
     }
 
     fn with_state(&self, state: State) -> Self {
-        let ledger = MemoryLedger::with_state(NodeId(1), self.context.clock.clone(), state);
+        let ledger = AnyLedger::Memory(MemoryLedger::with_state(
+            NodeId(1),
+            self.context.clock.clone(),
+            state,
+        ));
         let context =
             NodeContext { ledger, stop: CancellationToken::new(), ..self.context.clone() };
         Self { context, receiver: Arc::default() }
@@ -115,7 +119,7 @@ impl Plane {
         self.context.decided(caller, None, command, deadline).await.unwrap();
     }
 
-    fn courier(&self) -> Courier<MemoryLedger> {
+    fn courier(&self) -> Courier {
         let (tenant, notifier) = (name("acme"), name("ops"));
         let at = (tenant.clone(), ObjectKind::Notifier, notifier.clone());
         let uid = self.state().objects.get(&at).unwrap().meta.uid;
@@ -243,7 +247,7 @@ async fn alertmanager_gets_repetitions_beside_a_hanging_receiver_but_not_from_a_
     minutes(5).await;
     assert_eq!(firing(&plane.receiver.take().1), [true; 6]);
     assert_eq!(plane.state().globals.revision, revision);
-    plane.context.ledger.set_lag(Duration::from_secs(3_600));
+    plane.context.memory_ledger().set_lag(Duration::from_secs(3_600));
     minutes(5).await;
     assert!(plane.receiver.take().1.is_empty());
 }

@@ -1,13 +1,11 @@
 //! The pace of one alert, over hours and hundreds of sites.
 
 use super::{MINUTE, NOTHING};
-use crate::{
-    alerts::pace::{Moment, Sighting, Step, Watch},
-    config::AlertsConfig,
-    fleet::Case,
-};
+use crate::alerts::pace::{Moment, Sighting, Step, Watch};
 use api::convert::alert::content_of;
 use model::{Alert, AlertHealth, AlertNotice, Revision, Timestamp};
+use node_core::config::AlertsConfig;
+use node_fleet::Case;
 
 /// Runs an alert with `for: 5m`. `down` gives the sites that are down in a minute, each with the minute of its loss.
 /// Returns the minute of each step, with the number of announced cases.

@@ -1,11 +1,11 @@
 //! The effect of silences by site, region and window.
 
 use super::{MINUTE, NOTHING, Owner, apply, mail};
-use crate::testing::{draft, name};
 use model::{
     Calendar, Command, Interval, ObjectKind, ObjectSpec, Region, Silence, Site, Window,
     WindowScope, WindowTimes,
 };
+use node_core::testing::{draft, name};
 
 /// `h01` is at the site `ferry` in `baltic`, which is in `europe`. `h02` is at `pier`, which has no resource. Both are lost.
 fn two_lost_sites() -> Owner {

@@ -3,17 +3,15 @@
 //! A status with `ManifestErrors` rejects the commit. Any other one may pass, and nothing is recorded.
 
 use super::{prepare::Prepared, select::Missing, trial::Step};
-use crate::{
-    changes::{
-        manifests::{Failure, rejection_of},
-        split_position,
-    },
-    git::folder::Item,
-    service::rejected,
+use crate::changes::{
+    folder::Item,
+    manifests::{Failure, rejection_of},
+    split_position,
 };
 use api::{reason::IMAGE_FETCHING, status::manifest_errors, v1};
 use manifest::{Document, Errors, Kind, import::compose::normalise};
 use model::{ObjectKind, Rejection, rejection::Code};
+use node_core::grpc_status::rejected;
 use tonic::Status;
 
 fn in_file(file: &str, rejection: Rejection) -> v1::ManifestError {

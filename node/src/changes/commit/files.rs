@@ -6,10 +6,9 @@ use super::{
     removals::small,
     select::{Selection, live},
 };
-use crate::{
-    artifacts::PackedImage,
-    changes::ChangeApplier,
-    git::folder::{Attachment, Item},
+use crate::changes::{
+    ChangeApplier,
+    folder::{Attachment, Item},
 };
 use api::{
     json::Schema,
@@ -18,9 +17,9 @@ use api::{
 };
 use artifact::content::PackedContent;
 use bytes::Bytes;
-use consensus::Ledger;
 use manifest::{ContentField, Errors};
 use model::{Digest, ManagedKey, Rejection, State, rejection::Code};
+use node_registry::PackedImage;
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::Instant;
 use tonic::Status;
@@ -191,7 +190,7 @@ impl Files {
     }
 }
 
-impl<L: Ledger> ChangeApplier<L> {
+impl ChangeApplier {
     /// Stores the files of manifests and of Compose projects on a majority.
     pub(super) async fn store_commit_files(
         &self,

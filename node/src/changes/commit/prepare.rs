@@ -6,16 +6,17 @@ use super::{
     select::Selection,
     stand_ins,
 };
-use crate::{
-    access::{MEMORY_SHARE, QuotaOwner},
-    changes::{ChangeApplier, Options, compose::Project, dry_run::DryRun, manifests::Manifests},
-    git::folder::Item,
-    service::rejected,
+use crate::changes::{
+    ChangeApplier, Options, compose::Project, dry_run::DryRun, folder::Item, manifests::Manifests,
 };
 use api::{reason::IMAGE_FETCHING, v1};
 use consensus::Ledger;
 use manifest::{Errors, Kind, import::Import};
 use model::{ManagedKey, ObjectKind, State};
+use node_core::{
+    grpc_status::rejected,
+    limits::{MEMORY_SHARE, QuotaOwner},
+};
 use std::sync::Arc;
 use tokio::time::Instant;
 use tonic::Status;
@@ -54,7 +55,7 @@ impl Prepared {
     }
 }
 
-impl<L: Ledger> ChangeApplier<L> {
+impl ChangeApplier {
     pub(super) async fn prepare(
         &self,
         work: &Arc<Work>,

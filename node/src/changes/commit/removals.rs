@@ -6,12 +6,12 @@
 //! The id of a plan covers only its losses, so an approval outlasts changes of jobs.
 
 use super::holdings::{Fleet, Loss, Thing};
-use crate::fleet::counted;
 use api::v1;
 use model::{
     Key, LEVEL_CHARTS, Name, ObjectKind, ObjectSpec, Rejection, RowChange, State, TaskOwner,
     VolumeId, rejection::Code,
 };
+use node_fleet::counted;
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -4,11 +4,9 @@
 //! repeat a failed update, unless it is about that resource.
 
 use super::{Work, errors};
-use crate::{
-    access::AccessError,
-    changes::compose::has_passwords,
-    git::folder::{Folder, Item},
-    rpc::grpc_status::{self, ROLE},
+use crate::changes::{
+    compose::has_passwords,
+    folder::{Folder, Item},
 };
 use api::{
     access::AccessRule,
@@ -20,6 +18,10 @@ use manifest::Errors;
 use model::{
     Class, InventoryItem, Managed, ManagedKey, Meta, Name, ObjectKind, Rejection, State,
     rejection::Code,
+};
+use node_core::{
+    grpc_status,
+    grpc_status::{AccessError, ROLE},
 };
 use std::collections::{BTreeMap, BTreeSet};
 use tonic::Status;

@@ -1,16 +1,14 @@
 //! Digests for the names of images, in a plan that may not ask any registry.
 
-use crate::{
-    artifacts::ImageDescription,
-    changes::{ImageSource, Options},
-    service::rejected,
-};
+use crate::changes::{ImageSource, Options};
 use api::{
     convert::package::{application_from_proto, application_to_proto},
     v1::{self, document::Draft},
 };
 use manifest::{Target, image_fields};
 use model::{Blob, Digest, Image, Key, Name, Package, State};
+use node_core::grpc_status::rejected;
+use node_registry::ImageDescription;
 use sha2::{Digest as _, Sha256};
 use tonic::Status;
 

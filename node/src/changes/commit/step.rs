@@ -1,7 +1,7 @@
 //! Proposes the result of a commit: its batch, its wait or its rejection.
 
 use super::{SyncResult, Work, errors, select::Selection, trial::Trial};
-use crate::{changes::ChangeApplier, rpc::grpc_status};
+use crate::changes::ChangeApplier;
 use api::v1;
 use consensus::Ledger;
 use model::{
@@ -9,6 +9,7 @@ use model::{
     SourceStep, State,
     limits::{COMMIT_NOTES_KEPT, REASON_MAX_BYTES},
 };
+use node_core::grpc_status;
 use tonic::Status;
 
 fn warnings_of(trial: &Trial) -> Vec<CommitWarning> {
@@ -52,7 +53,7 @@ impl Work {
     }
 }
 
-impl<L: Ledger> ChangeApplier<L> {
+impl ChangeApplier {
     /// Proposes the commands of a trial, which it takes.
     pub(super) async fn propose_commit(
         &self,

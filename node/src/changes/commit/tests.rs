@@ -2,21 +2,25 @@
 
 use super::{FetchedCommit, Pass, PlanOptions, SyncResult, Work};
 use crate::{
-    Folders, NodeContext, SingleNodeGroup,
-    access::AuthorizedCall,
-    artifacts::Artifacts,
-    changes::{ChangeApplier, rollback},
-    git::folder::{self, FolderError},
-    testing::{self, TestNode, digest, draft, name, tenant},
+    changes::{ChangeApplier, folder, folder::FolderError},
+    tests::node::TestNode,
 };
 use SyncResult::{Applied, Rejected, Waiting};
 use api::{status::ClientError, v1};
 use artifact::tree::{Entry, Tree};
-use consensus::{Ledger, MemoryLedger};
+use consensus::Ledger;
 use model::{
     Caller, Command, CommitError, CommitInfo, CommitResult, Deployment, Draft, DriverKind,
     GitSource, ManagedKey, ObjectSpec, Role, SourceCommand, SourceStep, SourceSync, State,
 };
+use node_core::{
+    Folders, NodeContext, SingleNodeGroup,
+    access::AuthorizedCall,
+    testing,
+    testing::{digest, draft, name, tenant},
+};
+use node_fleet::rollback;
+use node_registry::Artifacts;
 use std::{sync::Arc, time::Duration};
 use storage::disk::real::RealDisk;
 use tokio::time::Instant;
@@ -27,7 +31,7 @@ type Files = Vec<(&'static str, Vec<u8>)>;
 /// The tenant `acme` with the source `stores`, and two clusters without hosts. Images 1 and 2 are containers.
 struct Fleet {
     node: TestNode,
-    changes: ChangeApplier<MemoryLedger>,
+    changes: ChangeApplier,
     _blobs: tempfile::TempDir,
 }
 

@@ -108,10 +108,10 @@ impl Prepared {
     /// Adds all steps, and returns the step of each command. One that fails is tried again after the others, which may
     /// create what it refers to, or free what it takes. That comes before the next rank, so that no deployment overtakes
     /// its clusters or their freeze.
-    fn add_all<L: Ledger>(
+    fn add_all(
         &self,
         (schema, tenant): (&Schema, &Name),
-        trial: &mut DryRun<L>,
+        trial: &mut DryRun,
         steps: &[Step],
     ) -> Result<Vec<Step>, Status> {
         let (mut origins, mut failed) = (Vec::new(), Vec::<(Step, Failure)>::new());
@@ -159,10 +159,10 @@ impl Prepared {
         status_of(errors, failures)
     }
 
-    fn add<L: Ledger>(
+    fn add(
         &self,
         (schema, tenant): (&Schema, &Name),
-        trial: &mut DryRun<L>,
+        trial: &mut DryRun,
         step: Step,
     ) -> Result<(), StepError> {
         let one = |rejection: Rejection| -> StepError { Ok(Failure::Rejected(vec![rejection])) };
@@ -199,7 +199,7 @@ impl Prepared {
     }
 }
 
-impl<L: Ledger> ChangeApplier<L> {
+impl ChangeApplier {
     /// Tries a commit on the present state.
     pub(super) async fn try_commit(
         &self,
@@ -320,7 +320,7 @@ fn has_moved([judged, now]: [&State; 2], tenant: &Name, commands: &[Command]) ->
         let mut parts = now.deployment_clusters_of(tenant, deployment);
         parts.any(|(at, _)| !judged.deployment_clusters.contains(at))
     };
-    let mut clusters = crate::service::of_tenant(&judged.clusters, tenant, None);
+    let mut clusters = node_core::rows::of_tenant(&judged.clusters, tenant, None);
     commands.iter().any(has_spread)
         || clusters.any(|((_, name), was)| {
             now.cluster(tenant, name).is_some_and(|is| is.inherited != was.inherited)

@@ -1,7 +1,6 @@
 //! The files, variables and paths of a Compose project, as a request has them. A node never opens a path.
 
 use super::Attachments;
-use crate::{artifacts::ImageDescription, service::rejected};
 use api::{
     reason::{INVALID_MANIFEST, INVALID_OPTION, bad_field},
     status::manifest_errors,
@@ -20,6 +19,8 @@ use manifest::{
     },
 };
 use model::{Blob, Digest, Name, Rejection};
+use node_core::grpc_status::rejected;
+use node_registry::ImageDescription;
 use std::{
     cell::RefCell,
     collections::{BTreeMap, BTreeSet},

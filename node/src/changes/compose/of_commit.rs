@@ -1,16 +1,12 @@
 //! A Compose project in a commit. It takes the steps of `Deploy`, but a manifest describes its deployment.
 
 use super::{Attachments, Stack};
-use crate::{
-    access::AuthorizedCall,
-    changes::{ChangeApplier, Options, dry_run::DryRun},
-    git::folder::ComposeFiles,
-};
+use crate::changes::{ChangeApplier, Options, dry_run::DryRun, folder::ComposeFiles};
 use api::{json::Schema, v1};
 use artifact::content::PackedContent;
-use consensus::Ledger;
 use manifest::import::compose::normalise;
 use model::{Name, State};
+use node_core::access::AuthorizedCall;
 use tonic::Status;
 
 /// A translated project.
@@ -37,10 +33,10 @@ impl Project {
     }
 
     /// Adds the package version and its values. Returns the version.
-    pub(in crate::changes) fn add_package<L: Ledger>(
+    pub(in crate::changes) fn add_package(
         &self,
         schema: &Schema,
-        trial: &mut DryRun<L>,
+        trial: &mut DryRun,
     ) -> Result<String, Status> {
         self.stack.add_package(schema, trial)
     }
@@ -55,7 +51,7 @@ fn from_the_top(folder: &str, mut warning: v1::Warning) -> v1::Warning {
     warning
 }
 
-impl<L: Ledger> ChangeApplier<L> {
+impl ChangeApplier {
     /// Translates a project, and keeps the digests that its deployment has. `is_offline` is for the plan of a viewer's files.
     pub(in crate::changes) fn read_project(
         &self,

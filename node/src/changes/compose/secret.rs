@@ -3,19 +3,14 @@
 //! The key of each value ends with a keyed digest of that value, so a key never changes its value. A new password is
 //! therefore a new package version, and every earlier version keeps the values that it had.
 
-use crate::{
-    NodeContext,
-    changes::dry_run::DryRun,
-    service::{
-        name_in, rejected,
-        secrets::{command_on, set_value},
-    },
+use crate::changes::{
+    dry_run::DryRun,
+    secrets::{command_on, set_value},
 };
 use api::{
     reason::{INVALID_OPTION, bad_field},
     v1,
 };
-use consensus::Ledger;
 use manifest::{
     deploy::compose::{ANNOTATION, is_generated},
     import::compose,
@@ -27,6 +22,7 @@ use model::{
     named_secrets,
     rejection::Code,
 };
+use node_core::{NodeContext, grpc_status::rejected, rows::name_in};
 use sha2::{Digest, Sha256};
 use std::{
     cell::RefCell,
@@ -68,8 +64,8 @@ impl ProjectSecret {
         Ok(Self { tenant: tenant.clone(), deployment: deployment.clone(), name, values, stand_ins })
     }
 
-    pub(super) fn new<L: Ledger>(
-        context: &NodeContext<L>,
+    pub(super) fn new(
+        context: &NodeContext,
         project: (&Name, &Name),
         secrets: &[compose::Secret],
     ) -> Result<Self, Status> {
@@ -104,9 +100,9 @@ impl ProjectSecret {
     }
 
     /// The name of the secret, and the key of a value. Only a control node can compare the key with guesses.
-    pub(super) fn reference<L: Ledger>(
+    pub(super) fn reference(
         &self,
-        context: &NodeContext<L>,
+        context: &NodeContext,
         secret: &compose::Secret,
     ) -> (String, String) {
         if let Some(key) = self.stand_ins.get(&secret.key) {
@@ -123,11 +119,7 @@ impl ProjectSecret {
     }
 
     /// Adds the values of `version`, which `trial` has, and removes those that nothing refers to.
-    pub(super) fn add_to<L: Ledger>(
-        &self,
-        trial: &mut DryRun<L>,
-        version: &str,
-    ) -> Result<(), Status> {
+    pub(super) fn add_to(&self, trial: &mut DryRun, version: &str) -> Result<(), Status> {
         let (tenant, name, state) = (&self.tenant, &self.name, trial.so_far().clone());
         let is_own = owner_of_secret(&state, tenant, name)
             .is_some_and(|owner| owner == self.deployment.as_str());
@@ -191,11 +183,7 @@ impl ProjectSecret {
         .map_err(rejected)
     }
 
-    fn delete_versions<L: Ledger>(
-        &self,
-        trial: &mut DryRun<L>,
-        versions: Vec<String>,
-    ) -> Result<(), Status> {
+    fn delete_versions(&self, trial: &mut DryRun, versions: Vec<String>) -> Result<(), Status> {
         let (tenant, package) = (&self.tenant, &self.deployment);
         if !versions.is_empty() {
             trial.warnings.push(v1::Warning {

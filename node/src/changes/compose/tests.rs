@@ -1,9 +1,7 @@
 //! Compose projects: versions, secrets, paths, names, tags, and their crossings with rollbacks, other people and other tenants.
 
-use crate::{
-    testing::{self, TestNode, cluster, digest, name, operator, tenant},
-    web::tests::push_container,
-};
+use crate::tests::node::deployment_of;
+use crate::{tests::node::TestNode, web::tests::push_container};
 use api::{
     status::{ClientError, manifest_errors},
     v1::{
@@ -14,6 +12,10 @@ use api::{
 use artifact::content::{ContentEntry, PackedContent};
 use consensus::Ledger;
 use model::{Caller, Command, DriverKind, Name, NodeId, Role, Scope, State, Value, limits};
+use node_core::{
+    testing,
+    testing::{cluster, digest, name, operator, tenant},
+};
 use std::collections::BTreeMap;
 use tonic::Status;
 
@@ -84,7 +86,7 @@ fn state(node: &TestNode) -> State {
 }
 
 fn applications(node: &TestNode) -> BTreeMap<String, model::Application> {
-    let (state, spec) = (state(node), testing::deployment_of(node, "acme", "shop").spec);
+    let (state, spec) = (state(node), deployment_of(node, "acme", "shop").spec);
     let all = state.package_of(&name("acme"), &spec).unwrap().applications.iter();
     all.map(|application| (application.name.to_string(), application.clone())).collect()
 }
@@ -103,7 +105,7 @@ fn keys(node: &TestNode, secret: &Name) -> usize {
 }
 
 fn version(node: &TestNode) -> String {
-    testing::deployment_of(node, "acme", "shop").spec.version
+    deployment_of(node, "acme", "shop").spec.version
 }
 
 #[tokio::test]
@@ -179,7 +181,7 @@ async fn values_go_with_their_last_package_and_a_full_secret_loses_only_versions
     );
     deploy(&node, project("  db: {image: IMAGE}\n", &[])).await;
     assert_eq!(keys(&node, &secret), 250);
-    let (state, row) = (state(&node), testing::deployment_of(&node, "acme", "shop"));
+    let (state, row) = (state(&node), deployment_of(&node, "acme", "shop"));
     for package in state.packages_of(&name("acme")) {
         if row.specs().all(|(.., spec)| spec.version != package.version) {
             let (tenant, version) = (name("acme"), package.version.clone());
@@ -246,7 +248,7 @@ async fn concurrent_deploys_each_take_effect_once_with_their_own_values() {
             assert!(answer.unwrap().outcomes.last().unwrap().changed);
         }
     }
-    let generation = testing::deployment_of(&node, "acme", "shop").meta.generation;
+    let generation = deployment_of(&node, "acme", "shop").meta.generation;
     assert_eq!((generation, keys(&node, &password(&node).0)), (4, 4));
 }
 
@@ -256,7 +258,7 @@ async fn deployment_keeps_its_settings_except_for_removed_services() {
     let host_selector = BTreeMap::from([("camera".to_owned(), "yes".to_owned())]);
     deploy(&node, v1::ComposeProject { host_selector: host_selector.clone(), ..shop("first-Pw") })
         .await;
-    let row = testing::deployment_of(&node, "acme", "shop");
+    let row = deployment_of(&node, "acme", "shop");
     let (mut spec, mut draft) = (row.spec, testing::draft("shop"));
     let env = BTreeMap::from([("A".to_owned(), Value::Literal("1".into()))]);
     spec.overrides = ["db", "web"]
@@ -271,7 +273,7 @@ async fn deployment_keeps_its_settings_except_for_removed_services() {
     let smaller =
         v1::DeployRequest { targets: None, ..request(project("  web: {image: IMAGE}\n", &[])) };
     send(&node, smaller.clone()).await.unwrap();
-    let spec = testing::deployment_of(&node, "acme", "shop").spec;
+    let spec = deployment_of(&node, "acme", "shop").spec;
     assert_eq!(
         (spec.strategy.max_unavailable, spec.overrides.len(), spec.on_clusters[0].overrides.len()),
         (3, 1, 1)

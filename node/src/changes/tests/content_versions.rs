@@ -1,8 +1,8 @@
 //! `${content.version}` in requests.
 
 use super::{errors, request, send, start, state};
-use crate::testing::{digest, image, name};
 use api::v1::{self, ApplyMode};
+use node_core::testing::{digest, image, name};
 
 /// The deployment `till`, and then its package with an image.
 fn manifests(image: &str) -> v1::ApplyManifestsRequest {

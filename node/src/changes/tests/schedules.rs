@@ -1,7 +1,7 @@
 //! Schedules that are new, and those that an earlier release has stored.
 
 use super::{errors, request, send, start, state};
-use crate::testing::{TestNode, digest, draft, name, operator};
+use crate::tests::node::TestNode;
 use api::{
     json::{Schema, flatten_object},
     v1::{self, ApplyMode, apply_client::ApplyClient},
@@ -10,6 +10,7 @@ use model::{
     Caller, Command, Key, NodeId, ObjectKind, ObjectSpec, Role, Scope, Window, WindowScope,
     WindowTimes,
 };
+use node_core::testing::{digest, draft, name, operator};
 
 const OLD: &str = "0 3 */2 * MON";
 

@@ -1,11 +1,11 @@
 //! The guard of `Secrets.Set`.
 
 use super::start;
-use crate::testing::operator;
 use api::{
     status::ClientError,
     v1::{self, secrets_client::SecretsClient},
 };
+use node_core::testing::operator;
 
 #[tokio::test]
 async fn guarded_value_replaces_only_the_secret_that_its_caller_has_seen() {

@@ -1,11 +1,11 @@
 //! CSV files of hosts.
 
 use super::{send, start, state};
-use crate::testing::name;
 use api::{
     status::{ClientError, manifest_errors},
     v1,
 };
+use node_core::testing::name;
 
 fn sheet(text: &str) -> v1::ApplyManifestsRequest {
     v1::ApplyManifestsRequest {

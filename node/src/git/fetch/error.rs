@@ -3,7 +3,7 @@
 //! Their texts are fixed. Those of `git` have the server's answer, which the tenant may have no right to read, and they
 //! change from try to try, so that each would enter the log.
 
-use crate::egress::Refusal;
+use node_core::egress::Refusal;
 use std::fmt::Display;
 
 /// A failed look at a repository.

@@ -1,11 +1,11 @@
 //! Reads the credentials of a source, and hands them to `git` in variables and files, never in arguments.
 
 use super::{FetchError, Reason, Source, workspace::Access};
-use crate::NodeContext;
 use base64::{Engine, prelude::BASE64_STANDARD};
 use consensus::Ledger;
 use identity::Secret;
 use model::{GitServer, Name};
+use node_core::NodeContext;
 
 /// The first value of an option counts, so the port of the URL has no effect. Paths are relative to the workspace, and
 /// the host is in a variable, so the shell reads no text of a user.
@@ -32,8 +32,8 @@ pub(super) enum Login {
 }
 
 /// A value of a secret as text, without the line break and the byte order mark that a file may have added.
-pub(crate) fn secret_text<L: Ledger>(
-    context: &NodeContext<L>,
+pub(crate) fn secret_text(
+    context: &NodeContext,
     (tenant, name, key): (&Name, &Name, &str),
 ) -> Result<Secret<String>, FetchError> {
     let values = match key {
@@ -66,8 +66,8 @@ pub(super) fn with_unix_lines(text: &Secret<String>) -> Secret<String> {
 }
 
 impl Login {
-    pub(super) fn read<L: Ledger>(
-        context: &NodeContext<L>,
+    pub(super) fn read(
+        context: &NodeContext,
         source: &Source,
         server: &GitServer,
     ) -> Result<Self, FetchError> {

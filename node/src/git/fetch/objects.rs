@@ -3,16 +3,15 @@
 //! Every answer of `git` is checked against the list, because a file that is lost here would count as deleted.
 
 use super::{FetchError, Reason, Source, TREE_BYTES_MAX, refs::is_id, workspace::Workspace};
-use crate::{
-    NodeContext,
-    artifacts::aside,
-    git::folder::{self, Folder, FolderError},
+use crate::changes::{
+    folder,
+    folder::{Folder, FolderError},
 };
 use api::{json::Schema, reason::INVALID_MANIFEST, v1};
 use artifact::tree::{Entry, Tree, TreeError};
 use bytes::Bytes;
-use consensus::Ledger;
 use model::{CommitInfo, Name};
+use node_core::{NodeContext, blocking::aside};
 use std::collections::BTreeSet;
 use tokio::time::Instant;
 
@@ -49,8 +48,8 @@ fn incomplete() -> FetchError {
 }
 
 /// Reads the commit that was fetched last, and the source's folder in it.
-pub(super) async fn read<L: Ledger>(
-    context: &NodeContext<L>,
+pub(super) async fn read(
+    context: &NodeContext,
     source: &Source,
     workspace: &Workspace,
     deadline: Instant,

@@ -5,13 +5,13 @@
 //! pass through it unopened.
 
 use super::{FetchError, Reason};
-use crate::{
-    artifacts::aside,
+use futures::{StreamExt, stream::FuturesUnordered};
+use model::GitServer;
+use node_core::{
+    blocking::aside,
     config::GitConfig,
     egress::{EgressFilter, LookupError},
 };
-use futures::{StreamExt, stream::FuturesUnordered};
-use model::GitServer;
 use outbound::{Kind, ProxiedTcp, Route};
 use std::{
     io,

@@ -1,13 +1,10 @@
 //! Refs, the answers of `git`, and servers on loopback that fail.
 
 use super::{objects::*, refs::*, workspace::Access, *};
-use crate::{
-    Config,
-    config::GitConfig,
-    testing::{TestNode, name},
-};
+use crate::tests::node::TestNode;
 use artifact::tree::Entry;
 use model::Revision;
+use node_core::{Config, config::GitConfig, testing::name};
 use std::path::Path;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -186,7 +183,7 @@ async fn server_that_hangs_runs_out_of_time_and_leaves_no_files() {
 
 #[tokio::test]
 async fn remedy_for_a_missing_secret_names_all_keys_of_the_login() {
-    let (node, name) = (TestNode::start().await, crate::testing::name("git"));
+    let (node, name) = (TestNode::start().await, node_core::testing::name("git"));
     for (key, other) in [("username", "password=FILE"), ("sshKey", "knownHosts=FILE")] {
         let error = super::secret_text(&node.context, (&name, &name, key)).err().unwrap();
         assert!(error.text.contains(key) && error.text.contains(other), "{error}");

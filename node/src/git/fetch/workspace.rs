@@ -1,10 +1,9 @@
 //! A temporary folder, and the processes of `git` in it. They see nothing of the machine's configuration.
 
 use super::{FetchError, Reason, TREE_BYTES_MAX};
-use crate::{Folders, NodeContext, artifacts::aside};
 use bytes::Bytes;
-use consensus::Ledger;
 use identity::Secret;
+use node_core::{Folders, NodeContext, blocking::aside};
 use rustix::process::{Pid, Signal, WaitOptions, kill_process_group, waitpgid};
 use std::{
     ffi::OsString,
@@ -121,10 +120,7 @@ fn cannot_run(error: io::Error) -> FetchError {
 }
 
 impl Workspace {
-    pub(super) async fn create<L: Ledger>(
-        context: &NodeContext<L>,
-        access: Access,
-    ) -> Result<Self, FetchError> {
+    pub(super) async fn create(context: &NodeContext, access: Access) -> Result<Self, FetchError> {
         let (parent, node) = (context.folders.git_fetches(), context.node_id.0);
         let create = move || -> Result<Self, FetchError> {
             let path = std::env::var_os("PATH").unwrap_or_else(|| DEFAULT_PATH.into());

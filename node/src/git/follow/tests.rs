@@ -1,9 +1,9 @@
 //! The pace of a source, and its task on a node.
 
 use super::*;
-use crate::testing::{TestNode, draft, name, tenant};
-use consensus::MemoryLedger;
+use crate::tests::node::TestNode;
 use model::{Approval, GitSource, ObjectSpec, Secret, SourceSync};
+use node_core::testing::{draft, name, tenant};
 
 /// A source whose looks take no time.
 struct Story {
@@ -175,7 +175,7 @@ async fn apply(node: &TestNode, own: &str, spec: ObjectSpec) {
     node.decide_as(Caller::System, Command::ApplyObject { tenant, draft, spec }).await;
 }
 
-async fn until(context: &NodeContext<MemoryLedger>, is_reached: impl Fn(&SourceSync) -> bool) {
+async fn until(context: &NodeContext, is_reached: impl Fn(&SourceSync) -> bool) {
     let mut applied = context.ledger.applied();
     let (tenant, source) = (name("acme"), name("stores"));
     while !context.ledger.read(|state| state.source_sync(&tenant, &source).is_some_and(&is_reached))

@@ -1,11 +1,7 @@
 //! A source that manages the deployment of a small fleet whose agents the test plays.
 
 use super::status_of;
-use crate::{
-    fleet::tests::{Fleet, shop},
-    git::drift,
-    testing::{digest, draft, name},
-};
+use crate::changes::drift;
 use api::{
     json::Schema,
     v1::{
@@ -18,6 +14,8 @@ use model::{
     ManagedKey, ObjectKind, ObjectSpec, SourceCommand, SourceGuard, SourceStep, Targets, TaskKey,
     TaskOwner, TaskTarget, Value,
 };
+use node_core::testing::{digest, draft, name};
+use node_fleet::testing::{Fleet, shop};
 
 const SHOP: &str = "tenants/acme/deployments/shop";
 const NAMED: &str = "/spec/overrides/web/env/MODE\n/spec/package\n/spec/targets\n/spec/version";

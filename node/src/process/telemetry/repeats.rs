@@ -1,13 +1,17 @@
 //! Thins out the lines that an agent repeats. A host may be offline for months, with its log on a memory card.
 
-use std::collections::BTreeMap;
-use std::fmt::Debug;
-use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::{Mutex, PoisonError};
+use std::{
+    collections::BTreeMap,
+    fmt::Debug,
+    hash::{DefaultHasher, Hash, Hasher},
+    sync::{Mutex, PoisonError},
+};
 
 use tokio::time::Instant;
-use tracing::field::{Field, Visit};
-use tracing::{Event, Subscriber};
+use tracing::{
+    Event, Subscriber,
+    field::{Field, Visit},
+};
 use tracing_subscriber::layer::{Context, Layer};
 
 /// A line appears this often, and then once an hour.

@@ -3,11 +3,11 @@
 //! It needs no leader, because operators also need it when there is none.
 
 use super::ControlPlane;
-use crate::history::Timeline;
 use api::v1::{self, inspect_client::InspectClient};
 use consensus::{Leadership, Ledger, Member};
 use futures::future::join_all;
 use model::{ControlNode, NodeId};
+use node_core::past::timeline::Timeline;
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
@@ -19,7 +19,7 @@ use tonic::Request;
 /// missed answers the node assumes that there is no leader.
 const MISSED_PROBES: u32 = 4;
 
-impl<L: Ledger> ControlPlane<L> {
+impl ControlPlane {
     pub(super) async fn status(&self, deadline: Instant) -> v1::ControlPlaneStatus {
         let mut members = self.raft_group.members();
         members.sort_by_key(|member| member.id);

@@ -1,19 +1,18 @@
 //! Finds the host that a joining machine is, and registers an unknown one.
 
 use super::{Enrol, refused};
-use crate::{access::AuthorizedCall, rpc::grpc_status::rejection, service::of_tenant};
 use api::{reason::WAITING_FOR_APPROVAL, v1};
-use consensus::Ledger;
 use model::{
     Caller, Class, Command, Digest, Draft, JoinDecision, LEVEL_INFRASTRUCTURE, MachineId, Name,
     Revision, TokenKind,
 };
+use node_core::{access::AuthorizedCall, grpc_status::rejection, rows::of_tenant};
 use tonic::Status;
 
 /// Hosts of a tenant that wait for approval. They spend no token, so nothing else limits them.
 const PENDING_MAX: usize = 1_000;
 
-impl<L: Ledger> Enrol<L> {
+impl Enrol {
     /// The name under which a machine joins. The secret of its token has been checked.
     pub(super) async fn admit(
         &self,

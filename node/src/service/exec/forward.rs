@@ -1,12 +1,6 @@
 //! Carries one TCP connection between an operator and an agent, in the call that commands use.
 
 use super::{Output, relay};
-use crate::{
-    NodeContext,
-    access::{AuthorizedCall, Further},
-    service::{name_in, rejected},
-    sessions::{ExecInputs, Sessions},
-};
 use api::{
     BoxStream,
     reason::{self, bad_field},
@@ -16,6 +10,13 @@ use api::{
 use consensus::Ledger;
 use futures::{StreamExt, TryStreamExt, future, stream};
 use model::{Command, Contact, ForwardRoute, ForwardTarget, NodeId, PortForward, State};
+use node_core::{
+    NodeContext,
+    access::{AuthorizedCall, Further},
+    grpc_status::rejected,
+    rows::name_in,
+};
+use node_sessions::{ExecInputs, Sessions};
 use std::convert::Infallible;
 use tokio::sync::oneshot;
 use tonic::Status;
@@ -48,8 +49,8 @@ pub(super) fn device_target(asked: &v1::PortForwardInput) -> Result<ForwardTarge
 }
 
 /// Records a forward if that is due, and connects the caller with the agent.
-pub(super) async fn open<L: Ledger>(
-    sessions: &Sessions<L>,
+pub(super) async fn open(
+    sessions: &Sessions,
     (call, further): (Call, Further<v1::PortForwardInput>),
     target: ForwardTarget,
 ) -> Result<ForwardOutput, Status> {
@@ -110,8 +111,8 @@ fn locate(state: &State, forward: &PortForward) -> Result<(ForwardRoute, NodeId)
 }
 
 /// Returns when the log has a record that covers this connection.
-async fn record<L: Ledger>(
-    context: &NodeContext<L>,
+async fn record(
+    context: &NodeContext,
     call: &Call,
     mut forward: PortForward,
     route: &ForwardRoute,

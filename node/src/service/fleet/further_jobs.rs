@@ -1,22 +1,21 @@
 //! The usage of the jobs for which the summary of their host has no room. It is the last minute of their history.
 
 use super::Fleet;
-use crate::{
-    sessions::HostKey,
-    usage::{history::JOBS_MAX, running_copies},
-};
 use api::{
     convert::{job::key_to_proto, time_to_proto},
     v1::{self, UsageMetric},
 };
-use consensus::Ledger;
 use model::{Contact, JobKey, State};
+use node_core::{
+    rows::HostKey,
+    usage::{history::JOBS_MAX, running_copies},
+};
 use tokio::time::{Instant, timeout_at};
 
 const FURTHER_JOBS_MAX: usize = 100;
 const SPAN_MS: u64 = 60_000;
 
-impl<L: Ledger> Fleet<L> {
+impl Fleet {
     /// Gives figures to the rows of running jobs that have none. If the agent does not answer, they stay unknown.
     pub(super) async fn add_further_jobs(
         &self,

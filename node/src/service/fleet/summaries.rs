@@ -80,7 +80,7 @@ impl Summaries {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::name;
+    use node_core::testing::name;
 
     #[test]
     fn summary_serves_only_its_grouping_up_to_its_revision_and_not_for_long() {

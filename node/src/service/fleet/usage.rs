@@ -1,22 +1,14 @@
 //! Lists with usage. The rows come from one fork of the state, and no thread waits for other nodes.
 
 use super::Fleet;
-use crate::{
-    access::QuotaOwner,
-    artifacts::aside,
-    fleet::{FleetView, RouteFacts},
-    service::rejected,
-    usage::{
-        TenantUsage,
-        peers::{Collected, collect},
-    },
-};
+use crate::service::usage::peers::{Collected, collect};
 use api::v1;
-use consensus::Ledger;
+use node_core::{blocking::aside, grpc_status::rejected, limits::QuotaOwner, usage::TenantUsage};
+use node_fleet::{FleetView, RouteFacts};
 use tokio::time::Instant;
 use tonic::Status;
 
-impl<L: Ledger> Fleet<L> {
+impl Fleet {
     pub(super) async fn list_with_usage(
         &self,
         asked: v1::ListFleetRequest,

@@ -2,13 +2,8 @@
 
 use super::{GitSources, PLAN_TIME, named, no_source};
 use crate::{
-    access::{AuthorizedCall, Further, MEMORY_SHARE, PoolShare, time_for},
-    changes::{FetchedCommit, PlanOptions},
-    git::{
-        TREE_BYTES_MAX,
-        folder::{self, FolderError},
-    },
-    service::rejected,
+    changes::{FetchedCommit, PlanOptions, folder, folder::FolderError},
+    git::TREE_BYTES_MAX,
 };
 use api::{
     reason::{INVALID_MANIFEST, bad_field},
@@ -18,6 +13,11 @@ use artifact::tree::{Entry, Tree, TreeError};
 use consensus::Ledger;
 use futures::TryStreamExt;
 use model::CommitInfo;
+use node_core::{
+    access::{AuthorizedCall, Further},
+    grpc_status::rejected,
+    limits::{MEMORY_SHARE, PoolShare, time_for},
+};
 use std::sync::Arc;
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
@@ -99,7 +99,7 @@ fn without_manifests(path: &str, message: &str) -> manifest::Errors {
     }]
 }
 
-impl<L: Ledger> GitSources<L> {
+impl GitSources {
     pub(super) async fn plan_of_files(
         &self,
         mut call: AuthorizedCall<v1::PlanFilesRequest>,

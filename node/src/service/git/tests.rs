@@ -1,12 +1,13 @@
 //! Plans of files, and the commits that a caller may ask for.
 
-use crate::testing::{TestNode, draft, name, operator, tenant};
+use crate::tests::node::TestNode;
 use api::{
     status::{ClientError, manifest_errors},
     v1::{self, git_sources_client::GitSourcesClient},
 };
 use consensus::Ledger;
 use model::{Caller, Command, GitSource, ObjectSpec, Role, Scope};
+use node_core::testing::{draft, name, operator, tenant};
 use tonic::{Status, transport::Channel};
 
 const SOURCE: &str = "tenants/acme/gitsources/stores";

@@ -1,14 +1,14 @@
 //! Checks the new addresses of a member before any node uses them.
 
-use crate::{NodeContext, rpc::grpc_status};
-use consensus::{Ledger, Peer};
+use consensus::{ Peer};
 use model::{Class, NodeId, Rejection};
+use node_core::{NodeContext, grpc_status};
 use tonic::Status;
 
 /// Rejects a peer address at which the node does not answer, and a node that also runs at its
 /// recorded address. Two processes with one id could vote twice.
-pub(super) async fn check_move<L: Ledger>(
-    context: &NodeContext<L>,
+pub(super) async fn check_move(
+    context: &NodeContext,
     id: NodeId,
     recorded: &Peer,
     announced: &Peer,

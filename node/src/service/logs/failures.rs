@@ -1,10 +1,6 @@
 //! The failed production jobs of a release. Its owner reads those of the subscribers that share them.
 
 use super::{Logs, last_lines::of_all_nodes};
-use crate::{
-    last_lines::FailureKey,
-    service::{rejected, unknown},
-};
 use api::v1;
 use consensus::Ledger;
 use futures::{
@@ -16,6 +12,8 @@ use model::{
     Cluster, Deployment, JobKey, Key, ObjectKind, ObjectSpec, Phase, ReleaseKey, RolloutPhase,
     State,
 };
+use node_core::{grpc_status::rejected, rows::unknown};
+use node_sessions::last_lines::FailureKey;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
@@ -35,7 +33,7 @@ const KEPT_MAX: u32 = 20;
 /// A failure, and the job that has its log.
 type LoggedFailure = (v1::ReleaseFailure, Option<JobKey>);
 
-impl<L: Ledger> Logs<L> {
+impl Logs {
     pub(super) async fn failures(
         &self,
         resource: &str,

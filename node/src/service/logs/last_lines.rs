@@ -1,11 +1,7 @@
 //! Lists the last lines of failed jobs. Each is on the node that had its host's session then, so all nodes are asked.
 
 use super::Logs;
-use crate::{
-    NodeContext,
-    last_lines::{self, FailureKey},
-    service::{name_in, rejected, tenant_of, unknown},
-};
+use crate::service::tenant_of;
 use api::{
     reason::bad_field,
     v1::{self, peer_relay_client::PeerRelayClient},
@@ -13,6 +9,12 @@ use api::{
 use consensus::Ledger;
 use futures::future::join_all;
 use model::{Key, Name, NodeId, State};
+use node_core::{
+    NodeContext,
+    grpc_status::rejected,
+    rows::{name_in, unknown},
+};
+use node_sessions::{last_lines, last_lines::FailureKey};
 use std::{cmp::Reverse, collections::BTreeSet, time::Duration};
 use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Status};
@@ -22,7 +24,7 @@ const LIMIT_MAX: u32 = 100;
 /// Longest filter, in bytes. No name of a job is longer.
 const FILTER_BYTES_MAX: usize = 512;
 
-impl<L: Ledger> Logs<L> {
+impl Logs {
     /// Checks a request, and answers it.
     pub(super) async fn last_lines(
         &self,
@@ -72,8 +74,8 @@ fn check(asked: &v1::ListLastLinesRequest) -> Result<Option<Name>, Status> {
 }
 
 /// The last failure of each copy that a request selects, from the nodes that answer in time.
-pub(super) async fn of_all_nodes<L: Ledger>(
-    context: &NodeContext<L>,
+pub(super) async fn of_all_nodes(
+    context: &NodeContext,
     state: &State,
     tenant: &Name,
     asked: &v1::ListLastLinesRequest,
@@ -94,8 +96,8 @@ pub(super) async fn of_all_nodes<L: Ledger>(
     list
 }
 
-async fn of_node<L: Ledger>(
-    context: &NodeContext<L>,
+async fn of_node(
+    context: &NodeContext,
     id: NodeId,
     asked: &v1::ListLastLinesRequest,
 ) -> Option<v1::LastLinesList> {

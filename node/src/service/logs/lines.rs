@@ -9,19 +9,18 @@ mod source;
 mod whole;
 
 use super::Logs;
-use crate::service::rejected;
 use api::{
     BoxStream,
     log_search::{LineFilter, Mark},
     reason::bad_field,
     v1,
 };
-use consensus::Ledger;
 use futures::{
     StreamExt,
     stream::{self, SelectAll},
 };
 use model::Rejection;
+use node_core::grpc_status::rejected;
 use page::{LINES_MAX, Page};
 use shown::Shown;
 use source::{JobCopy, LogUpdate, NO_OLDER_LINES, SILENT, Splitter, UNSEARCHED_LINES_MAX, name};
@@ -50,8 +49,8 @@ const GATHER: Duration = Duration::from_millis(400);
 const RESCAN: Duration = Duration::from_secs(3);
 
 /// One call.
-pub(super) struct LogMerge<L: Ledger> {
-    logs: Logs<L>,
+pub(super) struct LogMerge {
+    logs: Logs,
     asked: v1::ReadLinesRequest,
     filter: LineFilter,
     sources: SelectAll<BoxStream<'static, (JobCopy, LogUpdate)>>,
@@ -96,9 +95,9 @@ fn search_of(asked: &v1::ReadLinesRequest) -> v1::LogSearch {
     v1::LogSearch { text, since, until, ..Default::default() }
 }
 
-impl<L: Ledger> LogMerge<L> {
+impl LogMerge {
     pub(super) async fn start(
-        logs: Logs<L>,
+        logs: Logs,
         mut asked: v1::ReadLinesRequest,
     ) -> Result<BoxStream<'static, Result<v1::LogLines, Status>>, Status> {
         let filter = check(&mut asked).map_err(rejected)?;

@@ -1,8 +1,9 @@
 //! Certifies the versions of products that ask for it. A node does that, because only a node can sign the statement.
 
-use crate::{NodeContext, keys::statement::Statement};
+use crate::keys::statement::Statement;
 use consensus::Ledger;
 use model::{Caller, Command, ReleaseCommand, ReleaseKey};
+use node_core::NodeContext;
 use std::time::Duration;
 use tonic::Status;
 
@@ -13,7 +14,7 @@ const IDLE: Duration = Duration::from_secs(10);
 const REASON: &str = "all gates are passed";
 
 /// Runs on the leader.
-pub(crate) async fn certify_when_due<L: Ledger>(context: NodeContext<L>) {
+pub(crate) async fn certify_when_due(context: NodeContext) {
     let mut applied = context.ledger.applied();
     loop {
         applied.mark_unchanged();
@@ -36,7 +37,7 @@ pub(crate) async fn certify_when_due<L: Ledger>(context: NodeContext<L>) {
     }
 }
 
-async fn certify<L: Ledger>(context: &NodeContext<L>, key: &ReleaseKey) -> Result<(), Status> {
+async fn certify(context: &NodeContext, key: &ReleaseKey) -> Result<(), Status> {
     let deadline = context.longest();
     context.linearize(deadline).await?;
     let (state, at) = context.fork();

@@ -1,20 +1,20 @@
 //! Passes the standard input of a task to its host. The control nodes store nothing of it.
 
 use super::OwnerState;
-use crate::{
-    access::{AuthorizedCall, Further},
-    audit,
-    service::{exec::work_on, rejected},
-    sessions::Sessions,
-};
+use crate::service::exec::work_on;
 use api::{reason::bad_field, v1};
-use consensus::Ledger;
 use futures::{TryStreamExt, stream};
 use model::{Contact, TaskState};
+use node_core::{
+    access::{AuthorizedCall, Further},
+    audit,
+    grpc_status::rejected,
+};
+use node_sessions::Sessions;
 use tonic::Status;
 
-pub(super) async fn send<L: Ledger>(
-    sessions: &Sessions<L>,
+pub(super) async fn send(
+    sessions: &Sessions,
     (call, further): (&AuthorizedCall<v1::TaskInput>, Further<v1::TaskInput>),
     found: &OwnerState,
 ) -> Result<v1::Outcome, Status> {

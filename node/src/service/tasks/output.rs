@@ -3,10 +3,7 @@
 //! Only the host knows the values of secrets that a run got, so it masks them.
 
 use super::OwnerState;
-use crate::{
-    service::{logs::open_on, rejected},
-    sessions::Sessions,
-};
+use crate::service::logs::open_on;
 use api::{BoxStream, reason::bad_field, v1};
 use consensus::Ledger;
 use futures::{StreamExt, stream};
@@ -14,6 +11,8 @@ use model::{
     Contact, JobKey, LEVEL_BOUNDS, Slot, TaskKey, TaskProgress, TaskRun, TaskState, Uid,
     named_secrets,
 };
+use node_core::grpc_status::rejected;
+use node_sessions::Sessions;
 use std::{collections::BTreeMap, time::Duration};
 use tonic::{Code, Status};
 
@@ -32,8 +31,8 @@ struct Attempt {
     is_withheld: bool,
 }
 
-struct Reader<L: Ledger> {
-    sessions: Sessions<L>,
+struct Reader {
+    sessions: Sessions,
     key: TaskKey,
     uid: Uid,
     number: u64,
@@ -48,8 +47,8 @@ struct Reader<L: Ledger> {
     end: Option<Status>,
 }
 
-pub(super) fn read<L: Ledger>(
-    sessions: Sessions<L>,
+pub(super) fn read(
+    sessions: Sessions,
     found: &OwnerState,
     asked: &v1::ReadTaskOutputRequest,
     masked: bool,
@@ -99,7 +98,7 @@ pub(super) fn read<L: Ledger>(
     })))
 }
 
-impl<L: Ledger> Reader<L> {
+impl Reader {
     async fn next(&mut self) -> Option<Result<v1::LogsChunk, Status>> {
         while !self.is_over {
             if let Some(chunk) = self.next_live().await {

@@ -1,12 +1,13 @@
 //! Tests of extensions and of certifications.
 
 use super::admin;
-use crate::testing::{TestNode, digest, draft, image, name, operator, package, tenant};
+use crate::tests::node::TestNode;
 use api::v1::{self, catalog_client::CatalogClient, releases_client::ReleasesClient};
 use model::{
     CatalogCommand, Command, ObjectSpec, Product, ReleaseCommand, ReleaseKey, Role, Scope,
     Subscription,
 };
+use node_core::testing::{digest, draft, image, name, operator, package, tenant};
 
 #[tokio::test]
 async fn sync_names_the_tenants_that_it_left_out() {

@@ -1,14 +1,14 @@
 //! Tests of the failures that a vendor reads.
 
-use crate::testing::{
-    TestNode, deployment, deployment_of, digest, draft, host, image, name, operator, package, spec,
-    tenant,
-};
+use crate::tests::node::{TestNode, deployment_of};
 use api::v1::{self, logs_client::LogsClient};
 use consensus::Ledger;
 use model::{
     ClusterSpec, Command, DeploymentSpec, JobKey, ObjectSpec, Product, ReleaseCommand, ReleaseKey,
     Role, Scope, Slot, Subscription, Targets,
+};
+use node_core::testing::{
+    deployment, digest, draft, host, image, name, operator, package, spec, tenant,
 };
 
 /// The clusters of tenant `east`. Each has one host of its own name.
@@ -57,7 +57,8 @@ async fn crash_with(node: &TestNode, new: &str) {
             ..Default::default()
         };
         assert!(
-            crate::last_lines::keep(&node.context, &(name("east"), name(cluster)), report).await
+            node_sessions::last_lines::keep(&node.context, &(name("east"), name(cluster)), report)
+                .await
         );
     }
 }

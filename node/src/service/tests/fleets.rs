@@ -1,8 +1,8 @@
 //! Reads of whole fleets: shared summaries, and the turns of lists.
 
 use super::*;
-use crate::{SystemClock, access::QuotaOwner};
 use model::{Clock, Timestamp};
+use node_core::{SystemClock, limits::QuotaOwner};
 use std::sync::Arc;
 
 struct StoppedClock(Timestamp);

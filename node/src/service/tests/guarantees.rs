@@ -1,13 +1,14 @@
 //! Tests the nine guarantees of a watch, each by its name, over real TLS with concurrent writers.
 
 use super::{admin, reason};
-use crate::{
-    Config, WatchConfig,
-    testing::{TestNode, cluster, host, large_host, name, tenant},
-};
+use crate::tests::node::TestNode;
 use api::v1::{self, watch_client::WatchClient};
 use consensus::Ledger;
 use model::{Command, Revision};
+use node_core::{
+    Config, WatchConfig,
+    testing::{cluster, host, large_host, name, tenant},
+};
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,

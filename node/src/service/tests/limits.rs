@@ -32,7 +32,7 @@ async fn busy_operators_do_not_block_agents() {
         (refused.code(), reason(&refused).as_str()),
         (Code::ResourceExhausted, "OVERLOADED")
     );
-    let agent = node.client(Some(crate::testing::agent("acme", "h1")));
+    let agent = node.client(Some(node_core::testing::agent("acme", "h1")));
     let mut agents = v1::agents_client::AgentsClient::new(agent);
     let silent = tokio_stream::pending();
     if let Err(status) = agents.session(silent).await {

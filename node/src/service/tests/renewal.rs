@@ -1,13 +1,14 @@
 //! Tests of certificate renewal.
 
 use super::{admin, enrol, reason, token};
-use crate::{
-    Config,
-    testing::{TestNode, name, operator, tenant},
-};
+use crate::tests::node::TestNode;
 use api::v1;
 use identity::{CertificateBundle, CertificateRequest, RotatingCertificate};
 use model::{Command, Role, Scope, TokenKind};
+use node_core::{
+    Config,
+    testing::{name, operator, tenant},
+};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Status};

@@ -1,12 +1,12 @@
 //! Chooses the hosts that a history is read from.
 
-use crate::{
-    fleet::FleetView,
-    service::unknown,
-    usage::{history::JOBS_MAX, running_copies},
-};
 use api::reason::bad_field;
 use model::{Contact, Job, JobKey, Key, Name, Rejection, Timestamp};
+use node_core::{
+    rows::unknown,
+    usage::{history::JOBS_MAX, running_copies},
+};
+use node_fleet::FleetView;
 use std::collections::BTreeMap;
 
 const MOVED: &str = "Some replicas have moved. Their time on earlier hosts is missing.";
@@ -145,11 +145,11 @@ fn spread<T: Copy>(items: &[T], most: usize) -> Vec<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::name;
+    use node_core::testing::name;
 
     #[test]
     fn history_of_a_job_that_has_moved_says_what_it_lacks() {
-        let (state, start) = (crate::fleet::tests::Fleet::running().state, Timestamp(0));
+        let (state, start) = (node_fleet::testing::Fleet::running().state, Timestamp(0));
         let mut job = state.jobs_on(&name("acme"), &name("h01")).next().unwrap().1.clone();
         job.data_on = Some(name("h01"));
         assert!(notes_of_job(&job, start, true).is_empty());

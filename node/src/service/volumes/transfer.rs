@@ -1,13 +1,6 @@
 //! Exports and imports volumes. The archive passes through the control nodes, which store nothing of it.
 
 use super::{Volumes, end_of_input, named_copy};
-use crate::{
-    NodeContext,
-    access::{AuthorizedCall, Further},
-    audit,
-    rpc::grpc_status,
-    service::{name_in, rejected, unknown},
-};
 use api::{
     BoxStream,
     convert::volume::key_of_resource,
@@ -21,6 +14,13 @@ use model::{
     Class, Command, DriverKind, JobKey, Key, Name, Rejection, State, VolumeCommand, VolumeId,
     VolumeKey, rejection::Code,
 };
+use node_core::{
+    NodeContext,
+    access::{AuthorizedCall, Further},
+    audit, grpc_status,
+    grpc_status::rejected,
+    rows::{name_in, unknown},
+};
 use std::{
     sync::{Arc, OnceLock},
     time::Duration,
@@ -30,7 +30,7 @@ use tonic::Status;
 
 type Chunks = BoxStream<'static, Result<v1::VolumeChunk, Status>>;
 
-impl<L: Ledger> Volumes<L> {
+impl Volumes {
     pub(super) async fn export(
         &self,
         call: AuthorizedCall<v1::DownloadVolumeRequest>,
@@ -122,12 +122,12 @@ impl<L: Ledger> Volumes<L> {
     }
 }
 
-fn deadline<L: Ledger>(context: &NodeContext<L>) -> Instant {
+fn deadline(context: &NodeContext) -> Instant {
     Instant::now() + Duration::from_millis(context.config.server.call_timeout_ms)
 }
 
 /// Whether the log knows the digests of archives.
-fn has_level<L: Ledger>(context: &NodeContext<L>) -> bool {
+fn has_level(context: &NodeContext) -> bool {
     context.ledger.read(|state| state.globals.feature_level) >= model::LEVEL_DATA
 }
 

@@ -8,13 +8,13 @@ use super::{
     Watcher, ended,
     queue::{BatchSize, QueueSpace, SizedEvent},
 };
-use crate::journal::{JournalEntry, JournalReader};
 use api::{
     convert::watch::{self as convert, EventContext},
     v1,
 };
 use consensus::{Ledger, WatchError};
 use model::Revision;
+use node_core::journal::{JournalEntry, JournalReader};
 use std::{pin::pin, time::Duration};
 use storage::Failpoint;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -64,13 +64,13 @@ fn lagged(before: Revision) -> Status {
     ended(WatchError::Lagged { resume_revision: before })
 }
 
-impl<L: Ledger> Watcher<L> {
+impl Watcher {
     /// Sends the events of a revision that pass the filter. True if there were any. `events`
     /// continues after this revision, and `before` is the revision to resume from after a timeout.
     pub(super) async fn send_event(
         &mut self,
         mut event: JournalEntry,
-        events: &mut JournalReader<L>,
+        events: &mut JournalReader,
         before: Revision,
     ) -> Result<bool, Status> {
         self.call.check_not_expired(self.context.clock.now())?;
@@ -140,7 +140,7 @@ impl<L: Ledger> Watcher<L> {
         &self,
         size: BatchSize,
         event: JournalEntry,
-        events: &mut JournalReader<L>,
+        events: &mut JournalReader,
         before: Revision,
     ) -> Result<Option<(QueueSpace, JournalEntry)>, Status> {
         let now = Instant::now();

@@ -1,14 +1,12 @@
 //! Decides which changes a watch sends.
 
 use super::{EVERYTHING, ONE_TENANT};
-use crate::{
-    fleet::events::{forwarded_job, source_of},
-    journal::tenant_of,
-};
 use api::{
     access::AccessRule, limits::WATCH_RESOURCES_MAX, reason::bad_field, selector::Selector, v1,
 };
 use model::{Key, Labels, Name, PlantedBug, Rejection, Row, RowChange, State};
+use node_core::journal::tenant_of;
+use node_fleet::events::{forwarded_job, source_of};
 use std::collections::BTreeSet;
 
 /// The filter of a watch.
@@ -207,11 +205,12 @@ fn labels(row: &Row) -> Option<&Labels> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{
-        TestNode, cluster, deployment, digest, host, image, name, package, spec, tenant,
-    };
+    use crate::tests::node::TestNode;
     use consensus::Ledger;
     use model::{Command, JobKey, Slot};
+    use node_core::testing::{
+        cluster, deployment, digest, host, image, name, package, spec, tenant,
+    };
 
     fn job(deployment: &str) -> JobKey {
         JobKey {

@@ -1,12 +1,12 @@
 //! The queue of one watcher, limited in events and bytes.
 
-use crate::{
-    WatchConfig,
-    access::{ReservedBytes, ResponseMemory, WatchSlot},
-};
 use api::{BoxStream, v1};
 use futures::{StreamExt, stream};
 use model::Revision;
+use node_core::{
+    WatchConfig,
+    limits::{ReservedBytes, ResponseMemory, WatchSlot},
+};
 use std::{
     iter,
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},

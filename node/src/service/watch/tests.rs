@@ -1,21 +1,21 @@
 //! Tests of watches: filters, memory limits and resuming.
 
 use super::*;
-use crate::{
-    Config,
-    testing::{TestNode, host, large_host, name, operator, tenant},
-};
+use crate::tests::node::TestNode;
 use api::status::ClientError;
-use consensus::MemoryLedger;
 use futures::StreamExt;
 use model::{Command, NodeId, Scope};
+use node_core::{
+    Config,
+    testing::{host, large_host, name, operator, tenant},
+};
 
 type Messages = BoxStream<'static, Result<v1::WatchEvent, Status>>;
 
 /// A watch of everything.
 struct TestWatch {
-    watcher: Watcher<MemoryLedger>,
-    events: JournalReader<MemoryLedger>,
+    watcher: Watcher,
+    events: JournalReader,
     messages: Messages,
     memory: ResponseMemory,
     /// If this is dropped, the watch assumes that the ledger stopped.

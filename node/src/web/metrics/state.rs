@@ -1,8 +1,8 @@
 //! The series of the replicated state, which are the same on all control nodes.
 
 use super::{Labels, Scrape, Series, labels};
-use crate::{fleet, service::of_tenant};
 use model::{Contact, Deployment, Name, RolloutPhase};
+use node_core::rows::of_tenant;
 use std::collections::BTreeMap;
 
 impl<'a> Scrape<'a> {
@@ -80,10 +80,10 @@ impl<'a> Scrape<'a> {
 
     pub(super) fn write_clusters(self, out: &mut Series) {
         let all = self.tenants().flat_map(|tenant| {
-            let clusters = fleet::FleetView::new(self.state, tenant, self.now).of_clusters();
+            let clusters = node_fleet::FleetView::new(self.state, tenant, self.now).of_clusters();
             clusters.into_iter().map(move |(row, health)| {
                 let labels = labels(tenant, "cluster", &row.meta.name);
-                (with(labels, "health", fleet::word(health)), 1.0)
+                (with(labels, "health", node_fleet::word(health)), 1.0)
             })
         });
         out.of("muster_cluster_health", "The health of each cluster, in the label health.", all);

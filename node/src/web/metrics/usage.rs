@@ -4,9 +4,9 @@
 //! or a version: a fleet has one series of a kind for each host, and one for each deployment and node.
 
 use super::{Scrape, Series, labels};
-use crate::usage::{DeploymentUsage, OwnUsage, UsageStore};
 use api::v1::UsageFigures;
 use model::{Name, NodeId};
+use node_core::usage::{DeploymentUsage, OwnUsage, UsageStore};
 
 /// A name, a description and the value, if it is known.
 type Gauge<T> = (&'static str, &'static str, fn(&T) -> Option<f64>);
@@ -84,8 +84,8 @@ fn write(out: &mut Series, tenants: &[(&Name, OwnUsage)]) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{testing::name, usage::SumAndMax};
     use api::v1::DiskUsage;
+    use node_core::{testing::name, usage::SumAndMax};
 
     #[test]
     fn values_have_base_units_and_unknown_ones_have_no_series() {

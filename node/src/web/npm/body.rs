@@ -1,17 +1,8 @@
 //! The bodies of requests and answers. Large ones go through a file, so a slow client holds no memory.
 
 use super::{Answer, Npm};
-use crate::{
-    access::{PoolShare, time_for},
-    artifacts::{
-        aside,
-        npm::{NpmAccess, NpmRequest},
-        spool::{TempFile, of_io, parts},
-    },
-    web::{Body, full, whole},
-};
+use crate::web::{Body, full, whole};
 use artifact::npm::{AUDIT_BYTES_MAX, AuditKind, TARBALL_BYTES_MAX};
-use consensus::Ledger;
 use futures::{TryStreamExt, stream};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::{
@@ -20,12 +11,19 @@ use hyper::{
     header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderValue},
 };
 use model::Name;
+use node_core::{
+    blocking::aside,
+    limits::{PoolShare, time_for},
+};
+use node_registry::{
+    npm::{NpmAccess, NpmRequest},
+    spool::{TempFile, of_io, parts},
+};
 use serde_json::Value;
 use std::{
     io::{self, BufWriter, Seek, Write},
     time::Duration,
 };
-use storage::Disk;
 use tempfile::SpooledData;
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
@@ -37,7 +35,7 @@ const SMALL_BYTES_MAX: usize = 16 << 10;
 /// An answer up to this size stays in memory, and may be compressed.
 const ANSWER_BYTES: usize = 2 << 20;
 
-impl<L: Ledger, D: Disk> Npm<L, D> {
+impl Npm {
     pub(super) async fn small(&self, body: Body) -> Result<Value, Status> {
         let bytes = timeout_at(self.0.deadline(), whole(body, SMALL_BYTES_MAX)).await;
         let broken =

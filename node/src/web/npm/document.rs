@@ -1,8 +1,7 @@
 //! The metadata of a package, in the form that the client accepts, unless the client has it already.
 
 use super::{Answer, Npm};
-use crate::{artifacts::npm::NpmAccess, web::full};
-use consensus::Ledger;
+use crate::web::full;
 use hyper::{
     HeaderMap, Response, StatusCode,
     header::{
@@ -10,7 +9,7 @@ use hyper::{
     },
     http::request::Parts,
 };
-use storage::Disk;
+use node_registry::npm::NpmAccess;
 
 const ABBREVIATED: &str = "application/vnd.npm.install-v1+json";
 
@@ -35,7 +34,7 @@ fn prefers_abbreviated(headers: &HeaderMap) -> bool {
     abbreviated > 0.0 && abbreviated >= weight(headers, "application/json")
 }
 
-impl<L: Ledger, D: Disk> Npm<L, D> {
+impl Npm {
     /// The package, for a client of the registry at `address`.
     pub(super) async fn document(&self, at: &NpmAccess, address: String, head: &Parts) -> Answer {
         // Such a client sends the document back. It also reports a version that is not listed as unpublished.

@@ -1,10 +1,8 @@
 //! `npm search`, among the packages that a tenant has published.
 
 use super::Npm;
-use consensus::Ledger;
 use model::Name;
 use serde_json::{Value, json};
-use storage::Disk;
 use tonic::Status;
 
 const SIZE: usize = 20;
@@ -13,7 +11,7 @@ const SIZE_MAX: usize = 250;
 const KEYWORDS_MAX: usize = 100;
 const KEYWORD_BYTES_MAX: usize = 100;
 
-impl<L: Ledger, D: Disk> Npm<L, D> {
+impl Npm {
     /// The packages with all words of the query in their name, description or keywords.
     pub(super) async fn search(&self, tenant: &Name, query: &str) -> Result<Value, Status> {
         let field = |name: &str| {
@@ -26,7 +24,7 @@ impl<L: Ledger, D: Disk> Npm<L, D> {
         let (state, mut found) = (self.0.state().await?, Vec::new());
         let published: Vec<_> = state
             .npm_packages(tenant)
-            .filter(|repository| !crate::artifacts::npm::is_copy(&state, tenant, repository))
+            .filter(|repository| !node_registry::npm::is_copy(&state, tenant, repository))
             .collect();
         for repository in published {
             let turn = self.0.turn(tenant, &repository, 0).await?;

@@ -1,7 +1,6 @@
 //! Downloads of blobs.
 
 use super::{Access, Answer, CONTENT_DIGEST, RegistryService, add, empty, failure::RegistryError};
-use consensus::Ledger;
 use futures::StreamExt;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::{
@@ -13,9 +12,8 @@ use hyper::{
     },
 };
 use model::{ContentDigest, ContentName};
-use storage::Disk;
 
-impl<L: Ledger, D: Disk> RegistryService<L, D> {
+impl RegistryService {
     /// Sends a blob or a part of it.
     pub(super) async fn blob(
         &self,

@@ -6,7 +6,6 @@ use super::{
     full,
     manifests::ManifestFields,
 };
-use crate::access::parsed_size;
 use consensus::Ledger;
 use hyper::{
     Response,
@@ -14,9 +13,9 @@ use hyper::{
 };
 use identity::Principal;
 use model::{ContentDigest, ContentName, ContentValue, Name, Repository, Role, State};
+use node_core::limits::parsed_size;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
-use storage::Disk;
 
 /// A page of referrers ends after manifests of this size.
 const REFERRERS_PAGE_BYTES: u64 = 1 << 20;
@@ -58,12 +57,12 @@ impl Page {
     }
 }
 
-impl<L: Ledger, D: Disk> RegistryService<L, D> {
+impl RegistryService {
     /// The repositories that the caller may read.
     pub(super) fn catalog(&self, caller: &Principal, query: &Query) -> Answer {
         let last = query.get("last").and_then(|last| super::path::read_place(last).ok());
         let page = self.context().ledger.read(|state| {
-            let visible = crate::access::visible_to(state, caller, Role::Viewer);
+            let visible = node_core::access::visible_to(state, caller, Role::Viewer);
             let first = state.repository_after(last.as_ref());
             let all = std::iter::successors(first, |last| state.repository_after(Some(last)));
             Page::of(

@@ -5,22 +5,20 @@ use super::{
     failure::{Code, RegistryError},
     full,
 };
-use crate::{
-    access::{PoolShare, QuotaOwner, parsed_size},
-    artifacts::aside,
-};
 use artifact::container::DOCUMENT_BYTES_MAX;
 use bytes::{Bytes, BytesMut};
-use consensus::Ledger;
 use http_body_util::BodyExt;
 use hyper::{
     Request, Response,
     header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderName, HeaderValue, X_CONTENT_TYPE_OPTIONS},
 };
 use model::{ContentDigest, ContentManifest, ContentName, ContentValue};
+use node_core::{
+    blocking::aside,
+    limits::{PoolShare, QuotaOwner, parsed_size},
+};
 use serde::Deserialize;
 use std::{collections::BTreeSet, time::Duration};
-use storage::Disk;
 use tokio::time::{Instant, timeout_at};
 
 const SUBJECT: HeaderName = HeaderName::from_static("oci-subject");
@@ -142,7 +140,7 @@ fn named(
     std::iter::once(manifest).chain(tags.into_iter().map(tag)).collect()
 }
 
-impl<L: Ledger, D: Disk> RegistryService<L, D> {
+impl RegistryService {
     pub(super) async fn manifest(&self, access: &Access, mut name: ContentName) -> Answer {
         let mut content = match self.find(access, name.clone()).await {
             Ok(content) => content,
@@ -259,7 +257,7 @@ impl<L: Ledger, D: Disk> RegistryService<L, D> {
         bytes: Bytes,
         stated: Option<ContentDigest>,
     ) -> Result<(ContentDigest, model::Blob), RegistryError> {
-        let of_store = crate::artifacts::of_store;
+        let of_store = node_registry::of_store;
         let mut staging = self.artifacts.stage(self.artifacts.push_id()?).await?;
         staging.append(&bytes).await.map_err(of_store)?;
         let found = if stated.as_ref().is_some_and(ContentDigest::is_sha512) {

@@ -4,14 +4,12 @@
 use super::{Access, Body, CONTENT_DIGEST, RegistryService, add, full};
 use crate::keys::statement::PAYLOAD_TYPE;
 use artifact::{Digest, chart::MANIFEST};
-use consensus::Ledger;
 use hyper::{
     Response,
     header::{CONTENT_LENGTH, CONTENT_TYPE},
 };
 use model::{ContentDigest, ContentName, ContentValue};
 use serde_json::{Value, json};
-use storage::Disk;
 
 const ENVELOPE: &str = "application/vnd.dsse.envelope.v1+json";
 const EMPTY: (&str, &str) = ("application/vnd.oci.empty.v1+json", "{}");
@@ -28,7 +26,7 @@ fn descriptor((media_type, text): (&str, &str)) -> Value {
     json!({ "mediaType": media_type, "digest": Digest::of(text.as_bytes()).to_string(), "size": text.len() })
 }
 
-impl<L: Ledger, D: Disk> RegistryService<L, D> {
+impl RegistryService {
     /// The tenant's statements about the images of a repository.
     fn statements(&self, access: &Access) -> Vec<Referrer> {
         let (state, _) = self.context().fork();

@@ -21,28 +21,24 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
-use storage::Disk;
+use storage::{ disk::real::RealDisk};
 use tokio::time::{Instant, timeout};
 
 const UPLOAD_ID: HeaderName = HeaderName::from_static("docker-upload-uuid");
 
 /// The uploads of this node.
-pub(super) struct Uploads<D: Disk>(BTreeMap<UploadId, Arc<Upload<D>>>);
+#[derive(Default)]
+pub(super) struct Uploads(BTreeMap<UploadId, Arc<Upload>>);
 
-impl<D: Disk> Default for Uploads<D> {
-    fn default() -> Self {
-        Self(BTreeMap::new())
-    }
-}
 
-struct Upload<D: Disk> {
+struct Upload {
     place: TenantRepository,
     touched: Mutex<Instant>,
     /// `None` once it is finished or cancelled.
-    staging: tokio::sync::Mutex<Option<StagedBlob<D>>>,
+    staging: tokio::sync::Mutex<Option<StagedBlob<RealDisk>>>,
 }
 
-impl<D: Disk> Upload<D> {
+impl Upload {
     fn touch(&self) {
         *self.touched.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
     }
@@ -52,15 +48,15 @@ impl<D: Disk> Upload<D> {
     }
 }
 
-impl<L: Ledger, D: Disk> RegistryService<L, D> {
-    fn uploads(&self) -> MutexGuard<'_, Uploads<D>> {
+impl RegistryService {
+    fn uploads(&self) -> MutexGuard<'_, Uploads> {
         // No critical section can leave the map inconsistent.
         self.uploads.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn upload(&self, access: &Access, id: &UploadId) -> Result<Arc<Upload<D>>, RegistryError> {
+    fn upload(&self, access: &Access, id: &UploadId) -> Result<Arc<Upload>, RegistryError> {
         let known = self.uploads().0.get(id).cloned();
-        let own = |upload: &Arc<Upload<D>>| {
+        let own = |upload: &Arc<Upload>| {
             upload.place.0 == access.tenant && upload.place.1 == access.repository
         };
         let upload = known.filter(own).ok_or_else(RegistryError::unknown_upload)?;
@@ -78,7 +74,7 @@ impl<L: Ledger, D: Disk> RegistryService<L, D> {
         let uploads = self.uploads();
         let own = uploads.0.values().filter(|upload| upload.place.0 == *tenant).count();
         let free = self.context().config.web.uploads_max.saturating_sub(uploads.0.len());
-        crate::access::is_fair(own as u64, free as u64)
+        node_core::limits::is_fair(own as u64, free as u64)
     }
 
     /// Removes the idle uploads of one tenant, or of all.
@@ -150,7 +146,7 @@ impl<L: Ledger, D: Disk> RegistryService<L, D> {
         let push = Command::PutContent { tenant, repository, items: Vec::new() };
         let rejected = |state: &State| consensus::rejected_by_level(&push, state);
         match self.context().ledger.read(rejected).map(|outcome| outcome.result) {
-            Some(Err(rejection)) => Err(crate::rpc::grpc_status::of_rejection(&rejection).into()),
+            Some(Err(rejection)) => Err(node_core::grpc_status::of_rejection(&rejection).into()),
             _ => Ok(()),
         }
     }
@@ -206,8 +202,8 @@ impl<L: Ledger, D: Disk> RegistryService<L, D> {
     /// Adds the body of a request to an upload.
     async fn take(
         &self,
-        upload: &Upload<D>,
-        staging: &mut StagedBlob<D>,
+        upload: &Upload,
+        staging: &mut StagedBlob<RealDisk>,
         request: Request<Body>,
     ) -> Result<(), RegistryError> {
         check_begin(request.headers(), staging.length_bytes())?;
@@ -226,7 +222,7 @@ impl<L: Ledger, D: Disk> RegistryService<L, D> {
                     artifact::StoreError::BlobTooLarge { .. } => {
                         RegistryError::new(Code::SizeInvalid, error)
                     }
-                    error => crate::artifacts::of_store(error).into(),
+                    error => node_registry::of_store(error).into(),
                 })?;
             }
             upload.touch();
@@ -259,7 +255,7 @@ impl<L: Ledger, D: Disk> RegistryService<L, D> {
         } else {
             staging.sha256().await.map(|digest| digest.to_string())
         };
-        let found = found.map_err(crate::artifacts::of_store)?;
+        let found = found.map_err(node_registry::of_store)?;
         if found != digest.as_str() {
             let message = format!("the content has the digest {found}, not {digest}");
             return Err(RegistryError::new(Code::DigestInvalid, message));

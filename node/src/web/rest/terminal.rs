@@ -5,22 +5,18 @@
 mod relay;
 
 use super::{CHECK_EVERY, RestGateway, no_token};
-use crate::{
-    access::ConnectionInfo,
-    service::rejected,
-    web::{
-        Body, credentials::RestToken, full, headers::PAGE_ORIGIN, port::HeldConnection, sign_in,
-    },
+use crate::web::{
+    Body, credentials::RestToken, full, headers::PAGE_ORIGIN, port::HeldConnection, sign_in,
 };
 use api::{
     reason::bad_field,
     v1::{self, exec_client::ExecClient},
 };
-use consensus::Ledger;
 use hyper::{HeaderMap, Request, Response, header::HeaderValue, upgrade::Upgraded};
 use hyper_util::rt::TokioIo;
 use identity::Peer;
 use model::Name;
+use node_core::{access::ConnectionInfo, grpc_status::rejected};
 use std::sync::Arc;
 use tokio::{sync::mpsc, time::sleep};
 use tokio_stream::wrappers::ReceiverStream;
@@ -30,7 +26,7 @@ use tower::Layer;
 
 const RUN: &str = "/muster.v1.Exec/Run";
 
-impl<L: Ledger> RestGateway<L> {
+impl RestGateway {
     /// `GET /terminal`: accepts the WebSocket, and serves it until the command, the caller's right or the port ends.
     pub(in crate::web) fn open_terminal(
         self: Arc<Self>,

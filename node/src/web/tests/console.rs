@@ -1,8 +1,8 @@
 //! Sign-ins, the content policy, events and metrics.
 
 use super::*;
-use crate::testing::{cluster, host};
 use model::{SignIn, limits::SIGN_INS_MAX};
+use node_core::testing::{cluster, host};
 
 /// The two halves of a sign-in.
 struct Browser {
@@ -77,7 +77,7 @@ async fn a_sign_in_needs_both_halves_and_its_own_origin() {
 async fn a_link_works_once_and_sign_ins_end_with_their_token_or_their_number() {
     let node = start().await;
     let link = SignIn { name: name("bob"), link: true, parent: None };
-    let code = super::sign_in::create(&node.context, link, None, node.context.longest())
+    let code = crate::sign_on::sign_in::create(&node.context, link, None, node.context.longest())
         .await
         .unwrap()
         .0
@@ -101,7 +101,7 @@ async fn a_link_works_once_and_sign_ins_end_with_their_token_or_their_number() {
 
 #[tokio::test]
 async fn only_the_console_is_a_page() {
-    let mut config = crate::Config::default();
+    let mut config = node_core::Config::default();
     config.web.embedded = &[("index.html", &[b' '; 2_000])];
     let node = TestNode::start_with(config).await;
     node.decide(tenant("acme")).await;

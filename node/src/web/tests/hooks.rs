@@ -1,8 +1,8 @@
 //! Webhooks of Git servers.
 
 use super::*;
-use crate::testing::draft;
 use model::{Caller, GitSource, ObjectSpec, Secret};
+use node_core::testing::draft;
 
 const PATH: &str = "/hooks/git/acme/stores";
 

@@ -1,9 +1,9 @@
 //! Large, slow and costly requests: they are refused early, and hold up no other tenant.
 
 use super::*;
-use crate::testing::{digest, image};
 use futures::{FutureExt, stream};
 use http_body_util::StreamBody;
+use node_core::testing::{digest, image};
 
 const APPLY: (&str, &str) = ("POST", "/v1/Apply/ApplyManifests?tenant=acme");
 const FILE: [(&str, &str); 1] = [("content-type", "application/octet-stream")];
@@ -45,7 +45,7 @@ async fn json_with_too_many_values_is_refused_by_name() {
 
 #[tokio::test]
 async fn uploads_have_a_share_for_each_tenant_and_stalled_ones_lose_it() {
-    let mut config = crate::Config::default();
+    let mut config = node_core::Config::default();
     config.web.uploads_max = 4;
     let node = TestNode::start_with(config).await;
     node.decide(tenant("acme")).await;
@@ -78,7 +78,7 @@ async fn refusal(parameters: impl Iterator<Item = (String, String)>) -> Value {
     let node = start().await;
     node.decide(image("acme", digest(1))).await;
     let writer = client(&node, "ann", Role::Operator).await;
-    let mut package = crate::testing::package("acme", "shop", digest(1));
+    let mut package = node_core::testing::package("acme", "shop", digest(1));
     let Command::ApplyPackage { catalog, .. } = &mut package else { unreachable!() };
     let parameters = parameters.enumerate().map(|(at, (validator, default))| model::Parameter {
         name: format!("P{at}"),

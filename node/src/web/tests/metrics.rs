@@ -1,7 +1,7 @@
 //! The metrics of one tenant.
 
 use super::*;
-use crate::testing::{cluster, deployment, digest, host, image, package, spec};
+use node_core::testing::{cluster, deployment, digest, host, image, package, spec};
 
 async fn series(client: &Client<'_>, path: &str) -> Vec<String> {
     let answer = client.get(path).await;

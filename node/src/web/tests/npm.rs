@@ -3,7 +3,7 @@
 mod other_registry;
 
 use super::{Answer, Client, client};
-use crate::testing::{TestNode, draft, name, tenant};
+use crate::tests::node::TestNode;
 use artifact::npm::AuditKind;
 use consensus::Ledger;
 use futures::future::join_all;
@@ -11,6 +11,7 @@ use model::{
     Blob, Command, ContentDigest, ContentManifest, ContentName, ContentValue, NPM_METADATA,
     ObjectSpec, Repository, Revision, Role, Secret, State, npm_tag,
 };
+use node_core::testing::{draft, name, tenant};
 use other_registry::{OtherRegistry, Version, gzip};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -30,7 +31,7 @@ struct Setup {
 impl Setup {
     async fn start() -> Self {
         let (upstream, second) = (OtherRegistry::start().await, OtherRegistry::start().await);
-        let mut config = crate::Config::default();
+        let mut config = node_core::Config::default();
         config.artifacts.http_registries = vec![upstream.host.clone(), second.host.clone()];
         config.server.call_timeout_ms = PATIENCE.as_secs() * 1_000;
         let node = TestNode::start_with(config).await;

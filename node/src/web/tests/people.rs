@@ -1,10 +1,11 @@
 //! People of an identity provider at both ports: their roles, and the end of everything that they hold.
 
+use crate::sign_on::sign_in;
 use super::*;
-use crate::testing::{draft, operator};
 use api::{status::ClientError, v1};
 use identity::{CertificateRequest, Principal};
 use model::{Person, PersonSignIn, PersonUse};
+use node_core::testing::{draft, operator};
 
 const MANIFESTS: &str = "\
 {apiVersion: muster/v1, kind: RoleBinding, metadata: {name: ops},
@@ -156,7 +157,7 @@ async fn a_logout_ends_only_its_own_login() {
 
 #[tokio::test]
 async fn a_sign_in_expires_although_nothing_is_written_and_its_certificate_lasts() {
-    let mut config = crate::Config::default();
+    let mut config = node_core::Config::default();
     config.watch.bookmark_ms = 20;
     let node = TestNode::start_with(config).await;
     node.decide(tenant("acme")).await;

@@ -1,9 +1,9 @@
 //! Answers that pass a proxy, and the refusals of the terminal's WebSocket.
 
 use super::*;
-use crate::{WebConfig, testing::host};
 use futures::{SinkExt, StreamExt};
 use identity::{Principal, RotatingCertificate};
+use node_core::{WebConfig, testing::host};
 use std::net::SocketAddr;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -72,7 +72,7 @@ async fn sign_in_with(node: &TestNode, token: &str, headers: &[(&str, &str)]) ->
 
 #[tokio::test]
 async fn terminal_needs_an_upgrade_and_its_own_origin() {
-    let mut config = crate::Config::default();
+    let mut config = node_core::Config::default();
     config.web.public_url = "https://muster.example.com/".to_owned();
     let node = TestNode::start_with(config).await;
     let plain = Client { node: &node, password: None }.get("/terminal").await;
@@ -199,7 +199,7 @@ async fn stream_is_not_buffered_and_never_silent() {
 
 #[tokio::test]
 async fn sign_in_follows_the_address_that_the_browser_sees() {
-    let mut config = crate::Config::default();
+    let mut config = node_core::Config::default();
     config.web.tls = false;
     let node = TestNode::start_with(config).await;
     node.decide(tenant("acme")).await;

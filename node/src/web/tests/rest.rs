@@ -1,8 +1,8 @@
 //! REST, and the rights in the release workflow.
 
 use super::*;
-use crate::testing::{digest, host, image, package};
 use api::access::{CallerKind, TABLE};
+use node_core::testing::{digest, host, image, package};
 
 impl Client<'_> {
     async fn post(&self, call: &str, body: Value) -> Answer {

@@ -5,10 +5,11 @@ mod problems;
 mod provider;
 
 use super::{Answer, Client, client, start};
-use crate::testing::{TestNode, draft, name};
+use crate::tests::node::TestNode;
 use consensus::Ledger;
 use identity::TestSigner;
 use model::{Command, PeopleBinding, PeopleSelector, ProviderSpec, Revision, Role, Scope, State};
+use node_core::testing::{draft, name};
 use provider::{Fields, Provider, SECRET, fields};
 use serde_json::{Value, json};
 use std::time::Duration;

@@ -31,7 +31,7 @@ async fn log_lines_of_every_kind_of_call_have_its_tenant_and_id() {
     let mut request =
         tonic::Request::new(ListRequest { tenant: "acme".into(), ..Default::default() });
     request.metadata_mut().insert("x-request-id", "grpc".parse().unwrap());
-    let channel = node.client(Some(crate::testing::operator("ann")));
+    let channel = node.client(Some(node_core::testing::operator("ann")));
     HostsClient::new(channel).list(request).await.unwrap();
 
     let lines = std::fs::read_to_string(log.path()).unwrap();

@@ -1,7 +1,6 @@
 //! Each way in which a cluster loses something, and changes that only look like one.
 
 use super::{Judge, Verdict};
-use crate::testing::{application, deployment, digest, draft, image, name, spec, tenant};
 use model::{
     Application, Caller, CatalogEntry, ClusterSpec, Command, ConcurrencyPolicy, Context,
     DeploymentSpec, Draft, DriverKind, Event, FEATURE_LEVEL_MAX, GitSource, Labels, ObjectKind,
@@ -9,6 +8,7 @@ use model::{
     Schedule, Site, Stamp, State, Targets, Task, TaskOwner, TaskRules, TaskState, TaskTarget,
     Timestamp, Volume,
 };
+use node_core::testing::{application, deployment, digest, draft, image, name, spec, tenant};
 
 fn labels(tier: &str) -> Labels {
     Labels::from([("tier".to_owned(), tier.to_owned())])

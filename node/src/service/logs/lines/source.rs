@@ -8,7 +8,6 @@ use api::{
     status::ClientError,
     v1,
 };
-use consensus::Ledger;
 use futures::{StreamExt, TryStreamExt, stream};
 use model::{JobKey, Name};
 use tonic::Status;
@@ -48,8 +47,8 @@ pub(super) enum LogUpdate {
 }
 
 /// Reads a log when the stream is polled.
-pub(super) fn open<L: Ledger>(
-    logs: Logs<L>,
+pub(super) fn open(
+    logs: Logs,
     asked: v1::ReadLogsRequest,
     mut splitter: Splitter,
 ) -> BoxStream<'static, LogUpdate> {
@@ -178,7 +177,7 @@ impl Splitter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::name;
+    use node_core::testing::name;
 
     fn splitter(text: &str) -> Splitter {
         let key = JobKey {

@@ -3,10 +3,10 @@
 //! Each side acknowledges the other's messages, and sends only a window ahead. So the socket can always be read: Ctrl-C
 //! overtakes a flood of output, and a closed tab is noticed while the command reads no input.
 
-use crate::service::rejected;
 use api::{reason::bad_field, v1};
 use bytes::Bytes;
 use futures::{SinkExt, Stream, StreamExt};
+use node_core::grpc_status::rejected;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::{collections::VecDeque, time::Duration};

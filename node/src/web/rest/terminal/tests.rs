@@ -1,9 +1,10 @@
 //! The relay between a client and a command that the test plays, and the end of a caller's right.
 
 use super::{relay::*, *};
-use crate::testing::{TestNode, name, tenant};
+use crate::tests::node::TestNode;
 use futures::{FutureExt, SinkExt, StreamExt};
 use model::{Command, Role, Scope, TokenKind};
+use node_core::testing::{name, tenant};
 use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::{

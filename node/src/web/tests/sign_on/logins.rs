@@ -1,10 +1,10 @@
 //! Logins of the command line and of CI jobs.
 
 use super::*;
-use crate::testing::operator;
 use api::v1::{self, callers_client::CallersClient};
 use futures::future::join_all;
 use identity::{CertificateBundle, CertificateRequest, login_code};
+use node_core::testing::operator;
 
 const HOUR_MS: u64 = 3_600_000;
 

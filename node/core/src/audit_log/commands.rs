@@ -1,0 +1,324 @@
+//! The action, the resource and the details of each command.
+//!
+//! Commands hold secrets, their hashes and the values of variables. So each detail is named here, and the matches have no
+//! wildcard: a new command does not compile until it has an arm.
+
+use super::entry::{Entry, Verdict};
+use model::{
+    CatalogCommand, Command, CommitInfo, ContentName, ContentReplacement, ContentValue,
+    DeploymentSpec, Draft, ForwardTarget, InfrastructureCommand, JobKey, Name, ObjectKind,
+    ObjectSpec, PeopleBinding, PortForward, REASON_ANNOTATION, ReleaseCommand, Repository, Role,
+    Scope, SourceCommand, SourceStep, TaskCommand, TaskOwner, VolumeCommand, VolumeKey,
+};
+use std::{fmt::Display, iter::once};
+
+/// The record of a command; `None` for the work of actors and agents.
+#[rustfmt::skip]
+pub(crate) fn describe(command: &Command) -> Option<Entry> {
+    Some(match command {
+        Command::ApplyTenant { draft, .. } => Entry::new("tenant.apply", format!("tenants/{}", draft.name)),
+        Command::DeleteTenant { tenant } => Entry::new("tenant.delete", format!("tenants/{tenant}")),
+        Command::ApplyHost { tenant, draft, site, .. } => applied("host", (tenant, "hosts"), draft).with_all("site", site),
+        Command::CordonHost { tenant, host, cordoned: false, .. } => of("host.uncordon", (tenant, "hosts"), host),
+        Command::CordonHost { tenant, host, drain, .. } => of(if **drain { "host.drain" } else { "host.cordon" }, (tenant, "hosts"), host),
+        Command::DeclareHostLost { tenant, host, lost } => of("host.declare-lost", (tenant, "hosts"), host).with("lost", lost),
+        Command::DeleteHost { tenant, host, force } => of("host.delete", (tenant, "hosts"), host).with_flag("force", *force),
+        Command::DistrustHost { tenant, host, reason } => of("host.distrust", (tenant, "hosts"), host).with("reason", reason),
+        Command::ApplyCluster { tenant, draft, spec } => applied("cluster", (tenant, "clusters"), draft).with_all("hosts", &spec.members),
+        Command::DeleteCluster { tenant, cluster, force, .. } => of("cluster.delete", (tenant, "clusters"), cluster).with_flag("force", *force),
+        Command::DeleteImage { tenant, digest } => of("image.delete", (tenant, "images"), digest),
+        Command::ApplyPackage { tenant, draft, version, .. } => of("package.apply", (tenant, "packages"), format!("{}/versions/{version}", draft.name)),
+        Command::DeletePackage { tenant, package, version } => of("package.delete", (tenant, "packages"), format!("{package}/versions/{version}")),
+        Command::ApplyDeployment { tenant, draft, spec } => deployment(tenant, draft, spec),
+        Command::DeleteDeployment { tenant, deployment, force } => of("deployment.delete", (tenant, "deployments"), deployment).with_flag("force", *force),
+        Command::RetryDeployment { tenant, deployment, cluster } => of("deployment.retry", (tenant, "deployments"), deployment).with_all("cluster", cluster),
+        Command::PauseRollout { tenant, deployment, paused } => of(if *paused { "deployment.pause" } else { "deployment.resume" }, (tenant, "deployments"), deployment),
+        Command::RetryJob { key } => job("job.retry", key),
+        Command::ExecJob { key, host, command } => exec(key, command).with("host", host),
+        Command::ForwardPort(forward) => forwarded(forward),
+        Command::ApplyObject { tenant, draft, spec } => object(tenant, draft, spec),
+        Command::DeleteObject { tenant, kind, name } => of(&format!("{}.delete", kind.word()), (tenant, kind.plural()), name),
+        Command::PutContent { tenant, repository, .. } => content("repository.push", tenant, repository),
+        Command::RemoveContent { tenant, repository, names, .. } => content("repository.delete", tenant, repository).with_all("names", names),
+        Command::BindRole { operator, scope, role, more_roles } => granted(operator, scope, *role, more_roles),
+        Command::BindPeople(binding) => people(binding),
+        Command::UnbindRole { operator, scope } => Entry::new("role.revoke", binding(operator, scope)),
+        Command::CreateToken { id, .. } => Entry::new("token.create", format!("tokens/{id}")),
+        Command::UseToken { id, .. } => Entry::new("token.use", format!("tokens/{id}")),
+        Command::RevokeToken { id } => Entry::new("token.revoke", format!("tokens/{id}")),
+        Command::RevokePerson { person, provider } => Entry::new("person.revoke", "").with("person", person).with_all("provider", provider),
+        Command::ApplyProvider { draft, spec } => Entry::new("provider.apply", format!("providers/{}", draft.name)).with("issuer", &spec.issuer),
+        Command::SetProviderSecret { name, .. } => Entry::new("provider.set-secret", format!("providers/{name}")),
+        Command::DeleteProvider { name } => Entry::new("provider.delete", format!("providers/{name}")),
+        Command::ApplyNode { id, peer_addr, .. } => Entry::new("node.apply", format!("nodes/{id}")).with("address", peer_addr),
+        Command::RemoveNode { id } => Entry::new("node.remove", format!("nodes/{id}")),
+        Command::RaiseFeatureLevel { level } => Entry::new("control.raise-level", "").with("level", level),
+        Command::Release(command) => release(command)?,
+        Command::Volume(command) => volume(command)?,
+        Command::Catalog(command) => catalog(command)?,
+        Command::Task(command) => task(command)?,
+        Command::Infrastructure(command) => infrastructure(command)?,
+        Command::Source(command) => source(command)?,
+        // The log has no author for an upload, so the serving node records it.
+        Command::RegisterImage { .. }
+        | Command::Batch(_) | Command::BatchSince { .. } | Command::ConnectHost { .. } | Command::LoseHost { .. }
+        | Command::ReportHost { .. } | Command::SyncJobs { .. } | Command::AssignJobs { .. } | Command::ExplainJobs { .. }
+        | Command::EvictJobs { .. } | Command::ReportJobs { .. } | Command::MoveJobs { .. } | Command::AdvanceTime { .. }
+        | Command::AdvanceRollout { .. } | Command::MarkNode { .. } | Command::EndStopWait(_) | Command::Alert(_)
+        | Command::InSteps { .. } | Command::ContinueWork { .. } => return None,
+    })
+}
+
+fn of(action: &str, (tenant, plural): (&Name, &str), name: impl Display) -> Entry {
+    Entry::new(action, format!("tenants/{tenant}/{plural}/{name}"))
+}
+
+fn applied(word: &str, place: (&Name, &str), draft: &Draft) -> Entry {
+    of(&format!("{word}.apply"), place, &draft.name)
+        .with_all("reason", draft.annotations.get(REASON_ANNOTATION))
+}
+
+fn deployment(tenant: &Name, draft: &Draft, spec: &DeploymentSpec) -> Entry {
+    applied("deployment", (tenant, "deployments"), draft)
+        .with("package", format!("{}@{}", spec.package, spec.version))
+        .with_flag("stopped", *spec.stopped)
+}
+
+fn object(tenant: &Name, draft: &Draft, spec: &ObjectSpec) -> Entry {
+    let entry = applied(spec.kind().word(), (tenant, spec.kind().plural()), draft);
+    match spec {
+        ObjectSpec::Task(task) => entry.with("image", task.image),
+        ObjectSpec::Operation(operation) => {
+            entry.with("action", operation.action.as_str()).with_all("hosts", &operation.hosts)
+        }
+        ObjectSpec::GitSource(source) => entry
+            .with("url", &source.url)
+            .with("ref", &source.reference)
+            .with("path", &source.path)
+            .with_all("roles", source.roles())
+            .with_flag("paused", source.paused),
+        // The other kinds have no details.
+        _ => entry,
+    }
+}
+
+fn job(action: &str, key: &JobKey) -> Entry {
+    of(action, (&key.tenant, "jobs"), key)
+}
+
+/// Arguments often hold passwords, so the record has only the user and the program, if they are plain words.
+fn exec(key: &JobKey, command: &str) -> Entry {
+    let is_plain =
+        |word: &&str| word.chars().all(|c| c.is_ascii_alphanumeric() || "-_./:".contains(c));
+    let mut words = command.split(' ').take_while(is_plain).peekable();
+    let user = words.next_if_eq(&"--user").and_then(|_| words.next());
+    job("job.exec", key).with_all("user", user).with_all("program", words.next())
+}
+
+fn forwarded(forward: &PortForward) -> Entry {
+    match &forward.target {
+        ForwardTarget::Job { jobs, .. } => of("job.forward", (&forward.tenant, "jobs"), jobs),
+        ForwardTarget::Device { host, .. } => of("host.forward", (&forward.tenant, "hosts"), host),
+    }
+}
+
+fn content(action: &str, tenant: &Name, repository: &Repository) -> Entry {
+    match repository.npm_package() {
+        Some(package) => of(action, (tenant, "npm"), package),
+        None => of(action, (tenant, "repositories"), repository),
+    }
+}
+
+fn binding(name: &Name, scope: &Scope) -> String {
+    match scope {
+        Scope::Cluster => format!("bindings/{name}"),
+        Scope::Tenant(tenant) => format!("tenants/{tenant}/bindings/{name}"),
+    }
+}
+
+fn granted(name: &Name, scope: &Scope, role: Role, more: &[Role]) -> Entry {
+    Entry::new("role.grant", binding(name, scope)).with_all("roles", once(&role).chain(more))
+}
+
+fn people(binding: &PeopleBinding) -> Entry {
+    let PeopleBinding { name, scope, role, more_roles, people } = binding;
+    granted(name, scope, *role, more_roles)
+        .with("provider", &people.provider)
+        .with_all("claims", people.claims.iter().map(|(claim, value)| format!("{claim}={value}")))
+}
+
+fn release(command: &ReleaseCommand) -> Option<Entry> {
+    Some(match command {
+        ReleaseCommand::Submit { key, .. } => Entry::new("release.submit", key.resource()),
+        ReleaseCommand::Retire { key, reason } => {
+            Entry::new("release.retire", key.resource()).with("reason", reason)
+        }
+        ReleaseCommand::Certify { key, reason, overrides, .. } => {
+            Entry::new("release.certify", key.resource())
+                .with("reason", reason)
+                .with_flag("override", *overrides)
+        }
+        ReleaseCommand::Revoke { key, reason, .. } => {
+            Entry::new("release.revoke", key.resource()).with("reason", reason)
+        }
+        ReleaseCommand::Retry { key, validator } => {
+            Entry::new("release.retry", key.resource()).with("validator", validator)
+        }
+        ReleaseCommand::IssueToken { tenant, validator, id, .. } => {
+            of("validator.token", (tenant, ObjectKind::Validator.plural()), validator)
+                .with("token", id)
+        }
+        ReleaseCommand::Begin { tenant, product, version, .. } => {
+            of("run.begin", (tenant, "products"), product).with_all("version", version)
+        }
+        ReleaseCommand::Report { key, report } => {
+            let phase = report.phase.filter(|phase| phase.is_final())?;
+            Entry::new("run.end", key.resource()).with("result", phase.as_str())
+        }
+        ReleaseCommand::Append { .. } => return None,
+    })
+}
+
+/// The record of an action on one copy of a volume.
+pub fn of_volume(action: &str, key: &VolumeKey) -> Entry {
+    of(action, (&key.tenant, "volumes"), key).with("host", &key.host)
+}
+
+fn volume(command: &VolumeCommand) -> Option<Entry> {
+    Some(match command {
+        VolumeCommand::Delete(key) => of_volume("volume.delete", key),
+        VolumeCommand::DeleteWithDeployment { tenant, deployment, force } => {
+            of("deployment.delete", (tenant, "deployments"), deployment)
+                .with_flag("volumes", true)
+                .with_flag("force", *force)
+        }
+        VolumeCommand::Choose(key) => of_volume("volume.use", key),
+        VolumeCommand::Imported(key) | VolumeCommand::ImportedArchive(key, _) => {
+            of_volume("volume.import.finish", key)
+        }
+        VolumeCommand::Exported(key, _) => of_volume("volume.export.finish", key),
+        VolumeCommand::Report { .. } | VolumeCommand::ReportData(_) => return None,
+    })
+}
+
+fn catalog(command: &CatalogCommand) -> Option<Entry> {
+    match command {
+        CatalogCommand::SetSource(source) => {
+            Some(Entry::new("catalog.set-source", "").with_all("source", source))
+        }
+        CatalogCommand::Sync(tenant) => {
+            Some(Entry::new("catalog.sync", format!("tenants/{tenant}")))
+        }
+        CatalogCommand::ReplaceContent(replacement) => npm(replacement),
+    }
+}
+
+fn npm(replacement: &ContentReplacement) -> Option<Entry> {
+    fn version(name: &ContentName) -> Option<String> {
+        let ContentName::Tag(tag) = name else { return None };
+        tag.strip_prefix('v').map(|version| version.replace('_', "+"))
+    }
+    let ContentReplacement { tenant, repository, remove, items, .. } = replacement;
+    let removed: Vec<_> = remove.iter().filter_map(version).collect();
+    let added: Vec<_> = items.iter().filter_map(|(name, _)| version(name)).collect();
+    let is_copy = items.iter().any(|(_, value)| {
+        matches!(value, ContentValue::Manifest(manifest) if manifest.media_type == COPIED)
+    });
+    let (action, versions) = if !removed.is_empty() {
+        ("npm.unpublish", removed)
+    } else if is_copy {
+        // An install fills the copy in its caller's name.
+        return None;
+    } else if added.is_empty() {
+        ("npm.change", added)
+    } else {
+        ("npm.publish", added)
+    };
+    Some(content(action, tenant, repository).with_all("versions", versions))
+}
+
+fn task(command: &TaskCommand) -> Option<Entry> {
+    let of_owner = |verb: &str, tenant: &Name, owner: &TaskOwner| {
+        let (word, plural) = match owner {
+            TaskOwner::Task(_) => ("task", "tasks"),
+            TaskOwner::Database(_) => ("database", "databases"),
+            TaskOwner::Deployment(_) => ("migration", "deployments"),
+        };
+        of(&format!("{word}.{verb}"), (tenant, plural), owner.name())
+    };
+    Some(match command {
+        TaskCommand::Cancel { tenant, owner } => of_owner("cancel", tenant, owner),
+        TaskCommand::Retry { tenant, owner, cluster } => {
+            of_owner("retry", tenant, owner).with_all("cluster", cluster)
+        }
+        TaskCommand::DropDatabase { tenant, name } => {
+            of("database.drop", (tenant, "databases"), name)
+        }
+        TaskCommand::Repeat { tenant, deployment, cluster, migration } => {
+            of("migration.repeat", (tenant, "deployments"), deployment)
+                .with_all("cluster", cluster)
+                .with_all("migration", migration)
+        }
+        TaskCommand::Report { .. } => return None,
+    })
+}
+
+fn infrastructure(command: &InfrastructureCommand) -> Option<Entry> {
+    Some(match command {
+        InfrastructureCommand::UpdateNow { tenant, deployment } => {
+            of("deployment.update-now", (tenant, "deployments"), deployment)
+        }
+        InfrastructureCommand::RetryOperation { tenant, operation } => {
+            of("operation.retry", (tenant, "operations"), operation)
+        }
+        InfrastructureCommand::Restart { tenant, deployment, scope, now } => {
+            of("deployment.restart", (tenant, "deployments"), deployment)
+                .with_all("cluster", &scope.cluster)
+                .with_all("application", &scope.application)
+                .with_flag("now", *now)
+        }
+        InfrastructureCommand::RestartJob(key) => job("job.restart", key),
+        InfrastructureCommand::SetPrograms(programs) => Entry::new("control.set-programs", "")
+            .with_all("image", programs.as_ref().map(|programs| programs.image)),
+        InfrastructureCommand::SetCalendar { .. }
+        | InfrastructureCommand::AdvanceOperation { .. }
+        | InfrastructureCommand::Report { .. }
+        | InfrastructureCommand::ConfirmRoutes { .. } => return None,
+    })
+}
+
+fn source(command: &SourceCommand) -> Option<Entry> {
+    let place = (&command.tenant, ObjectKind::GitSource.plural());
+    let of_source = |action: &str| of(action, place, &command.source);
+    let of_commit = |action: &str, commit: &CommitInfo| {
+        of_source(action)
+            .with("commit", &commit.id)
+            .with("subject", &commit.subject)
+            .with("author", &commit.author)
+    };
+    Some(match &command.step {
+        SourceStep::Apply { commit, removals, approval, .. } => of_commit("commit.apply", commit)
+            .with_all("removals", removals)
+            .with_all("approved_plan", approval),
+        SourceStep::Wait { commit, plan_id, removals, .. } => {
+            of_commit("commit.wait", commit).with("plan", plan_id).with_all("removals", removals)
+        }
+        // The message of an error may quote a value.
+        SourceStep::Reject { commit, errors, total, .. } => Entry {
+            outcome: Verdict::Rejected,
+            reason: errors.first().map(|error| error.reason.clone()).unwrap_or_default(),
+            ..of_commit("commit.reject", commit)
+                .with("errors", total)
+                .with_all("file", errors.first().map(|error| &error.file))
+        },
+        SourceStep::Approve { commit, plan_id, keep } => of_source("commit.approve")
+            .with("commit", commit)
+            .with("plan", plan_id)
+            .with_flag("keep", *keep),
+        SourceStep::Request { reset } => of_source("gitsource.sync").with_flag("reset", *reset),
+        SourceStep::Poll { .. } => return None,
+    })
+}
+
+/// The media type of npm metadata from another registry.
+pub const COPIED: &str = "application/vnd.muster.npm.copied+json";

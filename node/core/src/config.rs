@@ -1,0 +1,455 @@
+//! All settings of one control node: those of this crate and of the crates it depends on.
+//!
+//! Sources are a TOML file, environment variables (`MUSTER_<SECTION>__<KEY>`) and flags
+//! (`section.key=value`); later sources win. An unknown key or an invalid value is an error.
+//! [`Config::to_toml`] prints the result as a valid file.
+
+mod ages;
+mod alerts;
+mod artifacts;
+mod audit;
+mod backups;
+mod egress;
+pub mod foreign;
+mod git;
+mod kv;
+mod last_seen;
+mod mail;
+mod pages;
+mod sessions;
+mod source;
+mod watch;
+mod web;
+
+pub use alerts::AlertsConfig;
+pub use artifacts::ArtifactsConfig;
+pub use audit::AuditConfig;
+pub use backups::BackupsConfig;
+pub use egress::EgressConfig;
+pub use git::GitConfig;
+pub use kv::KvConfig;
+pub use last_seen::LastSeenConfig;
+pub use mail::{MailConfig, MailTls};
+pub use pages::PagesConfig;
+pub use sessions::SessionsConfig;
+pub use source::{load, to_toml};
+pub use watch::WatchConfig;
+pub use web::{ConsoleFiles, WebConfig};
+
+use api::limits::{REQUEST_BYTES_MAX, SESSION_BYTES_MAX};
+use serde::{Deserialize, Serialize};
+use std::{io, path::PathBuf};
+
+/// Prefix of environment variables for settings of a control node.
+const ENV_PREFIX: &str = "MUSTER_";
+/// Prefix of environment variables for settings of an agent.
+pub const AGENT_ENV_PREFIX: &str = "MUSTER_AGENT_";
+
+/// Settings of one control node.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Config {
+    /// Data folder and addresses.
+    pub node: NodeConfig,
+    /// Limits for callers.
+    pub server: ServerConfig,
+    /// Leases of hosts.
+    pub lease: LeaseConfig,
+    /// Sessions of agents.
+    pub sessions: SessionsConfig,
+    /// The last lines of failed jobs, and the last usage of lost hosts.
+    pub last_seen: LastSeenConfig,
+    /// Images.
+    pub artifacts: ArtifactsConfig,
+    /// Automatic backups.
+    pub backups: BackupsConfig,
+    /// The audit log.
+    pub audit: AuditConfig,
+    /// The pace of alerts.
+    pub alerts: AlertsConfig,
+    /// Pages of lists.
+    pub pages: PagesConfig,
+    /// Watches.
+    pub watch: WatchConfig,
+    /// The web port.
+    pub web: WebConfig,
+    /// The addresses that notifiers and registries may have.
+    pub egress: EgressConfig,
+    /// Requests to Git servers.
+    pub git: GitConfig,
+    /// The relay for alerts by mail.
+    pub mail: MailConfig,
+    /// Connections of clients and agents.
+    #[serde(with = "foreign::Wire")]
+    pub client_wire: api::network::GrpcConfig,
+    /// Connections between control nodes.
+    #[serde(with = "foreign::Wire")]
+    pub peer_wire: api::network::GrpcConfig,
+    /// Handshakes of both ports.
+    #[serde(with = "foreign::Accept")]
+    pub accept: api::network::AcceptConfig,
+    /// TCP.
+    #[serde(with = "foreign::Tcp")]
+    pub tcp: api::TcpConfig,
+    /// The replicated ledger.
+    pub raft: consensus::LedgerConfig,
+    /// The Raft log.
+    #[serde(with = "foreign::Log")]
+    pub log: storage::log::LogConfig,
+    /// Threads for the Raft log and small files.
+    #[serde(with = "foreign::Disk")]
+    pub disk: storage::disk::real::RealDiskConfig,
+    /// Threads for images and snapshots. They are separate, so that no vote waits behind an upload.
+    #[serde(with = "foreign::Disk")]
+    pub bulk_disk: storage::disk::real::RealDiskConfig,
+    /// The store with the materialised state.
+    pub kv: KvConfig,
+    /// The reconcilers.
+    #[serde(with = "foreign::Actors")]
+    pub actors: actors::ActorsConfig,
+    /// Validity of certificates.
+    #[serde(with = "foreign::Certificates")]
+    pub certificates: identity::AuthorityConfig,
+}
+
+/// Data folder and addresses of a node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct NodeConfig {
+    /// Data folder.
+    pub data: PathBuf,
+    /// `host:port` to listen on for clients and agents; port 0 takes a free one.
+    pub client_addr: String,
+    /// `host:port` to listen on for control nodes; port 0 takes a free one.
+    pub peer_addr: String,
+    /// `host:port` at which clients reach the node; empty means `client_addr`.
+    pub advertise_client: String,
+    /// `host:port` at which control nodes reach the node; empty means `peer_addr`.
+    pub advertise_peer: String,
+    /// Peer addresses of other control nodes, used if none of the known ones is still valid.
+    pub peers: Vec<String>,
+}
+
+impl Default for NodeConfig {
+    fn default() -> Self {
+        Self {
+            data: PathBuf::from("muster-data"),
+            client_addr: "127.0.0.1:7400".to_owned(),
+            peer_addr: "127.0.0.1:7401".to_owned(),
+            advertise_client: String::new(),
+            advertise_peer: String::new(),
+            peers: Vec::new(),
+        }
+    }
+}
+
+/// Limits for callers.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct ServerConfig {
+    /// Time limit of a call, in ms. A call may ask for less. Streams have no limit.
+    pub call_timeout_ms: u64,
+    /// Concurrent connections on the client port; further ones are closed at once.
+    pub client_connections_max: usize,
+    /// Concurrent connections on the peer port; further ones are closed at once.
+    pub peer_connections_max: usize,
+    /// A connection takes new calls for this time, in ms. Then the client opens a new one, and
+    /// running calls continue on the old one. The limit is at most a sixth of the validity of
+    /// certificates.
+    pub connection_age_ms: u64,
+    /// Concurrent calls of operators and of callers without a certificate, over all connections of
+    /// a port; further ones are rejected. A stream counts until it begins. All calls share one
+    /// thread. With more calls than it can finish within a fraction of a second, every call waits
+    /// past its deadline.
+    pub calls_max: usize,
+    /// Limit of those calls for one tenant. It also applies to one operator's calls that concern no
+    /// tenant, and to all callers without a certificate together. At most three quarters of
+    /// `calls_max` take effect, so that one party cannot block all others.
+    pub calls_per_tenant_max: usize,
+    /// Concurrent calls of agents and control nodes; further ones are rejected.
+    pub agent_calls_max: usize,
+    /// Memory for requests of operators and of callers without a certificate, in bytes, over all
+    /// connections of a port. A request counts until its call ends. Requests over the limit are
+    /// rejected. A request must arrive within `call_timeout_ms`.
+    pub request_bytes_max: usize,
+    /// Memory for requests of agents and control nodes, in bytes. A stream counts with its last
+    /// message.
+    pub agent_request_bytes_max: usize,
+    /// Time between two authorization checks of an idle stream, in ms.
+    pub judge_ms: u64,
+    /// Default validity of a join token, in ms.
+    pub token_ttl_ms: u64,
+    /// Longest validity of a join token, in ms.
+    pub token_ttl_max_ms: u64,
+    /// Default validity of an API token, in ms; at most 366 days.
+    pub api_token_ttl_ms: u64,
+    /// Time for a graceful stop, in ms. Then open connections are closed.
+    pub stop_ms: u64,
+    /// Pause between two attempts to join, in ms.
+    pub join_retry_ms: u64,
+    /// Timeout of one attempt to join, in ms. Catching up with the log may take several attempts.
+    pub join_ms: u64,
+    /// Timeout for the answers of the other control nodes to a status or inspect request, in ms.
+    pub status_ms: u64,
+    /// A read waits this long for the revision in `at_least`, in ms. Then clients ask another node.
+    pub at_least_ms: u64,
+    /// Most entries in a response of `Inspect`.
+    pub inspect_entries_max: usize,
+}
+
+impl Default for ServerConfig {
+    fn default() -> Self {
+        Self {
+            call_timeout_ms: 10_000,
+            client_connections_max: 16_384,
+            peer_connections_max: 256,
+            connection_age_ms: 24 * 60 * 60 * 1_000,
+            calls_max: 256,
+            calls_per_tenant_max: 192,
+            agent_calls_max: 32_768,
+            request_bytes_max: 128 << 20,
+            agent_request_bytes_max: 256 << 20,
+            judge_ms: 1_000,
+            token_ttl_ms: 24 * 60 * 60 * 1_000,
+            token_ttl_max_ms: 30 * 24 * 60 * 60 * 1_000,
+            api_token_ttl_ms: 90 * 24 * 60 * 60 * 1_000,
+            stop_ms: 5_000,
+            join_retry_ms: 500,
+            join_ms: 30_000,
+            status_ms: 1_000,
+            at_least_ms: 2_000,
+            inspect_entries_max: 10_000,
+        }
+    }
+}
+
+/// Leases of hosts. All control nodes need the same values; agents get them at the start of a
+/// session.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct LeaseConfig {
+    /// Duration of a lease, in ms, counted from when the agent sent the renewal.
+    pub ttl_ms: u64,
+    /// Time between two renewals, in ms; 0 means a quarter of the TTL.
+    pub renew_every_ms: u64,
+    /// A host is declared lost this long after its last lease ended, in ms; 0 means a quarter of
+    /// the TTL.
+    pub grace_ms: u64,
+}
+
+impl Default for LeaseConfig {
+    fn default() -> Self {
+        Self { ttl_ms: 20_000, renew_every_ms: 0, grace_ms: 0 }
+    }
+}
+
+impl LeaseConfig {
+    /// Time between two renewals, in ms: 5 s with the default TTL.
+    pub fn renew_every_ms(&self) -> u64 {
+        if self.renew_every_ms == 0 { self.ttl_ms / 4 } else { self.renew_every_ms }
+    }
+
+    /// Time between the end of a host's last lease and its loss, in ms: 5 s with the default TTL.
+    pub fn grace_ms(&self) -> u64 {
+        if self.grace_ms == 0 { self.ttl_ms / 4 } else { self.grace_ms }
+    }
+}
+
+/// An error in the configuration.
+#[derive(Debug, thiserror::Error)]
+pub enum ConfigError {
+    /// The file cannot be read.
+    #[error("could not read configuration file {}", path.display())]
+    Read {
+        /// The file.
+        path: PathBuf,
+        /// The error of the system.
+        #[source]
+        source: io::Error,
+    },
+    /// The file, a variable or a flag has invalid syntax, an unknown key or a value of the wrong
+    /// type.
+    #[error("{place} is invalid: {problem}")]
+    Malformed {
+        /// The source: the file's path, the variable's name or the flag.
+        place: String,
+        /// The problem.
+        problem: String,
+    },
+    /// A value is invalid.
+    #[error("setting {setting} is invalid: {reason}")]
+    Refused {
+        /// The key, such as `server.calls_max`.
+        setting: String,
+        /// The reason.
+        reason: String,
+    },
+}
+
+impl Config {
+    /// Reads the file, if given, the environment and the flags `(section.key, value)`; later
+    /// sources win.
+    ///
+    /// # Errors
+    /// See [`ConfigError`].
+    pub fn load(
+        file: Option<&std::path::Path>,
+        env: impl IntoIterator<Item = (String, String)>,
+        flags: impl IntoIterator<Item = (String, String)>,
+    ) -> Result<Self, ConfigError> {
+        // These variables are for an agent on the same machine.
+        let env = env.into_iter().filter(|(name, _)| !name.starts_with(AGENT_ENV_PREFIX));
+        let config: Self = load(ENV_PREFIX, file, env, flags)?;
+        config.validate()?;
+        Ok(config)
+    }
+
+    /// The configuration as a TOML file.
+    pub fn to_toml(&self) -> String {
+        to_toml(self)
+    }
+
+    /// Checks all values that can be checked before the start.
+    ///
+    /// # Errors
+    /// [`ConfigError::Refused`] for the first invalid setting.
+    pub fn validate(&self) -> Result<(), ConfigError> {
+        self.raft
+            .validate()
+            .map_err(|bad| refused(&format!("raft.{}", bad.setting), &bad.reason))?;
+        let positive = [
+            ("server.call_timeout_ms", self.server.call_timeout_ms),
+            ("server.client_connections_max", self.server.client_connections_max as u64),
+            ("server.peer_connections_max", self.server.peer_connections_max as u64),
+            ("server.connection_age_ms", self.server.connection_age_ms),
+            ("server.calls_max", self.server.calls_max as u64),
+            ("server.calls_per_tenant_max", self.server.calls_per_tenant_max as u64),
+            ("server.agent_calls_max", self.server.agent_calls_max as u64),
+            ("server.judge_ms", self.server.judge_ms),
+            ("server.token_ttl_ms", self.server.token_ttl_ms),
+            ("server.join_ms", self.server.join_ms),
+            ("server.join_retry_ms", self.server.join_retry_ms),
+            ("server.status_ms", self.server.status_ms),
+            ("server.at_least_ms", self.server.at_least_ms),
+            ("artifacts.sweep_ms", self.artifacts.sweep_ms),
+            ("artifacts.push_ms", self.artifacts.push_ms),
+            ("artifacts.ask_ms", self.artifacts.ask_ms),
+            ("artifacts.stall_ms", self.artifacts.stall_ms),
+            ("artifacts.finish_ms", self.artifacts.finish_ms),
+            ("artifacts.uploads_max", self.artifacts.uploads_max as u64),
+            ("artifacts.downloads_max", self.artifacts.downloads_max as u64),
+            ("last_seen.retry_ms", self.last_seen.retry_ms),
+            ("last_seen.sweep_ms", self.last_seen.sweep_ms),
+            ("pages.forks_max", self.pages.forks_max as u64),
+            ("watch.watches_max", self.watch.watches_max as u64),
+            ("watch.queue_events_max", self.watch.queue_events_max as u64),
+            ("watch.queue_bytes_max", self.watch.queue_bytes_max as u64),
+            ("watch.bytes_max", self.watch.bytes_max as u64),
+            ("watch.bookmark_ms", self.watch.bookmark_ms),
+            ("sessions.sessions_max", self.sessions.sessions_max as u64),
+            ("sessions.hello_ms", self.sessions.hello_ms),
+            ("sessions.send_ms", self.sessions.send_ms),
+            ("sessions.propose_ms", self.sessions.propose_ms),
+            ("sessions.sweep_ms", self.sessions.sweep_ms),
+            ("accept.handshakes_max", self.accept.handshakes_max as u64),
+            ("accept.handshake_timeout_ms", self.accept.handshake_timeout_ms),
+            ("tcp.accept_pause_ms", self.tcp.accept_pause_ms),
+        ];
+        if let Some((setting, _)) = positive.iter().find(|(_, value)| *value == 0) {
+            return Err(refused(setting, "it must be above 0"));
+        }
+        let held = [
+            ("server.request_bytes_max", self.server.request_bytes_max, REQUEST_BYTES_MAX),
+            (
+                "server.agent_request_bytes_max",
+                self.server.agent_request_bytes_max,
+                SESSION_BYTES_MAX,
+            ),
+        ];
+        if let Some((setting, _, least)) = held.iter().find(|(_, value, least)| value < least) {
+            return Err(refused(
+                setting,
+                &format!("it must be at least {least}, the size of the largest message"),
+            ));
+        }
+        if self.lease.ttl_ms < 4 || self.lease.renew_every_ms() * 2 > self.lease.ttl_ms {
+            return Err(refused("lease.ttl_ms", "it must be at least 4, and twice renew_every_ms"));
+        }
+        if self.server.token_ttl_ms > self.server.token_ttl_max_ms {
+            return Err(refused("server.token_ttl_ms", "it must not exceed token_ttl_max_ms"));
+        }
+        self.check_sections()
+    }
+
+    fn check_sections(&self) -> Result<(), ConfigError> {
+        self.egress.check()?;
+        self.git.check()?;
+        self.mail.check()?;
+        self.alerts.check()?;
+        self.audit.check()?;
+        self.web.check(&self.node)?;
+        self.check_ages()
+    }
+}
+
+fn refused(setting: &str, reason: &str) -> ConfigError {
+    ConfigError::Refused { setting: setting.to_owned(), reason: reason.to_owned() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn pairs(list: &[(&str, &str)]) -> Vec<(String, String)> {
+        list.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
+    }
+
+    #[test]
+    fn later_source_wins_and_foreign_variables_are_ignored() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("muster.toml");
+        std::fs::write(&file, "[lease]\nttl_ms = 1000\n[server]\ncalls_max = 7\n").unwrap();
+        let env =
+            pairs(&[("MUSTER_LEASE__TTL_MS", "2000"), ("MUSTER_IDENTITY", "x"), ("HOME", "/")]);
+        let flags = pairs(&[("node.client_addr", "127.0.0.1:0"), ("node.data", "17")]);
+        let config = Config::load(Some(&file), env, flags).unwrap();
+        assert_eq!(config.lease.ttl_ms, 2_000);
+        assert_eq!(config.server.calls_max, 7);
+        assert_eq!(config.node.client_addr, "127.0.0.1:0");
+        assert_eq!(config.node.data, PathBuf::from("17"));
+    }
+
+    #[test]
+    fn unknown_keys_and_invalid_values_are_errors() {
+        let load = |key: &str, value: &str| Config::load(None, [], pairs(&[(key, value)]));
+        for (key, value) in [
+            ("lease.ttl", "1"),
+            ("leases.ttl_ms", "1"),
+            ("actors.sweeps_ms", "1"),
+            ("lease.ttl_ms", "soon"),
+            ("lease", "1"),
+            ("server.calls_max", "0"),
+            ("server.calls_per_tenant_max", "0"),
+            ("server.request_bytes_max", "1048576"),
+            ("server.agent_request_bytes_max", "1048576"),
+            ("watch.queue_bytes_max", "0"),
+            ("watch.bytes_max", "0"),
+            ("certificates.backdate_ms", "31536000000"),
+            ("raft.heartbeat_ms", "0"),
+        ] {
+            assert!(load(key, value).is_err(), "{key}={value}");
+        }
+    }
+
+    #[test]
+    fn printed_config_is_a_valid_file_with_same_content() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("muster.toml");
+        let flags = pairs(&[("actors.sweep_ms", "4711"), ("peer_wire.streams_max", "9")]);
+        let config = Config::load(None, [], flags).unwrap();
+        std::fs::write(&file, config.to_toml()).unwrap();
+        let again = Config::load(Some(&file), [], []).unwrap();
+        assert_eq!(again.to_toml(), config.to_toml());
+        assert!(config.to_toml().contains("sweep_ms = 4711"));
+    }
+}

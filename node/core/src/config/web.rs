@@ -1,0 +1,158 @@
+//! Settings of the web port.
+
+use super::{ConfigError, NodeConfig, refused};
+use serde::{Deserialize, Serialize};
+use std::{net::SocketAddr, path::PathBuf};
+
+/// The web port: the registry, health and metrics, over HTTP.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct WebConfig {
+    /// `host:port` to listen on; empty means the host of `node.client_addr` and its port plus 2, `none` closes the
+    /// port.
+    pub addr: String,
+    /// The address at which people reach the web port, such as that of a proxy; empty means the port's own.
+    pub public_url: String,
+    /// File with a certificate chain (PEM), instead of the node's certificate.
+    pub certificate: PathBuf,
+    /// File with its key (PEM).
+    pub key: PathBuf,
+    /// HTTPS; false is allowed on loopback only.
+    pub tls: bool,
+    /// Operator of callers without credentials; allowed on loopback without HTTPS only.
+    pub anonymous: String,
+    /// Concurrent connections; further ones are closed at once.
+    pub connections_max: usize,
+    /// Concurrent uploads to repositories; further ones are rejected.
+    pub uploads_max: usize,
+    /// An idle connection is closed after this time, in ms.
+    pub idle_ms: u64,
+    /// Interval at which `certificate` and `key` are reloaded, in ms.
+    pub reload_ms: u64,
+    /// Directory from which the web console is read at each request, instead of the program's own.
+    pub ui: PathBuf,
+    /// The program's own web console. It is not a setting.
+    #[serde(skip)]
+    pub embedded: ConsoleFiles,
+}
+
+impl Default for WebConfig {
+    fn default() -> Self {
+        Self {
+            addr: String::new(),
+            public_url: String::new(),
+            certificate: PathBuf::new(),
+            key: PathBuf::new(),
+            tls: true,
+            anonymous: String::new(),
+            connections_max: 1_024,
+            uploads_max: 256,
+            idle_ms: 60_000,
+            reload_ms: 10_000,
+            ui: PathBuf::new(),
+            embedded: &[],
+        }
+    }
+}
+
+impl WebConfig {
+    /// The address to listen on; `None` if the port stays closed.
+    pub fn listen_addr(&self, node: &NodeConfig) -> Option<String> {
+        match self.addr.as_str() {
+            "none" => None,
+            "" => {
+                let (host, port) = node.client_addr.rsplit_once(':')?;
+                let port: u16 = port.parse().ok()?;
+                let port = if port == 0 { 0 } else { port.checked_add(2)? };
+                Some(format!("{host}:{port}"))
+            }
+            addr => Some(addr.to_owned()),
+        }
+    }
+
+    /// The address for clients: the advertised host, if the port listens on all addresses.
+    pub fn advertised(&self, node: &NodeConfig, listening: SocketAddr) -> String {
+        let host = node.advertise_client.rsplit_once(':').map(|(host, _)| host);
+        match host {
+            Some(host) if listening.ip().is_unspecified() => format!("{host}:{}", listening.port()),
+            _ => listening.to_string(),
+        }
+    }
+
+    pub(super) fn check(&self, node: &NodeConfig) -> Result<(), ConfigError> {
+        let positive = [
+            ("web.connections_max", self.connections_max as u64),
+            ("web.uploads_max", self.uploads_max as u64),
+            ("web.idle_ms", self.idle_ms),
+            ("web.reload_ms", self.reload_ms),
+        ];
+        if let Some((setting, _)) = positive.iter().find(|(_, value)| *value == 0) {
+            return Err(refused(setting, "it must be above 0"));
+        }
+        if !self.public_url.is_empty() && !is_plain_url(&self.public_url) {
+            return Err(refused("web.public_url", "it must look like https://muster.example.com"));
+        }
+        if self.certificate.as_os_str().is_empty() != self.key.as_os_str().is_empty() {
+            return Err(refused("web.key", "certificate and key must be set together"));
+        }
+        if !self.tls && !self.listen_addr(node).is_none_or(|addr| is_loopback(&addr)) {
+            return Err(refused("web.tls", "without HTTPS the port must be on loopback"));
+        }
+        if !self.anonymous.is_empty() && self.tls {
+            return Err(refused("web.anonymous", "it requires web.tls = false"));
+        }
+        if !self.anonymous.is_empty() && model::Name::new(&self.anonymous).is_err() {
+            return Err(refused("web.anonymous", "it must be the name of an operator"));
+        }
+        Ok(())
+    }
+}
+
+/// Whether a text is the address of a web server, to which a path can be added.
+fn is_plain_url(text: &str) -> bool {
+    let is_plain = |letter: char| letter.is_ascii_graphic() && !"?#@<>|\"".contains(letter);
+    (text.starts_with("https://") || text.starts_with("http://"))
+        && text.chars().all(is_plain)
+        && reqwest::Url::parse(text).is_ok()
+}
+
+/// Whether only this machine reaches an address `host:port`.
+fn is_loopback(addr: &str) -> bool {
+    let addr: Result<SocketAddr, _> = addr.parse();
+    addr.is_ok_and(|addr| addr.ip().is_loopback())
+}
+
+/// The files of the console by their paths.
+pub type ConsoleFiles = &'static [(&'static str, &'static [u8])];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn port_is_beside_the_client_port_unless_it_is_named() {
+        let node = |addr: &str| NodeConfig { client_addr: addr.into(), ..NodeConfig::default() };
+        let web = |addr: &str| WebConfig { addr: addr.into(), ..WebConfig::default() };
+        let listen = |web_addr: &str, addr: &str| web(web_addr).listen_addr(&node(addr));
+        assert_eq!(listen("", "127.0.0.1:7400").unwrap(), "127.0.0.1:7402");
+        assert_eq!(listen("", "[::1]:7400").unwrap(), "[::1]:7402");
+        assert_eq!(listen("", "127.0.0.1:0").unwrap(), "127.0.0.1:0");
+        assert_eq!(listen("", "127.0.0.1:65534"), None);
+        assert_eq!(listen("none", "127.0.0.1:7400"), None);
+        assert_eq!(listen("0.0.0.0:443", "127.0.0.1:7400").unwrap(), "0.0.0.0:443");
+    }
+
+    #[test]
+    fn only_loopback_goes_without_https_and_credentials() {
+        let check = |tls: bool, anonymous: &str, addr: &str| {
+            let (anonymous, addr) = (anonymous.to_owned(), addr.to_owned());
+            WebConfig { tls, anonymous, addr, ..WebConfig::default() }.check(&NodeConfig::default())
+        };
+        check(true, "", "0.0.0.0:1").unwrap();
+        check(false, "admin", "127.0.0.1:1").unwrap();
+        check(false, "admin", "").unwrap();
+        assert!(check(false, "", "0.0.0.0:1").is_err());
+        assert!(check(false, "", "edge.example:1").is_err());
+        assert!(check(true, "admin", "127.0.0.1:1").is_err());
+    }
+}

@@ -1,0 +1,250 @@
+//! The ledger, settings and interfaces that all services of one control node share.
+//!
+//! A [`NodeContext`] is cheap to clone and holds no lock. It proposes and reads for a caller
+//! within a deadline; the services decide what to propose.
+
+pub(crate) mod records;
+mod steps;
+
+use crate::{Config, Folders, Peers, grpc_status, grpc_status::AccessError};
+use api::v1;
+use consensus::{AnyLedger, Ledger, Proposal};
+use identity::{Authority, Entropy, Principal};
+use model::{Caller, Clock, Command, Name, NodeId, Outcome, RequestId, Revision, State, Timestamp};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tonic::{Status, codegen::http::HeaderMap};
+
+/// Time reserved for the response to reach the caller, at most.
+const ANSWER: Duration = Duration::from_millis(200);
+
+/// Shared by all services. Clones share all data.
+#[derive(Clone)]
+pub struct NodeContext {
+    /// The replicated state.
+    pub ledger: AnyLedger,
+    /// Wall-clock time.
+    pub clock: Arc<dyn Clock>,
+    /// Randomness for secrets and serial numbers.
+    pub entropy: Arc<dyn Entropy>,
+    /// This node.
+    pub node_id: NodeId,
+    /// The cluster id in the certificates.
+    pub cluster_id: Name,
+    /// The node's folders.
+    pub folders: Arc<Folders>,
+    /// All settings.
+    pub config: Arc<Config>,
+    /// The last reports of hosts to this node, for the time when they are away.
+    pub last_seen: crate::LastSeen,
+    /// The records of changes, calls and denials.
+    pub audit: crate::AuditLog,
+    /// gRPC channels to the other control nodes.
+    pub peers: Peers,
+    /// The cluster's certificate authority, key included.
+    pub authority: Arc<Authority>,
+    /// Status of every actor.
+    pub actor_statuses: actors::ActorStatuses,
+    /// The newest usage of the hosts that this node has heard from.
+    pub usage: crate::UsageStore,
+    /// Cancelled when the node stops. Long-running tasks and streams then end.
+    pub stop: CancellationToken,
+    /// When the node started.
+    pub started_at: Timestamp,
+    /// `host:port` at which clients reach the web port, once it is open.
+    pub web: Arc<OnceLock<String>>,
+    /// The state of its automatic backups.
+    pub backups: crate::BackupStatus,
+    /// Threads and memory, divided among tenants.
+    pub turns: Arc<crate::WorkLimits>,
+}
+
+model::thread_safe!(NodeContext: ledger clock entropy node_id cluster_id folders config last_seen
+    audit peers authority actor_statuses usage stop started_at web backups turns);
+
+impl NodeContext {
+    /// A supervised loop that ends when the node stops.
+    pub fn background(&self, name: &str) -> actors::Loop {
+        let (statuses, config) = (self.actor_statuses.clone(), self.config.actors.clone());
+        actors::Loop::new(name, statuses, config, self.stop.clone())
+    }
+
+    /// The address of the web port; empty if it is not open.
+    pub fn web_addr(&self) -> String {
+        self.web.get().cloned().unwrap_or_default()
+    }
+
+    /// The address of the console for people, which ends with `/ui/`; `None` if none is known.
+    pub fn console_url(&self) -> Option<String> {
+        let web = &self.config.web;
+        if !web.public_url.is_empty() {
+            let root = web.public_url.trim_end_matches('/').trim_end_matches("/ui");
+            return Some(format!("{root}/ui/"));
+        }
+        let scheme = if web.tls { "https" } else { "http" };
+        self.web.get().map(|address| format!("{scheme}://{address}/ui/"))
+    }
+
+    /// A fork of the local state, and the time that a command would have now.
+    pub fn fork(&self) -> (State, Timestamp) {
+        self.ledger.read(|state| (state.clone(), state.time_at(self.clock.now())))
+    }
+
+    /// Proposes a command for `caller` and waits for its outcome until `deadline`. A rejection is
+    /// an `Ok(Outcome)`; [`NodeContext::decided`] turns it into an error.
+    ///
+    /// # Errors
+    /// The status of the ledger's error. Only with the reason `UNKNOWN_OUTCOME` the command may have had its effect.
+    pub async fn propose(
+        &self,
+        caller: Caller,
+        request_id: Option<RequestId>,
+        command: Command,
+        deadline: Instant,
+    ) -> Result<Outcome, Status> {
+        let asked = caller.author().map(|_| Box::new((caller.clone(), command.clone())));
+        let proposal = Proposal { command, caller, request_id, deadline };
+        let outcome = if self.ledger.read(|state| self.needs_steps(state, &proposal.command)) {
+            Box::pin(self.propose_in_steps(proposal)).await
+        } else {
+            self.ledger.propose(proposal).await
+        };
+        if let (Some(asked), Ok(outcome)) = (&asked, &outcome) {
+            records::rejected(self, asked, outcome);
+        }
+        outcome.map_err(|error| grpc_status::of_ledger(&error))
+    }
+
+    /// Like [`NodeContext::propose`], but a rejection is an error too.
+    ///
+    /// # Errors
+    /// As [`NodeContext::propose`], and the status of a rejection.
+    pub async fn decided(
+        &self,
+        caller: Caller,
+        request_id: Option<RequestId>,
+        command: Command,
+        deadline: Instant,
+    ) -> Result<(Revision, model::Reply), Status> {
+        let Outcome { revision, result } =
+            self.propose(caller, request_id, command, deadline).await?;
+        let reply = result.map_err(|rejection| grpc_status::of_decision(&rejection))?;
+        Ok((revision, reply))
+    }
+
+    /// Waits until the local state contains every write acknowledged before this call.
+    ///
+    /// # Errors
+    /// UNAVAILABLE if no leader confirmed it in time.
+    pub async fn linearize(&self, deadline: Instant) -> Result<(), Status> {
+        let read = tokio::time::timeout_at(deadline, self.ledger.linearize(deadline)).await;
+        match read {
+            Ok(Ok(_revision)) => Ok(()),
+            Ok(Err(error)) => Err(grpc_status::of_ledger(&error)),
+            Err(_elapsed) => {
+                Err(grpc_status::of_ledger(&consensus::Error::NotLeader { hint: None }))
+            }
+        }
+    }
+
+    /// The deadline of a call: shortly before the caller's `grpc-timeout`, so that an error can
+    /// still reach it; at most `server.call_timeout_ms` from now.
+    pub fn deadline(&self, headers: &HeaderMap) -> Instant {
+        let longest = self.longest();
+        let asked = headers.get("grpc-timeout").and_then(|value| value.to_str().ok());
+        let asked = asked.and_then(grpc_timeout).map(|asked| asked - (asked / 10).min(ANSWER));
+        asked.map_or(longest, |asked| longest.min(Instant::now() + asked))
+    }
+
+    /// The caller that the log records for a principal.
+    ///
+    /// # Errors
+    /// UNAUTHENTICATED for a sign-in that has ended.
+    pub fn caller_of(&self, principal: &Principal) -> Result<Caller, Status> {
+        let caller = self.ledger.read(|state| caller_of(state, principal));
+        caller.ok_or_else(|| grpc_status::of_denied(AccessError::SignInEnded))
+    }
+
+    /// The latest deadline of a call that begins now.
+    pub fn longest(&self) -> Instant {
+        Instant::now() + Duration::from_millis(self.config.server.call_timeout_ms)
+    }
+}
+
+/// Parses a `grpc-timeout`: up to 8 digits and a unit.
+fn grpc_timeout(text: &str) -> Option<Duration> {
+    let unit = text.len().checked_sub(1)?;
+    let (digits, unit) = (text.get(..unit)?, text.get(unit..)?);
+    if digits.is_empty() || digits.len() > 8 || !digits.bytes().all(|c| c.is_ascii_digit()) {
+        return None;
+    }
+    let number: u64 = digits.parse().ok()?;
+    Some(match unit {
+        "H" => Duration::from_secs(number * 3_600),
+        "M" => Duration::from_secs(number * 60),
+        "S" => Duration::from_secs(number),
+        "m" => Duration::from_millis(number),
+        "u" => Duration::from_micros(number),
+        "n" => Duration::from_nanos(number),
+        _ => return None,
+    })
+}
+
+/// All control nodes in the state.
+pub fn peers_of(context: &NodeContext) -> Vec<v1::Peer> {
+    context.ledger.read(|state| {
+        let peer = |node: &model::ControlNode| v1::Peer {
+            id: node.id.0,
+            client_addr: node.client_addr.clone(),
+            peer_addr: node.peer_addr.clone(),
+        };
+        state.nodes.iter().map(|(_, node)| peer(node)).collect()
+    })
+}
+
+/// The caller that the log records for a certificate; `None` for a sign-in that has ended.
+pub(crate) fn caller_of(state: &State, principal: &Principal) -> Option<Caller> {
+    Some(match principal {
+        Principal::Node { id } => Caller::Node(NodeId(*id)),
+        Principal::Agent { tenant, host } => {
+            Caller::Agent { tenant: tenant.clone(), host: host.clone() }
+        }
+        Principal::Operator { name } => Caller::Operator(name.clone()),
+        Principal::Person { sign_in } => state.person_caller(sign_in)?,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{TestContext, name};
+    use consensus::MemoryLedger;
+
+    #[tokio::test]
+    async fn command_above_current_rules_level_is_not_proposed() {
+        let node = TestContext::new(Config::default());
+        let ledger = AnyLedger::Memory(MemoryLedger::new(NodeId(1), node.context.clock.clone()));
+        let early = NodeContext { ledger, ..node.context.clone() };
+        let (tenant, deployment) = (name("acme"), name("shop"));
+        let retry = Command::RetryDeployment { tenant, deployment, cluster: None };
+        let deadline = Instant::now() + Duration::from_secs(5);
+        for (context, code) in [(&early, "RULES_UNKNOWN"), (&node.context, "UNKNOWN_TENANT")] {
+            let outcome = context.propose(Caller::System, None, retry.clone(), deadline).await;
+            assert_eq!(outcome.unwrap().result.unwrap_err().code, code);
+        }
+        assert_eq!(early.ledger.read(|state| state.globals.revision), Revision(0));
+    }
+
+    #[test]
+    fn grpc_timeout_has_digits_and_a_unit() {
+        assert_eq!(grpc_timeout("5S"), Some(Duration::from_secs(5)));
+        assert_eq!(grpc_timeout("250m"), Some(Duration::from_millis(250)));
+        for bad in ["", "S", "5", "-5S", "123456789S", "5x", "5é"] {
+            assert_eq!(grpc_timeout(bad), None, "{bad:?}");
+        }
+    }
+}

@@ -1,0 +1,340 @@
+//! The health of jobs, hosts, clusters and deployments. The order of [`Health`] is that of severity.
+
+use super::{FleetView, counted, facts::FleetFacts};
+use api::{job_reason::without_retry_note, v1::Health};
+use model::{
+    Cluster, Component, Contact, Deployment, DeploymentCluster, DeploymentState, HeldUpdate, Host,
+    HostState, Job, JobKey, Name, Phase, RolloutPhase, Timestamp,
+};
+use std::collections::BTreeMap;
+
+/// A program may take this long to become ready before that is a problem, in ms.
+const UNREADY_MS: u64 = 60_000;
+
+/// The word of a health in JSON. Its first letter is the cell of a cluster.
+pub fn word(health: Health) -> &'static str {
+    match health {
+        Health::Failing => "failing",
+        Health::Lost => "lost",
+        Health::Degraded => "degraded",
+        Health::Updating => "updating",
+        Health::Idle | Health::Unspecified => "idle",
+        Health::Healthy => "healthy",
+    }
+}
+
+/// The number of items by the word of their health.
+pub(crate) fn tally(all: impl IntoIterator<Item = Health>) -> BTreeMap<String, u32> {
+    let mut counts = BTreeMap::new();
+    all.into_iter().for_each(|health| *counts.entry(health).or_insert(0) += 1);
+    counts.into_iter().map(|(health, count)| (word(health).to_owned(), count)).collect()
+}
+
+/// The reason why a job does not run as asked.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ProblemCause<'a> {
+    pub(crate) reason: &'a str,
+    pub(crate) text: &'a str,
+}
+
+/// The hosts of a cluster by contact.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct HostContacts {
+    pub(crate) connected: usize,
+    pub(crate) lost: usize,
+    /// When the last of the lost ones was lost.
+    pub(crate) lost_at: Timestamp,
+}
+
+/// The problems that the agent of a host reports.
+pub(crate) fn reported(host: &Host) -> impl Iterator<Item = &str> {
+    let is_connected = matches!(host.contact, Contact::Connected { .. });
+    host.facts
+        .components
+        .iter()
+        .filter(move |component| is_connected && component.kind == Component::PROBLEM)
+        .map(|component| component.name.as_str())
+}
+
+pub(crate) fn of_host(host: &Host) -> Health {
+    match host.contact {
+        _ if host.state == HostState::Untrusted => Health::Lost,
+        Contact::Never => Health::Idle,
+        Contact::Lost { .. } => Health::Lost,
+        Contact::Connected { .. } if reported(host).next().is_some() => Health::Degraded,
+        Contact::Connected { .. } => Health::Healthy,
+    }
+}
+
+impl<'a> FleetView<'a> {
+    fn is_lost(self, host: &Name) -> bool {
+        self.state
+            .host(self.tenant, host)
+            .is_some_and(|host| matches!(host.contact, Contact::Lost { .. }))
+    }
+
+    /// The failure of a job on a host in contact. Waiting for another application is none.
+    pub(crate) fn cause(self, key: &JobKey, job: &'a Job) -> Option<ProblemCause<'a>> {
+        let copy = job.placements.last();
+        if copy.is_some_and(|copy| self.is_lost(&copy.host)) {
+            return None;
+        }
+        self.last_cause(key, job)
+    }
+
+    /// The failure of a job by its last report, even if its host is lost.
+    pub(crate) fn last_cause(self, key: &JobKey, job: &'a Job) -> Option<ProblemCause<'a>> {
+        let copy = job.placements.last();
+        if let Some(held) = job.held.as_deref() {
+            return Some(ProblemCause { reason: HeldUpdate::REASON, text: &held.text });
+        }
+        let error = copy.and_then(|copy| copy.current.as_ref()).and_then(|current| {
+            current.error.as_deref().filter(|error| match error.reason.as_str() {
+                "STOPPED" => false,
+                "DRIFT" | model::LOOPBACK => true,
+                "UNREADY" | "WAITING" => self.now.since_ms(job.progress_since) > UNREADY_MS,
+                // Between two crashes a job runs for a moment.
+                _ => !(current.phase == Phase::Running && current.stable),
+            })
+        });
+        if let Some(error) = error {
+            return Some(ProblemCause {
+                reason: &error.reason,
+                text: without_retry_note(&error.text),
+            });
+        }
+        let trouble = job.trouble.as_deref()?;
+        let waits = model::waits_for(self.state, key, &job.workload).is_some()
+            || self.state.missing_provider(key, &job.workload).is_some();
+        (!waits || trouble.reason != "UNSCHEDULABLE")
+            .then_some(ProblemCause { reason: &trouble.reason, text: &trouble.text })
+    }
+
+    pub(crate) fn of_job(self, key: &JobKey, job: &'a Job) -> Health {
+        let copy = job.placements.last();
+        let current = copy.and_then(|copy| copy.current.as_ref());
+        let runs = current.is_some_and(|current| current.phase == Phase::Running && current.stable);
+        let is_stopped = || {
+            self.state
+                .deployment(self.tenant, &key.deployment)
+                .is_some_and(|row| row.spec.is_stopped_on(&key.cluster))
+        };
+        match self.cause(key, job) {
+            _ if copy.is_some_and(|copy| self.is_lost(&copy.host)) => Health::Lost,
+            Some(_) if runs => Health::Degraded,
+            Some(_) => Health::Failing,
+            None if runs => Health::Healthy,
+            None if is_stopped() => Health::Idle,
+            None => Health::Updating,
+        }
+    }
+
+    fn known_reach(self, cluster: &Name) -> Option<HostContacts> {
+        Some(self.facts?.get(cluster)?.reach)
+    }
+
+    pub(crate) fn reach(self, cluster: &'a Cluster) -> HostContacts {
+        if let Some(reach) = self.known_reach(&cluster.meta.name) {
+            return reach;
+        }
+        let mut reach = HostContacts::default();
+        for host in self.members(cluster) {
+            match host.contact {
+                Contact::Connected { .. } => reach.connected += 1,
+                // An operator has dealt with it, unless nothing else is left.
+                Contact::Lost { .. } if host.declared_lost && cluster.spec.members.len() > 1 => {}
+                Contact::Lost { since, .. } => {
+                    (reach.lost, reach.lost_at) = (reach.lost + 1, reach.lost_at.max(since))
+                }
+                Contact::Never => {}
+            }
+        }
+        reach
+    }
+
+    /// The failing jobs of a deployment on a cluster. A running one has none.
+    pub(crate) fn failures(
+        self,
+        deployment: &Name,
+        cluster: &Name,
+        part: &DeploymentCluster,
+    ) -> impl Iterator<Item = (&'a JobKey, &'a Job, ProblemCause<'a>)> + use<'a> {
+        let known = || self.facts.and_then(|facts| facts.get(cluster));
+        let jobs = (part.state != DeploymentState::Running
+            && known().is_none_or(|own| own.has_errors))
+        .then(|| self.state.jobs_with_errors(self.tenant, deployment, Some(cluster)));
+        jobs.into_iter()
+            .flatten()
+            .filter_map(move |(key, job)| Some((key, job, self.cause(key, job)?)))
+    }
+
+    /// The health of a deployment on a cluster.
+    pub(crate) fn of_part(
+        self,
+        deployment: &Name,
+        cluster: &Name,
+        part: &DeploymentCluster,
+    ) -> Health {
+        let reach = || {
+            let read = || self.state.cluster(self.tenant, cluster).map(|row| self.reach(row));
+            self.known_reach(cluster).or_else(read).unwrap_or_default()
+        };
+        self.of_part_with(reach, (deployment, cluster), part)
+    }
+
+    fn of_part_with(
+        self,
+        reach: impl FnOnce() -> HostContacts,
+        (deployment, cluster): (&Name, &Name),
+        part: &DeploymentCluster,
+    ) -> Health {
+        match part.state {
+            DeploymentState::Running if part.counts.total > 0 => return Health::Healthy,
+            DeploymentState::Stopped => return Health::Idle,
+            _ => {}
+        }
+        let reach = reach();
+        let fails = self.failures(deployment, cluster, part).next().is_some();
+        match part.state {
+            _ if reach.connected == 0 && reach.lost > 0 => Health::Lost,
+            _ if reach.connected == 0 => Health::Idle,
+            DeploymentState::Running => Health::Healthy,
+            DeploymentState::Error | DeploymentState::InternalError => Health::Failing,
+            _ if fails && part.counts.running == 0 => Health::Failing,
+            _ if fails || part.counts.unknown > 0 => Health::Degraded,
+            _ => Health::Updating,
+        }
+    }
+
+    /// The deployments on a cluster.
+    pub(crate) fn parts_on(
+        self,
+        cluster: &'a Name,
+    ) -> impl Iterator<Item = (&'a Name, &'a DeploymentCluster)> {
+        self.state.deployments_on(self.tenant, cluster).filter_map(move |name| {
+            Some((
+                name,
+                self.state.deployment_clusters.get(&(
+                    self.tenant.clone(),
+                    name.clone(),
+                    cluster.clone(),
+                ))?,
+            ))
+        })
+    }
+
+    /// The health of a cluster by its hosts alone.
+    fn of_members(self, cluster: &'a Cluster, reach: HostContacts) -> Health {
+        let has_problem = || self.members(cluster).any(|host| reported(host).next().is_some());
+        match (reach.connected, reach.lost) {
+            (0, 0) => Health::Idle,
+            (0, _) => Health::Lost,
+            (_, 0) if !has_problem() => Health::Healthy,
+            _ => Health::Degraded,
+        }
+    }
+
+    /// The health of a cluster, and the deployment that decides it.
+    fn verdict(self, cluster: &'a Cluster) -> (Health, Option<&'a Name>) {
+        let (reach, name) = (self.reach(cluster), &cluster.meta.name);
+        let own = (self.of_members(cluster, reach), None);
+        if reach.connected == 0 {
+            return own;
+        }
+        let parts = self.parts_on(name).map(|(deployment, part)| {
+            (self.of_part_with(|| reach, (deployment, name), part), Some(deployment))
+        });
+        parts.filter(|(health, _)| *health != Health::Idle).fold(own, std::cmp::min)
+    }
+
+    pub fn of_cluster(self, cluster: &'a Cluster) -> Health {
+        self.verdict(cluster).0
+    }
+
+    /// [`Self::of_cluster`] for all clusters. It reads the rows of each deployment in their order, which is several times
+    /// faster than looking them up.
+    pub fn of_clusters(self) -> Vec<(&'a Cluster, Health)> {
+        let own;
+        let facts = if let Some(facts) = self.facts {
+            facts
+        } else {
+            own = FleetFacts::of(self);
+            &own
+        };
+        let view = FleetView { facts: Some(facts), ..self };
+        let by_hosts = |cluster| view.of_members(cluster, view.reach(cluster));
+        let mut all: Vec<Health> = view.clusters().map(by_hosts).collect();
+        for row in self.state.deployments_of(self.tenant) {
+            let name = &row.meta.name;
+            for ((.., cluster), part) in self.state.deployment_clusters_of(self.tenant, name) {
+                let Some(position) = facts.position(cluster) else { continue };
+                let health = view.of_part(name, cluster, part);
+                // The hosts alone decide about a cluster without contact.
+                if health != Health::Idle && !matches!(all[position], Health::Idle | Health::Lost) {
+                    all[position] = all[position].min(health);
+                }
+            }
+        }
+        self.clusters().zip(all).collect()
+    }
+
+    /// The health of a cluster with its reason.
+    pub fn explain_cluster(self, cluster: &'a Cluster) -> (Health, String) {
+        let ((health, deployment), reach) = (self.verdict(cluster), self.reach(cluster));
+        let part = self.parts_on(&cluster.meta.name).find(|(name, _)| Some(*name) == deployment);
+        let text = match part {
+            Some((name, part)) => {
+                format!("{name}: {}", self.explain_part(name, &cluster.meta.name, part))
+            }
+            None if cluster.spec.members.is_empty() => "has no hosts".to_owned(),
+            None if reach.lost > 0 => format!(
+                "{} of {} out of contact",
+                reach.lost,
+                counted(cluster.spec.members.len(), "host")
+            ),
+            None if reach.connected == 0 => "no host has connected".to_owned(),
+            None => self
+                .members(cluster)
+                .find_map(|host| Some(format!("{}: {}", host.meta.name, reported(host).next()?)))
+                .unwrap_or_default(),
+        };
+        (health, text)
+    }
+
+    pub(crate) fn explain_part(
+        self,
+        deployment: &Name,
+        cluster: &Name,
+        part: &DeploymentCluster,
+    ) -> String {
+        let failure = self.failures(deployment, cluster, part).next();
+        failure.map_or_else(
+            || part.status.text.clone(),
+            |(.., cause)| format!("{}: {}", cause.reason, cause.text),
+        )
+    }
+
+    pub(crate) fn of_deployment(self, row: &Deployment) -> Health {
+        let parts = || {
+            let all = self.state.deployment_clusters_of(self.tenant, &row.meta.name);
+            all.map(|((_, name, cluster), part)| self.of_part(name, cluster, part)).min()
+        };
+        let is_paused =
+            row.rollout.as_ref().is_some_and(|rollout| rollout.phase == RolloutPhase::Paused);
+        match row.state {
+            DeploymentState::Error | DeploymentState::InternalError => Health::Failing,
+            DeploymentState::Stopped | DeploymentState::NoTargetClusters => Health::Idle,
+            DeploymentState::Running if row.flag().is_some() => Health::Degraded,
+            DeploymentState::Running => Health::Healthy,
+            _ => match parts() {
+                Some(Health::Failing) if row.counts.running == 0 || row.rollout.is_some() => {
+                    Health::Failing
+                }
+                Some(Health::Failing | Health::Lost | Health::Degraded) => Health::Degraded,
+                _ if is_paused => Health::Idle,
+                Some(Health::Idle) if row.rollout.is_none() => Health::Idle,
+                _ => Health::Updating,
+            },
+        }
+    }
+}

@@ -1,0 +1,350 @@
+//! Groups all that is wrong by its cause, and finds the labels that set the affected clusters apart.
+
+mod causes;
+mod hosts;
+mod labels;
+mod last_reports;
+mod log_sinks;
+mod notifiers;
+mod routes;
+pub(crate) mod scope;
+mod sources;
+mod work;
+
+pub(crate) use causes::CaseNames;
+pub use causes::{Case, Causes, HiddenCase, Place};
+pub use notifiers::notifier_key;
+pub use routes::RouteFacts;
+
+use super::{FleetView, counted, cut, rows::ListItem, small};
+use api::{
+    convert::time_to_proto,
+    v1::{self, Health},
+};
+use model::{Cluster, Deployment, DeploymentState, Name, Revision, RolloutPhase, Timestamp};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
+
+const EXAMPLES_MAX: usize = 5;
+const SHARED_MAX: usize = 3;
+const TEXT_MAX: usize = 500;
+
+/// One cause, before it becomes a message.
+#[derive(Clone)]
+pub(crate) struct ProblemGroup<'a> {
+    id: String,
+    health: Health,
+    title: String,
+    text: String,
+    reason: &'a str,
+    /// The deployment, with the workload revision whose jobs fail.
+    of: Option<(&'a Deployment, Revision)>,
+    since: Timestamp,
+    /// Whether `since` is its beginning. The state does not have that of a problem that an agent reports.
+    is_dated: bool,
+    clusters: BTreeSet<&'a Name>,
+    cases: Vec<ListItem<'a>>,
+}
+
+impl<'a> ProblemGroup<'a> {
+    fn new(id: String, health: Health, since: Timestamp) -> Self {
+        let (title, text, clusters, cases) = Default::default();
+        Self {
+            id,
+            health,
+            title,
+            text,
+            reason: "",
+            of: None,
+            since,
+            is_dated: true,
+            clusters,
+            cases,
+        }
+    }
+
+    /// Whether a view includes a case. The text of a problem must not come from any other.
+    fn takes(&self, view: FleetView<'a>, item: ListItem<'a>) -> bool {
+        view.only.is_none_or(|only| {
+            only.get(&self.id).is_some_and(|names| names.contains(&*item.name()))
+        })
+    }
+
+    /// Whether it has a case in a cluster, and no text yet.
+    fn needs_text_of(&self, cluster: &Name) -> bool {
+        self.text.is_empty() && self.clusters.contains(cluster)
+    }
+
+    fn add(&mut self, view: FleetView<'a>, item: ListItem<'a>, since: Timestamp) {
+        if !self.takes(view, item) {
+            return;
+        }
+        self.clusters.extend(item.cluster(view));
+        self.cases.push(item);
+        self.since = self.since.min(since);
+    }
+
+    fn add_cluster(&mut self, view: FleetView<'a>, cluster: &Name, since: Timestamp) {
+        if let Some(row) = view.state.cluster(view.tenant, cluster) {
+            self.add(view, ListItem::Cluster(row), since);
+        }
+    }
+
+    /// Its clusters by name if there are few, or else their number.
+    fn places(&self) -> String {
+        let names: Vec<_> = self.clusters.iter().take(3).map(|name| name.as_str()).collect();
+        if matches!(names.len(), 1 | 2) {
+            names.join(" and ")
+        } else {
+            counted(self.clusters.len(), "cluster")
+        }
+    }
+}
+
+/// The words for a reason between a deployment and its clusters.
+fn verb(reason: &str) -> String {
+    let known = match reason {
+        "CRASHED" => "crashes",
+        "COMPLETED" => "keeps exiting",
+        "OOM" => "runs out of memory",
+        "UNHEALTHY" => "fails its health check",
+        "UNREADY" => "does not become ready",
+        "EXITED_UNREADY" => "exits before it is ready",
+        "UNSCHEDULABLE" => "cannot be scheduled",
+        "UPDATE_HELD" => "has no room for its update",
+        "NO_SECRET" => "lacks a secret",
+        "IMAGE" => "cannot pull its image",
+        "PROGRESS_DEADLINE" => "makes no progress",
+        other => return format!("fails with {}", cut(other, 40)),
+    };
+    known.to_owned()
+}
+
+impl<'a> FleetView<'a> {
+    /// All problems, or those of one deployment; the worst and widest first.
+    pub(crate) fn problems(self, only: Option<&'a Deployment>) -> Vec<ProblemGroup<'a>> {
+        let mut all = Vec::new();
+        for row in self
+            .state
+            .deployments_of(self.tenant)
+            .filter(|row| only.is_none_or(|only| only.meta.name == row.meta.name))
+        {
+            all.extend(self.of_jobs(row));
+            all.extend(self.of_labels(row));
+            all.extend(self.of_rollout(row));
+            all.extend(self.of_migrations(row));
+            all.extend(self.of_waiting_update(row));
+        }
+        if only.is_none() {
+            all.extend(self.of_lost_clusters());
+            all.extend(self.of_hosts());
+            all.extend(self.of_unapproved_hosts());
+            all.extend(self.of_notifiers());
+            all.extend(self.of_tasks());
+            all.extend(self.of_labels_of_tasks());
+            all.extend(self.of_operations());
+            all.extend(self.of_routes());
+            all.extend(self.of_log_sinks());
+            all.extend(self.of_sources());
+        }
+        all.sort_by_key(|found| {
+            (found.health, Reverse(found.clusters.len()), Reverse(found.since))
+        });
+        all
+    }
+
+    pub(crate) fn clusters_with_problem(self, id: &str) -> BTreeSet<&'a Name> {
+        self.problems(None)
+            .into_iter()
+            .find(|found| found.id == id)
+            .map(|found| found.clusters)
+            .unwrap_or_default()
+    }
+
+    fn of_jobs(self, row: &'a Deployment) -> Vec<ProblemGroup<'a>> {
+        let (name, mut groups) = (&row.meta.name, BTreeMap::new());
+        let jobs = (row.state != DeploymentState::Running)
+            .then(|| self.state.jobs_with_errors(self.tenant, name, None));
+        let clusters: BTreeSet<&Name> =
+            jobs.into_iter().flatten().map(|(key, _)| &key.cluster).collect();
+        for cluster in clusters {
+            let at = (self.tenant.clone(), name.clone(), cluster.clone());
+            let Some(part) = self.state.deployment_clusters.get(&at) else { continue };
+            // `of_labels` has the jobs that wait for a label.
+            let failures = self.failures(name, cluster, part).filter(|(key, job, _)| {
+                !job.placements.is_empty()
+                    || self.state.label_obstacle(key, &job.workload).is_none()
+            });
+            let mut failures = failures.peekable();
+            if failures.peek().is_none() {
+                continue;
+            }
+            let (health, revision) = (self.of_part(name, cluster, part), row.revision_on(part));
+            if !matches!(health, Health::Failing | Health::Degraded) {
+                continue;
+            }
+            for (key, job, cause) in failures {
+                let found = groups
+                    .entry((revision, &key.application, cause.reason))
+                    .or_insert_with(|| ProblemGroup {
+                        reason: cause.reason,
+                        of: Some((row, revision)),
+                        ..ProblemGroup::new(
+                            format!("jobs/{name}/{revision}/{}/{}", key.application, cause.reason),
+                            health,
+                            job.progress_since,
+                        )
+                    });
+                found.health = found.health.min(health);
+                if found.cases.is_empty() && found.takes(self, ListItem::Job(key, job)) {
+                    (found.text, found.since) = (cause.text.to_owned(), job.progress_since);
+                }
+                found.add(self, ListItem::Job(key, job), job.progress_since);
+            }
+        }
+        let titled = |((revision, application, reason), found): (
+            (Revision, &Name, &str),
+            ProblemGroup<'a>,
+        )| {
+            let has_several = self.state.workloads_of(self.tenant, name, revision).nth(1).is_some();
+            let subject =
+                if has_several { format!("{application} of {name}") } else { name.to_string() };
+            let waits = matches!(found.cases.first(), Some(ListItem::Job(key, job)) if reason == "UNSCHEDULABLE" && self.state.task_obstacle(key, &job.workload).is_some());
+            ProblemGroup {
+                title: format!(
+                    "{subject} {} {} on {}",
+                    row.spec_at(revision).1.version,
+                    if waits {
+                        "waits for a database, migration or task".to_owned()
+                    } else {
+                        verb(reason)
+                    },
+                    found.places()
+                ),
+                ..found
+            }
+        };
+        groups.into_iter().map(titled).collect()
+    }
+
+    /// The problems of a deployment as a whole.
+    fn of_rollout(self, row: &'a Deployment) -> Vec<ProblemGroup<'a>> {
+        let (name, version) = (&row.meta.name, &row.spec.version);
+        let found = |kind: &str, health, title, text: &str| ProblemGroup {
+            title,
+            text: text.to_owned(),
+            of: Some((row, row.workload_revision)),
+            ..ProblemGroup::new(format!("{kind}/{name}"), health, row.status.since)
+        };
+        let halted = row.rollout.as_deref().and_then(|rollout| match rollout.phase {
+            RolloutPhase::Held if row.is_relabelling() => {
+                let title = format!("{name} failed with the changed labels");
+                Some(found("held", Health::Failing, title, &rollout.reason))
+            }
+            RolloutPhase::Held => {
+                let title = format!(
+                    "The update of {name} to {version} failed, and was rolled back to {}",
+                    row.spec_at(rollout.stable).1.version
+                );
+                Some(found("held", Health::Failing, title, &rollout.reason))
+            }
+            RolloutPhase::Paused => Some(found(
+                "paused",
+                Health::Degraded,
+                format!("The update of {name} to {version} is paused"),
+                &rollout.reason,
+            )),
+            RolloutPhase::Updating | RolloutPhase::Soaking(_) => None,
+        });
+        let flagged = row.flag().map(|text| {
+            found(
+                "uncertified",
+                Health::Degraded,
+                format!("{name} is not certified for production"),
+                text,
+            )
+        });
+        let other = match row.state {
+            DeploymentState::InternalError => Some(found(
+                "internal",
+                Health::Failing,
+                format!("{name} cannot be reconciled"),
+                &row.status.text,
+            )),
+            DeploymentState::NoTargetClusters if row.spec.targets != model::Targets::Required => {
+                Some(found(
+                    "untargeted",
+                    Health::Idle,
+                    format!("No cluster matches {name}"),
+                    "Label a cluster, or change the targets of the deployment.",
+                ))
+            }
+            _ => None,
+        };
+        let restart = row.restart.as_deref().filter(|restart| !restart.failure.is_empty());
+        let restart = restart.map(|restart| {
+            found(
+                "restart",
+                Health::Failing,
+                format!("The restart of {name} failed"),
+                &restart.failure,
+            )
+        });
+        [halted, restart, flagged, other].into_iter().flatten().collect()
+    }
+
+    /// The clusters that lack a problem although they could have it. `healthy` are all healthy clusters.
+    fn comparable(self, found: &ProblemGroup<'a>, healthy: &[&'a Cluster]) -> Vec<&'a Cluster> {
+        let Some((row, revision)) = found.of else { return healthy.to_vec() };
+        let parts = self.state.deployment_clusters_of(self.tenant, &row.meta.name);
+        let running = parts.filter(|(_, part)| {
+            part.state == DeploymentState::Running && row.revision_on(part) == revision
+        });
+        running.filter_map(|((.., cluster), _)| self.state.cluster(self.tenant, cluster)).collect()
+    }
+
+    pub(crate) fn problem(self, found: ProblemGroup<'a>, healthy: &[&'a Cluster]) -> v1::Problem {
+        let affected: Vec<_> = found
+            .clusters
+            .iter()
+            .filter_map(|name| self.state.cluster(self.tenant, name))
+            .collect();
+        // One cluster shares all its labels with itself.
+        let others = if affected.len() > 1 { self.comparable(&found, healthy) } else { Vec::new() };
+        v1::Problem {
+            shared: shared_labels(&affected, &others),
+            compared: small(others.len()),
+            clusters: small(affected.len()),
+            cases: small(found.cases.len()),
+            examples: found.cases.iter().take(EXAMPLES_MAX).map(|item| item.row(self)).collect(),
+            deployment: found.of.map(|(row, _)| row.meta.name.to_string()).unwrap_or_default(),
+            since: time_to_proto(found.since).filter(|_| found.is_dated),
+            reason: found.reason.to_owned(),
+            health: found.health.into(),
+            text: cut(&found.text, TEXT_MAX),
+            title: found.title,
+            id: found.id,
+        }
+    }
+}
+
+/// The labels of all affected clusters that at most a tenth of the others have, the rarest first.
+fn shared_labels(affected: &[&Cluster], others: &[&Cluster]) -> Vec<v1::SharedLabel> {
+    let Some(first) = affected.first().filter(|_| !others.is_empty()) else { return Vec::new() };
+    let common = first
+        .labels()
+        .filter(|(key, value)| affected.iter().all(|cluster| cluster.label(key) == Some(value)));
+    let counted = common.map(|(key, value)| {
+        (others.iter().filter(|cluster| cluster.label(key) == Some(value)).count(), key, value)
+    });
+    let rare: BTreeSet<_> = counted.filter(|(count, ..)| count * 10 <= others.len()).collect();
+    rare.into_iter()
+        .take(SHARED_MAX)
+        .map(|(count, key, value)| v1::SharedLabel {
+            label: format!("{key}={value}"),
+            healthy: small(count),
+        })
+        .collect()
+}

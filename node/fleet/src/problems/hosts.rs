@@ -1,0 +1,156 @@
+//! Problems of hosts, and of clusters without contact.
+
+use super::ProblemGroup;
+use crate::{FleetView, counted, cut, health, rows::ListItem};
+use api::v1::Health;
+use model::{Component, Contact, LogSink};
+use std::collections::BTreeMap;
+
+/// Clusters that lose contact this soon after each other probably have one cause, in ms.
+const BURST_MS: u64 = 60_000;
+
+pub(super) const STOP_JOBS_WAIT: &str = "These jobs move after their stopAfter, or after 24 hours if the host \
+    has not reported since a restore. Declare a host lost only if its machine is off.";
+
+/// The id of a problem that agents report. That of a log sink is whole, because its cause follows a name of any length.
+pub(super) fn reported_id(text: &str) -> String {
+    let is_of_sink = text.starts_with(LogSink::PROBLEM_START);
+    format!("hosts/{}", cut(text, if is_of_sink { text.len() } else { 60 }))
+}
+
+/// The detail that the first host gives for a reported problem, or else the name of the problem.
+fn remedy(found: &ProblemGroup<'_>, name: &str) -> String {
+    let Some(ListItem::Host(host)) = found.cases.first() else { return name.to_owned() };
+    let mut all = host.facts.components.iter();
+    match all.find(|own| own.kind == Component::PROBLEM && own.name == name) {
+        Some(own) if !own.detail.is_empty() => format!("On {}: {}", host.meta.name, own.detail),
+        _ => name.to_owned(),
+    }
+}
+
+impl<'a> FleetView<'a> {
+    /// One problem for each burst of lost clusters, one for all others, and one for clusters that never had contact.
+    pub(super) fn of_lost_clusters(self) -> Vec<ProblemGroup<'a>> {
+        let mut new = ProblemGroup::new("new".to_owned(), Health::Idle, self.now);
+        let mut lost = Vec::new();
+        for (cluster, reach) in self
+            .clusters()
+            .map(|cluster| (cluster, self.reach(cluster)))
+            .filter(|(_, reach)| reach.connected == 0)
+        {
+            match reach.lost {
+                0 => new.add(self, ListItem::Cluster(cluster), cluster.meta.created_at),
+                _ => lost.push((reach.lost_at, cluster)),
+            }
+        }
+        lost.sort_by_key(|(at, _)| *at);
+        let (mut all, mut single) =
+            (Vec::new(), ProblemGroup::new("lost".to_owned(), Health::Lost, self.now));
+        for burst in lost.chunk_by(|one, next| next.0.since_ms(one.0) <= BURST_MS) {
+            match burst {
+                [(first, _), .., (last, _)] => {
+                    let mut found =
+                        ProblemGroup::new(format!("lost/{}", first.0), Health::Lost, *first);
+                    burst
+                        .iter()
+                        .for_each(|(at, cluster)| found.add(self, ListItem::Cluster(cluster), *at));
+                    found.title = format!(
+                        "{} lost contact within {} s",
+                        found.places(),
+                        last.since_ms(*first).div_ceil(1_000).max(1)
+                    );
+                    all.push(found);
+                }
+                _ => burst
+                    .iter()
+                    .for_each(|(at, cluster)| single.add(self, ListItem::Cluster(cluster), *at)),
+            }
+        }
+        single.title = format!(
+            "{} {} out of contact",
+            single.places(),
+            if single.cases.len() == 1 { "is" } else { "are" }
+        );
+        all.push(single);
+        all.iter_mut().for_each(|found| {
+            found.text = "Pending updates follow when the hosts return.".to_owned()
+        });
+        (new.title, new.text) = (
+            format!("No host has connected in {}", new.places()),
+            "Start an agent, and add its host to the cluster.".to_owned(),
+        );
+        all.into_iter().chain([new]).filter(|found| !found.cases.is_empty()).collect()
+    }
+
+    /// Lost hosts of clusters that are in contact, and the problems that agents report.
+    pub(super) fn of_hosts(self) -> Vec<ProblemGroup<'a>> {
+        let mut groups = BTreeMap::new();
+        for host in self.hosts() {
+            let item = ListItem::Host(host);
+            let is_lost = matches!(host.contact, Contact::Lost { .. }) && !host.declared_lost && {
+                let cluster =
+                    item.cluster(self).and_then(|name| self.state.cluster(self.tenant, name));
+                cluster.is_none_or(|cluster| self.reach(cluster).connected > 0)
+            };
+            let waits = || self.state.next_stop_wait(self.tenant, &host.meta.name).is_some();
+            let lost = is_lost.then(|| if waits() { STOP_JOBS_WAIT } else { "" });
+            for text in health::reported(host).chain(lost) {
+                let found = groups.entry(text).or_insert_with(|| {
+                    ProblemGroup::new(reported_id(text), Health::Degraded, self.now)
+                });
+                found.add(self, item, item.since(self));
+            }
+        }
+        let titled = |(text, found): (&str, ProblemGroup<'a>)| {
+            let (hosts, is, reports) = match found.cases[..] {
+                [one] => (format!("Host {}", one.name()), "is", "reports"),
+                _ => (counted(found.cases.len(), "host"), "are", "report"),
+            };
+            match text {
+                "" => ProblemGroup {
+                    title: format!("{hosts} {is} out of contact"),
+                    text: "Declare a host lost if it will not return.".to_owned(),
+                    ..found
+                },
+                STOP_JOBS_WAIT => ProblemGroup {
+                    title: format!("{hosts} {is} out of contact, and may still run stop jobs"),
+                    text: text.to_owned(),
+                    ..found
+                },
+                _ if text.starts_with(LogSink::PROBLEM_START) => ProblemGroup {
+                    title: format!("{hosts} cannot send to {text}"),
+                    text: remedy(&found, text),
+                    is_dated: false,
+                    ..found
+                },
+                _ => ProblemGroup {
+                    title: match text.strip_prefix("its ").filter(|_| found.cases.len() > 1) {
+                        Some(rest) => format!("{hosts} {reports} that their {rest}"),
+                        None => format!("{hosts} {reports} that {text}"),
+                    },
+                    text: remedy(&found, text),
+                    is_dated: false,
+                    ..found
+                },
+            }
+        };
+        groups.into_iter().map(titled).collect()
+    }
+
+    /// The machines that cannot join until an operator approves them.
+    pub(super) fn of_unapproved_hosts(self) -> Option<ProblemGroup<'a>> {
+        let mut found = ProblemGroup::new("approval".to_owned(), Health::Degraded, self.now);
+        for host in self.hosts().filter(|host| host.awaits_approval()) {
+            found.add(self, ListItem::Host(host), host.meta.created_at);
+        }
+        let first = found.cases.first()?.name();
+        found.title = match found.cases.len() {
+            1 => format!("Host {first} waits for approval"),
+            number => format!("{number} hosts wait for approval"),
+        };
+        found.text = format!(
+            "Check the machine, and run `muster host approve {first}`; or delete the host."
+        );
+        Some(found)
+    }
+}

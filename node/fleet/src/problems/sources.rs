@@ -1,0 +1,47 @@
+//! Problems of Git sources that do not apply their newest commit. The ids name no commit, so an alert lasts across pushes.
+
+use super::ProblemGroup;
+use crate::FleetView;
+use api::v1::Health;
+use model::{CommitResult, Name, SeenCommit, SourceSync, Timestamp};
+use std::mem::discriminant;
+
+fn group<'a>(source: &Name, kind: &str, since: Timestamp) -> ProblemGroup<'a> {
+    ProblemGroup::new(format!("gitsources/{source}/{kind}"), Health::Degraded, since)
+}
+
+/// The problem of the newest commit. It began with the first of the commits in a row that have this result.
+fn of_commit<'a>(source: &Name, sync: &SourceSync) -> Option<ProblemGroup<'a>> {
+    let newest = sync.commits.first()?;
+    let (kind, title) = match newest.result {
+        CommitResult::Rejected { .. } => {
+            ("rejected", format!("The newest commit of source {source} is rejected"))
+        }
+        CommitResult::Waiting { .. } if sync.approval.is_none() => {
+            ("waiting", format!("A commit of source {source} waits for an approval"))
+        }
+        _ => return None,
+    };
+    let is_alike = |seen: &&SeenCommit| discriminant(&seen.result) == discriminant(&newest.result);
+    let since = sync.commits.iter().take_while(is_alike).map(|seen| seen.seen_at).min()?;
+    Some(ProblemGroup { title, text: newest.to_string(), ..group(source, kind, since) })
+}
+
+impl<'a> FleetView<'a> {
+    /// A paused source has none, because it would not notice their end.
+    pub(super) fn of_sources(self) -> Vec<ProblemGroup<'a>> {
+        let mut all = Vec::new();
+        for (meta, _) in self.state.git_sources_of(self.tenant).filter(|(_, source)| !source.paused)
+        {
+            let name = &meta.name;
+            let Some(sync) = self.state.source_sync(self.tenant, name) else { continue };
+            all.extend(sync.problem.as_ref().map(|problem| ProblemGroup {
+                title: format!("Source {name} cannot follow its repository"),
+                text: problem.text.clone(),
+                ..group(name, "unreadable", problem.since)
+            }));
+            all.extend(of_commit(name, sync));
+        }
+        all
+    }
+}

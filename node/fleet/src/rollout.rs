@@ -1,0 +1,155 @@
+//! One deployment: its waves, its problems and its generations.
+
+use super::{FleetView, health::tally, summary::group};
+use api::{
+    convert::{rollout, time_to_proto},
+    json::Schema,
+    v1::{self, Health},
+};
+use model::{Deployment, GenerationNote, Rollout, RolloutPhase, WaveClusters};
+use std::collections::BTreeMap;
+
+const PROBLEMS_MAX: usize = 10;
+const CHANGES_MAX: usize = 50;
+
+/// The health of the clusters of each wave, in order of their names.
+type Cells = BTreeMap<u32, Vec<Health>>;
+
+impl<'a> FleetView<'a> {
+    pub(crate) fn cells_by_wave(self, row: &Deployment) -> Cells {
+        let mut cells = Cells::new();
+        let failed_on = row.rollout.as_deref().and_then(Rollout::failed_on);
+        for member in self.state.waves_of(self.tenant, row) {
+            let health = match self.of_part(&row.meta.name, member.cluster, member.part) {
+                health if member.has_update => health,
+                _ if failed_on.as_ref() == Some(member.cluster) => Health::Failing,
+                Health::Lost => Health::Lost,
+                _ => Health::Idle,
+            };
+            cells.entry(member.wave).or_default().push(health);
+        }
+        cells
+    }
+
+    pub(crate) fn progress(self, row: &Deployment, cells: &Cells) -> v1::UpdateProgress {
+        let rollout = row.rollout.as_deref();
+        v1::UpdateProgress {
+            deployment: row.meta.name.to_string(),
+            from_version: rollout
+                .map_or(&row.spec, |rollout| row.spec_at(rollout.stable).1)
+                .version
+                .clone(),
+            to_version: row.spec.version.clone(),
+            phase: rollout.map_or(0, |own| rollout::to_proto(own).phase),
+            wave: rollout.map_or(0, |rollout| rollout.wave),
+            waves: cells.keys().copied().max().unwrap_or(0),
+            clusters: tally(cells.values().flatten().copied()),
+        }
+    }
+
+    pub fn rollout(self, schema: &Schema, row: &'a Deployment) -> v1::RolloutReport {
+        let cells = self.cells_by_wave(row);
+        let wave = |(number, members): (&u32, &Vec<Health>)| {
+            let own = (*number as usize).checked_sub(1).and_then(|index| row.waves().get(index));
+            let name = match own.map(|wave| &wave.clusters) {
+                Some(WaveClusters::Count(count)) if *number == 1 => {
+                    super::counted(*count as usize, "cluster")
+                }
+                Some(WaveClusters::Count(count)) => format!("{count} more"),
+                Some(WaveClusters::Percent(percent)) => format!("up to {percent}%"),
+                Some(WaveClusters::Selector(labels)) => labels
+                    .iter()
+                    .map(|(key, value)| format!("{key}={value}"))
+                    .collect::<Vec<_>>()
+                    .join(","),
+                None if *number == 0 => "all clusters".to_owned(),
+                None => "all others".to_owned(),
+            };
+            let rollout =
+                row.rollout.as_deref().filter(|rollout| rollout.phase != RolloutPhase::Held);
+            v1::WaveReport {
+                number: *number,
+                clusters: Some(group(name, String::new(), members)),
+                began_at: rollout.and_then(|rollout| time_to_proto(*rollout.began.get(number)?)),
+                soak_ms: own.map_or(0, |wave| wave.soak_ms),
+                result: wave_result(row, *number, members).to_owned(),
+            }
+        };
+        v1::RolloutReport {
+            progress: Some(self.progress(row, &cells)),
+            waves: cells.iter().map(wave).collect(),
+            problems: self
+                .problems(Some(row))
+                .into_iter()
+                .take(PROBLEMS_MAX)
+                .map(|found| self.problem(found, &[]))
+                .collect(),
+            generations: self.generations(schema, row),
+            revision: self.state.globals.revision.0,
+            rollback_to: super::rollback::suggestion(self.state, self.tenant, row),
+        }
+    }
+
+    fn generations(self, schema: &Schema, row: &Deployment) -> Vec<v1::Generation> {
+        let all = row.generations();
+        let generation = |(position, (number, spec, note)): (
+            usize,
+            &(u64, &model::DeploymentSpec, GenerationNote),
+        )| {
+            let before = position.checked_sub(1).map(|before| all[before].1);
+            let changes = before.map(|before| {
+                manifest::history::between_specs(
+                    schema,
+                    self.state,
+                    (self.tenant, row),
+                    [before, spec],
+                    CHANGES_MAX,
+                )
+            });
+            v1::Generation {
+                generation: *number,
+                package: format!("{}@{}", spec.package, spec.version),
+                note: rollout::note_to_proto(note),
+                result: result(note, (position + 1 == all.len()).then_some(row)).to_owned(),
+                changes: changes.unwrap_or_default(),
+            }
+        };
+        all.iter().enumerate().rev().map(generation).collect()
+    }
+}
+
+/// The result of a wave whose update has failed; empty otherwise.
+fn wave_result(row: &Deployment, number: u32, members: &[Health]) -> &'static str {
+    let Some(rollout) = row.rollout.as_deref().filter(|rollout| rollout.has_failed()) else {
+        return "";
+    };
+    let has_failed = match rollout.failed_on() {
+        Some(_) => members.contains(&Health::Failing),
+        None => number == rollout.wave.max(1),
+    };
+    if has_failed {
+        "failed"
+    } else if number > rollout.wave {
+        "not reached"
+    } else if rollout.phase == RolloutPhase::Held {
+        "rolled back"
+    } else {
+        ""
+    }
+}
+
+/// The result of a generation. `present` is its deployment, if it is the newest one.
+fn result(note: &GenerationNote, present: Option<&Deployment>) -> &'static str {
+    match present.map(|row| (row.rollout.as_ref().map(|rollout| rollout.phase), row)) {
+        Some((Some(RolloutPhase::Held), _)) => "failed",
+        Some((Some(RolloutPhase::Paused), _)) => "paused",
+        Some((Some(_), _)) => "in progress",
+        _ if note.has_worked() => "ran",
+        Some((None, row)) if *row.spec.stopped => "stopped",
+        Some((None, row)) if row.state == model::DeploymentState::Error => "failed",
+        Some((None, row)) if !row.in_progress && note.by.is_empty() => "ran",
+        Some(_) => "in progress",
+        None if note.final_failure().is_none() => "replaced",
+        None => "failed",
+    }
+}

@@ -1,0 +1,346 @@
+//! The images and uploads on this node's disk, by tenant.
+//!
+//! Content is stored once, even if several tenants upload it. A tenant may still register only
+//! content that it has sent itself. If another tenant has already uploaded the bytes, this node
+//! compares the new upload with them and records its progress as the tenant's proof. Proofs are
+//! kept in memory; after a restart the upload begins again.
+
+use artifact::{Blob, BlobCheck, Digest, Store, StoreError, UploadId, UploadStart};
+use bytes::Bytes;
+use model::{Clock, Name};
+use node_core::{config::ArtifactsConfig, limits::is_fair};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+use storage::{Disk, DiskFile, Fault, disk::real::RealDisk};
+
+/// Content that is stored or being uploaded.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Item {
+    /// Id of the upload.
+    pub id: UploadId,
+    pub tenant: Name,
+    pub digest: Digest,
+    /// Size in bytes; 0 if unknown.
+    pub size_bytes: u64,
+}
+
+impl Item {
+    /// The item of a tenant's upload.
+    pub(crate) fn upload(tenant: &Name, digest: Digest, size_bytes: u64) -> Option<Self> {
+        // A name has at most 63 characters. With dash and digest the id has at most 128, the limit
+        // of an upload id.
+        let id = format!("{tenant}-{}", digest.to_hex()).parse().ok()?;
+        Some(Self { id, tenant: tenant.clone(), digest, size_bytes })
+    }
+
+    /// The item of a copy of a registered image. Its id has no dash, unlike the id of an upload.
+    pub(crate) fn copy(tenant: &Name, digest: Digest, size_bytes: u64) -> Option<Self> {
+        let id = digest.to_hex().parse().ok()?;
+        Some(Self { id, tenant: tenant.clone(), digest, size_bytes })
+    }
+}
+
+/// The tenant of an upload; `None` for a copy.
+fn tenant_of(id: &UploadId) -> Option<&str> {
+    Some(id.as_str().rsplit_once('-')?.0)
+}
+
+/// The part of an item that a node has.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct StoredPart {
+    /// Whether the node has all of it, verified.
+    pub complete: bool,
+    /// Number of bytes that the tenant has sent, from the start.
+    pub sent: u64,
+    /// Total size in bytes; 0 if unknown.
+    pub size_bytes: u64,
+}
+
+impl StoredPart {
+    /// Number of durable bytes, from the start.
+    pub(crate) fn durable(&self) -> u64 {
+        if self.complete { self.size_bytes } else { self.sent }
+    }
+}
+
+/// Why bytes were not stored.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ChunkError {
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// The bytes differ from the content with this digest.
+    #[error("the chunk does not match the declared content")]
+    OtherBytes,
+}
+
+/// The sender of a chunk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ChunkSource {
+    /// The tenant.
+    Tenant,
+    /// Another control node, which the tenant has sent the bytes to.
+    Node,
+}
+
+struct PossessionProof {
+    digest: Digest,
+    sent: u64,
+    touched_ms: u64,
+}
+
+/// The content on one node's disk.
+pub(crate) struct LocalStore {
+    disk: RealDisk,
+    pub store: Store<RealDisk>,
+    root: PathBuf,
+    clock: Arc<dyn Clock>,
+    config: ArtifactsConfig,
+    proofs: Mutex<BTreeMap<UploadId, PossessionProof>>,
+}
+
+impl LocalStore {
+    pub(crate) async fn open(
+        disk: RealDisk,
+        root: &Path,
+        config: ArtifactsConfig,
+        clock: Arc<dyn Clock>,
+    ) -> Result<Self, Fault> {
+        let store = Store::open(disk.clone(), root, config.store(), clock.now().0).await?;
+        let proofs = Mutex::default();
+        Ok(Self { disk, store, root: root.to_owned(), clock, config, proofs })
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.clock.now().0
+    }
+
+    fn proofs(&self) -> MutexGuard<'_, BTreeMap<UploadId, PossessionProof>> {
+        // No critical section can leave the map inconsistent.
+        self.proofs.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The part of an item on this disk.
+    pub(crate) async fn stored_part(&self, item: &Item) -> Result<StoredPart, StoreError> {
+        if let Some(Blob { size_bytes, .. }) = self.store.blob(&item.digest).await? {
+            let sent = self.proofs().get(&item.id).map_or(0, |proof| proof.sent);
+            return Ok(StoredPart { complete: true, sent: sent.min(size_bytes), size_bytes });
+        }
+        let known = self.store.uploads().into_iter().find(|upload| upload.id == item.id);
+        let Some(known) = known else { return Ok(StoredPart::default()) };
+        let size_bytes = known.size_bytes;
+        match self.store.begin(&item.id, known.digest, size_bytes, self.now_ms()).await? {
+            UploadStart::Present => Ok(StoredPart { complete: true, sent: 0, size_bytes }),
+            UploadStart::Upload { offset } => {
+                Ok(StoredPart { complete: false, sent: offset, size_bytes })
+            }
+        }
+    }
+
+    /// Begins an upload, or finds the existing one. If there is no room, the tenant's stalled uploads lose theirs, and if
+    /// it has none left, those of all.
+    pub(crate) async fn begin(&self, item: &Item) -> Result<UploadStart, StoreError> {
+        let is_own = |id: &UploadId| tenant_of(id) == tenant_of(&item.id);
+        let (now_ms, stall_ms) = (self.now_ms(), self.config.stall_ms);
+        if self.check_room(item).is_err() {
+            self.store.expire_among(is_own, now_ms, stall_ms).await?;
+            if self.check_room(item).is_err()
+                && !self.store.uploads().iter().any(|upload| is_own(&upload.id))
+            {
+                self.store.expire_among(|id| tenant_of(id).is_some(), now_ms, stall_ms).await?;
+            }
+            self.check_room(item)?;
+        }
+        self.store.begin(&item.id, item.digest, item.size_bytes, self.now_ms()).await
+    }
+
+    /// Rejects a new upload beyond the limits of the node, or beyond the share of its tenant.
+    fn check_room(&self, item: &Item) -> Result<(), StoreError> {
+        let mut uploads = self.store.uploads();
+        uploads.retain(|upload| tenant_of(&upload.id).is_some());
+        let Some(tenant) = tenant_of(&item.id) else { return Ok(()) };
+        if uploads.iter().any(|upload| upload.id == item.id) {
+            return Ok(());
+        }
+        let (number, bytes) =
+            (uploads.len(), uploads.iter().map(|upload| upload.size_bytes).sum::<u64>());
+        let places = self.config.uploads_max.saturating_sub(number) as u64;
+        let room = self.config.uploads_bytes_max.saturating_sub(bytes);
+        uploads.retain(|upload| tenant_of(&upload.id) == Some(tenant));
+        let has_room = item.size_bytes <= room
+            && is_fair(uploads.len() as u64, places)
+            && is_fair(uploads.iter().map(|upload| upload.size_bytes).sum(), room);
+        if has_room { Ok(()) } else { Err(StoreError::Busy { uploads: number, bytes }) }
+    }
+
+    /// Stores bytes durably and skips those that are already stored. Returns the number of bytes
+    /// that the tenant has sent.
+    pub(crate) async fn take(
+        &self,
+        item: &Item,
+        offset: u64,
+        data: Bytes,
+        source: ChunkSource,
+    ) -> Result<u64, ChunkError> {
+        let end = offset.saturating_add(data.len() as u64);
+        if offset > 0 && self.stored_part(item).await?.size_bytes == 0 {
+            // A late chunk must not restore a removed upload.
+            return Err(StoreError::WrongOffset { expected: 0 }.into());
+        }
+        match self.begin(item).await? {
+            UploadStart::Upload { offset: held } => {
+                let Some(rest) = rest_of(offset, &data, held)? else { return Ok(held) };
+                Ok(self.store.write(&item.id, held, rest, self.now_ms()).await?)
+            }
+            UploadStart::Present if source == ChunkSource::Node => {
+                Ok(self.prove(item, end.min(item.size_bytes)))
+            }
+            UploadStart::Present => {
+                let sent = self.prove(item, 0);
+                let Some(rest) = rest_of(offset, &data, sent)? else { return Ok(sent) };
+                let bytes = u32::try_from(rest.len()).unwrap_or(u32::MAX);
+                let stored = self.store.read(&item.digest, sent, bytes).await?;
+                if stored == rest { Ok(self.prove(item, end)) } else { Err(ChunkError::OtherBytes) }
+            }
+        }
+    }
+
+    /// Records that the tenant has sent the first `sent` bytes of stored content. Returns the
+    /// number of bytes that it has sent so far.
+    pub(crate) fn prove(&self, item: &Item, sent: u64) -> u64 {
+        let now = self.now_ms();
+        let mut proofs = self.proofs();
+        if !proofs.contains_key(&item.id) && proofs.len() >= self.config.uploads_max {
+            let oldest = proofs.iter().min_by_key(|(_, proof)| proof.touched_ms);
+            if let Some(id) = oldest.map(|(id, _)| id.clone()) {
+                proofs.remove(&id);
+            }
+        }
+        let begun = PossessionProof { digest: item.digest, sent: 0, touched_ms: now };
+        let proof = proofs.entry(item.id.clone()).or_insert(begun);
+        proof.touched_ms = now;
+        proof.sent = proof.sent.max(sent);
+        proof.sent
+    }
+
+    /// Reads at most a chunk from `offset`: from the finished content, or from the durable part of
+    /// an upload.
+    pub(crate) async fn bytes(
+        &self,
+        item: &Item,
+        offset: u64,
+        bytes_max: u64,
+    ) -> Result<Bytes, StoreError> {
+        let chunk = bytes_max.min(u64::from(self.config.chunk_bytes()));
+        let bytes = u32::try_from(chunk).unwrap_or(u32::MAX);
+        let held = self.stored_part(item).await?;
+        if !held.complete {
+            let left = held.sent.saturating_sub(offset).min(u64::from(bytes));
+            let file = self.disk.open(&self.root.join("uploads").join(item.id.as_str())).await;
+            match file {
+                Ok(file) => {
+                    let left = usize::try_from(left).unwrap_or(usize::MAX);
+                    return Ok(file.read_at(offset, left).await?);
+                }
+                // The upload was finished in the meantime.
+                Err(fault) if fault.is_not_found() => {}
+                Err(fault) => return Err(fault.into()),
+            }
+        }
+        self.store.read(&item.digest, offset, bytes).await
+    }
+
+    /// Verifies a complete upload and stores it as a blob.
+    pub(crate) async fn finish(&self, item: &Item) -> Result<Blob, StoreError> {
+        match self.store.finish(&item.id, self.now_ms()).await {
+            Ok(blob) => {
+                self.prove(item, blob.size_bytes);
+                Ok(blob)
+            }
+            Err(StoreError::UnknownUpload(id)) => {
+                let blob = self.store.blob(&item.digest).await?;
+                blob.ok_or(StoreError::UnknownUpload(id))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Verifies a complete copy and stores it as a blob. It adds no proof for its tenant.
+    pub(crate) async fn store_copy(&self, item: &Item) -> Result<(), StoreError> {
+        match self.store.finish(&item.id, self.now_ms()).await {
+            Ok(_) => Ok(()),
+            // An upload stored the same content in the meantime.
+            Err(StoreError::UnknownUpload(_)) if self.store.blob(&item.digest).await?.is_some() => {
+                Ok(())
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Removes an item. The content itself stays if other tenants need it (`needed`).
+    pub(crate) async fn remove(&self, item: &Item, needed: bool) -> Result<(), StoreError> {
+        self.proofs().remove(&item.id);
+        match self.store.abort(&item.id).await {
+            Ok(()) | Err(StoreError::UnknownUpload(_)) => {}
+            Err(error) => return Err(error),
+        }
+        if !needed {
+            self.store.delete(&item.digest).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether content is stored and matches its digest. Damaged content is moved to the folder
+    /// `aside`.
+    pub(crate) async fn verify(&self, digest: &Digest) -> Result<bool, StoreError> {
+        match self.store.verify(digest).await? {
+            BlobCheck::Good => Ok(true),
+            BlobCheck::Absent => Ok(false),
+            BlobCheck::Bad => {
+                tracing::error!(%digest, "moved a damaged image aside");
+                self.set_aside(digest).await?;
+                Ok(false)
+            }
+        }
+    }
+
+    async fn set_aside(&self, digest: &Digest) -> Result<(), Fault> {
+        let (blobs, aside) = (self.root.join("blobs/sha256"), self.root.join("aside"));
+        self.disk.create_dir(&aside).await?;
+        let kept = self.disk.list(&aside).await?;
+        let surplus = (kept.len() + 1).saturating_sub(self.config.aside_max.max(1));
+        for name in kept.iter().take(surplus) {
+            self.disk.remove(&aside.join(name)).await?;
+        }
+        let name = digest.to_hex();
+        self.disk.rename(&blobs.join(&name), &aside.join(&name)).await?;
+        self.disk.sync_dir(&aside).await?;
+        self.disk.sync_dir(&blobs).await
+    }
+
+    /// Removes idle uploads and idle proofs.
+    pub(crate) async fn expire(&self) -> Result<(), StoreError> {
+        let (now, idle) = (self.now_ms(), self.config.upload_idle_ms);
+        self.proofs().retain(|_, proof| now.saturating_sub(proof.touched_ms) < idle);
+        self.store.expire(now).await.map(drop)
+    }
+
+    /// Digests of all uploads and proofs.
+    pub(crate) fn under_way(&self) -> BTreeSet<Digest> {
+        let proofs: Vec<Digest> = self.proofs().values().map(|proof| proof.digest).collect();
+        self.store.uploads().iter().map(|upload| upload.digest).chain(proofs).collect()
+    }
+}
+
+/// The part of a chunk after the first `held` bytes of the item; `None` if all of it is stored.
+fn rest_of(offset: u64, data: &Bytes, held: u64) -> Result<Option<Bytes>, StoreError> {
+    let Some(known) = held.checked_sub(offset) else {
+        return Err(StoreError::WrongOffset { expected: held });
+    };
+    match usize::try_from(known) {
+        Ok(known) if known < data.len() => Ok(Some(data.slice(known..))),
+        _ => Ok(None),
+    }
+}

@@ -1,0 +1,173 @@
+//! Uploads and downloads of images, for operators and agents.
+
+use crate::{Artifacts as Images, Chunk, SentPart, field};
+use api::{
+    BoxStream,
+    limits::CHUNK_MESSAGE_BYTES_MAX,
+    v1::{self, artifacts_server::Artifacts as Service},
+};
+use artifact::Digest;
+use consensus::Ledger;
+use futures::future::Either;
+use model::Name;
+use tonic::{Request, Response, Status, service::Routes};
+
+/// Bytes in one message of a download. After a broken connection a host with a slow link lacks at most one message.
+const DOWNLOAD_BYTES: u64 = 128 << 10;
+
+/// The service.
+pub struct Artifacts(pub(crate) Images);
+
+/// Parses the tenant and the digest of a request.
+pub(crate) fn named(tenant: &str, digest: &str) -> Result<(Name, Digest), Status> {
+    let tenant = Name::new(tenant)
+        .map_err(|bad| field("tenant", &bad.to_string(), "name the tenant of the image"))?;
+    let digest = digest.parse().map_err(|bad: artifact::DigestError| {
+        field("digest", &bad.to_string(), "send the SHA-256 of all bytes")
+    })?;
+    Ok((tenant, digest))
+}
+
+fn check_id(id: &str, asked: &str) -> Result<(), Status> {
+    if id == asked {
+        Ok(())
+    } else {
+        let message = "upload_id does not match tenant and digest";
+        Err(field("upload_id", message, "send the id from the response of `BeginUpload`"))
+    }
+}
+
+#[tonic::async_trait]
+impl Service for Artifacts {
+    async fn begin_upload(
+        &self,
+        request: Request<v1::BeginUploadRequest>,
+    ) -> Result<Response<v1::Upload>, Status> {
+        let call = self.0.context().granted_in_tenant(request).await?;
+        let v1::BeginUploadRequest { tenant, digest, size_bytes } = &call.request;
+        let (tenant, digest) = named(tenant, digest)?;
+        self.0.check_tenant(&tenant, call.deadline).await?;
+        let upload = self.0.begin_upload(&tenant, (digest, *size_bytes), call.deadline).await?;
+        Ok(Response::new(upload))
+    }
+
+    async fn resolve(
+        &self,
+        request: Request<v1::ResolveImageRequest>,
+    ) -> Result<Response<v1::ResolvedImage>, Status> {
+        let call = self.0.context().granted_in_tenant(request).await?;
+        let v1::ResolveImageRequest { tenant, reference } = &call.request;
+        let tenant = Name::new(tenant)
+            .map_err(|bad| field("tenant", &bad.to_string(), "name the tenant of the image"))?;
+        Ok(Response::new(self.0.resolve((&tenant, &call.caller), reference, call.deadline).await?))
+    }
+
+    async fn get_upload(
+        &self,
+        request: Request<v1::GetUploadRequest>,
+    ) -> Result<Response<v1::Upload>, Status> {
+        let call = self.0.context().granted_in_tenant(request).await?;
+        let (tenant, digest) = named(&call.request.tenant, &call.request.digest)?;
+        Ok(Response::new(self.0.get_upload(&tenant, digest, call.deadline).await?))
+    }
+
+    async fn write_chunk(
+        &self,
+        request: Request<v1::WriteChunkRequest>,
+    ) -> Result<Response<v1::WriteChunkResponse>, Status> {
+        let call = self.0.context().granted_in_tenant(request).await?;
+        let v1::WriteChunkRequest { tenant, upload_id, offset, data, digest } = call.request;
+        let (tenant, digest) = named(&tenant, &digest)?;
+        check_id(Images::item(&tenant, digest, 0)?.id.as_str(), &upload_id)?;
+        let chunk = Chunk { tenant, digest, offset, data };
+        let durable_offset = self.0.write_chunk(chunk, call.deadline).await?;
+        Ok(Response::new(v1::WriteChunkResponse { durable_offset }))
+    }
+
+    async fn finish_upload(
+        &self,
+        request: Request<v1::FinishUploadRequest>,
+    ) -> Result<Response<v1::FinishUploadResponse>, Status> {
+        let call = self.0.context().granted_in_tenant(request).await?;
+        let v1::FinishUploadRequest { tenant, upload_id, digest, request_id } = &call.request;
+        let (tenant, digest) = named(tenant, digest)?;
+        let item = Images::item(&tenant, digest, 0)?;
+        check_id(item.id.as_str(), upload_id)?;
+        let request_id = call.request_id(self.0.context(), request_id)?;
+        // A publisher must not reach other registries, or use the tenant's credentials for them.
+        let may_fetch =
+            api::access::requirement("/muster.v1.Artifacts/Resolve").is_some_and(|rule| {
+                self.0
+                    .context()
+                    .ledger
+                    .read(|state| call.is_still_allowed(state, rule, Some(&tenant)))
+            });
+        let by = (request_id, may_fetch.then(|| call.caller.clone()));
+        let image = (tenant.clone(), model::Digest(*digest.as_bytes()));
+        let is_new = !self.0.context().ledger.read(|state| state.images.contains(&image));
+        let finished = Box::pin(self.0.finish_upload(item, by, call.deadline)).await?;
+        if is_new {
+            let resource = format!("tenants/{tenant}/images/{digest}");
+            let entry = node_core::audit::Entry::new("image.upload", resource);
+            node_core::audit::note(self.0.context(), &call.caller, entry);
+        }
+        Ok(Response::new(finished))
+    }
+
+    type DownloadStream = BoxStream<'static, Result<v1::DownloadChunk, Status>>;
+
+    async fn download(
+        &self,
+        request: Request<v1::DownloadRequest>,
+    ) -> Result<Response<Self::DownloadStream>, Status> {
+        let call = self.0.context().granted_in_tenant(request).await?;
+        let offset = call.request.offset;
+        let (tenant, digest) = named(&call.request.tenant, &call.request.digest)?;
+        let is_agent = matches!(call.caller, model::Caller::Agent { .. });
+        let slot = if is_agent { None } else { Some(self.0.download_slot(&tenant)?) };
+        let item = self.0.for_download(&tenant, digest, call.deadline).await?;
+        if offset > item.size_bytes {
+            let message = format!("the image has {} bytes", item.size_bytes);
+            return Err(field("offset", &message, "continue after the bytes that you have"));
+        }
+        let selection = match &call.request.selection {
+            Some(asked) => Box::pin(self.0.select(&item, asked)).await?,
+            None => None,
+        };
+        let size_bytes = selection.as_ref().map_or(item.size_bytes, |found| found.size_bytes);
+        let is_selection = selection.is_some();
+        let wrap = move |offset, data| v1::DownloadChunk {
+            offset,
+            data,
+            size_bytes,
+            is_selection,
+            is_deflated: false,
+        };
+        let turns = self.0.agent_downloads();
+        let slot = match (slot, call.request.size_bytes_max) {
+            (Some(slot), _) => Either::Left(slot),
+            (None, 0) => Either::Right(turns.large().await?),
+            (None, max) if size_bytes <= max => Either::Right(turns.small().await?),
+            (None, _) => {
+                turns.invite().await?;
+                let only_size = wrap(offset, Default::default());
+                return Ok(Response::new(Box::pin(futures::stream::iter([Ok(only_size)]))));
+            }
+        };
+        let part = SentPart { offset, end: size_bytes, chunk_bytes_max: DOWNLOAD_BYTES };
+        let chunks = match selection {
+            Some(selection) => self.0.send_selection(selection, DOWNLOAD_BYTES, slot),
+            None => self.0.send(item, part, slot, wrap),
+        };
+        Ok(Response::new(self.0.context().while_granted(&call, chunks)))
+    }
+}
+
+/// Adds uploads and downloads to the services of the client port.
+pub fn with_transfers(routes: Routes, images: &Images) -> Routes {
+    routes.add_service(
+        v1::artifacts_server::ArtifactsServer::new(Artifacts(images.clone()))
+            .max_decoding_message_size(CHUNK_MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(CHUNK_MESSAGE_BYTES_MAX),
+    )
+}

@@ -1,0 +1,235 @@
+//! Wakes sessions when the state of their host or jobs changes.
+
+use super::{EndReason, Sessions};
+use consensus::{Ledger, WatchEvent};
+use model::{Job, Key, Name, ObjectKind, Row, RowChange, changes_endpoints, session_status};
+use node_core::rows::HostKey;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    iter::{from_fn, once},
+    time::Duration,
+};
+use tokio::time::sleep;
+
+/// Events that are handled together, so that the hosts of a cluster are looked up once for all of them.
+const EVENTS_MAX: usize = 64;
+
+/// Wakes the sessions affected by each revision, until the node stops.
+pub(crate) async fn run(sessions: Sessions) {
+    let ledger = sessions.context().ledger.clone();
+    let pause = Duration::from_millis(sessions.config().sweep_ms);
+    loop {
+        let after = ledger.read(|state| state.globals.revision);
+        if let Ok(mut events) = ledger.watch(after) {
+            // The sessions read the state, which includes changes before the watch began.
+            sessions.wake_all();
+            // When the watch lags or the ledger stops, start again and wake all sessions.
+            while let Some(Ok(event)) = events.next().await {
+                // After an error the next call returns `None`.
+                let further = from_fn(|| events.try_next()?.ok());
+                let batch: Vec<_> = once(event).chain(further).take(EVENTS_MAX).collect();
+                sessions.notify(&batch);
+            }
+        }
+        sleep(pause).await;
+    }
+}
+
+impl Sessions {
+    fn wake_all(&self) {
+        let revision = self.context().ledger.read(|state| state.globals.revision);
+        for entry in self.entries().values() {
+            entry.wake.notify_one();
+            entry.reroute.send_replace(revision);
+        }
+    }
+
+    fn notify(&self, events: &[WatchEvent]) {
+        self.reroute(events);
+        let changes: Vec<&RowChange> = changes_of(events).collect();
+        self.users_of_objects(&changes).iter().for_each(|host| self.wake(host));
+        for change in changes {
+            match &change.key {
+                Key::Job(key) => {
+                    for row in [&change.before, &change.after] {
+                        let Some(Row::Job(job)) = row else { continue };
+                        for placement in &job.placements {
+                            self.wake(&(key.tenant.clone(), placement.host.clone()));
+                        }
+                    }
+                }
+                Key::Host(tenant, host) => {
+                    let host = (tenant.clone(), host.clone());
+                    self.check_status(&host);
+                    self.wake(&host);
+                }
+                Key::Task(key) => {
+                    for row in [&change.before, &change.after] {
+                        let Some(Row::Task(target)) = row else { continue };
+                        target
+                            .holder()
+                            .inspect(|host| self.wake(&(key.tenant.clone(), (*host).clone())));
+                    }
+                }
+                Key::DeploymentCluster(tenant, _, cluster)
+                    if is_queued(&change.before) != is_queued(&change.after) =>
+                {
+                    let members = |state: &model::State| {
+                        Some(state.cluster(tenant, cluster)?.spec.members.clone())
+                    };
+                    let members = self.context().ledger.read(members).unwrap_or_default();
+                    members.into_iter().for_each(|host| self.wake(&(tenant.clone(), host)));
+                }
+                Key::Volume(key) => {
+                    let hosts: Vec<Name> = self.context().ledger.read(|state| {
+                        state.copies_of(key.clone()).map(|(copy, _)| copy.host.clone()).collect()
+                    });
+                    for host in hosts.into_iter().chain([key.host.clone()]) {
+                        self.wake(&(key.tenant.clone(), host));
+                    }
+                }
+                Key::Cluster(tenant, _) => self.wake_for_log_sinks(tenant, change),
+                _ => {}
+            }
+        }
+    }
+
+    /// Wakes the hosts that get or lose the labels of a cluster, because those select log sinks.
+    fn wake_for_log_sinks(&self, tenant: &Name, change: &RowChange) {
+        let has_selector = |state: &model::State| {
+            state.log_sinks(tenant).any(|(_, sink)| !sink.selector.is_empty())
+        };
+        if !self.context().ledger.read(has_selector) {
+            return;
+        }
+        let has_same_labels = matches!(
+            (&change.before, &change.after),
+            (Some(Row::Cluster(was)), Some(Row::Cluster(is))) if was.labels().eq(is.labels())
+        );
+        let (was, is) = (members_of(&change.before), members_of(&change.after));
+        for host in if has_same_labels { &was ^ &is } else { &was | &is } {
+            self.wake(&(tenant.clone(), host.clone()));
+        }
+    }
+
+    /// Tells the sessions of the clusters whose routing tables may have changed.
+    fn reroute(&self, events: &[WatchEvent]) {
+        let Some(last) = events.last() else { return };
+        let (mut clusters, mut hosts, mut routed) =
+            (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+        let (mut neighbours, mut targets) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+        for RowChange { key, before, after } in changes_of(events) {
+            match (key, before, after) {
+                (Key::Job(key), ..) if changes_endpoints(job_of(before), job_of(after)) => {
+                    clusters.insert((&key.tenant, key.cluster.clone()));
+                }
+                (Key::DeploymentCluster(tenant, _, cluster), _, None) => {
+                    clusters.insert((tenant, cluster.clone()));
+                }
+                (Key::DeploymentCluster(tenant, deployment, cluster), None, _) => {
+                    targets.entry((tenant, deployment)).or_default().push(cluster);
+                }
+                (Key::Host(tenant, host), Some(Row::Host(was)), Some(Row::Host(is)))
+                    if (&was.agent, was.contact, was.state)
+                        != (&is.agent, is.contact, is.state)
+                        && !is.differs_only_in_session(was) =>
+                {
+                    neighbours.push((tenant, host));
+                }
+                (Key::Cluster(tenant, _), ..) => {
+                    let (was, is) = (members_of(before), members_of(after));
+                    hosts.extend(
+                        was.symmetric_difference(&is).map(|host| (tenant.clone(), (*host).clone())),
+                    );
+                }
+                (Key::Object(tenant, ObjectKind::Route, _), ..) => {
+                    routed.extend(
+                        [before, after]
+                            .into_iter()
+                            .filter_map(routed_by)
+                            .map(|name| (tenant, name)),
+                    );
+                }
+                _ => {}
+            }
+        }
+        self.context().ledger.read(|state| {
+            let own = neighbours.into_iter().filter_map(|(tenant, host)| {
+                Some((tenant, state.cluster_of(tenant, host)?.clone()))
+            });
+            clusters.extend(own);
+            // A new target without jobs changes a table only through the routes of its deployment.
+            for ((tenant, deployment), changed) in targets {
+                if state.routes(tenant).any(|(_, route)| route.deployment == *deployment) {
+                    clusters.extend(changed.into_iter().map(|cluster| (tenant, cluster.clone())));
+                }
+            }
+            for (tenant, deployment) in routed {
+                let own = state.deployment_clusters_of(tenant, deployment);
+                clusters.extend(own.map(|((.., cluster), _)| (tenant, cluster.clone())));
+            }
+            for (tenant, cluster) in clusters {
+                let members =
+                    state.cluster(tenant, &cluster).into_iter().flat_map(|row| &row.spec.members);
+                hosts.extend(members.map(|host| (tenant.clone(), host.clone())));
+            }
+        });
+        let entries = self.entries();
+        for entry in hosts.iter().filter_map(|host| entries.get(host)) {
+            entry.reroute.send_replace(last.revision);
+        }
+    }
+
+    fn wake(&self, host: &HostKey) {
+        if let Some(entry) = self.entries().get(host) {
+            entry.wake.notify_one();
+        }
+    }
+
+    /// Ends the session of a host if the state requires it. The agent gets the reason.
+    pub(crate) fn check_status(&self, host: &HostKey) {
+        let (tenant, name) = host;
+        let context = self.context();
+        let entries = self.entries();
+        let Some(entry) = entries.get(host) else { return };
+        let status = context
+            .ledger
+            .read(|state| session_status(state.host(tenant, name), context.node_id, entry.session));
+        entry.end.send_if_modified(|said| {
+            // `Distrusted` is not final: the host is lost later.
+            let said_last = said.is_some_and(|end| end != EndReason::Distrusted);
+            let end = EndReason::of(status).filter(|end| !said_last && *said != Some(*end));
+            *said = end.or(*said);
+            end.is_some()
+        });
+    }
+}
+
+fn changes_of(events: &[WatchEvent]) -> impl Iterator<Item = &RowChange> {
+    events.iter().flat_map(|event| event.changes.iter())
+}
+
+fn job_of(row: &Option<Row>) -> Option<&Job> {
+    match row {
+        Some(Row::Job(job)) => Some(job),
+        _ => None,
+    }
+}
+
+/// Whether an update waits for a window, so that its hosts download its images.
+fn is_queued(row: &Option<Row>) -> bool {
+    matches!(row, Some(Row::DeploymentCluster(part)) if part.queued.is_some())
+}
+
+fn routed_by(row: &Option<Row>) -> Option<&Name> {
+    let Some(Row::Object(object)) = row else { return None };
+    let model::ObjectSpec::Route(route) = &object.spec else { return None };
+    Some(&route.deployment)
+}
+
+fn members_of(row: &Option<Row>) -> BTreeSet<&Name> {
+    match row {
+        Some(Row::Cluster(cluster)) => cluster.spec.members.iter().collect(),
+        _ => BTreeSet::new(),
+    }
+}

@@ -1,0 +1,62 @@
+//! Knows which secrets and log sinks the orders of each session depend on, so that a change wakes only those sessions.
+
+use super::Sessions;
+use consensus::Ledger;
+use model::{Key, Name, ObjectKind, ObjectSpec, Row, RowChange};
+use node_core::rows::HostKey;
+use std::{
+    collections::BTreeSet,
+    sync::{Mutex, PoisonError},
+};
+
+/// Secrets and log sinks, whether they exist or not. `None`: any of the tenant.
+pub(crate) type UsedObjects = Option<Vec<(ObjectKind, Name)>>;
+
+/// The objects of one session.
+#[derive(Default)]
+pub(crate) struct ObjectUse(Mutex<UsedObjects>);
+
+impl ObjectUse {
+    /// A session sets `None` before it reads the state. Otherwise it could miss a change that comes before it has set
+    /// the result.
+    pub(crate) fn set(&self, used: UsedObjects) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = used;
+    }
+
+    fn includes(&self, tenant: &Name, changed: &BTreeSet<(&Name, ObjectKind, &Name)>) -> bool {
+        match &*self.0.lock().unwrap_or_else(PoisonError::into_inner) {
+            Some(used) => used.iter().any(|(kind, name)| changed.contains(&(tenant, *kind, name))),
+            None => changed.iter().any(|(of, ..)| *of == tenant),
+        }
+    }
+}
+
+impl Sessions {
+    /// The hosts that use a changed secret or log sink, and those that a changed sink selects now.
+    pub fn users_of_objects(&self, changes: &[&RowChange]) -> BTreeSet<HostKey> {
+        let (mut changed, mut hosts) = (BTreeSet::new(), BTreeSet::new());
+        for change in changes {
+            let Key::Object(tenant, kind @ (ObjectKind::Secret | ObjectKind::LogSink), name) =
+                &change.key
+            else {
+                continue;
+            };
+            changed.insert((tenant, *kind, name));
+            if let Some(Row::Object(row)) = &change.after
+                && let ObjectSpec::LogSink(sink) = &row.spec
+            {
+                self.context().ledger.read(|state| {
+                    let selected = state.hosts_of_log_sink(tenant, sink);
+                    hosts.extend(selected.map(|host| (tenant.clone(), host.meta.name.clone())));
+                });
+            }
+        }
+        if !changed.is_empty() {
+            let entries = self.entries();
+            let users =
+                entries.iter().filter(|(host, entry)| entry.objects.includes(&host.0, &changed));
+            hosts.extend(users.map(|(host, _)| host.clone()));
+        }
+        hosts
+    }
+}

@@ -1,0 +1,55 @@
+//! Keeps the confirmation by a majority fresh, without which this node grants no lease.
+
+use super::Sessions;
+use consensus::Ledger;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout_at};
+
+/// Asks a majority again and again, until the node stops. The age of the last confirmation is missing from each grant,
+/// and so from the time that a host has to find another node.
+pub(crate) async fn run(sessions: Sessions) {
+    let context = sessions.context();
+    let pause = Duration::from_millis(sessions.config().sweep_ms.max(1));
+    let old = Duration::from_millis(context.config.lease.renew_every_ms() / 10);
+    // A node that is seconds behind the log has to get its confirmation all the same: it grants shorter leases.
+    let patience = pause.max(sessions.times().ttl / 2);
+    let confirm = async {
+        loop {
+            sleep(pause).await;
+            // Also without sessions: the hosts of a failed node need a lease at once.
+            let has_hosts = context.ledger.read(|state| !state.hosts.is_empty());
+            if has_hosts && sessions.unconfirmed_for() >= old {
+                let deadline = Instant::now() + patience;
+                // Without a majority this node grants no lease, and agents connect to another node.
+                drop(timeout_at(deadline, context.ledger.linearize(deadline)).await);
+            }
+        }
+    };
+    let send_away = async {
+        loop {
+            sleep(pause).await;
+            if sessions.unconfirmed_for() >= sessions.majority_lost_after() {
+                let entries = sessions.entries();
+                let staying = entries.values().filter(|entry| !entry.watches_lease);
+                staying.for_each(|entry| entry.wake.notify_one());
+            }
+        }
+    };
+    futures::future::join(confirm, send_away).await;
+}
+
+impl Sessions {
+    /// The age of the last confirmation by a majority.
+    pub(crate) fn unconfirmed_for(&self) -> Duration {
+        let context = self.context();
+        let support = context.ledger.leases().confirmation();
+        support.map_or(Duration::MAX, |support| support.age(context.clock.now()))
+    }
+
+    /// The time without a confirmation after which this node sends hosts with `stop` jobs away, if their agents would
+    /// stay. An election takes less.
+    pub(crate) fn majority_lost_after(&self) -> Duration {
+        let every = Duration::from_millis(self.context().config.lease.renew_every_ms());
+        (every * 3 / 5).max(Duration::from_secs(3))
+    }
+}

@@ -1,0 +1,88 @@
+//! Grants leases, also to a host whose session has broken and whose next one is not admitted yet.
+//!
+//! `model::LeaseTimes` has the rules.
+
+use super::Sessions;
+use consensus::Ledger;
+use model::{Digest, LeaseTimes, PlantedBug, State};
+use node_core::rows::HostKey;
+use std::time::Duration;
+use tokio::time::Instant;
+use tonic::Status;
+
+/// A host may renew its lease without a session for this many times the TTL. It gets no orders meanwhile, so it must
+/// not count as in contact forever.
+const TTLS_WITHOUT_SESSION_MAX: u32 = 15;
+
+/// The renewals of a session that arrive outside its stream.
+pub(crate) struct OutsideRenewals {
+    /// The key and the run of the agent that opened the session.
+    agent: (Digest, String),
+    first: Option<Instant>,
+    last: Option<Instant>,
+    /// Whether this node may have proposed the loss of the host.
+    is_closed: bool,
+}
+
+impl OutsideRenewals {
+    pub(crate) fn new(agent_key: Digest, incarnation: String) -> Self {
+        Self { agent: (agent_key, incarnation), first: None, last: None, is_closed: false }
+    }
+
+    /// Notes a renewal, if it is allowed.
+    fn accept(&mut self, agent: &(Digest, String), ttl: Duration) -> bool {
+        let is_allowed = (self.agent == *agent || PlantedBug::RenewForOtherAgent.is_planted())
+            && (!self.is_closed || PlantedBug::RenewDuringLoss.is_planted())
+            && self.first.is_none_or(|first| first.elapsed() < ttl * TTLS_WITHOUT_SESSION_MAX);
+        if is_allowed {
+            self.last = Some(Instant::now());
+            self.first = self.first.or(self.last);
+        }
+        is_allowed
+    }
+}
+
+impl Sessions {
+    /// The lease that this node may grant now for a session, in ms.
+    pub(crate) fn may_grant(&self, (tenant, host): &HostKey, session: u64) -> Option<u64> {
+        let context = self.context();
+        // Read the quorum confirmation first: the state may only be newer than it.
+        let support = context.ledger.leases().confirmation()?;
+        let may = |state: &State| state.may_renew(context.node_id, (tenant, host), session);
+        let times = LeaseTimes { ttl: support.ttl, ..self.times() };
+        let granted = times.grant(Some(support.age(context.clock.now())))?;
+        context.ledger.read(may).then(|| u64::try_from(granted.as_millis()).unwrap_or(u64::MAX))
+    }
+
+    /// Renews the lease of a session outside its stream, and returns its duration in ms. `agent` is the caller's key
+    /// and incarnation.
+    ///
+    /// # Errors
+    /// FAILED_PRECONDITION if this node will not renew that lease again; UNAVAILABLE if it cannot do so now.
+    pub fn renew(
+        &self,
+        host: &HostKey,
+        session: u64,
+        agent: &(Digest, String),
+    ) -> Result<u64, Status> {
+        let is_accepted = self.entries().get_mut(host).is_some_and(|entry| {
+            entry.session == session && entry.renewals.accept(agent, self.times().ttl)
+        });
+        if !is_accepted {
+            return Err(Status::failed_precondition("this node no longer holds the session"));
+        }
+        let granted = self.may_grant(host, session);
+        granted.ok_or_else(|| Status::unavailable("this node cannot grant a lease now"))
+    }
+
+    /// Ends the renewals of a session before its loss is proposed. `false` if one came within `silence`.
+    pub(crate) fn close_renewals(&self, host: &HostKey, session: u64, silence: Duration) -> bool {
+        let mut entries = self.entries();
+        let Some(entry) = entries.get_mut(host).filter(|entry| entry.session == session) else {
+            return true;
+        };
+        let is_silent = entry.renewals.last.is_none_or(|last| last.elapsed() >= silence);
+        entry.renewals.is_closed |= is_silent || PlantedBug::LoseRenewedHost.is_planted();
+        entry.renewals.is_closed
+    }
+}

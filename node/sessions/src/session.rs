@@ -1,0 +1,390 @@
+//! One agent session, from Hello until its lease has ended.
+//!
+//! The agent's stream may break at any time. The contact in the log stays until lease and grace
+//! period are over, unless a newer session replaces it. The session never waits for the agent: if
+//! the agent does not accept a message in time, the session ends.
+
+mod begin;
+mod commands;
+mod confirm;
+mod last_lines;
+mod lease;
+mod log_sinks;
+mod orders;
+mod propose;
+mod routing;
+mod secrets;
+mod volumes;
+
+use super::{
+    AgentSender, EndReason, Sessions,
+    logs::{LogReaders, SessionCommand},
+    object_use::ObjectUse,
+};
+use api::v1::{self, agent_message, control_message};
+use consensus::Ledger;
+use model::{Digest, JobKey, Name, Report, ReportNumber, Revision, TaskOrder, TaskReport};
+use node_core::{context::peers_of, rows::HostKey};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+    time::Duration,
+};
+use tokio::{
+    sync::{Notify, mpsc, watch},
+    task::JoinSet,
+    time::{Instant, sleep_until, timeout},
+};
+use tonic::Streaming;
+
+/// Version of the agent protocol.
+const PROTOCOL: u32 = 1;
+
+/// The answer to a report; `None` for volumes.
+type ReportAnswers = Option<control_message::Message>;
+
+/// The reason why an agent is disconnected.
+enum Disconnect {
+    /// The stream broke, or the agent violated the protocol.
+    Gone,
+    /// The agent did not renew its lease in time.
+    Silent,
+    /// The session has to begin anew, with another pace of renewals.
+    Repaced,
+    /// This node has lost its majority, and the agent would not leave it in time.
+    Stranded,
+    /// See [`EndReason`].
+    Ended(EndReason),
+    /// The node stops.
+    Stopped,
+}
+
+/// One session.
+pub(crate) struct Session {
+    sessions: Sessions,
+    host: HostKey,
+    /// SHA-256 of the agent's public key, proved by the TLS handshake.
+    agent_key: Digest,
+    inbound: Streaming<v1::AgentMessage>,
+    out: AgentSender,
+    renewed_at: Instant,
+    /// Whether the agent answers requests for its usage.
+    keeps_usage: bool,
+    began_at: Instant,
+    /// Whether the agent leaves a node without a majority by itself.
+    watches_lease: bool,
+    /// Whether the log began it as a metered session.
+    metered: bool,
+    /// Control nodes and feature level, as last sent to the agent.
+    told: v1::Peers,
+    /// The orders last sent to the agent.
+    sent: BTreeMap<JobKey, orders::OrderMark>,
+    /// The secrets last sent to the agent.
+    secrets_sent: BTreeMap<Name, secrets::SecretDigests>,
+    objects: Arc<ObjectUse>,
+    /// The deletions of volumes last sent to the agent.
+    deletions_sent: Vec<v1::VolumeDeletion>,
+    /// The copies last named to the agent as left behind.
+    superseded_sent: Vec<v1::SupersededVolume>,
+    /// Whether the agent was asked for its data, and has had no orders since.
+    awaits_data: bool,
+    volumes: volumes::ReportedVolumes,
+    routing: routing::SentTable,
+    /// The orders for tasks last sent to the agent.
+    tasks_sent: Vec<Arc<TaskOrder>>,
+    /// The report on a task that is not proposed yet.
+    task_report: Option<TaskReport>,
+    /// The work on the machine last sent to the agent.
+    machine_sent: v1::MachineOrders,
+    /// The log sinks last sent to the agent.
+    sinks_sent: Vec<log_sinks::SinkMark>,
+    /// The report on an operation that is not proposed yet.
+    run_report: Option<v1::HostRunReport>,
+    /// Held while the last lines of a failure are stored, with the failed attempts; `None` if the agent sends none.
+    last_lines_turn: Option<Arc<tokio::sync::Mutex<u32>>>,
+    readers: LogReaders,
+    /// Reports not proposed yet, by message.
+    waiting: VecDeque<(u64, Vec<Report>)>,
+    /// Number of the next report to be proposed.
+    next: ReportNumber,
+    /// The reports being proposed.
+    proposing: JoinSet<ReportAnswers>,
+    /// The proposal of the machine's new profile.
+    profile: JoinSet<()>,
+}
+
+/// The receiving ends of a session's channels.
+struct SessionChannels {
+    session: u64,
+    wake: Arc<Notify>,
+    reroute: watch::Receiver<Revision>,
+    end: watch::Receiver<Option<EndReason>>,
+    commands: mpsc::Receiver<SessionCommand>,
+}
+
+impl Session {
+    pub(crate) fn new(
+        sessions: Sessions,
+        (host, agent_key): (HostKey, Digest),
+        inbound: Streaming<v1::AgentMessage>,
+        out: AgentSender,
+    ) -> Self {
+        Self {
+            sessions,
+            host,
+            agent_key,
+            inbound,
+            out,
+            renewed_at: Instant::now(),
+            keeps_usage: false,
+            began_at: Instant::now(),
+            watches_lease: false,
+            metered: false,
+            told: v1::Peers::default(),
+            sent: BTreeMap::new(),
+            secrets_sent: BTreeMap::new(),
+            objects: Arc::default(),
+            deletions_sent: Vec::new(),
+            superseded_sent: Vec::new(),
+            awaits_data: false,
+            volumes: volumes::ReportedVolumes::default(),
+            routing: routing::SentTable::default(),
+            tasks_sent: Vec::new(),
+            task_report: None,
+            machine_sent: v1::MachineOrders::default(),
+            sinks_sent: Vec::new(),
+            run_report: None,
+            last_lines_turn: None,
+            readers: LogReaders::default(),
+            waiting: VecDeque::new(),
+            next: ReportNumber::default(),
+            proposing: JoinSet::new(),
+            profile: JoinSet::new(),
+        }
+    }
+
+    /// Runs the session to its end.
+    pub(crate) async fn run(mut self) {
+        // The task has the size of its largest future for as long as the session lasts, so rare ones are boxed.
+        let mut channels = match Box::pin(self.begin()).await {
+            Ok(Some(channels)) => channels,
+            Ok(None) => return,
+            Err(status) => {
+                let (tenant, host) = &self.host;
+                tracing::info!(
+                    %tenant,
+                    %host,
+                    error = status.message(),
+                    "could not open a session"
+                );
+                drop(self.out.try_send(Err(status)));
+                return;
+            }
+        };
+        let session = channels.session;
+        self.next = ReportNumber { session: u32::try_from(session).unwrap_or(u32::MAX), item: 1 };
+        let over = self.serve_agent(&mut channels).await;
+        self.readers.end_all();
+        self.sessions.mark_disconnected(&self.host, session);
+        match over {
+            Disconnect::Ended(EndReason::Superseded) => {
+                self.send_goodbye("SUPERSEDED", "a newer session of this host is open").await;
+            }
+            Disconnect::Ended(EndReason::Distrusted) => {
+                // An error means that the agent has disconnected.
+                drop(self.send_orders(true).await);
+                self.send_goodbye("REFUSED", "this host is distrusted").await;
+            }
+            Disconnect::Stopped => {
+                self.send_goodbye("SHUTDOWN", "this control node is stopping").await
+            }
+            // After this reason agents of all releases return at once.
+            Disconnect::Repaced => {
+                self.send_goodbye("SHUTDOWN", "the lease renewal interval has changed").await
+            }
+            Disconnect::Stranded => {
+                self.send_goodbye("SHUTDOWN", "this control node has no contact with a majority")
+                    .await
+            }
+            Disconnect::Gone | Disconnect::Silent | Disconnect::Ended(EndReason::Lost) => {}
+        }
+        let (tenant, host) = &self.host;
+        tracing::info!(%tenant, %host, session, "session ended");
+        if matches!(
+            over,
+            Disconnect::Gone
+                | Disconnect::Silent
+                | Disconnect::Repaced
+                | Disconnect::Stranded
+                | Disconnect::Ended(EndReason::Distrusted)
+        ) {
+            Box::pin(self.wait_for_lease_end(&mut channels)).await;
+        } else {
+            self.sessions.remove_entry(&self.host, session);
+        }
+    }
+
+    /// Serves the agent until it disconnects or must be disconnected.
+    async fn serve_agent(&mut self, channels: &mut SessionChannels) -> Disconnect {
+        let stop = self.sessions.context().stop.clone();
+        // Changes during the connect may have woken no session, so check the state once.
+        channels.wake.notify_one();
+        loop {
+            let silent_at = self.silent_at();
+            let going_on = tokio::select! {
+                biased;
+                () = stop.cancelled() => return Disconnect::Stopped,
+                end = requested_end(&mut channels.end, |_| true) => return Disconnect::Ended(end),
+                heard = self.inbound.message() => match heard {
+                    Ok(Some(v1::AgentMessage { message: Some(heard) })) => {
+                        self.handle_message(heard, channels.session).await
+                    }
+                    Ok(Some(v1::AgentMessage { message: None })) => Ok(()),
+                    Ok(None) | Err(_) => Err(AgentGone),
+                },
+                Some(Ok(taken)) = self.proposing.join_next() => self.answer(taken).await,
+                () = channels.wake.notified() => {
+                    self.sessions.check_status(&self.host);
+                    if channels.end.borrow().is_some() {
+                        continue;
+                    }
+                    if self.is_stranded() {
+                        return Disconnect::Stranded;
+                    }
+                    if self.has_wrong_pace() {
+                        return Disconnect::Repaced;
+                    }
+                    self.send_orders(false).await
+                }
+                Ok(()) = channels.reroute.changed() => {
+                    self.routing.mark_outdated(*channels.reroute.borrow_and_update());
+                    Ok(())
+                }
+                () = self.routing.due(), if !self.awaits_data => self.send_orders(false).await,
+                Some(ask) = channels.commands.recv() => self.handle_command(ask).await,
+                () = sleep_until(silent_at) => return Disconnect::Silent,
+            };
+            if going_on.is_err() {
+                return Disconnect::Gone;
+            }
+        }
+    }
+
+    async fn handle_message(
+        &mut self,
+        heard: agent_message::Message,
+        session: u64,
+    ) -> Result<(), AgentGone> {
+        match heard {
+            agent_message::Message::Renew(renew) => {
+                self.renew(&renew, session).await?;
+                self.keep_usage(&renew, session);
+                self.confirm();
+                self.send_peers().await
+            }
+            agent_message::Message::Reports(reports) => self.accept_reports(reports),
+            agent_message::Message::Profile(profile) => {
+                let profile =
+                    api::convert::host::profile_from_proto(profile).map_err(|_| AgentGone)?;
+                self.report_host(self.storable(profile));
+                Ok(())
+            }
+            agent_message::Message::LogPart(part) => {
+                let id = part.id;
+                if self.readers.pass(part) { Ok(()) } else { self.send(cancel(id)).await }
+            }
+            agent_message::Message::LogEnd(end) => {
+                self.readers.end(end);
+                Ok(())
+            }
+            agent_message::Message::LastLines(report) => {
+                self.accept_last_lines(report);
+                Ok(())
+            }
+            agent_message::Message::UsageReply(reply) => {
+                self.sessions.pass_usage(&self.host, reply);
+                Ok(())
+            }
+            agent_message::Message::VolumeReport(report) => {
+                self.volumes.add(&self.host, &report);
+                self.propose_next();
+                Ok(())
+            }
+            agent_message::Message::DataReport(report) => {
+                self.volumes.add_all(&self.host, report);
+                self.propose_next();
+                Ok(())
+            }
+            agent_message::Message::TaskReport(report) => {
+                self.task_report =
+                    Some(api::convert::task::report_from_proto(report).map_err(|_| AgentGone)?);
+                self.propose_next();
+                Ok(())
+            }
+            agent_message::Message::RunReport(report) => {
+                self.run_report = Some(report);
+                self.propose_next();
+                Ok(())
+            }
+            agent_message::Message::RoutesWritten(written) => {
+                self.routing.mark_written(Revision(written.revision));
+                Ok(())
+            }
+            agent_message::Message::RoutesRequest(_) => {
+                self.routing.mark_lost();
+                Ok(())
+            }
+            agent_message::Message::Hello(_) => Err(AgentGone),
+        }
+    }
+
+    /// Sends the addresses of the control nodes and the feature level if they changed.
+    async fn send_peers(&mut self) -> Result<(), AgentGone> {
+        let context = self.sessions.context();
+        let now = v1::Peers { peers: peers_of(context), feature_level: begin::level_of(context) };
+        if now == self.told {
+            return Ok(());
+        }
+        self.told.clone_from(&now);
+        self.routing.mark_outdated(context.ledger.read(|state| state.globals.revision));
+        self.send(control_message::Message::Peers(now)).await
+    }
+
+    async fn send(&self, message: control_message::Message) -> Result<(), AgentGone> {
+        let limit = Duration::from_millis(self.sessions.config().send_ms);
+        let message = v1::ControlMessage { message: Some(message) };
+        match timeout(limit, self.out.send(Ok(Box::new(message)))).await {
+            Ok(Ok(())) => Ok(()),
+            Ok(Err(_)) | Err(_) => Err(AgentGone),
+        }
+    }
+
+    async fn send_goodbye(&self, reason: &str, text: &str) {
+        let goodbye = v1::Goodbye { reason: reason.to_owned(), text: text.to_owned() };
+        // An error means that the agent has disconnected.
+        drop(self.send(control_message::Message::Goodbye(goodbye)).await);
+    }
+
+    fn deadline(&self) -> Instant {
+        Instant::now() + Duration::from_millis(self.sessions.config().propose_ms)
+    }
+}
+
+/// The agent disconnected or violated the protocol.
+struct AgentGone;
+
+fn cancel(id: u64) -> control_message::Message {
+    control_message::Message::LogCancel(v1::LogCancel { id })
+}
+
+/// Waits for a request to end the session, for one of the reasons that `counts` accepts.
+async fn requested_end(
+    end: &mut watch::Receiver<Option<EndReason>>,
+    counts: impl Fn(EndReason) -> bool,
+) -> EndReason {
+    let said = end.wait_for(|said| said.is_some_and(&counts)).await.ok().and_then(|said| *said);
+    match said {
+        Some(end) => end,
+        None => std::future::pending().await,
+    }
+}

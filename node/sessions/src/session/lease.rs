@@ -1,0 +1,97 @@
+//! The lease of a session: its renewals, its pace and its end.
+
+use super::{AgentGone, EndReason, Session, SessionChannels, begin::has_stop_jobs, requested_end};
+use api::v1::{self, control_message};
+use consensus::Ledger;
+use model::{PlantedBug, State};
+use std::time::Duration;
+use storage::Failpoint;
+use tokio::time::{Instant, sleep, sleep_until};
+
+impl Session {
+    pub(super) async fn renew(&mut self, renew: &v1::Renew, session: u64) -> Result<(), AgentGone> {
+        self.renewed_at = Instant::now();
+        let points = self.sessions.context().ledger.failpoints();
+        points.pass(Failpoint::LeaseBeforeLookup).await;
+        let Some(ttl_ms) = self.sessions.may_grant(&self.host, session) else {
+            tracing::debug!(
+                host = %self.host.1,
+                "no lease granted: no quorum, or this host may not have one"
+            );
+            return Ok(());
+        };
+        points.pass(Failpoint::LeaseBeforeGrant).await;
+        let time_ms = if renew.usage.is_some() { self.sessions.context().clock.now().0 } else { 0 };
+        let grant = v1::LeaseGranted { sequence: renew.sequence, ttl_ms, time_ms };
+        self.send(control_message::Message::LeaseGranted(grant)).await
+    }
+
+    /// Keeps the summary of a renewal. It follows the grant, and only writes to memory.
+    pub(super) fn keep_usage(&self, renew: &v1::Renew, session: u64) {
+        let Some(summary) = &renew.usage else { return };
+        let context = self.sessions.context();
+        let now = context.clock.now();
+        context.ledger.read(|state| context.usage.add(state, (&self.host, session), summary, now));
+    }
+
+    /// Whether the agent has to be sent away, because this node has lost its majority and the agent would stay.
+    pub(super) fn is_stranded(&self) -> bool {
+        if self.watches_lease || PlantedBug::StayWithFailedNode.is_planted() {
+            return false;
+        }
+        let ledger = &self.sessions.context().ledger;
+        let limit = if ledger.read(|state| has_stop_jobs(state, &self.host)) {
+            self.sessions.majority_lost_after()
+        } else {
+            self.sessions.majority_lost_after().max(self.sessions.times().ttl / 2)
+        };
+        self.sessions.unconfirmed_for().min(self.began_at.elapsed()) >= limit
+    }
+
+    /// The time at which the host is lost without another renewal.
+    pub(super) fn silent_at(&self) -> Instant {
+        self.renewed_at + self.sessions.lost_after() + self.sessions.longer_silence(self.metered)
+    }
+
+    /// Whether the host has become metered, or is no longer. Only a new session gets another pace.
+    pub(super) fn has_wrong_pace(&self) -> bool {
+        let (tenant, host) = &self.host;
+        let wanted = |state: &State| state.wants_metered_session(tenant, host);
+        self.sessions.context().ledger.read(wanted) != self.metered
+    }
+
+    /// Waits until the lease has certainly ended, then declares the host lost, unless a newer event
+    /// makes that unnecessary.
+    pub(super) async fn wait_for_lease_end(self, channels: &mut SessionChannels) {
+        let silent_at = self.silent_at();
+        let Self { sessions, host, inbound, out, .. } = self;
+        // This ends the stream for the agent.
+        drop((inbound, out));
+        let stop = sessions.context().stop.clone();
+        let pause = Duration::from_millis(sessions.config().sweep_ms.max(1));
+        let lost = async {
+            sleep_until(silent_at).await;
+            let admission = &sessions.inner.admission;
+            admission.note_agent();
+            loop {
+                let turn = admission.loss().await;
+                let patience = admission.patience();
+                let silence = sessions.lost_after() + patience;
+                let is_due = Instant::now() >= silent_at + patience
+                    && sessions.close_renewals(&host, channels.session, silence);
+                if is_due && sessions.declare_lost(&host, channels.session).await.is_ok() {
+                    return;
+                }
+                drop(turn);
+                sleep(pause).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = stop.cancelled() => {}
+            _ = requested_end(&mut channels.end, |end| end != EndReason::Distrusted) => {}
+            () = lost => {}
+        }
+        sessions.remove_entry(&host, channels.session);
+    }
+}

@@ -1,0 +1,162 @@
+//! Sends orders to the agent.
+
+use super::{AgentGone, Session, log_sinks, secrets, volumes};
+use api::v1::{self, control_message};
+use consensus::Ledger;
+use model::{
+    Assignment, HostRun, HostState, Maintenance, Name, ObjectKind, ObjectSpec, Order, PlantedBug,
+    Revision, State, Timestamp, UpdateRules,
+};
+use std::collections::BTreeMap;
+use storage::Failpoint;
+
+/// An operation that reaches its host within this time begins, also if its window has closed meanwhile.
+const PROMPT_MS: u64 = 60_000;
+
+/// The parts of an order whose change the agent has to get. Default rules are left out.
+pub(super) type OrderMark = (Assignment, Revision, bool, Option<Box<UpdateRules>>);
+
+impl Session {
+    /// Sends all orders (`full`), or only those that changed since the last message.
+    pub(super) async fn send_orders(&mut self, full: bool) -> Result<(), AgentGone> {
+        let (tenant, host) = &self.host;
+        // The orders of a backup would start jobs on old data, and stop those that have the newest.
+        let owes_data = self.sessions.context().ledger.read(|state| state.owes_data(tenant, host));
+        match (owes_data, std::mem::replace(&mut self.awaits_data, owes_data)) {
+            (true, true) => Ok(()),
+            (true, false) => {
+                self.send(control_message::Message::DataRequest(v1::DataRequest {})).await
+            }
+            (false, has_waited) => self.send_present_orders(full || has_waited).await,
+        }
+    }
+
+    async fn send_present_orders(&mut self, full: bool) -> Result<(), AgentGone> {
+        let (tenant, host) = &self.host;
+        let ledger = &self.sessions.context().ledger;
+        let now = self.sessions.context().clock.now();
+        self.objects.set(None);
+        let (revision, orders, tasks, secrets, volumes, machine, sinks) = ledger.read(|state| {
+            let orders = state.orders(tenant, host);
+            let tasks = state.task_orders(tenant, host);
+            let secrets = secrets::named_by(state, &self.host, &orders, &tasks);
+            self.objects.set(secrets::used_by(state, &self.host, &orders, &tasks));
+            (
+                state.globals.revision,
+                orders,
+                tasks,
+                secrets,
+                (volumes::deletions(state, &self.host), volumes::superseded(state, &self.host)),
+                machine_orders(state, (tenant, host), state.time_at(now)),
+                log_sinks::since(state, &self.host, (self.sinks_sent.as_slice(), full), now),
+            )
+        });
+        let ((delete_volumes, superseded_volumes), (marks, log_sinks)) = (volumes, sinks);
+        self.sinks_sent = marks;
+        let fork = (full || self.routing.is_due()).then(|| ledger.read(State::clone));
+        let tables = &self.sessions.inner.route_tables;
+        let update = fork.map(|state| self.routing.update(tables, (&state, &self.host), full));
+        let (routing, routing_changes) = update.unwrap_or_default();
+        let (changed, removed) = self.difference(&orders, full);
+        if full {
+            self.secrets_sent.clear();
+        }
+        // Before the orders, so that the jobs can start at once.
+        self.send_secrets(secrets).await?;
+        let has_news = tasks != self.tasks_sent || full && !tasks.is_empty();
+        self.tasks_sent = tasks;
+        let tasks = self.tasks_sent.iter().map(|order| api::convert::task::order_to_proto(order));
+        let tasks = has_news.then(|| v1::TaskOrders { orders: tasks.collect() });
+        let before = std::mem::replace(&mut self.machine_sent, machine.clone());
+        let machine =
+            Some(machine).filter(|now| *now != if full { Default::default() } else { before });
+        if !full
+            && !has_news
+            && machine.is_none()
+            && routing.is_none()
+            && routing_changes.is_none()
+            && log_sinks.is_none()
+            && changed.is_empty()
+            && removed.is_empty()
+            && (&delete_volumes, &superseded_volumes)
+                == (&self.deletions_sent, &self.superseded_sent)
+        {
+            return Ok(());
+        }
+        self.deletions_sent.clone_from(&delete_volumes);
+        self.superseded_sent.clone_from(&superseded_volumes);
+        let failpoints = self.sessions.context().ledger.failpoints();
+        failpoints.pass(Failpoint::OrdersBeforeSend).await;
+        let orders = v1::Orders {
+            full,
+            machine,
+            revision: revision.0,
+            orders: changed,
+            removed,
+            delete_volumes,
+            superseded_volumes,
+            tasks,
+            routing,
+            routing_changes,
+            log_sinks,
+        };
+        self.send(control_message::Message::Orders(orders)).await
+    }
+
+    /// The orders that the agent lacks, and those that it has to forget. Notes them as sent.
+    fn difference(
+        &mut self,
+        orders: &[Order],
+        full: bool,
+    ) -> (Vec<v1::Order>, Vec<v1::OrderRemoved>) {
+        let mark = |order: &Order| {
+            let rules = (order.rules != Default::default()).then(|| Box::new(order.rules.clone()));
+            (order.assignment, order.scheduled.revision, order.data_elsewhere, rules)
+        };
+        let now: BTreeMap<_, _> =
+            orders.iter().map(|order| (order.key.clone(), mark(order))).collect();
+        let news = |order: &&Order| full || self.sent.get(&order.key) != now.get(&order.key);
+        let changed =
+            orders.iter().filter(news).map(api::convert::session::order_to_proto).collect();
+        let forgets = full || PlantedBug::ForgetRemovals.is_planted();
+        let gone = self.sent.iter().filter(|(key, _)| !forgets && !now.contains_key(key));
+        let removed = gone
+            .map(|(key, (assignment, ..))| {
+                api::convert::session::removed_to_proto(key, *assignment)
+            })
+            .collect();
+        self.sent = now;
+        (changed, removed)
+    }
+}
+
+fn machine_orders(
+    state: &State,
+    (tenant, host): (&Name, &Name),
+    now: Timestamp,
+) -> v1::MachineOrders {
+    let Some(row) = state.host(tenant, host).filter(|row| row.state == HostState::Onboarded) else {
+        return Default::default();
+    };
+    let operation = row.present_run().and_then(|run| {
+        match state.object(tenant, ObjectKind::Operation, &run.operation)? {
+            ObjectSpec::Operation(operation) => Some(operation),
+            _ => None,
+        }
+    });
+    let is_late = |run: &HostRun| {
+        !operation.is_some_and(|own| own.now)
+            && run.since.plus_ms(PROMPT_MS) < now
+            && Maintenance::new(state, tenant, now).of_host(host, false).is_some()
+    };
+    v1::MachineOrders {
+        is_late: row.present_run().is_some_and(is_late),
+        kubernetes: operation
+            .and_then(|own| api::convert::operation::kubernetes_order(state, (tenant, host), own)),
+        prefetch: state.upcoming_images(tenant, host).iter().map(ToString::to_string).collect(),
+        run: row.present_run().map(|run| v1::HostRun {
+            text: String::new(),
+            ..api::convert::operation::run_to_proto(host, run)
+        }),
+    }
+}

@@ -1,0 +1,179 @@
+//! Sends the agent the secrets that its host's jobs and log sinks name.
+
+use super::{AgentGone, Session};
+use crate::object_use::UsedObjects;
+use api::v1::{self, control_message};
+use model::{
+    DatabaseConnection, DatabaseField, Digest, LEVEL_VOLUMES, LogSink, Name, ObjectKind, Order,
+    Revision, SealedValue, State, TaskOrder, named_secrets,
+};
+use node_core::rows::HostKey;
+use std::{collections::BTreeMap, sync::Arc};
+
+/// A key of a secret, and for a previous value the revision that replaced it.
+type Entry = (String, Option<Revision>);
+/// The values of a secret that jobs name, and whether the agent keeps them in memory only.
+type Named = (BTreeMap<Entry, SecretSource>, bool);
+
+/// The origin of a value.
+pub(super) enum SecretSource {
+    Stored(SealedValue),
+    /// A password or URL of a database on a cluster.
+    Database(Name, Box<DatabaseConnection>, DatabaseField),
+}
+
+impl SecretSource {
+    fn digest(&self) -> Digest {
+        match self {
+            Self::Stored(value) => value.digest,
+            Self::Database(_, connection, field) => connection.login(*field).2.digest,
+        }
+    }
+}
+/// Digests of the values. They differ when a secret changed.
+pub(super) type SecretDigests = (BTreeMap<Entry, Digest>, bool);
+
+/// The secrets that the orders name, as far as they exist.
+pub(super) fn named_by(
+    state: &State,
+    (tenant, host): &HostKey,
+    orders: &[Order],
+    tasks: &[Arc<TaskOrder>],
+) -> BTreeMap<Name, Named> {
+    let knows_previous =
+        state.host(tenant, host).is_some_and(|row| row.agent.feature_level >= LEVEL_VOLUMES);
+    let jobs = orders
+        .iter()
+        .filter(|order| order.scheduled.active || order.rules.standby)
+        .map(|order| (&order.key.cluster, &order.scheduled.workload));
+    let mut active: Vec<_> =
+        jobs.chain(tasks.iter().map(|task| (&task.job.cluster, &task.workload))).collect();
+    // An older agent has one value for each key. It gets that of the newest spec among its jobs.
+    active.sort_by_key(|(_, workload)| workload.spec_revision);
+    let mut found: BTreeMap<Name, Named> = BTreeMap::new();
+    for (cluster, workload) in active {
+        for (name, key) in named_secrets(workload.env.values()) {
+            let Some(secret) = state.secret(tenant, name) else { continue };
+            let (values, memory_only) = found.entry(name.clone()).or_default();
+            *memory_only = secret.memory_only;
+            if let Some((connection, field)) = state.database_secret(tenant, cluster, key) {
+                values.insert(
+                    (key.to_owned(), None),
+                    SecretSource::Database(cluster.clone(), Box::new(connection), field),
+                );
+            }
+            let current = if knows_previous {
+                secret.values.get(key)
+            } else {
+                state.secret_value(tenant, (name, key), workload.spec_revision)
+            };
+            values.extend(
+                current.map(|value| ((key.to_owned(), None), SecretSource::Stored(value.clone()))),
+            );
+            let previous = state
+                .previous_values(tenant, name)
+                .iter()
+                .filter(|previous| knows_previous && previous.key == key);
+            values.extend(previous.map(|previous| {
+                (
+                    (key.to_owned(), Some(previous.until)),
+                    SecretSource::Stored(previous.value.clone()),
+                )
+            }));
+        }
+    }
+    for (_, sink) in state.log_sinks_of_host(tenant, host) {
+        let Some(name) = &sink.credentials else { continue };
+        let Some(secret) = state.secret(tenant, name) else { continue };
+        let (values, memory_only) = found.entry(name.clone()).or_default();
+        *memory_only = secret.memory_only;
+        values.extend(LogSink::login_keys(secret).iter().filter_map(|key| {
+            let value = SecretSource::Stored(secret.values.get(*key)?.clone());
+            Some((((*key).to_owned(), None), value))
+        }));
+    }
+    found.retain(|_, (values, _)| !values.is_empty());
+    found
+}
+
+/// The secrets and log sinks whose changes concern a host.
+pub(super) fn used_by(
+    state: &State,
+    (tenant, host): &HostKey,
+    orders: &[Order],
+    tasks: &[Arc<TaskOrder>],
+) -> UsedObjects {
+    let mut used = Vec::new();
+    let jobs = orders.iter().map(|order| &order.scheduled.workload);
+    for workload in jobs.chain(tasks.iter().map(|task| &task.workload)) {
+        for (name, key) in named_secrets(workload.env.values()) {
+            // Such a key names the login of a database, which may follow from other secrets.
+            if key.contains('/') {
+                return None;
+            }
+            used.push((ObjectKind::Secret, name.clone()));
+        }
+    }
+    for (meta, sink) in state.log_sinks_of_host(tenant, host) {
+        used.push((ObjectKind::LogSink, meta.name.clone()));
+        used.extend(sink.credentials.clone().map(|name| (ObjectKind::Secret, name)));
+    }
+    used.sort();
+    used.dedup();
+    Some(used)
+}
+
+impl Session {
+    /// Sends the secrets that changed since they were last sent.
+    pub(super) async fn send_secrets(
+        &mut self,
+        secrets: BTreeMap<Name, Named>,
+    ) -> Result<(), AgentGone> {
+        let mark = |(values, memory_only): &Named| {
+            let digests = values.iter().map(|(key, value)| (key.clone(), value.digest()));
+            (digests.collect(), *memory_only)
+        };
+        let now: BTreeMap<Name, SecretDigests> =
+            secrets.iter().map(|(name, secret)| (name.clone(), mark(secret))).collect();
+        let before = std::mem::replace(&mut self.secrets_sent, now);
+        for (name, named) in secrets {
+            if before.get(&name) == Some(&mark(&named)) {
+                continue;
+            }
+            let (mut values, mut previous) = (BTreeMap::new(), Vec::new());
+            for ((key, until), value) in named.0 {
+                let (context, tenant) = (self.sessions.context(), &self.host.0);
+                let plain = match &value {
+                    SecretSource::Stored(value) => context.open((tenant, &name, &key), value),
+                    SecretSource::Database(cluster, connection, field) => {
+                        context.database_value(tenant, cluster, connection, *field)
+                    }
+                };
+                match plain {
+                    Some(plain) => {
+                        let value = plain.expose().clone().into();
+                        match until {
+                            Some(Revision(until)) => {
+                                previous.push(v1::PreviousSecretValue { key, until, value })
+                            }
+                            None => drop(values.insert(key, value)),
+                        }
+                    }
+                    None => tracing::error!(
+                        tenant = %self.host.0,
+                        secret = %name,
+                        key,
+                        remedy = "set it again",
+                        "this control plane's authority cannot decrypt a secret"
+                    ),
+                }
+            }
+            let secret =
+                v1::HostSecret { name: name.to_string(), values, memory_only: named.1, previous };
+            // One in each message: a secret may be large.
+            let secrets = v1::HostSecrets { secrets: vec![secret] };
+            self.send(control_message::Message::Secrets(secrets)).await?;
+        }
+        Ok(())
+    }
+}

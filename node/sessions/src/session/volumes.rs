@@ -1,0 +1,113 @@
+//! Proposes what an agent reports about its volumes, and finds those that it has to delete.
+
+use super::propose::persist;
+use crate::Sessions;
+use api::v1;
+use consensus::Ledger;
+use model::{
+    Caller, Command, DataReport, LEVEL_VOLUMES, State, VolumeCommand, VolumeKey,
+    limits::HOST_VOLUMES_MAX,
+};
+use node_core::rows::HostKey;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Most volumes in one proposal, which keeps the command below 1 MiB.
+const VOLUMES_AT_ONCE: usize = 256;
+
+/// Reported volumes that are not proposed yet.
+#[derive(Default)]
+pub(super) struct ReportedVolumes {
+    found: BTreeSet<VolumeKey>,
+    deleted: BTreeSet<VolumeKey>,
+    all: Option<DataReport>,
+}
+
+/// The name of a folder does not tell `+` from `/`.
+fn folder(key: &VolumeKey) -> String {
+    key.to_string().replace('+', "/")
+}
+
+impl ReportedVolumes {
+    pub(super) fn is_empty(&self) -> bool {
+        self.found.is_empty() && self.deleted.is_empty() && self.all.is_none()
+    }
+
+    pub(super) fn add_all(&mut self, (tenant, host): &HostKey, mut report: v1::DataReport) {
+        report.lists_copies &= report.copies.len().max(report.running.len()) <= HOST_VOLUMES_MAX;
+        report.running.truncate(if report.lists_copies { HOST_VOLUMES_MAX } else { 0 });
+        self.all = Some(api::convert::volume::report_from_proto((tenant, host), report));
+    }
+
+    pub(super) fn add(&mut self, (tenant, host): &HostKey, report: &v1::VolumeReport) {
+        let key = |name: &String| VolumeKey::parse(tenant, name, host);
+        let room = |keys: &BTreeSet<VolumeKey>| HOST_VOLUMES_MAX.saturating_sub(keys.len());
+        for deleted in report.deleted.iter().filter_map(key).take(room(&self.deleted)) {
+            self.found.remove(&deleted);
+            self.deleted.insert(deleted);
+        }
+        self.found.extend(report.found.iter().filter_map(key).take(room(&self.found)));
+    }
+
+    /// Proposes what the state lacks. Every session begins with all volumes, and mostly there is nothing.
+    pub(super) async fn propose(mut self, sessions: &Sessions, (tenant, host): &HostKey) {
+        if let Some(report) = self.all.take() {
+            propose_data(sessions, report).await;
+        }
+        let known: Option<BTreeSet<String>> = sessions.context().ledger.read(|state| {
+            let kept = state.volumes_on(tenant, host).filter(|(_, copy)| !copy.deleting);
+            (state.globals.feature_level >= LEVEL_VOLUMES)
+                .then(|| kept.map(|(key, _)| folder(key)).collect())
+        });
+        let Some(known) = known else { return };
+        self.found.retain(|key| !known.contains(&folder(key)));
+        // Deletions come first: a volume may have been created again since.
+        while !self.is_empty() {
+            let take = |keys: &mut BTreeSet<VolumeKey>| -> Vec<VolumeKey> {
+                std::iter::from_fn(|| keys.pop_first()).take(VOLUMES_AT_ONCE).collect()
+            };
+            let deleted = take(&mut self.deleted);
+            let found = if deleted.is_empty() { take(&mut self.found) } else { Vec::new() };
+            let caller = Caller::Agent { tenant: tenant.clone(), host: host.clone() };
+            let report = VolumeCommand::Report {
+                tenant: tenant.clone(),
+                host: host.clone(),
+                found,
+                deleted,
+            };
+            drop(persist(sessions, caller, Command::Volume(Box::new(report))).await);
+        }
+    }
+}
+
+/// The volumes whose deletion was requested, and that no job uses any more.
+pub(super) fn deletions(state: &State, (tenant, host): &HostKey) -> Vec<v1::VolumeDeletion> {
+    let all = state.volumes_on(tenant, host);
+    let due = all.filter(|(key, copy)| {
+        copy.deleting
+            && state.users_of_volume(key).next().is_none()
+            && state.task_with_volume(key).is_none()
+    });
+    due.map(|(key, copy)| v1::VolumeDeletion { name: key.to_string(), revision: copy.revision.0 })
+        .collect()
+}
+
+/// Proposes the report after a restore, with the names that the state has for its copies.
+async fn propose_data(sessions: &Sessions, mut report: DataReport) {
+    let (tenant, host) = (report.tenant.clone(), report.host.clone());
+    let known: Option<BTreeMap<String, VolumeKey>> = sessions.context().ledger.read(|state| {
+        let all = state.volumes_on(&tenant, &host).map(|(key, _)| (folder(key), key.clone()));
+        state.owes_data(&tenant, &host).then(|| all.collect())
+    });
+    let Some(known) = known else { return };
+    for copy in report.copies.iter_mut().flatten() {
+        copy.key = known.get(&folder(&copy.key)).unwrap_or(&copy.key).clone();
+    }
+    let command = Command::Volume(Box::new(VolumeCommand::ReportData(report)));
+    drop(persist(sessions, Caller::Agent { tenant, host }, command).await);
+}
+
+/// The copies whose jobs have moved on.
+pub(super) fn superseded(state: &State, (tenant, host): &HostKey) -> Vec<v1::SupersededVolume> {
+    let all = state.superseded_volumes(tenant, host).into_iter();
+    all.map(|(key, at)| v1::SupersededVolume { name: key.to_string(), revision: at.0 }).collect()
+}

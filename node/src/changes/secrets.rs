@@ -1,0 +1,122 @@
+//! Commands that set values of secrets, and the passwords of databases.
+
+use model::{
+    Command, Draft, Name, Object, ObjectKind, ObjectSpec, PASSWORD_SEED, Revision, Secret, State,
+};
+use node_core::{NodeContext, sealed_values::SecretPath};
+use std::collections::BTreeSet;
+use tonic::Status;
+
+/// The numbers of a tenant's keys that encrypt something.
+pub(crate) fn keys_in_use(state: &State, tenant: &Name) -> BTreeSet<u32> {
+    let secrets = secrets_of(state, tenant);
+    secrets.flat_map(|(_, _, secret)| secret.values.values()).map(|value| value.key).collect()
+}
+
+/// The number of the newest key of a tenant.
+fn newest_key(state: &State, tenant: &Name) -> u32 {
+    keys_in_use(state, tenant).last().copied().unwrap_or(1)
+}
+
+pub(crate) fn secrets_of<'a>(
+    state: &'a State,
+    tenant: &'a Name,
+) -> impl Iterator<Item = (&'a Name, &'a Object, &'a Secret)> {
+    let first = (tenant.clone(), ObjectKind::Secret, node_core::rows::first_name(tenant));
+    let rows = state.objects.range(first..);
+    let rows =
+        rows.take_while(move |((of, kind, _), _)| (of, *kind) == (tenant, ObjectKind::Secret));
+    rows.filter_map(|((_, _, name), row)| match &row.spec {
+        ObjectSpec::Secret(secret) => Some((name, row, secret)),
+        _ => None,
+    })
+}
+
+/// The command that changes a secret as it is in `state`. `change` also gets the number of the tenant's newest key.
+pub(crate) fn command_on(
+    state: &State,
+    (tenant, name): (&Name, &Name),
+    change: impl Fn(Secret, u32) -> Result<Secret, Status>,
+) -> Result<Command, Status> {
+    let row = state.objects.get(&(tenant.clone(), ObjectKind::Secret, name.clone())).cloned();
+    let newest = newest_key(state, tenant);
+    let (meta, before) = match row {
+        Some(Object { meta, spec: ObjectSpec::Secret(secret), .. }) => (Some(meta), secret),
+        _ => (None, Secret::default()),
+    };
+    let secret = change(before, newest)?;
+    // Before it enters the log, which would keep a password that somebody typed as a key.
+    secret.check().map_err(node_core::grpc_status::rejected)?;
+    let if_revision = Some(meta.as_ref().map_or(Revision(0), |meta| meta.revision));
+    let (labels, annotations) =
+        meta.map(|meta| (meta.labels, meta.annotations)).unwrap_or_default();
+    let draft = Draft { name: name.clone(), labels, annotations, if_revision };
+    let spec = Box::new(ObjectSpec::Secret(secret));
+    Ok(Command::ApplyObject { tenant: tenant.clone(), draft, spec })
+}
+
+/// Encrypts a value and sets it, unless the secret has it already.
+pub(crate) fn set_value(
+    context: &NodeContext,
+    secret: &mut Secret,
+    place: SecretPath<'_>,
+    number: u32,
+    value: &[u8],
+) -> Result<(), Status> {
+    let sealed =
+        context.seal(place, number, value).map_err(|error| Status::internal(error.to_string()))?;
+    if secret.values.get(place.2).is_none_or(|before| before.digest != sealed.digest) {
+        secret.values.insert(place.2.to_owned(), sealed);
+    }
+    Ok(())
+}
+
+/// The command that sets values of a secret.
+pub(crate) fn set_command(
+    context: &NodeContext,
+    state: &State,
+    (tenant, name): (&Name, &Name),
+    values: &[(&str, &str)],
+) -> Result<Command, Status> {
+    command_on(state, (tenant, name), |mut secret, newest| {
+        for (key, value) in values {
+            set_value(context, &mut secret, (tenant, name, key), newest, value.as_bytes())?;
+        }
+        Ok(secret)
+    })
+}
+
+/// The tenant and the secret, if a command applies a database with generated passwords.
+pub(crate) fn generates_passwords(command: &Command) -> Option<(Name, Name)> {
+    let Command::ApplyObject { tenant, draft, spec } = command else { return None };
+    let ObjectSpec::Database(database) = &**spec else { return None };
+    Some((tenant.clone(), database.secret(&draft.name).filter(|_| database.passwords.is_none())?))
+}
+
+/// The commands that give the databases among `commands` their passwords, unless they have them.
+pub(crate) fn missing_seeds(
+    context: &NodeContext,
+    state: &State,
+    commands: &[Command],
+) -> Result<Vec<Command>, Status> {
+    let secrets: BTreeSet<_> = commands.iter().filter_map(generates_passwords).collect();
+    let has_seed = |(tenant, name): &&(Name, Name)| {
+        state.secret(tenant, name).is_some_and(|secret| secret.values.contains_key(PASSWORD_SEED))
+    };
+    secrets
+        .iter()
+        .filter(|secret| !has_seed(secret))
+        .map(|(tenant, name)| new_seed(context, state, tenant, name))
+        .collect()
+}
+
+pub(crate) fn new_seed(
+    context: &NodeContext,
+    state: &State,
+    tenant: &Name,
+    secret: &Name,
+) -> Result<Command, Status> {
+    let mut seed = [0; 32];
+    context.entropy.fill(&mut seed).map_err(|error| Status::internal(error.to_string()))?;
+    set_command(context, state, (tenant, secret), &[(PASSWORD_SEED, &hex::encode(seed))])
+}

@@ -1,0 +1,86 @@
+//! The script that makes a host of a machine, and the line that runs it.
+
+use consensus::Ledger;
+use node_core::blocking::aside;
+use node_registry::{
+    Artifacts,
+    programs::{Program, Programs},
+};
+use std::{env::consts::ARCH, io, io::Read};
+use tokio::sync::OnceCell;
+use tonic::Status;
+
+/// It stays readable when a package replaces the file.
+pub(crate) const OWN_PROGRAM: &str = "/proc/self/exe";
+
+pub(crate) const CHUNK_BYTES: usize = 1 << 16;
+
+/// The script names the programs by their hashes, so it changes with each of them.
+const CHANGED: &str = "error: the install script has changed, as after an upgrade: print a new line with muster host add";
+
+pub(crate) fn unreadable(error: &io::Error) -> Status {
+    Status::internal(format!("could not read the program: {error}"))
+}
+
+fn digest_of_own_program() -> io::Result<artifact::Digest> {
+    let (mut file, mut hasher, mut chunk) =
+        (std::fs::File::open(OWN_PROGRAM)?, artifact::Hasher::new(), vec![0; CHUNK_BYTES]);
+    loop {
+        match file.read(&mut chunk)? {
+            0 => return Ok(hasher.finish()),
+            count => hasher.update(&chunk[..count]),
+        }
+    }
+}
+
+pub(crate) async fn programs(artifacts: &Artifacts) -> Result<Programs, Status> {
+    static DIGEST: OnceCell<artifact::Digest> = OnceCell::const_new();
+    // A backup has no images, and machines like this node can still join after a restore.
+    let mut programs = artifacts.host_programs().await.unwrap_or_else(|error| {
+        tracing::warn!(%error, "the install script offers only this node's own program");
+        Programs::new()
+    });
+    if !programs.contains_key(ARCH) {
+        let hash = async || aside(digest_of_own_program).await?.map_err(|error| unreadable(&error));
+        let digest = *DIGEST.get_or_try_init(hash).await?;
+        programs.insert(ARCH, Program { digest, path: OWN_PROGRAM.into() });
+    }
+    Ok(programs)
+}
+
+pub(crate) async fn script_text(artifacts: &Artifacts) -> Result<String, Status> {
+    let programs = programs(artifacts).await?.into_iter();
+    let words: Vec<_> =
+        programs.map(|(name, program)| format!("{name}={}", program.digest.to_hex())).collect();
+    let text = include_str!("../../packaging/install.sh")
+        .replace("@PROGRAMS@", &words.join(" "))
+        .replace("@UNIT@\n", include_str!("../../packaging/muster-agent.service"))
+        .replace("@SETTINGS@\n", include_str!("../../packaging/agent.toml"));
+    Ok(text)
+}
+
+/// The command that runs the script, with `@TOKEN@` in the place of a join token; empty if the web port is not open. The
+/// caller can verify this node, and the new machine cannot, so the line has the hash of the script.
+pub(crate) async fn install_line(
+    artifacts: &Artifacts,
+    tenant: &model::Name,
+) -> Result<String, Status> {
+    let context = artifacts.context();
+    let address = context.web_addr();
+    if address.is_empty() {
+        return Ok(String::new());
+    }
+    let text = script_text(artifacts).await?;
+    let sha256 = artifact::Digest::of(text.as_bytes()).to_hex();
+    let servers = context.ledger.read(|state| {
+        state.nodes.iter().map(|(_, node)| node.client_addr.as_str()).collect::<Vec<_>>().join(",")
+    });
+    let url = format!("{}://{address}", if context.config.web.tls { "https" } else { "http" });
+    let [script, url, servers] = [format!("{url}/install.sh"), url, servers]
+        .map(|word| format!("'{}'", word.replace('\'', "")));
+    Ok(format!(
+        "f=$(mktemp) && {{ curl -fsSgk -m 60 {script} || wget -qO- -T 60 --no-check-certificate {script}; }} >\"$f\" \
+         && echo \"{sha256}  $f\" | {{ sha256sum -c --status || {{ echo '{CHANGED}' >&2; false; }}; }} \
+         && MUSTER_TENANT={tenant} MUSTER_TOKEN=@TOKEN@ sh \"$f\" {url} {servers}"
+    ))
+}

@@ -1,0 +1,350 @@
+//! One control node and the agents of a tenant in one process and in simulated time: real TLS and
+//! gRPC over an in-memory network, an in-memory ledger and hosts without processes.
+
+use crate::{routes::client_routes, service::NodeParts};
+use agent::{
+    AgentDependencies, ControlNodePool,
+    driver::fake::{FakeHost, JobScript},
+    images::FakeImages,
+};
+use api::{
+    BoxFuture, Incoming, Network,
+    network::{GrpcConfig, RpcChannel},
+};
+use consensus::{Ledger, Proposal};
+use futures::StreamExt;
+use identity::{CertificateBundle, Principal, SealingKeys, SystemEntropy};
+use model::{
+    Caller, Clock, ClusterSpec, Command, Contact, HostProfile, Job, JobAssignment, JobKey, NodeId,
+    OnDisconnect, Phase, Reply, Resources, Timestamp, expected_jobs,
+};
+use node_core::{
+    Config, NodeContext, SingleNodeGroup,
+    clock::time,
+    config::LeaseConfig,
+    port::{Port, serve_port},
+    testing::{deployment, digest, draft, host, image, name, spec, tenant},
+};
+use node_sessions::Sessions;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    path::PathBuf,
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+use storage::{
+    Disk,
+    disk::simulated::{SimulatedDisk, SimulatedDiskConfig},
+};
+use tokio::{
+    io::DuplexStream,
+    sync::{mpsc, oneshot},
+    task::{JoinHandle, JoinSet},
+    time::{Instant, sleep},
+};
+use tokio_stream::wrappers::ReceiverStream;
+
+pub(super) const TTL_MS: u64 = 4_000;
+pub(super) const GRACE_MS: u64 = 1_000;
+pub(super) const ADDR: &str = "node-1:7400";
+
+/// An in-memory network that can be interrupted.
+#[derive(Clone, Default)]
+pub(super) struct MemoryNetwork {
+    listeners: Arc<Mutex<BTreeMap<String, mpsc::Sender<io::Result<DuplexStream>>>>>,
+    copy_tasks: Arc<Mutex<JoinSet<()>>>,
+    down: Arc<AtomicBool>,
+}
+
+impl MemoryNetwork {
+    /// Closes all connections and rejects new ones until `mend`.
+    pub(super) fn cut(&self) {
+        self.down.store(true, Ordering::Relaxed);
+        self.copy_tasks.lock().unwrap().abort_all();
+    }
+
+    pub(super) fn mend(&self) {
+        self.down.store(false, Ordering::Relaxed);
+    }
+}
+
+impl Network for MemoryNetwork {
+    type Io = DuplexStream;
+
+    fn dial(&self, addr: String) -> BoxFuture<'static, io::Result<DuplexStream>> {
+        let network = self.clone();
+        Box::pin(async move {
+            let listener = network.listeners.lock().unwrap().get(&addr).cloned();
+            let refused = || io::Error::from(io::ErrorKind::ConnectionRefused);
+            let listener = listener.filter(|_| !network.down.load(Ordering::Relaxed));
+            let listener = listener.ok_or_else(refused)?;
+            let (near, mut one) = tokio::io::duplex(1 << 16);
+            let (mut other, far) = tokio::io::duplex(1 << 16);
+            network.copy_tasks.lock().unwrap().spawn(async move {
+                drop(tokio::io::copy_bidirectional(&mut one, &mut other).await);
+            });
+            listener.send(Ok(far)).await.map_err(|_| refused())?;
+            Ok(near)
+        })
+    }
+
+    fn listen(&self, addr: String) -> BoxFuture<'static, io::Result<Incoming<DuplexStream>>> {
+        let (sender, receiver) = mpsc::channel(16);
+        self.listeners.lock().unwrap().insert(addr, sender);
+        Box::pin(std::future::ready(Ok(ReceiverStream::new(receiver).boxed())))
+    }
+}
+
+/// Wall-clock time from tokio's paused clock.
+struct TestClock(Instant);
+
+impl Clock for TestClock {
+    fn now(&self) -> Timestamp {
+        let ms = u64::try_from(self.0.elapsed().as_millis()).unwrap();
+        Timestamp(1_700_000_000_000 + ms)
+    }
+}
+
+/// The node, its network and its agents.
+pub(super) struct SessionFixture {
+    pub(super) sessions: Sessions,
+    pub(super) context: NodeContext,
+    pub(super) network: MemoryNetwork,
+    /// Certificates by principal: a restarted agent keeps its key.
+    bundles: Mutex<BTreeMap<String, CertificateBundle>>,
+}
+
+impl Drop for SessionFixture {
+    fn drop(&mut self) {
+        self.context.stop.cancel();
+    }
+}
+
+impl SessionFixture {
+    pub(super) async fn start() -> Self {
+        let lease = LeaseConfig { ttl_ms: TTL_MS, renew_every_ms: 1_000, grace_ms: GRACE_MS };
+        let config = Config { lease, ..Config::default() };
+        let clock: Arc<dyn Clock> = Arc::new(TestClock(Instant::now()));
+        let context =
+            node_core::testing::context(config, Default::default(), clock, "/node".as_ref());
+        let network = MemoryNetwork::default();
+        let raft_group = Arc::new(SingleNodeGroup(context.ledger.clone()));
+        let parts = NodeParts::start(context.clone(), raft_group);
+        let (routes, sessions) = (client_routes(&parts, None), parts.sessions);
+        let fixture = Self { context, network, sessions, bundles: Mutex::default() };
+        let (peer_addr, client_addr) = ("node-1:7401".to_owned(), ADDR.to_owned());
+        let id = NodeId(1);
+        fixture
+            .as_node(Command::ApplyNode { id, peer_addr, client_addr, feature_level_max: 1 })
+            .await;
+        let bundle = fixture.bundle(Principal::Node { id: 1 });
+        let port = Port {
+            name: "client",
+            tls: identity::client_port_config(&bundle, time(&fixture.context.clock)).unwrap(),
+            wire: GrpcConfig::default(),
+            connections_max: 64,
+            stop: fixture.context.stop.clone(),
+        };
+        let incoming = fixture.network.listen(ADDR.to_owned()).await.unwrap();
+        serve_port::<MemoryNetwork>(&fixture.context, incoming, routes, port);
+        fixture
+    }
+
+    fn bundle(&self, principal: Principal) -> CertificateBundle {
+        let issued = || node_core::testing::bundle(&self.context, principal.clone());
+        let mut bundles = self.bundles.lock().unwrap();
+        bundles.entry(principal.to_string()).or_insert_with(issued).clone()
+    }
+
+    /// The connection settings of `principal` for the node.
+    pub(super) fn servers(&self, principal: Principal) -> ControlNodePool {
+        let wire = (time(&self.context.clock), GrpcConfig::default());
+        let known = (vec![ADDR.to_owned()], 8);
+        ControlNodePool::new(self.network.clone(), &self.bundle(principal), wire, known).unwrap()
+    }
+
+    pub(super) fn channel(&self, principal: Principal) -> RpcChannel {
+        self.servers(principal).calls(ADDR).unwrap()
+    }
+
+    pub(super) async fn decide(&self, caller: Caller, command: Command) -> Reply {
+        let deadline = Instant::now() + Duration::from_secs(5);
+        let proposal = Proposal { command: command.clone(), caller, request_id: None, deadline };
+        let outcome = self.context.ledger.propose(proposal).await.unwrap();
+        outcome.result.unwrap_or_else(|rejection| panic!("{command:?}: {rejection:?}"))
+    }
+
+    async fn asks(&self, command: Command) {
+        self.decide(Caller::Operator(name("ann")), command).await;
+    }
+
+    pub(super) async fn as_node(&self, command: Command) -> Reply {
+        self.decide(Caller::Node(NodeId(1)), command).await
+    }
+
+    /// Creates tenant `acme`, host `edge` as the only member of cluster `north`, and package `shop`
+    /// with one job of this policy.
+    pub(super) async fn acme(&self, policy: OnDisconnect) {
+        self.asks(tenant("acme")).await;
+        self.asks(host("acme", "edge")).await;
+        let members = BTreeSet::from([name("edge")]);
+        let cluster = ClusterSpec { environment: None, members };
+        let (of, draft_of) = (name("acme"), draft("north"));
+        self.asks(Command::ApplyCluster { tenant: of, draft: draft_of, spec: cluster }).await;
+        self.as_node(image("acme", digest(1))).await;
+        let mut application = node_core::testing::application(digest(1));
+        application.on_disconnect = policy;
+        application.stop_grace_ms = 500;
+        self.asks(Command::ApplyPackage {
+            catalog: Default::default(),
+            tenant: name("acme"),
+            draft: draft("shop"),
+            version: "1".to_owned(),
+            applications: vec![application],
+        })
+        .await;
+    }
+
+    /// Deploys `shop` on `north` and assigns its job to `edge`.
+    pub(super) async fn deploy(&self) -> JobKey {
+        self.asks(deployment("acme", "shop", spec("shop", "north"))).await;
+        let ledger = &self.context.ledger;
+        let keys = ledger.read(|state| expected_jobs(state, &name("acme"), &name("shop")));
+        self.as_node(Command::SyncJobs { keys: keys.clone() }).await;
+        let [key] = keys.as_slice() else { panic!("one job, not {keys:?}") };
+        self.assign(key).await;
+        key.clone()
+    }
+
+    async fn assign(&self, key: &JobKey) {
+        let seen = self.job(key).unwrap().revision;
+        let items = vec![JobAssignment { key: key.clone(), host: name("edge"), seen }];
+        let reply = self.as_node(Command::AssignJobs { items }).await;
+        let Reply::Items(results) = reply else { panic!("{reply:?}") };
+        assert_eq!(results, [Ok(())]);
+    }
+
+    pub(super) async fn undeploy(&self, key: &JobKey) {
+        let (of, named) = (name("acme"), name("shop"));
+        self.asks(Command::DeleteDeployment { tenant: of, deployment: named, force: false }).await;
+        self.as_node(Command::SyncJobs { keys: vec![key.clone()] }).await;
+    }
+
+    pub(super) fn job(&self, key: &JobKey) -> Option<Job> {
+        self.context.ledger.read(|state| state.jobs.get(key).cloned())
+    }
+
+    pub(super) fn phase(&self, key: &JobKey) -> Option<Phase> {
+        let job = self.job(key)?;
+        Some(job.placements.first()?.current.as_ref()?.phase)
+    }
+
+    pub(super) fn restarts(&self, key: &JobKey) -> Option<u32> {
+        let job = self.job(key)?;
+        Some(job.placements.first()?.current.as_ref()?.restarts)
+    }
+
+    pub(super) fn contact(&self) -> Contact {
+        let (tenant, edge) = (name("acme"), name("edge"));
+        self.context.ledger.read(|state| state.host(&tenant, &edge).unwrap().contact)
+    }
+
+    pub(super) fn is_connected(&self) -> bool {
+        matches!(self.contact(), Contact::Connected { .. })
+    }
+
+    /// Starts an agent for `edge` on `machine`.
+    pub(super) async fn agent(&self, machine: &TestMachine) -> RunningAgent {
+        self.agent_with(machine, Default::default(), profile).await
+    }
+
+    /// The same, with these settings for forwarded ports and this profile.
+    pub(super) async fn agent_with(
+        &self,
+        machine: &TestMachine,
+        forward: agent::config::ForwardConfig,
+        profile: fn() -> HostProfile,
+    ) -> RunningAgent {
+        let data = PathBuf::from("/agent");
+        machine.disk.create_dir(&data).await.unwrap();
+        let parts = AgentDependencies {
+            disk: machine.disk.clone(),
+            driver: Arc::new(machine.host.driver()),
+            images: Arc::new(machine.images.clone()),
+            control_nodes: Arc::new(self.servers(node_core::testing::agent("acme", "edge"))),
+            profile: Arc::new(profile),
+            clock: self.context.clock.clone(),
+            tenant: name("acme"),
+            host: name("edge"),
+            secrets: (
+                Arc::new(SealingKeys::of(b"machine").key(&[])),
+                Arc::new(SystemEntropy::new()),
+            ),
+            run_id: 1,
+        };
+        let (stop, stopped) = oneshot::channel::<()>();
+        let until = async move { drop(stopped.await) };
+        let task = tokio::spawn(async move {
+            let config = agent::AgentConfig { forward, ..agent::AgentConfig::new(data) };
+            agent::run(config, parts, until).await.unwrap();
+        });
+        RunningAgent { stop, task }
+    }
+}
+
+pub(super) fn profile() -> HostProfile {
+    HostProfile {
+        capacity: Resources { cpu_millis: 4_000, memory_bytes: 1 << 30 },
+        drivers: BTreeSet::from([model::DriverKind::Exec]),
+        fenced: true,
+        ..HostProfile::default()
+    }
+}
+
+/// The state of a machine that survives its agent: processes and disk.
+pub(super) struct TestMachine {
+    pub(super) host: FakeHost,
+    pub(super) disk: SimulatedDisk,
+    images: FakeImages,
+}
+
+impl TestMachine {
+    pub(super) fn new() -> Self {
+        let host = FakeHost::new();
+        let output = b"hello\nworld\n".to_vec();
+        host.script("web", JobScript { stop_ms: 100, output, ..JobScript::default() });
+        let disk = SimulatedDisk::new(SimulatedDiskConfig::default());
+        Self { host, disk, images: FakeImages::default() }
+    }
+
+    pub(super) fn runs(&self) -> bool {
+        !self.host.running().is_empty()
+    }
+}
+
+/// A running agent.
+pub(super) struct RunningAgent {
+    stop: oneshot::Sender<()>,
+    task: JoinHandle<()>,
+}
+
+impl RunningAgent {
+    pub(super) async fn stop(self) {
+        self.stop.send(()).unwrap();
+        self.task.await.unwrap();
+    }
+}
+
+/// Waits in simulated time until `so` is true and returns the waiting time.
+pub(super) async fn until(what: &str, limit_ms: u64, mut so: impl FnMut() -> bool) -> Duration {
+    let begun = Instant::now();
+    while !so() {
+        assert!(begun.elapsed() < Duration::from_millis(limit_ms), "not within time: {what}");
+        sleep(Duration::from_millis(20)).await;
+    }
+    begun.elapsed()
+}

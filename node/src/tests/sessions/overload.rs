@@ -1,0 +1,46 @@
+//! Leases on a node that is overloaded.
+
+use super::*;
+
+#[tokio::test(start_paused = true)]
+async fn node_that_is_behind_the_log_keeps_granting_leases() {
+    let (fixture, machine) = (SessionFixture::start().await, TestMachine::new());
+    fixture.acme(OnDisconnect::Stop).await;
+    let _agent = fixture.agent(&machine).await;
+    until("the host connects", 5_000, || fixture.is_connected()).await;
+    let key = fixture.deploy().await;
+    until("the job runs", 10_000, || fixture.phase(&key) == Some(Phase::Running)).await;
+    let session = fixture.contact().session();
+    fixture.context.memory_ledger().set_lag(Duration::from_millis(TTL_MS / 4));
+    sleep(Duration::from_millis(10 * TTL_MS)).await;
+    assert!(machine.runs());
+    assert_eq!((machine.host.starts(), fixture.contact().session()), (1, session));
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_session_waits_out_a_full_queue() {
+    let fixture = SessionFixture::start().await;
+    fixture.acme(OnDisconnect::Stop).await;
+    fixture.context.memory_ledger().fail_proposal(consensus::Error::Overloaded);
+    let _session = RawSession::open(&fixture).await;
+    assert!(fixture.is_connected());
+}
+
+#[tokio::test(start_paused = true)]
+async fn report_of_unknown_outcome_is_repeated_only_when_the_node_has_caught_up() {
+    let fixture = SessionFixture::start().await;
+    fixture.acme(OnDisconnect::Stop).await;
+    let mut session = RawSession::open(&fixture).await;
+    session.orders().await;
+    let (lag, began) = (Duration::from_millis(TTL_MS / 2), Instant::now());
+    fixture.context.memory_ledger().set_lag(lag);
+    fixture.context.memory_ledger().fail_proposal(consensus::Error::Unknown);
+    let mut grown = profile();
+    grown.capacity.cpu_millis += 1;
+    let message = agent_message::Message::Profile(api::convert::host::profile_to_proto(&grown));
+    let before = *fixture.context.ledger.applied().borrow();
+    session.say(message).await;
+    until("the report is stored", TTL_MS, || *fixture.context.ledger.applied().borrow() > before)
+        .await;
+    assert!(began.elapsed() >= lag, "{:?}", began.elapsed());
+}

@@ -1,0 +1,128 @@
+//! Leases between two sessions, and on a node without a majority. Each rule is also tried with its planted bug.
+
+use super::*;
+use model::PlantedBug;
+
+const LOST_AFTER: Duration = Duration::from_millis(TTL_MS + GRACE_MS);
+
+/// A build of this crate alone has no planted bugs.
+fn without_and_with(bug: PlantedBug) -> impl Iterator<Item = Option<PlantedBug>> {
+    [None].into_iter().chain(cfg!(feature = "planted-bugs").then_some(Some(bug)))
+}
+
+/// A node whose only session has just broken.
+async fn broken_session(bug: Option<PlantedBug>) -> SessionFixture {
+    PlantedBug::plant_here(bug);
+    let fixture = SessionFixture::start().await;
+    fixture.acme(OnDisconnect::Stop).await;
+    let is_confirmed = || fixture.context.ledger.leases().confirmation().is_some();
+    until("a majority confirms the node", 1_000, is_confirmed).await;
+    drop(RawSession::open(&fixture).await);
+    fixture
+}
+
+async fn renew(fixture: &SessionFixture, incarnation: &str) -> Result<Duration, Code> {
+    let mut client = AgentsClient::new(fixture.channel(node_core::testing::agent("acme", "edge")));
+    let (session, incarnation) = (fixture.contact().session(), incarnation.to_owned());
+    match client.renew(v1::RenewLeaseRequest { session, incarnation }).await {
+        Ok(answer) => Ok(Duration::from_millis(answer.into_inner().ttl_ms)),
+        Err(status) => Err(status.code()),
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn host_is_lost_only_after_the_lease_that_it_renewed_without_a_session() {
+    for bug in without_and_with(PlantedBug::LoseRenewedHost) {
+        let fixture = broken_session(bug).await;
+        tokio::time::advance(Duration::from_millis(TTL_MS - 1_000)).await;
+        let is_fresh = || {
+            let support = fixture.context.ledger.leases().confirmation();
+            support.is_some_and(|support| support.at.elapsed() < Duration::from_millis(600))
+        };
+        until("the confirmation is fresh", 1_000, is_fresh).await;
+        let granted = renew(&fixture, "").await.unwrap();
+        let lost_after = until("the host is lost", 2 * TTL_MS, || !fixture.is_connected()).await;
+        assert_eq!(lost_after >= granted, bug.is_none(), "{bug:?}: {lost_after:?}, {granted:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_lease_is_renewed_once_the_loss_may_be_on_its_way() {
+    for bug in without_and_with(PlantedBug::RenewDuringLoss) {
+        let fixture = broken_session(bug).await;
+        fixture.context.memory_ledger().fail_proposal(consensus::Error::Unknown);
+        // The node repeats the proposal half a second later.
+        sleep(LOST_AFTER + Duration::from_millis(250)).await;
+        assert!(fixture.is_connected());
+        let refused = renew(&fixture, "").await == Err(Code::FailedPrecondition);
+        assert_eq!(refused, bug.is_none(), "{bug:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_agent_that_opened_a_session_renews_its_lease() {
+    for bug in without_and_with(PlantedBug::RenewForOtherAgent) {
+        let fixture = broken_session(bug).await;
+        assert_eq!(renew(&fixture, "another run").await.is_err(), bug.is_none(), "{bug:?}");
+        assert!(renew(&fixture, "").await.is_ok());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn host_that_never_gets_a_session_does_not_stay_in_contact() {
+    let (fixture, mut pace) =
+        (broken_session(None).await, tokio::time::interval(Duration::from_secs(1)));
+    let mut renewals = 0;
+    while renew(&fixture, "").await.is_ok() {
+        renewals += 1;
+        assert!(renewals < 100);
+        pace.tick().await;
+    }
+    assert!(renewals >= 60, "{renewals}");
+    until("the host is lost", 2 * TTL_MS, || !fixture.is_connected()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn stop_job_runs_on_while_its_host_waits_for_admission() {
+    let (fixture, machine) = (SessionFixture::start().await, TestMachine::new());
+    fixture.acme(OnDisconnect::Stop).await;
+    let _agent = fixture.agent(&machine).await;
+    until("the host connects", 5_000, || fixture.is_connected()).await;
+    let key = fixture.deploy().await;
+    until("the job runs", 10_000, || fixture.phase(&key) == Some(Phase::Running)).await;
+    let session = fixture.contact().session();
+
+    let (admission, soon) = (fixture.sessions.admission(), Instant::now());
+    let mut crowd = Vec::new();
+    while let Ok(turn) = admission.begin(true, soon + Duration::from_millis(10)).await {
+        crowd.push(turn);
+    }
+    fixture.network.cut();
+    fixture.network.mend();
+    until("the session breaks", 1_000, || fixture.sessions.count() == 0).await;
+    sleep(LOST_AFTER * 6).await;
+    assert!(machine.runs() && fixture.is_connected());
+    assert_eq!((fixture.sessions.count(), fixture.contact().session()), (0, session));
+
+    drop(crowd);
+    until("the host is admitted", 10_000, || fixture.sessions.count() == 1).await;
+    assert_eq!(machine.host.starts(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_without_a_majority_sends_an_earlier_agent_away() {
+    let fixture = SessionFixture::start().await;
+    fixture.acme(OnDisconnect::Stop).await;
+    let mut session = RawSession::open(&fixture).await;
+    fixture.deploy().await;
+    let began = Instant::now();
+    fixture.context.memory_ledger().set_lag(Duration::from_secs(600));
+    let reason = loop {
+        if let control_message::Message::Goodbye(goodbye) = session.next_message().await.unwrap() {
+            break goodbye.reason;
+        }
+    };
+    assert_eq!(reason, "SHUTDOWN");
+    assert!(began.elapsed() < Duration::from_secs(4), "{:?}", began.elapsed());
+    assert!(fixture.is_connected(), "its lease has not ended");
+}
