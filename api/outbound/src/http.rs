@@ -1,6 +1,6 @@
 //! The HTTP client.
 
-use crate::{Error, Kind, ProxiedTcp, Route, Stream, Tls};
+use crate::{Error, Kind, ProxiedTcp, Route, Stream, Tls, is_loopback};
 use hyper_util::rt::TokioIo;
 use reqwest::{
     Body, Method, RequestBuilder, Response,
@@ -35,6 +35,8 @@ pub struct Client {
     network: ProxiedTcp,
     direct: reqwest::Client,
     proxied: reqwest::Client,
+    /// For a remote server without a proxy, whose redirect may lead to one that has a proxy.
+    redirected: Option<reqwest::Client>,
 }
 
 impl Client {
@@ -45,7 +47,7 @@ impl Client {
 
     /// A client that follows redirects. Another host or port does not get the header `Authorization`.
     pub fn following(tls: &Tls, limits: Limits) -> Result<Self, Error> {
-        Self::build(tls, limits, SystemResolver, Policy::default)
+        Self::build(tls, limits, SystemResolver, true)
     }
 
     /// A client whose direct connections get their addresses from `resolver`. A proxy looks up names itself.
@@ -54,19 +56,19 @@ impl Client {
         limits: Limits,
         resolver: impl Resolve + 'static,
     ) -> Result<Self, Error> {
-        Self::build(tls, limits, resolver, Policy::none)
+        Self::build(tls, limits, resolver, false)
     }
 
     fn build(
         tls: &Tls,
         limits: Limits,
         resolver: impl Resolve + 'static,
-        redirects: fn() -> Policy,
+        follows: bool,
     ) -> Result<Self, Error> {
         let builder = || {
             let builder = reqwest::Client::builder()
                 .use_preconfigured_tls(identity::ClientConfig::clone(&tls.0))
-                .redirect(redirects())
+                .redirect(if follows { Policy::default() } else { Policy::none() })
                 .user_agent(PRODUCT);
             let (builder, connect) = match limits {
                 Limits::Download => (builder.read_timeout(SILENCE), Duration::from_secs(10)),
@@ -78,18 +80,26 @@ impl Client {
         };
         let direct = builder().no_proxy().dns_resolver(Arc::new(resolver)).build();
         let proxied = builder().connector_layer(MapErrLayer::new(of_proxy)).build();
+        let redirected = follows.then(|| builder().build()).transpose();
         Ok(Self {
             tls: tls.clone(),
             network: ProxiedTcp::from_env(),
             direct: direct.map_err(|error| Error::of(&error))?,
             proxied: proxied.map_err(|error| Error::of(&error))?,
+            redirected: redirected.map_err(|error| Error::of(&error))?,
         })
     }
 
     /// A request, which goes through the proxy if its URL has one.
     pub fn request(&self, method: Method, url: impl AsRef<str>) -> RequestBuilder {
         let url = url.as_ref();
-        let client = if self.network.has_proxy_for(url) { &self.proxied } else { &self.direct };
+        let is_local =
+            || reqwest::Url::parse(url).is_ok_and(|url| url.host_str().is_some_and(is_loopback));
+        let client = match &self.redirected {
+            _ if self.network.has_proxy_for(url) => &self.proxied,
+            Some(redirected) if !is_local() => redirected,
+            _ => &self.direct,
+        };
         client.request(method, url)
     }
 

@@ -83,7 +83,7 @@ impl ProxiedTcp {
             connect(found.collect(), CONNECT).await
         };
         match self.route_by_proxy("https", host, port) {
-            Some(route) => fall_back(Box::pin(direct), route.dial()).await,
+            Some(route) => fall_back(Box::pin(direct), route.dial(), last).await,
             None => direct.await,
         }
     }
@@ -125,8 +125,8 @@ impl Route {
             attempts.push(Box::pin(tunnel(proxy, addr, limit)));
         }
         let direct = Box::pin(connect(self.direct.clone(), limit));
-        match attempts.into_iter().rev().reduce(|later, first| fall_back(first, later)) {
-            Some(tunnels) => fall_back(direct, tunnels),
+        match attempts.into_iter().rev().reduce(|later, first| fall_back(first, later, last)) {
+            Some(tunnels) => fall_back(direct, tunnels, last),
             None => direct,
         }
     }
@@ -135,19 +135,35 @@ impl Route {
 type Attempt<'a> = BoxFuture<'a, Result<TcpStream, Error>>;
 
 /// Starts the second attempt when the first has failed or is slow. A slow one goes on, and may still win.
-fn fall_back<'a>(mut first: Attempt<'a>, second: Attempt<'a>) -> Attempt<'a> {
+fn fall_back<'a>(
+    mut first: Attempt<'a>,
+    second: Attempt<'a>,
+    report: fn(&Error, &Error) -> Error,
+) -> Attempt<'a> {
     Box::pin(async move {
         let early = timeout(HEAD_START, &mut first).await;
         match early {
             Ok(Ok(stream)) => Ok(stream),
-            Ok(Err(_)) => second.await,
+            Ok(Err(error)) => second.await.map_err(|later| report(&error, &later)),
             Err(_) => match select(first, second).await {
                 Either::Left((Ok(stream), _)) | Either::Right((Ok(stream), _)) => Ok(stream),
-                Either::Left((Err(_), second)) => second.await,
-                Either::Right((Err(error), first)) => first.await.map_err(|_| error),
+                Either::Left((Err(error), second)) => {
+                    second.await.map_err(|later| report(&error, &later))
+                }
+                Either::Right((Err(later), first)) => {
+                    first.await.map_err(|error| report(&error, &later))
+                }
             },
         }
     })
+}
+
+fn last(_first: &Error, second: &Error) -> Error {
+    second.clone()
+}
+
+fn both(direct: &Error, proxied: &Error) -> Error {
+    Kind::Proxy.because(format!("{proxied}; directly: {direct}"))
 }
 
 async fn connect(addresses: Vec<SocketAddr>, limit: Duration) -> Result<TcpStream, Error> {
@@ -198,13 +214,12 @@ impl Network for ProxiedTcp {
             Box::pin(async move { tunnel(&proxy, &addr, ANSWER_WITHIN).await });
         if self.is_direct_first {
             let direct = Box::pin(direct.map_err(|error| Error::of(&error)));
-            return Box::pin(fall_back(direct, proxied).map_err(io::Error::other));
+            return Box::pin(fall_back(direct, proxied, both).map_err(io::Error::other));
         }
         // A host may have the variables for other programs, and its control nodes in the local network.
         Box::pin(proxied.or_else(move |refused| {
             direct.map_err(move |error| {
-                let both = Kind::Proxy.because(format!("{refused}; directly: {error}"));
-                io::Error::new(error.kind(), both)
+                io::Error::new(error.kind(), both(&Error::of(&error), &refused))
             })
         }))
     }
@@ -250,6 +265,14 @@ mod tests {
         let tunnels = network.route_to("https", "chat.test", Vec::clone(&checked)).tunnels;
         assert_eq!((tunnels.len(), tunnels[0].1.as_str()), (1, "192.0.2.1:443"));
         assert!(network.route_to("https", "chat.lan.test", checked).tunnels.is_empty());
+    }
+
+    #[tokio::test]
+    async fn failure_of_both_ways_names_both() {
+        let fail = |error: Error| -> Attempt<'static> { Box::pin(std::future::ready(Err(error))) };
+        let (direct, proxied) = (Kind::Name.because("no name"), Kind::Proxy.because("403"));
+        let error = fall_back(fail(direct), fail(proxied), both).await.unwrap_err();
+        assert_eq!(error.to_string(), "403; directly: no name");
     }
 
     /// Answers a request, and returns its head.
