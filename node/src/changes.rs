@@ -29,13 +29,13 @@ mod warnings;
 
 pub(crate) use commit::{FetchedCommit, PlanOptions, SyncResult};
 pub(crate) use compose::owner_of_secret;
-pub(crate) use images::ImageSource;
 
 use api::{json::Schema, v1};
 use consensus::Ledger;
 use dry_run::DryRun;
 use model::{Command, Outcome, Rejection, RequestId, State, rejection::Code};
 use node_core::{NodeContext, access::AuthorizedCall, grpc_status};
+use node_registry::Artifacts;
 use sha2::{Digest, Sha256};
 use std::{
     sync::{Arc, OnceLock},
@@ -56,7 +56,7 @@ const COSTLY: Duration = Duration::from_millis(20);
 pub(crate) struct ChangeApplier {
     context: NodeContext,
     /// The node's registry; a simulated node has none.
-    images: Option<Arc<dyn ImageSource>>,
+    images: Option<Artifacts>,
     /// Loaded at the first request.
     schema: Arc<OnceLock<Option<Schema>>>,
 }
@@ -87,7 +87,7 @@ trait Plan: Send + Sync + 'static {
 }
 
 impl ChangeApplier {
-    pub(crate) fn new(context: NodeContext, images: Option<Arc<dyn ImageSource>>) -> Self {
+    pub(crate) fn new(context: NodeContext, images: Option<Artifacts>) -> Self {
         Self { context, images, schema: Arc::default() }
     }
 

@@ -3,7 +3,7 @@
 //! The client port accepts any caller, and `access` authorizes each call. The peer port accepts only control nodes.
 
 use crate::{
-    changes::{ChangeApplier, ImageSource},
+    changes::ChangeApplier,
     service,
     service::{
         NodeParts, ResourceApi, apply::Apply, bindings::RoleBindings, clusters::Clusters,
@@ -20,7 +20,6 @@ use api::{
 use consensus::PeerServer;
 use node_registry::Artifacts as Images;
 use node_sessions::service::with_agents;
-use std::sync::Arc;
 use tonic::service::Routes;
 
 /// Services of the client port. A simulated node has no images.
@@ -28,9 +27,8 @@ pub(crate) fn client_routes(parts: &NodeParts, images: Option<&Images>) -> Route
     let NodeParts { context, raft_group, sessions, sign_on } = parts;
     let routes = with_agents(service::standard::add_to(Routes::default(), context), sessions);
     let routes = images.into_iter().fold(routes, with_images);
-    let images = images.map(|images| Arc::new(images.clone()) as Arc<dyn ImageSource>);
     let resources = ResourceApi::new(context.clone());
-    let changes = ChangeApplier::new(context.clone(), images);
+    let changes = ChangeApplier::new(context.clone(), images.cloned());
     let fleet = service::fleet::Fleet::new(sessions.clone(), sign_on.clone());
     macro_rules! mount {
         ($routes:expr, $($server:ident :: $kind:ident ( $service:expr )),+ $(,)?) => {

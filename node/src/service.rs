@@ -46,7 +46,6 @@ pub(crate) mod validations;
 pub(crate) mod volumes;
 pub(crate) mod watch;
 
-use node_fleet::forecast;
 use crate::changes::deleted_releases;
 use crate::sign_on::SignOn;
 use api::{json::Message, reason::bad_field, v1};
@@ -62,6 +61,7 @@ use node_core::{
     page::{Page, PageCache, PageRequest, PageStart},
     rows::unknown,
 };
+use node_fleet::forecast;
 use node_sessions::Sessions;
 use std::sync::Arc;
 use tonic::{Response, Status};
@@ -122,7 +122,7 @@ impl ResourceApi {
         command: Result<Command, Rejection>,
         options: WriteOptions<'_>,
     ) -> Result<(Outcome, Option<v1::Forecast>), Status> {
-        let command = command.map_err(|bad| grpc_status::of_rejection(&bad))?;
+        let command = command.map_err(rejected)?;
         let request_id = call.request_id(&self.context, options.request_id)?;
         self.change_with_id(call, command, options.validate_only, request_id).await
     }
@@ -202,12 +202,11 @@ impl ResourceApi {
         kind: v1::Kind,
     ) -> Result<(v1::resource::Resource, State, Timestamp), Status> {
         let resource = &call.request.resource;
-        let key = api::resource::parse("resource", resource)
-            .map_err(|bad| grpc_status::of_rejection(&bad))?;
+        let key = api::resource::parse("resource", resource).map_err(rejected)?;
         if api::resource::kind(&key) != kind {
             let message = format!("resource names a {}", api::resource::kind(&key).as_str_name());
             let bad = bad_field("resource", message, "use the service of that kind");
-            return Err(grpc_status::of_rejection(&bad));
+            return Err(rejected(bad));
         }
         let (state, now) = self.context.fork_for(call, call.request.consistency()?).await?;
         let found = api::convert::computed::read(&state, &key);
@@ -224,8 +223,7 @@ impl ResourceApi {
         rows: impl for<'a> FnOnce(&'a State, Option<&'a Key>) -> Result<Rows<'a, M>, Rejection>,
     ) -> Result<Page<M>, Status> {
         let start = Box::pin(self.page_start(call, wanted, consistency)).await?;
-        let rows = rows(start.state(), start.after())
-            .map_err(|rejection| grpc_status::of_rejection(&rejection))?;
+        let rows = rows(start.state(), start.after()).map_err(rejected)?;
         Ok(self.pages.page(&start, rows))
     }
 

@@ -22,8 +22,9 @@ use model::{IdentityProvider, Name};
 use node_core::{NodeContext, egress::EgressFilter};
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex},
 };
+use storage::lock;
 
 /// The knowledge of one node about the identity providers. Clones share it.
 #[derive(Clone)]
@@ -147,9 +148,4 @@ fn one_line(text: &str, bytes_max: usize) -> String {
         line.push(letter);
     }
     line.trim().to_owned()
-}
-
-/// Takes a lock. No critical section can leave the value inconsistent, so poisoning is ignored.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

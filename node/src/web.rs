@@ -63,7 +63,7 @@ impl Web {
         let npm = npm::Npm::new(artifacts.clone());
         let registry = RegistryService::new(artifacts.clone());
         let sign_on = sign_on::SignOnPaths::new(context.clone(), sign_on);
-        let changes = ChangeApplier::new(context.clone(), Some(Arc::new(artifacts.clone())));
+        let changes = ChangeApplier::new(context.clone(), Some(artifacts.clone()));
         let follower = Follower::new(context.clone(), changes);
         Self { context, artifacts, npm, sign_on, rest, raft_group, sessions, registry, follower }
     }

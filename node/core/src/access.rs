@@ -20,6 +20,7 @@ mod tests;
 
 use crate::{
     grpc_status::AccessError,
+    grpc_status::rejected,
     limits::{QuotaOwner, quota::CallQuota},
 };
 pub use layer::AccessLayer;
@@ -110,7 +111,7 @@ impl NodeContext {
     ) -> Result<AuthorizedCall<T>, Status> {
         let authenticated = Authenticated::of(&request)?;
         let named = request.get_ref().tenant_named();
-        let tenant = named.map_err(|rejection| grpc_status::of_rejection(&rejection))?;
+        let tenant = named.map_err(rejected)?;
         let deadline = self.deadline(request.metadata().as_ref());
         let need = (authenticated.requirement, Some(&tenant));
         let principal = authenticated.principal.as_ref();
@@ -246,7 +247,7 @@ impl<T> AuthorizedCall<T> {
     where
         T: api::json::Message,
     {
-        let mut id = api::request_id::parse(text).map_err(|bad| grpc_status::of_rejection(&bad))?;
+        let mut id = api::request_id::parse(text).map_err(rejected)?;
         if id.is_some() {
             tracing::Span::current().record("request_id", text);
         }

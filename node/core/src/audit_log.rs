@@ -4,9 +4,10 @@ use folder::Folder;
 use model::NodeId;
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, OnceLock},
     time::Duration,
 };
+use storage::lock;
 use tokio::sync::{Notify, oneshot};
 
 pub mod commands;
@@ -30,7 +31,7 @@ pub struct AuditLog(pub(crate) Arc<Inner>);
 
 impl AuditLog {
     pub(crate) fn shared(&self) -> MutexGuard<'_, Shared> {
-        self.0.shared.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0.shared)
     }
 
     pub(crate) fn folder(&self) -> Option<&Arc<Folder>> {

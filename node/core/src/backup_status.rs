@@ -1,7 +1,8 @@
 //! The result of automatic backups, for status and metrics.
 
 use model::Timestamp;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
+use storage::lock;
 
 /// The time of a node's newest automatic backup, and why the last attempt has failed.
 #[derive(Clone, Debug, Default)]
@@ -9,7 +10,7 @@ pub struct BackupStatus(Arc<Mutex<(Option<Timestamp>, String)>>);
 
 impl BackupStatus {
     pub fn lock(&self) -> MutexGuard<'_, (Option<Timestamp>, String)> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 
     pub fn last(&self) -> Option<Timestamp> {

@@ -5,7 +5,7 @@ use tonic::Status;
 /// Computes on another thread, because this one serves everybody.
 #[expect(
     clippy::disallowed_methods,
-    reason = "pure functions of files, which no simulated cluster has"
+    reason = "pure functions of files or views, which no simulation asks for"
 )]
 pub async fn aside<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,

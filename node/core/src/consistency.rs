@@ -4,7 +4,9 @@
 //! only has to contain that revision, which needs no leader. With `stale` the node reads its
 //! current state. With `at` it reads an earlier one.
 
-use crate::{NodeContext, access::AuthorizedCall, grpc_status, past::Moment};
+use crate::{
+    NodeContext, access::AuthorizedCall, grpc_status, grpc_status::rejected, past::Moment,
+};
 use api::{reason::bad_field, v1};
 use consensus::{Error, Ledger};
 use model::{Revision, State, Timestamp};
@@ -67,11 +69,11 @@ reads!(
 );
 
 fn consistency(stale: bool, at_least: u64, at: &str) -> Result<Consistency, Status> {
-    if let Some(moment) = Moment::read("at", at).map_err(|bad| grpc_status::of_rejection(&bad))? {
+    if let Some(moment) = Moment::read("at", at).map_err(rejected)? {
         if stale || at_least > 0 {
             let message = "at cannot be used with stale or at_least";
             let bad = bad_field("at", message, "leave out stale and at_least");
-            return Err(grpc_status::of_rejection(&bad));
+            return Err(rejected(bad));
         }
         return Ok(Consistency::At(moment));
     }
@@ -82,7 +84,7 @@ fn consistency(stale: bool, at_least: u64, at: &str) -> Result<Consistency, Stat
         (true, _) => {
             let message = "stale and at_least cannot be used together";
             let bad = bad_field("stale", message, "leave out stale or at_least");
-            Err(grpc_status::of_rejection(&bad))
+            Err(rejected(bad))
         }
     }
 }
@@ -132,7 +134,7 @@ impl NodeContext {
             Consistency::AtLeast(revision) => revision,
             Consistency::At(_) => {
                 let bad = bad_field("at", "this call cannot read the past", "leave out at");
-                return Err(grpc_status::of_rejection(&bad));
+                return Err(rejected(bad));
             }
         };
         // A read for a future revision must not use one of the node's call slots until its

@@ -21,10 +21,10 @@ use serde::{Deserialize, Serialize};
 use std::{
     collections::BTreeSet,
     path::PathBuf,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
-use storage::Disk;
+use storage::{Disk, lock};
 use tokio::{
     sync::{Notify, oneshot},
     time::{Instant, sleep_until},
@@ -254,6 +254,6 @@ impl LastSeen {
     }
 
     fn index(&self) -> MutexGuard<'_, Index> {
-        self.0.index.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0.index)
     }
 }

@@ -8,14 +8,15 @@
 //! the page is rejected and the client lists again from the start. Forks share their rows, so a
 //! fork costs only the rows changed since.
 
-use crate::{PagesConfig, grpc_status};
+use crate::{PagesConfig, grpc_status, grpc_status::rejected};
 use api::page::{PageCursor, ParsedPage, encode};
 use model::{Key, Name, Rejection, Revision, State, VolumeKey};
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{Arc, Mutex, Weak},
     time::Duration,
 };
+use storage::lock;
 use tokio::time::{Instant, sleep_until};
 use tonic::Status;
 
@@ -79,7 +80,7 @@ impl PageStart {
     pub fn in_the_past(wanted: &PageRequest<'_>, state: State) -> Result<Self, Status> {
         let ParsedPage { size: rows, after } = read(wanted)?;
         let after = after.map(|cursor| key_of(&cursor.resource)).transpose();
-        let after = after.map_err(|rejection| grpc_status::of_rejection(&rejection))?;
+        let after = after.map_err(rejected)?;
         Ok(Self { state, after, rows, filter: wanted.filter.clone(), is_kept: false })
     }
 
@@ -111,7 +112,7 @@ impl PageCache {
     ) -> Result<Option<PageStart>, Status> {
         let ParsedPage { size: rows, after } = read(wanted)?;
         let Some(PageCursor { revision, resource }) = after else { return Ok(None) };
-        let after = key_of(&resource).map_err(|rejection| grpc_status::of_rejection(&rejection))?;
+        let after = key_of(&resource).map_err(rejected)?;
         let state = match self.cached(revision) {
             Some(state) => state,
             None => {
@@ -131,7 +132,7 @@ impl PageCache {
 
     /// The cached fork of a revision. Each use extends its lifetime.
     fn cached(&self, revision: Revision) -> Option<State> {
-        let mut forks = self.forks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut forks = lock(&self.forks);
         let now = Instant::now();
         let fork = forks.get_mut(&revision).filter(|fork| fork.until > now)?;
         fork.until = now + Duration::from_millis(self.config.fork_ms);
@@ -168,7 +169,7 @@ impl PageCache {
 
     /// Caches a fork, and drops the least recently used one if there are too many.
     fn cache(&self, state: State) {
-        let mut forks = self.forks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut forks = lock(&self.forks);
         let until = Instant::now() + Duration::from_millis(self.config.fork_ms);
         let is_first = forks.is_empty();
         forks.insert(state.globals.revision, Fork { state, until });
@@ -186,8 +187,7 @@ impl PageCache {
 /// Drops forks when they expire, until there is none. A fork keeps every row that has changed since.
 async fn forget_forks(forks: Weak<Forks>) {
     let sweep = |forks: Arc<Forks>| {
-        let (mut forks, now) =
-            (forks.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
+        let (mut forks, now) = (lock(&forks), Instant::now());
         forks.retain(|_, fork| fork.until > now);
         forks.values().map(|fork| fork.until).min()
     };
@@ -213,8 +213,7 @@ fn key_of(cursor: &str) -> Result<Key, Rejection> {
 }
 
 fn read(wanted: &PageRequest<'_>) -> Result<ParsedPage, Status> {
-    ParsedPage::read(wanted.size, wanted.token, &wanted.filter)
-        .map_err(|rejection| grpc_status::of_rejection(&rejection))
+    ParsedPage::read(wanted.size, wanted.token, &wanted.filter).map_err(rejected)
 }
 
 #[cfg(test)]

@@ -15,9 +15,10 @@ use model::NodeId;
 use std::{
     collections::BTreeMap,
     io,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::Duration,
 };
+use storage::lock;
 use tokio::time::Instant;
 use tonic::{Status, transport::Channel};
 
@@ -92,7 +93,7 @@ impl Peers {
     /// UNAVAILABLE when its address is not known.
     pub fn channel(&self, id: NodeId) -> Result<Channel, Status> {
         let addr = self.address(id)?;
-        let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut channels = lock(&self.channels);
         if let Some(known) = channels.get(&id)
             && known.addr == addr
             && known.since.elapsed() < self.age_max
@@ -124,7 +125,7 @@ impl Peers {
 
     /// Drops the channel to a node; the next use opens a new one.
     pub fn forget(&self, id: NodeId) {
-        self.channels.lock().unwrap_or_else(PoisonError::into_inner).remove(&id);
+        lock(&self.channels).remove(&id);
     }
 }
 

@@ -11,9 +11,10 @@ use futures::StreamExt;
 use identity::{ServerConfig, ServerStream};
 use std::{
     io,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::Duration,
 };
+use storage::lock;
 use tokio::{sync::Semaphore, task::JoinHandle, time::Instant};
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
@@ -100,7 +101,7 @@ struct LogLimit(Mutex<Option<Instant>>);
 
 impl LogLimit {
     fn allows(&self) -> bool {
-        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = lock(&self.0);
         let allows = last.is_none_or(|at| at.elapsed() >= LOG_EVERY);
         if allows {
             *last = Some(Instant::now());

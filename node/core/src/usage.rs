@@ -14,8 +14,9 @@ use api::v1;
 use model::{Contact, Name, NodeId, State, Timestamp};
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
 };
+use storage::lock;
 
 /// The figures of one host, in about 1.3 KB. Readers share them, so that they hold the lock only briefly.
 pub type UsageRecord = Arc<v1::HostUsage>;
@@ -64,7 +65,7 @@ impl SumAndMax {
 
 impl UsageStore {
     pub fn records(&self) -> MutexGuard<'_, BTreeMap<HostKey, UsageRecord>> {
-        self.records.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.records)
     }
 
     /// Takes a summary, if the state names this session as the host's contact.

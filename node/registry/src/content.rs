@@ -3,13 +3,13 @@
 //! Its digest is known at its end only. So this node receives all of it, and the other voters fetch it from here
 //! before the push is acknowledged.
 
-use super::{Artifacts, Item, SentPart, errors, lock};
+use super::{Artifacts, Item, SentPart, errors};
 use artifact::{Digest, StagedBlob, UploadId, container::DOCUMENT_BYTES_MAX};
 use bytes::Bytes;
 use consensus::Ledger;
 use model::{Blob, Command, Name, NodeId, Timestamp};
 use std::{collections::BTreeMap, time::Duration};
-use storage::disk::real::RealDisk;
+use storage::{disk::real::RealDisk, lock};
 use tokio::time::Instant;
 use tonic::Status;
 

@@ -7,8 +7,8 @@ use api::{
     v1,
 };
 use artifact::{StoreError, app_image};
-use model::{BadName, Class, Rejection};
-use node_core::grpc_status;
+use model::{BadName, Class};
+use node_core::{grpc_status, grpc_status::rejected};
 use storage::Fault;
 use tonic::Status;
 
@@ -21,7 +21,7 @@ pub(crate) const UNKNOWN_UPLOAD: &str = "UNKNOWN_UPLOAD";
 
 /// The rejection of a name in an image.
 pub(crate) fn bad_name(bad: BadName) -> Status {
-    refused(bad_field("application.name", bad, "rename the application"))
+    rejected(bad_field("application.name", bad, "rename the application"))
 }
 
 /// ABORTED `IMAGE_FETCHING`: the containers of an application image are not stored yet.
@@ -29,7 +29,7 @@ pub(crate) fn fetching_containers(bytes: u64) -> Status {
     let message = "the containers of the image are still being fetched";
     let remedy = "repeat the request at the same control node";
     let rejection = grpc_status::rejection(Class::Aborted, IMAGE_FETCHING, message, remedy);
-    refused(rejection.at("image").with("fetched_bytes", bytes))
+    rejected(rejection.at("image").with("fetched_bytes", bytes))
 }
 
 /// INVALID_ARGUMENT `IMAGE_LAYOUT`, with one entry per violation.
@@ -59,13 +59,13 @@ pub(crate) fn warning(warning: &app_image::Warning) -> v1::ImageWarning {
 pub(crate) fn other_bytes() -> Status {
     let message = "the uploaded bytes do not match the digest";
     let remedy = "compute the digest of the file again, and begin a new upload";
-    refused(grpc_status::rejection(Class::InvalidArgument, IMAGE_DIGEST, message, remedy))
+    rejected(grpc_status::rejection(Class::InvalidArgument, IMAGE_DIGEST, message, remedy))
 }
 
 pub(crate) fn unknown_upload() -> Status {
     let message = "the tenant has no upload of this digest";
     let remedy = "begin the upload";
-    refused(grpc_status::rejection(Class::NotFound, UNKNOWN_UPLOAD, message, remedy))
+    rejected(grpc_status::rejection(Class::NotFound, UNKNOWN_UPLOAD, message, remedy))
 }
 
 /// UNAVAILABLE: too few nodes answered; a retry may succeed.
@@ -75,11 +75,7 @@ pub(crate) fn no_majority(what: &str) -> Status {
 
 /// The rejection of a field.
 pub(crate) fn field(field: &str, message: &str, remedy: &str) -> Status {
-    refused(bad_field(field, message, remedy))
-}
-
-fn refused(rejection: Rejection) -> Status {
-    grpc_status::of_rejection(&rejection)
+    rejected(bad_field(field, message, remedy))
 }
 
 pub(crate) fn of_take(error: ChunkError) -> Status {

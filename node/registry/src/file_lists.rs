@@ -1,7 +1,7 @@
 //! The lists of the files of application images. A node derives each from its verified copy of the zip when the first
 //! host asks, and keeps the recently used ones in memory.
 
-use super::{Artifacts, Item, KeyedLocks, agent_downloads::WAIT_MAX, errors::of_store, lock};
+use super::{Artifacts, Item, KeyedLocks, agent_downloads::WAIT_MAX, errors::of_store};
 use api::status::overloaded;
 use artifact::{
     Digest, InspectError,
@@ -15,7 +15,7 @@ use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex},
 };
-use storage::with_causes;
+use storage::{lock, with_causes};
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 

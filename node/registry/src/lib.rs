@@ -65,10 +65,10 @@ use node_core::{
 };
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::Duration,
 };
-use storage::{Fault, disk::real::RealDisk};
+use storage::{Fault, disk::real::RealDisk, lock};
 use tokio::{
     sync::{Semaphore, mpsc},
     task::JoinHandle,
@@ -349,11 +349,6 @@ impl<K: Ord + Clone, V: Default> KeyedLocks<K, V> {
         locks.retain(|_, key_lock| Arc::strong_count(key_lock) > 1);
         locks.entry(key.clone()).or_default().clone()
     }
-}
-
-/// Takes a lock. No critical section can leave the value inconsistent, so poisoning is ignored.
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

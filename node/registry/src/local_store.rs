@@ -12,9 +12,9 @@ use node_core::{config::ArtifactsConfig, limits::is_fair};
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
 };
-use storage::{Disk, DiskFile, Fault, disk::real::RealDisk};
+use storage::{Disk, DiskFile, Fault, disk::real::RealDisk, lock};
 
 /// Content that is stored or being uploaded.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -119,7 +119,7 @@ impl LocalStore {
 
     fn proofs(&self) -> MutexGuard<'_, BTreeMap<UploadId, PossessionProof>> {
         // No critical section can leave the map inconsistent.
-        self.proofs.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.proofs)
     }
 
     /// The part of an item on this disk.

@@ -3,7 +3,7 @@
 //! A pull continues when its caller leaves. The caller asks again until it has ended, and learns how far it has come.
 
 use super::{
-    Artifacts, errors, lock,
+    Artifacts, errors,
     upstream::{Upstream, UpstreamError, UpstreamLocation},
 };
 use artifact::{
@@ -23,6 +23,7 @@ use std::{
     },
     time::Duration,
 };
+use storage::lock;
 use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout},

@@ -5,11 +5,12 @@
 //! `verify_every_ms`, and removes images that have been unused for `unused_grace_ms`, which is
 //! longer than an upload takes.
 
-use super::{Artifacts, Item, errors, lock};
+use super::{Artifacts, Item, errors};
 use artifact::Digest;
 use consensus::Ledger;
 use model::{NodeId, Revision};
 use std::{collections::BTreeSet, time::Duration};
+use storage::lock;
 use tokio::{sync::watch, time::Instant};
 use tonic::Status;
 

@@ -1,6 +1,6 @@
 //! Sends the list of an image's files, or the files that a host has chosen from it, as one stream.
 
-use super::{Artifacts, Item, errors, lock};
+use super::{Artifacts, Item, errors};
 use api::{BoxStream, v1};
 use artifact::app_image::files::{ListedImage, selection};
 use bytes::Bytes;
@@ -9,6 +9,7 @@ use std::{
     sync::{Arc, Mutex},
     time::Duration,
 };
+use storage::lock;
 use tokio::{
     sync::mpsc,
     time::{Instant, timeout},

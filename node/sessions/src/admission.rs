@@ -3,10 +3,8 @@
 //! Renewals need no turn. Under overload, new sessions of hosts with `stop` jobs go first, then other new sessions, and
 //! then reports and losses. A report keeps its turn until this node has applied it, so a slow node adds no work.
 
-use std::{
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::{sync::Mutex, time::Duration};
+use storage::lock;
 use tokio::{
     sync::{Semaphore, SemaphorePermit},
     time::{Instant, sleep_until, timeout_at},
@@ -87,7 +85,7 @@ impl SessionLimiter {
         }
         let now = Instant::now();
         let round_at = {
-            let mut round_at = self.round_at.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut round_at = lock(&self.round_at);
             if *round_at < now {
                 *round_at = now.max(*round_at + (ROUND_PER_SESSION * sessions).min(ROUND_MAX));
             }
@@ -117,14 +115,14 @@ impl SessionLimiter {
 
     /// The time by which a loss has to be delayed now. A later loss is always safe.
     pub(crate) fn patience(&self) -> Duration {
-        let until = self.crowd.lock().unwrap_or_else(PoisonError::into_inner).until;
+        let until = lock(&self.crowd).until;
         if Instant::now() < until { CROWD_PATIENCE } else { Duration::ZERO }
     }
 
     /// Counts an agent that arrives, or whose loss is due.
     pub(crate) fn note_agent(&self) {
         let now = Instant::now();
-        let mut crowd = self.crowd.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut crowd = lock(&self.crowd);
         if now > crowd.counted_since + CROWD_WINDOW {
             (crowd.counted_since, crowd.agents) = (now, 0);
         }

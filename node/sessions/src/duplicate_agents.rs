@@ -9,9 +9,10 @@ use model::{Component, Contact, Facts, State};
 use node_core::rows::HostKey;
 use std::{
     collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Mutex, MutexGuard},
     time::Duration,
 };
+use storage::lock;
 use tokio::time::Instant;
 
 /// A machine counts as gone this long after its last attempt. Agents try each node every few
@@ -65,7 +66,7 @@ impl DuplicateAgents {
     }
 
     fn machines(&self) -> MutexGuard<'_, BTreeMap<HostKey, RejectedMachine>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

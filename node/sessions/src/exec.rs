@@ -9,11 +9,8 @@ use consensus::Ledger;
 use futures::{StreamExt, future};
 use model::{HostState, State};
 use node_core::{limits::PoolShare, rows::HostKey};
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Mutex, time::Duration};
+use storage::lock;
 use tokio::{
     sync::{mpsc, oneshot},
     time::timeout,
@@ -36,11 +33,11 @@ pub(crate) struct ExecCalls(Mutex<BTreeMap<u64, Waiting>>);
 
 impl ExecCalls {
     fn add(&self, id: u64, waiting: Waiting) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(id, waiting);
+        lock(&self.0).insert(id, waiting);
     }
 
     fn take(&self, id: u64, host: &HostKey) -> Option<Waiting> {
-        let mut calls = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut calls = lock(&self.0);
         calls.get(&id).filter(|waiting| waiting.host == *host)?;
         calls.remove(&id)
     }

@@ -35,11 +35,12 @@ use node_core::{
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
+use storage::lock;
 use tokio::sync::{Notify, Semaphore, mpsc, watch};
 use tonic::{Status, Streaming};
 use tracing::Instrument;
@@ -212,7 +213,7 @@ impl Sessions {
     }
 
     fn entries(&self) -> MutexGuard<'_, BTreeMap<HostKey, SessionEntry>> {
-        self.inner.entries.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.inner.entries)
     }
 
     /// Begins the session of a host. The receiver returns the messages to the agent.

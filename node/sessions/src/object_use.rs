@@ -4,10 +4,8 @@ use super::Sessions;
 use consensus::Ledger;
 use model::{Key, Name, ObjectKind, ObjectSpec, Row, RowChange};
 use node_core::rows::HostKey;
-use std::{
-    collections::BTreeSet,
-    sync::{Mutex, PoisonError},
-};
+use std::{collections::BTreeSet, sync::Mutex};
+use storage::lock;
 
 /// Secrets and log sinks, whether they exist or not. `None`: any of the tenant.
 pub(crate) type UsedObjects = Option<Vec<(ObjectKind, Name)>>;
@@ -20,11 +18,11 @@ impl ObjectUse {
     /// A session sets `None` before it reads the state. Otherwise it could miss a change that comes before it has set
     /// the result.
     pub(crate) fn set(&self, used: UsedObjects) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = used;
+        *lock(&self.0) = used;
     }
 
     fn includes(&self, tenant: &Name, changed: &BTreeSet<(&Name, ObjectKind, &Name)>) -> bool {
-        match &*self.0.lock().unwrap_or_else(PoisonError::into_inner) {
+        match &*lock(&self.0) {
             Some(used) => used.iter().any(|(kind, name)| changed.contains(&(tenant, *kind, name))),
             None => changed.iter().any(|(of, ..)| *of == tenant),
         }

@@ -11,10 +11,11 @@ use node_core::rows::HostKey;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
-        Arc, Mutex, PoisonError, Weak,
+        Arc, Mutex, Weak,
         atomic::{AtomicU64, Ordering},
     },
 };
+use storage::lock;
 
 /// Earlier tables for which a table keeps its changes. The sessions of a cluster are woken together, so they have few.
 const BASES_MAX: usize = 16;
@@ -46,7 +47,7 @@ impl TableVersion {
         if self.number == base.number {
             return None;
         }
-        let mut known = self.changes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = lock(&self.changes);
         if known.len() >= BASES_MAX && !known.contains_key(&base.number) {
             known.pop_first();
         }
@@ -93,7 +94,7 @@ impl RouteTables {
         needed: Revision,
     ) -> Arc<TableVersion> {
         let key = (tenant.clone(), cluster.clone());
-        let mut clusters = self.clusters.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut clusters = lock(&self.clusters);
         let known = clusters.get(&key).and_then(Weak::upgrade);
         if let Some(known) = known.filter(|known| known.revision >= needed) {
             return known;

@@ -6,9 +6,10 @@ use model::NodeId;
 use node_core::{limits::FairPool, rows::HostKey, usage::history};
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::Ordering},
+    sync::{Arc, Mutex, MutexGuard, atomic::Ordering},
     time::Duration,
 };
+use storage::lock;
 use tokio::{sync::oneshot, time::timeout};
 use tonic::Status;
 
@@ -33,7 +34,7 @@ impl UsageCalls {
     }
 
     fn waiting(&self) -> MutexGuard<'_, Waiting> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.waiting)
     }
 
     fn begin(

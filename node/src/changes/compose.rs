@@ -156,7 +156,7 @@ impl ChangeApplier {
         // The request may now wait for other registries.
         let layers: usize = packed.iter().map(|content| content.layer.len()).sum();
         memory.shrink(layers + own.secret.size() + 4 * own.document.size());
-        options.warnings.extend(own.keep_images(self.images.as_deref()));
+        options.warnings.extend(own.keep_images(self.images.as_ref()));
         let images = self.find_images(call, &mut own, &mut options).await?;
         options.warnings.extend(own.updated_images());
         let own = Arc::new(own);
@@ -317,7 +317,7 @@ impl ChangeApplier {
         // The copies of another registry's images are in the same repository as a push under their name.
         let has_registry = Reference::read(&build.image).is_ok_and(|name| name.registry.is_some());
         let has_tag =
-            self.images.as_deref().is_some_and(|all| all.known_tag(tenant, &pushed).is_some());
+            self.images.as_ref().is_some_and(|all| all.known_tag(tenant, &pushed).is_some());
         let asks_registry =
             if is_pushed { has_registry && (pull || !has_tag) } else { build.image.contains('/') };
         let mut warning = None;

@@ -21,7 +21,7 @@ impl ChangeApplier {
         (preview, deadline): (bool, Instant),
     ) -> Result<Option<Command>, Status> {
         if !preview {
-            self.registry()?.keep_volume_content(tenant, content, deadline).await?;
+            Box::pin(self.registry()?.keep_volume_content(tenant, content, deadline)).await?;
             return Ok(None);
         }
         let (digest, size_bytes) = (Digest(*content.digest.as_bytes()), content.manifest.len());

@@ -6,12 +6,11 @@ use api::{
     reason::{IMAGE_FETCHING, bad_field},
     v1,
 };
-use artifact::content::PackedContent;
 use consensus::Ledger;
-use model::{Added, Blob, Caller, Class, Command, ImageParts, Name, State, rejection::Code};
+use model::{Added, Blob, Class, Command, ImageParts, Name, rejection::Code};
 use node_core::{access::AuthorizedCall, grpc_status, grpc_status::rejected};
-use node_registry::{Artifacts, ImageDescription, KnownTag, PackedImage};
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use node_registry::{Artifacts, ImageDescription};
+use std::{collections::BTreeMap, time::Duration};
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
@@ -20,111 +19,6 @@ const COMMIT_TIME: Duration = Duration::from_secs(3);
 
 /// Most bytes of a chart's values that stay in the state, where each job has a copy.
 const INLINE_VALUES_MAX: usize = 32 << 10;
-
-/// The registry of a node: see [`Artifacts::resolve`] and [`Artifacts::preview`].
-#[tonic::async_trait]
-pub(crate) trait ImageSource: Send + Sync {
-    async fn resolve(
-        &self,
-        tenant: &Name,
-        caller: &Caller,
-        name: &str,
-        deadline: Instant,
-    ) -> Result<v1::ResolvedImage, Status>;
-
-    async fn preview(
-        &self,
-        tenant: &Name,
-        name: &str,
-        deadline: Instant,
-    ) -> Result<(ImageDescription, String), Status>;
-
-    fn known_tag(&self, tenant: &Name, name: &str) -> Option<KnownTag>;
-
-    async fn keep_file(
-        &self,
-        tenant: &Name,
-        name: &str,
-        bytes: &[u8],
-        deadline: Instant,
-    ) -> Result<(), Status>;
-
-    async fn keep_volume_content(
-        &self,
-        tenant: &Name,
-        content: &PackedContent,
-        deadline: Instant,
-    ) -> Result<(), Status>;
-
-    async fn keep_image(
-        &self,
-        tenant: &Name,
-        caller: &Caller,
-        image: &PackedImage,
-        deadline: Instant,
-    ) -> Result<(), Status>;
-
-    fn with_registries(&self, state: State) -> Arc<dyn ImageSource>;
-}
-
-#[tonic::async_trait]
-impl ImageSource for Artifacts {
-    async fn resolve(
-        &self,
-        tenant: &Name,
-        caller: &Caller,
-        name: &str,
-        deadline: Instant,
-    ) -> Result<v1::ResolvedImage, Status> {
-        Self::resolve(self, (tenant, caller), name, deadline).await
-    }
-
-    async fn preview(
-        &self,
-        tenant: &Name,
-        name: &str,
-        deadline: Instant,
-    ) -> Result<(ImageDescription, String), Status> {
-        Self::preview(self, tenant, name, deadline).await
-    }
-
-    fn known_tag(&self, tenant: &Name, name: &str) -> Option<KnownTag> {
-        Self::known_tag(self, tenant, name)
-    }
-
-    async fn keep_file(
-        &self,
-        tenant: &Name,
-        name: &str,
-        bytes: &[u8],
-        deadline: Instant,
-    ) -> Result<(), Status> {
-        Self::keep_file(self, tenant, name, bytes, deadline).await
-    }
-
-    async fn keep_volume_content(
-        &self,
-        tenant: &Name,
-        content: &PackedContent,
-        deadline: Instant,
-    ) -> Result<(), Status> {
-        Self::keep_volume_content(self, tenant, content, deadline).await
-    }
-
-    async fn keep_image(
-        &self,
-        tenant: &Name,
-        caller: &Caller,
-        image: &PackedImage,
-        deadline: Instant,
-    ) -> Result<(), Status> {
-        Self::keep_image(self, (tenant, caller), image, deadline).await
-    }
-
-    fn with_registries(&self, state: State) -> Arc<dyn ImageSource> {
-        Arc::new(Self::with_registries(self, state))
-    }
-}
 
 /// An image of a request.
 #[derive(Clone, Debug)]
@@ -163,8 +57,8 @@ impl ChangeApplier {
         }
         let images = self.registry()?;
         if preview {
-            let found =
-                timeout_at(call.deadline, images.preview(tenant, name, call.deadline)).await;
+            let lookup = Box::pin(images.preview(tenant, name, call.deadline));
+            let found = timeout_at(call.deadline, lookup).await;
             let (image, full_name) = found.map_err(|_| fetching(name, 0))??;
             let (application, registration) =
                 (application_to_proto(&image.application), image.preview(tenant));
@@ -177,7 +71,8 @@ impl ChangeApplier {
         }
         loop {
             // Each call waits for the pull for a while.
-            let resolved = images.resolve(tenant, &call.caller, name, call.deadline).await?;
+            let resolved =
+                Box::pin(images.resolve((tenant, &call.caller), name, call.deadline)).await?;
             if let Some(application) = resolved.image.and_then(|image| image.application) {
                 let (resource, message) = (format!("tenants/{tenant}"), resolved.warning);
                 let warning = v1::Warning { resource, code: "EARLIER_COPY".to_owned(), message };
@@ -236,13 +131,13 @@ impl ChangeApplier {
         let level = self.context.ledger.read(|state| state.globals.feature_level);
         let described = ImageDescription::of_file(name, bytes, level)?;
         if !preview {
-            self.registry()?.keep_file(tenant, name, bytes, deadline).await?;
+            Box::pin(self.registry()?.keep_file(tenant, name, bytes, deadline)).await?;
         }
         Ok((described.blob.digest.to_string(), preview.then(|| described.registration(tenant))))
     }
 
-    pub(super) fn registry(&self) -> Result<&dyn ImageSource, Status> {
-        self.images.as_deref().ok_or_else(|| Status::unimplemented("this node has no registry"))
+    pub(super) fn registry(&self) -> Result<&Artifacts, Status> {
+        self.images.as_ref().ok_or_else(|| Status::unimplemented("this node has no registry"))
     }
 
     /// The image of a descriptor. It must be registered, unless `preview` is set.

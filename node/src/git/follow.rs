@@ -20,9 +20,10 @@ use node_core::NodeContext;
 use pace::{Asked, Facts, Failure, Pace, Step, Verdict};
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
+use storage::lock;
 use tokio::{
     sync::watch,
     time::{Instant, sleep, sleep_until},
@@ -69,7 +70,7 @@ impl Follower {
     }
 
     fn tasks(&self) -> MutexGuard<'_, BTreeMap<Uid, Task>> {
-        self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.tasks)
     }
 
     /// Makes this node look at a source now, and once more a little later.

@@ -13,7 +13,7 @@ use api::{
     v1::{self, apply_server::Apply as Service},
 };
 use model::{Command, Revision};
-use node_core::grpc_status;
+use node_core::{grpc_status, grpc_status::rejected};
 use tonic::{Request, Response, Status};
 
 /// The service.
@@ -49,8 +49,7 @@ impl Service for Apply {
         let mut command = batch(documents);
         if command.is_ok() {
             for document in &call.request.documents {
-                let (requirement, tenant) = api::access::document(document)
-                    .map_err(|rejection| grpc_status::of_rejection(&rejection))?;
+                let (requirement, tenant) = api::access::document(document).map_err(rejected)?;
                 let target = node_core::audit::target_of_document(document);
                 call.require_on(&self.0.context, (requirement, tenant.as_ref()), target).await?;
             }

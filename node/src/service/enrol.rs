@@ -19,10 +19,10 @@ use api::{
 use consensus::Ledger;
 use identity::{CertificateSpec, JoinToken, Principal, random_serial};
 use model::{
-    Caller, Class, Command, Digest, HostProfile, Name, Rejection, RequestId, Revision, State,
-    TokenKind, rejection::Code,
+    Caller, Class, Command, Digest, HostProfile, Name, RequestId, Revision, State, TokenKind,
+    rejection::Code,
 };
-use node_core::{NodeContext, context::peers_of, grpc_status};
+use node_core::{NodeContext, context::peers_of, grpc_status, grpc_status::rejected};
 use sha2::{Digest as _, Sha256};
 use tonic::{Request, Response, Status};
 
@@ -55,7 +55,7 @@ impl Service for Enrol {
         let kind = self.kind_of(&enrolment.token, asked.kind()).inspect_err(denied)?;
         if matches!(kind, TokenKind::Agent { .. }) != enrolment.host.is_some() {
             let message = "host is required for an agent and not allowed for others";
-            return Err(refused(bad_field("host", message, "set host for an agent only")));
+            return Err(rejected(bad_field("host", message, "set host for an agent only")));
         }
         super::join::check_feature_level(&self.0, asked.rules_max)?;
         // Sign a test certificate first, so that an invalid request spends no token.
@@ -103,7 +103,7 @@ impl Service for Enrol {
         if call.key != Some(key) {
             let message = "the key of the request does not match the caller's certificate";
             let remedy = "make the request with the key that the certificate is for";
-            return Err(refused(bad_field("csr_pem", message, remedy)));
+            return Err(rejected(bad_field("csr_pem", message, remedy)));
         }
         self.0.linearize(call.deadline).await?;
         let denied = |status: Status| call.denied(&self.0, status);
@@ -142,11 +142,11 @@ struct ParsedEnrolment {
 impl Enrol {
     fn enrolment(&self, asked: &v1::EnrolRequest) -> Result<ParsedEnrolment, Status> {
         let token: JoinToken = asked.token.parse().map_err(|bad: identity::TokenError| {
-            refused(bad_field("token", bad, "copy the full token as it was printed"))
+            rejected(bad_field("token", bad, "copy the full token as it was printed"))
         })?;
         if token.authority_sha256() != self.0.authority.sha256() {
             let message = "the token belongs to another control plane";
-            return Err(refused(bad_field(
+            return Err(rejected(bad_field(
                 "token",
                 message,
                 "ask a node of the token's control plane",
@@ -155,9 +155,9 @@ impl Enrol {
         let id = Name::new(token.id()).map_err(|_| unknown_token())?;
         let host = asked.host.as_deref().map(Name::new).transpose();
         let host = host.map_err(|bad| {
-            refused(bad_field("host", bad, "choose a name such as edge-1 for the host"))
+            rejected(bad_field("host", bad, "choose a name such as edge-1 for the host"))
         })?;
-        let request_id = api::request_id::parse(&asked.request_id).map_err(refused)?;
+        let request_id = api::request_id::parse(&asked.request_id).map_err(rejected)?;
         let request_id = request_id.map(|id| bind_request_id(id, asked));
         Ok(ParsedEnrolment { token, id, host, request_id })
     }
@@ -182,7 +182,7 @@ impl Enrol {
             Ok(known.kind)
         } else {
             let message = "the token is for another kind of caller";
-            Err(refused(Code::TokenKind.reject(message).at("token")))
+            Err(rejected(Code::TokenKind.reject(message).at("token")))
         }
     }
 
@@ -207,7 +207,7 @@ impl Enrol {
         let issue =
             CertificateSpec { principal, serial, now_ms: self.0.clock.now().0, server_names };
         self.0.authority.sign(csr_pem, &issue).map_err(|bad| {
-            refused(bad_field("csr_pem", bad, "send a PEM request for an ECDSA P-256 key"))
+            rejected(bad_field("csr_pem", bad, "send a PEM request for an ECDSA P-256 key"))
         })
     }
 
@@ -218,7 +218,7 @@ impl Enrol {
         let (tenant, host, profile) = (tenant.clone(), host.clone(), Box::<HostProfile>::default());
         let command = Command::ConnectHost { tenant, host, node, agent_key, profile };
         let outcome = self.0.dry_run(Caller::Node(node), &command);
-        outcome.result.map(drop).map_err(refused)
+        outcome.result.map(drop).map_err(rejected)
     }
 }
 
@@ -245,7 +245,7 @@ fn named(caller: &Caller) -> Result<(Principal, Option<String>), Status> {
         }
         // Only the provider knows whether the person still has an account.
         Caller::Person { .. } => {
-            return Err(refused(grpc_status::rejection(
+            return Err(rejected(grpc_status::rejection(
                 Class::PermissionDenied,
                 grpc_status::CALLER,
                 "the certificate of a sign-in through an identity provider cannot be renewed",
@@ -291,12 +291,8 @@ fn bind_request_id(id: RequestId, asked: &v1::EnrolRequest) -> RequestId {
     RequestId::new(id.at, unique)
 }
 
-fn refused(rejection: Rejection) -> Status {
-    grpc_status::of_rejection(&rejection)
-}
-
 fn unknown_token() -> Status {
     let message = "the token is unknown, used up or invalid";
     let remedy = "ask an admin of the control plane for a new token";
-    refused(grpc_status::rejection(Class::Unauthenticated, grpc_status::TOKEN, message, remedy))
+    rejected(grpc_status::rejection(Class::Unauthenticated, grpc_status::TOKEN, message, remedy))
 }

@@ -11,7 +11,7 @@ use api::{
 use consensus::Ledger;
 use futures::{StreamExt, future, stream};
 use model::{Command, LEVEL_VOLUMES, NodeId, State};
-use node_core::{grpc_status, rows::HostKey};
+use node_core::{grpc_status::rejected, rows::HostKey};
 use node_sessions::{ExecInputs, Sessions};
 use std::convert::Infallible;
 use tokio::sync::{mpsc, oneshot};
@@ -55,7 +55,6 @@ impl Service for Exec {
         let context = self.0.context();
         let (call, further) = context.granted_by_first(request).await?;
         let mut asked = call.request.clone();
-        let rejected = |rejection| grpc_status::of_rejection(&rejection);
         let key = api::convert::job::key_from_proto("job", asked.job.clone()).map_err(rejected)?;
         if asked.command.first().is_none_or(String::is_empty) {
             let bad = bad_field("command", "no command was given", "name a program of the job");

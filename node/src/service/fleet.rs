@@ -18,6 +18,7 @@ use model::{Key, Name, Rejection};
 use node_core::{
     NodeContext,
     access::AuthorizedCall,
+    blocking::aside,
     grpc_status::rejected,
     limits::{QuotaOwner, WatchQuota},
     past::Moment,
@@ -109,10 +110,6 @@ impl Fleet {
     }
 
     /// Runs `work` in a turn of the tenant, on a fork from the beginning of that turn.
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "the work only reads, and no simulation asks for it"
-    )]
     async fn compute<T: Send + 'static>(
         &self,
         tenant: Name,
@@ -123,7 +120,7 @@ impl Fleet {
             self.context.turns.views.wait(&QuotaOwner::Tenant(tenant.clone()), 1, deadline).await?;
         let ((state, now), schema) = (self.context.fork(), self.schema.clone());
         let context = self.context.clone();
-        let done = tokio::task::spawn_blocking(move || {
+        aside(move || {
             let _turn = turn;
             let schema = schema
                 .get_or_init(|| Schema::load().ok())
@@ -135,9 +132,8 @@ impl Fleet {
                 schema,
             )
             .map_err(rejected)
-        });
-        done.await
-            .map_err(|error| Status::internal(format!("the view could not be computed: {error}")))?
+        })
+        .await?
     }
 
     /// The part of a summary that is the same for all viewers. It has every write that was acknowledged before the call.

@@ -10,7 +10,7 @@ use api::{
 use model::{Contact, Job, JobKey, Key, LEVEL_VOLUMES, Name, Rejection, Slot, State, VolumeKey};
 use node_core::{
     consistency::ReadRequest,
-    grpc_status,
+    grpc_status::rejected,
     page::{Page, PageRequest},
     rows::first_name,
 };
@@ -43,7 +43,7 @@ impl Service for Jobs {
     ) -> Result<Response<v1::ListJobsResponse>, Status> {
         let call = self.0.context.granted_in_tenant(request).await?;
         let asked = &call.request;
-        let filter = Filter::read(asked).map_err(|bad| grpc_status::of_rejection(&bad))?;
+        let filter = Filter::read(asked).map_err(rejected)?;
         let wanted = PageRequest {
             size: asked.page_size,
             token: &asked.page_token,

@@ -16,7 +16,7 @@ use model::{
     Contact, Job, JobKey, Key, LEVEL_VOLUMES, Name, NodeId, Phase, Placement, Rejection, State,
 };
 use node_core::{
-    NodeContext, grpc_status,
+    NodeContext,
     grpc_status::rejected,
     rows::{HostKey, unknown},
 };
@@ -98,7 +98,7 @@ impl Logs {
     ) -> Result<BoxStream<'static, Result<v1::LogsChunk, Status>>, Status> {
         let context = self.0.context();
         let key = api::convert::job::key_from_proto("job", asked.job.clone());
-        let key = key.map_err(|rejection| grpc_status::of_rejection(&rejection))?;
+        let key = key.map_err(rejected)?;
         let (host, node) = match locate(context, &key, asked.host.as_deref(), deadline).await {
             Ok(found) => found,
             Err(status) => context

@@ -15,10 +15,8 @@ use node_core::{
     grpc_status::{rejected, rejection},
     rows::unknown,
 };
-use std::{
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::{sync::Mutex, time::Duration};
+use storage::lock;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Request, Response, Status};
 
@@ -37,7 +35,7 @@ struct RecentTests(Mutex<Vec<(Name, Instant)>>);
 
 impl RecentTests {
     fn admits(&self, tenant: &Name) -> bool {
-        let mut tests = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tests = lock(&self.0);
         tests.retain(|(_, at)| at.elapsed() < TESTS_PERIOD);
         let has_room = tests.iter().filter(|(of, _)| of == tenant).count() < TESTS_MAX;
         if has_room {

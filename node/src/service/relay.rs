@@ -6,7 +6,7 @@ use api::{
 };
 use futures::{StreamExt, future, stream};
 use model::Name;
-use node_core::{grpc_status, rows::name_in};
+use node_core::{grpc_status::rejected, rows::name_in};
 use node_sessions::Sessions;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -44,7 +44,7 @@ impl Service for PeerRelay {
         let context = self.0.context();
         let asked = context.granted(request)?.request;
         let key = api::convert::job::key_from_proto("job", asked.job.clone());
-        let key = key.map_err(|rejection| grpc_status::of_rejection(&rejection))?;
+        let key = key.map_err(rejected)?;
         let host = asked.host.as_deref().and_then(|host| Name::new(host).ok());
         let host = host.ok_or_else(api::status::host_not_connected)?;
         let host = (key.tenant, host);

@@ -15,18 +15,15 @@ use api::{
 use consensus::Ledger;
 use identity::ServedCertificate;
 use model::{
-    Command, Key, Name, Notifier, ObjectKind, Outcome, Rejection, SealedValue, Secret, State, rejection::Code,
+    Command, Key, Name, Notifier, ObjectKind, Outcome, Rejection, SealedValue, Secret, State,
+    rejection::Code,
 };
-use node_core::{access::AuthorizedCall, grpc_status};
+use node_core::{access::AuthorizedCall, grpc_status, grpc_status::rejected};
 use std::collections::BTreeMap;
 use tonic::{Request, Response, Status};
 
 /// The service.
 pub(crate) struct Secrets(pub(crate) ResourceApi);
-
-fn refused(rejection: &Rejection) -> Status {
-    grpc_status::of_rejection(rejection)
-}
 
 fn named(resource: &str) -> Result<(Name, Name), Rejection> {
     match api::resource::parse("resource", resource)? {
@@ -47,7 +44,7 @@ fn check_revision(state: &State, (tenant, name): (&Name, &Name), seen: u64) -> R
         0 => format!("secret {name} was deleted"),
         present => format!("secret {name} was changed at revision {present}"),
     };
-    Err(refused(&Code::Conflict.reject(message).at("if_revision")))
+    Err(rejected(Code::Conflict.reject(message).at("if_revision")))
 }
 
 impl Secrets {
@@ -106,14 +103,14 @@ impl Secrets {
             // Its earlier versions rely on values that never change.
             let message = format!("secret {name} belongs to the Compose project {owner}");
             let remedy = "change the variable in the project, and deploy it again";
-            return Err(refused(&bad_field("resource", message, remedy)));
+            return Err(rejected(bad_field("resource", message, remedy)));
         }
         let before = secret.clone();
         let url = secret.values.get(Notifier::URL_KEY).cloned();
         for key in &request.remove {
             if secret.values.remove(key).is_none() {
                 let message = format!("secret {name} has no value {key}");
-                return Err(refused(&bad_field("remove", message, "correct the key")));
+                return Err(rejected(bad_field("remove", message, "correct the key")));
             }
         }
         for (key, value) in &request.values {
@@ -143,7 +140,7 @@ impl Secrets {
         let Some(sender) = sender else { return Ok(()) };
         let message = format!("notifier {sender} would send the stored token to the new url");
         let remedy = "set url and token in one command, or remove the token";
-        Err(refused(&bad_field("values", message, remedy)))
+        Err(rejected(bad_field("values", message, remedy)))
     }
 
     /// Rejects a key that is not that of the certificate: a proxy would start with it, and fail every handshake.
@@ -155,7 +152,7 @@ impl Secrets {
             {
                 let remedy =
                     "set both in one command, with the server's certificate first in tls.crt";
-                Err(refused(&bad_field("values", "tls.key is not the key of tls.crt", remedy)))
+                Err(rejected(bad_field("values", "tls.key is not the key of tls.crt", remedy)))
             }
             _ => Ok(secret),
         }
@@ -217,7 +214,7 @@ impl Service for Secrets {
         request: Request<v1::SetSecretRequest>,
     ) -> Result<Response<v1::Outcome>, Status> {
         let call = self.0.context.granted_in_tenant(request).await?;
-        let (tenant, name) = named(&call.request.resource).map_err(|bad| refused(&bad))?;
+        let (tenant, name) = named(&call.request.resource).map_err(rejected)?;
         let at = (&tenant, &name);
         let is_routed = |state: &State| {
             state.routes(&tenant).any(|(_, route)| route.tls_secret.as_ref() == Some(&name))
@@ -237,7 +234,7 @@ impl Service for Secrets {
                 let message = "a route serves this secret, and the new certificate or key cannot be read, or has expired";
                 let remedy =
                     "set a valid certificate and its key, both in PEM and without a password";
-                return Err(refused(&bad_field("values", message, remedy)));
+                return Err(rejected(bad_field("values", message, remedy)));
             }
             let kept = self.hosts_covered(at, &secret);
             if let Some(host) = hosts.iter().find(|host| is_complete && !kept.contains(host)) {
@@ -245,7 +242,7 @@ impl Service for Secrets {
                     "a route serves {host} with this secret, and the new certificate is not for that name"
                 );
                 let remedy = "set a certificate for it, or change the route first";
-                return Err(refused(&bad_field("values", &message, remedy)));
+                return Err(rejected(bad_field("values", &message, remedy)));
             }
             if is_checked { self.check_tls(at, secret) } else { Ok(secret) }
         };
@@ -278,7 +275,7 @@ impl Service for Secrets {
             let names: Vec<Name> = due.map(|(name, ..)| name.clone()).collect();
             Ok((names, number, tenant))
         });
-        let (names, number, tenant) = found.map_err(|bad| refused(&bad))?;
+        let (names, number, tenant) = found.map_err(rejected)?;
         let mut secrets = 0;
         for name in &names {
             let at = (&tenant, name);

@@ -9,7 +9,7 @@ use api::{
 use consensus::Ledger;
 use identity::{ApiToken, EntropyError, JoinToken, TokenHash};
 use model::{
-    Command, Key, Name, Rejection, Reply, State, TokenKind,
+    Command, Key, Name, Reply, State, TokenKind,
     limits::{PROVIDER_TEXT_MAX_BYTES, TOKEN_LIFE_MAX_MS},
 };
 use node_core::{
@@ -72,11 +72,10 @@ impl Service for Tokens {
     ) -> Result<Response<v1::CreateTokenResponse>, Status> {
         let context = &self.0.context;
         let call = context.granted(request)?;
-        let refused = |rejection: Rejection| grpc_status::of_rejection(&rejection);
         let v1::CreateTokenRequest { kind, ttl_ms, uses } = call.request.clone();
-        let kind = convert::access::token_kind_from_proto(kind).map_err(refused)?;
+        let kind = convert::access::token_kind_from_proto(kind).map_err(rejected)?;
         let (requirement, tenant) = api::access::token(&kind).ok_or_else(|| {
-            refused(bad_field("kind", "this call cannot create a sign-in link", "run `muster ui`"))
+            rejected(bad_field("kind", "this call cannot create a sign-in link", "run `muster ui`"))
         })?;
         call.require(context, requirement, tenant.as_ref()).await?;
         let limits = &context.config.server;
@@ -87,7 +86,7 @@ impl Service for Tokens {
         let ttl_ms = if ttl_ms == 0 { usual_ms } else { ttl_ms };
         if ttl_ms > ttl_max_ms {
             let message = format!("a token is valid for at most {ttl_max_ms} ms");
-            return Err(refused(bad_field("ttl_ms", message, "choose a shorter duration")));
+            return Err(rejected(bad_field("ttl_ms", message, "choose a shorter duration")));
         }
         let (id, secret_hash, token) =
             make(context, &kind).map_err(|error| Status::internal(error.to_string()))?;

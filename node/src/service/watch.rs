@@ -29,6 +29,7 @@ use node_core::{
     access::AuthorizedCall,
     grpc_status,
     grpc_status::AccessError,
+    grpc_status::rejected,
     journal::{JournalReader, JournalScope},
     limits::{ResponseMemory, WatchQuota},
 };
@@ -123,8 +124,7 @@ impl Service for Watch {
     ) -> Result<Response<Self::WatchStream>, Status> {
         let context = &self.context;
         let call = context.granted(request)?;
-        let mut filter =
-            Filter::read(&call.request).map_err(|bad| grpc_status::of_rejection(&bad))?;
+        let mut filter = Filter::read(&call.request).map_err(rejected)?;
         let (requirement, tenant) = filter.requirement();
         call.require(context, requirement, tenant).await?;
         let slot = self.quota.acquire(&call.caller, tenant)?;
@@ -299,7 +299,7 @@ async fn existing(
             message,
             "list again, and watch from the revision of that list",
         );
-        return Err(grpc_status::of_rejection(&bad));
+        return Err(rejected(bad));
     }
     Ok(wanted)
 }

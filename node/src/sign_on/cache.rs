@@ -1,11 +1,11 @@
 //! A value from another server, which many callers want and one task loads.
 
-use super::lock;
 use api::BoxFuture;
 use std::{
     sync::{Arc, Mutex},
     time::Duration,
 };
+use storage::lock;
 use tokio::time::{Instant, sleep_until};
 
 /// Shortest time between the end of one load and the start of the next.

@@ -3,7 +3,7 @@
 use super::{
     Cause, Failure,
     cache::{Cache, PAUSE},
-    lock, one_line, secret_remedy,
+    one_line, secret_remedy,
 };
 use identity::{ExpectedToken, IdToken, IdTokenError, KeySet, Secret, is_same_issuer};
 use model::IdentityProvider;
@@ -19,6 +19,7 @@ use std::{
     sync::{Arc, Mutex},
     time::Duration,
 };
+use storage::lock;
 use tokio::{
     sync::OnceCell,
     time::{Instant, sleep_until, timeout},

@@ -4,8 +4,8 @@
 //! node that an admin asks tries each provider itself, and asks the other nodes for their failures.
 
 use super::{
-    Cause, Failure, SignOn, cache::PAUSE, issuer::Issuer, issuer_named, lock, one_line,
-    open_secret, secret_remedy,
+    Cause, Failure, SignOn, cache::PAUSE, issuer::Issuer, issuer_named, one_line, open_secret,
+    secret_remedy,
 };
 use api::v1::{self, inspect_client::InspectClient};
 use consensus::Ledger;
@@ -13,6 +13,7 @@ use futures::future::{join, join_all};
 use model::{Caller, Name, NodeId, Role};
 use node_core::NodeContext;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use storage::lock;
 use tokio::time::{Instant, timeout};
 
 /// A failed sign-in is a problem for this long, unless another succeeds.

@@ -15,11 +15,11 @@ use std::{
     collections::BTreeMap,
     path::PathBuf,
     sync::{
-        Mutex, MutexGuard, PoisonError,
+        Mutex, MutexGuard,
         atomic::{AtomicBool, Ordering},
     },
 };
-use storage::Fault;
+use storage::{Fault, lock};
 
 const HEAD: &str = "head.json";
 pub(crate) const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
@@ -161,7 +161,7 @@ impl Folder {
     }
 
     fn streams(&self) -> MutexGuard<'_, BTreeMap<String, Stream>> {
-        self.streams.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.streams)
     }
 
     fn edit<R>(&self, name: &str, edit: impl FnOnce(&mut Stream) -> R) -> R {

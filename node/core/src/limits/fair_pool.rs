@@ -3,8 +3,9 @@
 use super::QuotaOwner;
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
 };
+use storage::lock;
 
 /// Whether a party that has `own` may take more while `free` is left. Alone it gets three quarters, the next one three
 /// quarters of the rest, and so on.
@@ -26,7 +27,7 @@ impl FairPool {
     }
 
     fn usage(&self) -> MutexGuard<'_, Usage> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 
     /// An empty share. One without a party may grow to all that is free.

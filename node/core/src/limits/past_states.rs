@@ -3,8 +3,9 @@
 use model::{Name, Revision, State};
 use std::{
     collections::VecDeque,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
 };
+use storage::lock;
 
 /// Most states that a node keeps.
 const STATES_MAX: usize = 4;
@@ -27,7 +28,7 @@ pub(crate) struct PastStates(Mutex<VecDeque<Kept>>);
 
 impl PastStates {
     fn lock(&self) -> MutexGuard<'_, VecDeque<Kept>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 
     pub(crate) fn get(&self, key: &StateKey) -> Option<Arc<State>> {

@@ -7,8 +7,9 @@
 use model::{Caller, Name, Scope, State};
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
 };
+use storage::lock;
 
 /// The party that a slot is charged to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -51,7 +52,7 @@ impl<T> Quotas<T> {
     }
 
     fn usage(&self) -> MutexGuard<'_, Usage<T>> {
-        self.usage.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.usage)
     }
 }
 
@@ -114,7 +115,7 @@ impl CallQuota {
     /// Charges the call to a tenant instead of its operator. False if the tenant's quota is used
     /// up; the call then has no slot.
     pub(crate) fn charge_tenant(&self, tenant: &Name) -> bool {
-        let mut slot = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slot = lock(&self.0);
         let Some(own) = slot.take() else { return true };
         let quotas = own.quotas.clone();
         drop(own);
@@ -124,7 +125,7 @@ impl CallQuota {
 
     /// Releases the slot at the end of the call, even if clones of this value remain.
     pub(crate) fn release(&self) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+        lock(&self.0).take();
     }
 }
 

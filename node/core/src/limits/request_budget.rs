@@ -10,10 +10,11 @@ use crate::grpc_status;
 use hyper::body::{Body as HttpBody, Bytes, Frame, SizeHint};
 use std::{
     pin::Pin,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     task::{Context, Poll, ready},
     time::Duration,
 };
+use storage::lock;
 use tokio::time::{Instant, Sleep, sleep_until};
 use tonic::{Status, body::Body};
 
@@ -99,7 +100,7 @@ impl MeteredBody {
     /// one.
     fn count(&mut self, bytes: &[u8]) -> Result<(), Status> {
         let begins = self.position.advance(bytes);
-        let mut permit = self.permit.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut permit = lock(&self.permit);
         if begins.is_some() && self.until.is_none() {
             permit.release();
         }

@@ -9,9 +9,10 @@ use super::watch_quota::ReservedBytes;
 use hyper::body::{Body as HttpBody, Bytes, Frame, SizeHint};
 use std::{
     pin::Pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     task::{Context, Poll, ready},
 };
+use storage::lock;
 use tonic::{Status, body::Body, codegen::http::Response};
 
 /// The reservations of messages that a stream has handed out. The service puts it into the
@@ -38,7 +39,7 @@ impl ResponseMemory {
     }
 
     fn pending(&self) -> MutexGuard<'_, Option<ReservedBytes>> {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.pending)
     }
 }
 

@@ -2,7 +2,6 @@
 //! metadata, so a registry that hangs delays an install once and not for each package.
 
 use super::{NpmAccess, NpmStore, tarballs::Uninspected};
-use crate::lock;
 use model::Name;
 use node_core::limits::FairPool;
 use std::{
@@ -10,6 +9,7 @@ use std::{
     sync::{Arc, Mutex},
     time::Duration,
 };
+use storage::lock;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;

@@ -3,7 +3,6 @@
 
 use super::NpmStore;
 use crate::{
-    lock,
     spool::TempFile,
     upstream,
     upstream::{UpstreamClient, UpstreamError, host_of, location},
@@ -14,6 +13,7 @@ use model::{Name, Registry};
 use node_core::egress::EgressFilter;
 use reqwest::{Method, RequestBuilder, Response, StatusCode, Url, header::ACCEPT};
 use std::sync::Arc;
+use storage::lock;
 use tonic::Status;
 
 pub(super) fn failed(registry: &Registry, problem: impl std::fmt::Display) -> Status {

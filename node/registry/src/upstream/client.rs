@@ -1,7 +1,6 @@
 //! The HTTP client for registries, repositories and identity providers. It dials only addresses that pass the egress filter.
 
 use super::{UpstreamError, failed, host_of};
-use crate::lock;
 use node_core::egress::{EgressFilter, LookupError, Refusal};
 use outbound::{Client, Kind, Limits, Tls};
 use reqwest::{
@@ -9,6 +8,7 @@ use reqwest::{
     dns::{Addrs, Name, Resolve, Resolving},
 };
 use std::{collections::BTreeMap, error::Error, sync::Mutex};
+use storage::lock;
 
 /// Ports whose connections are kept.
 const PORTS_MAX: usize = 16;

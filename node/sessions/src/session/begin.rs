@@ -11,6 +11,7 @@ use model::{
 use node_core::{
     context::{NodeContext, peers_of},
     grpc_status,
+    grpc_status::rejected,
     grpc_status::rejection,
     rows::HostKey,
 };
@@ -124,7 +125,7 @@ impl Session {
         self.keeps_usage = hello.keeps_usage;
         let profile = hello.profile.unwrap_or_default();
         let profile = api::convert::host::profile_from_proto(profile);
-        let profile = profile.map_err(|rejection| grpc_status::of_rejection(&rejection))?;
+        let profile = profile.map_err(rejected)?;
         if hello.incarnation.len() > INCARNATION_BYTES_MAX {
             let text = format!("incarnation: at most {INCARNATION_BYTES_MAX} bytes are allowed");
             return Err(Status::invalid_argument(text));

@@ -210,7 +210,7 @@ impl ChangeApplier {
         let fetching = self.with_registries_in(prepared.registries.clone());
         for (at, field, image) in &files.images {
             if let Err(status) =
-                fetching.registry()?.keep_image(tenant, &caller, image, deadline).await
+                Box::pin(fetching.registry()?.keep_image((tenant, &caller), image, deadline)).await
             {
                 let errors = of_image(&prepared.selection.items[*at], field, status)?;
                 return Err(manifest_errors::status(errors, None));

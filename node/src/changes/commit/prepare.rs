@@ -132,7 +132,7 @@ impl ChangeApplier {
         let import = Import { documents, ..Import::default() };
         let mode = v1::ApplyMode::Merge.into();
         let mut manifests = Manifests::read(schema, import, tenant.to_string(), mode)?;
-        let registry = self.images.as_deref();
+        let registry = self.images.as_ref();
         for (entry, (_, item, key)) in manifests.entries.iter_mut().zip(plain()) {
             let Ok((_, draft)) = &mut entry.read else { continue };
             if is_built(&state, work, (item, key)) {

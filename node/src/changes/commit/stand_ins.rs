@@ -1,6 +1,6 @@
 //! Digests for the names of images, in a plan that may not ask any registry.
 
-use crate::changes::{ImageSource, Options};
+use crate::changes::Options;
 use api::{
     convert::package::{application_from_proto, application_to_proto},
     v1::{self, document::Draft},
@@ -8,13 +8,13 @@ use api::{
 use manifest::{Target, image_fields};
 use model::{Blob, Digest, Image, Key, Name, Package, State};
 use node_core::grpc_status::rejected;
-use node_registry::ImageDescription;
+use node_registry::{Artifacts, ImageDescription};
 use sha2::{Digest as _, Sha256};
 use tonic::Status;
 
 /// Replaces each name in a draft by the digest of a registered image, or else by that of a stand-in.
 pub(super) fn fill(
-    (state, registry): (&State, Option<&dyn ImageSource>),
+    (state, registry): (&State, Option<&Artifacts>),
     tenant: &Name,
     draft: &mut v1::Document,
     options: &mut Options,

@@ -99,7 +99,7 @@ impl Fleet {
         let group = Arc::new(SingleNodeGroup(context.ledger.clone()));
         let disk = RealDisk::start(&context.config.disk).unwrap();
         let images = Artifacts::open(context.clone(), group, disk).await.unwrap();
-        Self { node, changes: ChangeApplier::new(context, Some(Arc::new(images))), _blobs: blobs }
+        Self { node, changes: ChangeApplier::new(context, Some(images)), _blobs: blobs }
     }
 
     fn state(&self) -> State {

@@ -67,7 +67,7 @@ impl ChangeApplier {
             self.translate(state, request, files.project.clone(), true, is_offline)?;
         let folder = files.project.folder.as_str();
         options.warnings.extend(answer.warnings.into_iter().map(|own| from_the_top(folder, own)));
-        options.warnings.extend(stack.keep_images(self.images.as_deref()));
+        options.warnings.extend(stack.keep_images(self.images.as_ref()));
         if options.validate_only {
             options.registrations.extend(registrations);
         }

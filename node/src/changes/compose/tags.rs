@@ -3,10 +3,10 @@
 //! A service keeps its digest while the name of its image stays, so that the edit of one service updates no other.
 
 use super::Stack;
-use crate::changes::ImageSource;
 use api::v1;
 use manifest::{deploy::compose::DeployedImages, image_fields, import::compose::ServiceImage};
 use model::{Name, State};
+use node_registry::Artifacts;
 use std::collections::BTreeSet;
 
 /// The images that a project names, and those that its deployment has.
@@ -47,7 +47,7 @@ impl Tags {
 impl Stack {
     /// Replaces the names of the images that are kept by their digests. Returns a warning for each whose tag is known to
     /// have moved. Other registries are not asked.
-    pub(super) fn keep_images(&mut self, registry: Option<&dyn ImageSource>) -> Vec<v1::Warning> {
+    pub(super) fn keep_images(&mut self, registry: Option<&Artifacts>) -> Vec<v1::Warning> {
         let tenant = &self.tenant;
         let known = |name: &str| registry?.known_tag(tenant, name);
         let is_pushed = |name: &str| known(name).is_some_and(|tag| tag.is_pushed);

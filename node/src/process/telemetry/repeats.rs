@@ -4,8 +4,9 @@ use std::{
     collections::BTreeMap,
     fmt::Debug,
     hash::{DefaultHasher, Hash, Hasher},
-    sync::{Mutex, PoisonError},
+    sync::Mutex,
 };
+use storage::lock;
 
 use tokio::time::Instant;
 use tracing::{
@@ -74,7 +75,7 @@ impl<S: Subscriber> Layer<S> for RepeatFilter {
         }
         let mut line = LineHash(DefaultHasher::new());
         event.record(&mut line);
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = lock(&self.seen);
         seen.admits(line.0.finish(), self.began.elapsed().as_secs() / 3_600)
     }
 }

@@ -1,12 +1,16 @@
 //! Finds the host that a joining machine is, and registers an unknown one.
 
-use super::{Enrol, refused};
+use super::Enrol;
 use api::{reason::WAITING_FOR_APPROVAL, v1};
 use model::{
     Caller, Class, Command, Digest, Draft, JoinDecision, LEVEL_INFRASTRUCTURE, MachineId, Name,
     Revision, TokenKind,
 };
-use node_core::{access::AuthorizedCall, grpc_status::rejection, rows::of_tenant};
+use node_core::{
+    access::AuthorizedCall,
+    grpc_status::{rejected, rejection},
+    rows::of_tenant,
+};
 use tonic::Status;
 
 /// Hosts of a tenant that wait for approval. They spend no token, so nothing else limits them.
@@ -31,7 +35,7 @@ impl Enrol {
         let machine = machine_of(&call.request);
         let host = match state
             .admission(tenant, **rules, (&asked, key), &machine)
-            .map_err(refused)?
+            .map_err(rejected)?
         {
             JoinDecision::Joins(host) => return Ok(host),
             // The log rejects the token with its reason.
@@ -68,7 +72,7 @@ impl Enrol {
                     Err(rejection) if matches!(rejection.code.as_str(), "CONFLICT" | "EXISTS") => {
                         return Err(api::status::overloaded());
                     }
-                    Err(rejection) => return Err(refused(rejection)),
+                    Err(rejection) => return Err(rejected(rejection)),
                     Ok(_) if !rules.approval => return Ok(name),
                     Ok(_) => {}
                 }
@@ -88,5 +92,5 @@ pub(super) fn machine_of(request: &v1::EnrolRequest) -> MachineId {
 }
 
 fn waiting(message: &str, remedy: &str) -> Status {
-    refused(rejection(Class::FailedPrecondition, WAITING_FOR_APPROVAL, message, remedy))
+    rejected(rejection(Class::FailedPrecondition, WAITING_FOR_APPROVAL, message, remedy))
 }

@@ -7,8 +7,9 @@ use api::v1;
 use model::{Name, Timestamp};
 use std::{
     collections::{BTreeMap, VecDeque},
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
 };
+use storage::lock;
 
 /// Problems also depend on the time, so a summary serves only callers that come this soon after its fork, in ms.
 const FRESH_MS: u64 = 1_000;
@@ -68,7 +69,7 @@ pub(super) struct Summaries(Mutex<BTreeMap<Name, TenantLock>>);
 impl Summaries {
     /// Those of one tenant. Tenants without a caller and without a fresh summary are dropped.
     pub(super) fn of(&self, tenant: &Name, now: Timestamp) -> TenantLock {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = lock(&self.0);
         all.retain(|_, own| {
             Arc::strong_count(own) > 1
                 || own.try_lock().is_ok_and(|own| own.0.iter().any(|last| last.is_fresh(now)))

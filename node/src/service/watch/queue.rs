@@ -9,8 +9,9 @@ use node_core::{
 };
 use std::{
     iter,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Mutex, Weak},
 };
+use storage::lock;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tonic::Status;
 
@@ -24,10 +25,6 @@ pub(super) type BatchResult = Result<(Vec<SizedEvent>, QueueSpace, Revision), St
 /// Batches of which no message was sent. The client's stream takes them. When the watch ends, it
 /// drops them itself, because an unread stream is never polled.
 pub(super) type PendingBatches = Mutex<mpsc::Receiver<BatchResult>>;
-
-fn lock(waiting: &PendingBatches) -> MutexGuard<'_, mpsc::Receiver<BatchResult>> {
-    waiting.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// The size of a batch.
 #[derive(Clone, Copy, Debug)]

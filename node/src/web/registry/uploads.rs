@@ -18,10 +18,10 @@ use hyper::{
 use model::{Blob, Command, ContentDigest, ContentName, ContentValue, Digest, Name, State};
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
-use storage::{ disk::real::RealDisk};
+use storage::{disk::real::RealDisk, lock};
 use tokio::time::{Instant, timeout};
 
 const UPLOAD_ID: HeaderName = HeaderName::from_static("docker-upload-uuid");
@@ -29,7 +29,6 @@ const UPLOAD_ID: HeaderName = HeaderName::from_static("docker-upload-uuid");
 /// The uploads of this node.
 #[derive(Default)]
 pub(super) struct Uploads(BTreeMap<UploadId, Arc<Upload>>);
-
 
 struct Upload {
     place: TenantRepository,
@@ -40,18 +39,18 @@ struct Upload {
 
 impl Upload {
     fn touch(&self) {
-        *self.touched.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+        *lock(&self.touched) = Instant::now();
     }
 
     fn idle(&self) -> Duration {
-        self.touched.lock().unwrap_or_else(PoisonError::into_inner).elapsed()
+        lock(&self.touched).elapsed()
     }
 }
 
 impl RegistryService {
     fn uploads(&self) -> MutexGuard<'_, Uploads> {
         // No critical section can leave the map inconsistent.
-        self.uploads.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.uploads)
     }
 
     fn upload(&self, access: &Access, id: &UploadId) -> Result<Arc<Upload>, RegistryError> {
