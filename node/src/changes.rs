@@ -1,11 +1,11 @@
 //! Changes that start from the present resource: manifests, patches, `Deploy` and `Scale`.
 //!
-//! The node that receives the request works out the complete resources on a fork of its state (`trial`), and
+//! The node that receives the request works out the complete resources on a fork of its state, and
 //! proposes them as one batch, each guarded by the revision that it read. If another change came first, it starts
 //! again. The crate `manifest` has the rules.
 //!
 //! `manifests`, `deploy` and `compose` are the calls. `sources` reads the files of a request, `lookup` and `images` find the images
-//! that it names, and `warnings`, `labels` and `required` look at the result. `commit` uses all of them for Git sources.
+//! that it names, and `warnings` and `required` look at the result. `commit` uses all of them for Git sources.
 
 mod commit;
 mod compose;

@@ -48,6 +48,7 @@ use tonic::{Request, Status, Streaming};
 #[derive(Clone, Debug)]
 pub struct ConnectionInfo {
     pub peer: Option<Arc<identity::Peer>>,
+    /// Held for as long as the connection lives.
     pub slot: Option<Arc<OwnedSemaphorePermit>>,
 }
 

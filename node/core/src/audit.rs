@@ -1,6 +1,6 @@
 //! The audit log: the folder `audit/`, of which every control node has a copy.
 //!
-//! Records belong to streams, in which they have rising positions. Every node derives the stream [`CHANGES`] from its
+//! Records belong to streams, in which they have rising positions. Every node derives the stream `CHANGES` from its
 //! journal, with the same result. The calls and denials that only one node knows are two streams of that node. A node
 //! only appends to a stream, and copies from the others what it lacks. So a position in each stream is a cursor that
 //! works on any node.

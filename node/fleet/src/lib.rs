@@ -1,7 +1,8 @@
 //! Views of one tenant for people: pure functions of a fork of the state.
 //!
 //! Reading order: `health` (of jobs, hosts and clusters), `rows` and `list` (short lists), `problems` (grouped by cause),
-//! `summary`, `places`, `rollout`, and `events` (changes in words).
+//! `summary`, `places`, `rollout`, and `events` (changes in words). `history` explains past changes, and `forecast`,
+//! `labels` and `rollback` show the effect of a change before it is made.
 
 #![expect(missing_docs, reason = "items are public only for the other layers of the node")]
 

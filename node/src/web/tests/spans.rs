@@ -12,7 +12,7 @@ async fn log_lines_of_every_kind_of_call_have_its_tenant_and_id() {
     let log = tempfile::NamedTempFile::new().unwrap();
     let file = Arc::new(log.reopen().unwrap());
     let subscriber = tracing_subscriber::registry()
-        .with(EnvFilter::new("info,node::web=debug,node::access::layer=debug"))
+        .with(EnvFilter::new("info,node::web=debug,node_core::access::layer=debug"))
         .with(fmt::layer().with_ansi(false).with_writer(file.clone()))
         .with(fmt::layer().json().with_writer(file));
     let _default = tracing::subscriber::set_default(subscriber);
