@@ -42,7 +42,7 @@ pub struct NodeContext {
     /// The last reports of hosts to this node, for the time when they are away.
     pub last_seen: crate::LastSeen,
     /// The records of changes, calls and denials.
-    pub audit: crate::AuditLog,
+    pub audit: crate::audit_log::AuditLog,
     /// gRPC channels to the other control nodes.
     pub peers: Peers,
     /// The cluster's certificate authority, key included.
@@ -50,7 +50,7 @@ pub struct NodeContext {
     /// Status of every actor.
     pub actor_statuses: actors::ActorStatuses,
     /// The newest usage of the hosts that this node has heard from.
-    pub usage: crate::UsageStore,
+    pub usage: crate::usage::UsageStore,
     /// Cancelled when the node stops. Long-running tasks and streams then end.
     pub stop: CancellationToken,
     /// When the node started.
@@ -60,7 +60,7 @@ pub struct NodeContext {
     /// The state of its automatic backups.
     pub backups: crate::BackupStatus,
     /// Threads and memory, divided among tenants.
-    pub turns: Arc<crate::WorkLimits>,
+    pub turns: Arc<crate::limits::WorkLimits>,
 }
 
 model::thread_safe!(NodeContext: ledger clock entropy node_id cluster_id folders config last_seen

@@ -37,8 +37,6 @@ mod trials;
 pub mod usage;
 pub mod validation_time;
 
-pub use access::AuthorizedCall;
-pub use audit_log::AuditLog;
 pub use backup_status::BackupStatus;
 pub use clock::SystemClock;
 pub use config::{
@@ -47,10 +45,6 @@ pub use config::{
 };
 pub use context::NodeContext;
 pub use folders::Folders;
-pub use grpc_status::AccessError;
 pub use last_seen::LastSeen;
-pub use limits::WorkLimits;
 pub use peers::Peers;
-pub use port::Listener;
 pub use raft_group::{LedgerRaftGroup, RaftGroup, SingleNodeGroup};
-pub use usage::UsageStore;

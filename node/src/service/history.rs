@@ -52,7 +52,7 @@ impl Service for History {
         }
         let (has_role, has_level) = facts();
         if !has_role {
-            let denied = node_core::AccessError::Role { needed: Role::Viewer };
+            let denied = node_core::grpc_status::AccessError::Role { needed: Role::Viewer };
             return Err(call.denied(context, node_core::grpc_status::of_denied(denied)));
         }
         // Clients rely on this: a node of an earlier release would answer their next read with the present.

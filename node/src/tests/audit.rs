@@ -68,7 +68,8 @@ async fn denials_name_their_target_and_leave_out_removed_nodes() {
     let node = TestNode::start().await;
     node.decide(tenant("acme")).await;
     node.bind("bob", Scope::Tenant(name("acme")), Role::Viewer).await;
-    let removed = node_core::grpc_status::of_denied(node_core::AccessError::Removed { node: 7 });
+    let removed =
+        node_core::grpc_status::of_denied(node_core::grpc_status::AccessError::Removed { node: 7 });
     let left = identity::Principal::Node { id: 7 };
     node_core::audit::denied(
         &node.context,
