@@ -9,13 +9,14 @@ use crate::{
     context::ActorContext,
     job::{JobActor, JobArguments, JobMessage, is_quiet},
     status::ActorPath,
+    timer::Timer,
     wakeups::{ChangedScope, Wakeups},
 };
 use consensus::Ledger;
 use model::{JobKey, Name, State};
 use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
 use std::{collections::BTreeSet, marker::PhantomData, time::Duration};
-use tokio::{sync::OwnedSemaphorePermit, task::JoinHandle};
+use tokio::sync::OwnedSemaphorePermit;
 use tracing::Instrument;
 
 pub(crate) struct ClusterActor<L>(pub(crate) PhantomData<L>);
@@ -47,7 +48,7 @@ pub(crate) struct ClusterState<L> {
     path: ActorPath,
     wakeups: Wakeups<JobKey>,
     job_actors: Children<JobKey, JobMessage>,
-    timer: Option<JoinHandle<()>>,
+    timer: Timer,
     /// Its place among the actors that stay between their runs.
     place: Option<OwnedSemaphorePermit>,
 }
@@ -70,7 +71,16 @@ impl<L: Ledger> Actor for ClusterActor<L> {
         myself.cast(ClusterMessage::Run)?;
         let job_actors = Children::new();
         let place = context.cluster_places.clone().try_acquire_owned().ok();
-        Ok(ClusterState { context, tenant, cluster, path, wakeups, job_actors, timer: None, place })
+        Ok(ClusterState {
+            context,
+            tenant,
+            cluster,
+            path,
+            wakeups,
+            job_actors,
+            timer: Timer::default(),
+            place,
+        })
     }
 
     async fn handle(
@@ -82,7 +92,7 @@ impl<L: Ledger> Actor for ClusterActor<L> {
         match message {
             ClusterMessage::Wake => {
                 let wait = state.context.debounce();
-                state.run_after(&myself, wait);
+                state.timer.set(&myself, wait, ClusterMessage::Run);
             }
             ClusterMessage::Run => {
                 let span = state.context.span(&state.tenant, Some(&state.cluster));
@@ -125,9 +135,7 @@ impl<L: Ledger> Actor for ClusterActor<L> {
         state: &mut Self::State,
     ) -> Result<(), ActorProcessingErr> {
         state.job_actors.stop_all();
-        if let Some(timer) = state.timer.take() {
-            timer.abort();
-        }
+        state.timer.cancel();
         state.context.statuses.remove(&state.path);
         Ok(())
     }
@@ -164,7 +172,7 @@ impl<L: Ledger> ClusterState<L> {
         }
         let sweep = self.context.sweep(&self.path);
         let again = if failed { self.context.debounce() * 20 } else { sweep };
-        self.run_after(myself, again);
+        self.timer.set(myself, again, ClusterMessage::Run);
         Ok(())
     }
 
@@ -247,26 +255,8 @@ impl<L: Ledger> ClusterState<L> {
         error: &str,
     ) {
         let path = ActorPath::Job(key.clone());
-        tracing::error!(
-            actor = %path,
-            error,
-            delay_ms = delay.as_millis(),
-            "actor crashed, restarting"
-        );
-        self.context.statuses.crashed(&path, error);
+        self.context.statuses.restarting(&path, delay, error);
         myself.send_after(delay, move || ClusterMessage::Restart(key));
-    }
-
-    fn run_after(&mut self, myself: &ActorRef<ClusterMessage>, wait: Duration) {
-        if let Some(timer) = self.timer.take() {
-            timer.abort();
-        }
-        let myself = myself.clone();
-        self.timer = Some(tokio::spawn(async move {
-            tokio::time::sleep(wait).await;
-            // The send fails if the actor stopped in the meantime.
-            let _ = myself.cast(ClusterMessage::Run);
-        }));
     }
 }
 

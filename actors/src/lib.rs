@@ -36,6 +36,7 @@ mod route;
 mod status;
 mod supervisor;
 mod tenant;
+mod timer;
 mod wakeups;
 
 #[cfg(test)]

@@ -223,13 +223,7 @@ impl<L: Ledger> RootState<L> {
 
     fn crashed(&self, myself: &ActorRef<RootMessage>, tenant: Name, delay: Duration, error: &str) {
         let path = ActorPath::Tenant(tenant.clone());
-        tracing::error!(
-            actor = %path,
-            error,
-            delay_ms = delay.as_millis(),
-            "actor crashed, restarting"
-        );
-        self.context.statuses.crashed(&path, error);
+        self.context.statuses.restarting(&path, delay, error);
         myself.send_after(delay, move || RootMessage::Restart(tenant));
     }
 

@@ -6,6 +6,7 @@ use std::{
     collections::BTreeMap,
     fmt,
     sync::{Arc, Mutex, PoisonError},
+    time::Duration,
 };
 
 /// The place of an actor in the tree.
@@ -86,6 +87,13 @@ impl ActorStatuses {
             .entry(path.clone())
             .or_insert_with(|| ActorStatus { path: path.to_string(), ..ActorStatus::default() });
         change(status);
+    }
+
+    /// Logs and records the crash of an actor that restarts after `delay`.
+    pub(crate) fn restarting(&self, path: &ActorPath, delay: Duration, error: &str) {
+        let delay_ms = delay.as_millis();
+        tracing::error!(actor = %path, error, delay_ms, "actor crashed, restarting");
+        self.crashed(path, error);
     }
 
     /// Records a crash for the actor and for its supervisor.

@@ -157,15 +157,9 @@ impl<L: Ledger> SupervisorState<L> {
         delay: std::time::Duration,
         error: &str,
     ) {
-        tracing::error!(
-            actor = %ActorPath::Root,
-            error,
-            delay_ms = delay.as_millis(),
-            "actor crashed, restarting"
-        );
         // All other actors stopped with the root.
         self.context.statuses.all_down();
-        self.context.statuses.crashed(&ActorPath::Root, error);
+        self.context.statuses.restarting(&ActorPath::Root, delay, error);
         myself.send_after(delay, || SupervisorMessage::Restart);
     }
 }

@@ -11,6 +11,7 @@ use crate::{
     deadlines, maintenance,
     ownership::{cluster_owner, clusters_of, is_cluster, live_nodes, tenant_owner},
     status::ActorPath,
+    timer::Timer,
     wakeups::{ChangedScope, Wakeups},
 };
 use consensus::Ledger;
@@ -22,10 +23,7 @@ use std::{
     marker::PhantomData,
     time::Duration,
 };
-use tokio::{
-    task::{JoinError, JoinHandle},
-    time::Instant,
-};
+use tokio::{task::JoinError, time::Instant};
 
 /// Other tasks get a turn after this many clusters.
 const TURN_CLUSTERS: usize = 32;
@@ -72,7 +70,7 @@ pub(crate) struct TenantState<L> {
     child_wakeups: BTreeMap<Name, Wakeups<JobKey>>,
     /// The clusters that have to run, and have no actor yet.
     unstarted: Backlog,
-    timer: Option<JoinHandle<()>>,
+    timer: Timer,
     backlog: Backlog,
     /// The earliest time of the next look at rollouts and operations.
     look_at: Instant,
@@ -105,7 +103,7 @@ impl<L: Ledger> Actor for TenantActor<L> {
             clusters,
             child_wakeups,
             unstarted: Backlog::default(),
-            timer: None,
+            timer: Timer::default(),
             backlog: Backlog::default(),
             look_at: Instant::now(),
             held_since: None,
@@ -121,7 +119,7 @@ impl<L: Ledger> Actor for TenantActor<L> {
         match message {
             TenantMessage::Wake => {
                 let wait = state.context.debounce();
-                state.run_after(&myself, wait);
+                state.timer.set(&myself, wait, TenantMessage::Run);
             }
             TenantMessage::Run => {
                 let span = state.context.span(&state.tenant, None);
@@ -167,9 +165,7 @@ impl<L: Ledger> Actor for TenantActor<L> {
         state: &mut Self::State,
     ) -> Result<(), ActorProcessingErr> {
         state.clusters.stop_all();
-        if let Some(timer) = state.timer.take() {
-            timer.abort();
-        }
+        state.timer.cancel();
         state.context.statuses.remove(&state.path);
         Ok(())
     }
@@ -228,7 +224,7 @@ impl<L: Ledger> TenantState<L> {
             status.last_error = run.error.or(status.last_error.take());
         });
         self.sync_children(myself, (&fork, &live), touched).await?;
-        self.run_after(myself, again);
+        self.timer.set(myself, again, TenantMessage::Run);
         Ok(())
     }
 
@@ -378,25 +374,7 @@ impl<L: Ledger> TenantState<L> {
         error: &str,
     ) {
         let path = ActorPath::Cluster(self.tenant.clone(), cluster.clone());
-        tracing::error!(
-            actor = %path,
-            error,
-            delay_ms = delay.as_millis(),
-            "actor crashed, restarting"
-        );
-        self.context.statuses.crashed(&path, error);
+        self.context.statuses.restarting(&path, delay, error);
         myself.send_after(delay, move || TenantMessage::Restart(cluster));
-    }
-
-    fn run_after(&mut self, myself: &ActorRef<TenantMessage>, wait: Duration) {
-        if let Some(timer) = self.timer.take() {
-            timer.abort();
-        }
-        let myself = myself.clone();
-        self.timer = Some(tokio::spawn(async move {
-            tokio::time::sleep(wait).await;
-            // The send fails if the actor stopped in the meantime.
-            let _ = myself.cast(TenantMessage::Run);
-        }));
     }
 }
