@@ -46,8 +46,7 @@ pub(crate) mod validations;
 pub(crate) mod volumes;
 pub(crate) mod watch;
 
-use crate::changes::deleted_releases;
-use crate::sign_on::SignOn;
+use crate::{changes::deleted_releases, sign_on::SignOn};
 use api::{json::Message, reason::bad_field, v1};
 use consensus::Ledger;
 use model::{Command, Key, Name, Outcome, Rejection, RequestId, State, Timestamp};

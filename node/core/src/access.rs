@@ -19,8 +19,7 @@ mod stream_auth;
 mod tests;
 
 use crate::{
-    grpc_status::AccessError,
-    grpc_status::rejected,
+    grpc_status::{AccessError, rejected},
     limits::{QuotaOwner, quota::CallQuota},
 };
 pub use layer::AccessLayer;

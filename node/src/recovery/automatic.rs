@@ -3,7 +3,7 @@
 //! The names of the files are the only record. So a restart does not delay the next backup, and nodes can share a folder.
 
 use bytes::Bytes;
-use consensus::{ backup};
+use consensus::backup;
 use futures::StreamExt;
 use model::Timestamp;
 use node_core::{Config, NodeContext, config::BackupsConfig};
@@ -12,7 +12,6 @@ use std::{
     io::{self, Write},
     os::unix::fs::DirBuilderExt,
     path::PathBuf,
-    sync::Arc,
     time::Duration,
 };
 use tokio::time::{Instant, sleep};
@@ -157,6 +156,7 @@ mod tests {
     use api::v1::{InspectRequest, inspect_client::InspectClient};
     use model::{Clock, Role, Scope};
     use node_core::testing::operator;
+    use std::sync::Arc;
     use tokio::sync::watch;
 
     const DAY_MS: u64 = 86_400_000;

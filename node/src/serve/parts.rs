@@ -8,9 +8,9 @@ use model::{Clock, NodeId};
 use node_core::{Config, Folders, NodeContext, Peers, clock::time};
 use std::sync::Arc;
 use storage::kv::{
-        KvFactory,
-        sled::{SledConfig, SledKvFactory},
-    };
+    KvFactory,
+    sled::{SledConfig, SledKvFactory},
+};
 use tokio_util::sync::CancellationToken;
 
 pub(super) async fn start_ledger<F: Network, H: KvFactory>(

@@ -114,7 +114,7 @@ impl Service for Deployments {
         request: Request<v1::DeployRequest>,
     ) -> Result<Response<v1::ApplyResponse>, Status> {
         let call = self.0.context.granted_in_tenant(request).await?;
-Box::pin(self.1.deploy(call)).await.map(Response::new)
+        Box::pin(self.1.deploy(call)).await.map(Response::new)
     }
 
     async fn scale(

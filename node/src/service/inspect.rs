@@ -8,7 +8,7 @@ use api::{
 };
 use consensus::Ledger;
 use model::NodeId;
-use node_core::{inspect_tree::InspectTree, };
+use node_core::inspect_tree::InspectTree;
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Request, Response, Status};

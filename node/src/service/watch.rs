@@ -28,8 +28,7 @@ use node_core::{
     NodeContext, WatchConfig,
     access::AuthorizedCall,
     grpc_status,
-    grpc_status::AccessError,
-    grpc_status::rejected,
+    grpc_status::{AccessError, rejected},
     journal::{JournalReader, JournalScope},
     limits::{ResponseMemory, WatchQuota},
 };

@@ -12,7 +12,6 @@ use api::{
     v1,
 };
 use consensus::Ledger;
-use futures::StreamExt;
 use identity::{CertificateRequest, JoinToken, Principal};
 use model::{Caller, Command, NodeId, Role, Scope, TokenKind};
 use node_core::{

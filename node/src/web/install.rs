@@ -10,9 +10,7 @@ use futures::stream;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::{Response, body::Frame, header::CONTENT_LENGTH};
 use node_registry::Artifacts;
-use std::{
-    path::Path,
-};
+use std::path::Path;
 use tokio::io::AsyncReadExt;
 use tonic::Status;
 

@@ -16,8 +16,7 @@ use hyper::{
 };
 use identity::ApiToken;
 use model::{
-    Class, Command, Name, PersonSignIn, PersonUse, SignIn, TokenKind,
-    limits::SIGN_IN_MAX_MS,
+    Class, Command, Name, PersonSignIn, PersonUse, SignIn, TokenKind, limits::SIGN_IN_MAX_MS,
 };
 use node_core::{NodeContext, grpc_status, grpc_status::rejected};
 use serde_json::{Value, json};

@@ -3,7 +3,10 @@
 use crate::testing::Fleet;
 use api::{json::Schema, v1};
 use model::NodeId;
-use node_core::{testing::name, usage::TenantUsage, usage::UsageStore};
+use node_core::{
+    testing::name,
+    usage::{TenantUsage, UsageStore},
+};
 use serde_json::json;
 use std::sync::Arc;
 

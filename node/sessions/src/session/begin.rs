@@ -11,8 +11,7 @@ use model::{
 use node_core::{
     context::{NodeContext, peers_of},
     grpc_status,
-    grpc_status::rejected,
-    grpc_status::rejection,
+    grpc_status::{rejected, rejection},
     rows::HostKey,
 };
 use std::{sync::Arc, time::Duration};

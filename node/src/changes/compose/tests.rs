@@ -1,7 +1,9 @@
 //! Compose projects: versions, secrets, paths, names, tags, and their crossings with rollbacks, other people and other tenants.
 
-use crate::tests::node::deployment_of;
-use crate::{tests::node::TestNode, web::tests::push_container};
+use crate::{
+    tests::node::{TestNode, deployment_of},
+    web::tests::push_container,
+};
 use api::{
     status::{ClientError, manifest_errors},
     v1::{

@@ -1,6 +1,6 @@
 //! Checks the new addresses of a member before any node uses them.
 
-use consensus::{ Peer};
+use consensus::Peer;
 use model::{Class, NodeId, Rejection};
 use node_core::{NodeContext, grpc_status};
 use tonic::Status;

@@ -1,7 +1,7 @@
 //! People of an identity provider at both ports: their roles, and the end of everything that they hold.
 
-use crate::sign_on::sign_in;
 use super::*;
+use crate::sign_on::sign_in;
 use api::{status::ClientError, v1};
 use identity::{CertificateRequest, Principal};
 use model::{Person, PersonSignIn, PersonUse};
