@@ -80,7 +80,6 @@ fn background_loops_are_supervised() {
     let known = [
         "node/registry/src/lib.rs",
         "node/registry/src/agent_downloads.rs",
-        "node/registry/src/upstream.rs",
         "node/core/src/past/rewind.rs",
         "node/core/src/page.rs",
         "node/core/src/port.rs",
