@@ -161,8 +161,8 @@ where
         let clone = self.inner.clone();
         let mut inner = std::mem::replace(&mut self.inner, clone);
         let access = self.access.clone();
-        let id = span::is_needed()
-            .then(|| span::request_id(request.headers(), &*access.context.entropy));
+        // Drawn in any case, so that a simulation takes the same course with and without its logs.
+        let id = span::request_id(request.headers(), &*access.context.entropy);
         let answer: Self::Future = Box::pin(async move {
             let Some(mut permits) = access.admit(&request) else {
                 let full = grpc_status::of_ledger(&consensus::Error::Overloaded);
@@ -195,10 +195,7 @@ where
             tracing::debug!(ok = succeeds(&response), "answered a call");
             Ok(response_memory::track(response))
         });
-        match id {
-            Some(id) => span::traced(&id, answer),
-            None => answer,
-        }
+        if span::is_needed() { span::traced(&id, answer) } else { answer }
     }
 }
 
