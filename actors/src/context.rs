@@ -106,6 +106,8 @@ impl<L: Ledger> ActorContext<L> {
                             code = %rejection.code,
                             "proposal rejected, the plan was stale"
                         );
+                    } else {
+                        tracing::debug!(actor = %path, "proposal applied");
                     }
                 }
                 Err(error) => {

@@ -49,7 +49,7 @@ pub use crate::sealing::{HmacSha256, SealingKey, SealingKeys, hmac_sha256};
 pub use crate::secret::Secret;
 pub use crate::served_certificate::ServedCertificate;
 pub use crate::service_trust::{
-    connect_by_name, database_config, is_untrusted, self_signed_server, service_config,
+    certificate_fault, connect_by_name, database_config, self_signed_server, service_config,
 };
 pub use crate::tls::{
     ClientStream, HTTP2, Peer, PinnedPeer, ServerStream, TimeSource, TlsError, TrustRoot, accept,

@@ -55,9 +55,36 @@ pub fn database_config(authorities: Option<&str>) -> Result<ClientConfig, String
     Ok(config)
 }
 
-/// Whether this error itself is the rejection of a server's certificate.
-pub fn is_untrusted(error: &(dyn std::error::Error + 'static)) -> bool {
-    matches!(error.downcast_ref::<Error>(), Some(Error::InvalidCertificate(_)))
+/// If this error itself rejects a server's certificate: the reason, which names no host, and the remedy, unless that is
+/// to trust an authority.
+pub fn certificate_fault(
+    error: &(dyn std::error::Error + 'static),
+) -> Option<(String, Option<&'static str>)> {
+    use CertificateError as Fault;
+    const UNKNOWN: &str = "is self-signed or from an unknown authority";
+    const NAMELESS: &str =
+        "has no subjectAltName, which `openssl req` adds with `-addext subjectAltName=DNS:NAME`";
+    let Error::InvalidCertificate(fault) = error.downcast_ref::<Error>()? else { return None };
+    let replace = Some("give the server a new certificate");
+    let (reason, remedy) = match fault {
+        Fault::UnknownIssuer | Fault::BadSignature => (UNKNOWN, None),
+        // rustls does not export the type of this cause.
+        Fault::Other(cause) if format!("{cause:?}").contains("CaUsedAsEndEntity") => {
+            (UNKNOWN, None)
+        }
+        Fault::NotValidForNameContext { presented, .. } if presented.is_empty() => {
+            (NAMELESS, replace)
+        }
+        Fault::NotValidForName | Fault::NotValidForNameContext { .. } => {
+            ("is for another name", Some("use a name that the certificate has, or replace it"))
+        }
+        Fault::Expired | Fault::ExpiredContext { .. } => ("has expired", replace),
+        Fault::NotValidYet | Fault::NotValidYetContext { .. } => {
+            ("is not valid yet", Some("check the clocks"))
+        }
+        other => return Some((format!("the certificate is invalid: {other}"), replace)),
+    };
+    Some((format!("the certificate {reason}"), remedy))
 }
 
 /// For tests of clients: a certificate in PEM as `openssl req -x509` makes it, and a server that presents it.
@@ -173,16 +200,20 @@ mod tests {
         let chains = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider())
             .build()
             .unwrap();
-        let verifier = Verifier { chains, trusted: vec![own.clone()] };
-        let accepts = |certificate, name: &'static str, year: u64| {
+        let key = rcgen::KeyPair::generate().unwrap();
+        let nameless = rcgen::CertificateParams::default().self_signed(&key).unwrap().der().clone();
+        let verifier = Verifier { chains, trusted: vec![own.clone(), nameless.clone()] };
+        let fault = |certificate, name: &'static str, year: u64| {
             let now = UnixTime::since_unix_epoch(Duration::from_secs((year - 1970) * 365 * 86_400));
             verifier
                 .verify_server_cert(certificate, &[], &name.try_into().unwrap(), &[], now)
-                .is_ok()
+                .err()
+                .map(|error| certificate_fault(&error).unwrap().0)
         };
-        assert!(accepts(&own, "reg.example.com", 2030));
-        assert!(!accepts(&other, "reg.example.com", 2030));
-        assert!(!accepts(&own, "other.example.com", 2030));
-        assert!(!accepts(&own, "reg.example.com", 5000));
+        assert_eq!(fault(&own, "reg.example.com", 2030), None);
+        assert!(fault(&other, "reg.example.com", 2030).unwrap().contains("self-signed"));
+        assert!(fault(&own, "other.example.com", 2030).unwrap().contains("another name"));
+        assert!(fault(&own, "reg.example.com", 5000).unwrap().contains("expired"));
+        assert!(fault(&nameless, "reg.example.com", 2030).unwrap().contains("-addext"));
     }
 }

@@ -83,6 +83,7 @@ fn background_loops_are_supervised() {
         "node/core/src/past/rewind.rs",
         "node/core/src/page.rs",
         "node/core/src/port.rs",
+        "node/src/alerts/send/mail.rs",
         "node/src/service/exec.rs",
         "node/src/service/watch.rs",
         "node/sessions/src/lib.rs",

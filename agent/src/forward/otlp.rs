@@ -79,7 +79,7 @@ async fn judge(mut response: Response) -> Result<Delivery, SendError> {
         413 => return Ok(Delivery::TooLarge),
         _ => match Kind::of_status(response.status()) {
             Kind::Login => SinkFailure::Login,
-            Kind::Proxy => SinkFailure::Unreachable,
+            Kind::Proxy(_) => SinkFailure::Unreachable,
             Kind::Refused(408) => SinkFailure::NoAnswer,
             Kind::RateLimit | Kind::Refused(500..=599) => SinkFailure::Overloaded,
             // The lines wait until the address is corrected.

@@ -1,6 +1,6 @@
 //! The HTTP client.
 
-use crate::{Error, Kind, ProxiedTcp, Route, Stream, Tls, is_loopback};
+use crate::{Error, Kind, ProxiedTcp, ProxyFault, Route, Stream, Tls, is_loopback};
 use hyper_util::rt::TokioIo;
 use reqwest::{
     Body, Method, RequestBuilder, Response,
@@ -152,9 +152,8 @@ fn send_on<S: Stream + 'static>(
 }
 
 fn of_proxy(error: BoxError) -> BoxError {
-    let error = Error::of(&*error);
-    let kind = if error.kind == Kind::Certificate { error.kind } else { Kind::Proxy };
-    Box::new(kind.because(format!("through the proxy: {error}")))
+    let Some(fault) = ProxyFault::of(&*error) else { return error };
+    Box::new(Kind::Proxy(fault).because(fault))
 }
 
 struct SystemResolver;

@@ -8,7 +8,7 @@ mod http;
 mod proxy;
 mod tls;
 
-pub use error::{Error, Kind, find_cause};
+pub use error::{Error, Kind, ProxyFault, find_cause};
 pub use http::{Client, Limits};
 pub use proxy::{ProxiedTcp, Route, is_loopback};
 pub use tls::{Stream, Tls};

@@ -1,6 +1,6 @@
 //! TCP through the HTTP proxy that the environment names, for sites without a direct connection.
 
-use crate::{Error, Kind};
+use crate::{Error, Kind, ProxyFault};
 use api::network::{BoxFuture, GrpcConfig, Incoming, Network, Tcp, connect_to_any};
 use futures::future::{Either, TryFutureExt, select};
 use hyper::Uri;
@@ -163,7 +163,7 @@ fn last(_first: &Error, second: &Error) -> Error {
 }
 
 fn both(direct: &Error, proxied: &Error) -> Error {
-    Kind::Proxy.because(format!("{proxied}; directly: {direct}"))
+    proxied.kind.because(format!("{proxied}; directly: {direct}"))
 }
 
 async fn connect(addresses: Vec<SocketAddr>, limit: Duration) -> Result<TcpStream, Error> {
@@ -174,10 +174,18 @@ async fn connect(addresses: Vec<SocketAddr>, limit: Duration) -> Result<TcpStrea
 async fn tunnel(proxy: &Intercept, addr: &str, limit: Duration) -> Result<TcpStream, Error> {
     let made = timeout(limit, ask(proxy, addr)).await.unwrap_or_else(|late| Err(late.into()));
     let proxy = address_of(proxy);
-    made.map_err(|error| Kind::Proxy.because(format!("through the proxy {proxy}: {error}")))
+    let (fault, detail) = match made {
+        Ok((stream, 200..=299)) => return Ok(stream),
+        Ok((_, code @ (401 | 407))) => {
+            (ProxyFault::Login, format!("the login is wrong or missing: it answered {code}"))
+        }
+        Ok((_, code)) => (ProxyFault::Refused, format!("it answered {code}")),
+        Err(error) => (ProxyFault::Unreachable, error.to_string()),
+    };
+    Err(Kind::Proxy(fault).because(format!("through the proxy {proxy}: {detail}")))
 }
 
-async fn ask(proxy: &Intercept, addr: &str) -> io::Result<TcpStream> {
+async fn ask(proxy: &Intercept, addr: &str) -> io::Result<(TcpStream, u16)> {
     if proxy.uri().scheme_str() != Some("http") {
         return Err(io::Error::other("only proxies with http:// are supported"));
     }
@@ -193,8 +201,7 @@ async fn ask(proxy: &Intercept, addr: &str) -> io::Result<TcpStream> {
     }
     let answer = String::from_utf8_lossy(&answer);
     match answer.split_whitespace().nth(1).and_then(|code| code.parse::<u16>().ok()) {
-        Some(200..=299) => Ok(stream),
-        Some(code) => Err(io::Error::other(format!("it answered {code}"))),
+        Some(code) => Ok((stream, code)),
         None => Err(io::Error::other("its response is not HTTP")),
     }
 }
@@ -270,7 +277,8 @@ mod tests {
     #[tokio::test]
     async fn failure_of_both_ways_names_both() {
         let fail = |error: Error| -> Attempt<'static> { Box::pin(std::future::ready(Err(error))) };
-        let (direct, proxied) = (Kind::Name.because("no name"), Kind::Proxy.because("403"));
+        let (direct, proxied) =
+            (Kind::Name.because("no name"), Kind::Proxy(ProxyFault::Refused).because("403"));
         let error = fall_back(fail(direct), fail(proxied), both).await.unwrap_err();
         assert_eq!(error.to_string(), "403; directly: no name");
     }
@@ -313,16 +321,33 @@ mod tests {
         closed.bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let mut route = network.route_by_proxy("https", "chat.test", 443).unwrap();
         route.direct.push(closed.local_addr().unwrap());
+        let through = reqwest::Proxy::all(format!("http://{}", listener.local_addr().unwrap()));
+        let tls = identity::service_config("").unwrap();
+        let plain = reqwest::Client::builder()
+            .use_preconfigured_tls(tls)
+            .proxy(through.unwrap())
+            .build()
+            .unwrap();
         let (pem, server) = identity::self_signed_server("chat.test").unwrap();
         let proxy = tokio::spawn(async move {
-            answer(&mut listener.accept().await.unwrap().0, "407 No").await;
+            for status in ["401 No", "407 No", "403 No", "?", "407 No", "403 No"] {
+                answer(&mut listener.accept().await.unwrap().0, status).await;
+            }
             let mut stream = listener.accept().await.unwrap().0;
             let outer = answer(&mut stream, "200 OK").await;
             let mut stream = identity::accept(stream, server).await.unwrap().0;
             (outer, answer(&mut stream, "204 Done").await, stream)
         });
-        let refused = route.dial().await.unwrap_err();
-        assert!(refused.kind == Kind::Proxy && refused.to_string().ends_with("it answered 407"));
+        for fault in
+            [ProxyFault::Login, ProxyFault::Login, ProxyFault::Refused, ProxyFault::Unreachable]
+        {
+            let error = route.dial().await.unwrap_err();
+            assert_eq!((error.kind, error.remedy), (Kind::Proxy(fault), Some(ProxyFault::REMEDY)));
+        }
+        for fault in [ProxyFault::Login, ProxyFault::LoginOrRefused] {
+            let error = plain.get("https://chat.test").send().await.unwrap_err();
+            assert_eq!(ProxyFault::of(&error), Some(fault));
+        }
 
         let client = Client::new(&Tls::new(&pem).unwrap(), Limits::Download).unwrap();
         let request = client.request(reqwest::Method::GET, "https://bob:x@chat.test/a?b");

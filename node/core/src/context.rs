@@ -154,7 +154,12 @@ impl NodeContext {
     /// The deadline of a call: shortly before the caller's `grpc-timeout`, so that an error can
     /// still reach it; at most `server.call_timeout_ms` from now.
     pub fn deadline(&self, headers: &HeaderMap) -> Instant {
-        let longest = self.longest();
+        self.extended_deadline(headers, Duration::ZERO)
+    }
+
+    /// As [`Self::deadline`], for a call that may take `extra` time if its caller waits so long.
+    pub fn extended_deadline(&self, headers: &HeaderMap, extra: Duration) -> Instant {
+        let longest = self.longest() + extra;
         let asked = headers.get("grpc-timeout").and_then(|value| value.to_str().ok());
         let asked = asked.and_then(grpc_timeout).map(|asked| asked - (asked / 10).min(ANSWER));
         asked.map_or(longest, |asked| longest.min(Instant::now() + asked))

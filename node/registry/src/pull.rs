@@ -366,6 +366,10 @@ pub(crate) fn of_upstream(error: UpstreamError) -> Status {
         UpstreamError::Failed { .. } | UpstreamError::Unreachable { .. } => {
             let message = format!("cannot fetch the image: {error}");
             let remedy = "correct the name, give the control nodes access to that registry (artifacts.http_registries if it has no HTTPS), or push the image here";
+            let remedy = match error {
+                UpstreamError::Unreachable { remedy: Some(shared), .. } => shared,
+                _ => remedy,
+            };
             let class = model::Class::FailedPrecondition;
             let rejection =
                 node_core::grpc_status::rejection(class, REGISTRY_FAILED, &message, remedy);

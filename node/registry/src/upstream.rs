@@ -46,6 +46,8 @@ pub enum UpstreamError {
         registry: String,
         /// The problem.
         problem: String,
+        /// The remedy, if the proxy is at fault.
+        remedy: Option<&'static str>,
     },
     /// It answered with an error, or cannot be trusted.
     #[error("{registry}: {problem}")]
@@ -61,7 +63,7 @@ impl UpstreamError {
     /// The error of a registry that has answered before. Its tag may have moved, so no earlier copy will do.
     pub(crate) fn after_answer(self) -> Self {
         match self {
-            Self::Unreachable { registry, problem } => Self::Failed { registry, problem },
+            Self::Unreachable { registry, problem, .. } => Self::Failed { registry, problem },
             other => other,
         }
     }

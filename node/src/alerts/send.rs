@@ -60,6 +60,11 @@ impl SendError {
         Self { text: text.into(), remedy: remedy.into(), retry_after: None, is_partial: false }
     }
 
+    fn of_proxy(fault: outbound::ProxyFault) -> Self {
+        let text = format!("the control node has no direct connection, and {fault}");
+        Self::new(text, outbound::ProxyFault::REMEDY)
+    }
+
     fn refused(refusal: &Refusal) -> Self {
         Self::new(format!("the receiver is not called: {refusal}"), Refusal::REMEDY)
     }
@@ -83,7 +88,7 @@ impl Sender for NetworkSender {
             let attempt = Box::pin(self.attempt(notifier, message));
             tokio::time::timeout(limit, attempt).await.unwrap_or_else(|_| {
                 Err(SendError::new(
-                    format!("the receiver did not answer within {limit:?}"),
+                    format!("the receiver did not answer within {limit:?}, but the message may have arrived"),
                     "check that the control nodes reach it, or raise their egress.send_timeout_ms",
                 ))
             })

@@ -102,6 +102,8 @@ impl Service for Notifiers {
         request: Request<v1::TestNotifierRequest>,
     ) -> Result<Response<v1::TestNotifierResponse>, Status> {
         let context = &self.context;
+        let send_time = Duration::from_millis(context.config.egress.send_timeout_ms);
+        let deadline = context.extended_deadline(request.metadata().as_ref(), send_time);
         let call = context.granted_in_tenant(request).await?;
         let key = api::resource::parse("resource", &call.request.resource).map_err(rejected)?;
         let Key::Object(tenant, ObjectKind::Notifier, name) = &key else {
@@ -125,16 +127,16 @@ impl Service for Notifiers {
         let entry = node_core::audit::Entry::new("notifier.test", &call.request.resource);
         node_core::audit::note(context, &call.caller, entry);
         let (sender, message) = (network_sender(context), self.message(tenant, name));
-        let sent = timeout_at(call.deadline, sender.send(&notifier, &message)).await;
+        let sent = timeout_at(deadline, sender.send(&notifier, &message)).await;
         let sent = sent.unwrap_or_else(|_| {
-            let remedy = "check that the control nodes reach it";
-            Err(SendError::new("the receiver did not answer in time", remedy))
+            let text = "the receiver did not answer in time, but the message may have arrived";
+            Err(SendError::new(text, "raise --timeout, or check that the control nodes reach it"))
         });
         sent.map_err(|error| {
             let text = format!("notifier {name} failed: {}", error.text);
             rejected(rejection(Class::FailedPrecondition, NOTIFIER_FAILED, &text, &error.remedy))
         })?;
-        Box::pin(self.end_failure(tenant, name, call.deadline)).await?;
+        Box::pin(self.end_failure(tenant, name, deadline)).await?;
         let node_id = context.node_id.0;
         Ok(Response::new(v1::TestNotifierResponse { message_id: message.id, node_id }))
     }

@@ -326,7 +326,8 @@ fn broken(url: &Url, error: &reqwest::Error) -> Failure {
     let error = outbound::Error::of(error);
     let (url, cause) = (shown(url), one_line(&error.to_string(), QUOTE_BYTES_MAX));
     if error.kind == outbound::Kind::Certificate {
-        let text = format!("{url} is not trusted: {cause}; to trust its authority, set spec.ca");
+        let remedy = error.remedy.unwrap_or("to trust its authority, set spec.ca");
+        let text = format!("{url} is not trusted: {cause}; {remedy}");
         Cause::Misconfigured.because(text)
     } else {
         Cause::Unreachable.because(format!("{url} cannot be reached: {cause}"))

@@ -76,6 +76,7 @@ fn broken(error: reqwest::Error) -> Failure {
     } else {
         "check the address, which is the one at which browsers open the console"
     };
+    let remedy = cause.remedy.unwrap_or(remedy);
     Failure::of(exit::ERROR, "UNREACHABLE", format!("{place} cannot be reached: {cause}"), remedy)
 }
 

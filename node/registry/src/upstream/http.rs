@@ -73,10 +73,11 @@ pub(crate) fn failed(registry: &str, error: &(dyn Error + 'static)) -> UpstreamE
     let error = outbound::Error::of(error);
     let (registry, problem) = (registry.to_owned(), error.to_string());
     if error.kind == Kind::Certificate {
-        let problem = format!("{problem}; to trust its authority, apply a Registry with `ca`");
+        let remedy = error.remedy.unwrap_or("to trust its authority, apply a Registry with `ca`");
+        let problem = format!("{problem}; {remedy}");
         UpstreamError::Failed { registry, problem }
     } else {
-        UpstreamError::Unreachable { registry, problem }
+        UpstreamError::Unreachable { registry, problem, remedy: error.remedy }
     }
 }
 

@@ -134,13 +134,10 @@ fn of_client(error: outbound::Error) -> SendError {
     let reach = "check the url in the secret, and that the control nodes reach it";
     match error.kind {
         Kind::Certificate => SendError::new(
-            "the receiver's certificate is not trusted",
-            "renew it, correct the url, or set its authority as the secret's value ca",
+            format!("the receiver is not trusted: {error}"),
+            error.remedy.unwrap_or("set its authority as the secret's value ca"),
         ),
-        Kind::Proxy => SendError::new(
-            "the receiver was reached neither directly nor through the proxy",
-            "check the proxy of the control nodes, its login, and that it permits the receiver",
-        ),
+        Kind::Proxy(fault) => SendError::of_proxy(fault),
         Kind::Connection(io::ErrorKind::ConnectionRefused) => {
             SendError::new("the receiver refused the connection", reach)
         }

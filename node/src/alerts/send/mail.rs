@@ -46,8 +46,10 @@ pub(super) async fn send(
     let mut session =
         Box::pin(open(host, port, config.tls, &tls, &hello)).await.map_err(of_relay)?;
     let sent = Box::pin(submit(&mut session, login, &mail)).await;
-    // A relay that does not answer QUIT must not fail the attempt, because the mail would be sent again.
-    let _closed = tokio::time::timeout(Duration::from_secs(1), session.abort()).await;
+    // The wait for the answer to QUIT must not use up the attempt's time, because the mail would be sent again.
+    tokio::spawn(async move {
+        let _closed = tokio::time::timeout(Duration::from_secs(1), session.abort()).await;
+    });
     sent.map_err(of_relay)?.map_or(Ok(()), |rejected| Err(of_recipient(&rejected, message)))
 }
 
@@ -183,9 +185,12 @@ fn of_relay(error: RelayError) -> SendError {
             SendError::new("the mail relay does not offer STARTTLS", "change the setting mail.tls")
         }
         (RelayError::Outbound(error), _) if error.kind == Kind::Certificate => SendError::new(
-            "the mail relay's certificate is not trusted",
-            "name the file with its authority in the setting mail.ca",
+            format!("the mail relay is not trusted: {error}"),
+            error.remedy.unwrap_or("name the file with its authority in the setting mail.ca"),
         ),
+        (RelayError::Outbound(outbound::Error { kind: Kind::Proxy(fault), .. }), _) => {
+            SendError::of_proxy(fault)
+        }
         _ => SendError::new("the connection to the mail relay failed", settings),
     }
 }

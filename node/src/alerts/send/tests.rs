@@ -230,7 +230,10 @@ async fn busy_dropping_and_silent_receivers_are_failures() {
     let node = start(config, &[&silent.address]).await;
     set(&node, &[("url", silent.url().as_str())]).await;
     let error = send(&node, &notifier(NotifierType::Webhook)).await.unwrap_err();
-    assert_eq!(error.text, "the receiver did not answer within 100ms");
+    assert_eq!(
+        error.text,
+        "the receiver did not answer within 100ms, but the message may have arrived"
+    );
 }
 
 #[test]
@@ -285,7 +288,7 @@ async fn self_signed_relay_is_trusted_only_with_its_file() {
     let origin = Origin { control_plane: String::new(), console: None, now: Timestamp(0) };
     let (to, message) = (["ops@example.com".to_owned()], message(vec![alert("lost")]));
     let error = mail::send(&config, &to, &message, &origin).await.unwrap_err();
-    assert_eq!(error.text, "the mail relay's certificate is not trusted");
+    assert!(error.text.contains("self-signed") && error.remedy.contains("mail.ca"), "{error}");
     config.ca = file.path().to_owned();
     mail::send(&config, &to, &message, &origin).await.unwrap();
     assert_eq!(listener.take().len(), 1);

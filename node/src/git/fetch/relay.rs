@@ -12,7 +12,7 @@ use node_core::{
     config::GitConfig,
     egress::{EgressFilter, LookupError},
 };
-use outbound::{Kind, ProxiedTcp, Route};
+use outbound::{Kind, ProxiedTcp, ProxyFault, Route};
 use std::{
     io,
     net::{IpAddr, Ipv4Addr},
@@ -158,7 +158,10 @@ impl Relay {
 
 fn not_connected(error: outbound::Error) -> FetchError {
     FetchError::unreachable(match error.kind {
-        Kind::Proxy => "the control node's proxy made no connection to the server",
+        Kind::Proxy(fault) => {
+            let fault = format!("on the control node, {fault}");
+            return Reason::Unreachable.error(fault, ProxyFault::REMEDY);
+        }
         Kind::Connection(io::ErrorKind::ConnectionRefused) => "the server refuses the connection",
         _ => "no connection to the server could be made",
     })
