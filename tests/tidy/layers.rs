@@ -112,7 +112,7 @@ fn imports_between_modules(folder: &str) -> BTreeSet<(String, String)> {
     edges
 }
 
-/// `a` and `d` of a text that starts with `{a::{b, c}, d}`.
+/// Returns `a` and `d` for a string that starts with `{a::{b, c}, d}`.
 fn first_segments(text: &str) -> Vec<&str> {
     let (mut starts, mut depth) = (vec![text], 0);
     for (at, letter) in text.char_indices() {

@@ -134,7 +134,7 @@ impl Route {
 
 type Attempt<'a> = BoxFuture<'a, Result<TcpStream, Error>>;
 
-/// Starts the second attempt when the first has failed or is slow. A slow one goes on, and may still win.
+/// Starts the second attempt when the first has failed or is slow. A slow one continues, and may still win.
 fn fall_back<'a>(
     mut first: Attempt<'a>,
     second: Attempt<'a>,
