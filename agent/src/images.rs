@@ -19,6 +19,7 @@ mod stream;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -51,6 +52,19 @@ impl ImageError {
     }
 }
 
+/// How far the download of an image has come.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DownloadProgress {
+    /// The bytes of all its parts that are here, including those of earlier attempts.
+    pub received_bytes: u64,
+    /// The bytes of all its parts, as far as they are known.
+    pub total_bytes: u64,
+    /// The recent rate.
+    pub bytes_per_second: u64,
+    /// The time since the last byte arrived, or since the download began.
+    pub idle: Duration,
+}
+
 /// The images that have to be on this host before a workload starts: its own, and the contents of its volumes.
 pub(crate) fn needed_by(workload: &Workload) -> impl Iterator<Item = Digest> + '_ {
     std::iter::once(workload.image).chain(workload.process.contents())
@@ -62,11 +76,22 @@ pub trait HostImages: Send + Sync + 'static {
     fn present(&self) -> BoxFuture<'_, Result<BTreeSet<Digest>, ImageError>>;
 
     /// Downloads, verifies and unpacks an image. Succeeds at once if it is present.
+    ///
+    /// It continues after each break of the link, and fails only for another cause. Dropping the future ends the
+    /// download, whose bytes stay until [`HostImages::retain`] drops them.
     fn fetch<'a>(
         &'a self,
         tenant: &'a Name,
         image: Digest,
     ) -> BoxFuture<'a, Result<(), ImageError>>;
+
+    /// The progress of an image while [`HostImages::fetch`] downloads it or waits for the link.
+    fn progress(&self, _image: Digest) -> Option<DownloadProgress> {
+        None
+    }
+
+    /// Limits all downloads of this host together.
+    fn limit_rate(&self, _bytes_per_second: Option<u64>) {}
 
     /// Reads all files of a present image, and replaces the damaged ones. The image stays present if that fails.
     fn repair<'a>(
