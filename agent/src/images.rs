@@ -1,12 +1,11 @@
 //! Images on this host: downloaded by digest from any control node, verified, unpacked once.
 //!
 //! Of an application image the host gets only the files that it needs and lacks (`stored/files`).
-//! A download resumes where the last one stopped, from any node. An unpacked image has passed
+//! A download resumes where the last one stopped, from any node (`transfer`). An unpacked image has passed
 //! validation and has the ordered digest. The description of its modules lies beside it, so
 //! starting a job does not read the image. A container image consists of several parts, whose unpacked
 //! layers are shared (`container`, `layer`). [`FakeImages`] is for simulation.
 
-mod any_node;
 mod checksum;
 mod container;
 pub(crate) mod distribution;
@@ -14,7 +13,7 @@ pub(crate) mod layer;
 mod modules;
 mod prune;
 pub mod stored;
-mod stream;
+mod transfer;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -26,9 +25,10 @@ use futures::future::BoxFuture;
 use guard::spec::ModuleSpec;
 use model::{Digest, Name, Workload};
 
-pub use any_node::NodeError;
 pub use stored::StoredImages;
-pub use stream::DownloadStream;
+pub use transfer::{
+    DownloadSource, DownloadStream, Downloader, NodeError, PartProgress, WithoutLink,
+};
 
 /// Reasons for a missing image.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -55,13 +55,13 @@ impl ImageError {
 /// How far the download of an image has come.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DownloadProgress {
-    /// The bytes of all its parts that are here, including those of earlier attempts.
+    /// The bytes of its missing parts that are here, including those of earlier attempts.
     pub received_bytes: u64,
-    /// The bytes of all its parts, as far as they are known.
+    /// The bytes of the parts that were missing when the fetch began, as far as they are known.
     pub total_bytes: u64,
     /// The recent rate.
     pub bytes_per_second: u64,
-    /// The time since the last byte arrived, or since the download began.
+    /// The time since the last byte arrived, a busy node answered, or the download began.
     pub idle: Duration,
 }
 
@@ -85,7 +85,7 @@ pub trait HostImages: Send + Sync + 'static {
         image: Digest,
     ) -> BoxFuture<'a, Result<(), ImageError>>;
 
-    /// The progress of an image while [`HostImages::fetch`] downloads it or waits for the link.
+    /// The progress of an image while [`HostImages::fetch`] waits for the link, downloads or unpacks it.
     fn progress(&self, _image: Digest) -> Option<DownloadProgress> {
         None
     }
@@ -118,7 +118,8 @@ pub trait HostImages: Send + Sync + 'static {
     }
 
     /// Removes unused images, except the newest of each application, and unfinished downloads of
-    /// unused images. Returns the remaining images. Do not fetch images meanwhile.
+    /// unused images. Returns the remaining images. It keeps those that are being fetched, and removes
+    /// nothing while one is being unpacked.
     fn retain(
         &self,
         in_use: BTreeSet<Digest>,

@@ -3,9 +3,11 @@
 use agent::{
     ControlNodePool,
     guard::spec::ModuleSpec,
-    images::{DownloadStream, FakeImages, HostImages, ImageError, NodeError},
+    images::{
+        DownloadSource, Downloader, FakeImages, HostImages, ImageError, NodeError, WithoutLink,
+    },
 };
-use api::{network::RpcChannel, v1};
+use api::v1;
 use artifact::{
     ImageLimits,
     app_image::files::{FileList, selection},
@@ -32,22 +34,24 @@ pub(crate) static DOWNLOADED_BYTES: AtomicU64 = AtomicU64::new(0);
 
 /// Downloads each image once, and keeps only its digest.
 pub(crate) struct DiscardedImages {
-    control_nodes: Arc<ControlNodePool>,
+    downloader: Downloader,
     present: FakeImages,
     turn: Mutex<()>,
 }
 
 impl DiscardedImages {
     pub(crate) fn new(control_nodes: Arc<ControlNodePool>) -> Self {
-        Self { control_nodes, present: FakeImages::default(), turn: Mutex::default() }
+        let downloader = Downloader::new(control_nodes, IDLE);
+        Self { downloader, present: FakeImages::default(), turn: Mutex::default() }
     }
 
     /// Asks for the list of the image's files, and then for those that this host needs. A small image comes at once.
     async fn download(&self, tenant: &Name, image: Digest) -> Result<(), ImageError> {
-        let (nodes, list) = (&self.control_nodes, OnceLock::new());
-        nodes.download_from_any(|calls, max| discard((calls, max), (tenant, image), &list)).await?;
+        let (progress, list) = (Arc::default(), OnceLock::new());
+        let attempt = |source| Box::pin(discard(source, (tenant, image), &list));
+        self.downloader.download(&progress, WithoutLink::Wait, attempt).await?;
         let Some(files) = list.get() else { return Ok(()) };
-        nodes.download_from_any(|calls, max| discard((calls, max), (tenant, image), &list)).await?;
+        self.downloader.download(&progress, WithoutLink::Wait, attempt).await?;
         IMAGE_BYTES.fetch_add(files.zip_bytes, Ordering::Relaxed);
         Ok(())
     }
@@ -86,7 +90,7 @@ impl HostImages for DiscardedImages {
 
 /// Fetches the list into `list`, or the needed files if the list is there.
 async fn discard(
-    (calls, size_bytes_max): (RpcChannel, u64),
+    source: DownloadSource,
     (tenant, image): (&Name, Digest),
     list: &OnceLock<FileList>,
 ) -> Result<(), NodeError> {
@@ -97,10 +101,10 @@ async fn discard(
         tenant: tenant.to_string(),
         digest: image.to_string(),
         offset: 0,
-        size_bytes_max,
+        size_bytes_max: 0,
         selection: Some(v1::ImageSelection { files: files.into(), offset: 0 }),
     };
-    let mut chunks = DownloadStream::open(calls, image, asked, IDLE).await?;
+    let mut chunks = source.open(image, asked).await?;
     let (is_first, is_selection) = (list.get().is_none(), chunks.is_selection());
     let mut encoded = Vec::new();
     while let Some(chunk) = chunks.chunk().await? {

@@ -14,13 +14,14 @@ use artifact::container::{
 };
 use guard::files::removed;
 use guard::layout::{ContainerImage, DESCRIPTION, LAYERS};
-use model::{Digest, Name};
+use model::Digest;
 use nix::unistd::syncfs;
 use storage::Disk;
 
 use super::layer::unpack;
 use super::modules::UnpackedImage;
 use super::stored::{StoredImages, blocking, digest_in_store, disk_error, store_error};
+use super::transfer::Fetch;
 use super::{ImageError, checksum};
 
 /// The file with the archive of a chart.
@@ -29,7 +30,7 @@ pub(super) const CHART: &str = "chart.tgz";
 const PARTIAL: &str = ".partial";
 /// Digits of a digest in the name of a layer's folder. Options of a mount name all layers and are short.
 const LAYER_NAME_CHARS: usize = 24;
-/// A repair holds up pruning and other repairs, so it leaves the rest of a longer download to its next attempt.
+/// A repair holds up other repairs, so it leaves the rest of a longer download to its next attempt.
 const REPAIR_DOWNLOAD_MAX: Duration = Duration::from_secs(1_800);
 
 impl<D: Disk> StoredImages<D> {
@@ -42,19 +43,20 @@ impl<D: Disk> StoredImages<D> {
     /// Fetches and unpacks what a container image or a chart consists of. Describes it in `folder`.
     pub(super) async fn unpack_parts(
         &self,
-        tenant: &Name,
+        fetch: &Fetch,
         image: Digest,
         folder: PathBuf,
     ) -> Result<UnpackedImage, ImageError> {
-        let manifest = self.manifest_of(tenant, image).await?;
+        let manifest = self.manifest_of(fetch, image).await?;
         let Some(chart) = manifest.chart() else {
-            let container = self.unpack_container(tenant, image, manifest, &[]).await?;
+            let container = self.unpack_container(fetch, image, manifest, &[]).await?;
             let text = serde_json::to_vec(&container).unwrap_or_default();
             blocking(move || describe(&folder, DESCRIPTION, &text)).await.map_err(transient)?;
             return Ok(UnpackedImage::Container { container: Box::new(container) });
         };
         let archive = digest_of_model(&chart.digest);
-        self.ensure_blob(tenant, archive).await?;
+        let _turn = self.turn(fetch, archive).await;
+        self.ensure_blob(fetch, archive).await?;
         let blob = artifact::blobs_folder(&self.images).join(hex::encode(archive.0));
         let written = blocking(move || describe(&folder, CHART, &fs::read(blob)?)).await;
         written.map_err(transient)?;
@@ -64,14 +66,14 @@ impl<D: Disk> StoredImages<D> {
     /// Unpacks the layers that are missing or `damaged`.
     pub(super) async fn unpack_container(
         &self,
-        tenant: &Name,
+        fetch: &Fetch,
         image: Digest,
         manifest: OciManifest,
         damaged: &[String],
     ) -> Result<ContainerImage, ImageError> {
         let config = digest_of_model(&manifest.config.digest);
         let config =
-            ImageConfig::read(&self.fetched(tenant, config).await?).map_err(unusable(image))?;
+            ImageConfig::read(&self.fetched(fetch, config).await?).map_err(unusable(image))?;
         let here = std::env::consts::ARCH;
         if config.platform.architecture() != Some(here) && !config.platform.is_unknown() {
             let built = &config.platform.architecture;
@@ -86,6 +88,9 @@ impl<D: Disk> StoredImages<D> {
         }
         let names = layer_names(ids);
         let is_needed = |name: &String| damaged.contains(name) || !self.layers.join(name).exists();
+        for (layer, _) in manifest.layers.iter().zip(&names).filter(|(_, name)| is_needed(name)) {
+            self.fetches.part(fetch, digest_of_model(&layer.digest)).announce(layer.size_bytes);
+        }
         for (at, (layer, diff_id)) in manifest.layers.iter().zip(ids).enumerate() {
             // An update must not wait for the repair of a layer that it shares.
             if !is_needed(&names[at]) {
@@ -93,10 +98,9 @@ impl<D: Disk> StoredImages<D> {
             }
             let packed = digest_of_model(&layer.digest);
             // Another image may be unpacking the same layer.
-            let turn = self.turn(packed);
-            let _turn = turn.lock().await;
+            let turn = self.turn(fetch, packed).await;
             if is_needed(&names[at]) {
-                let download = Box::pin(self.ensure_blob(tenant, packed));
+                let download = Box::pin(self.ensure_blob(fetch, packed));
                 if damaged.is_empty() {
                     download.await?;
                 } else {
@@ -105,7 +109,8 @@ impl<D: Disk> StoredImages<D> {
                         ImageError::transient(format!("layer {packed} has not arrived yet"))
                     })??;
                 }
-                self.unpack_layer(packed, (*diff_id, &names[at]), &names[..at]).await?;
+                let locks = (turn, fetch.working());
+                self.unpack_layer(packed, (*diff_id, &names[at]), &names[..at], locks).await?;
             }
         }
         Ok(ContainerImage { layers: names, process: config.config })
@@ -114,18 +119,18 @@ impl<D: Disk> StoredImages<D> {
     /// The manifest for this host's architecture.
     pub(super) async fn manifest_of(
         &self,
-        tenant: &Name,
+        fetch: &Fetch,
         image: Digest,
     ) -> Result<OciManifest, ImageError> {
         let unusable = || unusable(image);
-        let found = self.fetched(tenant, image).await?;
+        let found = self.fetched(fetch, image).await?;
         let index = match OciDocument::read(&found).map_err(unusable())? {
             OciDocument::Manifest(manifest) => return Ok(manifest),
             OciDocument::Index(index) => index,
         };
         let own =
             for_architecture(&index, std::env::consts::ARCH, &machine()).map_err(unusable())?;
-        let own = self.fetched(tenant, digest_of_model(&own.digest)).await?;
+        let own = self.fetched(fetch, digest_of_model(&own.digest)).await?;
         match OciDocument::read(&own).map_err(unusable())? {
             OciDocument::Manifest(manifest) => Ok(manifest),
             OciDocument::Index(_) => Err(ImageError::permanent(format!(
@@ -137,10 +142,10 @@ impl<D: Disk> StoredImages<D> {
     /// Fetches a small document.
     pub(super) async fn fetched(
         &self,
-        tenant: &Name,
+        fetch: &Fetch,
         digest: Digest,
     ) -> Result<Vec<u8>, ImageError> {
-        self.ensure_blob(tenant, digest).await?;
+        self.ensure_blob(fetch, digest).await?;
         self.document(digest).await
     }
 
@@ -150,16 +155,18 @@ impl<D: Disk> StoredImages<D> {
         Ok(read.map_err(|fault| disk_error(&fault))?.to_vec())
     }
 
+    /// The thread holds the `locks`, because it goes on when the fetch is dropped.
     async fn unpack_layer(
         &self,
         packed: Digest,
         (diff_id, name): (artifact::Digest, &str),
         lower: &[String],
+        locks: impl Send + 'static,
     ) -> Result<(), ImageError> {
         let blob = artifact::blobs_folder(&self.images).join(hex::encode(packed.0));
         let (layers, to) = (self.layers.clone(), self.layers.join(name));
         let lower: Vec<PathBuf> = lower.iter().map(|name| layers.join(name)).collect();
-        let unpacked = blocking(move || {
+        let unpack_here = move || {
             let part = to.with_extension(&PARTIAL[1..]);
             remove_folder(&part)?;
             unpack(&blob, &diff_id, &part, &lower).inspect_err(|_| drop(remove_folder(&part)))?;
@@ -172,8 +179,9 @@ impl<D: Disk> StoredImages<D> {
             syncfs(File::open(&part)?)?;
             fs::rename(&part, &to)?;
             File::open(&layers)?.sync_all()
-        });
-        unpacked.await.map_err(|error| {
+        };
+        let unpacked = blocking(move || unpack_here().map(|()| locks));
+        let _locks = unpacked.await.map_err(|error| {
             let message = format!("layer {packed}: {error}");
             match error.kind() {
                 io::ErrorKind::InvalidData => ImageError::permanent(message),

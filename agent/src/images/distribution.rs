@@ -11,8 +11,8 @@ use futures::future::BoxFuture;
 use model::{Digest, Name};
 use storage::Disk;
 
-use super::ImageError;
 use super::stored::{StoredImages, blocking, store_error};
+use super::{ImageError, WithoutLink};
 
 /// The place from which a host gets distributions.
 pub(crate) trait DistributionSource: Send + Sync + 'static {
@@ -33,19 +33,19 @@ impl<D: Disk> DistributionSource for StoredImages<D> {
         folder: &'a Path,
     ) -> BoxFuture<'a, Result<(), ImageError>> {
         async move {
-            let manifest = self.fetched(tenant, manifest).await?;
+            let fetch = self.fetches.begin(tenant, manifest, WithoutLink::Wait).await;
+            let manifest = self.fetched(&fetch, manifest).await?;
             let files = artifact::distribution::files_for(&manifest, std::env::consts::ARCH);
             for (name, digest) in files.map_err(ImageError::permanent)? {
                 let id = Digest(*digest.as_bytes());
-                let turn = self.turn(id);
-                let _turn = turn.lock().await;
-                self.ensure_blob(tenant, id).await?;
+                let _turn = self.turn(&fetch, id).await;
+                self.ensure_blob(&fetch, id).await?;
                 // A command of an earlier attempt may have changed the file through its link.
                 let check =
                     self.store.verify(&digest).await.map_err(|error| store_error(&error))?;
                 if matches!(check, BlobCheck::Bad) {
                     self.store.delete(&digest).await.map_err(|error| store_error(&error))?;
-                    self.ensure_blob(tenant, id).await?;
+                    self.ensure_blob(&fetch, id).await?;
                 }
                 let blob = artifact::blobs_folder(&self.images).join(digest.to_hex());
                 let file = folder.join(&name);

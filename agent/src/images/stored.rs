@@ -15,11 +15,12 @@ use guard::layout::{DESCRIPTION, LAYERS, UNPACKED};
 use guard::spec::ModuleSpec;
 use model::{Digest, Name};
 use storage::{Disk, with_causes};
-use tonic::Status;
+use tokio::sync::OwnedMutexGuard;
 
 use super::modules::{UnpackedImage, digest_of_file, lone_module, spec_of};
 use super::prune::prune;
-use super::{HostImages, ImageError};
+use super::transfer::{Fetch, Fetches};
+use super::{DownloadProgress, Downloader, HostImages, ImageError, WithoutLink};
 use crate::config::AgentConfig;
 use crate::control::nodes::ControlNodePool;
 use crate::driver::guarded::CACHE;
@@ -40,7 +41,8 @@ pub struct StoredImages<D: Disk> {
     pub(super) store: Store<D>,
     inspector: Inspector,
     limits: ImageLimits,
-    control_nodes: Arc<ControlNodePool>,
+    downloader: Downloader,
+    pub(super) fetches: Fetches,
     /// The folder of the blob store.
     pub(super) images: PathBuf,
     /// The folder with the caches of images that came file by file.
@@ -50,14 +52,14 @@ pub struct StoredImages<D: Disk> {
     pub(super) layers: PathBuf,
     /// The driver's cache of compiled modules.
     compiled: PathBuf,
-    chunk_bytes: usize,
-    idle: Duration,
+    /// The smallest and the largest chunk that the store takes.
+    chunk_bytes: (usize, usize),
     kept: usize,
     /// One lock per image, so that two jobs share a download.
     fetching: Mutex<BTreeMap<Digest, Arc<tokio::sync::Mutex<()>>>>,
     /// Programs whose digest this agent has checked. A power cut may leave zeros in a file of the right size.
     verified: Mutex<BTreeSet<PathBuf>>,
-    /// Held during a repair, whose temporary files must not be pruned.
+    /// Held during a repair.
     repairing: tokio::sync::Mutex<()>,
 }
 
@@ -77,19 +79,21 @@ impl<D: Disk> StoredImages<D> {
         let layers = config.data.join(LAYERS);
         disk.create_dir(&unpacked).await?;
         disk.create_dir(&layers).await?;
+        let idle = Duration::from_millis(config.work.download_idle_ms);
+        let artifact::StoreConfig { chunk_bytes_min, chunk_bytes_max, .. } = config.store;
         Ok(Self {
             disk,
             store,
             inspector: Inspector::new(config.image_limits.clone()),
             limits: config.image_limits.clone(),
-            control_nodes,
+            downloader: Downloader::new(control_nodes, idle),
+            fetches: Fetches::default(),
             files: root.join("files"),
             images: root,
             unpacked,
             layers,
             compiled: config.data.join(CACHE),
-            chunk_bytes: config.store.chunk_bytes_max as usize,
-            idle: Duration::from_millis(config.work.download_idle_ms),
+            chunk_bytes: (chunk_bytes_min as usize, chunk_bytes_max as usize),
             kept: config.work.images_kept,
             fetching: Mutex::default(),
             verified: Mutex::default(),
@@ -121,21 +125,21 @@ impl<D: Disk> StoredImages<D> {
     }
 
     async fn ensure_present(&self, tenant: &Name, image: Digest) -> Result<(), ImageError> {
-        let turn = self.turn(image);
-        let _turn = turn.lock().await;
+        let fetch = self.fetches.begin(tenant, image, WithoutLink::Wait).await;
+        let _turn = self.turn(&fetch, image).await;
         if self.is_present(image).await? {
             return Ok(());
         }
-        self.fetch_and_unpack(tenant, image).await
+        self.fetch_and_unpack(&fetch, image).await
     }
 
-    async fn fetch_and_unpack(&self, tenant: &Name, image: Digest) -> Result<(), ImageError> {
-        let description = match Box::pin(self.fetch_files_of(tenant, image)).await? {
+    async fn fetch_and_unpack(&self, fetch: &Fetch, image: Digest) -> Result<(), ImageError> {
+        let description = match Box::pin(self.fetch_files_of(fetch, image)).await? {
             Some(manifest) => UnpackedImage::Application(manifest),
             None => {
-                self.ensure_blob(tenant, image).await?;
+                self.ensure_blob(fetch, image).await?;
                 if self.is_container(image).await? {
-                    self.unpack_parts(tenant, image, self.folder(image)).await?
+                    self.unpack_parts(fetch, image, self.folder(image)).await?
                 } else {
                     UnpackedImage::Application(Box::new(self.unpack(image).await?))
                 }
@@ -185,23 +189,29 @@ impl<D: Disk> StoredImages<D> {
         is_intact
     }
 
-    /// The lock of an image or a layer.
-    pub(super) fn turn(&self, digest: Digest) -> Arc<tokio::sync::Mutex<()>> {
-        let mut fetching = storage::lock(&self.fetching);
-        fetching.retain(|_, turn| Arc::strong_count(turn) > 1);
-        fetching.entry(digest).or_default().clone()
+    /// Takes the lock of an image or a layer.
+    pub(super) async fn turn(&self, fetch: &Fetch, digest: Digest) -> OwnedMutexGuard<()> {
+        let turn = {
+            let mut fetching = storage::lock(&self.fetching);
+            fetching.retain(|_, turn| Arc::strong_count(turn) > 1);
+            fetching.entry(digest).or_default().clone()
+        };
+        fetch.wait_for(turn.lock_owned()).await
     }
 
     /// Downloads content that this host lacks.
     pub(super) async fn ensure_blob(
         &self,
-        tenant: &Name,
+        fetch: &Fetch,
         digest: Digest,
     ) -> Result<(), ImageError> {
         let blob = self.store.blob(&digest_in_store(digest)).await;
         match blob.map_err(|fault| disk_error(&fault))? {
-            Some(_) => Ok(()),
-            None => self.download(tenant, digest, None).await,
+            Some(blob) => {
+                self.fetches.part(fetch, digest).set(blob.size_bytes, blob.size_bytes);
+                Ok(())
+            }
+            None => Box::pin(self.download(fetch, digest, None)).await,
         }
     }
 
@@ -251,6 +261,14 @@ impl<D: Disk> HostImages for StoredImages<D> {
         self.ensure_present(tenant, image).boxed()
     }
 
+    fn progress(&self, image: Digest) -> Option<DownloadProgress> {
+        self.fetches.progress(image)
+    }
+
+    fn limit_rate(&self, bytes_per_second: Option<u64>) {
+        self.downloader.limit_rate(bytes_per_second);
+    }
+
     fn repair<'a>(
         &'a self,
         tenant: &'a Name,
@@ -297,11 +315,13 @@ impl<D: Disk> HostImages for StoredImages<D> {
 
     fn retain(
         &self,
-        in_use: BTreeSet<Digest>,
+        mut in_use: BTreeSet<Digest>,
     ) -> BoxFuture<'_, Result<BTreeSet<Digest>, ImageError>> {
         async move {
-            let Ok(_no_repair) = self.repairing.try_lock() else { return self.present().await };
-            let (mut needed, mut layers) = (in_use.clone(), BTreeSet::new());
+            let Some(_held) = self.fetches.hold() else { return self.present().await };
+            let ((fetched, mut needed), mut layers) = (self.fetches.digests(), BTreeSet::new());
+            in_use.extend(fetched);
+            needed.extend(&in_use);
             for image in &in_use {
                 let (parts, names) = self.parts(*image).await;
                 needed.extend(parts);
@@ -354,9 +374,4 @@ pub(super) fn disk_error(fault: &storage::Fault) -> ImageError {
 
 pub(super) fn store_error(error: &StoreError) -> ImageError {
     ImageError::transient(with_causes(error))
-}
-
-pub(super) fn rejected(image: Digest, status: &Status) -> ImageError {
-    let text = api::status::ClientError::from(status.clone());
-    ImageError::transient(format!("could not fetch image {image}: {text}"))
 }

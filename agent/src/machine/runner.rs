@@ -60,6 +60,10 @@ fn allowed(is_allowed: bool, setting: &str) -> Step {
     })
 }
 
+fn deleted() -> OperationResult {
+    OperationResult::Skipped("the operation was deleted".to_owned())
+}
+
 impl OperationRunner {
     pub(crate) fn new(
         config: MachineConfig,
@@ -224,10 +228,21 @@ impl OperationRunner {
             .ok()
             .and_then(|now| now.order);
         if order.is_none_or(|order| order.id != id) {
-            return Err(OperationResult::Skipped("the operation was deleted".to_owned()));
+            return Err(deleted());
         }
         self.report(id, v1::HostRunState::Running, step);
         Ok(())
+    }
+
+    /// Ends a download, which may take days, when its run is no longer ordered.
+    async fn while_ordered<T>(&self, id: u64, download: impl Future<Output = T>) -> Step<T> {
+        let mut situation = self.situation.clone();
+        let is_over = |now: &OperationInput| now.order.is_none_or(|order| order.id != id);
+        tokio::select! {
+            biased;
+            ended = download => Ok(ended),
+            _ = situation.wait_for(is_over) => Err(deleted()),
+        }
     }
 
     /// Returns the reason if the command has failed and may be tried again.
@@ -338,7 +353,7 @@ impl OperationRunner {
             |error| OperationResult::Failed(format!("could not get the program: {error}"));
         for attempt in 0..ATTEMPTS {
             self.begin(journal.id, attempt, "downloading the program").await?;
-            match images.fetch(tenant, image).await {
+            match self.while_ordered(journal.id, images.fetch(tenant, image)).await? {
                 Ok(()) => break,
                 Err(error) if attempt + 1 == ATTEMPTS => return Err(unusable(error)),
                 Err(_) => {}

@@ -1,8 +1,10 @@
 //! The operator with commands that only change files.
 
 use super::*;
-use crate::{config::MachineConfig, images::FakeImages};
+use crate::images::{FakeImages, HostImages, StoredImages};
+use crate::{AgentConfig, ControlNodePool, config::MachineConfig};
 use std::{fs, path::Path, sync::Arc};
+use storage::disk::real::{RealDisk, RealDiskConfig};
 use tokio::task::JoinSet;
 use v1::HostRunState::{Failed, Running, Skipped, Succeeded};
 
@@ -22,11 +24,17 @@ fn start(
         boot_id_file: root.join("boot"),
         ..MachineConfig::default()
     };
-    let (operator, link) = OperationRunner::new(
-        config,
-        root,
-        (Arc::new(FakeImages::default()), model::Name::new("acme").unwrap()),
-    );
+    start_with(config, root, action, Arc::new(FakeImages::default()))
+}
+
+fn start_with(
+    config: MachineConfig,
+    root: &Path,
+    action: HostAction,
+    images: Arc<dyn HostImages>,
+) -> (OperationHandle, JoinSet<AgentUpgrade>) {
+    let (operator, link) =
+        OperationRunner::new(config, root, (images, model::Name::new("acme").unwrap()));
     link.situation.send_modify(|now| {
         (now.order, now.in_contact) = (Some(OperationOrder { id: 7, action, is_late: false }), true)
     });
@@ -107,4 +115,26 @@ async fn order_that_comes_after_its_window_does_not_begin() {
     });
     reaches(&mut link, Skipped, "after its window").await;
     assert!(!root.path().join("rebooted").exists());
+}
+
+#[tokio::test]
+async fn upgrade_waits_for_its_link_until_it_is_deleted() {
+    let root = machine();
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let dial = |addr: &str| {
+        let (tcp, wire) = (api::Tcp::default(), Default::default());
+        api::network::channel(&tcp, addr, api::network::plain, wire).map(api::network::rpc_channel)
+    };
+    let known = vec![silent.local_addr().unwrap().to_string()];
+    let nodes = Arc::new(ControlNodePool::with_dial(dial, (known, 1)));
+    let disk = RealDisk::start(&RealDiskConfig::new()).unwrap();
+    let images = StoredImages::open(disk, &AgentConfig::new(root.path().to_owned()), nodes).await;
+    let (images, program) = (Arc::new(images.unwrap()), model::Digest([1; 32]));
+    let config = MachineConfig { allow_upgrade: true, ..MachineConfig::default() };
+    let (mut link, _task) =
+        start_with(config, root.path(), HostAction::Upgrade(program), images.clone());
+    reaches(&mut link, Running, "downloading").await;
+    link.situation.send_modify(|now| now.order = None);
+    reaches(&mut link, Skipped, "deleted").await;
+    assert_eq!(images.progress(program), None);
 }

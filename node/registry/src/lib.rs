@@ -9,7 +9,7 @@
 //! Reading order: `local_store` (this node's disk), `peers` (copies on other nodes), `upload`,
 //! `finish`, `content` (what clients of the registry push), `resolve` and `describe` (images by
 //! name), `charts` (of classic repositories), `containers` (of application images),
-//! `file_lists` and `selection` (the files that a host lacks),
+//! `file_lists` and `selection` (the files that a host lacks), `paced` (downloads of agents),
 //! `repair` (fetches missing content, removes unused content).
 
 #![expect(missing_docs, reason = "items are public only for the other layers of the node")]
@@ -27,6 +27,7 @@ mod file_lists;
 mod finish;
 mod local_store;
 pub mod npm;
+mod paced;
 mod packed;
 pub mod peer_service;
 mod peers;

@@ -58,6 +58,13 @@ pub struct Selection {
     ahead: (u64, Bytes),
 }
 
+impl Selection {
+    /// The bytes that have not been read yet.
+    pub(crate) fn left_bytes(&self) -> u64 {
+        self.size_bytes - self.offset
+    }
+}
+
 impl Artifacts {
     /// Finds a selection of an item from [`Artifacts::for_download`]; `None` if the item is sent only as a whole.
     pub async fn select(
@@ -97,7 +104,7 @@ impl Artifacts {
             let bytes_max = chunk_bytes_max.min(u64::from(all.inner.config.chunk_bytes()));
             loop {
                 let chunk = all.next_chunk(&mut chosen, bytes_max).await;
-                let is_last = chunk.is_err() || chosen.offset >= chosen.size_bytes;
+                let is_last = chunk.is_err() || chosen.left_bytes() == 0;
                 if !matches!(timeout(stall, sender.send(chunk)).await, Ok(Ok(()))) || is_last {
                     break;
                 }
@@ -108,7 +115,7 @@ impl Artifacts {
         Box::pin(ReceiverStream::new(receiver))
     }
 
-    async fn next_chunk(
+    pub(crate) async fn next_chunk(
         &self,
         chosen: &mut Selection,
         bytes_max: u64,
@@ -129,7 +136,8 @@ impl Artifacts {
         };
         let is_deflated = packed.is_some();
         let data = packed.map_or(plain, Bytes::from);
-        Ok(v1::DownloadChunk { offset, data, size_bytes, is_selection: true, is_deflated })
+        let (is_selection, is_continued) = (true, false);
+        Ok(v1::DownloadChunk { offset, data, size_bytes, is_selection, is_deflated, is_continued })
     }
 
     /// Reads the next `bytes` of the chosen files, and returns whether most of them are compressible.

@@ -1,6 +1,8 @@
 //! Uploads and downloads of images, for operators and agents.
 
-use crate::{Artifacts as Images, Chunk, SentPart, field};
+use crate::{
+    Artifacts as Images, Chunk, Item, SentPart, field, paced::Wanted, selection::Selection,
+};
 use api::{
     BoxStream,
     limits::CHUNK_MESSAGE_BYTES_MAX,
@@ -10,10 +12,11 @@ use artifact::Digest;
 use consensus::Ledger;
 use futures::future::Either;
 use model::Name;
-use tonic::{Request, Response, Status, service::Routes};
+use tokio::time::Instant;
+use tonic::{Request, Response, Status, Streaming, service::Routes};
 
-/// Bytes in one message of a download. After a broken connection a host with a slow link lacks at most one message.
-const DOWNLOAD_BYTES: u64 = 128 << 10;
+/// Most bytes in one message of a download.
+pub(crate) const DOWNLOAD_BYTES: u64 = 128 << 10;
 
 /// The service.
 pub struct Artifacts(pub(crate) Images);
@@ -34,6 +37,27 @@ fn check_id(id: &str, asked: &str) -> Result<(), Status> {
     } else {
         let message = "upload_id does not match tenant and digest";
         Err(field("upload_id", message, "send the id from the response of `BeginUpload`"))
+    }
+}
+
+impl Artifacts {
+    /// The item of a download, and the part of it that is sent in its place.
+    async fn find(
+        &self,
+        (tenant, digest): (&Name, Digest),
+        asked: &v1::DownloadRequest,
+        deadline: Instant,
+    ) -> Result<(Item, Option<Selection>), Status> {
+        let item = self.0.for_download(tenant, digest, deadline).await?;
+        if asked.offset > item.size_bytes {
+            let message = format!("the image has {} bytes", item.size_bytes);
+            return Err(field("offset", &message, "continue after the bytes that you have"));
+        }
+        let selection = match &asked.selection {
+            Some(asked) => Box::pin(self.0.select(&item, asked)).await?,
+            None => None,
+        };
+        Ok((item, selection))
     }
 }
 
@@ -125,15 +149,7 @@ impl Service for Artifacts {
         let (tenant, digest) = named(&call.request.tenant, &call.request.digest)?;
         let is_agent = matches!(call.caller, model::Caller::Agent { .. });
         let slot = if is_agent { None } else { Some(self.0.download_slot(&tenant)?) };
-        let item = self.0.for_download(&tenant, digest, call.deadline).await?;
-        if offset > item.size_bytes {
-            let message = format!("the image has {} bytes", item.size_bytes);
-            return Err(field("offset", &message, "continue after the bytes that you have"));
-        }
-        let selection = match &call.request.selection {
-            Some(asked) => Box::pin(self.0.select(&item, asked)).await?,
-            None => None,
-        };
+        let (item, selection) = self.find((&tenant, digest), &call.request, call.deadline).await?;
         let size_bytes = selection.as_ref().map_or(item.size_bytes, |found| found.size_bytes);
         let is_selection = selection.is_some();
         let wrap = move |offset, data| v1::DownloadChunk {
@@ -141,7 +157,7 @@ impl Service for Artifacts {
             data,
             size_bytes,
             is_selection,
-            is_deflated: false,
+            ..Default::default()
         };
         let turns = self.0.agent_downloads();
         let slot = match (slot, call.request.size_bytes_max) {
@@ -160,6 +176,24 @@ impl Service for Artifacts {
             None => self.0.send(item, part, slot, wrap),
         };
         Ok(Response::new(self.0.context().while_granted(&call, chunks)))
+    }
+
+    type DownloadPacedStream = BoxStream<'static, Result<v1::DownloadChunk, Status>>;
+
+    async fn download_paced(
+        &self,
+        request: Request<Streaming<v1::PacedDownloadRequest>>,
+    ) -> Result<Response<Self::DownloadPacedStream>, Status> {
+        let (call, credits) = self.0.context().granted_by_first(request).await?;
+        let asked = call.request.download.clone().unwrap_or_default();
+        let (tenant, digest) = named(&asked.tenant, &asked.digest)?;
+        let wanted = match self.find((&tenant, digest), &asked, call.deadline).await? {
+            (_, Some(selection)) => Wanted::Selection(Box::new(selection)),
+            (item, None) => Wanted::Whole { item, offset: asked.offset },
+        };
+        let turn = self.0.agent_downloads().paced(wanted.left_bytes()).await?;
+        let chunks = self.0.send_paced(wanted, (call.request.clone(), credits), turn);
+        Ok(Response::new(self.0.context().while_granted_to_end(&call, chunks)))
     }
 }
 

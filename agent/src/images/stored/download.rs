@@ -1,68 +1,43 @@
 //! Downloads a blob, and writes it into the store chunk by chunk.
 
-use super::{StoredImages, digest_in_store, files, store_error};
-use crate::images::{DownloadStream, ImageError, NodeError};
-use api::{network::RpcChannel, v1};
+use std::time::Duration;
+
+use super::{StoredImages, digest_in_store, disk_error, files, store_error};
+use crate::images::transfer::Fetch;
+use crate::images::{DownloadSource, DownloadStream, ImageError, NodeError};
+use api::v1;
 use artifact::{UploadId, UploadStart, app_image::files::FileCache};
 use bytes::{Bytes, BytesMut};
 use model::{Digest, Name};
 use storage::Disk;
+use tokio::{sync::Mutex, time::Instant};
+
+/// Over a slow link bytes are written after this time, so that a reboot loses few of them.
+const WRITE_EVERY: Duration = Duration::from_secs(5);
 
 impl<D: Disk> StoredImages<D> {
-    /// Asks one control node after the other. Each continues where the last one stopped. With a `cache`, a node may
-    /// send the list of the image's files instead.
+    /// Continues where the last download stopped. With a `cache`, a node may send the list of the image's files instead.
     pub(super) async fn download(
         &self,
-        tenant: &Name,
+        fetch: &Fetch,
         image: Digest,
         cache: Option<&FileCache>,
     ) -> Result<(), ImageError> {
-        self.control_nodes
-            .download_from_any(|calls, max| self.download_from((calls, max), tenant, image, cache))
-            .await
-    }
-
-    async fn download_from(
-        &self,
-        (calls, size_bytes_max): (RpcChannel, u64),
-        tenant: &Name,
-        image: Digest,
-        cache: Option<&FileCache>,
-    ) -> Result<(), NodeError> {
-        let digest = digest_in_store(image);
         let id: UploadId = hex::encode(image.0)
             .parse()
             .map_err(|error: artifact::UploadIdError| ImageError::permanent(error.to_string()))?;
-        let begun = self.store.uploads().into_iter().find(|upload| upload.id == id);
-        let mut download =
-            Download { images: self, id, digest, offset: None, buffer: BytesMut::new() };
-        if let Some(upload) = begun {
-            download.begin(upload.size_bytes).await?;
-            if download.offset == Some(upload.size_bytes) {
-                return Ok(download.finish().await?);
-            }
+        let (offset, buffer, written_at) = (None, BytesMut::new(), Instant::now());
+        let mut download = Download { images: self, id, image, offset, buffer, written_at };
+        let progress = self.fetches.part(fetch, image);
+        if let Some(size_bytes) = download.resume().await? {
+            progress.set(download.next_offset(), size_bytes);
         }
-        // A zip that has begun to arrive is completed.
-        let cache = cache.filter(|_| download.offset.is_none());
-        let asked = v1::DownloadRequest {
-            tenant: tenant.to_string(),
-            digest: image.to_string(),
-            offset: download.offset.unwrap_or(0),
-            size_bytes_max,
-            selection: cache.map(files::list_selection),
+        // The attempts share the bytes that are too few for the store.
+        let download = &Mutex::new(download);
+        let attempt = |source| async move {
+            Box::pin(download.lock().await.attempt(source, &fetch.tenant, cache)).await
         };
-        let mut chunks = DownloadStream::open(calls, image, asked, self.idle).await?;
-        if let Some(cache) = cache.filter(|_| chunks.is_selection()) {
-            return files::receive_list(cache.clone(), &mut chunks).await;
-        }
-        match download.receive(&mut chunks).await {
-            Ok(()) => Ok(download.finish().await?),
-            Err(error) => {
-                // Over a slow link the bytes took long. The store rejects very few bytes.
-                drop(download.flush().await);
-                Err(error)
-            }
-        }
+        fetch.wait_for(self.downloader.download(&progress, fetch.without_link, attempt)).await
     }
 }
 
@@ -70,20 +45,79 @@ impl<D: Disk> StoredImages<D> {
 struct Download<'a, D: Disk> {
     images: &'a StoredImages<D>,
     id: UploadId,
-    digest: artifact::Digest,
+    image: Digest,
     /// Number of durable bytes; `None` until the size is known.
     offset: Option<u64>,
     buffer: BytesMut,
+    written_at: Instant,
 }
 
 impl<D: Disk> Download<'_, D> {
+    async fn attempt(
+        &mut self,
+        source: DownloadSource,
+        tenant: &Name,
+        cache: Option<&FileCache>,
+    ) -> Result<(), NodeError> {
+        // Another image with the same configuration may have got it meanwhile.
+        let blob = self.images.store.blob(&digest_in_store(self.image)).await;
+        if blob.map_err(|fault| disk_error(&fault))?.is_some() {
+            return Ok(());
+        }
+        if self.resume().await? == Some(self.next_offset()) {
+            return Ok(self.finish().await?);
+        }
+        // A zip that has begun to arrive is completed.
+        let cache = cache.filter(|_| self.offset.is_none());
+        let asked = v1::DownloadRequest {
+            tenant: tenant.to_string(),
+            digest: self.image.to_string(),
+            offset: self.next_offset(),
+            size_bytes_max: 0,
+            selection: cache.map(files::list_selection),
+        };
+        let mut chunks = source.open(self.image, asked).await?;
+        if let Some(cache) = cache.filter(|_| chunks.is_selection()) {
+            return files::receive_list(cache.clone(), &mut chunks).await;
+        }
+        let received = self.receive(&mut chunks).await;
+        // The other downloads get its share of the link while the digest is checked.
+        drop(chunks);
+        match received {
+            Ok(()) => Ok(self.finish().await?),
+            Err(error) => {
+                self.save().await?;
+                Err(error)
+            }
+        }
+    }
+
+    /// Follows the store, which drops an upload after a fault. Returns the size if the download has begun.
+    async fn resume(&mut self) -> Result<Option<u64>, ImageError> {
+        let known = self.offset.take();
+        let begun = self.images.store.uploads().into_iter().find(|upload| upload.id == self.id);
+        let size_bytes = begun.map(|upload| upload.size_bytes);
+        if let Some(size_bytes) = size_bytes {
+            self.begin(size_bytes).await?;
+        }
+        if self.offset.is_none() || self.offset != known {
+            self.buffer.clear();
+        }
+        Ok(size_bytes)
+    }
+
     async fn begin(&mut self, size_bytes: u64) -> Result<(), ImageError> {
-        let begun = self.images.store.begin(&self.id, self.digest, size_bytes, 0).await;
+        let digest = digest_in_store(self.image);
+        let begun = self.images.store.begin(&self.id, digest, size_bytes, 0).await;
         self.offset = Some(match begun.map_err(|error| store_error(&error))? {
             UploadStart::Present => size_bytes,
             UploadStart::Upload { offset } => offset,
         });
         Ok(())
+    }
+
+    fn next_offset(&self) -> u64 {
+        self.offset.unwrap_or(0) + self.buffer.len() as u64
     }
 
     /// Receives the rest of the image.
@@ -98,23 +132,38 @@ impl<D: Disk> Download<'_, D> {
     }
 
     async fn add(&mut self, chunk: &v1::DownloadChunk) -> Result<(), ImageError> {
-        let expected = self.offset.unwrap_or(0) + self.buffer.len() as u64;
+        let expected = self.next_offset();
         if chunk.offset != expected {
             let message = format!("a chunk begins at {}, not at {expected}", chunk.offset);
             return Err(ImageError::transient(message));
         }
         self.buffer.extend_from_slice(&chunk.data);
-        while self.buffer.len() >= self.images.chunk_bytes {
-            let full = self.buffer.split_to(self.images.chunk_bytes).freeze();
+        let (_, bytes_max) = self.images.chunk_bytes;
+        while self.buffer.len() >= bytes_max {
+            let full = self.buffer.split_to(bytes_max).freeze();
             self.write(full).await?;
+        }
+        if self.written_at.elapsed() >= WRITE_EVERY {
+            self.save().await?;
         }
         Ok(())
     }
 
     async fn write(&mut self, bytes: Bytes) -> Result<(), ImageError> {
-        let offset = self.offset.unwrap_or(0);
+        // After a failure the rest of the buffer does not follow the durable bytes.
+        let offset = self.offset.take().unwrap_or(0);
+        self.written_at = Instant::now();
         let written = self.images.store.write(&self.id, offset, bytes, 0).await;
         self.offset = Some(written.map_err(|error| store_error(&error))?);
+        Ok(())
+    }
+
+    /// Writes the waiting bytes, if they are enough for the store.
+    async fn save(&mut self) -> Result<(), ImageError> {
+        let (bytes_min, _) = self.images.chunk_bytes;
+        if self.offset.is_some() && self.buffer.len() >= bytes_min {
+            self.flush().await?;
+        }
         Ok(())
     }
 
@@ -126,7 +175,7 @@ impl<D: Disk> Download<'_, D> {
         }
     }
 
-    async fn finish(mut self) -> Result<(), ImageError> {
+    async fn finish(&mut self) -> Result<(), ImageError> {
         self.flush().await?;
         match self.images.store.finish(&self.id, 0).await {
             Ok(_blob) => Ok(()),

@@ -8,7 +8,6 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use api::network::RpcChannel;
 use api::v1;
 use artifact::StoreError;
 use artifact::app_image::Manifest;
@@ -18,7 +17,8 @@ use model::{Digest, Name};
 use storage::{Disk, Fault, with_causes};
 
 use super::{StoredImages, blocking, digest_in_store, disk_error, store_error};
-use crate::images::{DownloadStream, ImageError, NodeError};
+use crate::images::transfer::Fetch;
+use crate::images::{DownloadSource, DownloadStream, ImageError, NodeError, PartProgress};
 
 /// The files of an image that this host lacks.
 struct Missing {
@@ -29,17 +29,34 @@ struct Missing {
     /// Whether a node has offered only the zip.
     is_zip_offered: AtomicBool,
     received_bytes: AtomicU64,
+    progress: Arc<PartProgress>,
+}
+
+impl Missing {
+    /// Prepares for the files that have not arrived yet, and returns their numbers.
+    async fn resume(self: Arc<Self>) -> Result<(Vec<usize>, FileReceiver), ImageError> {
+        on_disk(move || {
+            let (numbers, receiver) = self.cache.receive(&self.list, &self.numbers);
+            let bytes = |numbers: &[usize]| -> u64 {
+                numbers.iter().map(|number| self.list.files[*number].stored_bytes).sum()
+            };
+            let total_bytes = bytes(&self.numbers);
+            self.progress.set(total_bytes - bytes(&numbers) + receiver.offset(), total_bytes);
+            Ok((numbers, receiver))
+        })
+        .await
+    }
 }
 
 impl<D: Disk> StoredImages<D> {
     /// Fetches and unpacks an image file by file. Returns `None` if it has to come as a whole, or has just done so.
     pub(super) async fn fetch_files_of(
         &self,
-        tenant: &Name,
+        fetch: &Fetch,
         image: Digest,
     ) -> Result<Option<Box<Manifest>>, ImageError> {
         let cache = FileCache::new(&self.files, &digest_in_store(image));
-        let Some(list) = self.list_of(tenant, image, &cache).await? else {
+        let Some(list) = self.list_of(fetch, image, &cache).await? else {
             return on_disk(move || cache.remove()).await.map(|()| None);
         };
         let needed = list.needed(std::env::consts::ARCH);
@@ -55,10 +72,13 @@ impl<D: Disk> StoredImages<D> {
             numbers,
             is_zip_offered: AtomicBool::new(false),
             received_bytes: AtomicU64::new(0),
+            progress: self.fetches.part(fetch, image),
         });
         if !missing.numbers.is_empty() {
-            let from = |calls, max| self.files_from((calls, max), tenant, missing.clone());
-            let downloaded = self.control_nodes.download_from_any(from).await;
+            missing.clone().resume().await?;
+            let attempt = |source| Box::pin(files_from(source, &fetch.tenant, missing.clone()));
+            let download = self.downloader.download(&missing.progress, fetch.without_link, attempt);
+            let downloaded = fetch.wait_for(download).await;
             // A download that has made progress is worth another attempt.
             if downloaded.is_err()
                 && missing.is_zip_offered.load(Ordering::Relaxed)
@@ -87,7 +107,7 @@ impl<D: Disk> StoredImages<D> {
     /// The list of an image's files; `None` if the image itself is here now, or its list is unusable.
     async fn list_of(
         &self,
-        tenant: &Name,
+        fetch: &Fetch,
         image: Digest,
         cache: &FileCache,
     ) -> Result<Option<Arc<FileList>>, ImageError> {
@@ -98,7 +118,7 @@ impl<D: Disk> StoredImages<D> {
         if let Some(list) = self.stored_list(cache).await? {
             return Ok(Some(list));
         }
-        self.download(tenant, image, Some(cache)).await?;
+        Box::pin(self.download(fetch, image, Some(cache))).await?;
         self.stored_list(cache).await
     }
 
@@ -106,38 +126,35 @@ impl<D: Disk> StoredImages<D> {
         let (cache, limits) = (cache.clone(), self.limits.clone());
         on_disk(move || Ok(cache.list(&limits)?.map(Arc::new))).await
     }
+}
 
-    /// Asks one node for the files that have not arrived yet.
-    async fn files_from(
-        &self,
-        (calls, size_bytes_max): (RpcChannel, u64),
-        tenant: &Name,
-        missing: Arc<Missing>,
-    ) -> Result<(), NodeError> {
-        let (image, all) = (missing.image, missing.clone());
-        let (numbers, receiver) =
-            on_disk(move || Ok(all.cache.receive(&all.list, &all.numbers))).await?;
-        if receiver.is_complete() {
-            return Ok(());
-        }
-        let files = selection::of(&numbers, missing.list.files.len()).into();
-        let asked = v1::DownloadRequest {
-            tenant: tenant.to_string(),
-            digest: image.to_string(),
-            // A node that ignores the selection sends one byte.
-            offset: missing.list.zip_bytes.saturating_sub(1),
-            size_bytes_max,
-            selection: Some(v1::ImageSelection { files, offset: receiver.offset() }),
-        };
-        let mut chunks = DownloadStream::open(calls, image, asked, self.idle).await?;
-        if chunks.is_whole() {
-            missing.is_zip_offered.store(true, Ordering::Relaxed);
-            return Err(ImageError::transient("the control node sends only whole images").into());
-        }
-        let received = receive(receiver, &mut chunks).await;
-        missing.received_bytes.fetch_add(chunks.received_bytes(), Ordering::Relaxed);
-        received
+/// Asks one node for the files that have not arrived yet.
+async fn files_from(
+    source: DownloadSource,
+    tenant: &Name,
+    missing: Arc<Missing>,
+) -> Result<(), NodeError> {
+    let (numbers, receiver) = missing.clone().resume().await?;
+    if receiver.is_complete() {
+        return Ok(());
     }
+    let files = selection::of(&numbers, missing.list.files.len()).into();
+    let asked = v1::DownloadRequest {
+        tenant: tenant.to_string(),
+        digest: missing.image.to_string(),
+        // A node that ignores the selection sends one byte.
+        offset: missing.list.zip_bytes.saturating_sub(1),
+        size_bytes_max: 0,
+        selection: Some(v1::ImageSelection { files, offset: receiver.offset() }),
+    };
+    let mut chunks = source.open(missing.image, asked).await?;
+    if !chunks.is_selection() {
+        missing.is_zip_offered.store(true, Ordering::Relaxed);
+        return Err(ImageError::transient("the control node sends only whole images").into());
+    }
+    let received = receive(receiver, &mut chunks).await;
+    missing.received_bytes.fetch_add(chunks.received_bytes(), Ordering::Relaxed);
+    received
 }
 
 /// Asks for the part of a list that has not arrived yet.
@@ -168,7 +185,7 @@ async fn receive(mut receiver: FileReceiver, chunks: &mut DownloadStream) -> Res
 }
 
 fn incomplete() -> ImageError {
-    ImageError::transient("the download ended before its last byte")
+    ImageError::transient("the control node sent fewer bytes than the list states")
 }
 
 /// Works with a cache on another thread. Its faults read like those of the blob store.

@@ -11,7 +11,8 @@ use storage::Disk;
 use super::{StoredImages, blocking, digest_in_store, store_error};
 use crate::images::container::transient;
 use crate::images::modules::UnpackedImage;
-use crate::images::{ImageError, checksum};
+use crate::images::transfer::Fetch;
+use crate::images::{ImageError, WithoutLink, checksum};
 
 impl<D: Disk> StoredImages<D> {
     pub(super) async fn check_and_mend(
@@ -20,10 +21,11 @@ impl<D: Disk> StoredImages<D> {
         image: Digest,
     ) -> Result<(), ImageError> {
         let _repairing = self.repairing.lock().await;
+        let fetch = self.fetches.begin(tenant, image, WithoutLink::Fail).await;
         let Some(description) = self.manifest(image).await? else { return Ok(()) };
         tracing::info!(%image, "checking the files of an image");
         if let UnpackedImage::Container { container } = description {
-            return self.mend_container(tenant, image, *container).await;
+            return self.mend_container(&fetch, image, *container).await;
         }
         let folder = self.folder(image);
         if blocking(move || Ok(checksum::is_intact(&folder))).await.map_err(transient)?
@@ -31,15 +33,14 @@ impl<D: Disk> StoredImages<D> {
         {
             return Ok(());
         }
-        let turn = self.turn(image);
-        let _turn = turn.lock().await;
+        let _turn = self.turn(&fetch, image).await;
         self.drop_damaged_blobs(image).await?;
-        Box::pin(self.fetch_and_unpack(tenant, image)).await
+        Box::pin(self.fetch_and_unpack(&fetch, image)).await
     }
 
     async fn mend_container(
         &self,
-        tenant: &Name,
+        fetch: &Fetch,
         image: Digest,
         container: ContainerImage,
     ) -> Result<(), ImageError> {
@@ -57,8 +58,8 @@ impl<D: Disk> StoredImages<D> {
             return Ok(());
         }
         self.drop_damaged_blobs(image).await?;
-        let manifest = Box::pin(self.manifest_of(tenant, image)).await?;
-        Box::pin(self.unpack_container(tenant, image, manifest, &damaged)).await.map(drop)
+        let manifest = Box::pin(self.manifest_of(fetch, image)).await?;
+        Box::pin(self.unpack_container(fetch, image, manifest, &damaged)).await.map(drop)
     }
 
     async fn drop_damaged_blobs(&self, image: Digest) -> Result<(), ImageError> {

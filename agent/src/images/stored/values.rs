@@ -4,7 +4,7 @@ use model::{Digest, Name};
 use storage::Disk;
 
 use super::{StoredImages, digest_in_store, store_error};
-use crate::images::ImageError;
+use crate::images::{ImageError, WithoutLink};
 
 impl<D: Disk> StoredImages<D> {
     pub(super) async fn read_values(
@@ -12,9 +12,10 @@ impl<D: Disk> StoredImages<D> {
         tenant: &Name,
         digest: Digest,
     ) -> Result<String, ImageError> {
-        let turn = self.turn(digest);
-        let _turn = turn.lock().await;
-        self.ensure_blob(tenant, digest).await?;
+        // The start that needs them holds up other starts.
+        let fetch = self.fetches.begin(tenant, digest, WithoutLink::Fail).await;
+        let _turn = self.turn(&fetch, digest).await;
+        self.ensure_blob(&fetch, digest).await?;
         let (stored, mut bytes) = (digest_in_store(digest), Vec::new());
         loop {
             let part = self

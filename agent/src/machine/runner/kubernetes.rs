@@ -320,13 +320,12 @@ impl Run<'_> {
             self.runner.begin(self.id, attempt, "downloading Kubernetes").await?;
             let emptied = removed(fs::remove_dir_all(&files)).and_then(|()| fs::create_dir(&files));
             emptied.map_err(|error| failed(&error))?;
-            match wanted.source.fetch_files(tenant, wanted.manifest, &files).await {
+            let download = wanted.source.fetch_files(tenant, wanted.manifest, &files);
+            match self.runner.while_ordered(self.id, download).await? {
                 Ok(()) => break,
                 Err(error) if error.permanent => return Err(Skipped(unusable(error.message))),
-                Err(error) if attempt + 1 == ATTEMPTS => {
-                    return Err(Failed(unusable(error.message)));
-                }
-                Err(_) => {}
+                Err(_) if attempt + 1 < ATTEMPTS => {}
+                Err(error) => return Err(Failed(unusable(error.message))),
             }
         }
         let checked = self.local.check_helm().await;

@@ -9,7 +9,7 @@ use api::network::{RpcChannel, rpc_channel};
 use artifact::{ImageLimits, app_image::pack_files};
 use futures::StreamExt;
 use http_body_util::{BodyStream, StreamBody};
-use hyper::{Response, body::Frame};
+use hyper::{Request, Response, body::Frame};
 use node_core::config::ArtifactsConfig;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,7 +17,7 @@ use std::{
     path::PathBuf,
     sync::{
         Arc,
-        atomic::{AtomicUsize, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
     },
 };
 use storage::disk::real::{RealDisk, RealDiskConfig};
@@ -26,8 +26,8 @@ use tower::ServiceExt;
 
 /// The size of each executable.
 const PROGRAM_BYTES: usize = 400_000;
-/// Enough for a list, the descriptors and the framing of messages.
-const OVERHEAD_BYTES: usize = 3_000;
+/// Enough for a list, the descriptors and the framing of the smallest messages.
+const OVERHEAD_BYTES: usize = 12_000;
 
 /// Bytes that do not compress.
 fn noise(seed: u8, bytes: usize) -> Vec<u8> {
@@ -60,17 +60,32 @@ fn shop(pages: &[(&str, &[u8])]) -> Vec<u8> {
 struct Link {
     calls: AtomicUsize,
     bytes: AtomicUsize,
-    /// It breaks when this many bytes have arrived; 0: never.
+    /// The nodes fail when this many bytes have arrived; 0: never.
     breaks_at: AtomicUsize,
+    /// The connection of each call is reset after this many bytes; 0: never.
+    resets_after: AtomicUsize,
+    /// Whether the nodes know only the calls of an earlier release.
+    is_earlier: AtomicBool,
 }
 
 fn counted(channel: Channel, link: Arc<Link>) -> RpcChannel {
-    RpcChannel::new(rpc_channel(channel).map_response(move |response: Response<Body>| {
+    let shared = link.clone();
+    let channel = rpc_channel(channel).map_request(move |mut request: Request<Body>| {
+        if shared.is_earlier.load(Relaxed) && request.uri().path().ends_with("/DownloadPaced") {
+            *request.uri_mut() = "/muster.v1.Artifacts/Unknown".parse().unwrap();
+        }
+        request
+    });
+    RpcChannel::new(channel.map_response(move |response: Response<Body>| {
         link.calls.fetch_add(1, Relaxed);
-        let link = link.clone();
+        let (link, before) = (link.clone(), link.bytes.load(Relaxed));
         let count = move |frame: Result<Frame<bytes::Bytes>, Status>| {
             if (1..=link.bytes.load(Relaxed)).contains(&link.breaks_at.load(Relaxed)) {
-                return Err(Status::unavailable("the link is down"));
+                return Err(Status::unavailable("the node has a fault"));
+            }
+            if (1..=link.bytes.load(Relaxed) - before).contains(&link.resets_after.load(Relaxed)) {
+                let reset = std::io::Error::from(std::io::ErrorKind::ConnectionReset);
+                return Err(Status::from_error(Box::new(reset)));
             }
             let data = frame.as_ref().ok().and_then(Frame::data_ref);
             link.bytes.fetch_add(data.map_or(0, |data| data.len()), Relaxed);
@@ -117,7 +132,7 @@ impl Site {
         }
     }
 
-    /// Fetches an image over a link that breaks after `limit` bytes, or never. Returns the calls and the bytes.
+    /// Fetches an image from nodes that fail after `limit` bytes, or never. Returns the calls and the bytes.
     async fn try_fetch(
         &self,
         image: model::Digest,
@@ -249,4 +264,91 @@ async fn download_recovers_from_the_zeros_that_a_power_cut_leaves() {
     assert_eq!(site.images.present().await.unwrap(), BTreeSet::new());
     site.fetch(image).await;
     site.paths(image).await;
+}
+
+#[tokio::test]
+async fn resets_are_no_failures_and_cost_few_bytes() {
+    let site = Site::start().await;
+    site.fetch(site.push(&shop(&[])).await).await;
+    site.link.resets_after.store(30_000, Relaxed);
+    // The limit keeps the messages small.
+    site.images.limit_rate(Some(100_000));
+    let text: String = noise(3, 60_000).into_iter().map(|byte| byte.to_string()).collect();
+    let image = site.push(&shop(&[("web/page", text.as_bytes())])).await;
+    let (calls, bytes) = site.fetch(image).await;
+    assert!(calls > 2 && bytes < text.len(), "{calls}, {bytes}");
+    assert_eq!(fs::read_to_string(site.paths(image).await.1.join("page")).unwrap(), text);
+
+    // Each call brings less than the smallest chunk that the store takes.
+    site.link.resets_after.store(50_000, Relaxed);
+    let application = r#"{"schema_version": 1, "name": "film", "version": "1.0.0"}"#;
+    let program = [b"#!/bin/sh\n".to_vec(), noise(4, 200_000)].concat();
+    let files = BTreeMap::from([
+        ("application.json", application.as_bytes()),
+        ("main/package.json", r#"{"name": "main", "version": "1.0.0"}"#.as_bytes()),
+        ("main/package.exe.x86_64", program.as_slice()),
+        ("main/package.exe.aarch64", b"#!/bin/sh\n".as_slice()),
+    ]);
+    let zip = pack_files(&files, &ImageLimits::default()).unwrap();
+    let image = site.push(&zip).await;
+    site.forget_list(image);
+    let (calls, bytes) = site.fetch(image).await;
+    assert!(calls > 2 && bytes < zip.len() + 4 * OVERHEAD_BYTES, "{calls}, {bytes}");
+}
+
+#[tokio::test]
+async fn limited_download_shows_its_progress_outlasts_pruning_and_continues_when_dropped() {
+    let site = Site::start().await;
+    let (image, tenant) = (site.push(&shop(&[])).await, name("acme"));
+    site.images.limit_rate(Some(200_000));
+    let images = &site.images;
+    let reaches = |bytes| {
+        let progress = move || images.progress(image).filter(|now| now.received_bytes >= bytes);
+        until("the download advances", move || std::future::ready(progress()))
+    };
+    let watched = async {
+        reaches(50_000).await;
+        site.images.retain(BTreeSet::new()).await.unwrap();
+        reaches(150_000).await
+    };
+    let progress = tokio::select! {
+        ended = site.images.fetch(&tenant, image) => panic!("{ended:?}"),
+        progress = watched => progress,
+    };
+    assert!((0..OVERHEAD_BYTES).contains(&(progress.total_bytes as usize - PROGRAM_BYTES)));
+    assert!((1..=220_000).contains(&progress.bytes_per_second), "{progress:?}");
+    assert_eq!(site.images.progress(image), None);
+    site.images.limit_rate(None);
+    let (_, bytes) = site.fetch(image).await;
+    assert!(bytes < PROGRAM_BYTES + 100_000, "both attempts together took {bytes}");
+}
+
+#[tokio::test]
+async fn nodes_of_an_earlier_release_send_without_credit() {
+    let site = Site::start().await;
+    site.link.is_earlier.store(true, Relaxed);
+    let image = site.push(&shop(&[("web/page", b"text")])).await;
+    assert_eq!(site.fetch(image).await.0, 4);
+    assert_eq!(fs::read(site.paths(image).await.1.join("page")).unwrap(), b"text");
+}
+
+#[tokio::test]
+async fn node_sends_only_the_bytes_that_have_credit() {
+    let site = Site::start().await;
+    let zip = shop(&[]);
+    let (tenant, digest) = ("acme".to_owned(), site.push(&zip).await.to_string());
+    let download = Some(v1::DownloadRequest { tenant, digest, offset: 10, ..Default::default() });
+    let credit = |download, credit_bytes| v1::PacedDownloadRequest {
+        download,
+        credit_bytes,
+        message_bytes: 1_000,
+        bytes_per_second: 0,
+    };
+    let credits = tokio_stream::iter([credit(download, 1_500), credit(None, 0), credit(None, 7)]);
+    let answer = site.three.client(1, agent("acme", "h1")).download_paced(credits).await;
+    let chunks: Vec<_> = answer.unwrap().into_inner().map(Result::unwrap).collect().await;
+    let found: Vec<_> = chunks.iter().map(|chunk| (chunk.offset, &chunk.data[..])).collect();
+    let expected =
+        [(10, &zip[10..1_010]), (1_010, &zip[1_010..1_510]), (1_510, &zip[1_510..1_517])];
+    assert_eq!(found, expected);
 }

@@ -139,8 +139,7 @@ pub(super) async fn artifacts(
         let asked = v1::ResolveImageRequest { tenant, reference: String::new() };
         return ask!(by, artifacts_client::ArtifactsClient.resolve(asked));
     }
-    let whole =
-        matches!(path, "/muster.v1.Artifacts/FinishUpload" | "/muster.v1.Artifacts/Download");
+    let whole = path.ends_with("/FinishUpload") || path.contains("/Download");
     let bytes = if whole { image_bytes() } else { new.as_bytes().to_vec() };
     let digest = artifact::Digest::of(&bytes).to_string();
     let begin = v1::BeginUploadRequest {
@@ -185,6 +184,12 @@ pub(super) async fn artifacts(
         "/muster.v1.Artifacts/Download" => {
             let asked = v1::DownloadRequest { tenant, digest, ..Default::default() };
             ask!(by, artifacts_client::ArtifactsClient.download(asked))
+        }
+        "/muster.v1.Artifacts/DownloadPaced" => {
+            let download = Some(v1::DownloadRequest { tenant, digest, ..Default::default() });
+            let first = v1::PacedDownloadRequest { download, ..Default::default() };
+            let asked = tokio_stream::once(first);
+            ask!(by, artifacts_client::ArtifactsClient.download_paced(asked))
         }
         _ => panic!("{path} has no request in this test"),
     }
