@@ -13,7 +13,7 @@ use identity::{Entropy, RotatingCertificate};
 use model::{
     AgentCapabilities, Clock, Component, DriverKind, FEATURE_LEVEL_MAX, HostProfile, Resources,
 };
-use outbound::ProxiedTcp;
+use outbound::ControlNetwork;
 use sha2::{Digest, Sha256};
 use storage::Disk;
 use storage::disk::real::{RealDisk, RealDiskConfig};
@@ -31,6 +31,7 @@ use crate::driver::guarded::{GuardedConfig, GuardedDriver};
 use crate::driver::helm::{HelmDriver, Kubernetes, PullSecrets};
 use crate::host::addresses::addresses;
 use crate::host::discover::{HostFacts, discover};
+use crate::host::route::LastPeer;
 use crate::images::distribution::DistributionSource;
 use crate::images::{HostImages, StoredImages};
 use crate::machine::{AgentUpgrade, HostKubernetes, OperationRunner};
@@ -99,7 +100,8 @@ async fn run(
     config.data = std::fs::canonicalize(&config.data).unwrap_or(config.data);
     let _lock = disk.lock(&config.data.join("lock")).await?;
     config.contact.open(&config.data);
-    let tcp = ProxiedTcp::from_env();
+    let last_peer = LastPeer::new(&config.data);
+    let tcp = last_peer.network();
     tokio::pin!(until);
     let kubernetes = match &config.kubernetes {
         Some(cluster) => Some(Kubernetes::open(&config.data, &cluster.kubeconfig).await?),
@@ -152,7 +154,7 @@ async fn run(
         clock,
         entropy,
     };
-    Box::pin(run_identities(renewal, (driver, Arc::new(images), local), until)).await
+    Box::pin(run_identities((renewal, last_peer), (driver, Arc::new(images), local), until)).await
 }
 
 fn pull_secrets(
@@ -174,7 +176,7 @@ fn guards(config: &AgentConfig) -> GuardedConfig {
 
 /// Runs the agent under its current identity, and again under each new one after it rejoined.
 async fn run_identities(
-    renewal: CertificateRenewal<ProxiedTcp, RealDisk>,
+    (renewal, last_peer): (CertificateRenewal<ControlNetwork, RealDisk>, LastPeer),
     (driver, images, local): (Arc<dyn Driver>, Arc<StoredImages<RealDisk>>, Option<HostKubernetes>),
     mut until: Pin<&mut impl Future<Output = ()>>,
 ) -> Result<Option<AgentUpgrade>, RunError> {
@@ -199,7 +201,7 @@ async fn run_identities(
             profile: Arc::new(profile_reader(
                 &renewal.config,
                 driver.clone(),
-                renewal.control_nodes.clone(),
+                (last_peer.clone(), renewal.control_nodes.clone()),
             )),
             clock: renewal.clock.clone(),
             tenant,
@@ -244,7 +246,7 @@ async fn run_identities(
 fn profile_reader(
     config: &AgentConfig,
     driver: Arc<dyn Driver>,
-    servers: Arc<ControlNodePool>,
+    (last_peer, servers): (LastPeer, Arc<ControlNodePool>),
 ) -> impl Fn() -> HostProfile + use<> {
     let capacity = config.capacity;
     let (serial, uuid) = (config.machine.serial.clone(), config.machine.uuid.clone());
@@ -256,7 +258,7 @@ fn profile_reader(
         let mut profile = profile_of(&found, capacity);
         profile.agent.0 = AgentCapabilities {
             feature_level: FEATURE_LEVEL_MAX,
-            addresses: addresses(&network.address, &servers.known()),
+            addresses: addresses(&network.address, last_peer.peer(), &servers.known()),
             port_from: network.port_from,
             port_to: network.port_to,
             paths: containers.host_paths.clone().into(),

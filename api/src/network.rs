@@ -6,15 +6,20 @@
 //! a server builder with the same limits. TLS is not part of this module: callers pass it as a
 //! closure from `identity`.
 
+mod address;
 mod conn;
+mod staggered;
 mod tcp;
 
+pub use address::{AddressError, ServerAddress};
 pub use conn::CallerConnection;
+pub use staggered::staggered;
 pub use tcp::{Tcp, TcpConfig, connect_to_any, raise_open_files_limit};
 
 use futures::{FutureExt, StreamExt, TryFutureExt, stream};
+use http_body_util::BodyExt as _;
 use hyper_util::rt::TokioIo;
-use std::{convert::Infallible, future::Future, io, pin::Pin, time::Duration};
+use std::{convert::Infallible, future::Future, io, pin::Pin, sync::Arc, time::Duration};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::{
     body::Body,
@@ -31,16 +36,42 @@ pub type BoxStream<'a, T> = Pin<Box<dyn futures::Stream<Item = T> + Send + 'a>>;
 /// The incoming connections of a listener.
 pub type Incoming<Io> = BoxStream<'static, io::Result<Io>>;
 
+/// Converts a new connection, usually to a TLS stream.
+pub type Wrap<Io, T> = Arc<dyn Fn(Io) -> BoxFuture<'static, io::Result<T>> + Send + Sync>;
+
 /// Byte streams by address: TCP in the product, simulated in the simulation.
 pub trait Network: Clone + Send + Sync + 'static {
     /// One connection.
     type Io: AsyncRead + AsyncWrite + Unpin + Send + 'static;
+
+    /// Whether [`Self::connect`] also accepts the address of a web port.
+    const HAS_TUNNELS: bool = false;
 
     /// Connects to `addr`, a `host:port`. The implementation limits the time.
     ///
     /// # Errors
     /// When the connection cannot be made.
     fn dial(&self, addr: String) -> BoxFuture<'static, io::Result<Self::Io>>;
+
+    /// Connects to `addr` and wraps the connection, within `limit`. A network that has several ways to a server
+    /// chooses the one on which `wrap` succeeds, and has its own limits.
+    ///
+    /// # Errors
+    /// When the connection cannot be made or wrapped.
+    fn connect<T: Send + 'static>(
+        &self,
+        addr: String,
+        wrap: Wrap<Self::Io, T>,
+        limit: Duration,
+    ) -> BoxFuture<'static, io::Result<T>> {
+        let made = tokio::time::timeout(limit, self.dial(addr).and_then(move |io| wrap(io)));
+        Box::pin(made.map(|made| made.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))))
+    }
+
+    /// The way of the last connection to `addr`, if the network has several: `direct`, `proxy` or `tunnel`.
+    fn way_to(&self, _addr: &str) -> Option<&'static str> {
+        None
+    }
 
     /// Listens on `addr`. Dropping the stream stops listening.
     ///
@@ -90,13 +121,16 @@ impl Default for GrpcConfig {
 }
 
 impl GrpcConfig {
-    /// These limits for connections with agents. Renewals of the lease show that they work, so they are pinged only
-    /// after a minute of silence, unless a time is set. Pings would cost several times the traffic of the lease.
+    /// These limits for connections with agents, unless `keepalive_every_ms` is set. Renewals of the lease show that
+    /// they work, and pings would cost several times their traffic. So a ping only keeps an idle connection open at
+    /// proxies, which close it after 50 or 60 s, and its answer may wait for a stall, or behind a whole window of data.
     #[must_use]
     pub fn for_agents(self) -> Self {
-        let keepalive_every_ms =
-            if self.keepalive_every_ms == 0 { 60_000 } else { self.keepalive_every_ms };
-        Self { keepalive_every_ms, ..self }
+        if self.keepalive_every_ms != 0 {
+            return self;
+        }
+        let keepalive_timeout_ms = self.keepalive_timeout_ms.max(300_000);
+        Self { keepalive_every_ms: 40_000, keepalive_timeout_ms, ..self }
     }
 
     fn keepalive_every(self) -> Duration {
@@ -110,8 +144,8 @@ impl GrpcConfig {
 
 /// A gRPC channel to `addr` that connects on its first use and reconnects when necessary.
 ///
-/// `wrap` converts each dialled connection, usually to a TLS stream; [`plain`] changes nothing. Its
-/// time counts towards `connect_timeout_ms`.
+/// `wrap` converts each dialled connection, usually to a TLS stream; [`plain`] changes nothing. See
+/// [`Network::connect`], whose limit is `connect_timeout_ms`.
 ///
 /// # Errors
 /// When `addr` is not a `host:port`.
@@ -126,22 +160,23 @@ where
     W: Fn(F::Io) -> BoxFuture<'static, io::Result<T>> + Clone + Send + Sync + 'static,
     T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let network = network.clone();
-    let address = addr.to_owned();
+    let server = ServerAddress::parse(addr)?;
+    if server.is_web && !F::HAS_TUNNELS {
+        return Err(AddressError(None));
+    }
+    let (network, address) = (network.clone(), addr.to_owned());
     let limit = Duration::from_millis(config.connect_timeout_ms);
+    let wrap: Wrap<F::Io, Box<dyn ByteStream>> =
+        Arc::new(move |io| Box::pin(wrap(io).map_ok(|io| Box::new(io) as Box<dyn ByteStream>)));
     let connect = move || -> Connecting {
-        let dial = network.dial(address.clone());
-        let wrap = wrap.clone();
-        Box::pin(tokio::time::timeout(limit, dial.and_then(wrap)).map(|done| match done {
-            Ok(connected) => connected.map(|io| TokioIo::new(Box::new(io) as Box<dyn ByteStream>)),
-            Err(_elapsed) => Err(io::Error::from(io::ErrorKind::TimedOut)),
-        }))
+        Box::pin(network.connect(address.clone(), wrap.clone(), limit).map_ok(TokioIo::new))
     };
-    Ok(lazy_channel(&endpoint(addr, config)?, Box::new(connect)))
+    let endpoint = endpoint(&format!("{}:{}", server.host, server.port), config)?;
+    Ok(lazy_channel(&endpoint, Box::new(connect)))
 }
 
-/// The connection below a channel.
-trait ByteStream: AsyncRead + AsyncWrite + Unpin + Send {}
+/// A connection of any kind.
+pub trait ByteStream: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> ByteStream for T {}
 
@@ -175,6 +210,21 @@ pub fn rpc_channel(channel: Channel) -> RpcChannel {
     RpcChannel::new(channel.map_err(CallError::new))
 }
 
+/// Calls `note` with the size of each piece of an answer. On a slow link a message arrives long after its first piece.
+pub fn noting_data(
+    calls: RpcChannel,
+    note: impl Fn(usize) + Clone + Send + Sync + 'static,
+) -> RpcChannel {
+    RpcChannel::new(calls.map_response(move |response: http::Response<Body>| {
+        response.map(|body| {
+            Body::new(body.map_frame(move |frame| {
+                note(frame.data_ref().map_or(0, bytes::Bytes::len));
+                frame
+            }))
+        })
+    }))
+}
+
 /// Wraps a server in this process; no bytes are sent.
 pub fn in_process_channel<S>(server: S) -> RpcChannel
 where
@@ -188,11 +238,6 @@ where
     RpcChannel::new(server.map_err(|never: Infallible| -> CallError { match never {} }))
 }
 
-/// A text is not a `host:port`.
-#[derive(Debug, thiserror::Error)]
-#[error("an address must be host:port")]
-pub struct AddressError(#[source] Option<tonic::transport::Error>);
-
 fn endpoint(addr: &str, config: GrpcConfig) -> Result<Endpoint, AddressError> {
     let endpoint = Endpoint::from_shared(format!("http://{addr}"))
         .map_err(|error| AddressError(Some(error)))?;
@@ -204,7 +249,6 @@ fn endpoint(addr: &str, config: GrpcConfig) -> Result<Endpoint, AddressError> {
         .http2_keep_alive_interval(config.keepalive_every())
         .keep_alive_timeout(Duration::from_millis(config.keepalive_timeout_ms))
         .keep_alive_while_idle(true)
-        .connect_timeout(Duration::from_millis(config.connect_timeout_ms))
         .http2_max_header_list_size(config.headers_bytes_max)
         .initial_stream_window_size(config.stream_window_bytes)
         .initial_connection_window_size(config.connection_window_bytes);
@@ -245,7 +289,8 @@ pub struct AcceptConfig {
 
 impl Default for AcceptConfig {
     fn default() -> Self {
-        Self { handshakes_max: 64, handshake_timeout_ms: 5_000 }
+        // A handshake over a slow link holds its slot for seconds.
+        Self { handshakes_max: 512, handshake_timeout_ms: 20_000 }
     }
 }
 

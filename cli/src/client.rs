@@ -4,6 +4,7 @@
 //! reports what is missing before the CLI gives up.
 
 use crate::{
+    dial::{dial, within},
     failure::{Failure, exit},
     global::GlobalFlags,
     profile::ClientProfile,
@@ -12,16 +13,16 @@ use crate::{
     retry::{CallKind, TryResult, next_pause},
 };
 use api::{
-    BoxFuture,
     json::{Schema, SchemaError},
+    network::GrpcConfig,
     reason::UNKNOWN_OUTCOME,
     rpc::Method,
     status::ClientError,
 };
-use identity::{ClientConfig, Entropy, SystemEntropy};
+use identity::{Entropy, SystemEntropy};
+use outbound::{ControlNetwork, DialError, find_cause};
 use serde_json::Value;
 use std::{
-    io,
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
@@ -32,7 +33,8 @@ use tokio::time::Instant;
 use tonic::{Status, transport::Channel};
 
 /// Timeout of a try while other servers have not been tried in this round. A node that is cut off
-/// from its peers holds a call until the call's own deadline. Elections and failed dials take less.
+/// from its peers holds a call until the call's own deadline. Elections take less. It grows with each
+/// round, for slow links.
 pub(crate) const TRY_TIMEOUT: Duration = Duration::from_secs(3);
 /// The same for a change that a node tries on its state first. For thousands of clusters that takes seconds, and the
 /// next node would begin anew.
@@ -54,6 +56,7 @@ const TENANTS_SHOWN_MAX: usize = 5;
 pub struct Client {
     /// The operator's certificate; `None` in tests.
     pub(crate) operator: Option<OperatorIdentity>,
+    network: ControlNetwork,
     servers: Vec<(String, Channel)>,
     current: AtomicUsize,
     /// Deadline of one call, including its retries.
@@ -76,10 +79,14 @@ impl Client {
         let config = config.map_err(|error| {
             Failure::usage(format!("the certificate cannot be used: {error}"), "log in again")
         })?;
-        let servers: Result<Vec<_>, _> =
-            servers.into_iter().map(|addr| dial(addr, config.clone())).collect();
+        let network = ControlNetwork::for_command();
+        let servers: Result<Vec<_>, _> = servers
+            .into_iter()
+            .map(|addr| dial(&network, addr, config.clone(), GrpcConfig::default()))
+            .collect();
         Ok(Self {
             operator: Some(operator),
+            network,
             servers: servers?,
             current: AtomicUsize::new(0),
             timeout: Duration::from_secs(global.timeout),
@@ -162,22 +169,35 @@ impl Client {
         let mut pauses = 0;
         let (mut tries, mut unknown) = (0, false);
         // An answer with a reason says more than a connection error of another node.
-        let mut last_reason = None;
+        let (mut last_reason, mut last_dial) = (None, None);
         loop {
             tries += 1;
             let round_over = tries % self.servers.len() == 0;
             let left = deadline.saturating_duration_since(Instant::now());
-            let limit = try_timeout.filter(|_| !round_over).map_or(left, |most| most.min(left / 3));
+            let round = u32::try_from(tries.div_ceil(self.servers.len())).unwrap_or(u32::MAX);
+            let most = try_timeout.filter(|_| !round_over).map(|most| most.saturating_mul(round));
+            let limit = most.map_or(left, |most| most.min(left / 3));
             let (addr, channel) = self.server();
-            let status = match tokio::time::timeout(limit, Box::pin(send(channel, limit))).await {
-                Ok(Ok(response)) => return Ok(response),
-                Ok(Err(status)) => status,
-                Err(_) => Status::deadline_exceeded(format!("{addr} did not answer in time")),
+            let status = match within(
+                &self.network,
+                (addr, limit, deadline),
+                Box::pin(send(channel, limit)),
+            )
+            .await
+            {
+                Some(Ok(response)) => return Ok(response),
+                Some(Err(status)) => status,
+                None => Status::deadline_exceeded(format!("{addr} did not answer in time")),
             };
             let try_result = TryResult::of(&status);
             unknown |= try_result == TryResult::Unknown;
             if !ClientError::from(status.clone()).reason.is_empty() {
                 last_reason = Some(status.clone());
+            } else if find_cause::<DialError>(&status).is_some()
+                && (last_dial.is_none() || addr == self.servers[0].0)
+            {
+                // The first server is the one that has answered last time.
+                last_dial = Some(status.clone());
             }
             let pause = if round_over || try_result == TryResult::Overloaded {
                 next_pause(&mut pauses)
@@ -193,7 +213,8 @@ impl Client {
             {
                 let rejected = try_result == TryResult::Rejected;
                 let answered = rejected && ClientError::from(status.clone()).answers_all_tries;
-                let status = if rejected { status } else { last_reason.unwrap_or(status) };
+                let status =
+                    if rejected { status } else { last_reason.or(last_dial).unwrap_or(status) };
                 return Err(if unknown && effect != CallKind::Read && !answered {
                     self.unknown(&status, tries)
                 } else {
@@ -228,12 +249,14 @@ impl Client {
         (addr, channel.clone())
     }
 
-    /// Returns a channel to the current server with a connection of its own; `None` without a certificate.
+    /// Returns a channel to the current server with a connection of its own, which survives a stall; `None` without a certificate.
     pub(crate) fn own_channel(&self) -> Option<Channel> {
         let certificate = self.operator.as_ref()?.certificate();
         let trust = certificate.current().trust().clone();
         let config = identity::client_config(&trust, Some(certificate), Arc::new(now_ms)).ok()?;
-        dial(self.server().0.to_owned(), config).ok().map(|(_, channel)| channel)
+        dial(&self.network, self.server().0.to_owned(), config, GrpcConfig::default().for_agents())
+            .ok()
+            .map(|(_, channel)| channel)
     }
 
     /// Returns the addresses of all known servers.
@@ -292,7 +315,12 @@ impl Client {
         if TryResult::of(status) != TryResult::Rejected {
             self.note(&mut failure, tries);
             if failure.remedy.is_empty() {
-                failure.remedy = "check that the control nodes are running and reachable".into();
+                let step = find_cause::<DialError>(status).map(|error| error.step);
+                let own = step
+                    .filter(|step| *step != outbound::Step::Connection)
+                    .map(outbound::Step::remedy);
+                failure.remedy =
+                    own.unwrap_or("check that the control nodes are running and reachable").into();
             }
         }
         failure
@@ -331,23 +359,6 @@ pub(crate) fn broken(error: &SchemaError) -> Failure {
 /// The descriptors of the API, for a verb that has no client.
 pub(crate) fn load_schema() -> Result<Schema, Failure> {
     Schema::load().map_err(|error| broken(&error))
-}
-
-fn dial(addr: String, config: Arc<ClientConfig>) -> Result<(String, Channel), Failure> {
-    let wrap = move |io| -> BoxFuture<'static, io::Result<_>> {
-        let config = config.clone();
-        Box::pin(async move {
-            let (stream, _) = identity::connect(io, config).await.map_err(io::Error::other)?;
-            Ok(stream)
-        })
-    };
-    let network = outbound::ProxiedTcp::direct_first();
-    let channel = api::network::channel(&network, &addr, wrap, network.grpc_config(&addr));
-    let channel = channel.map_err(|error| {
-        let message = format!("{addr} is not an address: {error}");
-        Failure::usage(message, "write it as host:port, such as 10.0.0.1:7400").at("server")
-    })?;
-    Ok((addr, channel))
 }
 
 /// Returns this machine's time in Unix milliseconds, for certificates and request ids.

@@ -18,7 +18,7 @@ pub struct GlobalFlags {
     /// Omit the header line of tables
     #[arg(long, global = true, help_heading = HEADING)]
     pub no_headers: bool,
-    /// Addresses of control nodes, tried in order, as host:port,... [default: those of the login]
+    /// Addresses of control nodes, tried in order, as host:port or https://host,... [default: those of the login]
     #[arg(long, global = true, help_heading = HEADING, env = "MUSTER_SERVER", value_name = "ADDR", value_delimiter = ',')]
     pub server: Vec<String>,
     /// Folder with the operator's certificate [default: the login, or else the running `muster dev`]

@@ -15,6 +15,7 @@ mod chart;
 mod client;
 mod command;
 mod content_version;
+mod dial;
 mod digest;
 mod failure;
 mod global;

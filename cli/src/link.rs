@@ -3,7 +3,7 @@
 
 use api::{
     BoxFuture, Network,
-    network::GrpcConfig,
+    network::{GrpcConfig, ServerAddress},
     rpc::Method,
     status::ClientError,
     v1::{GetAuthorityRequest, enrol_client::EnrolClient},
@@ -44,12 +44,15 @@ impl Link {
         tls: Option<Arc<ClientConfig>>,
         limit: Duration,
     ) -> Result<Self, LinkError> {
+        let host = ServerAddress::host_of(addr);
         let wrap = move |io: F::Io| -> BoxFuture<'static, io::Result<_>> {
-            let tls = tls.clone();
+            let (tls, host) = (tls.clone(), host.clone());
             Box::pin(async move {
                 let stream = match tls {
-                    Some(tls) => identity::connect(io, tls).await.map(|(stream, _)| stream),
-                    None => identity::connect_unverified(io, identity::HTTP2)
+                    Some(tls) => {
+                        identity::connect_at(io, tls, &host).await.map(|(stream, _)| stream)
+                    }
+                    None => identity::connect_unverified(io, identity::HTTP2, &host)
                         .await
                         .map(|(stream, _)| stream),
                 };

@@ -35,7 +35,7 @@ mod web_certificate;
 mod x509;
 
 pub use crate::api_token::{ApiToken, basic_authorization, password_of};
-pub use crate::authority::{Authority, AuthorityConfig, CertificateSpec};
+pub use crate::authority::{Authority, AuthorityConfig, CertificateSpec, is_server_name};
 pub use crate::certificate::{CertificateBundle, CertificateRequest};
 pub use crate::entropy::{Entropy, EntropyError, SystemEntropy, random_serial};
 pub use crate::error::{Error, PEM_BYTES_MAX};
@@ -52,8 +52,9 @@ pub use crate::service_trust::{
     certificate_fault, connect_by_name, database_config, self_signed_server, service_config,
 };
 pub use crate::tls::{
-    ClientStream, HTTP2, Peer, PinnedPeer, ServerStream, TimeSource, TlsError, TrustRoot, accept,
-    client_config, client_port_config, connect, connect_pinned, connect_to_node, peer_port_config,
+    ClientStream, HTTP1, HTTP2, Peer, PinnedPeer, ServerStream, TimeSource, TlsError, TrustRoot,
+    accept, client_config, client_port_config, connect, connect_at, connect_pinned,
+    connect_to_node, peer_port_config,
 };
 pub use crate::token::{JoinToken, TOKEN_BYTES, TokenError, TokenHash};
 pub use crate::unverified::{UnverifiedServer, connect_unverified};

@@ -36,7 +36,10 @@ use model::Name;
 
 /// The name of HTTP/2 in a TLS handshake.
 pub const HTTP2: &[u8] = b"h2";
-pub(crate) const HTTP1: &[u8] = b"http/1.1";
+/// The name of HTTP/1.1.
+pub const HTTP1: &[u8] = b"http/1.1";
+/// Callers of a client port also offer this name, and only a web port chooses it. Both present the node's certificate.
+pub(crate) const WEB_PORT: &[u8] = b"muster-web-port";
 
 /// The server's end of an encrypted stream.
 pub type ServerStream<IO> = tokio_rustls::server::TlsStream<IO>;
@@ -62,6 +65,30 @@ pub enum TlsError {
     /// The handshake succeeded without a required certificate.
     #[error("peer presented no certificate")]
     NoCertificate,
+    /// A web port or another program has answered.
+    #[error("the server is not the client port of a control node")]
+    OtherServer,
+}
+
+impl TlsError {
+    /// Whether the server's certificate has expired by this machine's clock.
+    pub fn is_expiry(&self) -> bool {
+        use rustls::CertificateError::{Expired, ExpiredContext};
+        matches!(
+            self.refusal(),
+            Some(rustls::Error::InvalidCertificate(Expired | ExpiredContext { .. }))
+        )
+    }
+
+    /// Whether a server has answered, but not as a client port of this control plane does.
+    pub fn is_other_server(&self) -> bool {
+        matches!(self, Self::OtherServer) || self.refusal().is_some() && !self.is_expiry()
+    }
+
+    fn refusal(&self) -> Option<&rustls::Error> {
+        let Self::Handshake(error) = self else { return None };
+        error.get_ref()?.downcast_ref()
+    }
 }
 
 impl From<Error> for TlsError {
@@ -215,14 +242,42 @@ pub async fn connect<IO>(
 where
     IO: AsyncRead + AsyncWrite + Unpin,
 {
-    // The library requires a name; it is neither sent nor checked. The identity is in the URI.
-    let name = ServerName::IpAddress(Ipv4Addr::UNSPECIFIED.into());
-    let dialled = TlsConnector::from(config).connect(name, io).await;
-    let stream = dialled.map_err(TlsError::Handshake)?;
+    connect_at(io, config, "").await
+}
+
+/// As [`connect`], and sends the name of `host`, by which firewalls and balancers choose. The name is not checked,
+/// because the identity is in the URI.
+pub async fn connect_at<IO>(
+    io: IO,
+    config: Arc<ClientConfig>,
+    host: &str,
+) -> Result<(ClientStream<IO>, Peer), TlsError>
+where
+    IO: AsyncRead + AsyncWrite + Unpin,
+{
+    let stream = handshake(io, config, host).await?;
     let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default();
     let certificate = certificates.first().ok_or(TlsError::NoCertificate)?;
     let peer = Peer::from_certificate(certificate)?;
     Ok((stream, peer))
+}
+
+/// The client's side of a handshake. An IP address is not sent as the server's name.
+pub(crate) async fn handshake<IO>(
+    io: IO,
+    config: Arc<ClientConfig>,
+    host: &str,
+) -> Result<ClientStream<IO>, TlsError>
+where
+    IO: AsyncRead + AsyncWrite + Unpin,
+{
+    let name = ServerName::try_from(host.to_owned())
+        .unwrap_or(ServerName::IpAddress(Ipv4Addr::UNSPECIFIED.into()));
+    let stream = TlsConnector::from(config).connect(name, io).await.map_err(TlsError::Handshake)?;
+    if stream.get_ref().1.alpn_protocol() == Some(WEB_PORT) {
+        return Err(TlsError::OtherServer);
+    }
+    Ok(stream)
 }
 
 /// Opens a connection to a control node. With an `id`, an answer by another node is an error. The
@@ -249,13 +304,14 @@ pub async fn connect_pinned<IO>(
     io: IO,
     authority_sha256: [u8; 32],
     time: Arc<dyn TimeSource>,
+    host: &str,
 ) -> Result<(ClientStream<IO>, PinnedPeer), TlsError>
 where
     IO: AsyncRead + AsyncWrite + Unpin,
 {
     let expected = ExpectedPeer { cluster: None, nodes_only: true };
     let config = dialling_config(TrustAnchor::Pinned(authority_sha256), expected, None, time)?;
-    let (stream, peer) = connect(io, config).await?;
+    let (stream, peer) = connect_at(io, config, host).await?;
     let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default();
     let authority = presented(certificates, &authority_sha256).ok_or(TlsError::NoCertificate)?;
     let authority = authority.clone().into_owned();
@@ -307,8 +363,7 @@ fn dialling_config(
         None => builder.with_no_client_auth(),
         Some(certificate) => builder.with_client_cert_resolver(Arc::new(certificate)),
     };
-    config.alpn_protocols = vec![HTTP2.to_vec()];
-    config.enable_sni = false;
+    config.alpn_protocols = vec![HTTP2.to_vec(), WEB_PORT.to_vec()];
     config.resumption = Resumption::disabled();
     Ok(Arc::new(config))
 }

@@ -1,19 +1,17 @@
-//! TLS without a check of the server, for diagnosis: a machine that has not joined knows no authority, and an expired
-//! certificate must be readable to be reported. Send nothing secret over such a connection.
+//! TLS without a check of the server. A diagnosis needs it, because a machine that has not joined knows no authority,
+//! and an expired certificate must be readable to be reported. So does a tunnel, whose content is mutual TLS. Send
+//! nothing secret over such a connection.
 
-use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::version::TLS13;
 use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio_rustls::TlsConnector;
 
 use crate::principal::Identity;
-use crate::tls::{ClientStream, TlsError, provider};
+use crate::tls::{ClientStream, HTTP2, TlsError, WEB_PORT, handshake, provider};
 
 /// The claims of a server's certificates. Nothing proves them.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,24 +24,25 @@ pub struct UnverifiedServer {
     pub authority_ends_ms: Option<u64>,
 }
 
-/// Opens a connection to any server, as an anonymous caller that asks for this protocol. The caller sets the deadline.
+/// Opens a connection to `host`, whoever answers, as an anonymous caller that asks for this protocol. With
+/// [`HTTP2`] the server has to claim that it is a client port. The caller sets the deadline.
 pub async fn connect_unverified<IO>(
     io: IO,
     protocol: &[u8],
+    host: &str,
 ) -> Result<(ClientStream<IO>, UnverifiedServer), TlsError>
 where
     IO: AsyncRead + AsyncWrite + Unpin,
 {
     let verifier = AnyServer(provider().signature_verification_algorithms);
     let mut config = ClientConfig::builder_with_provider(provider())
-        .with_protocol_versions(&[&TLS13])?
+        .with_safe_default_protocol_versions()?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier))
         .with_no_client_auth();
     config.alpn_protocols = vec![protocol.to_vec()];
-    let name = ServerName::IpAddress(Ipv4Addr::UNSPECIFIED.into());
-    let stream = TlsConnector::from(Arc::new(config)).connect(name, io).await;
-    let stream = stream.map_err(TlsError::Handshake)?;
+    config.alpn_protocols.extend((protocol == HTTP2).then(|| WEB_PORT.to_vec()));
+    let stream = handshake(io, Arc::new(config), host).await?;
     let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
     let own = chain.first().ok_or(TlsError::NoCertificate)?;
     let server = UnverifiedServer {
@@ -51,6 +50,9 @@ where
         valid_ms: validity(own).ok_or(TlsError::NoCertificate)?,
         authority_ends_ms: chain.get(1).and_then(validity).map(|(_, end)| end),
     };
+    if protocol == HTTP2 && !server.identity.as_ref().is_some_and(|own| own.principal.is_node()) {
+        return Err(TlsError::OtherServer);
+    }
     Ok((stream, server))
 }
 

@@ -14,7 +14,7 @@ use rustls::sign::CertifiedKey;
 use crate::error::Error;
 use crate::rotating_certificate::RotatingCertificate;
 use crate::secret::Secret;
-use crate::tls::{HTTP1, HTTP2, TimeSource, TlsClock, TlsError, provider};
+use crate::tls::{HTTP1, HTTP2, TimeSource, TlsClock, TlsError, WEB_PORT, provider};
 
 /// The operator's own certificate chain and key. Clones share them.
 #[derive(Clone)]
@@ -91,7 +91,7 @@ pub fn web_port_config(
         .with_safe_default_protocol_versions()?
         .with_no_client_auth()
         .with_cert_resolver(certificate);
-    config.alpn_protocols = vec![HTTP2.to_vec(), HTTP1.to_vec()];
+    config.alpn_protocols = vec![WEB_PORT.to_vec(), HTTP2.to_vec(), HTTP1.to_vec()];
     Ok(Arc::new(config))
 }
 

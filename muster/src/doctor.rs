@@ -61,7 +61,11 @@ fn doctor(arguments: &Arguments, global: &GlobalFlags) -> Result<(), Failure> {
     if !global.server.iter().all(|addr| ports::is_address(addr)) {
         // The value is not repeated, because it may be a token or have a password.
         let message = "--server is not a list of host:port".to_owned();
-        return Err(Failure::usage(message, "write it as 10.0.0.1:7400").at("server"));
+        return Err(Failure::usage(
+            message,
+            "write it as 10.0.0.1:7400 or https://muster.example.com",
+        )
+        .at("server"));
     }
     if let Some(path) = &arguments.bundle {
         bundle::check_path(path)?;

@@ -237,7 +237,7 @@ fn no_server(message: String) -> Failure {
 }
 
 fn no_address(message: String) -> Failure {
-    Failure::usage(message, "write it as host:port").at("server")
+    Failure::usage(message, "write it as host:port, or as https://host for a web port").at("server")
 }
 
 /// Adds the address to a rejection by the cluster, and a remedy if the error has none.

@@ -257,7 +257,7 @@ impl Node {
             Artifacts::open(context.clone(), raft_group.clone(), env.bulk_disk.clone()).await?;
         let ports =
             open_ports::<F>(&images, &raft_group, &node_identity, (client, peer), &env.raft)?;
-        let web = Arc::new(Web::new(images.clone(), ports.parts, ports.routes));
+        let web = Arc::new(Web::new(images.clone(), ports.parts, ports.routes, ports.tunnels));
         let certificate = node_identity.certificate.clone();
         let images = images.start();
         let tls = client_tls(&node_identity, &env.clock)?;
@@ -313,7 +313,7 @@ impl Node {
             stop_ms: config.server.stop_ms,
             upkeep: self.context.background("web"),
         };
-        match web::open(tcp, (&config.web, config.accept), &addr, parts).await {
+        match web::open(tcp.patient(), (&config.web, config.accept), &addr, parts).await {
             Ok((listening, port)) => {
                 let _first = self.context.web.set(config.web.advertised(&config.node, listening));
                 Some((listening.to_string(), port))

@@ -3,7 +3,7 @@
 //! If it cannot be opened, the node runs on without it.
 //!
 //! Reading order: `port` (connections), [`Web::answer`] (paths), `headers`, `credentials` and `sign_in` (callers), `registry`,
-//! `npm`, `rest`, `console`, `metrics`, `hooks`.
+//! `npm`, `rest`, `console`, `metrics`, `hooks`, `tunnel`.
 
 mod console;
 mod credentials;
@@ -17,8 +17,10 @@ mod registry;
 mod rest;
 mod sign_in;
 mod sign_on;
+mod tunnel;
 
 pub(crate) use port::{PortParts, WebService, open};
+pub(crate) use tunnel::Tunnels;
 
 use crate::{changes::ChangeApplier, git::Follower, service::NodeParts};
 use api::BoxFuture;
@@ -46,8 +48,10 @@ pub(crate) struct Web {
     sessions: Sessions,
     registry: RegistryService,
     npm: npm::Npm,
+    programs: Arc<install::CompressedPrograms>,
     sign_on: sign_on::SignOnPaths,
     rest: Arc<rest::RestGateway>,
+    tunnels: Tunnels,
     /// Webhooks wake it. Only a node on a real machine runs it.
     pub(crate) follower: Follower,
 }
@@ -57,6 +61,7 @@ impl Web {
         artifacts: Artifacts,
         parts: NodeParts,
         routes: tonic::service::Routes,
+        tunnels: Tunnels,
     ) -> Self {
         let NodeParts { context, raft_group, sessions, sign_on } = parts;
         let rest = Arc::new(rest::RestGateway::new(context.clone(), routes));
@@ -65,7 +70,20 @@ impl Web {
         let sign_on = sign_on::SignOnPaths::new(context.clone(), sign_on);
         let changes = ChangeApplier::new(context.clone(), Some(artifacts.clone()));
         let follower = Follower::new(context.clone(), changes);
-        Self { context, artifacts, npm, sign_on, rest, raft_group, sessions, registry, follower }
+        let programs = Arc::default();
+        Self {
+            context,
+            artifacts,
+            npm,
+            programs,
+            sign_on,
+            rest,
+            tunnels,
+            raft_group,
+            sessions,
+            registry,
+            follower,
+        }
     }
 
     async fn respond(&self, request: Request<Body>) -> Response<Body> {
@@ -94,6 +112,9 @@ impl Web {
         if path == "/terminal" {
             return self.rest.clone().open_terminal(request).unwrap_or_else(rest::error);
         }
+        if path == outbound::TUNNEL_PATH {
+            return tunnel::open(&self.tunnels, request).unwrap_or_else(rest::error);
+        }
         if path.starts_with("/npm/") {
             return self.npm.answer(request).await;
         }
@@ -117,8 +138,10 @@ impl Web {
             (&Method::GET, "/install/muster") => {
                 install::own_program().await.unwrap_or_else(rest::error)
             }
-            (&Method::GET, _) if let Some(sha256) = path.strip_prefix("/install/muster/") => {
-                install::program(&self.artifacts, sha256).await.unwrap_or_else(rest::error)
+            (&Method::GET, _) if let Some(program) = path.strip_prefix("/install/muster/") => {
+                install::program(&self.artifacts, &self.programs, program)
+                    .await
+                    .unwrap_or_else(rest::error)
             }
             (&Method::POST, "/auth/sign-in") => {
                 sign_in::begin(&self.context, Request::from_parts(head, body))
@@ -172,6 +195,7 @@ impl WebService for Web {
         Box::pin(async {
             self.registry.expire_uploads();
             self.npm.tidy();
+            self.programs.tidy().await;
         })
     }
 }

@@ -28,6 +28,7 @@ mod restore;
 mod stop_after;
 mod storage;
 mod tour;
+mod tunnel;
 mod updates;
 mod watchers;
 mod what_if;

@@ -36,6 +36,17 @@ function approve(name) {
   });
 }
 
+/** @param {string} name */
+function readmit(name) {
+  propose({
+    title: `Approve ${name}`,
+    label: "Approve",
+    method: "Hosts/Approve",
+    text: "The machine has proved its key, but its certificate has expired. It gets a new one, and keeps its jobs and volumes. If it was stolen, distrust it instead.",
+    change: () => ({ calls: [step("Hosts/Approve", { resource: resource(`hosts/${name}`) })], command: muster("host", "approve", name) }),
+  });
+}
+
 export function addHosts() {
   const values = { uses: "1", hours: "24", approval: false, cluster_per_host: false };
   perform({
@@ -219,6 +230,7 @@ export function host(name) {
       const claims = partsOf(known, "volume-claim").map((claim) => claim.name);
       const actions = [
         APPROVAL in found.meta.annotations && action("Approve…", "Hosts/Apply", () => approve(name), { class: "primary" }),
+        found.readmission && !found.readmission.approved_until && action("Approve…", "Hosts/Approve", () => readmit(name), { class: "primary" }),
         found.cordoned && action("Uncordon…", "Hosts/Cordon", () => cordon("Uncordon", [name])),
         !found.draining && action("Drain…", "Hosts/Cordon", () => cordon("Drain", [name])),
         action(icon("more"), "Hosts/Apply", () => more(found), { class: "square", "aria-label": "Label, cordon or delete" }),
@@ -234,6 +246,7 @@ export function host(name) {
             ["Inherited", inherited(found)],
             ["Serial number", found.meta.annotations["muster/serial"]],
             ["Updates", known.components.find((part) => part.kind === "updates")?.name],
+            ["Way to control", partsOf(known, "way")[0]?.name],
             ["Kubernetes", partsOf(known, "kubernetes")[0]?.name],
             ["Volume claims", claims.join(", ")],
             ["Place", [found.site, found.zone].filter(Boolean).join(", ")],

@@ -10,6 +10,10 @@ use crate::reconcile::LeaseState;
 
 /// Unanswered renewals kept. Older ones are dropped.
 const RENEWALS_MAX: usize = 32;
+/// From this round trip on, in ms, a new session takes longer than a `stop` job can wait for its lease.
+const SLOW_MS: u64 = 1_000;
+/// A link is slow if this many grants in a row are. Single ones may have waited for a busy node.
+const SLOW_GRANTS: u32 = 6;
 
 /// Tracks the lease.
 #[derive(Debug)]
@@ -17,12 +21,28 @@ pub(crate) struct LeaseTracker {
     lease: LeaseState,
     /// Sequence number and sending time of the session's unanswered renewals.
     sent: VecDeque<(u64, u64)>,
+    /// Slow grants in a row.
+    slow_grants: u32,
 }
 
 impl LeaseTracker {
     /// No lease yet.
     pub(crate) fn new() -> Self {
-        Self { lease: LeaseState::Never, sent: VecDeque::new() }
+        Self { lease: LeaseState::Never, sent: VecDeque::new(), slow_grants: 0 }
+    }
+
+    /// Notes the time that a grant took. Returns whether that has changed [`Self::is_link_slow`].
+    pub(crate) fn note_round_trip(&mut self, took_ms: u64) -> bool {
+        let was_slow = self.is_link_slow();
+        // A link near the limit must not change its state with each grant.
+        let limit = if was_slow { SLOW_MS / 2 } else { SLOW_MS };
+        self.slow_grants = if took_ms < limit { 0 } else { self.slow_grants.saturating_add(1) };
+        was_slow != self.is_link_slow()
+    }
+
+    /// Whether each break of the link would end the `stop` jobs that have no `stopAfter`.
+    pub(crate) fn is_link_slow(&self) -> bool {
+        self.slow_grants >= SLOW_GRANTS
     }
 
     /// Drops unanswered renewals of the previous session.
@@ -84,6 +104,15 @@ mod tests {
         assert_eq!(count.at(1_500), LeaseState::Expired);
         assert_eq!(count.granted(2, 500), Some(2_500));
         assert_eq!(count.granted(2, 9_000), None, "a grant counts once");
+    }
+
+    #[test]
+    fn link_is_slow_only_while_all_its_grants_are() {
+        let mut count = LeaseTracker::new();
+        let trips = [3_000, 3_000, 20, 1_500, 1_500, 1_500, 1_500, 1_500, 1_500, 900, 20];
+        let changes: Vec<_> =
+            (0..trips.len()).filter(|at| count.note_round_trip(trips[*at])).collect();
+        assert_eq!(changes, [8, 10]);
     }
 
     #[test]

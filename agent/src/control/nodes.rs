@@ -3,19 +3,20 @@
 //! Any control node serves any request. The list starts with the addresses from the command line.
 //! Each session adds the cluster's current addresses, and the agent saves the list to disk.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use api::Network;
-use api::network::{AddressError, GrpcConfig, RpcChannel};
+use api::network::{AddressError, GrpcConfig, RpcChannel, ServerAddress};
 use identity::{RotatingCertificate, TimeSource, TlsError};
-use tokio::time::Instant;
+use tokio::{sync::watch, time::Instant};
 
 type Dial = dyn Fn(&str) -> Result<RpcChannel, AddressError> + Send + Sync;
 
-/// After a round without a session, and in a large fleet, a connection may take this many times longer. When a whole
-/// fleet connects, an agent that gave up its place in a node's queue would never get to the front.
-const PATIENCE: u64 = 5;
+type WayTo = dyn Fn(&str) -> Option<&'static str> + Send + Sync;
+
+/// Longest connection attempt on a network without limits of its own, in ms.
+const CONNECT_MS_MAX: u64 = 30_000;
 
 /// The node of the session.
 #[derive(Default)]
@@ -32,10 +33,13 @@ struct OwnNode {
 pub struct ControlNodePool {
     known: Mutex<Vec<String>>,
     own: Mutex<OwnNode>,
-    /// Whether the nodes are probably busy.
-    is_patient: Arc<AtomicBool>,
+    /// Time for a connection before the next node is asked too.
+    head_start: Duration,
+    way_to: Box<WayTo>,
     dial: Box<Dial>,
     known_max: usize,
+    /// Counts the beginnings and ends of sessions.
+    sessions: watch::Sender<u64>,
 }
 
 impl ControlNodePool {
@@ -57,25 +61,23 @@ impl ControlNodePool {
             identity::client_config(certificate.current().trust(), Some(&certificate), time.clone())
         };
         tls()?;
-        let is_patient = Arc::<AtomicBool>::default();
-        let waits_longer = is_patient.clone();
+        let head_start = Duration::from_millis(wire.connect_timeout_ms);
+        let wire = GrpcConfig { connect_timeout_ms: CONNECT_MS_MAX, ..wire };
+        let ways = network.clone();
         let dial = move |addr: &str| {
-            let factor = if waits_longer.load(Ordering::Relaxed) { PATIENCE } else { 1 };
-            let wire = GrpcConfig {
-                connect_timeout_ms: wire.connect_timeout_ms.saturating_mul(factor),
-                ..wire
-            };
-            let tls = tls.clone();
+            let (tls, host) = (tls.clone(), ServerAddress::host_of(addr));
             let wrap = move |io: F::Io| {
-                let tls = tls();
+                let (tls, host) = (tls(), host.clone());
                 Box::pin(async move {
                     let tls = tls.map_err(std::io::Error::other)?;
-                    identity::connect_to_node(io, tls, None).await
+                    let connected = identity::connect_at(io, tls, &host).await;
+                    connected.map(|(stream, _node)| stream).map_err(std::io::Error::other)
                 }) as api::BoxFuture<'static, _>
             };
             api::network::channel(&network, addr, wrap, wire).map(api::network::rpc_channel)
         };
-        Ok(Self { is_patient, ..Self::with_dial(dial, (addresses, known_max)) })
+        let way_to = Box::new(move |addr: &str| ways.way_to(addr));
+        Ok(Self { head_start, way_to, ..Self::with_dial(dial, (addresses, known_max)) })
     }
 
     /// Connects to an address with `dial`. Keeps at most `known_max` addresses.
@@ -85,10 +87,12 @@ impl ControlNodePool {
     ) -> Self {
         let nodes = Self {
             known: Mutex::default(),
-            is_patient: Arc::default(),
+            head_start: Duration::from_millis(GrpcConfig::default().connect_timeout_ms),
+            way_to: Box::new(|_| None),
             own: Mutex::default(),
             dial: Box::new(dial),
             known_max,
+            sessions: watch::Sender::new(0),
         };
         nodes.learn(addresses);
         nodes
@@ -107,7 +111,12 @@ impl ControlNodePool {
     pub(crate) fn note_session(&self, session: Option<(&str, RpcChannel)>, seed: u64) {
         let mut own = self.own();
         (own.session, own.seed) = (session.map(|(addr, calls)| (addr.to_owned(), calls)), seed);
-        self.set_patient(false);
+        self.sessions.send_modify(|changes| *changes += 1);
+    }
+
+    /// Changes when a session begins or ends; 0 before the first.
+    pub(crate) fn session_changes(&self) -> watch::Receiver<u64> {
+        self.sessions.subscribe()
     }
 
     /// Notes the time that a node has told; 0 comes from older nodes.
@@ -121,8 +130,13 @@ impl ControlNodePool {
         Some(time_ms.saturating_add(u64::try_from(told_at.elapsed().as_millis()).ok()?))
     }
 
-    pub(crate) fn set_patient(&self, is_patient: bool) {
-        self.is_patient.store(is_patient, Ordering::Relaxed);
+    pub(crate) fn head_start(&self) -> Duration {
+        self.head_start
+    }
+
+    /// See [`Network::way_to`].
+    pub(crate) fn way_to(&self, addr: &str) -> Option<&'static str> {
+        (self.way_to)(addr)
     }
 
     /// The connection of the session.

@@ -1,13 +1,15 @@
 //! The agent's session with control, at any control node.
 //!
 //! `SessionClient` keeps one session open and forwards control's messages (`stream`). It decides nothing about jobs.
-//! When a session ends, it asks the next node (`search`). In a large fleet, hosts with `stop` jobs go first (`crowd`).
+//! When a session ends, it asks the next node (`search`), beside slow `attempts`. In a large fleet, hosts with `stop` jobs go first (`crowd`).
 //!
 //! Such a host does not wait for the end of a session. When its lease no longer advances (`progress`), it asks other
 //! nodes, and keeps the session until one of them admits it. After a broken connection it renews its lease without a
 //! session (`bridge`).
 
+mod attempts;
 mod bridge;
+mod end;
 mod pacing;
 mod progress;
 mod routes;
@@ -20,14 +22,15 @@ use std::time::Duration;
 
 use api::network::RpcChannel;
 use api::v1::{self, agent_message, control_message};
+use futures::FutureExt as _;
 use futures::future::{BoxFuture, OptionFuture};
-use futures::stream::FuturesUnordered;
-use futures::{FutureExt as _, StreamExt as _};
 use model::{HostProfile, Name, Revision};
 use storage::with_causes;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
+use self::attempts::Attempts;
+use self::end::SessionEnd;
 use self::pacing::ReconnectPacing;
 pub(crate) use self::progress::LeaseProgress;
 use self::search::{NodeSearch, SearchInput};
@@ -40,6 +43,9 @@ use crate::driver::Driver;
 
 /// After this long without a session the agent logs a warning with a remedy.
 const UNREACHABLE_AFTER: Duration = Duration::from_secs(300);
+/// After a round without a session, and in a large fleet, a connection has a head start this many times as long. When a
+/// whole fleet connects, further attempts would only lengthen the nodes' queues.
+const PATIENCE: u32 = 5;
 
 /// The agent's half of a session's first message.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -81,7 +87,7 @@ pub(crate) enum SessionEvent {
 pub(crate) struct SessionClient {
     pub(crate) control_nodes: Arc<ControlNodePool>,
     pub(crate) driver: Arc<dyn Driver>,
-    pub(crate) forwarder: Arc<crate::port_forward::PortForwarder>,
+    pub(crate) commands: crate::control::commands::CommandRunner,
     pub(crate) config: SessionConfig,
     pub(crate) hello_info: watch::Receiver<HelloInfo>,
     pub(crate) events: mpsc::Sender<SessionEvent>,
@@ -100,40 +106,6 @@ pub(crate) struct SessionClient {
     pub(crate) incarnation: String,
     pub(crate) progress: Mutex<LeaseProgress>,
 }
-
-/// How a session ended.
-enum SessionEnd {
-    /// The node did not answer, or the connection broke. Holds the reason.
-    Broken(String),
-    /// The node's state is older than the agent's orders: a recovery or restore left the node out,
-    /// or its disk was set back.
-    Behind,
-    /// The lease has not advanced for too long.
-    Silent,
-    /// The node stops, or wants the host to connect again.
-    SentAway,
-    /// The host has a newer session.
-    Superseded,
-    /// Control rejects the host.
-    Rejected,
-    /// The agent's main loop has ended.
-    Stopped,
-}
-
-impl SessionEnd {
-    fn text(&self) -> &str {
-        match self {
-            Self::Broken(why) => why,
-            Self::Behind => "the node's state is older than this agent's orders",
-            Self::Silent => "the node did not grant a lease",
-            Self::Superseded => "another agent has the session of this host",
-            Self::SentAway | Self::Rejected | Self::Stopped => "the session was closed",
-        }
-    }
-}
-
-/// The address that was asked for a session, and its answer.
-type Answer = (String, Result<Box<AdmittedSession>, SessionEnd>);
 
 /// The session in use.
 struct OpenSession<'a> {
@@ -156,10 +128,9 @@ struct Connections<'a> {
     client: &'a SessionClient,
     session: Option<OpenSession<'a>>,
     bridge: Option<Bridge<'a>>,
-    /// An attempt goes on when another one succeeds: if it reaches the log later, its session is the valid one.
-    attempts: FuturesUnordered<BoxFuture<'a, Answer>>,
-    /// The addresses of those attempts.
-    asked: Vec<String>,
+    attempts: Attempts<'a>,
+    /// Whether the nodes are probably busy.
+    is_patient: bool,
     search: NodeSearch,
     crowd: ReconnectPacing,
     /// Start of the time without a session; `None` after the warning was logged.
@@ -173,8 +144,8 @@ impl SessionClient {
             client: &self,
             session: None,
             bridge: None,
-            attempts: FuturesUnordered::new(),
-            asked: Vec::new(),
+            attempts: Attempts::default(),
+            is_patient: false,
             search: NodeSearch::new(self.config, self.spread_seed, self.incarnation.clone()),
             crowd: ReconnectPacing::default(),
             unreachable_since: Some(Instant::now()),
@@ -194,26 +165,31 @@ impl SessionClient {
 impl Connections<'_> {
     /// Waits for the next event and handles it. Here and below, `None` ends the work.
     async fn step(&mut self) -> Option<()> {
-        let (has_session, attempts) = (self.session.is_some(), self.attempts.len());
-        let now = SearchInput { has_session, attempts, has_stop_jobs: self.client.has_stop_jobs() };
+        let now = SearchInput {
+            has_session: self.session.is_some(),
+            has_stop_jobs: self.client.has_stop_jobs(),
+            attempts: self.attempts.awaited(),
+            is_connected: self.attempts.is_connected(),
+            is_crowded: self.crowd.is_large(),
+        };
         let lease = self.client.lease().clone();
-        let due = self.search.due(&lease, now);
+        let due = self.search.due(&lease, now).filter(|_| !self.attempts.is_full());
         if due.is_some_and(|due| due <= Instant::now()) {
             return self.begin_attempt();
         }
         // Grants and new `stop` jobs do not wake this loop, so it looks again when the lease would be overdue.
-        let look_at = due.unwrap_or(lease.overdue_at().max(Instant::now() + progress::ANSWER));
+        let overdue_at = lease.overdue_at().max(Instant::now() + progress::ANSWER);
+        let look_at =
+            due.into_iter().chain(self.attempts.next_slow_at()).fold(overdue_at, Instant::min);
         let serving = OptionFuture::from(self.session.as_mut().map(|open| &mut open.serving));
         let renewing = OptionFuture::from(self.bridge.as_mut().map(|bridge| &mut bridge.renewing));
         tokio::select! {
             biased;
             Some(end) = serving => return self.on_session_end(end).await,
             Some((addr, answer)) = self.attempts.next() => {
-                if let Some(at) = self.asked.iter().position(|asked| *asked == addr) {
-                    self.asked.remove(at);
-                }
                 return match answer {
                     Ok(admitted) => self.on_admission(addr, admitted).await,
+                    Err(SessionEnd::Needless) => Some(()),
                     Err(end) => self.on_failure(&addr, end, false),
                 };
             }
@@ -226,7 +202,7 @@ impl Connections<'_> {
     fn begin_attempt(&mut self) -> Option<()> {
         let client = self.client;
         let open = self.session.iter().flat_map(|open| [&open.dialled, &open.addr]);
-        let busy: Vec<&str> = open.chain(&self.asked).map(String::as_str).collect();
+        let busy: Vec<&str> = open.map(String::as_str).chain(self.attempts.addresses()).collect();
         let Some(addr) = self.search.choose(&client.control_nodes.known(), &busy) else {
             tracing::warn!(
                 remedy = "restart the agent with --server ADDR",
@@ -245,14 +221,12 @@ impl Connections<'_> {
             Some(bridge) if bridge.addr == addr => Ok(bridge.calls.clone()),
             _ => client.control_nodes.calls(&addr),
         };
-        self.asked.push(addr.clone());
-        let attempt = async move {
-            match calls {
-                Ok(calls) => (addr, client.ask(calls).await),
-                Err(error) => (addr, Err(SessionEnd::Broken(with_causes(&error)))),
-            }
-        };
-        self.attempts.push(attempt.boxed());
+        let head_start =
+            client.control_nodes.head_start() * if self.is_patient { PATIENCE } else { 1 };
+        self.attempts.begin(addr, head_start, |attempt| {
+            let calls = calls.map_err(|error| SessionEnd::Broken(with_causes(&error)));
+            async move { client.ask(calls?, &attempt).await }.boxed()
+        });
         Some(())
     }
 
@@ -267,18 +241,26 @@ impl Connections<'_> {
         if self.session.as_ref().is_some_and(|open| (1..open.number).contains(&number)) {
             return Some(());
         }
-        self.bridge = None;
+        (self.bridge, self.is_patient) = (None, false);
+        self.attempts.end_needless();
         if self.session.take().is_some() {
             client.events.send(SessionEvent::Closed).await.ok()?;
         }
-        tracing::info!(addr = dialled, session = number, node = welcome.node_id, "session open");
+        tracing::info!(
+            addr = dialled,
+            way = admitted.way,
+            session = number,
+            node = welcome.node_id,
+            "session open"
+        );
         client.lease().begin_session(welcome);
         client.control_nodes.note_time(welcome.time_ms);
         if let Some(usage) = &client.usage {
             usage.begin_session(welcome, client.driver.boottime_ms());
         }
         self.crowd = ReconnectPacing::of(welcome);
-        let (peers, feature_level) = (welcome.peers.clone(), welcome.feature_level);
+        let (mut peers, feature_level) = (welcome.peers.clone(), welcome.feature_level);
+        peers.push(v1::Peer { client_addr: welcome.web_url.clone(), ..v1::Peer::default() });
         let opened = SessionEvent::Opened(admitted.out.clone(), v1::Peers { peers, feature_level });
         client.events.send(opened).await.ok()?;
         if self.crowd.has_many_hosts() {
@@ -286,12 +268,14 @@ impl Connections<'_> {
         }
         let own = welcome.peers.iter().find(|peer| peer.id == welcome.node_id);
         let addr = own.map_or(&dialled, |peer| &peer.client_addr).clone();
-        self.search.note_session([dialled.clone(), addr.clone()], welcome.peers.len());
+        self.search.note_session(&dialled, &addr, welcome.peers.len());
+        // Older nodes do not pass on a second connection to the node of the session.
+        let second = if feature_level >= model::LEVEL_FALLBACK { &dialled } else { &addr };
         // An older node would send an image of any size over this connection.
-        let shared =
-            (feature_level >= model::LEVEL_SCALE).then(|| (addr.as_str(), admitted.calls.clone()));
+        let shared = (feature_level >= model::LEVEL_SCALE)
+            .then(|| (second.as_str(), admitted.calls.clone()));
         client.control_nodes.note_session(shared, client.spread_seed);
-        let serving = client.serve(admitted, addr.clone()).boxed();
+        let serving = client.serve(admitted, second.clone()).boxed();
         self.session = Some(OpenSession { number, dialled, addr, serving });
         Some(())
     }
@@ -339,7 +323,7 @@ impl Connections<'_> {
         // A host with `stop` jobs has no time to wait for a node that may be down.
         let has_time = !client.has_stop_jobs();
         let is_patient = self.search.round(known.len()) > 0 || (has_time && self.crowd.is_large());
-        client.control_nodes.set_patient(is_patient && self.session.is_none());
+        self.is_patient = is_patient && self.session.is_none();
         self.search.is_rejected = matches!(end, SessionEnd::Rejected);
         if self.session.is_none() {
             client.contact.note_at(addr, Unreachable { reason: format!("{addr}: {}", end.text()) });
@@ -347,7 +331,7 @@ impl Connections<'_> {
         let pause = match end {
             SessionEnd::Stopped => return None,
             SessionEnd::Rejected | SessionEnd::Superseded => client.config.retry_max_ms,
-            SessionEnd::SentAway => client.config.retry_first_ms,
+            SessionEnd::SentAway | SessionEnd::Needless => client.config.retry_first_ms,
             SessionEnd::Silent => {
                 tracing::info!(
                     addr,

@@ -11,9 +11,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::Network;
+use api::network::{ServerAddress, staggered};
 use api::v1::{self, enrol_client::EnrolClient};
+use futures::{FutureExt, StreamExt};
 use identity::{CertificateBundle, CertificateRequest, Entropy, JoinToken, Principal};
 use model::{Clock, Name, RequestId, Timestamp, rejection::Code, retry::Backoff};
+use outbound::{DialError, Step};
 use tokio::time::sleep;
 use tonic::{Request, Status};
 
@@ -219,8 +222,9 @@ pub async fn enrol<F: Network>(
     let backoff = Backoff::from_millis(config.session.retry_first_ms, config.session.retry_max_ms);
     let mut rounds = 0;
     loop {
-        for addr in &config.servers {
-            match ask(network, config, (addr, sha256), (clock, &asked)).await? {
+        let mut answers = ask_all(network, config, sha256, (clock, &asked));
+        while let Some((addr, answer)) = answers.next().await {
+            match answer? {
                 Ok(answer) => {
                     let bundle = request.complete(&answer.cert_pem, &answer.ca_pem)?;
                     if bundle.trust().sha256() != sha256 {
@@ -241,24 +245,53 @@ pub async fn enrol<F: Network>(
                     {
                         // The clock of this machine is wrong, or the approval has taken long.
                         asked.request_id = new_id(Timestamp(time))?;
-                        continue;
+                        break;
                     } else if !error.is_worth_repeating()
                         && !["", api::reason::WAITING_FOR_APPROVAL].contains(&error.reason.as_str())
                     {
                         let (addr, status) = (addr.clone(), Box::new(status));
                         return Err(EnrolError::Rejected { addr, status });
                     }
-                    let remedy = outbound::find_cause::<identity::TlsError>(&status)
-                        .map(|_| clock_remedy(&**clock));
+                    let remedy = dial_remedy(&status, &**clock);
                     tracing::info!(addr, %error, remedy, "could not join yet");
                     config.contact.note_at(addr, contact_after(addr, &error));
+                    if error.reason == api::reason::WAITING_FOR_APPROVAL {
+                        break;
+                    }
                 }
             }
         }
+        drop(answers);
         let hash = planner::retry::stable_hash([join.host.as_str(), &asked.request_id]);
         sleep(Duration::from_millis(spread(backoff.pause_ms(rounds), hash))).await;
         rounds += 1;
     }
+}
+
+/// Asks all servers, each beside the slow ones before it. They get the same request id, so one token is used.
+fn ask_all<'a, F: Network>(
+    network: &'a F,
+    config: &'a AgentConfig,
+    sha256: [u8; 32],
+    (clock, asked): (&'a Arc<dyn Clock>, &v1::EnrolRequest),
+) -> api::BoxStream<'a, (&'a String, Answer)> {
+    let mut attempts = Vec::new();
+    for addr in &config.servers {
+        let asked = asked.clone();
+        attempts.push(
+            async move { (addr, ask(network, config, (addr, sha256), (clock, &asked)).await) }
+                .boxed(),
+        );
+    }
+    staggered(attempts, Duration::from_millis(config.wire.connect_timeout_ms))
+}
+
+/// What to check if no connection was made.
+fn dial_remedy(status: &Status, clock: &dyn Clock) -> Option<String> {
+    Some(match outbound::find_cause::<DialError>(status)?.step {
+        Step::Expiry => clock_remedy(clock),
+        step => step.remedy().to_owned(),
+    })
 }
 
 /// The state after an answer that is not final.
@@ -270,24 +303,38 @@ fn contact_after(addr: &str, error: &api::status::ClientError) -> Contact {
     }
 }
 
+/// The node's answer, unless the address is malformed.
+type Answer = Result<Result<v1::EnrolResponse, Status>, EnrolError>;
+
 async fn ask<F: Network>(
     network: &F,
     config: &AgentConfig,
     (addr, sha256): (&str, [u8; 32]),
     (clock, asked): (&Arc<dyn Clock>, &v1::EnrolRequest),
-) -> Result<Result<v1::EnrolResponse, Status>, EnrolError> {
-    let time = time_of(clock);
-    let wrap = move |io: F::Io| {
-        let connecting = identity::connect_pinned(io, sha256, time.clone());
-        Box::pin(
-            async move { connecting.await.map(|(stream, _node)| stream).map_err(io::Error::other) },
-        ) as api::BoxFuture<'static, _>
-    };
-    let channel = api::network::channel(network, addr, wrap, config.wire)
+) -> Answer {
+    let channel = anonymous_channel(network, config, (addr, sha256), clock)
         .map_err(|source| EnrolError::Address { addr: addr.to_owned(), source })?;
     let mut request = Request::new(asked.clone());
     request.set_timeout(Duration::from_millis(config.session.call_ms));
     Ok(EnrolClient::new(channel).enrol(request).await.map(tonic::Response::into_inner))
+}
+
+/// A channel without a certificate, to a node of the authority with this hash.
+pub(crate) fn anonymous_channel<F: Network>(
+    network: &F,
+    config: &AgentConfig,
+    (addr, sha256): (&str, [u8; 32]),
+    clock: &Arc<dyn Clock>,
+) -> Result<tonic::transport::Channel, api::network::AddressError> {
+    let (time, host) = (time_of(clock), ServerAddress::host_of(addr));
+    let wrap = move |io: F::Io| {
+        let (time, host) = (time.clone(), host.clone());
+        Box::pin(async move {
+            let connected = identity::connect_pinned(io, sha256, time, &host).await;
+            connected.map(|(stream, _node)| stream).map_err(io::Error::other)
+        }) as api::BoxFuture<'static, _>
+    };
+    api::network::channel(network, addr, wrap, config.wire.for_agents())
 }
 
 /// Adapts the clock for TLS.

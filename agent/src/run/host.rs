@@ -48,6 +48,7 @@ impl ProbeRounds {
 impl<D: Disk> AgentLoop<D> {
     /// Finds the running jobs before the first plan.
     pub(super) async fn recover(&mut self) -> Result<(), RunError> {
+        self.restore_download_rate().await;
         self.images = self.deps.images.present().await?;
         let mut attempts = 0;
         loop {
@@ -244,6 +245,7 @@ impl<D: Disk> AgentLoop<D> {
     pub(super) fn refresh_profile(&self) {
         let mut profile = (self.deps.profile)().known_at(self.control_level);
         self.add_disk_problem(&mut profile.facts);
+        self.add_link_problem(&mut profile.facts);
         for (name, detail) in self.usage.problem_texts(&self.config.data) {
             add_component(&mut profile.facts, Component::PROBLEM, name, &detail);
         }
@@ -272,7 +274,8 @@ impl<D: Disk> AgentLoop<D> {
         Box::pin(self.repair_forwarding()).await;
         // The images of a running job without a record are unknown, so no image may be removed.
         let strange = self.found.keys().any(|key| self.log.state().job(key).is_none());
-        if strange || self.tasks.is_fetching() || !self.downloads.is_empty() {
+        // Before the first orders a half-done download for the machine would look unused.
+        if strange || !self.machine.has_had_orders && !self.lacks_room() {
             return;
         }
         let Some(upcoming) = self.machine.images() else { return };

@@ -29,7 +29,7 @@ impl<D: Disk> AgentLoop<D> {
             SessionEvent::Closed => {
                 self.out = None;
                 self.forget_session();
-                self.logs.clear();
+                self.logs.interrupt();
             }
             SessionEvent::ManyHosts => self.reporter.note_many_hosts(),
             SessionEvent::Renewing { sequence, at_boot_ms } => {
@@ -67,6 +67,7 @@ impl<D: Disk> AgentLoop<D> {
             SessionEvent::Received(Message::DataRequest(_)) => self.report_data().await,
             SessionEvent::Received(Message::TaskReportTaken(_)) => self.tasks.taken(),
             SessionEvent::Received(Message::LogMore(more)) => self.logs.more(&more),
+            SessionEvent::Received(Message::LogReceipt(receipt)) => self.logs.confirm(&receipt),
             SessionEvent::Received(Message::Peers(now)) => self.learn(now).await,
             SessionEvent::Received(Message::LogCancel(asked)) => self.logs.cancel(asked.id),
             // `SessionClient` handles these.
@@ -105,6 +106,9 @@ impl<D: Disk> AgentLoop<D> {
     /// Passes a later end of the lease on to the guards.
     async fn extend_lease(&mut self, until: u64, ttl_ms: u64) {
         let now = self.deps.driver.boottime_ms();
+        if self.lease.note_round_trip((now + ttl_ms).saturating_sub(until)) {
+            self.refresh_profile();
+        }
         let until = if PlantedBug::LeaseFromReceipt.is_planted() { now + ttl_ms } else { until };
         // Noted first, because the driver starts jobs under the current lease.
         self.executor.start_validity.granted(until, now);
@@ -114,6 +118,19 @@ impl<D: Disk> AgentLoop<D> {
             tracing::warn!(%error, "could not write the lease for the guards");
         }
         points.pass(Failpoint::AgentAfterRenew).await;
+    }
+
+    /// Tells of `stop` jobs that the next break of a slow link would end.
+    pub(super) fn add_link_problem(&self, facts: &mut model::Facts) {
+        let mut ordered = self.log.state().jobs().filter_map(|(_, job)| job.order.as_ref());
+        let is_at_risk = |workload: &model::Workload| {
+            workload.on_disconnect == OnDisconnect::Stop && *workload.process.stop_after_ms == 0
+        };
+        if self.lease.is_link_slow() && ordered.any(|order| is_at_risk(&order.scheduled.workload)) {
+            let name = "its link is too slow for `stop` jobs without stopAfter";
+            let remedy = "a round trip takes more than a second, so each break ends them: set stopAfter, such as 2m";
+            crate::host_agent::add_component(facts, model::Component::PROBLEM, name, remedy);
+        }
     }
 
     /// Sends due reports, after the volumes that control has to know first. Returns when there may be more to send.
@@ -129,7 +146,7 @@ impl<D: Disk> AgentLoop<D> {
         }
         self.deps.disk.failpoints().reach(Failpoint::AgentBeforeReport);
         self.reporter.send(self.log.state(), out);
-        self.tasks.report(out);
+        self.tasks.report(out, self.control_level);
         self.reporter.due(self.log.state()).map_or(scan_at, |due| due.min(scan_at))
     }
 
@@ -165,6 +182,7 @@ impl<D: Disk> AgentLoop<D> {
         }
         if let Some(machine) = machine.filter(|_| !set_refused) {
             self.machine.accept(&machine);
+            Box::pin(self.accept_download_rate(machine.download_bytes_per_second)).await;
         }
         if let Some(routing) = routing.filter(|_| !set_refused) {
             self.accept_routing(routing);

@@ -1,13 +1,15 @@
 //! Connections to other services: their proxy, trusted certificates, time limits, credentials and errors.
 //!
 //! [`Client`] speaks HTTP. A [`Route`] leads to addresses that the caller has checked, and carries any protocol.
-//! [`ProxiedTcp`] is the network below gRPC.
+//! [`ControlNetwork`] is the network below gRPC.
 
+mod control;
 mod error;
 mod http;
 mod proxy;
 mod tls;
 
+pub use control::{ControlNetwork, DialError, Step, TUNNEL_PATH, Tunnel};
 pub use error::{Error, Kind, ProxyFault, find_cause};
 pub use http::{Client, Limits};
 pub use proxy::{ProxiedTcp, Route, is_loopback};

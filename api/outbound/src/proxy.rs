@@ -1,7 +1,7 @@
 //! TCP through the HTTP proxy that the environment names, for sites without a direct connection.
 
 use crate::{Error, Kind, ProxyFault};
-use api::network::{BoxFuture, GrpcConfig, Incoming, Network, Tcp, connect_to_any};
+use api::network::{BoxFuture, Incoming, Network, Tcp, connect_to_any};
 use futures::future::{Either, TryFutureExt, select};
 use hyper::Uri;
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
@@ -21,8 +21,8 @@ use tokio::{
 const CONNECT: Duration = Duration::from_secs(8);
 /// Time after which the proxy is asked beside a direct attempt, which a firewall may drop in silence.
 const HEAD_START: Duration = Duration::from_secs(1);
-/// Longest wait for the proxy's answer if a direct attempt follows.
-const ANSWER_WITHIN: Duration = Duration::from_secs(3);
+/// Time for the proxy's answer on a site's link.
+const ANSWER_WITHIN: Duration = Duration::from_secs(25);
 /// Most addresses of a name that the proxy is asked for.
 const TUNNELS_MAX: usize = 8;
 /// Longest answer of a proxy, in bytes.
@@ -32,25 +32,17 @@ const ANSWER_BYTES_MAX: usize = 16 << 10;
 #[derive(Clone, Debug)]
 pub struct ProxiedTcp {
     proxies: Arc<Matcher>,
-    is_direct_first: bool,
 }
 
 impl ProxiedTcp {
     /// Reads the variables, in upper or lower case. The network asks the proxy first, and then connects directly.
     pub fn from_env() -> Self {
-        Self { proxies: Arc::new(Matcher::from_env()), is_direct_first: false }
+        Self { proxies: Arc::new(Matcher::from_env()) }
     }
 
-    /// A network that connects directly first, and then asks the proxy.
-    pub fn direct_first() -> Self {
-        Self { is_direct_first: true, ..Self::from_env() }
-    }
-
-    /// The settings of a channel to `addr`. With a proxy, the time to connect has to cover both attempts.
-    pub fn grpc_config(&self, addr: &str) -> GrpcConfig {
-        let mut config = GrpcConfig::default();
-        config.connect_timeout_ms *= if self.proxy_for("https", addr).is_some() { 2 } else { 1 };
-        config
+    #[cfg(test)]
+    pub(crate) fn with(proxy: &str, bypassed: &str) -> Self {
+        Self { proxies: Arc::new(Matcher::builder().https(proxy).no(bypassed).build()) }
     }
 
     pub(crate) fn has_proxy_for(&self, url: &str) -> bool {
@@ -88,7 +80,7 @@ impl ProxiedTcp {
         }
     }
 
-    fn proxy_for(&self, scheme: &str, addr: &str) -> Option<Intercept> {
+    pub(crate) fn proxy_for(&self, scheme: &str, addr: &str) -> Option<Intercept> {
         let uri: Uri = format!("{scheme}://{addr}").parse().ok()?;
         self.proxies.intercept(&uri).filter(|_| !uri.host().is_some_and(is_loopback))
     }
@@ -162,7 +154,7 @@ fn last(_first: &Error, second: &Error) -> Error {
     second.clone()
 }
 
-fn both(direct: &Error, proxied: &Error) -> Error {
+fn both(proxied: &Error, direct: &Error) -> Error {
     proxied.kind.because(format!("{proxied}; directly: {direct}"))
 }
 
@@ -171,7 +163,12 @@ async fn connect(addresses: Vec<SocketAddr>, limit: Duration) -> Result<TcpStrea
     made.unwrap_or_else(|late| Err(late.into())).map_err(|error| Error::of(&error))
 }
 
-async fn tunnel(proxy: &Intercept, addr: &str, limit: Duration) -> Result<TcpStream, Error> {
+/// Asks a proxy for a connection to `addr`.
+pub(crate) async fn tunnel(
+    proxy: &Intercept,
+    addr: &str,
+    limit: Duration,
+) -> Result<TcpStream, Error> {
     let made = timeout(limit, ask(proxy, addr)).await.unwrap_or_else(|late| Err(late.into()));
     let proxy = address_of(proxy);
     let (fault, detail) = match made {
@@ -189,7 +186,7 @@ async fn ask(proxy: &Intercept, addr: &str) -> io::Result<(TcpStream, u16)> {
     if proxy.uri().scheme_str() != Some("http") {
         return Err(io::Error::other("only proxies with http:// are supported"));
     }
-    let mut stream = Tcp::default().dial(address_of(proxy)).await?;
+    let mut stream = Tcp::default().patient().dial(address_of(proxy)).await?;
     let login = proxy.basic_auth().and_then(|value| value.to_str().ok());
     let login = login.map(|value| format!("Proxy-Authorization: {value}\r\n")).unwrap_or_default();
     let request = format!("CONNECT {addr} HTTP/1.1\r\nHost: {addr}\r\n{login}\r\n");
@@ -215,20 +212,12 @@ impl Network for ProxiedTcp {
     type Io = TcpStream;
 
     fn dial(&self, addr: String) -> BoxFuture<'static, io::Result<TcpStream>> {
-        let direct = Tcp::default().dial(addr.clone());
+        let direct = Tcp::default().patient().dial(addr.clone());
         let Some(proxy) = self.proxy_for("https", &addr) else { return direct };
-        let proxied: Attempt<'static> =
-            Box::pin(async move { tunnel(&proxy, &addr, ANSWER_WITHIN).await });
-        if self.is_direct_first {
-            let direct = Box::pin(direct.map_err(|error| Error::of(&error)));
-            return Box::pin(fall_back(direct, proxied, both).map_err(io::Error::other));
-        }
-        // A host may have the variables for other programs, and its control nodes in the local network.
-        Box::pin(proxied.or_else(move |refused| {
-            direct.map_err(move |error| {
-                io::Error::new(error.kind(), both(&Error::of(&error), &refused))
-            })
-        }))
+        let proxied = Box::pin(async move { tunnel(&proxy, &addr, ANSWER_WITHIN).await });
+        // A host may have the variables for other programs, and the server in the local network.
+        let direct = Box::pin(direct.map_err(|error| Error::of(&error)));
+        Box::pin(fall_back(proxied, direct, both).map_err(io::Error::other))
     }
 
     fn listen(&self, addr: String) -> BoxFuture<'static, io::Result<Incoming<TcpStream>>> {
@@ -243,8 +232,7 @@ mod tests {
     use tokio::net::{TcpListener, TcpSocket};
 
     fn network(proxy: &str, bypassed: &str) -> ProxiedTcp {
-        let proxies = Arc::new(Matcher::builder().https(proxy).no(bypassed).build());
-        ProxiedTcp { proxies, is_direct_first: false }
+        ProxiedTcp::with(proxy, bypassed)
     }
 
     #[test]
@@ -279,7 +267,7 @@ mod tests {
         let fail = |error: Error| -> Attempt<'static> { Box::pin(std::future::ready(Err(error))) };
         let (direct, proxied) =
             (Kind::Name.because("no name"), Kind::Proxy(ProxyFault::Refused).because("403"));
-        let error = fall_back(fail(direct), fail(proxied), both).await.unwrap_err();
+        let error = fall_back(fail(proxied), fail(direct), both).await.unwrap_err();
         assert_eq!(error.to_string(), "403; directly: no name");
     }
 

@@ -1,20 +1,21 @@
 //! The real network: TCP with nodelay, keepalive and timeouts.
 
-use crate::network::{BoxFuture, Incoming, Network};
-use futures::{StreamExt, stream::FuturesUnordered};
+use crate::network::{BoxFuture, Incoming, Network, staggered};
+use futures::StreamExt;
 use nix::sys::{
     resource::{Resource, getrlimit, setrlimit},
     socket::{setsockopt, sockopt::TcpUserTimeout},
 };
 use std::{io, net::SocketAddr, time::Duration};
-use tokio::{
-    net::{TcpListener, TcpSocket, TcpStream, lookup_host},
-    time::sleep,
-};
+use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
 
 /// A connection ends when the other machine acknowledges no data for this long, in ms. HTTP/2's pings and
 /// renewals of leases see to it that there is data.
 const SILENT_MAX_MS: u32 = 6_000;
+/// The same for [`Tcp::patient`].
+const STALL_MAX_MS: u32 = 120_000;
+/// Its time to connect, which covers name servers that do not answer.
+const PATIENT_CONNECT_MS: u64 = 25_000;
 
 /// Time before the next address of a name is tried beside the ones before (RFC 8305).
 const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(250);
@@ -41,12 +42,31 @@ impl Default for TcpConfig {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Tcp {
     config: TcpConfig,
+    is_patient: bool,
 }
 
 impl Tcp {
     /// TCP with these limits.
     pub fn new(config: TcpConfig) -> Self {
-        Self { config }
+        Self { config, is_patient: false }
+    }
+
+    /// This TCP for links to sites, which are slow and stall. Its users notice a lost peer by their own silence.
+    #[must_use]
+    pub fn patient(self) -> Self {
+        let connect_timeout_ms = self.config.connect_timeout_ms.max(PATIENT_CONNECT_MS);
+        Self { config: TcpConfig { connect_timeout_ms, ..self.config }, is_patient: true }
+    }
+
+    /// Sets the options of a new connection.
+    ///
+    /// # Errors
+    /// When the connection has ended.
+    pub fn configure(self, stream: TcpStream) -> io::Result<TcpStream> {
+        stream.set_nodelay(true)?;
+        let silent_max_ms = if self.is_patient { STALL_MAX_MS } else { SILENT_MAX_MS };
+        setsockopt(&stream, TcpUserTimeout, &silent_max_ms)?;
+        Ok(stream)
     }
 
     /// Listens like [`Network::listen`] and returns the address; port 0 selects a free one.
@@ -56,10 +76,10 @@ impl Tcp {
     pub async fn bind(&self, addr: &str) -> io::Result<(SocketAddr, Incoming<TcpStream>)> {
         let listener = listener(addr, self.config.backlog_max).await?;
         let local = listener.local_addr()?;
-        let pause = Duration::from_millis(self.config.accept_pause_ms);
+        let (tcp, pause) = (*self, Duration::from_millis(self.config.accept_pause_ms));
         let incoming = futures::stream::unfold(listener, move |listener| async move {
             let accepted = match listener.accept().await {
-                Ok((stream, _from)) => configure(stream),
+                Ok((stream, _from)) => tcp.configure(stream),
                 Err(error) => {
                     tokio::time::sleep(pause).await;
                     Err(error)
@@ -75,10 +95,10 @@ impl Network for Tcp {
     type Io = TcpStream;
 
     fn dial(&self, addr: String) -> BoxFuture<'static, io::Result<TcpStream>> {
-        let limit = Duration::from_millis(self.config.connect_timeout_ms);
+        let (tcp, limit) = (*self, Duration::from_millis(self.config.connect_timeout_ms));
         Box::pin(async move {
             match tokio::time::timeout(limit, connect(&addr)).await {
-                Ok(connected) => connected,
+                Ok(connected) => tcp.configure(connected?),
                 Err(_elapsed) => Err(io::ErrorKind::TimedOut.into()),
             }
         })
@@ -91,38 +111,27 @@ impl Network for Tcp {
 }
 
 async fn connect(addr: &str) -> io::Result<TcpStream> {
-    configure(connect_to_any(lookup_host(addr).await?.collect()).await?)
+    connect_to_any(lookup_host(addr).await?.collect()).await
 }
 
 /// Returns the first connection to one of the addresses. Tries the next one when all before have failed, or have
 /// not answered in time.
 pub async fn connect_to_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
     let mut last = io::Error::from(io::ErrorKind::AddrNotAvailable);
-    let (mut addresses, mut tries) = (addresses.into_iter(), FuturesUnordered::new());
-    loop {
-        tries.extend(addresses.next().map(connect_to));
-        tokio::select! {
-            biased;
-            tried = tries.next() => match tried {
-                Some(Ok(stream)) => return Ok(stream),
-                Some(Err(error)) => last = error,
-                None => return Err(last),
-            },
-            () = sleep(NEXT_ADDRESS_AFTER), if addresses.len() > 0 => {}
+    let mut tries = staggered(addresses.into_iter().map(connect_to).collect(), NEXT_ADDRESS_AFTER);
+    while let Some(tried) = tries.next().await {
+        match tried {
+            Ok(stream) => return Ok(stream),
+            Err(error) => last = error,
         }
     }
+    Err(last)
 }
 
 async fn connect_to(address: SocketAddr) -> io::Result<TcpStream> {
     let socket = socket_for(address)?;
     socket.set_keepalive(true)?;
     socket.connect(address).await
-}
-
-fn configure(stream: TcpStream) -> io::Result<TcpStream> {
-    stream.set_nodelay(true)?;
-    setsockopt(&stream, TcpUserTimeout, &SILENT_MAX_MS)?;
-    Ok(stream)
 }
 
 /// Lets this process open as many files as the system allows it: a shell starts programs with 1,024, and each

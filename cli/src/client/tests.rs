@@ -3,7 +3,7 @@
 use super::*;
 use crate::{Output, command::Session, render::Printer};
 use api::{
-    Tcp,
+    BoxFuture, Tcp,
     network::{AcceptConfig, GrpcConfig, accept, plain, server},
     reason::{NO_LEADER, OVERLOADED},
     rpc,
@@ -141,6 +141,7 @@ pub(crate) fn client(addrs: &[String], timeout_ms: u64) -> Client {
     };
     Client {
         operator: None,
+        network: ControlNetwork::for_command(),
         servers: addrs.iter().map(dial).collect(),
         current: AtomicUsize::new(0),
         timeout: Duration::from_millis(timeout_ms),

@@ -7,7 +7,7 @@ mod sign_on;
 pub(super) use sign_on::logout;
 
 use crate::{
-    client::{now_ms, request_id},
+    client::request_id,
     command::change::confirm,
     failure::{Failure, exit},
     global::GlobalFlags,
@@ -15,7 +15,6 @@ use crate::{
     render::Printer,
 };
 use api::{
-    BoxFuture,
     rpc::{self, Method},
     v1,
 };
@@ -26,7 +25,6 @@ use std::{
     io::{self, IsTerminal},
     path::{Path, PathBuf},
     process::ExitCode,
-    sync::Arc,
     time::Duration,
 };
 
@@ -143,8 +141,10 @@ async fn enrol(
         ..v1::EnrolRequest::default()
     };
     let mut last = None;
+    // A silent server must leave time for the next one, and for its own error.
+    let step = Duration::from_secs((global.timeout / 3 / global.server.len() as u64).max(2));
     for addr in &global.server {
-        let channel = pinned(addr, token.authority_sha256())?;
+        let channel = crate::dial::pinned(addr, token.authority_sha256(), step)?;
         match rpc::enrol::Enrol.send(channel, enrol.clone(), None).await {
             Ok(response) => {
                 let bundle =
@@ -160,21 +160,4 @@ async fn enrol(
         }
     }
     Err(last.unwrap_or_else(|| internal("no control node was tried", "--server is empty".into())))
-}
-
-/// Opens a channel to a node, and checks that its authority has this hash.
-fn pinned(addr: &str, sha256: [u8; 32]) -> Result<tonic::transport::Channel, Failure> {
-    let wrap = move |io| -> BoxFuture<'static, io::Result<_>> {
-        Box::pin(async move {
-            let time = Arc::new(now_ms);
-            let (stream, _) =
-                identity::connect_pinned(io, sha256, time).await.map_err(io::Error::other)?;
-            Ok(stream)
-        })
-    };
-    let network = outbound::ProxiedTcp::direct_first();
-    api::network::channel(&network, addr, wrap, network.grpc_config(addr)).map_err(|error| {
-        let message = format!("{addr} is not an address: {error}");
-        Failure::usage(message, "write it as host:port, such as 10.0.0.1:7400").at("server")
-    })
 }

@@ -76,6 +76,10 @@ const HOST_WIDE: &[Column] = &[
     column("FENCED", |host| word(&host["fenced"])),
     column("OS", |host| word(&host["facts"]["os"])),
     column("KERNEL", |host| word(&host["facts"]["kernel"])),
+    column("WAY", |host| {
+        let mut parts = host["facts"]["components"].as_array().into_iter().flatten();
+        word(parts.find(|part| part["kind"] == "way").map_or(&Value::Null, |part| &part["name"]))
+    }),
 ];
 const CLUSTER: &[Column] = &[
     NAME,
@@ -276,7 +280,10 @@ pub(crate) fn detail(job: &Value) -> String {
     let left = job["volumes_left_on"].as_array().filter(|hosts| !hosts.is_empty());
     let left = left.map(|_| format!("its data is on {}", words(&job["volumes_left_on"])));
     let own = Some(own_detail(job, &placement["current"])).filter(|text| !text.is_empty());
-    let own_detail = [held, own, left].into_iter().flatten().collect::<Vec<_>>().join("; ");
+    let download = placement["current"]["download"]["text"].as_str().map(str::to_owned);
+    let download = download.filter(|_| placement["host_lost"] != true);
+    let own_detail =
+        [held, download, own, left].into_iter().flatten().collect::<Vec<_>>().join("; ");
     if placement["host_lost"] != true {
         return own_detail;
     }

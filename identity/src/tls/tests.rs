@@ -216,14 +216,14 @@ async fn a_server_that_names_no_node_is_refused() {
     let (_, called) = shake(server.clone(), dial(&house.trust(), None)).await;
     refused(&called, "NotNode");
     let (near, far) = tokio::io::duplex(64 * 1024);
-    let pinned = connect_pinned(near, house.authority.sha256(), at(NOW_MS));
+    let pinned = connect_pinned(near, house.authority.sha256(), at(NOW_MS), "");
     let (_, called): (Accepted, _) = tokio::join!(accept(far, server), pinned);
     assert!(called.is_err());
 }
 
 async fn join(server: Arc<ServerConfig>, hash: [u8; 32]) -> Result<PinnedPeer, String> {
     let (near, far) = tokio::io::duplex(64 * 1024);
-    let pinned = connect_pinned(near, hash, at(NOW_MS));
+    let pinned = connect_pinned(near, hash, at(NOW_MS), "");
     let (served, called): (Accepted, _) = tokio::join!(accept(far, server), pinned);
     let (_, peer) = called.map_err(|error| reason(&error))?;
     assert_eq!(served.unwrap().1, None, "a newcomer is anonymous");

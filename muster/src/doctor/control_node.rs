@@ -103,7 +103,11 @@ pub(super) async fn check(
     dialer.probe_more(&mut probes, addresses.iter().map(|(_, addr)| addr)).await;
     ports::judge(&mut section, &probes, (named, &addresses), None);
     dialer
-        .check_web(&mut section, &status.as_ref().map(members::web_ports).unwrap_or_default())
+        .check_web(
+            &mut section,
+            &status.as_ref().map(members::web_ports).unwrap_or_default(),
+            &probes,
+        )
         .await;
     clock::judge(&mut section, &probes);
     certificates::of_nodes(&mut section, &probes);

@@ -13,7 +13,6 @@ use std::time::Duration;
 
 const NEW_LOGIN: &str = "run `muster login` with a new token from an admin; on a control node, \
     `muster storage admin` makes an identity";
-const DIRECT: &str = "other commands use no proxy: open a direct way to the control nodes";
 
 /// The answers of one control node.
 struct View<'a> {
@@ -41,7 +40,7 @@ pub(super) async fn check(login: &Login, global: &GlobalFlags, limit: Duration) 
 
     let addresses = members_of(&probes).await;
     dialer.probe_more(&mut probes, addresses.iter().map(|(_, addr)| addr)).await;
-    ports::judge(&mut section, &probes, (&global.server, &addresses), Some(DIRECT));
+    ports::judge(&mut section, &probes, (&global.server, &addresses), None);
     let views = ask_all(&probes).await;
     // A node that is cut off knows least.
     let best = views.iter().min_by_key(|view| (view.caller.is_err(), view.status.is_err()));
@@ -49,7 +48,7 @@ pub(super) async fn check(login: &Login, global: &GlobalFlags, limit: Duration) 
     let listed = |view: &View<'_>| Some((view.id, view.nodes.as_ref().ok()?.web.clone()));
     let web = status.map_or_else(|| views.iter().filter_map(listed).collect(), members::web_ports);
 
-    dialer.check_web(&mut section, &web).await;
+    dialer.check_web(&mut section, &web, &probes).await;
     clock::judge(&mut section, &probes);
     certificates::of_nodes(&mut section, &probes);
     let Some(best) = best else {

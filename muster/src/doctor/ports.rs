@@ -1,15 +1,15 @@
 //! Tries the way to the client ports and web ports of control nodes.
 
 use super::{certificates, now_ms, report::Section};
-use api::{Network, Tcp};
+use api::{BoxFuture, Network, Tcp, network::ServerAddress};
 use cli::{Link, LinkError};
 use futures::future::join_all;
 use identity::{CertificateBundle, ClientConfig, Name, Principal, UnverifiedServer};
-use outbound::ProxiedTcp;
-use std::{env, error::Error, io, sync::Arc, time::Duration};
+use outbound::{ControlNetwork, DialError, find_cause};
+use std::{error::Error, io, sync::Arc, time::Duration};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
-    time::timeout,
+    time::{Instant, timeout},
 };
 
 /// The variables that choose the proxy of an agent.
@@ -19,12 +19,12 @@ pub(super) const PROXY_VARIABLES: [&str; 4] =
 pub(super) const NEEDS_A_NODE: &str = "try again when a control node answers";
 const OPEN_THE_WAY: &str = "check that the control node runs, that the name resolves, and that no \
     firewall blocks the port; behind a proxy, set HTTPS_PROXY";
-const NOT_A_NODE: &str = "name the client port of a control node, usually 7400; a proxy in between \
-    must pass TLS through unchanged";
+const ONLY_THE_FRONT: &str = "ignore this if the machine uses only the address that answers";
+const NOT_A_NODE: &str = "name the client port of a control node, usually 7400";
 
 /// Connects like an agent, with a certificate or without.
 pub(super) struct Dialer {
-    network: ProxiedTcp,
+    network: ControlNetwork,
     own: Option<(Arc<ClientConfig>, Name)>,
     limit: Duration,
 }
@@ -45,6 +45,7 @@ pub(super) struct Reached {
     /// A verified connection, if this machine has a certificate.
     pub(super) link: Option<Link>,
     needs_proxy: bool,
+    is_tunnelled: bool,
 }
 
 impl Dialer {
@@ -54,7 +55,7 @@ impl Dialer {
             let tls = identity::client_config(own.trust(), Some(own), Arc::new(now_ms)).ok()?;
             Some((tls, own.identity().cluster.clone()))
         });
-        Self { network: ProxiedTcp::from_env(), own, limit }
+        Self { network: ControlNetwork::for_agent().once(limit), own, limit }
     }
 
     /// A verified connection without a proxy, as control nodes make them; `None` for an anonymous caller.
@@ -89,16 +90,10 @@ impl Dialer {
     }
 
     async fn reach(&self, addr: &str) -> Result<Reached, (String, &'static str)> {
-        let io = self.dial(addr).await.map_err(|why| (why, OPEN_THE_WAY))?;
-        let Ok(secured) =
-            timeout(self.limit, identity::connect_unverified(io, identity::HTTP2)).await
-        else {
-            let remedy = "check that the control node does not hang, and that the network passes \
-                          large packets (MTU)";
-            return Err((format!("accepts connections, but {}", self.silence()), remedy));
-        };
-        let (_, server) =
-            secured.map_err(|error| (format!("speaks no TLS: {}", cause(&error)), NOT_A_NODE))?;
+        let began = Instant::now();
+        let server = self.connect(addr).await?;
+        // Each call below makes a connection first.
+        let limit = self.limit + Duration::from_secs(began.elapsed().as_secs() * 2);
         let named = server.identity.as_ref().map(|named| (&named.principal, &named.cluster));
         let Some((&Principal::Node { id }, cluster)) = named else {
             return Err(("has a certificate that is not a control node's".to_owned(), NOT_A_NODE));
@@ -113,7 +108,7 @@ impl Dialer {
                 format!("does not answer as a client port: {}", without_logins(&error.message));
             (why, NOT_A_NODE)
         };
-        let open = |tls| Link::open(&self.network, addr, tls, self.limit).map_err(no_port);
+        let open = |tls| Link::open(&self.network, addr, tls, limit).map_err(no_port);
         let before = now_ms().cast_signed();
         let seconds = open(None)?.clock_seconds().await.map_err(no_port)?;
         let after = now_ms().cast_signed();
@@ -129,14 +124,36 @@ impl Dialer {
                 (format!("makes no verified connection: {why}"), remedy)
             })?;
         }
-        let has_proxy = PROXY_VARIABLES.iter().any(|name| env::var_os(name).is_some());
-        let needs_proxy = has_proxy && Tcp::default().dial(addr.to_owned()).await.is_err();
-        Ok(Reached { id, server, ahead_ms, link, needs_proxy })
+        let way = self.network.way_to(addr);
+        let direct = timeout(limit, Tcp::default().patient().dial(addr.to_owned()));
+        let needs_proxy = way == Some("proxy") && !matches!(direct.await, Ok(Ok(_)));
+        Ok(Reached { id, server, ahead_ms, link, needs_proxy, is_tunnelled: way == Some("tunnel") })
     }
 
-    async fn dial(&self, addr: &str) -> Result<tokio::net::TcpStream, String> {
-        // The network limits the time.
-        let dialled = self.network.dial(addr.to_owned()).await;
+    /// Finds a way on which a client port answers, and returns the claims of its certificate.
+    async fn connect(&self, addr: &str) -> Result<UnverifiedServer, (String, &'static str)> {
+        let host = ServerAddress::host_of(addr);
+        let wrap = move |io| -> BoxFuture<'static, io::Result<UnverifiedServer>> {
+            let host = host.clone();
+            Box::pin(async move {
+                let secured = identity::connect_unverified(io, identity::HTTP2, &host).await;
+                Ok(secured.map_err(io::Error::other)?.1)
+            })
+        };
+        let made = self.network.connect(addr.to_owned(), Arc::new(wrap), self.limit).await;
+        made.map_err(|error| {
+            let remedy =
+                find_cause::<DialError>(&error).map_or(OPEN_THE_WAY, |error| error.step.remedy());
+            (format!("cannot be reached: {}", without_logins(&error.to_string())), remedy)
+        })
+    }
+
+    async fn dial(
+        &self,
+        addr: &str,
+    ) -> Result<impl AsyncRead + AsyncWrite + Unpin + use<>, String> {
+        let dialled = timeout(self.limit, self.network.dial(addr.to_owned())).await;
+        let dialled = dialled.map_err(|_| self.silence())?;
         dialled
             .map_err(|error| format!("cannot be reached: {}", without_logins(&error.to_string())))
     }
@@ -146,7 +163,12 @@ impl Dialer {
     }
 
     /// Checks the web ports of nodes, which are given by id and address.
-    pub(super) async fn check_web(&self, section: &mut Section, ports: &[(u64, String)]) {
+    pub(super) async fn check_web(
+        &self,
+        section: &mut Section,
+        ports: &[(u64, String)],
+        probes: &[Probe],
+    ) {
         if ports.is_empty() {
             section.skipped("web port", "no control node has named it", NEEDS_A_NODE);
         }
@@ -166,6 +188,13 @@ impl Dialer {
                         certificates::of_web_port(section, addr, &server);
                     }
                 }
+                Err(why) if has_front(probes) => {
+                    section.warning(
+                        "web port",
+                        &format!("{addr} of node {id} {why}"),
+                        ONLY_THE_FRONT,
+                    );
+                }
                 Err(why) => {
                     section.failed("web port", &format!("{addr} of node {id} {why}"), OPEN_THE_WAY);
                 }
@@ -179,7 +208,13 @@ impl Dialer {
         }
         let io = self.dial(addr).await?;
         let asked = async {
-            let answer = match identity::connect_unverified(io, b"http/1.1").await {
+            let answer = match identity::connect_unverified(
+                io,
+                identity::HTTP1,
+                &ServerAddress::host_of(addr),
+            )
+            .await
+            {
                 Ok((stream, server)) => is_healthy(stream, addr).await.map(|()| Some(server)),
                 // On loopback the port may have no TLS.
                 Err(_) => is_healthy(self.dial(addr).await?, addr).await.map(|()| None),
@@ -197,6 +232,13 @@ async fn is_healthy(mut io: impl AsyncRead + AsyncWrite + Unpin, addr: &str) -> 
     let mut status = [0; 12];
     io.read_exact(&mut status).await?;
     if status == *b"HTTP/1.1 200" { Ok(()) } else { Err(io::Error::other("/healthz is not 200")) }
+}
+
+/// Whether a balancer or a reverse proxy has answered. Behind one, a machine may reach no node at its own address.
+fn has_front(probes: &[Probe]) -> bool {
+    probes.iter().any(|Probe { addr, result }| {
+        result.as_ref().is_ok_and(|node| node.is_tunnelled || addr.ends_with(":443"))
+    })
 }
 
 /// The nodes that have answered, each once.
@@ -220,13 +262,18 @@ pub(super) fn judge(
         section.skipped(CHECK, "no control node is known", "name one with --server HOST:PORT");
     }
     let answering = reached(probes);
+    let has_front = has_front(probes);
     let mut probes: Vec<_> = probes.iter().collect();
     probes.sort_by_key(|probe| probe.result.as_ref().map_or(u64::MAX, |node| node.id));
     for Probe { addr, result } in probes {
         let member = members.iter().find(|(_, own)| own == addr).map(|(id, _)| *id);
         let (why, remedy) = match result {
-            Ok(Reached { id, needs_proxy, .. }) => {
-                let way = if *needs_proxy { ", only through the proxy" } else { "" };
+            Ok(Reached { id, needs_proxy, is_tunnelled, .. }) => {
+                let way = match (is_tunnelled, needs_proxy) {
+                    (true, _) => ", through a tunnel to the web port",
+                    (_, true) => ", only through the proxy",
+                    _ => "",
+                };
                 let message = format!("node {id} answers at {addr}{way}");
                 match without_proxy.filter(|_| *needs_proxy) {
                     Some(remedy) => section.warning(CHECK, &message, remedy),
@@ -241,7 +288,9 @@ pub(super) fn judge(
             None => format!("{addr} {why}"),
         };
         let is_needed = member.is_some_and(|id| answering.iter().all(|node| node.id != id));
-        if is_needed || answering.is_empty() || named.contains(addr) {
+        if has_front && !named.contains(addr) {
+            section.warning(CHECK, &message, ONLY_THE_FRONT);
+        } else if is_needed || answering.is_empty() || named.contains(addr) {
             section.failed(CHECK, &message, remedy);
         } else if member.is_none() && !members.is_empty() {
             // Agents and logins remember former addresses.
@@ -252,12 +301,9 @@ pub(super) fn judge(
     }
 }
 
-/// Whether a text is `host:port`, without a scheme, a login or a path.
+/// Whether a text is `host:port` or `https://host`, without a login or a path.
 pub(super) fn is_address(text: &str) -> bool {
-    let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "-_.:[]".contains(letter);
-    text.rsplit_once(':').is_some_and(|(host, port)| {
-        !host.is_empty() && host.chars().all(is_allowed) && port.parse::<u16>().is_ok()
-    })
+    ServerAddress::parse(text).is_ok()
 }
 
 /// An `@` in a proxy's password makes the rest of the password a part of the proxy's name in errors.
@@ -279,7 +325,14 @@ pub(super) mod tests {
     /// A node whose clock is ahead by a value in this range.
     pub(crate) fn answering(id: u64, ahead_ms: (i64, i64)) -> Probe {
         let server = UnverifiedServer { identity: None, valid_ms: (0, 0), authority_ends_ms: None };
-        let node = Reached { id, server, ahead_ms: Some(ahead_ms), link: None, needs_proxy: false };
+        let node = Reached {
+            id,
+            server,
+            ahead_ms: Some(ahead_ms),
+            link: None,
+            needs_proxy: false,
+            is_tunnelled: false,
+        };
         Probe { addr: format!("node-{id}:1"), result: Ok(node) }
     }
 
@@ -297,13 +350,5 @@ pub(super) mod tests {
         assert_eq!(last(&both, &[], 2, "old:1"), Status::Failed, "the only way to a node");
         assert_eq!(last(&both, &["old:1".into()], 1, "node-1:1"), Status::Failed);
         assert_eq!(last(&[silent()], &[], 1, "node-1:1"), Status::Failed);
-    }
-
-    #[test]
-    fn only_host_and_port_are_an_address() {
-        assert!(["a.test:7400", "[fd00::1]:7400"].into_iter().all(is_address));
-        for text in ["a.test", ":1", "https://a:1", "ann:hush@a:1", "a:1\r\nX: y:1", "a:70000"] {
-            assert!(!is_address(text), "{text}");
-        }
     }
 }

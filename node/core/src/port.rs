@@ -6,7 +6,10 @@ use crate::{
     Config, NodeContext,
     access::{AccessLayer, ConnectionInfo},
 };
-use api::{BoxFuture, Incoming, Network, network::GrpcConfig};
+use api::{
+    BoxFuture, Incoming,
+    network::{ByteStream, GrpcConfig},
+};
 use futures::StreamExt;
 use identity::{ServerConfig, ServerStream};
 use std::{
@@ -47,9 +50,9 @@ pub struct Port {
 /// session may outlive the certificate it began with: the certificate was checked at the start, and
 /// from then on the state decides whether the host may renew its lease. Other streams end when
 /// their caller's certificate expires.
-pub fn serve_port<F: Network>(
+pub fn serve_port<Io: ByteStream + 'static>(
     context: &NodeContext,
-    incoming: Incoming<F::Io>,
+    incoming: Incoming<Io>,
     routes: Routes,
     port: Port,
 ) -> JoinHandle<()> {
@@ -57,7 +60,7 @@ pub fn serve_port<F: Network>(
     let incoming = log_errors(incoming, name);
     let slots = Arc::new(Semaphore::new(connections_max.min(Semaphore::MAX_PERMITS)));
     let full = Arc::new(LogLimit::default());
-    let handshake = move |io: F::Io| -> BoxFuture<'static, Proven<F::Io>> {
+    let handshake = move |io: Io| -> BoxFuture<'static, Proven<Io>> {
         let (tls, slots, full) = (tls.clone(), slots.clone(), full.clone());
         Box::pin(async move {
             let Ok(slot) = slots.try_acquire_owned() else {
@@ -133,7 +136,7 @@ pub async fn listen(
     tcp: api::Tcp,
     config: &Config,
 ) -> io::Result<(Listener<tokio::net::TcpStream>, Listener<tokio::net::TcpStream>)> {
-    let (client, client_incoming) = tcp.bind(&config.node.client_addr).await?;
+    let (client, client_incoming) = tcp.patient().bind(&config.node.client_addr).await?;
     let (peer, peer_incoming) = tcp.bind(&config.node.peer_addr).await?;
     Ok((
         Listener { addr: client.to_string(), incoming: client_incoming },

@@ -37,6 +37,8 @@ pub(crate) struct Renewal<D: Disk> {
     /// The node's own certificate.
     certificate: RotatingCertificate,
     server_names: Vec<String>,
+    /// The host of `web.public_url`, which clients check if a balancer passes TLS through.
+    public_name: Option<String>,
     clock: Arc<dyn Clock>,
     entropy: Arc<dyn Entropy>,
 }
@@ -54,6 +56,10 @@ impl<D: Disk> Renewal<D> {
             authority: node_identity.authority.clone(),
             certificate: node_identity.certificate.clone(),
             server_names: server_names(config),
+            public_name: config
+                .web
+                .public()
+                .and_then(|url| Some(url.host_str()?.trim_matches(['[', ']']).to_owned())),
             clock,
             entropy,
         }
@@ -111,12 +117,19 @@ impl<D: Disk> Renewal<D> {
     ) -> Result<Option<CertificateBundle>, NodeIdentityError> {
         let now = self.clock.now();
         let is_ours = bundle.trust().sha256() == self.authority.sha256();
-        if !is_ours || (when == When::Due && !bundle.renew_due(now.0)) {
+        let principal = bundle.identity().principal.clone();
+        let public_name =
+            self.public_name.as_ref().filter(|_| matches!(principal, Principal::Node { .. }));
+        let is_due = bundle.renew_due(now.0)
+            || public_name.is_some_and(|name| bundle.lacks_server_name(name));
+        if !is_ours || (when == When::Due && !is_due) {
             return Ok(None);
         }
-        let principal = bundle.identity().principal.clone();
         let server_names = match principal {
-            Principal::Node { .. } => self.server_names.clone(),
+            Principal::Node { .. } => {
+                let valid = public_name.filter(|name| identity::is_server_name(name));
+                self.server_names.iter().chain(valid).cloned().collect()
+            }
             Principal::Agent { .. } | Principal::Operator { .. } | Principal::Person { .. } => {
                 Vec::new()
             }
@@ -147,6 +160,27 @@ mod tests {
         fn now(&self) -> Timestamp {
             Timestamp(self.0.load(Ordering::Relaxed))
         }
+    }
+
+    #[tokio::test]
+    async fn node_gets_the_name_of_a_new_public_url_at_once() {
+        let place = tempfile::tempdir().unwrap();
+        let mut config = Config::default();
+        config.node.data = place.path().to_owned();
+        let disk = RealDisk::start(&RealDiskConfig::new()).unwrap();
+        let clock = Arc::new(SetClock(AtomicU64::new(1_700_000_000_000)));
+        let entropy = Arc::new(SystemEntropy::new());
+        bootstrap(&disk, &config, (clock.now(), &*entropy)).await.unwrap();
+        let (folders, life) = (Folders::new(place.path()), config.certificates.clone());
+        let node_identity = NodeIdentity::load(&disk, &folders, life).await.unwrap();
+        let current = || node_identity.certificate.current();
+        assert!(current().lacks_server_name("muster.example.com"));
+        config.web.public_url = "https://muster.example.com:8443".to_owned();
+        let renewal = Renewal::new(&config, disk, &node_identity, (clock, entropy));
+        renewal.renew_due().await;
+        let serial = current().serial();
+        renewal.renew_due().await;
+        assert!(!current().lacks_server_name("muster.example.com") && current().serial() == serial);
     }
 
     #[tokio::test]

@@ -206,7 +206,7 @@ impl<F: Network, D: Disk> Joiner<'_, F, D> {
         let wrap = move |io| {
             let time = time(&clock);
             Box::pin(async move {
-                let connected = identity::connect_pinned(io, sha256, time).await;
+                let connected = identity::connect_pinned(io, sha256, time, "").await;
                 connected.map(|(stream, _node)| stream).map_err(io::Error::other)
             }) as api::BoxFuture<'static, io::Result<identity::ClientStream<F::Io>>>
         };

@@ -5,8 +5,10 @@ use crate::{
     keys::node_identity::NodeIdentity,
     routes::{client_routes, peer_routes},
     service::NodeParts,
+    web::Tunnels,
 };
-use api::Network;
+use api::{Incoming, Network, network::ByteStream};
+use futures::{StreamExt, TryStreamExt, future::ready, stream};
 use node_core::{
     clock::time,
     port::{Listener, Port, serve_port},
@@ -14,7 +16,8 @@ use node_core::{
 };
 use node_registry::Artifacts;
 use std::sync::Arc;
-use tokio::{runtime::Handle, task::JoinHandle};
+use tokio::{runtime::Handle, sync::mpsc, task::JoinHandle};
+use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 
 /// Both ports, and the token that closes the peer port.
@@ -25,6 +28,7 @@ pub(super) struct Ports {
     pub(super) parts: NodeParts,
     /// The services of the client port, which the web port calls too.
     pub(super) routes: tonic::service::Routes,
+    pub(super) tunnels: Tunnels,
 }
 
 pub(super) fn open_ports<F: Network>(
@@ -53,9 +57,21 @@ pub(super) fn open_ports<F: Network>(
         stop: peer_stop.clone(),
     };
     let routes = client_routes(&parts, Some(images));
-    let client = serve_port::<F>(context, client.incoming, routes.clone(), client_port);
+    let (incoming, tunnels) = with_tunnels(client.incoming);
+    let client = serve_port(context, incoming, routes.clone(), client_port);
     let of_peers = peer_routes(&parts, images);
     let _on_raft_thread = raft.enter();
-    let peer = serve_port::<F>(context, peer.incoming, of_peers, peer_port);
-    Ok(Ports { client, peer, peer_stop, parts, routes })
+    let peer = serve_port(context, peer.incoming, of_peers, peer_port);
+    Ok(Ports { client, peer, peer_stop, parts, routes, tunnels })
+}
+
+/// Adds the tunnels of the web port to a listener's connections. The stream ends with the listener.
+fn with_tunnels<Io: ByteStream + 'static>(
+    direct: Incoming<Io>,
+) -> (Incoming<Box<dyn ByteStream>>, Tunnels) {
+    let (tunnels, tunnelled) = mpsc::channel(1);
+    let direct = direct.map_ok(|io| Box::new(io) as Box<dyn ByteStream>);
+    let direct = direct.map(Some).chain(stream::iter([None]));
+    let all = stream::select(direct, ReceiverStream::new(tunnelled).map(Ok).map(Some));
+    (all.scan((), |(), next| ready(next)).boxed(), tunnels)
 }

@@ -84,7 +84,8 @@ impl TestNode {
         let images = Artifacts::open(context.clone(), raft_group.clone(), disk).await.unwrap();
         let routes = client_routes(&parts, Some(&images));
         let tls = identity::client_port_config(&bundle, time(&context.clock)).unwrap();
-        let web = Arc::new(Web::new(images.clone(), parts.clone(), routes.clone()));
+        let no_tunnels = tokio::sync::mpsc::channel(1).0;
+        let web = Arc::new(Web::new(images.clone(), parts.clone(), routes.clone(), no_tunnels));
         let client_addr = open(&context, "client", tls, routes).await;
         let tls = identity::peer_port_config(&bundle, time(&context.clock)).unwrap();
         let routes = peer_routes(&parts, &images);
@@ -132,7 +133,7 @@ impl TestNode {
         let wrap = move |io: tokio::net::TcpStream| {
             let time = time(&clock);
             let connect = async move {
-                let connected = identity::connect_pinned(io, sha256, time).await;
+                let connected = identity::connect_pinned(io, sha256, time, "").await;
                 connected.map(|(stream, _)| stream).map_err(io::Error::other)
             };
             Box::pin(connect) as api::BoxFuture<'static, _>
@@ -152,7 +153,7 @@ async fn open(
     let stop = context.stop.clone();
     let wire = GrpcConfig::default();
     let port = Port { name: port, tls, wire, connections_max: 64, stop };
-    serve_port::<Tcp>(context, incoming, routes, port);
+    serve_port(context, incoming, routes, port);
     addr.to_string()
 }
 

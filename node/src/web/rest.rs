@@ -5,6 +5,8 @@
 
 mod terminal;
 
+pub(super) use terminal::not_upgraded;
+
 use super::{Body, credentials::RestToken, full, sign_in};
 use api::{
     json::Schema,

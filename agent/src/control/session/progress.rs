@@ -3,6 +3,7 @@
 //! A node that has lost its majority still answers, with ever shorter grants. So an answer is no progress: only a
 //! later end of the lease is.
 
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use api::v1;
@@ -13,6 +14,10 @@ use tokio::time::Instant;
 const SLACK: Duration = Duration::from_millis(500);
 /// Time for a node to answer before the next one is asked too.
 pub(super) const ANSWER: Duration = Duration::from_secs(1);
+/// Time for a grant after which a host without `stop` jobs asks another node too.
+const LATE: Duration = Duration::from_secs(6);
+/// A piece of this size belongs to a large message.
+const LARGE_BYTES: usize = 4 << 10;
 
 /// The pace of the last session, and the lease.
 #[derive(Clone, Debug)]
@@ -27,6 +32,8 @@ pub(crate) struct LeaseProgress {
     /// The shortest time that a grant of this session took. A longer one is the node's delay, not the link's.
     round_trip: Duration,
     is_granted: bool,
+    /// When a piece of a large message last arrived. Grants wait behind it, so the node is not silent.
+    data_at: Arc<Mutex<Instant>>,
 }
 
 impl LeaseProgress {
@@ -42,6 +49,17 @@ impl LeaseProgress {
             opened_at: now,
             round_trip: zero,
             is_granted: false,
+            data_at: Arc::new(Mutex::new(now)),
+        }
+    }
+
+    /// A function that notes the size of each piece that a session receives.
+    pub(super) fn data_noter(&self) -> impl Fn(usize) + Clone + Send + Sync + use<> {
+        let data_at = self.data_at.clone();
+        move |bytes| {
+            if bytes >= LARGE_BYTES {
+                *storage::lock(&data_at) = Instant::now();
+            }
         }
     }
 
@@ -86,7 +104,13 @@ impl LeaseProgress {
     pub(super) fn overdue_at(&self) -> Instant {
         // On a slow link each renewal would be overdue otherwise.
         let answer = (self.round_trip * 2).min(self.every).max(ANSWER);
-        (self.counts_from + self.every + SLACK).max(self.opened_at) + answer
+        (self.counts_from + self.every + SLACK).max(self.heard_at()) + answer
+    }
+
+    /// The same for other hosts. The session may only be stalled, so it stays meanwhile.
+    pub(super) fn late_at(&self) -> Instant {
+        let late = (self.session_base() + self.every).max(self.heard_at()) + LATE;
+        late.min(self.give_up_at())
     }
 
     /// The end of the lease. Haste saves no job after it.
@@ -94,9 +118,19 @@ impl LeaseProgress {
         self.counts_from + self.ttl
     }
 
-    /// The time at which the session is given up. That leaves time to connect before the host counts as lost.
+    /// The time at which a silent session is closed. After a stall of a slow link, TCP needs many round trips to
+    /// recover, and may still be faster than a new connection.
+    pub(super) fn close_at(&self) -> Instant {
+        self.give_up_at() + (self.round_trip * 8).min(self.ttl)
+    }
+
+    /// The latest time to look for another node. That leaves time to connect before the host counts as lost.
     pub(super) fn give_up_at(&self) -> Instant {
-        self.session_base() + (self.ttl / 4 * 3).max(self.every + ANSWER)
+        self.counts_from.max(self.heard_at()) + (self.ttl / 4 * 3).max(self.every + ANSWER)
+    }
+
+    fn heard_at(&self) -> Instant {
+        self.opened_at.max(*storage::lock(&self.data_at))
     }
 
     fn session_base(&self) -> Instant {
@@ -126,6 +160,21 @@ mod tests {
         lease.note_grant(at(6_500), 14_500);
         assert_eq!(lease.next_renewal(at(6_500), true), at(7_000));
         assert_eq!((lease.overdue_at(), lease.give_up_at()), (at(7_500), at(16_000)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn session_stays_while_a_large_message_arrives() {
+        let (mut lease, start) = (LeaseProgress::at_start(), Instant::now());
+        let at = |ms| start + Duration::from_millis(ms);
+        let pace =
+            v1::Welcome { lease_ttl_ms: 20_000, renew_every_ms: 5_000, ..Default::default() };
+        lease.begin_session(&pace);
+        tokio::time::advance(Duration::from_secs(14)).await;
+        lease.data_noter()(20);
+        assert_eq!((lease.late_at(), lease.give_up_at()), (at(11_000), at(15_000)));
+        lease.data_noter()(16_384);
+        assert_eq!((lease.late_at(), lease.give_up_at()), (at(20_000), at(29_000)));
+        assert_eq!(lease.ends_at(), at(20_000), "only a grant extends the lease");
     }
 
     #[tokio::test(start_paused = true)]

@@ -3,9 +3,13 @@
 //! Nodes are asked in turn. The pause doubles after each round of all known nodes, and a hash of the host's name
 //! spreads it, so that a thousand agents that lost the same node do not reconnect at once. While `stop` jobs are about
 //! to end, no node is waited for: the next one is asked too.
+//!
+//! An address that has worked and is not a node's own may be a balancer's, and the only one that the site reaches. It
+//! is asked in a pair with each node. So is the address of a web port, as the second, once all nodes have been asked.
 
 use std::time::Duration;
 
+use api::network::ServerAddress;
 use model::PlantedBug;
 use planner::retry;
 use tokio::time::Instant;
@@ -16,6 +20,8 @@ use crate::control::nodes::spread;
 
 /// Nodes that are asked at a time.
 const ATTEMPTS_MAX: usize = 3;
+/// Time between the attempts of a pair.
+const PAIR_GAP: Duration = Duration::from_millis(250);
 
 /// The position in the rounds over all nodes.
 pub(super) struct NodeSearch {
@@ -33,6 +39,12 @@ pub(super) struct NodeSearch {
     members: usize,
     /// The addresses of the last session's node, and those that were asked since.
     tried: Vec<String>,
+    /// Whether no node is left that has not been asked since the last session.
+    has_asked_all: bool,
+    /// The address that may lead to any node.
+    shared: Option<String>,
+    /// Whether the last attempt was the first of a pair.
+    is_pair_open: bool,
     /// The node to ask first.
     pub(super) preferred: Option<String>,
     /// Whether control has rejected this host. Other nodes would do so too.
@@ -44,8 +56,12 @@ pub(super) struct NodeSearch {
 pub(super) struct SearchInput {
     pub(super) has_session: bool,
     pub(super) has_stop_jobs: bool,
-    /// Nodes that have been asked and have not answered.
+    /// Attempts that are waited for: see `Attempts::awaited`.
     pub(super) attempts: usize,
+    /// Whether one of them has a connection.
+    pub(super) is_connected: bool,
+    /// Whether further handshakes would delay thousands of other hosts.
+    pub(super) is_crowded: bool,
 }
 
 impl NodeSearch {
@@ -61,6 +77,9 @@ impl NodeSearch {
             began_at: now,
             members: 0,
             tried: Vec::new(),
+            has_asked_all: false,
+            shared: None,
+            is_pair_open: false,
             preferred: None,
             is_rejected: false,
         }
@@ -69,43 +88,83 @@ impl NodeSearch {
     /// The time of the next attempt; `None` if only an answer or the end of the session can call for one.
     pub(super) fn due(&self, lease: &LeaseProgress, now: SearchInput) -> Option<Instant> {
         let usual = (!now.has_session && now.attempts == 0).then_some(self.not_before);
-        let may_hurry = now.has_stop_jobs
-            && now.attempts < ATTEMPTS_MAX
-            && !self.is_rejected
-            && !PlantedBug::StayWithFailedNode.is_planted();
+        let may_leave = !self.is_rejected && !PlantedBug::StayWithFailedNode.is_planted();
+        let may_hurry = may_leave
+            && now.has_stop_jobs
+            && now.attempts < ATTEMPTS_MAX + usize::from(self.shared.is_some());
+        let is_web = self.shared.as_deref().is_some_and(ServerAddress::is_web);
+        let is_paired = self.is_pair_open && !self.is_rejected && (is_web || !now.is_crowded);
+        let second = (is_paired && !now.has_session && !now.is_connected)
+            .then_some(self.began_at + PAIR_GAP);
         // A node that refuses at once has not used up the time for an answer.
-        let free_at = match now.attempts {
-            0 => self.not_before.min(self.began_at + ANSWER),
-            _ => self.began_at + ANSWER,
-        };
+        let answered_at = self.began_at + if is_paired { PAIR_GAP } else { ANSWER };
+        let free_at =
+            if now.attempts == 0 { self.not_before.min(answered_at) } else { answered_at };
         let hurried = Some(lease.overdue_at().max(free_at))
             .filter(|at| may_hurry && (*at).max(Instant::now()) < lease.ends_at());
-        usual.into_iter().chain(hurried).min()
+        let late_at = if now.is_crowded { lease.give_up_at() } else { lease.late_at() };
+        let late = (may_leave && now.has_session && now.attempts == 0)
+            .then(|| late_at.max(self.not_before));
+        [usual, second, hurried, late].into_iter().flatten().min()
     }
 
-    /// Notes a new session at a node with these addresses, in a cluster of `members` nodes.
-    pub(super) fn note_session(&mut self, addrs: [String; 2], members: usize) {
-        (self.tried, self.members) = (addrs.into(), members);
+    /// Notes a new session at the `dialled` address with the node whose `own` address is given, in a cluster of
+    /// `members` nodes.
+    pub(super) fn note_session(&mut self, dialled: &str, own: &str, members: usize) {
+        (self.tried, self.members) = (vec![dialled.to_owned(), own.to_owned()], members);
+        self.shared = (dialled != own).then(|| dialled.to_owned());
         (self.preferred, self.is_rejected) = (None, false);
+        (self.has_asked_all, self.is_pair_open) = (false, false);
     }
 
-    /// Begins an attempt. The cluster's other nodes come first, each once, because the remaining addresses may be of
-    /// former nodes. Nodes in `busy`, which have the session or an attempt, come last.
+    /// Begins an attempt. The addresses in `busy` have the session or an attempt.
     pub(super) fn choose(&mut self, known: &[String], busy: &[&str]) -> Option<String> {
         self.began_at = Instant::now();
+        let mut is_second = std::mem::take(&mut self.is_pair_open);
         if let Some(addr) = self.preferred.take() {
+            self.is_pair_open =
+                self.shared.as_ref() == Some(&addr) && !ServerAddress::is_web(&addr);
             return Some(addr);
         }
-        let members = &known[..self.members.min(known.len())];
+        // The agent may have joined another control plane.
+        self.shared.take_if(|shared| !known.contains(shared));
+        let is_web = |addr: &&String| ServerAddress::is_web(addr);
+        if self.shared.is_none()
+            && (self.has_asked_all || known.first().is_some_and(|first| is_web(&first)))
+        {
+            self.shared = known.iter().find(is_web).cloned();
+            is_second = true;
+        }
+        let is_other = |addr: &&String| match &self.shared {
+            Some(shared) => *addr != shared,
+            None => !is_web(addr),
+        };
+        let others: Vec<String> = known.iter().filter(is_other).cloned().collect();
+        if let Some(shared) = &self.shared {
+            self.is_pair_open = !is_second && !others.is_empty();
+            if others.is_empty() || is_second == is_web(&shared) {
+                return Some(shared.clone());
+            }
+        }
+        self.next_node(&others, busy)
+    }
+
+    /// The cluster's other nodes come first, each once, because the remaining addresses may be of former nodes. Busy
+    /// ones come last.
+    fn next_node(&mut self, known: &[String], busy: &[&str]) -> Option<String> {
+        let count = if self.members == 0 { known.len() } else { self.members.min(known.len()) };
+        let members = &known[..count];
         let is_free = |addr: &String| !busy.contains(&addr.as_str());
         let is_new = |addr: &String| is_free(addr) && !self.tried.contains(addr);
         let untried = match (self.members, self.turn) {
-            (0, 0) => self.next_of(known, is_new),
             // After a start the members are not known, but the newest addresses come first.
-            (0, turn) => known.iter().find(|addr| is_new(addr)).map(|addr| (turn, addr.clone())),
+            (0, turn @ 1..) => {
+                known.iter().find(|addr| is_new(addr)).map(|addr| (turn, addr.clone()))
+            }
             _ => self.next_of(members, is_new),
         };
         self.tried.extend(untried.iter().map(|(_, addr)| addr.clone()));
+        self.has_asked_all = members.iter().all(|addr| self.tried.contains(addr));
         let other = || self.next_of(known, is_free).or_else(|| self.next_of(known, |_| true));
         let (turn, addr) = untried.or_else(other)?;
         self.turn = turn + 1;
@@ -170,12 +229,32 @@ mod tests {
         let known = ["a", "b", "c", "old-a", "old-b", "old-c"].map(str::to_owned);
         for seed in 0..6 {
             let mut search = NodeSearch::new(SessionConfig::default(), seed, String::new());
-            search.note_session(["old-a", "a"].map(str::to_owned), 3);
+            search.note_session("a", "a", 3);
             let mut asked: Vec<_> = (0..8).filter_map(|_| search.choose(&known, &[])).collect();
             asked[..2].sort();
             asked[2..].sort();
             assert_eq!(asked[..2], ["b", "c"]);
             assert_eq!(asked[2..], known);
+        }
+    }
+
+    #[tokio::test]
+    async fn address_that_worked_is_asked_beside_each_node() {
+        let known = ["a", "b", "c", "balancer"].map(str::to_owned);
+        let mut search = NodeSearch::new(SessionConfig::default(), 0, String::new());
+        search.note_session("balancer", "a", 3);
+        let asked: Vec<_> =
+            (0..5).filter_map(|_| search.choose(&known, &["balancer", "a"])).collect();
+        assert_eq!(asked, ["balancer", "b", "balancer", "c", "balancer"]);
+    }
+
+    #[tokio::test]
+    async fn web_port_is_asked_only_after_all_nodes() {
+        let known = ["a", "b", "https://w"].map(str::to_owned);
+        for seed in 0..3 {
+            let mut search = NodeSearch::new(SessionConfig::default(), seed, String::new());
+            let is_web = |_| search.choose(&known, &[]).unwrap() == "https://w";
+            assert_eq!((0..5).map(is_web).collect::<Vec<_>>(), [false, false, true, false, true]);
         }
     }
 }

@@ -1,37 +1,47 @@
 //! The stream of one session: Hello, Welcome, renewals of the lease, and control's messages.
 
 use std::collections::VecDeque;
+use std::task::Poll;
 use std::time::Duration;
 
 use api::limits::SESSION_BYTES_MAX;
-use api::network::RpcChannel;
+use api::network::{RpcChannel, noting_data};
 use api::v1::{self, agent_message, agents_client::AgentsClient, control_message};
-use futures::stream::{PollNext, select_with_strategy};
+use futures::StreamExt as _;
+use futures::future::maybe_done;
+use futures::stream::{PollNext, poll_fn, select_with_strategy};
 use model::PlantedBug;
+use outbound::DialError;
 use storage::with_causes;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
+use super::attempts::{Answer, Attempt};
 use super::routes::ReceivedTable;
 use super::{HelloInfo, OutboundQueues, SessionClient, SessionEnd, SessionEvent, message};
-use crate::control::commands::CommandRunner;
 use crate::control::contact::Contact;
 use crate::credentials::rejoin;
+use crate::host_agent::add_component;
 
 /// Protocol version sent in Hello.
 const PROTOCOL: u32 = 1;
+/// The kind of the component that names the way of the session.
+const WAY: &str = "way";
 /// Unanswered renewals whose times are kept.
 const RENEWALS_MAX: usize = 32;
 /// The time in a grant that took longer than this is too old to judge the clock by.
 const TIME_TRIP_MAX: Duration = Duration::from_secs(5);
+
+type SessionCall = api::BoxFuture<'static, Result<Streaming<v1::ControlMessage>, Status>>;
 
 /// A session that a node has admitted.
 pub(super) struct AdmittedSession {
     pub(super) welcome: v1::Welcome,
     pub(super) calls: RpcChannel,
     pub(super) out: OutboundQueues,
+    pub(super) way: Option<&'static str>,
     inbound: Streaming<v1::ControlMessage>,
     /// Has seen the profile that Hello carried.
     hello_info: watch::Receiver<HelloInfo>,
@@ -39,21 +49,48 @@ pub(super) struct AdmittedSession {
 
 impl AdmittedSession {
     fn send_profile(&mut self) {
-        let profile = self.hello_info.borrow_and_update().profile.clone();
-        let profile = api::convert::host::profile_to_proto(&profile);
+        let profile = profile_with(self.hello_info.borrow_and_update().profile.clone(), self.way);
         drop(self.out.urgent.try_send(message(agent_message::Message::Profile(profile))));
     }
 }
 
+fn profile_with(mut profile: model::HostProfile, way: Option<&str>) -> v1::HostProfile {
+    if let Some(way) = way {
+        add_component(&mut profile.facts, WAY, way, "");
+    }
+    api::convert::host::profile_to_proto(&profile)
+}
+
 impl SessionClient {
-    /// Asks a node for a session.
-    pub(super) async fn ask(&self, calls: RpcChannel) -> Result<Box<AdmittedSession>, SessionEnd> {
+    /// Asks a node for a session. The network limits each step of the connection.
+    pub(super) async fn ask(&self, calls: RpcChannel, attempt: &Attempt) -> Answer {
         let broken = |why: &str| SessionEnd::Broken(why.to_owned());
+        let (out, connected, call) = self.call(calls.clone());
+        let mut call = Box::pin(maybe_done(call));
+        tokio::select! {
+            biased;
+            () = &mut call => {}
+            Ok(()) = connected => {}
+        }
+        if let Some(Err(status)) = call.as_mut().output_mut() {
+            return Err(SessionEnd::Broken(status_text(status)));
+        }
+        let _turn = attempt.take_turn().await;
+        if self.control_nodes.session_calls().is_some()
+            && Instant::now() < self.lease().overdue_at()
+        {
+            return Err(SessionEnd::Needless);
+        }
+        let (mut hello_info, way) =
+            (self.hello_info.clone(), self.control_nodes.way_to(&attempt.addr));
+        let hello = self.hello(hello_info.borrow_and_update().clone(), way);
+        // The queue is new, so this fails only with the call.
+        drop(out.urgent.try_send(message(agent_message::Message::Hello(hello))));
         let limit = Duration::from_millis(self.config.welcome_ms);
-        let mut hello_info = self.hello_info.clone();
-        let opened = timeout(limit, self.open(&mut hello_info, calls.clone())).await;
-        let opened = opened.map_err(|_elapsed| broken("no answer within session.welcome_ms"))?;
-        let (out, mut inbound) = opened.map_err(SessionEnd::Broken)?;
+        drop(timeout(limit, &mut call).await);
+        let answer = call.as_mut().take_output();
+        let answer = answer.ok_or_else(|| broken("no answer within session.welcome_ms"))?;
+        let mut inbound = answer.map_err(|status| SessionEnd::Broken(status_text(&status)))?;
         let first = match timeout(limit, inbound.message()).await {
             Ok(Ok(Some(v1::ControlMessage { message: Some(first) }))) => first,
             Ok(Ok(_)) => return Err(broken("the session ended before it began")),
@@ -65,23 +102,41 @@ impl SessionClient {
         }
         match first {
             control_message::Message::Welcome(welcome) => {
-                Ok(Box::new(AdmittedSession { welcome, calls, out, inbound, hello_info }))
+                Ok(Box::new(AdmittedSession { welcome, calls, out, way, inbound, hello_info }))
             }
             control_message::Message::Goodbye(goodbye) => Err(self.on_goodbye(&goodbye)),
             _ => Err(broken("the node's first message was not a welcome")),
         }
     }
 
-    async fn open(
-        &self,
-        hello_info: &mut watch::Receiver<HelloInfo>,
-        calls: RpcChannel,
-    ) -> Result<(OutboundQueues, Streaming<v1::ControlMessage>), String> {
+    /// The call of a session with its queues. The receiver hears when there is a connection.
+    fn call(&self, calls: RpcChannel) -> (OutboundQueues, oneshot::Receiver<()>, SessionCall) {
         let (urgent, urgent_out) = mpsc::channel(self.config.queue_messages_max.max(2));
         let (bulk, bulk_out) = mpsc::channel(self.config.queue_messages_max.max(2));
-        let hello_info = hello_info.borrow_and_update().clone();
-        let hello = v1::Hello {
-            profile: Some(api::convert::host::profile_to_proto(&hello_info.profile)),
+        let first = |(): &mut ()| PollNext::Left;
+        let queues = select_with_strategy(
+            ReceiverStream::new(urgent_out),
+            ReceiverStream::new(bulk_out),
+            first,
+        );
+        // The body of a call is first read when its connection is there.
+        let (notice, connected) = oneshot::channel();
+        let mut notice = Some(notice);
+        let begin = poll_fn(move |_| {
+            let _unheard = notice.take().map(|notice| notice.send(()));
+            Poll::Ready(None::<v1::AgentMessage>)
+        });
+        let mut client = AgentsClient::new(noting_data(calls, self.lease().data_noter()))
+            .max_decoding_message_size(SESSION_BYTES_MAX)
+            .max_encoding_message_size(SESSION_BYTES_MAX);
+        let out = begin.chain(queues);
+        let call = async move { Ok(client.session(out).await?.into_inner()) };
+        (OutboundQueues { urgent, bulk }, connected, Box::pin(call))
+    }
+
+    fn hello(&self, hello_info: HelloInfo, way: Option<&str>) -> v1::Hello {
+        v1::Hello {
+            profile: Some(profile_with(hello_info.profile, way)),
             newest_revision: hello_info.newest.0,
             boottime_ms: self.driver.boottime_ms(),
             incarnation: self.incarnation.clone(),
@@ -90,32 +145,18 @@ impl SessionClient {
             protocol: PROTOCOL,
             watches_lease: !PlantedBug::StayWithFailedNode.is_planted(),
             keeps_usage: self.usage.is_some(),
-        };
-        // Cannot fail: the queue is new and holds at least 2 messages.
-        drop(urgent.try_send(message(agent_message::Message::Hello(hello))));
-        let first = |(): &mut ()| PollNext::Left;
-        let out = select_with_strategy(
-            ReceiverStream::new(urgent_out),
-            ReceiverStream::new(bulk_out),
-            first,
-        );
-        let mut client = AgentsClient::new(calls)
-            .max_decoding_message_size(SESSION_BYTES_MAX)
-            .max_encoding_message_size(SESSION_BYTES_MAX);
-        let answer = client.session(out).await.map_err(|status| status_text(&status))?;
-        Ok((OutboundQueues { urgent, bulk }, answer.into_inner()))
+        }
     }
 
-    /// Renews the lease and forwards control's messages until the session ends. `addr` is the node's own address.
+    /// Renews the lease and forwards control's messages until the session ends. Second connections go to `addr`.
     pub(super) async fn serve(
         &self,
         mut session: Box<AdmittedSession>,
         addr: String,
     ) -> SessionEnd {
-        let (mut commands, mut table) = (CommandRunner::default(), ReceivedTable::default());
+        let mut table = ReceivedTable::default();
         let mut sent: VecDeque<(u64, Instant)> = VecDeque::new();
         loop {
-            let give_up_at = self.lease().give_up_at();
             let has_stop_jobs = self.has_stop_jobs();
             let next = |(_, at): &(u64, Instant)| self.lease().next_renewal(*at, has_stop_jobs);
             let renew_at = sent.back().map_or_else(Instant::now, next);
@@ -138,11 +179,11 @@ impl SessionClient {
                         control_message::Message::ExecRequest(asked) => {
                             // Over a connection of its own: a command that reads nothing would hold up the lease.
                             if let Ok(calls) = self.control_nodes.calls(&addr) {
-                                commands.start(asked.id, self.driver.clone(), self.forwarder.clone(), calls);
+                                self.commands.start(asked.id, calls);
                             }
                             continue;
                         }
-                        control_message::Message::LogCancel(asked) => commands.cancel(asked.id),
+                        control_message::Message::LogCancel(asked) => self.commands.cancel(asked.id),
                         // A current node has applied this host's connection, so its orders are
                         // never older. A node that a recovery or restore left out may lead a
                         // cluster of its own, and would extend leases that have expired.
@@ -164,7 +205,7 @@ impl SessionClient {
                         return SessionEnd::Stopped;
                     }
                 }
-                () = sleep_until(give_up_at) => return SessionEnd::Silent,
+                () = self.silence() => return SessionEnd::Silent,
                 () = sleep_until(renew_at) => {
                     let sequence = sent.back().map_or(1, |(last, _)| last + 1);
                     sent.push_back((sequence, Instant::now()));
@@ -182,6 +223,14 @@ impl SessionClient {
                     session.send_profile();
                 }
             }
+        }
+    }
+
+    /// Ends when the session is given up. The pieces of a large message move that time.
+    async fn silence(&self) {
+        let close_at = || self.lease().close_at();
+        while Instant::now() < close_at() {
+            sleep_until(close_at()).await;
         }
     }
 
@@ -216,6 +265,7 @@ impl SessionClient {
 
     fn on_goodbye(&self, goodbye: &v1::Goodbye) -> SessionEnd {
         if goodbye.reason == "REFUSED" {
+            self.commands.cancel_all();
             // The rejection stands until an operator acts.
             let (why, remedy) = rejoin::advice(&goodbye.text, &self.host, &self.data);
             tracing::warn!(why, remedy, "the control plane rejected this agent");
@@ -237,6 +287,9 @@ impl SessionClient {
 
 /// A gRPC status with its causes, as one line.
 fn status_text(status: &Status) -> String {
+    if let Some(error) = outbound::find_cause::<DialError>(status) {
+        return format!("{error} ({})", error.step.remedy());
+    }
     match std::error::Error::source(status) {
         Some(source) if source.to_string() == status.message() => with_causes(source),
         Some(source)

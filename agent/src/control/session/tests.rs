@@ -1,10 +1,15 @@
 //! The session against a scripted control node, in simulated time.
 
+use std::task::{Context, Poll};
+
 use api::BoxStream;
-use api::network::in_process_channel;
+use api::network::{CallError, in_process_channel};
 use api::v1::agents_server::{Agents, AgentsServer};
 use api::v1::control_message::Message;
+use futures::StreamExt as _;
 use tokio::time::timeout;
+use tonic::body::Body;
+use tonic::codegen::{Service, http};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::*;
@@ -24,7 +29,7 @@ impl Agents for Node {
         let welcome = v1::Welcome {
             session: 1,
             lease_ttl_ms: 120_000,
-            renew_every_ms: 20_000,
+            renew_every_ms: 30_000,
             ..v1::Welcome::default()
         };
         let orders = v1::Orders { full: true, revision: self.0, ..v1::Orders::default() };
@@ -50,12 +55,36 @@ impl Agents for Node {
     }
 }
 
+/// A channel whose connection takes this long.
+#[derive(Clone)]
+struct Delayed(RpcChannel, Duration);
+
+impl Service<http::Request<Body>> for Delayed {
+    type Response = http::Response<Body>;
+    type Error = CallError;
+    type Future = BoxFuture<'static, Result<Self::Response, CallError>>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), CallError>> {
+        self.0.poll_ready(cx)
+    }
+
+    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+        let Self(mut calls, delay) = self.clone();
+        sleep_until(Instant::now() + delay).then(move |()| calls.call(request)).boxed()
+    }
+}
+
 /// Runs a session client for 30 s against a node of this revision. The agent has orders of revision
-/// 7.
+/// 7. Its connections take these seconds, and further ones as long as the last.
 /// Returns the number of sessions opened, of order sets received and of acceptance notices.
-async fn met(revision: u64) -> (usize, usize, usize) {
+async fn met(revision: u64, delays: &'static [u64]) -> (usize, usize, usize) {
     let node = AgentsServer::new(Node(revision));
-    let dial = move |_: &str| Ok(in_process_channel(node.clone()));
+    let dials = Mutex::new(0..);
+    let dial = move |_: &str| {
+        let at = storage::lock(&dials).next().unwrap_or(0).min(delays.len() - 1);
+        let delay = Duration::from_secs(delays[at]);
+        Ok(RpcChannel::new(Delayed(in_process_channel(node.clone()), delay)))
+    };
     let newest = HelloInfo { newest: Revision(7), ..HelloInfo::default() };
     let (_hello, hello_info) = watch::channel(newest);
     let (events, mut heard) = mpsc::channel(1_024);
@@ -66,7 +95,10 @@ async fn met(revision: u64) -> (usize, usize, usize) {
             (vec!["node-1:7400".to_owned()], 1),
         )),
         driver: Arc::new(FakeHost::new().driver()),
-        forwarder: Arc::new(crate::port_forward::PortForwarder::new(Default::default())),
+        commands: crate::control::commands::CommandRunner::new(
+            Arc::new(FakeHost::new().driver()),
+            Default::default(),
+        ),
         config: SessionConfig::default(),
         hello_info,
         events,
@@ -94,9 +126,17 @@ async fn met(revision: u64) -> (usize, usize, usize) {
 #[tokio::test(start_paused = true)]
 async fn outdated_control_node_is_left_and_retried_with_backoff() {
     for revision in [7, 8] {
-        assert_eq!(met(revision).await, (1, 1, 1), "{revision}");
+        assert_eq!(met(revision, &[0]).await, (1, 1, 1), "{revision}");
     }
-    let (opened, orders, told) = met(6).await;
+    let (opened, orders, told) = met(6, &[0]).await;
     assert_eq!((orders, told), (0, 0), "nothing that it says counts");
     assert!((3..15).contains(&opened), "asked {opened} times in half a minute");
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_connections_run_beside_each_other_and_open_one_session() {
+    // A slow link, a first attempt that wins late, and a node that hangs behind a balancer.
+    for delays in [&[7][..], &[25, 1_000], &[1_000, 0]] {
+        assert_eq!(met(7, delays).await, (1, 1, 1), "{delays:?}");
+    }
 }

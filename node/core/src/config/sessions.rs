@@ -33,7 +33,7 @@ impl Default for SessionsConfig {
     fn default() -> Self {
         Self {
             sessions_max: 16_384,
-            hello_ms: 5_000,
+            hello_ms: 20_000,
             queue_messages_max: 64,
             send_ms: 10_000,
             propose_ms: 10_000,

@@ -11,7 +11,7 @@ pub struct WebConfig {
     /// `host:port` to listen on; empty means the host of `node.client_addr` and its port plus 2, `none` closes the
     /// port.
     pub addr: String,
-    /// The address at which people reach the web port, such as that of a proxy; empty means the port's own.
+    /// The address at which people and hosts reach the web port, such as that of a proxy; empty means the port's own.
     pub public_url: String,
     /// File with a certificate chain (PEM), instead of the node's certificate.
     pub certificate: PathBuf,
@@ -79,6 +79,37 @@ impl WebConfig {
         }
     }
 
+    /// `public_url` without the console's path and a final slash; `None` if it is not set.
+    pub fn public_root(&self) -> Option<&str> {
+        let root = self.public_url.trim_end_matches('/');
+        Some(root.strip_suffix("/ui").unwrap_or(root)).filter(|root| !root.is_empty())
+    }
+
+    /// The parts of [`Self::public_root`].
+    pub fn public(&self) -> Option<reqwest::Url> {
+        reqwest::Url::parse(self.public_root()?).ok()
+    }
+
+    /// The address for tunnels to the client port; empty if `public_url` is not the root of an HTTPS server.
+    pub fn tunnel_url(&self) -> String {
+        let root = self.public().filter(|url| url.scheme() == "https" && url.path() == "/");
+        root.map_or_else(String::new, |url| format!("https://{}", url.authority()))
+    }
+
+    /// The public `host[:port]` of the registry. There is none if the port is only a path of another server, because
+    /// clients ask at its root.
+    pub fn public_registry(&self) -> Option<String> {
+        self.public().filter(|url| url.path() == "/").map(|url| url.authority().to_owned())
+    }
+
+    /// Whether the registry in an image's name is the public one. Another port of its host may be another registry.
+    pub fn is_public_registry(&self, registry: &str) -> bool {
+        self.public().is_some_and(|own| {
+            reqwest::Url::parse(&format!("{}://{registry}", own.scheme()))
+                .is_ok_and(|url| url == own)
+        })
+    }
+
     pub(super) fn check(&self, node: &NodeConfig) -> Result<(), ConfigError> {
         let positive = [
             ("web.connections_max", self.connections_max as u64),
@@ -140,6 +171,20 @@ mod tests {
         assert_eq!(listen("", "127.0.0.1:65534"), None);
         assert_eq!(listen("none", "127.0.0.1:7400"), None);
         assert_eq!(listen("0.0.0.0:443", "127.0.0.1:7400").unwrap(), "0.0.0.0:443");
+    }
+
+    #[test]
+    fn public_url_names_the_registry_at_its_own_port_and_root() {
+        let web = |url: &str| WebConfig { public_url: url.into(), ..WebConfig::default() };
+        let usual = web("https://Muster.example.com:443/ui/");
+        assert_eq!(usual.public_registry().unwrap(), "muster.example.com");
+        assert!(usual.is_public_registry("muster.example.com"));
+        assert!(usual.is_public_registry("muster.example.com:443"));
+        assert!(!usual.is_public_registry("muster.example.com:5000"));
+        assert_eq!(web("https://[::1]:8443").public_registry().unwrap(), "[::1]:8443");
+        for other in [web(""), web("https://example.com/muster")] {
+            assert!(other.public_registry().is_none() && !other.is_public_registry("example.com"));
+        }
     }
 
     #[test]

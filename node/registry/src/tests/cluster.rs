@@ -215,10 +215,10 @@ impl ClusterNode {
         };
         let tls = identity::client_port_config(bundle, time(&context.clock)).unwrap();
         let routes = with_transfers(Routes::default(), &images);
-        let client = serve_port::<Tcp>(&context, client, routes, port("client", tls));
+        let client = serve_port(&context, client, routes, port("client", tls));
         let tls = identity::peer_port_config(bundle, time(&context.clock)).unwrap();
         let routes = with_copies(Routes::default(), &images);
-        let peer = serve_port::<Tcp>(&context, peer, routes, port("peer", tls));
+        let peer = serve_port(&context, peer, routes, port("peer", tls));
         let ports = Mutex::new(vec![client, peer]);
         Self { context, images, client_addr: addr.to_string(), ports, _folder: folder }
     }

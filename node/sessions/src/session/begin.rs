@@ -307,6 +307,7 @@ impl Session {
             metered: self.metered,
             crowd_ms: context.ledger.read(|state| state.hosts.len() as u64) * CROWD_MS_PER_HOST,
             time_ms: context.clock.now().0,
+            web_url: context.config.web.tunnel_url(),
         }
     }
 }

@@ -1,7 +1,10 @@
 //! One control node and the agents of a tenant in one process and in simulated time: real TLS and
 //! gRPC over an in-memory network, an in-memory ledger and hosts without processes.
 
-use crate::{routes::client_routes, service::NodeParts};
+use crate::{
+    routes::client_routes,
+    service::{NodeParts, relay::PeerRelay},
+};
 use agent::{
     AgentDependencies, ControlNodePool,
     driver::fake::{FakeHost, JobScript},
@@ -10,6 +13,7 @@ use agent::{
 use api::{
     BoxFuture, Incoming, Network,
     network::{GrpcConfig, RpcChannel},
+    v1::peer_relay_server::PeerRelayServer,
 };
 use consensus::{Ledger, Proposal};
 use futures::StreamExt;
@@ -19,20 +23,20 @@ use model::{
     OnDisconnect, Phase, Reply, Resources, Timestamp, expected_jobs,
 };
 use node_core::{
-    Config, NodeContext, SingleNodeGroup,
+    Config, NodeContext, Peers, SingleNodeGroup,
     clock::time,
     config::LeaseConfig,
     port::{Port, serve_port},
     testing::{deployment, digest, draft, host, image, name, spec, tenant},
 };
-use node_sessions::Sessions;
+use node_sessions::{Sessions, service::with_agents};
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
     path::PathBuf,
     sync::{
         Arc, Mutex,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU32, Ordering},
     },
     time::Duration,
 };
@@ -41,12 +45,13 @@ use storage::{
     disk::simulated::{SimulatedDisk, SimulatedDiskConfig},
 };
 use tokio::{
-    io::DuplexStream,
+    io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf},
     sync::{mpsc, oneshot},
     task::{JoinHandle, JoinSet},
     time::{Instant, sleep},
 };
 use tokio_stream::wrappers::ReceiverStream;
+use tonic::service::Routes;
 
 pub(super) const TTL_MS: u64 = 4_000;
 pub(super) const GRACE_MS: u64 = 1_000;
@@ -58,6 +63,8 @@ pub(super) struct MemoryNetwork {
     listeners: Arc<Mutex<BTreeMap<String, mpsc::Sender<io::Result<DuplexStream>>>>>,
     copy_tasks: Arc<Mutex<JoinSet<()>>>,
     down: Arc<AtomicBool>,
+    /// Bytes per second of each direction of later connections; 0: no limit.
+    rate: Arc<AtomicU32>,
 }
 
 impl MemoryNetwork {
@@ -69,6 +76,20 @@ impl MemoryNetwork {
 
     pub(super) fn mend(&self) {
         self.down.store(false, Ordering::Relaxed);
+    }
+
+    pub(super) fn limit_rate(&self, bytes_per_second: u32) {
+        self.rate.store(bytes_per_second, Ordering::Relaxed);
+    }
+}
+
+async fn copy_slowly(mut from: ReadHalf<DuplexStream>, mut to: WriteHalf<DuplexStream>, rate: u32) {
+    let mut packet = [0; 1_500];
+    while let Ok(count @ 1..) = from.read(&mut packet).await {
+        sleep(Duration::from_secs(count as u64) / rate).await;
+        if to.write_all(&packet[..count]).await.is_err() {
+            return;
+        }
     }
 }
 
@@ -84,8 +105,15 @@ impl Network for MemoryNetwork {
             let listener = listener.ok_or_else(refused)?;
             let (near, mut one) = tokio::io::duplex(1 << 16);
             let (mut other, far) = tokio::io::duplex(1 << 16);
+            let rate = network.rate.load(Ordering::Relaxed);
             network.copy_tasks.lock().unwrap().spawn(async move {
-                drop(tokio::io::copy_bidirectional(&mut one, &mut other).await);
+                if rate == 0 {
+                    return drop(tokio::io::copy_bidirectional(&mut one, &mut other).await);
+                }
+                let (one, other) = (tokio::io::split(one), tokio::io::split(other));
+                let (there, back) =
+                    (copy_slowly(one.0, other.1, rate), copy_slowly(other.0, one.1, rate));
+                futures::future::select(Box::pin(there), Box::pin(back)).await;
             });
             listener.send(Ok(far)).await.map_err(|_| refused())?;
             Ok(near)
@@ -150,7 +178,7 @@ impl SessionFixture {
             stop: fixture.context.stop.clone(),
         };
         let incoming = fixture.network.listen(ADDR.to_owned()).await.unwrap();
-        serve_port::<MemoryNetwork>(&fixture.context, incoming, routes, port);
+        serve_port(&fixture.context, incoming, routes, port);
         fixture
     }
 
@@ -162,9 +190,46 @@ impl SessionFixture {
 
     /// The connection settings of `principal` for the node.
     pub(super) fn servers(&self, principal: Principal) -> ControlNodePool {
+        self.servers_over(self.network.clone(), principal)
+    }
+
+    /// A channel that neither a cut nor the rate of `network` affects. Its calls end when it is dropped.
+    pub(super) fn local_channel(&self, principal: Principal) -> RpcChannel {
+        let listeners = self.network.listeners.clone();
+        let local = MemoryNetwork { listeners, ..MemoryNetwork::default() };
+        let pool = self.servers_over(local, principal);
+        pool.calls(ADDR).unwrap()
+    }
+
+    /// Starts node 2 over the same ledger, and returns a channel of `principal` to it.
+    pub(super) async fn other_node(&self, principal: Principal) -> RpcChannel {
+        let (clock, stop) = (time(&self.context.clock), &self.context.stop);
+        let port = |name, tls| {
+            let wire = GrpcConfig::default();
+            Port { name, tls, wire, connections_max: 64, stop: stop.clone() }
+        };
+        let own = self.bundle(Principal::Node { id: 1 });
+        let tls = identity::peer_port_config(&own, clock.clone()).unwrap();
+        let relay = PeerRelayServer::new(PeerRelay(self.sessions.clone()));
+        let incoming = self.network.listen("node-1:7401".to_owned()).await.unwrap();
+        serve_port(&self.context, incoming, Routes::new(relay), port("peer", tls));
+
+        let other = self.bundle(Principal::Node { id: 2 });
+        let tls = identity::client_config(other.trust(), Some(&other), clock.clone()).unwrap();
+        let first = |_| Some("node-1:7401".to_owned());
+        let peers = Peers::new(self.network.clone(), tls, GrpcConfig::default(), first);
+        let context = NodeContext { node_id: NodeId(2), peers, ..self.context.clone() };
+        let routes = with_agents(Routes::default(), &Sessions::start(context.clone()));
+        let tls = identity::client_port_config(&other, clock).unwrap();
+        let incoming = self.network.listen("node-2:7400".to_owned()).await.unwrap();
+        serve_port(&context, incoming, routes, port("client", tls));
+        self.servers(principal).calls("node-2:7400").unwrap()
+    }
+
+    fn servers_over(&self, network: MemoryNetwork, principal: Principal) -> ControlNodePool {
         let wire = (time(&self.context.clock), GrpcConfig::default());
         let known = (vec![ADDR.to_owned()], 8);
-        ControlNodePool::new(self.network.clone(), &self.bundle(principal), wire, known).unwrap()
+        ControlNodePool::new(network, &self.bundle(principal), wire, known).unwrap()
     }
 
     pub(super) fn channel(&self, principal: Principal) -> RpcChannel {

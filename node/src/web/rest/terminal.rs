@@ -100,7 +100,7 @@ impl RestGateway {
     }
 }
 
-fn not_upgraded() -> Status {
+pub(in crate::web) fn not_upgraded() -> Status {
     rejected(bad_field(
         "Upgrade",
         "the request does not ask for a WebSocket",

@@ -46,6 +46,7 @@ pub(super) fn facts(host: &Value) -> Vec<Fact> {
                 "Kubernetes",
                 format!("{}, installation {}", word(&part["name"]), word(&part["detail"])),
             )),
+            Some("way") => facts.push(("Way", word(&part["name"]))),
             Some("volume-claim") => facts.push(("Claim", word(&part["name"]))),
             Some("program") => facts.push(("Program", word(&part["name"]))),
             Some("problem") => facts
