@@ -213,7 +213,8 @@ mod tests {
             requirement.callers.contains(&CallerKind::Anonymous)
         };
         let open: Vec<&str> = TABLE.iter().filter(open).map(|(path, _)| *path).collect();
-        assert_eq!(open, ["/muster.v1.Enrol/Enrol", "/muster.v1.Enrol/GetAuthority"]);
+        let wanted = ["Enrol", "GetAuthority", "Readmit"];
+        assert_eq!(open, wanted.map(|method| format!("/muster.v1.Enrol/{method}")));
     }
 
     #[test]
@@ -223,10 +224,12 @@ mod tests {
         let wanted = [
             "Agents/Exec",
             "Agents/Session",
+            "Artifacts/DownloadPaced",
             "Exec/Forward",
             "Exec/Run",
             "Exec/Tunnel",
             "GitSources/PlanFiles",
+            "PeerRelay/AnswerExec",
             "PeerRelay/Exec",
             "Raft/Snapshot",
             "Tasks/SendInput",

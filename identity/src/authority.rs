@@ -7,6 +7,7 @@
 
 use std::fmt;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use rcgen::{
@@ -15,7 +16,8 @@ use rcgen::{
     PKCS_ECDSA_P256_SHA256, PublicKeyData, SanType, SerialNumber,
 };
 use rustls::pki_types::pem::SectionKind;
-use rustls::pki_types::{CertificateDer, CertificateSigningRequestDer};
+use rustls::pki_types::{CertificateDer, CertificateSigningRequestDer, UnixTime};
+use rustls::server::WebPkiClientVerifier;
 
 use crate::entropy::Entropy;
 use crate::error::Error;
@@ -23,7 +25,7 @@ use crate::file::{self, FileAccess};
 use crate::principal::{Identity, Principal, authority_uri};
 use crate::sealing::SealingKeys;
 use crate::secret::Secret;
-use crate::tls::TrustRoot;
+use crate::tls::{Peer, TrustRoot, provider};
 use crate::token::sha256;
 use crate::x509::{self, CertificateFields};
 use model::Name;
@@ -219,6 +221,17 @@ impl Authority {
         Ok(x509::certificate_to_pem(certificate.der()))
     }
 
+    /// The holder of a certificate (PEM) that this authority has signed, whether or not it has expired. A certificate
+    /// is public, so the caller also needs a proof of its key.
+    pub fn holder_of(&self, cert_pem: &str) -> Option<Peer> {
+        let certificate = x509::certificate_from_pem(cert_pem, "certificate").ok()?;
+        let holder = Peer::from_certificate(&certificate).ok()?;
+        let roots = Arc::new(self.trust().roots().ok()?);
+        let chain = WebPkiClientVerifier::builder_with_provider(roots, provider()).build().ok()?;
+        let last_second = UnixTime::since_unix_epoch(Duration::from_millis(holder.not_after_ms));
+        chain.verify_client_cert(&certificate, &[], last_second).ok().map(|_| holder)
+    }
+
     fn leaf(&self, issue: &CertificateSpec, end_ms: u64) -> Result<CertificateParams, Error> {
         let identity =
             Identity { cluster: self.cluster.clone(), principal: issue.principal.clone() };
@@ -313,6 +326,11 @@ fn set_validity(
 
 fn ia5(text: String) -> Result<rcgen::string::Ia5String, Error> {
     text.try_into().map_err(|source| Error::X509 { attempt: "write identity", source })
+}
+
+/// Whether a node's certificate can have this name or address.
+pub fn is_server_name(text: &str) -> bool {
+    server_name(text).is_some()
 }
 
 /// An IP address, or a DNS name as rustls understands it (no wildcards).

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair, PKCS_ECDSA_P256_SHA256};
 use rustls::crypto::ring::sign::any_ecdsa_type;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::sign::SigningKey;
 
 use crate::error::Error;
@@ -28,6 +28,8 @@ const CERTIFICATE_BEGIN: &str = "-----BEGIN CERTIFICATE-----";
 /// Number of renewal checks during a certificate's validity. About ten of them are in the last
 /// third, in which it is renewed.
 const CHECKS_PER_LIFE: u64 = 32;
+/// The usual part of a validity that lies before the signing, in ms.
+const BACKDATE_MS: u64 = 60 * 60 * 1_000;
 /// Shortest and longest time between two checks, in ms.
 const CHECK_MS_RANGE: (u64, u64) = (100, 60 * 60 * 1_000);
 
@@ -182,6 +184,15 @@ impl CertificateBundle {
         &self.trust
     }
 
+    /// Whether `name` is a valid DNS name or IP address that the certificate lacks.
+    pub fn lacks_server_name(&self, name: &str) -> bool {
+        let (Ok(name), Ok(own)) = (ServerName::try_from(name), (&self.certificate).try_into())
+        else {
+            return false;
+        };
+        rustls::client::verify_server_name(&own, &name).is_err()
+    }
+
     /// The certificate's serial.
     pub fn serial(&self) -> u128 {
         self.facts.serial
@@ -202,11 +213,21 @@ impl CertificateBundle {
         self.facts.not_before_ms <= now_ms && !self.has_ended(now_ms)
     }
 
-    /// Whether two thirds of the certificate's validity have passed, or it is not valid yet. A new
-    /// certificate needs no restart: see `RotatingCertificate`.
+    /// Whether the certificate is old enough for a renewal, or not valid yet. A new certificate needs no restart: see
+    /// `RotatingCertificate`.
     pub fn renew_due(&self, now_ms: u64) -> bool {
-        now_ms < self.facts.not_before_ms
-            || now_ms >= self.facts.not_after_ms.saturating_sub(self.life_ms() / 3)
+        now_ms.checked_sub(self.facts.not_before_ms).is_none_or(|age| age >= self.renewal_age_ms())
+    }
+
+    /// Two thirds of the validity, but between a twelfth and an eighth for an agent: its host may be switched off on
+    /// any day, and then has more than ten months of a year left. The random serial spreads the hosts of a fleet.
+    fn renewal_age_ms(&self) -> u64 {
+        let life_ms = self.life_ms();
+        if !matches!(self.identity.principal, Principal::Agent { .. }) {
+            return life_ms - life_ms / 3;
+        }
+        let spread_ms = self.facts.serial % u128::from(life_ms / 24 + 1);
+        BACKDATE_MS.min(life_ms / 3) + life_ms / 12 + u64::try_from(spread_ms).unwrap_or(0)
     }
 
     /// Milliseconds until the next check of `renew_due`: a small part of the certificate's

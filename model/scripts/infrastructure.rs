@@ -54,10 +54,8 @@ pub(crate) fn command(
             let (image, architectures) =
                 (parse::digest(name.as_str()), ["aarch64".to_owned()].into());
             let programs = model::HostPrograms { tenant, image, architectures };
-            (
-                operator(),
-                InfrastructureCommand::SetPrograms((!words.flag("none")).then_some(programs)),
-            )
+            let programs = (!words.flag("none")).then_some(programs);
+            (operator(), InfrastructureCommand::SetPrograms(programs))
         }
         "update-now" => (operator(), InfrastructureCommand::UpdateNow { tenant, deployment: name }),
         "restart" => {
@@ -66,6 +64,11 @@ pub(crate) fn command(
                 (model::RestartScope { cluster, application: None }, words.flag("now"));
             (operator(), InfrastructureCommand::Restart { tenant, deployment: name, scope, now })
         }
+        "readmit" => {
+            let agent_key = crate::verbs::key(words);
+            (control(), InfrastructureCommand::RequestReadmission { tenant, host: name, agent_key })
+        }
+        "approve" => (operator(), InfrastructureCommand::ApproveReadmission { tenant, host: name }),
         "confirm-routes" => {
             let caller = Caller::Agent { tenant: tenant.clone(), host: name.clone() };
             let revision = world.state.globals.revision;
@@ -112,11 +115,15 @@ pub(crate) fn show(state: &State, what: &str, words: &mut ScriptWords) -> ParseR
             let row = state.deployment(&tenant, &name).ok_or("no deployment")?;
             let progress = state.progress(&tenant, row, state.globals.time);
             let absent: Vec<_> = progress.absent.iter().map(|name| name.as_str()).collect();
+            let downloads =
+                progress.downloads.iter().map(|(name, own)| format!("{name} downloads {own}\n"));
             let behind: Vec<_> =
                 progress.behind.iter().map(|(name, version)| format!("{name}@{version}")).collect();
             format!(
-                "done: {}, absent: {absent:?}, behind: {behind:?}, waiting: {:?}\n",
-                progress.is_done, progress.waiting
+                "done: {}, absent: {absent:?}, behind: {behind:?}, waiting: {:?}\n{}",
+                progress.is_done,
+                progress.waiting,
+                downloads.collect::<Vec<_>>().concat()
             )
         }
         "obstacle" => {
@@ -129,6 +136,7 @@ pub(crate) fn show(state: &State, what: &str, words: &mut ScriptWords) -> ParseR
             };
             format!("{:?}\n", state.obstacle_in_cluster(&tenant, operation, host, now))
         }
+        "download-rate" => format!("{name}: {:?}\n", state.download_rate_of(&tenant, &name)),
         "hosts-of" => hosts_of(state, &tenant, &name),
         "loss" => {
             let host = state.host(&tenant, &name).ok_or("no host")?;

@@ -33,7 +33,9 @@ pub(crate) fn run(world: &mut ScriptRunner, words: &mut ScriptWords) -> ParseRes
         }
         "task" | "database" | "tasks" | "task-report" => crate::task::command(world, words)?,
         "calendar" | "operate" | "retry-operation" | "update-now" | "host-report" | "restart"
-        | "confirm-routes" | "programs" => crate::infrastructure::command(world, words)?,
+        | "confirm-routes" | "programs" | "readmit" | "approve" => {
+            crate::infrastructure::command(world, words)?
+        }
         "return" => (operator(), return_to(world, words)?),
         "waited" => (control(), stop_wait(world, words)?),
         "restore" => {
@@ -247,7 +249,7 @@ fn secret(words: &mut ScriptWords) -> ParseResult<Command> {
 }
 
 /// The key of a machine, all alike unless one is named.
-fn key(words: &mut ScriptWords) -> Digest {
+pub(crate) fn key(words: &mut ScriptWords) -> Digest {
     parse::digest(&words.take("key").unwrap_or_else(|| "machine".into()))
 }
 

@@ -316,4 +316,10 @@ pub enum Event {
     ValuesFailed { tenant: Name, deployment: Name, cluster: Name, failed: crate::FailedValues },
     /// The change of a database has passed its first wave, or no longer waits for windows.
     DatabaseStepped { tenant: Name, database: Name, rollout: crate::DatabaseRollout },
+    /// A host with an expired certificate has asked for a new one, or an operator has approved that.
+    ReadmissionStored { tenant: Name, host: Name, readmission: crate::Readmission },
+    /// The progress deadline of a job begins anew because of a download.
+    JobDeadlineRenewed { key: JobKey },
+    /// A cluster still downloads an update after the progress deadline.
+    ClusterIsSlow { tenant: Name, deployment: Name, cluster: Name },
 }

@@ -65,6 +65,9 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
                 row.replaceable = false;
             });
         }
+        Event::ReadmissionStored { tenant, host, readmission } => {
+            write.change_host(tenant, host, |row| row.readmission.0 = Some(*readmission));
+        }
         Event::HostDataReported { tenant, host } => {
             let restored_at = *write.state.globals.restored_at;
             write.change_host(tenant, host, |row| row.reported_for.0 = restored_at)
@@ -199,6 +202,11 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
         }
         Event::JobDeadlineChanged { key } => write.change_job(key, |_| {}),
         Event::JobStalled { key } => write.job_stalled(key),
+        Event::JobDeadlineRenewed { key } => write.job_deadline_renewed(key),
+        Event::ClusterIsSlow { tenant, deployment, cluster } => {
+            let at = (tenant.clone(), deployment.clone(), cluster.clone());
+            write.change_part(at, |part| part.slow.0 = true);
+        }
         Event::JobExecuted { key, host, command } => write.job_executed(key, host, command),
         Event::PortForwarded { tenant, host, to, job } => {
             write.port_forwarded(tenant, host, to, job.as_deref())

@@ -5,5 +5,6 @@ pub(crate) mod forward;
 pub(crate) mod host;
 pub(crate) mod lease;
 mod metered;
+pub(crate) mod readmission;
 pub(crate) mod stop_after;
 pub(crate) mod tenant;

@@ -1,5 +1,6 @@
 //! The fleet's infrastructure: where hosts are, when they may change, how they join, and work on the machines.
 
+mod download_rate;
 mod kubernetes;
 mod kubernetes_version;
 mod maintenance;
@@ -57,6 +58,10 @@ pub enum InfrastructureCommand {
     SetPrograms(Option<HostPrograms>),
     /// Restart one job at once, on its host and with the workload that it has.
     RestartJob(crate::JobKey),
+    /// A machine with an expired certificate has proved this key. It waits for approval, unless it has one.
+    RequestReadmission { tenant: Name, host: Name, agent_key: crate::Digest },
+    /// Let a host that waits with an expired certificate get a new one.
+    ApproveReadmission { tenant: Name, host: Name },
 }
 
 impl InfrastructureCommand {
@@ -67,6 +72,9 @@ impl InfrastructureCommand {
             | Self::ConfirmRoutes { .. }
             | Self::SetPrograms(_)
             | Self::RestartJob(_) => crate::LEVEL_ROLLOUTS,
+            Self::RequestReadmission { .. } | Self::ApproveReadmission { .. } => {
+                crate::common::feature_level::LEVEL_READMISSION
+            }
             _ => crate::LEVEL_INFRASTRUCTURE,
         }
     }

@@ -128,10 +128,12 @@ pub use fleet::host::{
     AgentCapabilities, Component, Contact, DriverKind, Facts, Host, HostState, Resources,
 };
 pub use fleet::lease::{Heartbeats, LeaseTimes, SessionStatus, session_status};
+pub use fleet::readmission::Readmission;
 pub use fleet::stop_after::StopWait;
 pub use fleet::tenant::Tenant;
 pub use infrastructure::*;
 pub use job::counts::LOOPBACK;
+pub use job::download::Download;
 pub use job::feasible::{Obstacle, feasible, waits_for};
 pub use job::group::{Group, Misfit};
 pub use job::resolve::interpolate;

@@ -74,6 +74,7 @@ export function pageOf(problem) {
   const [kind, name] = problem.id.split("/");
   if (kind === "gitsources") return ["Source", link(`gitsources/${name}`)];
   if (problem.deployment) return ["Rollout", link(`deployments/${problem.deployment}`)];
+  if (problem.id === "approval/expired") return ["Hosts", link("hosts", { health: "lost,idle" })];
   if (kind === "hosts") return ["Hosts", link("hosts", { health: "lost,degraded" })];
   if (kind === "approval") return ["Hosts", link("hosts", { health: "idle" })];
   if (kind === "routes") return ["Routes", link("routes")];

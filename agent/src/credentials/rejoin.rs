@@ -150,14 +150,17 @@ impl<F: Network, D: Disk> CertificateRenewal<F, D> {
         tasks: &mut JoinSet<()>,
     ) -> (Option<mpsc::Sender<AcceptanceNotice>>, oneshot::Receiver<()>) {
         let (joined, rejoined) = oneshot::channel();
-        let Some(join) = &self.join else { return (None, rejoined) };
-        let known = tokens(&self.disk, &self.config).await;
-        if known.iter().any(|id| id == join.token.id()) {
+        if !self.has_unused_token().await {
             return (None, rejoined);
         }
         let (notices, received) = mpsc::channel(1);
         tasks.spawn(self.clone().rejoin(received, joined));
         (Some(notices), rejoined)
+    }
+
+    pub(super) async fn has_unused_token(&self) -> bool {
+        let Some(join) = &self.join else { return false };
+        tokens(&self.disk, &self.config).await.iter().all(|id| id != join.token.id())
     }
 
     async fn rejoin(self, received: mpsc::Receiver<AcceptanceNotice>, joined: oneshot::Sender<()>) {

@@ -2,8 +2,8 @@
 //!
 //! Any control node signs the new certificate over a connection that uses the old one. The key
 //! stays the same, because control recognises the machine by it. An agent that was offline until
-//! its certificate expired therefore gets its host and jobs back with a join token. For an agent
-//! that control rejects despite a valid certificate see `rejoin`.
+//! its certificate expired therefore gets its host and jobs back: with a new join token, or by
+//! `readmission`. For an agent that control rejects despite a valid certificate see `rejoin`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,11 +18,17 @@ use tokio::time::sleep;
 use tonic::Request;
 
 use crate::config::AgentConfig;
-use crate::control::nodes::ControlNodePool;
+use crate::control::contact::Contact;
+use crate::control::nodes::{ControlNodePool, spread};
 use crate::credentials::enrol::{JoinOptions, clock_remedy, enrol, tenant_and_host};
-use crate::credentials::rejoin::join_remedy;
+use crate::credentials::readmission::Setback;
+use crate::credentials::rejoin::{advice, join_remedy};
 
 const NO_TOKEN: &str = "the agent has no join token";
+/// The usual pause of an agent whose certificate has expired, in ms.
+const EXPIRED_PAUSE_MS: u64 = 10_000;
+/// The usual pause of an agent without a session, until it knows whether its certificate has expired, in ms.
+const DOUBT_PAUSE_MS: u64 = 30_000;
 
 /// Everything needed to renew an agent's certificate.
 #[derive(Clone)]
@@ -42,20 +48,47 @@ impl<F: Network, D: Disk> CertificateRenewal<F, D> {
     /// Renews the certificate whenever it is due, until dropped. Retries soon after a failure, then
     /// with growing pauses.
     pub(crate) async fn run(self) {
-        let (first_ms, mut failures) = (self.config.session.retry_first_ms, 0);
+        let (mut failures, mut logged) = (0, None);
+        let (mut has_token, mut is_first) = (self.has_unused_token().await, true);
         loop {
-            let every_ms = self.certificate.current().renewal_check_ms();
-            let pause_ms = match self.renew_if_due().await {
-                Ok(()) => {
-                    failures = 0;
-                    every_ms
+            // A clock that has stood still, in a sleep or without a battery, hides the expiry.
+            let mut doubts_clock = self.control_nodes.session_calls().is_none();
+            let bundle = self.certificate.current();
+            let result = if bundle.has_ended(self.now_ms()) {
+                self.replace_expired(&bundle, std::mem::take(&mut has_token)).await
+            } else if doubts_clock && !is_first {
+                match self.replace_expired(&bundle, false).await {
+                    Err(Setback::Failed(_)) => Ok(()),
+                    Err(Setback::NotExpired) => {
+                        doubts_clock = false;
+                        self.renew_if_due(&bundle).await.map_err(Setback::Failed)
+                    }
+                    decided => decided,
                 }
-                Err(why) => {
-                    self.log_failure(&why);
-                    failures += 1;
-                    Backoff::from_millis(first_ms, every_ms).pause_ms(failures)
-                }
+            } else {
+                self.renew_if_due(&bundle).await.map_err(Setback::Failed)
             };
+            is_first = false;
+            let setback = result.err();
+            let usual_ms = match &setback {
+                Some(Setback::Rejected(_)) => None,
+                Some(Setback::Waits(_)) => Some(EXPIRED_PAUSE_MS),
+                Some(_) if bundle.has_ended(self.now_ms()) => Some(EXPIRED_PAUSE_MS),
+                _ => doubts_clock.then_some(DOUBT_PAUSE_MS),
+            };
+            let own_ms = usual_ms.map_or(u64::MAX, |ms| spread(ms, bundle.serial() as u64));
+            let mut pause_ms = bundle.renewal_check_ms().min(own_ms);
+            if let Some(setback) = &setback {
+                failures += 1;
+                pause_ms = Backoff::from_millis(self.config.session.retry_first_ms, pause_ms)
+                    .pause_ms(failures);
+                if logged.as_ref() != Some(setback) {
+                    self.report(setback);
+                }
+            } else {
+                failures = 0;
+            }
+            logged = setback;
             sleep(Duration::from_millis(pause_ms)).await;
         }
     }
@@ -65,49 +98,86 @@ impl<F: Network, D: Disk> CertificateRenewal<F, D> {
         self.control_nodes.time_ms().unwrap_or_else(|| self.clock.now().0)
     }
 
-    fn log_failure(&self, why: &str) {
+    fn report(&self, setback: &Setback) {
         let bundle = self.certificate.current();
         let not_after_ms = bundle.not_after_ms();
-        if bundle.has_ended(self.now_ms()) {
-            let own = tenant_and_host(&bundle, &self.config).ok();
-            let remedy = own.map(|(tenant, host)| {
-                format!(
-                    "{}; otherwise {}",
-                    clock_remedy(&*self.clock),
-                    join_remedy((&tenant, &host), &self.config.data)
-                )
-            });
-            tracing::error!(
-                why,
-                not_after_ms,
-                remedy,
-                "the certificate has expired: the control plane rejects new sessions of this agent; its jobs keep running"
-            );
-        } else {
-            tracing::warn!(why, not_after_ms, "could not renew the certificate yet");
-        }
+        let own = tenant_and_host(&bundle, &self.config).ok();
+        let join =
+            own.as_ref().map(|(tenant, host)| join_remedy((tenant, host), &self.config.data));
+        let (why, remedy) = match setback {
+            Setback::Waits(why) => {
+                self.config.contact.note(Contact::WaitingForApproval { reason: why.clone() });
+                (why.as_str(), None)
+            }
+            Setback::Rejected(why) => {
+                self.config.contact.note(Contact::RejoinFailed { reason: why.clone() });
+                let advised = own.map(|own| advice(why, &own, &self.config.data).1);
+                (why.as_str(), advised.filter(|remedy| !remedy.is_empty()).or(join))
+            }
+            Setback::NotExpired => {
+                let remedy = clock_remedy(&*self.clock);
+                return tracing::warn!(
+                    remedy,
+                    "the certificate has expired only by this machine's clock"
+                );
+            }
+            Setback::Failed(why) if bundle.has_ended(self.now_ms()) => {
+                let clock = clock_remedy(&*self.clock);
+                (why.as_str(), join.map(|join| format!("{clock}; if the error stays, {join}")))
+            }
+            Setback::Failed(why) => {
+                return tracing::warn!(why, not_after_ms, "could not renew the certificate yet");
+            }
+        };
+        tracing::error!(
+            why,
+            not_after_ms,
+            remedy,
+            "the certificate has expired: the control plane rejects new sessions of this agent; its jobs keep running"
+        );
     }
 
-    /// Renews the certificate if that is due.
-    async fn renew_if_due(&self) -> Result<(), String> {
-        let (bundle, now_ms) = (self.certificate.current(), self.now_ms());
-        if !bundle.renew_due(now_ms) {
+    /// Renews a valid certificate if that is due.
+    async fn renew_if_due(&self, bundle: &CertificateBundle) -> Result<(), String> {
+        if !bundle.renew_due(self.now_ms()) {
             return Ok(());
         }
-        let request = CertificateRequest::renewing(&bundle);
-        let request = request.map_err(|error| with_causes(&error))?;
-        let renewed = if bundle.has_ended(now_ms) {
-            self.join(request).await?
-        } else {
-            self.ask(request).await?
-        };
-        if renewed.identity() != bundle.identity() {
-            return Err(format!("the new certificate belongs to {}", renewed.identity()));
-        }
+        let request = CertificateRequest::renewing(bundle).map_err(|error| with_causes(&error))?;
+        let renewed = self.ask(request).await?;
         if !renewed.is_good(self.now_ms()) {
             return Err(
                 "the new certificate is not valid yet: the clock of this host or of the control node is wrong".into()
             );
+        }
+        self.store(renewed).await
+    }
+
+    /// A new join token needs no approval. It is tried once, because each rejection is an entry in the audit log.
+    async fn replace_expired(
+        &self,
+        bundle: &CertificateBundle,
+        has_token: bool,
+    ) -> Result<(), Setback> {
+        if has_token {
+            let request =
+                CertificateRequest::renewing(bundle).map_err(|error| with_causes(&error))?;
+            match self.join(request).await {
+                Ok(joined) => return Ok(self.store(joined).await?),
+                Err(why) => tracing::warn!(
+                    why,
+                    "could not replace the expired certificate with the join token"
+                ),
+            }
+        }
+        let renewed = self.ask_for_readmission(bundle).await?;
+        self.store(renewed).await?;
+        self.config.contact.note(Contact::Connecting);
+        Ok(())
+    }
+
+    async fn store(&self, renewed: CertificateBundle) -> Result<(), String> {
+        if renewed.identity() != self.certificate.current().identity() {
+            return Err(format!("the new certificate belongs to {}", renewed.identity()));
         }
         let (path, text) = renewed.private_file(&self.config.identity());
         let kept = self.disk.replace_file(&path, text.expose().clone().into()).await;
@@ -120,7 +190,7 @@ impl<F: Network, D: Disk> CertificateRenewal<F, D> {
     /// Asks one control node after the other.
     async fn ask(&self, request: CertificateRequest) -> Result<CertificateBundle, String> {
         let mut last = "no control node is known".to_owned();
-        for addr in self.control_nodes.known() {
+        for addr in self.control_nodes.own_first() {
             let calls = match self.control_nodes.calls(&addr) {
                 Ok(calls) => calls,
                 Err(error) => {

@@ -136,6 +136,16 @@ pub fn declare_lost(request: &v1::DeclareHostLostRequest) -> FieldResult<Command
     Ok(Command::DeclareHostLost { tenant, host, lost: request.lost })
 }
 
+/// The command for `Hosts.Approve`.
+///
+/// # Errors
+/// `FIELD` when the name is not a host's.
+pub fn approve_host(request: &v1::ApproveHostRequest) -> FieldResult<Command> {
+    let (tenant, host) = host(&request.resource)?;
+    let approve = model::InfrastructureCommand::ApproveReadmission { tenant, host };
+    Ok(Command::Infrastructure(Box::new(approve)))
+}
+
 /// The command for `Hosts.Distrust`.
 ///
 /// # Errors

@@ -40,6 +40,7 @@ pub fn to_proto(tenant: &Name, host: &Host) -> v1::Host {
         routes_at: _,
         fingerprint: _,
         forwards: _,
+        readmission,
     } = host;
     let key = Key::Host(tenant.clone(), meta.name.clone());
     v1::Host {
@@ -67,6 +68,10 @@ pub fn to_proto(tenant: &Name, host: &Host) -> v1::Host {
         jobs: 0,
         draining: **draining,
         metered: **metered,
+        readmission: readmission.0.map(|own| v1::Readmission {
+            asked_at: super::time_to_proto(own.asked_at),
+            approved_until: own.approved_until.and_then(super::time_to_proto),
+        }),
         agent_feature_level: agent.feature_level,
         addresses: agent.addresses.clone(),
         ports: range_to_proto(agent),

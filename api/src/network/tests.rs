@@ -41,6 +41,13 @@ impl enrol_server::Enrol for Mirror {
     ) -> Result<Response<v1::EnrolResponse>, Status> {
         Err(Status::unimplemented("nobody is renewed here"))
     }
+
+    async fn readmit(
+        &self,
+        _request: Request<v1::ReadmitRequest>,
+    ) -> Result<Response<v1::EnrolResponse>, Status> {
+        Err(Status::unimplemented("nobody is readmitted here"))
+    }
 }
 
 /// Serves [`Mirror`] on a free port; rejects callers that do not begin with HTTP/2's preface.

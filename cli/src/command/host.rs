@@ -1,6 +1,7 @@
 //! `muster host`, `muster cordon` and `muster uncordon`: edge machines.
 
 mod add;
+mod approve;
 mod import;
 pub(super) mod operation;
 
@@ -24,8 +25,6 @@ use serde_json::json;
 /// The annotations with which a machine is registered.
 const SERIAL: &str = "muster/serial";
 const UUID: &str = "muster/uuid";
-/// The annotation of a host that waits for approval.
-const APPROVAL: &str = "muster/approval";
 
 /// Verbs of `muster host`.
 #[derive(Debug, clap::Subcommand)]
@@ -60,16 +59,8 @@ pub enum Verb {
     Import(import::Arguments),
     /// Print a command that installs the agent on a Linux machine and joins it
     Add(add::Arguments),
-    /// Approve a machine that is waiting to join
-    #[command(after_help = "Examples:\n  \
-        muster host approve till-17 --site store-4")]
-    Approve {
-        /// Name of the host, as `muster get hosts` shows it
-        name: String,
-        /// Site of the host
-        #[arg(long)]
-        site: Option<String>,
-    },
+    /// Approve machines that wait to join, or that are back with an expired certificate
+    Approve(approve::Arguments),
     /// Reboot hosts, one first and then in waves
     #[command(after_help = "Examples:\n  \
         muster host reboot till-17 --now --wait\n  \
@@ -197,13 +188,7 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         }
         Verb::Import(arguments) => import::run(session, &arguments).await,
         Verb::Add(arguments) => add::run(session, &arguments).await,
-        Verb::Approve { name, site } => {
-            Patch::new(ResourceKind::Host, &name)
-                .set("site", site)
-                .annotation(APPROVAL, Some(serde_json::Value::Null))
-                .update(session)
-                .await
-        }
+        Verb::Approve(arguments) => approve::run(session, arguments).await,
         Verb::Reboot(arguments) => {
             operation::start(session, &arguments, json!({ "action": "reboot" })).await
         }

@@ -63,6 +63,17 @@ fn renewal_is_due_at_two_thirds_of_life() {
 }
 
 #[test]
+fn agents_renew_on_different_days_and_always_have_ten_months_left() {
+    let authority = authority("c1");
+    let due_day = |_| {
+        let made = bundle(&authority, &agent("t", "h"));
+        (0..365).find(|day| made.renew_due(NOW_MS + day * DAY_MS)).unwrap()
+    };
+    let days: std::collections::BTreeSet<u64> = (0..60).map(due_day).collect();
+    assert!(days.len() >= 5 && days.iter().all(|day| (30..365 - 310).contains(day)), "{days:?}");
+}
+
+#[test]
 fn a_renewal_keeps_key_and_name_and_changes_one_file() {
     let (folder, authority) = (tempfile::tempdir().unwrap(), authority("c1"));
     let before = bundle(&authority, &agent("t", "h"));

@@ -135,3 +135,6 @@ pub const LEVEL_GIT: u32 = 15;
 /// From this level on hosts return whole groups to their last good version, and the values of labels, the passwords of
 /// databases and changed schedules follow the rules of a rollout.
 pub const LEVEL_FALLBACK: u32 = 16;
+
+/// From this level on a host with an expired certificate returns after an operator's approval.
+pub(crate) const LEVEL_READMISSION: u32 = 16;

@@ -103,24 +103,8 @@ impl Decision<'_> {
         agent_key: Digest,
         profile: &HostProfile,
     ) -> Decided {
-        if let Some(tombstone) = self.state.tombstones.get(&(tenant.clone(), host.clone())) {
-            return Err(Code::HostDeleted
-                .reject(format!("host {host} was deleted while it was out of contact"))
-                .at("host")
-                .with("assignment", tombstone.assignment));
-        }
-        let row = self.need_trusted_host(tenant, host)?;
+        let row = self.need_machine((tenant, host), agent_key)?;
         let known = row.agent_key;
-        if known.is_some_and(|known| known != agent_key) {
-            return Err(Code::HostReplaced
-                .reject(format!("another machine has joined as host {host}"))
-                .at("host"));
-        }
-        if known.is_none() && self.context.feature_level >= LEVEL_JOINED_HOSTS {
-            return Err(Code::NotJoined
-                .reject(format!("no machine has joined as host {host} since it was registered"))
-                .at("host"));
-        }
         let step = if PlantedBug::ReuseSession.is_planted() { 0 } else { 1 };
         let session = row.contact.session() + step;
         let same = is_known(row, profile);
@@ -140,6 +124,33 @@ impl Decision<'_> {
             self.emit(Event::HostDataReported { tenant: tenant.clone(), host: host.clone() });
         }
         Ok(Reply::Session(session))
+    }
+
+    /// The host; rejected unless the machine with this key may speak for it.
+    pub(super) fn need_machine(
+        &self,
+        (tenant, host): (&Name, &Name),
+        agent_key: Digest,
+    ) -> Result<&Host, Rejection> {
+        if let Some(tombstone) = self.state.tombstones.get(&(tenant.clone(), host.clone())) {
+            return Err(Code::HostDeleted
+                .reject(format!("host {host} was deleted while it was out of contact"))
+                .at("host")
+                .with("assignment", tombstone.assignment));
+        }
+        let row = self.need_trusted_host(tenant, host)?;
+        let known = row.agent_key;
+        if known.is_some_and(|known| known != agent_key) {
+            return Err(Code::HostReplaced
+                .reject(format!("another machine has joined as host {host}"))
+                .at("host"));
+        }
+        if known.is_none() && self.context.feature_level >= LEVEL_JOINED_HOSTS {
+            return Err(Code::NotJoined
+                .reject(format!("no machine has joined as host {host} since it was registered"))
+                .at("host"));
+        }
+        Ok(row)
     }
 
     /// Gives a host's name to the machine with this key, unless another machine may still act under

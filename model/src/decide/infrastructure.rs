@@ -5,6 +5,7 @@ mod kubernetes;
 mod operation;
 mod pass;
 mod programs;
+mod readmission;
 
 use super::{Decided, Decision, check, check::CheckResult, done, package::in_use};
 use crate::{
@@ -43,8 +44,6 @@ impl Decision<'_> {
                     if is_freeze {
                         self.review_frozen_schedules(tenant);
                     }
-                }
-                if is_current {
                     self.review_database_changes(tenant);
                 }
                 done("", is_current)
@@ -80,6 +79,12 @@ impl Decision<'_> {
             }
             InfrastructureCommand::SetPrograms(programs) => self.set_programs(programs.as_ref()),
             InfrastructureCommand::RestartJob(key) => self.restart_job(key),
+            InfrastructureCommand::RequestReadmission { tenant, host, agent_key } => {
+                self.request_readmission((tenant, host), *agent_key)
+            }
+            InfrastructureCommand::ApproveReadmission { tenant, host } => {
+                self.approve_readmission((tenant, host))
+            }
         }
     }
 

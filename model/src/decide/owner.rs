@@ -134,11 +134,13 @@ fn infrastructure_owner(command: &InfrastructureCommand) -> (Owner<'_>, &'static
             (Owner::Agent(tenant, host), "host.routes_at")
         }
         InfrastructureCommand::SetCalendar { .. }
+        | InfrastructureCommand::RequestReadmission { .. }
         | InfrastructureCommand::AdvanceOperation { .. } => (Owner::Control, "status"),
         InfrastructureCommand::UpdateNow { .. }
         | InfrastructureCommand::Restart { .. }
         | InfrastructureCommand::RestartJob(_)
         | InfrastructureCommand::SetPrograms(_)
+        | InfrastructureCommand::ApproveReadmission { .. }
         | InfrastructureCommand::RetryOperation { .. } => (Owner::Operators, "spec"),
     }
 }

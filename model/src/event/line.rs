@@ -134,6 +134,7 @@ impl fmt::Display for Event {
             Self::HostConnected { tenant, host, node, session, profile } => write!(f, "host {tenant}/{host} connected to node {node}, session {session}{}", if profile.is_some() { ", new profile" } else { "" }),
             Self::HostEnrolled { tenant, host, agent_key, .. } => write!(f, "host {tenant}/{host} is the machine with key {}", agent_key.short()),
             Self::HostWaited { tenant, host, waited_ms } => write!(f, "host {tenant}/{host} lost for {waited_ms} ms"),
+            Self::ReadmissionStored { tenant, host, readmission } => write!(f, "host {tenant}/{host} {} a new certificate", if readmission.approved_until.is_some() { "may get" } else { "asks for" }),
             Self::HostLost { tenant, host } => write!(f, "host {tenant}/{host} lost"),
             Self::HostReported { tenant, host, .. } => write!(f, "host {tenant}/{host} reported a new profile"),
             Self::HostGraceEnded { tenant, host } => write!(f, "host {tenant}/{host} stayed away for the grace"),
@@ -243,6 +244,8 @@ impl fmt::Display for Event {
             Self::RoutesConfirmed { tenant, host, released, .. } => write!(f, "host {tenant}/{host} has the present routes, and releases {} ports", released.len()),
             Self::JobRetried { key } => write!(f, "job {key} is to be tried again at once"),
             Self::JobDeadlineChanged { key } => write!(f, "job {key} has a new progress deadline"),
+            Self::JobDeadlineRenewed { key } => write!(f, "progress deadline of job {key} begins anew"),
+            Self::ClusterIsSlow { tenant, deployment, cluster } => write!(f, "deployment {tenant}/{deployment} still downloads on {cluster}"),
             Self::JobStalled { key } => write!(f, "job {key} missed its progress deadline"),
             Self::RoleBound { operator, scope, role, more_roles, .. } => {
                 write!(f, "{operator} is {role:?}")?;

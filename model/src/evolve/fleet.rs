@@ -153,6 +153,7 @@ impl StateWriter<'_> {
         let connect = |row: &mut Host| {
             row.metered = metered.into();
             row.waited_ms.0 = 0;
+            row.readmission.0 = None;
             row.contact = Contact::Connected { node, session, since };
             row.state = HostState::Onboarded;
             row.declared_lost = false;
@@ -173,6 +174,7 @@ impl StateWriter<'_> {
         self.change_host(tenant, host, |row| {
             row.agent_key = Some(agent_key);
             row.fingerprint.0 = machine;
+            row.readmission.0 = None;
         });
         if before.is_none_or(|before| before == agent_key) {
             return;
@@ -192,6 +194,7 @@ impl StateWriter<'_> {
         let now = self.context.time;
         self.change_host(tenant, host, |row| {
             row.state = HostState::Untrusted;
+            row.readmission.0 = None;
             row.status.say(Indicator::Error, &format!("not trusted: {reason}"), now);
         });
     }
@@ -269,6 +272,7 @@ fn new_host(meta: Meta) -> Host {
         routes_at: Default::default(),
         fingerprint: Default::default(),
         forwards: Default::default(),
+        readmission: Default::default(),
         waited_ms: Default::default(),
     }
 }
@@ -306,6 +310,12 @@ fn say_host(row: &mut Host, now: Timestamp) {
     }
     let (indicator, text) = match (deleting_text(&row.meta), row.contact) {
         (Some(text), _) => (Indicator::InProgress, text),
+        (None, _) if row.awaits_readmission().is_some() => {
+            (Indicator::Error, "certificate expired: waits for `muster host approve`".into())
+        }
+        (None, _) if row.readmission.is_some() => {
+            (Indicator::Error, "out of contact since its approval".into())
+        }
         (None, Contact::Never) if row.awaits_approval() => {
             (Indicator::InProgress, "waits for `muster host approve`".into())
         }

@@ -252,6 +252,8 @@ pub struct Host {
     pub forwards: Added<1590, Vec<crate::ForwardRecord>>,
     /// The [fingerprint](crate::MachineId::fingerprint) of the machine that has joined.
     pub fingerprint: Added<1672, u64>,
+    /// The request of its machine for a new certificate, after the last one has expired.
+    pub readmission: Added<1674, Option<crate::Readmission>>,
 }
 
 impl Host {

@@ -125,7 +125,10 @@ pub(super) async fn check(host: &HostFolder, named: &[String], limit: Duration) 
     match &host.certificate {
         Some(own) => {
             let renew = "the agent renews it while it runs and is in contact";
-            certificates::of_own(&mut section, own, (renew, &join));
+            let replace = format!(
+                "run `muster host approve {name}` if `muster get hosts` shows it waiting, or {join}"
+            );
+            certificates::of_own(&mut section, own, (renew, &replace));
         }
         None => section.failed(
             "certificate",

@@ -154,10 +154,19 @@ fn host(before: &Host, after: &Host) -> Option<String> {
         Contact::Lost { .. } => "out of contact",
         Contact::Never => "never seen",
     });
+    let asks = after.awaits_readmission().is_some();
     let is_drained = *after.draining && !*before.draining;
     let all = [
         (was != is, is),
         (is_drained, "drained"),
+        (
+            asks && before.readmission != after.readmission,
+            "certificate expired, waits for approval",
+        ),
+        (
+            !asks && after.readmission.is_some() && before.readmission != after.readmission,
+            "approved",
+        ),
         (after.cordoned && !before.cordoned && !is_drained, "cordoned"),
         (before.cordoned && !after.cordoned, "uncordoned"),
         (after.declared_lost && !before.declared_lost, "declared lost"),

@@ -116,6 +116,7 @@ fn verb(reason: &str) -> String {
         "UPDATE_HELD" => "has no room for its update",
         "NO_SECRET" => "lacks a secret",
         "IMAGE" => "cannot pull its image",
+        "DOWNLOAD_STALLED" => "gets no data for its download",
         "PROGRESS_DEADLINE" => "makes no progress",
         other => return format!("fails with {}", cut(other, 40)),
     };
@@ -141,6 +142,7 @@ impl<'a> FleetView<'a> {
             all.extend(self.of_lost_clusters());
             all.extend(self.of_hosts());
             all.extend(self.of_unapproved_hosts());
+            all.extend(self.of_expired_hosts());
             all.extend(self.of_notifiers());
             all.extend(self.of_tasks());
             all.extend(self.of_labels_of_tasks());

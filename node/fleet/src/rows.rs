@@ -205,7 +205,9 @@ impl<'a> ListItem<'a> {
             }
             Self::Job(key, job) => {
                 row.version = Some(job.workload.version.clone());
-                let waits = job.trouble.as_ref().map(|trouble| trouble.text.clone());
+                let download = job.download().filter(|_| row.health() != Health::Lost);
+                let waits = (download.map(|(_, download)| download.to_string()))
+                    .or_else(|| job.trouble.as_ref().map(|trouble| trouble.text.clone()));
                 let cause =
                     view.cause(key, job).map(|cause| format!("{}: {}", cause.reason, cause.text));
                 (
@@ -242,6 +244,7 @@ fn host_state(host: &Host) -> &'static str {
     match host.contact {
         _ if host.meta.deletion.is_some() => "deleting",
         _ if host.state == model::HostState::Untrusted => "distrusted",
+        _ if host.awaits_readmission().is_some() => "waits for approval",
         _ if host.declared_lost => "declared lost",
         Contact::Lost { .. } => "out of contact",
         Contact::Never => "not joined",

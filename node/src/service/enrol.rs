@@ -8,9 +8,10 @@
 //!
 //! A renewed certificate is for the key that the connection proved. So a renewal is useless without
 //! the private key, and the state still recognizes a host's machine by its key. A host that may not
-//! open a session gets no certificate.
+//! open a session gets no certificate. For a host whose certificate has expired see `readmission`.
 
 mod admission;
+mod readmission;
 
 use api::{
     reason::bad_field,
@@ -80,15 +81,7 @@ impl Service for Enrol {
         let (principal, node_id, tenant) = new_principal(&kind, enrolment.host, revision)?;
         let cert_pem = self.sign(asked, principal)?;
         tracing::info!(kind = ?asked.kind(), revision = revision.0, "issued the first certificate");
-        Ok(Response::new(v1::EnrolResponse {
-            cert_pem,
-            ca_pem: self.0.authority.certificate_pem(),
-            cluster_id: self.0.cluster_id.to_string(),
-            peers: peers_of(&self.0),
-            node_id,
-            tenant,
-            feature_level: self.0.ledger.read(|state| state.globals.feature_level),
-        }))
+        Ok(Response::new(v1::EnrolResponse { node_id, ..self.response(cert_pem, tenant) }))
     }
 
     async fn renew(
@@ -119,15 +112,15 @@ impl Service for Enrol {
             Caller::Node(_) | Caller::System | Caller::Person { .. } | Caller::Source { .. } => {}
         }
         tracing::info!(caller = ?call.caller, "renewed a certificate");
-        Ok(Response::new(v1::EnrolResponse {
-            cert_pem,
-            ca_pem: self.0.authority.certificate_pem(),
-            cluster_id: self.0.cluster_id.to_string(),
-            peers: peers_of(&self.0),
-            node_id: None,
-            tenant,
-            feature_level: self.0.ledger.read(|state| state.globals.feature_level),
-        }))
+        Ok(Response::new(self.response(cert_pem, tenant)))
+    }
+
+    async fn readmit(
+        &self,
+        request: Request<v1::ReadmitRequest>,
+    ) -> Result<Response<v1::EnrolResponse>, Status> {
+        let call = self.0.granted(request)?;
+        self.readmit_host(&call).await.map(Response::new)
     }
 }
 
@@ -140,6 +133,18 @@ struct ParsedEnrolment {
 }
 
 impl Enrol {
+    fn response(&self, cert_pem: String, tenant: Option<String>) -> v1::EnrolResponse {
+        v1::EnrolResponse {
+            cert_pem,
+            ca_pem: self.0.authority.certificate_pem(),
+            cluster_id: self.0.cluster_id.to_string(),
+            peers: peers_of(&self.0),
+            node_id: None,
+            tenant,
+            feature_level: self.0.ledger.read(|state| state.globals.feature_level),
+        }
+    }
+
     fn enrolment(&self, asked: &v1::EnrolRequest) -> Result<ParsedEnrolment, Status> {
         let token: JoinToken = asked.token.parse().map_err(|bad: identity::TokenError| {
             rejected(bad_field("token", bad, "copy the full token as it was printed"))

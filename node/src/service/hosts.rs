@@ -163,6 +163,18 @@ impl Service for Hosts {
         Ok(response)
     }
 
+    async fn approve(
+        &self,
+        request: Request<v1::ApproveHostRequest>,
+    ) -> Result<Response<v1::Outcome>, Status> {
+        let call = self.0.context.granted_in_tenant(request).await?;
+        let command = convert::command::approve_host(&call.request);
+        let v1::ApproveHostRequest { validate_only, request_id, .. } = &call.request;
+        self.0
+            .changed(&call, command, WriteOptions { validate_only: *validate_only, request_id })
+            .await
+    }
+
     async fn distrust(
         &self,
         request: Request<v1::DistrustHostRequest>,

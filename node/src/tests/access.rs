@@ -153,6 +153,7 @@ fn has_no_other_end(path: &str) -> bool {
         "PeerArtifacts/",
         "PeerRelay/",
         "Enrol/Renew",
+        "Enrol/Readmit",
         "Callers/CreateLink",
         "Fleet/GetRollout",
         "Jobs/Restart",

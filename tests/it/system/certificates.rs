@@ -89,7 +89,7 @@ fn certificates_are_renewed_before_they_expire() {
     a_new_administrator_gets_in(&cluster);
 }
 
-/// The agent of `h2` and a copy of `ann`'s identity are away until their certificates have expired.
+/// Both agents and a copy of `ann`'s identity are away until their certificates have expired.
 fn an_agent_and_an_operator_come_back(cluster: &mut Cluster, ann: &Path) {
     let (away, agent) = (cluster.root().join("away"), cluster.agents[1].folder.join("identity"));
     fs::create_dir(&away).unwrap();
@@ -97,20 +97,27 @@ fn an_agent_and_an_operator_come_back(cluster: &mut Cluster, ann: &Path) {
         fs::copy(ann.join(file), away.join(file)).unwrap();
     }
     let jobs = cluster.all_guard_pids();
-    cluster.kill_agent(1);
-    outlast(cluster, &[away.clone(), agent], ann);
+    (0..2).for_each(|index| cluster.kill_agent(index));
+    outlast(cluster, &[away.clone(), agent, cluster.agents[0].folder.join("identity")], ann);
     let refused = cluster.run(&away, &servers(cluster), &["get", "tenants"]);
     assert_eq!(refused.code, 1, "{refused:?}");
     assert!(refused.stderr.contains("CERTIFICATE_ENDED"), "{refused:?}");
     assert!(refused.stderr.contains("muster login"), "{refused:?}");
-    // Its join token is used up.
-    cluster.start_agent(1);
+    // Their join tokens are used up.
+    (0..2).for_each(|index| cluster.start_agent(index));
     let log = cluster.root().join("agent-h2.log");
-    until("the agent says what to do", 30, || {
+    until("the agent and the status say what to do", 60, || {
         let said = fs::read_to_string(&log).unwrap_or_default();
-        said.contains("the certificate has expired") && said.contains("--join")
+        let status = cluster.cli(&["-t", "acme", "status"]).stdout;
+        said.contains("muster host approve h2") && status.contains("2 hosts are back")
+    });
+    assert!(cluster.cli(&["-t", "acme", "get", "hosts"]).ok().contains("muster host approve"));
+    cluster.cli(&["-t", "acme", "host", "approve", "h1"]).ok();
+    until("the approved one is back", 60, || {
+        cluster.contacts("acme", &[0, 1, 2]).contains_key("h1")
     });
     assert!(!cluster.contacts("acme", &[0, 1, 2]).contains_key("h2"));
+    // A new token needs no approval.
     cluster.renew_token("acme", 1);
     cluster.rename_machine(1, "debian");
     cluster.kill_agent(1);

@@ -294,6 +294,12 @@ fn host_state(host: &Value) -> Vec<Fact> {
     let (name, status) = (word(&host["meta"]["name"]), &host["status"]);
     let next = match (host["meta"]["deletion"].is_object(), host["contact"]["state"].as_str()) {
         (true, _) => deletion_next("host", &name, status),
+        (false, _)
+            if host["readmission"].is_object()
+                && host["readmission"]["approved_until"].is_null() =>
+        {
+            format!("`muster host approve {name}` gives it a new certificate")
+        }
         (false, Some("LOST")) if host["declared_lost"] != true => {
             format!("if it will not return, `muster host declare-lost {name}` moves its jobs")
         }

@@ -16,7 +16,7 @@ macro_rules! return_resource {
 /// The resource name in a request, unchecked; `None` if it has none.
 pub(crate) fn target_of(request: &dyn Any) -> Option<String> {
     return_resource!(request:
-        ApproveCommitRequest, CordonHostRequest, DecideReleaseRequest, DeclareHostLostRequest,
+        ApproveCommitRequest, ApproveHostRequest, CordonHostRequest, DecideReleaseRequest, DeclareHostLostRequest,
         DeleteRequest, DeleteVolumeRequest, DistrustHostRequest, DownloadArtifactRequest,
         DownloadVolumeRequest, FleetResourceRequest, GetRequest, GetRunRequest,
         IssueTokenRequest, ListDeploymentClustersRequest, ListTaskResultsRequest, ListTaskTargetsRequest,

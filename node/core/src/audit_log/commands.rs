@@ -278,10 +278,14 @@ fn infrastructure(command: &InfrastructureCommand) -> Option<Entry> {
                 .with_flag("now", *now)
         }
         InfrastructureCommand::RestartJob(key) => job("job.restart", key),
+        InfrastructureCommand::ApproveReadmission { tenant, host } => {
+            of("host.approve", (tenant, "hosts"), host)
+        }
         InfrastructureCommand::SetPrograms(programs) => Entry::new("control.set-programs", "")
             .with_all("image", programs.as_ref().map(|programs| programs.image)),
         InfrastructureCommand::SetCalendar { .. }
         | InfrastructureCommand::AdvanceOperation { .. }
+        | InfrastructureCommand::RequestReadmission { .. }
         | InfrastructureCommand::Report { .. }
         | InfrastructureCommand::ConfirmRoutes { .. } => return None,
     })

@@ -137,6 +137,35 @@ impl<'a> FleetView<'a> {
         groups.into_iter().map(titled).collect()
     }
 
+    /// The hosts that have returned with an expired certificate.
+    pub(super) fn of_expired_hosts(self) -> Option<ProblemGroup<'a>> {
+        let mut found =
+            ProblemGroup::new("approval/expired".to_owned(), Health::Degraded, self.now);
+        for (host, since) in
+            self.hosts().filter_map(|host| Some((host, host.awaits_readmission()?)))
+        {
+            found.add(self, ListItem::Host(host), since);
+        }
+        let first = found.cases.first()?.name();
+        (found.title, found.text) = match found.cases.len() {
+            1 => (
+                format!("Host {first} is back with an expired certificate, and waits for approval"),
+                format!(
+                    "Run `muster host approve {first}`, or distrust the host if its machine was stolen."
+                ),
+            ),
+            number => (
+                format!(
+                    "{number} hosts are back with an expired certificate, and wait for approval"
+                ),
+                format!(
+                    "Distrust any whose machine was stolen. Then run `muster host approve {first}`, or `muster host approve --expired` for all."
+                ),
+            ),
+        };
+        Some(found)
+    }
+
     /// The machines that cannot join until an operator approves them.
     pub(super) fn of_unapproved_hosts(self) -> Option<ProblemGroup<'a>> {
         let mut found = ProblemGroup::new("approval".to_owned(), Health::Degraded, self.now);

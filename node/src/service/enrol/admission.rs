@@ -91,6 +91,6 @@ pub(super) fn machine_of(request: &v1::EnrolRequest) -> MachineId {
     MachineId { serial: short(&request.serial), uuid: short(&request.uuid) }
 }
 
-fn waiting(message: &str, remedy: &str) -> Status {
+pub(super) fn waiting(message: &str, remedy: &str) -> Status {
     rejected(rejection(Class::FailedPrecondition, WAITING_FOR_APPROVAL, message, remedy))
 }

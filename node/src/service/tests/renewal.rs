@@ -3,6 +3,7 @@
 use super::{admin, enrol, reason, token};
 use crate::tests::node::TestNode;
 use api::v1;
+use consensus::Ledger;
 use identity::{CertificateBundle, CertificateRequest, RotatingCertificate};
 use model::{Command, Role, Scope, TokenKind};
 use node_core::{
@@ -74,6 +75,86 @@ async fn agent_certificate_is_renewed_while_its_machine_is_the_host() {
     let (tenant, host, reason) = (name("acme"), name("h1"), "stolen".to_owned());
     node.decide(Command::DistrustHost { tenant, host, reason }).await;
     assert_eq!(ask(&second).await, Err("UNTRUSTED_HOST".to_owned()));
+}
+
+/// A certificate for the key and name of `own` that has expired a month ago.
+fn expired(
+    authority: &identity::Authority,
+    own: &CertificateBundle,
+    now_ms: u64,
+) -> CertificateBundle {
+    let request = CertificateRequest::renewing(own).unwrap();
+    let spec = identity::CertificateSpec {
+        principal: own.identity().principal.clone(),
+        serial: 1,
+        now_ms: now_ms - 395 * 86_400_000,
+        server_names: Vec::new(),
+    };
+    let cert_pem = authority.sign(request.request_pem(), &spec).unwrap();
+    request.complete(&cert_pem, &authority.certificate_pem()).unwrap()
+}
+
+/// Shows one certificate, and signs with the key of another.
+async fn readmit(
+    node: &TestNode,
+    shown: &CertificateBundle,
+    key: &CertificateBundle,
+) -> Result<CertificateBundle, String> {
+    let request = CertificateRequest::renewing(key).unwrap();
+    let asked = v1::ReadmitRequest {
+        cert_pem: shown.cert_pem().to_owned(),
+        csr_pem: request.request_pem().to_owned(),
+    };
+    let answer = v1::enrol_client::EnrolClient::new(node.pinned()).readmit(asked).await;
+    let answer = answer.map_err(|status| reason(&status))?.into_inner();
+    Ok(request.complete(&answer.cert_pem, &answer.ca_pem).unwrap())
+}
+
+#[tokio::test]
+async fn expired_certificate_is_replaced_only_for_its_key_and_after_an_approval() {
+    let (node, elsewhere) = (TestNode::start().await, TestNode::start().await);
+    node.decide(tenant("acme")).await;
+    let mut hosts = v1::hosts_client::HostsClient::new(admin(&node).await);
+    let (valid, now_ms) = (machine(&node).await, node.context.clock.now().0);
+    let own = expired(&node.context.authority, &valid, now_ms);
+    let stranger = node.bundle(valid.identity().principal.clone());
+    let replaced = expired(&node.context.authority, &stranger, now_ms);
+    let foreign = expired(&elsewhere.context.authority, &valid, now_ms);
+    let ann = expired(&node.context.authority, &node.bundle(operator("ann")), now_ms);
+    let revision = || node.context.ledger.read(|state| state.globals.revision);
+    let others_change_nothing = async || {
+        let before = revision();
+        for (shown, key, wanted) in [
+            (&own, &stranger, "FIELD"),
+            (&foreign, &foreign, "FIELD"),
+            (&ann, &ann, "FIELD"),
+            (&replaced, &replaced, "HOST_REPLACED"),
+            (&valid, &valid, "FIELD"),
+        ] {
+            assert_eq!(readmit(&node, shown, key).await.unwrap_err(), wanted);
+        }
+        assert_eq!(revision(), before);
+    };
+    others_change_nothing().await;
+    assert_eq!(readmit(&node, &own, &own).await.unwrap_err(), "WAITING_FOR_APPROVAL");
+    let asked_at = revision();
+    assert_eq!(readmit(&node, &own, &own).await.unwrap_err(), "WAITING_FOR_APPROVAL");
+    assert_eq!(revision(), asked_at);
+
+    let resource = "tenants/acme/hosts/h1".to_owned();
+    hosts.approve(v1::ApproveHostRequest { resource, ..Default::default() }).await.unwrap();
+    others_change_nothing().await;
+    let request = CertificateRequest::renewing(&own).unwrap();
+    assert!(renew(&node, &own, &request).await.is_err(), "it opens no connection");
+    // The first answer may be lost.
+    for _ in 0..2 {
+        let renewed = readmit(&node, &own, &own).await.unwrap();
+        assert_eq!(renewed.identity(), own.identity());
+        renew(&node, &renewed, &request).await.unwrap();
+    }
+    let (tenant, host, reason) = (name("acme"), name("h1"), "stolen".to_owned());
+    node.decide(Command::DistrustHost { tenant, host, reason }).await;
+    assert_eq!(readmit(&node, &own, &own).await.unwrap_err(), "UNTRUSTED_HOST");
 }
 
 #[tokio::test]

@@ -177,6 +177,11 @@ async fn fleet(node: &TestNode, path: &str, channel: Channel, new: &str) -> Resu
             let asked = v1::DeclareHostLostRequest { resource, lost: true, ..Default::default() };
             ask!(channel, hosts_client::HostsClient.declare_lost(asked))
         }
+        "/muster.v1.Hosts/Approve" => {
+            node.decide(host("acme", new)).await;
+            let asked = v1::ApproveHostRequest { resource, ..Default::default() };
+            ask!(channel, hosts_client::HostsClient.approve(asked))
+        }
         "/muster.v1.Hosts/Distrust" => {
             node.decide(host("acme", new)).await;
             let reason = "stolen".to_owned();
@@ -230,6 +235,7 @@ async fn fleet(node: &TestNode, path: &str, channel: Channel, new: &str) -> Resu
     }
 }
 
+#[expect(clippy::too_many_lines, reason = "one arm per method")]
 async fn cluster_wide(
     node: &TestNode,
     path: &str,
@@ -287,6 +293,9 @@ async fn cluster_wide(
                 ..Default::default()
             };
             ask!(channel, enrol_client::EnrolClient.enrol(asked))
+        }
+        "/muster.v1.Enrol/Readmit" => {
+            ask!(channel, enrol_client::EnrolClient.readmit(v1::ReadmitRequest::default()))
         }
         "/muster.v1.Enrol/Renew" => {
             let request = CertificateRequest::generate(&operator("ann")).unwrap();
@@ -449,6 +458,12 @@ async fn peers(path: &str, channel: Channel) -> Result<(), Status> {
             let asked = v1::PeerFetchRequest::default();
             ask!(channel, peer_artifacts_client::PeerArtifactsClient.fetch(asked))
         }
+        _ => relay(path, channel).await,
+    }
+}
+
+async fn relay(path: &str, channel: Channel) -> Result<(), Status> {
+    match path {
         "/muster.v1.PeerRelay/ListUsage" => {
             let asked = v1::PeerUsageRequest::default();
             ask!(channel, peer_relay_client::PeerRelayClient.list_usage(asked))
@@ -468,6 +483,14 @@ async fn peers(path: &str, channel: Channel) -> Result<(), Status> {
         "/muster.v1.PeerRelay/ReadAudit" => {
             let asked = v1::AuditExchange::default();
             ask!(channel, peer_relay_client::PeerRelayClient.read_audit(asked))
+        }
+        "/muster.v1.PeerRelay/AnswerExec" => {
+            let asked = tokio_stream::once(v1::PeerExecOutput::default());
+            ask!(channel, peer_relay_client::PeerRelayClient.answer_exec(asked))
+        }
+        "/muster.v1.PeerRelay/RenewLease" => {
+            let asked = v1::PeerRenewRequest::default();
+            ask!(channel, peer_relay_client::PeerRelayClient.renew_lease(asked))
         }
         "/muster.v1.PeerRelay/Exec" => {
             let asked = tokio_stream::once(v1::ExecInput::default());
