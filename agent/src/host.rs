@@ -8,3 +8,4 @@ pub mod local;
 pub mod naming;
 pub mod reserve;
 pub mod restart;
+pub(crate) mod route;
