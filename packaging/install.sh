@@ -9,7 +9,39 @@ fail() {
 }
 
 [ "$#${MUSTER_TOKEN:+ token}" = '2 token' ] || fail 'use the line that "muster host add" prints'
-[ "$(id -u)" = 0 ] || fail 'run it as root'
+
+# Percent-encodes a user and a password, so that curl, wget, systemd and the agent all read the same.
+encoded() {
+    for byte in $(printf %s "$1" | od -An -v -tx1); do
+        case $byte in
+        2[5de] | 3[0-9a] | 4[1-9a-f] | 5[0-9af] | 6[1-9a-f] | 7[0-9ae]) printf %b "\\0$(printf %o "0x$byte")" ;;
+        *) printf %%%s "$byte" ;;
+        esac
+    done
+}
+
+# As with curl, lower case wins.
+https_proxy=${https_proxy:-${HTTPS_PROXY-}}
+case ${all_proxy:-${ALL_PROXY-}} in socks*) ;; *) https_proxy=${https_proxy:-${all_proxy:-${ALL_PROXY-}}} ;; esac
+case $https_proxy in
+*@*)
+    login=${https_proxy%@*} scheme=http
+    case $login in *://*) scheme=${login%%://*} login=${login#*://} ;; esac
+    https_proxy=$scheme://$(encoded "$login")@${https_proxy##*@}
+    ;;
+esac
+no_proxy=$(printf %s "${no_proxy:-${NO_PROXY-}}" | tr -s '[:space:],' ,)
+export https_proxy no_proxy
+
+if [ "$(id -u)" != 0 ]; then
+    command -v sudo >/dev/null || fail 'run it as root'
+    # sudo drops the variables. As arguments, the token and the password would be in its log and in the list of processes.
+    printf '%s\n' "$MUSTER_TOKEN" "${MUSTER_TENANT-}" "${MUSTER_WAIT-}" "$https_proxy" "$no_proxy" | sudo sh -c '
+        for name in MUSTER_TOKEN MUSTER_TENANT MUSTER_WAIT https_proxy no_proxy; do
+            read -r value && if [ -n "$value" ]; then export "$name=$value"; fi
+        done && [ "$(id -u)" = 0 ] && exec sh "$@"' sh "$0" "$@"
+    exit
+fi
 umask 022
 data=/var/lib/muster-agent
 units=/etc/systemd/system
@@ -33,6 +65,49 @@ check_version() {
     done
 }
 
+# Writes a URL to a file, until the link breaks or is silent for so many seconds. The hash proves the program, so the
+# certificate may be the node's, a balancer's or a proxy's. In HTTP/2 a ping that waits behind the data ends the download.
+fetch() {
+    if command -v curl >/dev/null; then
+        curl -fsSgk --http1.1 --connect-timeout "$3" --speed-limit 1 --speed-time "$3" -o "$2" "$1"
+    else
+        wget -q -t 1 -T "$3" --no-check-certificate -O "$2" "$1"
+    fi
+}
+
+is_whole() {
+    echo "$sha256  $part" | sha256sum -c --status
+}
+
+# Appends to $part until that is the program. The node compresses from any offset, and gzip unpacks as much as has come.
+download() {
+    # A link that has worked gets minutes to return, and a wrong address fails soon.
+    failures=0 failures_max=3
+    ! is_whole || return 0
+    while :; do
+        before=$(wc -c <"$part")
+        : >"$new"
+        if fetch "$1/install/muster/$sha256/$before.gz" "$new" $((20 + 10 * failures)) && [ ! -s "$new" ]; then
+            # The node has no more bytes.
+            rm -f "$part"
+            fail 'the download is not the program of the control node: run the line again, or print a new one with "muster host add"'
+        fi
+        gzip -dc <"$new" >>"$part" 2>/dev/null || true
+        ! is_whole || return 0
+        after=$(wc -c <"$part")
+        if [ "$after" -gt "$before" ]; then
+            failures=0 failures_max=12
+            echo "The download broke off, and continues after $((after / 1024)) KiB of the program." >&2
+            continue
+        fi
+        failures=$((failures + 1))
+        [ "$after" != 0 ] || [ $failures -lt $failures_max ] || rm -f "$part"
+        [ $failures -lt $failures_max ] ||
+            fail "could not download the program from $1: run the line again to continue, or print a new one with \"muster host add\""
+        sleep $((failures * failures / 2))
+    done
+}
+
 install_program() {
     # One word for each architecture, such as x86_64=SHA256.
     programs='@PROGRAMS@'
@@ -43,13 +118,14 @@ install_program() {
     new=$(mktemp /usr/local/bin/.muster.XXXXXX)
     trap 'rm -f "$new"' EXIT
     trap 'exit 1' HUP INT TERM
-    # The hash proves the program, so the node's certificate need not be known.
-    if command -v curl >/dev/null; then
-        curl -fsSgk --retry 5 --connect-timeout 30 --speed-time 60 -o "$new" "$1/install/muster/$sha256"
-    else
-        wget -q -T 60 --no-check-certificate -O "$new" "$1/install/muster/$sha256"
-    fi || fail "could not download the program from $1: run the line again, or print a new one with \"muster host add\""
-    echo "$sha256  $new" | sha256sum -c --status || fail 'the download is not the program of the control node: print a new line with "muster host add"'
+    # It stays after a failure, for the next run.
+    part=/usr/local/bin/.muster-$sha256.part
+    for other in /usr/local/bin/.muster-*.part; do
+        [ "$other" = "$part" ] || rm -f "$other"
+    done
+    : >>"$part"
+    download "$1"
+    mv "$part" "$new"
     chmod 755 "$new"
     "$new" version >/dev/null || fail 'the program does not run on this machine'
     check_version "$new"
@@ -86,9 +162,24 @@ mkdir -p /etc/muster
 [ -e /etc/muster/agent.toml ] || cat >/etc/muster/agent.toml <<'END'
 @SETTINGS@
 END
-others=$(grep -Ev '^MUSTER_(SERVER|TOKEN)=' /etc/muster/agent.env 2>/dev/null || true)
-rm -f /etc/muster/agent.env
-(umask 077 && printf 'MUSTER_SERVER=%s\nMUSTER_TOKEN=%s\n%s\n' "$2" "$MUSTER_TOKEN" "$others" >/etc/muster/agent.env)
+servers=$2
+# An agent before 0.16 has no tunnel, and ends at a URL.
+case $("$program" version | cut -d ' ' -f 2) in 0.[0-9].* | 0.1[0-5].*) servers=${servers%%,https://*} ;; esac
+# A variable that this shell lacks keeps its value from the last installation.
+replaced="MUSTER_SERVER|MUSTER_TOKEN${https_proxy:+|HTTPS_PROXY|https_proxy}${no_proxy:+|NO_PROXY|no_proxy}"
+rm -f /etc/muster/agent.env.new
+(
+    umask 077
+    {
+        printf 'MUSTER_SERVER=%s\nMUSTER_TOKEN=%s\n' "$servers" "$MUSTER_TOKEN"
+        [ -z "$https_proxy" ] || printf 'HTTPS_PROXY=%s\n' "$https_proxy"
+        [ -z "$no_proxy" ] || printf 'NO_PROXY=%s\n' "$no_proxy"
+        grep -Ev "^[[:space:]]*($replaced)[[:space:]]*=" /etc/muster/agent.env 2>/dev/null || true
+    } >/etc/muster/agent.env.new
+)
+sync /etc/muster/agent.env.new
+mv /etc/muster/agent.env.new /etc/muster/agent.env
+[ -z "$https_proxy" ] || echo "The agent uses the proxy ${https_proxy##*@}."
 ln -sf "$unit" $units/multi-user.target.wants/
 
 if [ ! -d /run/systemd/system ]; then
@@ -97,7 +188,7 @@ if [ ! -d /run/systemd/system ]; then
 fi
 systemctl daemon-reload
 systemctl restart muster-agent
-if ! "$program" agent wait --data "$data" --timeout "${MUSTER_WAIT:-45}"; then
+if ! "$program" agent wait --data "$data" --timeout "${MUSTER_WAIT:-90}"; then
     echo "The agent stays installed. \"journalctl -u muster-agent\" shows its log, and \"$removal\" removes it." >&2
     exit 1
 fi

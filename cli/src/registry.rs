@@ -19,6 +19,8 @@ use std::time::Duration;
 
 /// Time for a request without content.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time for the node's own port to answer, before another address is tried.
+const OWN_PORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Slowest useful upload, in bytes per second.
 const UPLOAD_RATE_MIN: u64 = 50_000;
 /// How long the operator's pass for the registry is valid, in ms.
@@ -31,6 +33,8 @@ pub(crate) struct RegistryClient {
     http: outbound::Client,
     /// `https://host:port`.
     base: String,
+    /// Its `host[:port]` for others, if that is not the node's own.
+    public_registry: String,
     tenant: String,
     /// A password for it, valid for a day.
     pass: Secret<String>,
@@ -47,10 +51,11 @@ pub(crate) fn manifest_of(config: &ImagePart, layer: &ImagePart) -> String {
 }
 
 impl RegistryClient {
-    /// Finds the registry of the control node that answers.
+    /// Finds the registry at the control node that answers, or else at its public address.
     pub(crate) async fn open(client: &Client, tenant: &str) -> Result<Self, Failure> {
         let tenant = tenant.to_owned();
-        let address = client.call(rpc::nodes::List, v1::ListRequest::default()).await?.web;
+        let v1::ListNodesResponse { web: address, public_registry, .. } =
+            client.call(rpc::nodes::List, v1::ListRequest::default()).await?;
         if address.is_empty() {
             let message = "the registry of the control node is disabled".to_owned();
             let remedy = "open its web port: docs/registry.md";
@@ -71,16 +76,32 @@ impl RegistryClient {
             outbound::Client::following(&tls, outbound::Limits::Total(REQUEST_TIMEOUT))
         });
         let http = http.map_err(|error| unusable(error.to_string()))?;
+        let own = format!("https://{address}");
         let mut registry =
-            Self { http, base: format!("https://{address}"), tenant, pass, agent_pass };
-        let is_local = reqwest::Url::parse(&registry.base)
+            Self { http, base: own.clone(), public_registry, tenant, pass, agent_pass };
+        let is_local = reqwest::Url::parse(&own)
             .is_ok_and(|url| url.host_str().is_some_and(outbound::is_loopback));
-        let root = registry.request(Method::GET, "/v2/").send().await;
-        if is_local && root.is_err() {
-            // On this machine the port may be open without HTTPS.
-            registry.base = format!("http://{address}");
+        // On this machine the port may be open without HTTPS.
+        let plain = is_local.then(|| format!("http://{address}"));
+        // The public address comes last, because its proxy may limit the size of uploads.
+        let public = Some(&registry.public_registry).filter(|public| !public.is_empty());
+        let public = public.map(|public| format!("https://{public}"));
+        let others: Vec<String> = plain.into_iter().chain(public).collect();
+        if !others.is_empty() && !registry.answers(OWN_PORT_TIMEOUT).await {
+            for base in others {
+                registry.base = base;
+                if registry.answers(REQUEST_TIMEOUT).await {
+                    return Ok(registry);
+                }
+            }
+            registry.base = own;
         }
         Ok(registry)
+    }
+
+    async fn answers(&self, limit: Duration) -> bool {
+        let root = self.request(Method::GET, "/v2/").timeout(limit).send().await;
+        root.is_ok_and(|answer| answer.headers().contains_key("docker-distribution-api-version"))
     }
 
     /// `host:port/TENANT/REPOSITORY:TAG`.
@@ -98,8 +119,12 @@ impl RegistryClient {
         crate::oci::RemoteRepository::with_token(self.http, &self.base, &name, self.pass.expose())
     }
 
-    /// `host:port`.
+    /// `host[:port]` in the names of its images.
     pub(crate) fn address(&self) -> &str {
+        if self.public_registry.is_empty() { self.authority() } else { &self.public_registry }
+    }
+
+    fn authority(&self) -> &str {
         self.base.split_once("://").map_or("", |(_, address)| address)
     }
 
@@ -187,7 +212,7 @@ impl RegistryClient {
         let answer: Value =
             serde_json::from_slice(&answer.bytes().await.unwrap_or_default()).unwrap_or_default();
         let said = answer["errors"][0]["message"].as_str().unwrap_or_default();
-        let message = format!("the registry {} answers {status}: {said}", self.address());
+        let message = format!("the registry {} answers {status}: {said}", self.authority());
         let remedy = match status {
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
                 "pushing needs the role publisher in the tenant, and deleting the role operator"
@@ -200,7 +225,7 @@ impl RegistryClient {
 
     fn failed(&self, error: &reqwest::Error) -> Failure {
         let cause = outbound::Error::of(error);
-        let message = format!("the registry {} does not answer: {cause}", self.address());
+        let message = format!("the registry {} does not answer: {cause}", self.authority());
         let remedy = "check that this machine reaches the web port of the control node";
         Failure::of(exit::ERROR, "REGISTRY", message, remedy)
     }

@@ -18,6 +18,10 @@ pub(crate) const CHUNK_BYTES: usize = 1 << 16;
 /// The script names the programs by their hashes, so it changes with each of them.
 const CHANGED: &str = "error: the install script has changed, as after an upgrade: print a new line with muster host add";
 
+/// Unlike curl, wget reads these variables only in lower case.
+const WGET_PROXY: &str =
+    "https_proxy=${https_proxy:-${HTTPS_PROXY-}} no_proxy=${no_proxy:-${NO_PROXY-}}";
+
 pub(crate) fn unreadable(error: &io::Error) -> Status {
     Status::internal(format!("could not read the program: {error}"))
 }
@@ -60,27 +64,38 @@ pub(crate) async fn script_text(artifacts: &Artifacts) -> Result<String, Status>
 }
 
 /// The command that runs the script, with `@TOKEN@` in the place of a join token; empty if the web port is not open. The
-/// caller can verify this node, and the new machine cannot, so the line has the hash of the script.
+/// caller can verify this node, and the new machine cannot, so the line has the hash of the script. It
+/// therefore works with any certificate: the node's own, a public one, or that of a proxy that inspects TLS.
 pub(crate) async fn install_line(
     artifacts: &Artifacts,
     tenant: &model::Name,
 ) -> Result<String, Status> {
     let context = artifacts.context();
-    let address = context.web_addr();
-    if address.is_empty() {
+    let Some(url) = context.web_url().filter(|_| !context.web_addr().is_empty()) else {
         return Ok(String::new());
-    }
+    };
     let text = script_text(artifacts).await?;
     let sha256 = artifact::Digest::of(text.as_bytes()).to_hex();
-    let servers = context.ledger.read(|state| {
-        state.nodes.iter().map(|(_, node)| node.client_addr.as_str()).collect::<Vec<_>>().join(",")
+    let mut servers: Vec<String> = Vec::new();
+    let direct = context.ledger.read(|state| {
+        state.nodes.iter().map(|(_, node)| node.client_addr.clone()).collect::<Vec<_>>()
     });
-    let url = format!("{}://{address}", if context.config.web.tls { "https" } else { "http" });
-    let [script, url, servers] = [format!("{url}/install.sh"), url, servers]
+    let tunnel = Some(context.config.web.tunnel_url()).filter(|url| !url.is_empty());
+    // Nodes behind one balancer have the same address.
+    for server in direct.into_iter().chain(tunnel) {
+        if !servers.contains(&server) {
+            servers.push(server);
+        }
+    }
+    let [script, url, servers] = [format!("{url}/install.sh"), url, servers.join(",")]
         .map(|word| format!("'{}'", word.replace('\'', "")));
     Ok(format!(
-        "f=$(mktemp) && {{ curl -fsSgk -m 60 {script} || wget -qO- -T 60 --no-check-certificate {script}; }} >\"$f\" \
+        "f=$(mktemp) && for try in 1 2 3; do curl -fsSgk --connect-timeout 30 -y 30 -o \"$f\" {script} \
+         || {WGET_PROXY} wget -qO \"$f\" -t 1 -T 30 --no-check-certificate {script} && break; done \
          && echo \"{sha256}  $f\" | {{ sha256sum -c --status || {{ echo '{CHANGED}' >&2; false; }}; }} \
          && MUSTER_TENANT={tenant} MUSTER_TOKEN=@TOKEN@ sh \"$f\" {url} {servers}"
     ))
 }
+
+#[cfg(test)]
+mod tests;

@@ -78,15 +78,17 @@ impl NodeContext {
         self.web.get().cloned().unwrap_or_default()
     }
 
+    /// The URL of the web port for others, without a final slash; `None` if none is known.
+    pub fn web_url(&self) -> Option<String> {
+        let web = &self.config.web;
+        let scheme = if web.tls { "https" } else { "http" };
+        let own = || self.web.get().map(|address| format!("{scheme}://{address}"));
+        web.public_root().map(str::to_owned).or_else(own)
+    }
+
     /// The address of the console for people, which ends with `/ui/`; `None` if none is known.
     pub fn console_url(&self) -> Option<String> {
-        let web = &self.config.web;
-        if !web.public_url.is_empty() {
-            let root = web.public_url.trim_end_matches('/').trim_end_matches("/ui");
-            return Some(format!("{root}/ui/"));
-        }
-        let scheme = if web.tls { "https" } else { "http" };
-        self.web.get().map(|address| format!("{scheme}://{address}/ui/"))
+        self.web_url().map(|root| format!("{root}/ui/"))
     }
 
     /// A fork of the local state, and the time that a command would have now.

@@ -199,7 +199,8 @@ impl Artifacts {
         self.find_in(tenant, &self.own_repositories(tenant, reference), reference)
     }
 
-    /// The tenant's repositories that a name may mean. A registry on the host of a control node is the cluster's own.
+    /// The tenant's repositories that a name may mean. A registry at `web.public_url`, or on the host of a control node,
+    /// is the cluster's own.
     pub(crate) fn own_repositories(&self, tenant: &Name, reference: &Reference) -> Vec<Repository> {
         let host =
             |address: &str| address.rsplit_once(':').map_or(address, |(host, _)| host).to_owned();
@@ -209,7 +210,7 @@ impl Artifacts {
                 |registry| state.nodes.iter().any(|(_, node)| host(&node.client_addr) == registry);
             registry.is_none_or(own)
         };
-        if !self.inner.context.ledger.read(is_own) {
+        if !self.is_public(reference) && !self.inner.context.ledger.read(is_own) {
             return Vec::new();
         }
         // A pushed name begins with the tenant.
@@ -220,9 +221,15 @@ impl Artifacts {
         names.filter_map(|name| Repository::new(name).ok()).collect()
     }
 
+    fn is_public(&self, reference: &Reference) -> bool {
+        let web = &self.inner.context.config.web;
+        reference.registry.as_deref().is_some_and(|registry| web.is_public_registry(registry))
+    }
+
     /// Rejects a name that can only mean the cluster's own registry: another registry might have something else under it.
     pub(crate) fn check_own(&self, tenant: &Name, reference: &Reference) -> Result<(), Status> {
-        let is_here = reference.registry.as_ref() == Some(&self.inner.context.web_addr());
+        let is_here = self.is_public(reference)
+            || reference.registry.as_ref() == Some(&self.inner.context.web_addr());
         let own = reference.repository.strip_prefix(tenant.as_str());
         let inner = own.and_then(|rest| rest.strip_prefix('/')).unwrap_or(&reference.repository);
         let Ok(repository) = Repository::new(inner) else { return Ok(()) };

@@ -339,7 +339,9 @@ impl ChangeApplier {
             }
         }
         if rejection.class != Class::Aborted {
-            let [make, push] = build.commands(&format!("{}/{tenant}", self.context.web_addr()));
+            let public = self.context.config.web.public_registry();
+            let registry = public.unwrap_or_else(|| self.context.web_addr());
+            let [make, push] = build.commands(&format!("{registry}/{tenant}"));
             rejection.remedy = format!(
                 "muster does not build images; in the project's folder, run `{make} && {push}`"
             );

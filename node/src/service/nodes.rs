@@ -39,6 +39,15 @@ impl Service for Nodes {
         });
         let Page { rows: nodes, next: next_page_token, revision } = page.await?;
         let web = if consistency.is_past() { String::new() } else { self.0.context.web_addr() };
-        Ok(Response::new(v1::ListNodesResponse { nodes, next_page_token, revision, web }))
+        let config = &self.0.context.config.web;
+        let is_public = !web.is_empty() && config.public_url.starts_with("https://");
+        let public_registry = config.public_registry().filter(|_| is_public).unwrap_or_default();
+        Ok(Response::new(v1::ListNodesResponse {
+            nodes,
+            next_page_token,
+            revision,
+            web,
+            public_registry,
+        }))
     }
 }

@@ -3,14 +3,18 @@
 //!
 //! None is secret. The line of `muster host add` has the hash of the script, and the script those of the programs.
 
+mod compressed;
+
+pub(super) use compressed::CompressedPrograms;
+
 use super::{Body, full};
 use crate::install_script::{CHUNK_BYTES, OWN_PROGRAM, programs, script_text, unreadable};
 use bytes::BytesMut;
 use futures::stream;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::{Response, body::Frame, header::CONTENT_LENGTH};
-use node_registry::Artifacts;
-use std::path::Path;
+use node_registry::{Artifacts, programs::Program};
+use std::{path::Path, sync::Arc};
 use tokio::io::AsyncReadExt;
 use tonic::Status;
 
@@ -18,12 +22,25 @@ pub(super) async fn script(artifacts: &Artifacts) -> Result<Response<Body>, Stat
     Ok(Response::new(full(script_text(artifacts).await?)))
 }
 
-pub(super) async fn program(artifacts: &Artifacts, sha256: &str) -> Result<Response<Body>, Status> {
+/// Answers `SHA256` with a program, and `SHA256/OFFSET.gz` with its bytes from that offset on, compressed.
+pub(super) async fn program(
+    artifacts: &Artifacts,
+    compressed: &Arc<CompressedPrograms>,
+    path: &str,
+) -> Result<Response<Body>, Status> {
+    let Some((sha256, rest)) = path.split_once('/') else {
+        return send(&find(artifacts, path).await?.path).await;
+    };
+    let offset = rest.strip_suffix(".gz").and_then(|offset| offset.parse().ok());
+    let offset = offset.ok_or_else(|| Status::not_found("the path must end with OFFSET.gz"))?;
+    compressed.send(&find(artifacts, sha256).await?, offset).await
+}
+
+async fn find(artifacts: &Artifacts, sha256: &str) -> Result<Program, Status> {
     let mut programs = programs(artifacts).await?.into_values();
-    let found = programs.find(|program| program.digest.to_hex() == sha256);
-    let unknown =
-        || Status::not_found("no program has this hash; print a new line with `muster host add`");
-    send(&found.ok_or_else(unknown)?.path).await
+    programs.find(|program| program.digest.to_hex() == sha256).ok_or_else(|| {
+        Status::not_found("no program has this hash; print a new line with `muster host add`")
+    })
 }
 
 pub(super) async fn own_program() -> Result<Response<Body>, Status> {

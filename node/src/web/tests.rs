@@ -7,6 +7,7 @@ mod metrics;
 mod npm;
 mod people;
 mod proxies;
+mod public_url;
 mod rest;
 mod sign_on;
 mod spans;
